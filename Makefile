@@ -1,22 +1,24 @@
 # make test is what CI runs, and all it runs.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 FUZZTIME ?= 2s
+BINARY ?= bin/attune
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
+NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # The race detector needs a C compiler; the tests compare attune with a real
 # memcached, drive it with real clients, and look at the web page with a browser.
-PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc php-cli php-memcached ruby ruby-dalli chromium
+PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server chromium rpm
 VERIFY ?= --local 3 --faults all --time 60s
 
-.PHONY: build test told lint race fuzz faults verify screenshots bench deps clean
+.PHONY: build test told lint race fuzz faults verify screenshots release bench deps clean
 .NOTPARALLEL:
 
 build:
-	CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$(VERSION)" -o bin/attune ./cmd/attune
+	CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
 test: told deps lint fuzz race
 
 told:
-	@echo "all tests: 20 to 30 minutes on two cores"
+	@echo "all tests: 15 to 25 minutes on two cores"
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -26,23 +28,34 @@ lint:
 	$(STATICCHECK) ./...
 	cd internal/bench/peers && go vet ./...
 
-# What the race detector changes, such as allocations, or makes too slow is left out
-# under it and tested without: here are the tests that look at raceEnabled for that.
-WITHOUT_RACE = NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap|PullCostsWhatDiffers|TheDeadAreForgottenByAll|CutsGoOnUnderLoad|RandomRunsShowWhatIsBroken
+# Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
+# (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
+# memory: they run without it. So do the last ones, too, which leave something out under it.
+NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|EmbeddedScanMeetsAllWhileTableMoves|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice
+WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
+# The longest packages begin first, so that none of them is left at the end. make lint has vetted
+# them.
 race:
-	go test -race -timeout 20m ./...
-	go test -run '^Test($(WITHOUT_RACE))$$' ./consistency/gossip ./controller
+	go test -race -vet=off -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' ./faults ./controller ./cmd/attune ./...
+	go test -vet=off -run '^Test($(WITHOUT_RACE))$$' \
+		$$(grep -rlE --include='*_test.go' '^func Test($(WITHOUT_RACE))\(' . | xargs -n 1 dirname | sort -u)
 
-# Every fuzz target of the tree for FUZZTIME. One that finds something leaves it
-# under testdata/fuzz of its package, where every later test runs it; so all further tries
-# fail too, but not when the Go tool was only late at the end ("context deadline exceeded").
+# Every fuzz target of the tree for FUZZTIME, two at a time. One binary per package, in which
+# only packages of this module count coverage: go test -fuzz links again for each target, and
+# compiles the standard library once more. A target that finds something leaves it under
+# testdata/fuzz of its package, where every later test runs it. So all further tries fail too,
+# unless the fuzzer was only late at its end ("context deadline exceeded").
 fuzz:
-	@grep -roE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort | \
-	while read -r dir target; do \
-		fuzz() { go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 5x $$dir; }; \
-		tries=1; until fuzz; do [ $$((tries += 1)) -le 8 ] || exit 1; done; \
-	done
+	@bin=$$(mktemp -d) && trap 'rm -rf "$$bin"' EXIT; \
+	export bin cache="$$(go env GOCACHE)/fuzz/github.com/attunekv/attune" FUZZTIME=$(FUZZTIME); \
+	targets=$$(grep -roE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort); \
+	go test -c -ldflags='-s -w' -gcflags='github.com/attunekv/attune/...=-d=libfuzzer' -o "$$bin/" $$(echo "$$targets" | cut -d ' ' -f 1 | uniq) && \
+	echo "$$targets" | xargs -P 2 -n 2 sh -c 'cd "$$0" || exit 1; \
+		fuzz() { "$$bin/$${0##*/}.test" -test.run "^\$$" -test.fuzz "^$$1\$$" -test.fuzztime $$FUZZTIME \
+			-test.fuzzminimizetime 5x -test.parallel 1 -test.fuzzcachedir "$$cache/$$0" 2>&1; }; \
+		tries=1; until out=$$(fuzz "$$1"); do [ $$((tries += 1)) -le 8 ] || { echo "$$0 $$1: $$out"; exit 1; }; done; \
+		echo "$$0 $$1: $$(echo "$$out" | grep execs: | tail -n 1)"'
 
 # The whole matrix of faults, a thousand simulated clusters, and attune verify, without
 # disks and with them; make race runs short ones.
@@ -50,10 +63,10 @@ faults:
 	ATTUNE_SIM_SEEDS=1000 go test -count 1 -run 'TestSimulation$$' ./consistency/ordered
 	ATTUNE_FAULTS=long go test -count 1 -timeout 120m -v ./faults/
 	$(MAKE) verify
-	$(MAKE) verify VERIFY="$(VERIFY) --durable"
+	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
 
 # attune verify at every level over every store, a line each and all of it where it
-# fails: about 14 minutes.
+# fails: about 18 minutes.
 verify: build
 	@out=$$(mktemp) && trap 'rm -f "$$out"' EXIT; failed=0; \
 	verify() { \
@@ -62,10 +75,15 @@ verify: build
 	}; \
 	verify --self-test; \
 	for level in linearizable sequential causal eventual; do \
-		for store in embedded memcached pebble; do \
+		for store in embedded memcached valkey pebble; do \
 			printf '%-10s ' $$store; verify $(VERIFY) --level $$level --store $$store; \
 		done; \
+		printf '%-10s ' "8 shards"; verify $(VERIFY) --level $$level --local 5 --shards 8 --replicas 2; \
 	done; exit $$failed
+
+# The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.
+release:
+	go run ./internal/release -version "$(VERSION)" -nfpm "$(NFPM)" $(RELEASE)
 
 # The pictures of the web page and the shell in docs/img, of clusters under load: about ten minutes,
 # as root, with chromium. Without a browser the tests of the page skip.
@@ -78,8 +96,9 @@ bench:
 # Where this cannot install something, the tests that need it skip and say so;
 # only the race detector does not do without a compiler.
 deps:
-	@for p in cc memcached memccapable php ruby; do command -v $$p >/dev/null || missing="$$missing $$p"; done; \
+	@for p in cc memcached memccapable php ruby rpm; do command -v $$p >/dev/null || missing="$$missing $$p"; done; \
 	command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || missing="$$missing chromium"; \
+	command -v valkey-server >/dev/null || command -v redis-server >/dev/null || missing="$$missing redis-server"; \
 	/usr/bin/python3 -c 'import pymemcache, pylibmc' 2>/dev/null || missing="$$missing pymemcache pylibmc"; \
 	if [ -z "$$missing" ]; then :; \
 	elif command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ]; then \
@@ -90,4 +109,4 @@ deps:
 	fi
 
 clean:
-	rm -rf bin run
+	rm -rf bin run dist

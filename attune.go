@@ -6,70 +6,70 @@ package attune
 // restarts and through deletion. Zero means absent.
 type Version uint64
 
-// AnyVersion as [Change.Prior] makes a change blind: it applies over whatever
-// is there, provided its own version is newer.
+// AnyVersion as [Change.Prior] means that the decision did not depend on the item: the change
+// applies to any older version.
 const AnyVersion = ^Version(0)
 
-// KeyHash is 128 bits of keyed hash over a key's text: what an index keeps of a
-// key. Two keys of one cluster never share it, for all practical purposes.
+// KeyHash is a 128-bit keyed hash of a key's text, which an index keeps instead of the key.
+// Collisions within one cluster do not occur in practice.
 type KeyHash [2]uint64
 
-// Key names an item. Text may be nil where a replica acts on its own index
-// (expiry, eviction), which knows hashes only. Hash is filled in by the router,
-// once per command.
+// Key names an item. Text may be nil where a replica acts on its own index (expiry, eviction),
+// which has only hashes. Hash is computed once per command.
 type Key struct {
 	Text []byte
 	Hash KeyHash
 }
 
-// Item is one key's value and everything known of it.
+// Item is the value of a key, and its metadata.
 type Item struct {
-	// Value is nil when only the index was read; Size is right either way.
-	// It is never modified in place by anybody who is handed an Item.
+	// Value is nil if only the index was read; Size is set in either case. Receivers of an Item
+	// must not modify Value.
 	Value []byte
 	Size  int // of the value, in bytes
 
 	Flags   uint32 // the client's, stored verbatim
-	Expires int64  // unix milliseconds from which the item is dead; 0 is never
+	Expires int64  // expiry in Unix milliseconds; 0 is never
 
-	// Version is that of the newest change to the key, a touch included.
+	// Version is the version of the newest change to the key, touches included.
 	Version Version
-	// Stored is the version of the change that wrote Value, and the stamp the
-	// bytes carry in their store. A touch makes a new Version and keeps Stored,
-	// so no bytes move. In a Change not stamped yet, 0 means "new bytes".
+	// Stored is the version of the change that wrote Value. The backend keeps it as a stamp with
+	// the bytes. A touch creates a new Version and keeps Stored, so no bytes are written. In a
+	// Change without version yet, 0 means "new bytes".
 	Stored Version
-	// CAS is the unique that clients are shown and compare. It equals Stored
-	// unless the item was invalidated or cleared since, or a client chose it
-	// (meta flag E).
-	// A touch keeps it, as memcached does. In a Change not stamped yet, 0 means
-	// "as Version".
+	// CAS is the cas value that clients receive and compare. It equals Stored unless the item
+	// was invalidated or cleared since, or a client set it (meta flag E). A touch keeps it, as
+	// memcached does. In a Change without version yet, 0 means "as Version".
 	CAS uint64
 
 	Deleted bool // a tombstone: a version and no value
 	Stale   bool // invalidated (meta flag I), still served, marked X
-	Leased  bool // some client was told to refresh it (meta flag W)
+	Leased  bool // a client has the task to refresh it (meta flag W)
 
-	// What this replica alone remembers, never replicated.
+	// Local to this replica, never replicated.
 	Fetched  bool  // read since it was stored here
-	Accessed int64 // unix seconds of the last read or write here
+	Accessed int64 // Unix seconds of the last read or write here
 }
 
-// Live reports whether the item may be served at now (unix milliseconds).
+// Live reports whether the item may be served at now (Unix milliseconds).
 func (it *Item) Live(now int64) bool {
 	return it.Version != 0 && !it.Deleted && (it.Expires == 0 || it.Expires > now)
 }
 
-// Change is a decided operation: what every replica does to one key.
+// Claim reports whether an item that is not live is a claim: see [Op.Fills].
+func (it *Item) Claim() bool { return it.Version != 0 && !it.Deleted && it.Leased && it.Size == 0 }
+
+// Change is the result of a decided operation, which every replica applies to one key.
 type Change struct {
 	Key  Key
 	Item Item // Deleted for a delete, expiry or eviction
-	// Prior is the Version the decision was made on: 0 for a key that was
-	// absent or deleted, AnyVersion for a blind write. An expired item still in
-	// the index is decided on as absent, yet Prior names its version.
+	// Prior is the Version on which the decision was made: 0 for a key that was absent or
+	// deleted, AnyVersion for a write that did not read the item. An expired item in the index
+	// counts as absent, but Prior is its version.
 	Prior Version
 }
 
-// Stamp gives the change its version, once, before it is applied or sent.
+// Stamp sets the version of the change, once, before it is applied or sent.
 func (c *Change) Stamp(v Version) {
 	c.Item.Version = v
 	if c.Item.Deleted {
@@ -91,13 +91,13 @@ const (
 	None Status = iota
 	// Hit: a read found the item, or a verb that returns the item succeeded.
 	Hit
-	// Miss: a read found nothing (classic: silence, meta: EN).
+	// Miss: a read found nothing (classic: no response, meta: EN).
 	Miss
 	// Stored: a set, add, replace, append, prepend or cas took effect.
 	Stored
 	// NotStored: add found a live item, or replace, append, prepend found none.
 	NotStored
-	// Exists: the item's cas unique is not the one given.
+	// Exists: the cas value of the item differs from that of the request.
 	Exists
 	// NotFound: cas, delete, touch, incr or decr found no live item.
 	NotFound
@@ -113,14 +113,14 @@ const (
 	NonNumeric
 	// TooLarge: the value would exceed the item size limit.
 	TooLarge
-	// OutOfMemory: the store has no room for the item, even after eviction.
+	// OutOfMemory: the backend has no room for the item, even after eviction.
 	OutOfMemory
-	// Failed: Result.Err says why; the op may or may not have happened.
+	// Failed: Result.Err is the reason; the op may have been executed or not.
 	Failed
 )
 
-// Changed reports whether an op with this outcome changed something, or may have:
-// a Hit is counted among them, as one that retimes is.
+// Changed reports whether an op with this outcome changed something, or may have. That includes
+// Hit, as a Get with Retime changes the item.
 func (s Status) Changed() bool {
 	switch s {
 	case Hit, Stored, Deleted, Touched, Counted, Flushed:
@@ -129,21 +129,21 @@ func (s Status) Changed() bool {
 	return false
 }
 
-// Result answers one Op.
+// Result is the result of one Op.
 type Result struct {
 	Status Status
-	// Item is the item as the reply describes it: as it is after the Op, except
-	// that Fetched and Accessed are from before it. Item.Value is set only when
-	// the Op wanted it, and is valid until the next call with the same Result.
+	// Item is the item for the response: as it is after the Op, except that Fetched and
+	// Accessed are from before it. Item.Value is set only if the Op requested it, and is valid
+	// until the next call with the same Result.
 	Item   Item
 	Number uint64 // with Counted
-	// Before is Item.Expires as it was before a Get, Incr or Decr: what meta's t
-	// tells if it is written before the T or N that changes it.
+	// Before is Item.Expires before a Get, Incr or Decr. Meta's t returns it if it precedes the
+	// T or N that changes the expiry.
 	Before int64
-	// Absent says that the item a Hit or Counted describes was just created by
-	// the Op (meta flag N): a miss for the statistics.
+	// Absent is set if the item of a Hit or Counted was just created by the Op (meta flag N),
+	// which statistics count as a miss.
 	Absent bool
-	// Won, Stale and Taken are the meta reply flags W, X and Z.
+	// Won, Stale and Taken are the meta response flags W, X and Z.
 	Won, Stale, Taken bool
 	Err               error // with Failed
 }

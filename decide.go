@@ -5,14 +5,12 @@ import (
 	"strconv"
 )
 
-// longestTTL is the largest exptime, in seconds, that counts from now: 30 days.
-// A larger one is unix time.
+// longestTTL is the largest relative exptime, in seconds: 30 days. Larger ones are Unix times.
 const longestTTL = 60 * 60 * 24 * 30
 
-// Deadline turns an exptime as it is on the wire, in seconds, into an
-// [Item.Expires] in unix milliseconds: 0 is never, a negative one is dead
-// already, one of up to 30 days counts from now (unix milliseconds), and a
-// larger one is unix time.
+// Deadline converts an exptime from the wire, in seconds, into an [Item.Expires] in Unix
+// milliseconds: 0 is never, a negative one has expired already, one of up to 30 days is
+// relative to now (Unix milliseconds), and a larger one is a Unix time.
 func Deadline(exptime, now int64) int64 {
 	switch {
 	case exptime == 0:
@@ -26,18 +24,16 @@ func Deadline(exptime, now int64) int64 {
 	}
 }
 
-// None reports whether c is the Change of a decision that changes nothing. Any
-// other names a key.
+// None reports whether c changes nothing. Any other Change names a key.
 func (c *Change) None() bool { return c.Key.Text == nil && c.Key.Hash == KeyHash{} }
 
-// Stamped completes r once c, which was decided together with it and is not
-// None, has its version: the item a reply describes then shows its unique.
+// Stamped completes r with the version of c, which was decided together with it and is not
+// None: the response then has the new cas value.
 func (r *Result) Stamped(c *Change) {
 	r.Item.Version, r.Item.Stored, r.Item.CAS = c.Item.Version, c.Item.Stored, c.Item.CAS
 }
 
-// NeedsValue reports whether [Op.Decide] needs the item's Value, and not only
-// what an index knows.
+// NeedsValue reports whether [Op.Decide] needs the item's Value, and not only its index entry.
 func (op *Op) NeedsValue() bool {
 	switch op.Verb {
 	case Append, Prepend, Incr, Decr:
@@ -46,39 +42,40 @@ func (op *Op) NeedsValue() bool {
 	return op.Mode.Has(WantValue)
 }
 
-// Blind reports whether [Op.Decide] decides the same whatever the item is. Its
-// Change then has [AnyVersion] as Prior, and nobody needs to look the item up.
+// Blind reports whether the decision does not depend on the item. The Change then has
+// [AnyVersion] as Prior, and the item need not be read.
 func (op *Op) Blind() bool { return op.Verb == Set && !op.Mode.Has(IfCAS) }
 
-// Decide says what op does to its key, and what the client is told, given the
-// item cur at the moment now (unix milliseconds). It is a pure function: it
-// modifies nothing it is given but buf, and reads no clock.
+// Decide returns what op changes at its key, and the result for the client, given the item cur
+// at the time now (Unix milliseconds). It is a pure function: it modifies none of its arguments
+// except buf, and reads no clock.
 //
-// cur is the item as indexed, with its Value if op.NeedsValue. An expired item,
-// a tombstone and the zero Item all count as absent. cur may be nil if op.Blind.
+// cur is the item as indexed, with its Value if op.NeedsValue. An expired item, a tombstone and
+// the zero Item all count as absent. cur may be nil if op.Blind.
 //
-// The Change is None if nothing changes: a hit, a miss, a refusal. Otherwise it
-// is still to be stamped, and its Item has new bytes exactly if Stored is 0; if
-// not, Value is nil and the bytes stay what they are. A Value may be op's, so it
-// is valid as long as op is, or be in buf: a value that must be built (a
-// counter's digits, an append) is put there if its capacity suffices, else into
-// memory of its own. buf must not overlap cur.Value.
+// The Change is None if nothing changes: a hit, a miss, a failed condition. Otherwise it must
+// be stamped, and its Item has new bytes exactly if Stored is 0; if not, Value is nil and the
+// bytes do not change. The Value may be that of op, and is then valid as long as op is. If a
+// value must be built (the digits of a counter, an append), it is in buf if its capacity
+// suffices, else in new memory. buf must not overlap cur.Value.
 //
-// The Result describes the item as it is after the Change, which
-// [Result.Stamped] completes. Only a Get with WantValue has a Value, never nil,
-// which is cur's; it has none if IfMatch holds. Decide knows no size limit:
-// whoever has one compares it with Change.Item.Size.
+// The Result describes the item after the Change; [Result.Stamped] completes it. Only a Get
+// with WantValue has a Value, that of cur, which is never nil; it has none if IfMatch holds.
+// Decide does not check a size limit: the caller compares Change.Item.Size.
 //
-// Decide panics on Flush, which is not about one key: engines carry it out
-// themselves.
+// Decide panics on Flush, which does not concern a single key: engines execute it themselves.
 func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
-	var item *Item // cur as far as it counts; nil is absent
-	if !op.Blind() && cur.Live(now) {
+	var item *Item // cur, or nil if it counts as absent
+	if !op.Blind() && (cur.Live(now) || op.Fills() && cur.Claim()) {
 		item = cur
 	}
 	changes := false
 	switch op.Verb {
 	case Get:
+		if item == nil && op.Claims() && cur.Claim() {
+			r = Result{Status: Hit, Item: *cur, Absent: true} // one claim serves all callers
+			break
+		}
 		changes = op.get(item, now, &c.Item, &r)
 	case Set, Add, Replace:
 		changes = op.store(item, now, &c.Item, &r)
@@ -86,6 +83,9 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 		changes = op.extend(item, now, buf, &c.Item, &r)
 	case Delete:
 		changes = op.remove(item, now, &c.Item, &r)
+		if item == nil && cur.Claim() {
+			c.Item, changes = Item{Deleted: true}, true // the item for which the claim was made must not be stored
+		}
 	case Incr, Decr:
 		changes = op.count(item, now, buf, &c.Item, &r)
 	case Touch:
@@ -93,12 +93,12 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 			r.Status = NotFound
 			break
 		}
-		c.Item = item.unread()
+		c.Item = item.metadata()
 		c.Item.Expires = Deadline(op.Exptime, now)
 		r.Status = Touched
 		changes = true
 	default:
-		panic("attune: Decide: not a verb about one key: " + strconv.Itoa(int(op.Verb)))
+		panic("attune: Decide: not a verb for a single key: " + strconv.Itoa(int(op.Verb)))
 	}
 	if !changes {
 		return c, r
@@ -108,18 +108,18 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 	case op.Blind():
 		c.Prior = AnyVersion
 	case !cur.Deleted:
-		c.Prior = cur.Version // also of one that expired, which is replaced
+		c.Prior = cur.Version // also of an expired item, which is replaced
 	}
-	if op.Verb != Get { // what a read shows is partly from before
+	if op.Verb != Get { // the result of a read is partly from before
 		r.Item = c.Item
 		r.Item.Value = nil
 	}
 	return c, r
 }
 
-// unread is the item as a Change has it that moves no bytes: without them, and
-// without what one replica alone remembers.
-func (it *Item) unread() Item {
+// metadata returns the item for a Change that writes no bytes: without Value, and without the
+// fields that are local to one replica.
+func (it *Item) metadata() Item {
 	kept := *it
 	kept.Value = nil
 	kept.Version = 0
@@ -127,21 +127,20 @@ func (it *Item) unread() Item {
 	return kept
 }
 
-// chosen is the unique an item gets when it gets a new one: 0, the version, if
-// the client did not choose it.
-func (op *Op) chosen() uint64 {
+// newCAS returns the CAS for an item that gets a new one: 0, which stands for the version,
+// unless the client set it.
+func (op *Op) newCAS() uint64 {
 	if op.Mode.Has(ChooseCAS) {
 		return op.CAS
 	}
 	return 0
 }
 
-// differs reports whether IfCAS refuses to go on from item.
-func (op *Op) differs(item *Item) bool { return op.Mode.Has(IfCAS) && op.Compare != item.CAS }
+// casDiffers reports whether the condition IfCAS fails for item.
+func (op *Op) casDiffers(item *Item) bool { return op.Mode.Has(IfCAS) && op.Compare != item.CAS }
 
-// get decides get, gat and mg. A new exptime and a lease are no new value, so
-// the item keeps its unique, even from a client that chose one: that is for an
-// item the read creates.
+// get decides get, gat and mg. A new exptime or a lease is no new value, so the item keeps its
+// CAS, even if the client set one: that is for an item which the read creates.
 func (op *Op) get(item *Item, now int64, to *Item, r *Result) (changes bool) {
 	switch {
 	case item != nil:
@@ -153,16 +152,16 @@ func (op *Op) get(item *Item, now int64, to *Item, r *Result) (changes bool) {
 		}
 		if op.Mode.Has(Lease) {
 			r.Stale, r.Taken = item.Stale, item.Leased
-			if !item.Leased && (item.Stale || op.ages(item, now)) {
+			if !item.Leased && (item.Stale || op.recacheDue(item, now)) {
 				r.Won, r.Item.Leased = true, true
 				changes = true
 			}
 		}
 		if changes {
-			*to = r.Item.unread()
+			*to = r.Item.metadata()
 		}
 	case op.Mode.Has(Vivify):
-		*to = Item{Value: []byte{}, Expires: Deadline(op.VivifyTTL, now), CAS: op.chosen(), Leased: true}
+		*to = Item{Value: []byte{}, Expires: Deadline(op.VivifyTTL, now), CAS: op.newCAS(), Leased: true}
 		r.Item = *to
 		r.Item.Accessed = now / 1000
 		r.Absent, r.Won = true, true
@@ -181,17 +180,16 @@ func (op *Op) get(item *Item, now int64, to *Item, r *Result) (changes bool) {
 	return changes
 }
 
-// ages reports whether item has less than RecacheTTL left. As in memcached,
-// whose clock ticks in seconds, one stored with n seconds to live does not have
-// less than n at once: the time left is rounded up, as it is for flag t. It is
-// the time left before the read itself prolongs it, or R could not be used
-// together with T.
-func (op *Op) ages(item *Item, now int64) bool {
+// recacheDue reports whether item has less than RecacheTTL left. The remaining time is rounded up, as
+// for flag t: in memcached, whose clock has a resolution of seconds, an item that was just
+// stored with n seconds to live does not have less than n. It is the time before the read
+// itself extends it, or R could not be combined with T.
+func (op *Op) recacheDue(item *Item, now int64) bool {
 	return op.Mode.Has(Recache) && item.Expires != 0 && item.Expires <= Deadline(op.RecacheTTL, now)-1000
 }
 
-// store decides set, cas, add, replace and ms without append. Whatever it
-// stores is fresh: neither stale nor leased.
+// store decides set, cas, add, replace and ms without append. The stored item is neither stale
+// nor leased.
 func (op *Op) store(item *Item, now int64, to *Item, r *Result) bool {
 	expires, stale, leased := Deadline(op.Exptime, now), false, false
 	switch {
@@ -207,9 +205,9 @@ func (op *Op) store(item *Item, now int64, to *Item, r *Result) bool {
 			return false
 		case op.Compare == item.CAS:
 		case op.Mode.Has(Invalidate) && op.Compare != 0 && op.Compare < item.CAS:
-			// Made from an older value than the one that was invalidated, so it is
-			// better than what is there and still not good: who holds the lease
-			// keeps it, and the time the stale item has to live is not prolonged.
+			// The value was computed from an older one than the invalidated value. So it is
+			// better than the current one but still stale: the lease stays with its holder, and
+			// the remaining time of the stale item is not extended.
 			expires, stale, leased = item.Expires, true, item.Leased
 		default:
 			r.Status = Exists
@@ -221,7 +219,7 @@ func (op *Op) store(item *Item, now int64, to *Item, r *Result) bool {
 	}
 	*to = Item{
 		Value: op.Value, Size: len(op.Value), Flags: op.Flags, Expires: expires,
-		CAS: op.chosen(), Stale: stale, Leased: leased,
+		CAS: op.newCAS(), Stale: stale, Leased: leased,
 	}
 	r.Status = Stored
 	return true
@@ -235,7 +233,7 @@ func (op *Op) extend(item *Item, now int64, buf []byte, to *Item, r *Result) boo
 		return false
 	case item == nil:
 		*to = Item{Value: op.Value, Flags: op.Flags, Expires: Deadline(op.VivifyTTL, now)}
-	case op.Compare != 0 && op.differs(item):
+	case op.Compare != 0 && op.casDiffers(item):
 		r.Status = Exists
 		return false
 	default:
@@ -247,7 +245,7 @@ func (op *Op) extend(item *Item, now int64, buf []byte, to *Item, r *Result) boo
 		*to = Item{Value: append(value, tail...), Flags: item.Flags, Expires: item.Expires}
 	}
 	to.Size = len(to.Value)
-	to.CAS = op.chosen()
+	to.CAS = op.newCAS()
 	r.Status = Stored
 	return true
 }
@@ -258,7 +256,7 @@ func (op *Op) remove(item *Item, now int64, to *Item, r *Result) bool {
 	case item == nil:
 		r.Status = NotFound
 		return false
-	case op.differs(item):
+	case op.casDiffers(item):
 		r.Status = Exists
 		return false
 	}
@@ -267,10 +265,9 @@ func (op *Op) remove(item *Item, now int64, to *Item, r *Result) bool {
 		*to = Item{Deleted: true}
 		return true
 	}
-	*to = item.unread()
+	*to = item.metadata()
 	if op.Mode.Has(Clear) {
-		// The item is a new one but for its unique, so it has no exptime unless
-		// the client gives one.
+		// The item is new except for its CAS, so it has no exptime unless the client sets one.
 		*to = Item{Value: []byte{}, Flags: op.Flags, CAS: item.CAS}
 	}
 	if op.Mode.Has(Invalidate) {
@@ -298,9 +295,9 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 	default:
 		n, ok := decimal(item.Value)
 		switch {
-		// In memcached's order: an empty value is no number whatever its unique
-		// is, one that must be read to be refused is compared first.
-		case len(item.Value) > 0 && op.Compare != 0 && op.differs(item):
+		// The order of memcached: an empty value is no number whatever its CAS is, and any
+		// other value is parsed only after its CAS was compared.
+		case len(item.Value) > 0 && op.Compare != 0 && op.casDiffers(item):
 			r.Status = Exists
 			return false
 		case !ok:
@@ -311,20 +308,20 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 		default:
 			n -= min(n, op.Delta)
 		}
-		*to = item.unread()
+		*to = item.metadata()
 		to.Stored = 0
 		if op.Mode.Has(Retime) {
 			to.Expires = Deadline(op.Exptime, now)
 		}
 		r.Number, r.Before = n, item.Expires
 	}
-	to.CAS = op.chosen()
+	to.CAS = op.newCAS()
 
 	var digits [20]byte // of the largest number
 	number := strconv.AppendUint(digits[:0], r.Number, 10)
 	if len(number) > to.Size {
-		// One that outgrows its value becomes a new item in memcached, and that
-		// is fresh; a shorter one is written over the old, which is not.
+		// In memcached, a number that is longer than the old value becomes a new item, which is
+		// neither stale nor leased; a shorter one overwrites the old value, and the flags stay.
 		to.Size = len(number)
 		to.Stale, to.Leased = false, false
 	}
@@ -337,8 +334,8 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 	return true
 }
 
-// room returns an empty slice with capacity for n bytes, in buf if it has it. It
-// is never nil: an empty value is still one.
+// room returns an empty slice with capacity for n bytes, in buf if that suffices. It is never
+// nil, as an empty value is a value.
 func room(buf []byte, n int) []byte {
 	if buf == nil || n > cap(buf) {
 		return make([]byte, 0, n)
@@ -346,9 +343,9 @@ func room(buf []byte, n int) []byte {
 	return buf[:0]
 }
 
-// decimal reads a counter the way C's strtoull and memcached's check after it
-// do: blanks, a sign, digits; then the end, or a blank or NUL and anything. A
-// negative number is accepted where it wraps to less than 2^63.
+// decimal parses a counter like C's strtoull and memcached's check after it: blanks, a sign,
+// digits, and then the end, or a blank or NUL and anything. A negative number is accepted if it
+// wraps to less than 2^63.
 func decimal(v []byte) (n uint64, ok bool) {
 	i := 0
 	for i < len(v) && blank(v[i]) {

@@ -12,9 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a memcached of few words: protocol.txt, sentence by sentence, over a
-// map. It shares no code with Decide and knows no versions: it is told the
-// unique a change gets.
+// model is a minimal memcached: protocol.txt, sentence by sentence, over a map. It shares no
+// code with Decide and has no versions: the test passes the CAS of each change.
 type model struct {
 	now   int64 // unix milliseconds
 	items map[string]modelItem
@@ -26,15 +25,15 @@ type modelItem struct {
 	dies  int64 // unix milliseconds, 0 never
 	cas   uint64
 	stale bool // X
-	token bool // somebody was sent W
+	token bool // a client has received W
 }
 
-// modelReply is what a client can tell from a reply.
+// modelReply is what a client learns from a response.
 type modelReply struct {
 	status  Status
 	item    modelItem // as after the command
-	value   bool      // the reply has the value
-	was     int64     // when the item was to die before the command
+	value   bool      // the response has the value
+	was     int64     // the expiry before the command
 	number  uint64
 	created bool
 	w, x, z bool
@@ -83,7 +82,7 @@ func modelParse(value string) (uint64, bool) {
 	return n.Uint64(), true
 }
 
-// do executes op; unique is what a change without E gets.
+// do executes op; unique is the CAS of a change without E.
 func (m *model) do(op *Op, unique uint64) modelReply {
 	key := string(op.Key.Text)
 	it, found := m.find(key)
@@ -180,7 +179,7 @@ func (m *model) get(op *Op, it modelItem, found bool, unique uint64) (r modelRep
 				r.w = true
 			}
 			if !it.token && has(Recache) && it.dies != 0 {
-				// In whole seconds, as t would show them.
+				// In whole seconds, as t returns them.
 				left := (it.dies - m.now + 999) / 1000
 				limit := op.RecacheTTL
 				if limit > 2592000 {
@@ -292,22 +291,21 @@ func (m *model) count(op *Op, it modelItem, found bool, unique uint64) (r modelR
 	return r
 }
 
-// shelf is what a replica and its store are to Decide: items by key, expired
-// ones and tombstones included, and the bytes of the version named by Stored.
+// shelf is a replica with its backend, for Decide: items by key, expired ones and tombstones
+// included, and the bytes of the version Stored.
 type shelf struct {
 	items map[string]Item
 	last  Version
 }
 
-// cur is a copy whose bytes are its own, so that a test sees them modified.
+// cur returns a deep copy, so that a test detects modified bytes.
 func (s *shelf) cur(key string) Item {
 	it := s.items[key]
 	it.Value = bytes.Clone(it.Value)
 	return it
 }
 
-// apply does what every replica does with a stamped change, and says why it
-// should not have had to.
+// apply applies a stamped change as every replica does, and returns what is wrong with it.
 func (s *shelf) apply(c *Change) error {
 	key := string(c.Key.Text)
 	cur := s.items[key]
@@ -342,8 +340,8 @@ func (s *shelf) apply(c *Change) error {
 
 var modelKeys = []string{"a", "b", "c"}
 
-// drawOp makes any op that a dialect could, and some that none does. No unique in
-// it is one that is still to be issued: nobody can know that.
+// drawOp draws any op that a dialect can produce, and some that none does. Its CAS values were
+// all issued before: clients cannot know later ones.
 func drawOp(t *rapid.T, now int64, uniques []uint64) *Op {
 	seconds := rapid.OneOf(
 		rapid.Int64Range(0, 40),
@@ -369,20 +367,20 @@ func drawOp(t *rapid.T, now int64, uniques []uint64) *Op {
 		Delta:      rapid.SampledFrom([]uint64{0, 1, 5, 95, 1<<64 - 1}).Draw(t, "delta"),
 		Initial:    rapid.SampledFrom([]uint64{0, 8, 1<<64 - 1}).Draw(t, "initial"),
 	}
-	if rapid.Bool().Draw(t, "plain") { // half of them as classic commands are
+	if rapid.Bool().Draw(t, "plain") { // half of them like classic commands
 		op.Mode &= WantValue | IfCAS
 	}
 	return op
 }
 
-// cloneOp is op with memory of its own.
+// cloneOp returns a deep copy of op.
 func cloneOp(op *Op) *Op {
 	o := *op
 	o.Key.Text, o.Value = bytes.Clone(op.Key.Text), bytes.Clone(op.Value)
 	return &o
 }
 
-// described turns a Result and the item it left into what the model says.
+// described converts a Result and the item after it into a modelReply.
 func described(res *Result) modelReply {
 	r := modelReply{
 		status: res.Status, was: res.Before, number: res.Number, created: res.Absent,
@@ -401,8 +399,8 @@ func modelled(it *Item) modelItem {
 	}
 }
 
-// TestDecideIsTheModel runs random commands on few keys while the clock moves,
-// and asks after each whether client and store have what the model has.
+// TestDecideIsTheModel runs random commands on few keys while time passes, and checks after
+// each that client and backend have the same as the model.
 func TestDecideIsTheModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{now: 1_790_000_000_123, items: map[string]modelItem{}}
@@ -417,6 +415,9 @@ func TestDecideIsTheModel(t *testing.T) {
 			}
 			op := drawOp(t, m.now, uniques)
 			s.last += Version(rapid.IntRange(1, 3).Draw(t, "tick"))
+			if op.Claims() || op.Fills() {
+				continue // no client can send these: see TestDecideFill
+			}
 			c, res := decidePurely(t, op, s, m.now)
 			before := s.items[string(op.Key.Text)]
 			if !c.None() {
@@ -431,7 +432,7 @@ func TestDecideIsTheModel(t *testing.T) {
 			}
 			want := m.do(op, uint64(s.last))
 			got := described(&res)
-			if !got.value { // the model's item has it all the same
+			if !got.value { // the model's item has it anyway
 				want.item.value = ""
 			}
 			if got != want {
@@ -454,7 +455,7 @@ func TestDecideIsTheModel(t *testing.T) {
 	})
 }
 
-// decidePurely is Decide, called in every way that must make no difference.
+// decidePurely calls Decide in several ways that must give the same result.
 func decidePurely(t *rapid.T, op *Op, s *shelf, now int64) (Change, Result) {
 	key := string(op.Key.Text)
 	cur := s.cur(key)
@@ -466,7 +467,7 @@ func decidePurely(t *rapid.T, op *Op, s *shelf, now int64) (Change, Result) {
 		}
 	}
 	if !reflect.DeepEqual(op, asked) || !reflect.DeepEqual(cur, given) {
-		t.Fatalf("Decide modified what it was given: %+v %+v", op, cur)
+		t.Fatalf("Decide modified its arguments: %+v %+v", op, cur)
 	}
 	c2, res2 := op.Decide(&cur, now, nil)
 	same("a second time", c2, res2)
@@ -488,8 +489,8 @@ func decidePurely(t *rapid.T, op *Op, s *shelf, now int64) (Change, Result) {
 	} else if c.Prior == AnyVersion {
 		t.Fatalf("%+v is not blind, its change is", op)
 	}
-	if !cur.Live(now) {
-		// Absent is absent, whatever is left of the item; only Prior tells.
+	if !cur.Live(now) && !cur.Claim() {
+		// An absent item is equal to an expired one or a tombstone, except for Prior.
 		c2, res2 = op.Decide(&Item{}, now, nil)
 		c2.Prior = c.Prior
 		same("without any trace", c2, res2)

@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// stories are conversations with a memcached: a command, with its data block
-// after "=", and the reply, with a value in quotes. "wait" lets seconds pass.
-// One marked "new" uses what memcached has learnt since 1.6.18.
+// stories are transcripts of conversations with memcached: a command, with its data block after
+// "=", and the response, with a value in quotes. "wait" lets seconds pass. Those marked "new"
+// use features added since 1.6.18.
 const stories = `
 ## storage
 replace k 0 0 1 = a            -> NOT_STORED
@@ -238,7 +238,7 @@ mg j N5 h l                    -> HD h0 l0 W
 
 type story struct {
 	name  string
-	lines [][2]string // command and reply
+	lines [][2]string // command and response
 }
 
 func tellStories(t *testing.T) (all []story) {
@@ -257,8 +257,8 @@ func tellStories(t *testing.T) (all []story) {
 	return all
 }
 
-// TestDecideTellsTheStories: Decide answers as the stories say.
-func TestDecideTellsTheStories(t *testing.T) {
+// TestDecideStories: Decide responds as in the stories.
+func TestDecideStories(t *testing.T) {
 	for _, s := range tellStories(t) {
 		t.Run(s.name, func(t *testing.T) {
 			d := &decider{now: 1_790_000_000_000, shelf: shelf{items: map[string]Item{}, last: 1000}}
@@ -271,9 +271,9 @@ func TestDecideTellsTheStories(t *testing.T) {
 	}
 }
 
-// TestMemcachedTellsTheStories: so does memcached, if one is installed. What its
-// release is too old for is left out, and so is what takes time.
-func TestMemcachedTellsTheStories(t *testing.T) {
+// TestMemcachedStories: so does memcached, if it is installed. Stories that its release
+// does not support are skipped, and so are those that take time.
+func TestMemcachedStories(t *testing.T) {
 	m := startMemcached(t)
 	old := strings.HasPrefix(m.tell(t, "ms probe 1 E1 = a"), "CLIENT_ERROR")
 	told := 0
@@ -287,9 +287,14 @@ func TestMemcachedTellsTheStories(t *testing.T) {
 		}
 		told++
 		t.Run(s.name, func(t *testing.T) {
-			// Its clock may tick in the middle of a story, but not of three.
+			// The clock of memcached may tick during a story, and while its maintenance thread
+			// uses an item, a number that becomes shorter is not padded.
 			wrong := ""
-			for try := 0; try == 0 || wrong != "" && try < 3; try++ {
+			for try := range 20 {
+				if try > 0 && wrong == "" {
+					break
+				}
+				time.Sleep(time.Duration(try) * 20 * time.Millisecond)
 				wrong = ""
 				for _, key := range []string{"k", "n", "x"} {
 					m.tell(t, "md "+key)
@@ -310,7 +315,7 @@ func TestMemcachedTellsTheStories(t *testing.T) {
 	}
 }
 
-// command is a line of a story: its words, and the data block if it has one.
+// command is a command of a story: its words, and its data block if it has one.
 type command struct {
 	words []string
 	block string
@@ -330,7 +335,7 @@ func readCommand(t *testing.T, line string) (c command) {
 	return command{strings.Fields(head), block, data}
 }
 
-// memcached is a real one that runs for the test.
+// memcached is a real memcached, running for the test.
 type memcached struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -370,7 +375,7 @@ func (m *memcached) tell(t *testing.T, line string) string {
 	return reply
 }
 
-// decider answers like a memcached by Decide alone.
+// decider is a minimal server on top of Decide.
 type decider struct {
 	now int64
 	shelf
@@ -395,7 +400,7 @@ func (d *decider) tell(t *testing.T, line string) string {
 		}
 		res.Stamped(&change)
 	}
-	if it, ok := d.items[key]; ok { // what a replica notes of use
+	if it, ok := d.items[key]; ok { // as a replica records uses
 		it.Fetched = op.Verb == Get || it.Fetched && change.Item.Stored != change.Item.Version
 		it.Accessed = d.now / 1000
 		d.items[key] = it
@@ -418,7 +423,7 @@ func (d *decider) tell(t *testing.T, line string) string {
 
 const nonNumeric = "CLIENT_ERROR cannot increment or decrement non-numeric value"
 
-// meta is the reply to a meta command, for as much as the stories use.
+// meta returns the response to a meta command, as far as the stories need it.
 func (d *decider) meta(name string, flags []string, op *Op, res *Result) string {
 	if res.Status == NonNumeric {
 		return nonNumeric
@@ -438,7 +443,7 @@ func (d *decider) meta(name string, flags []string, op *Op, res *Result) string 
 	expires := res.Before
 	for _, f := range flags {
 		switch f[0] {
-		case 'T', 'N': // the stories write t after it
+		case 'T', 'N': // in the stories t follows it
 			expires = it.Expires
 		}
 	}
@@ -472,7 +477,7 @@ func (d *decider) meta(name string, flags []string, op *Op, res *Result) string 
 	return reply + value
 }
 
-// toOp reads a command of the stories, and returns a meta command's flags.
+// toOp parses a command of the stories, and returns the flags of a meta command.
 func toOp(t *testing.T, line string, c command) (op *Op, flags []string) {
 	number := func(s string) int64 {
 		n, err := strconv.ParseInt(s, 10, 64)

@@ -25,7 +25,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// TestDecidePrior: a change names the version it was decided on.
+// TestDecidePrior: a change has the version on which it was decided.
 func TestDecidePrior(t *testing.T) {
 	const now = 1000
 	for name, c := range map[string]struct {
@@ -47,8 +47,8 @@ func TestDecidePrior(t *testing.T) {
 	}
 }
 
-// TestDecideBefore: a result tells the exptime of before, too, because meta's t
-// may be written on either side of the flag that changes it.
+// TestDecideBefore: a result also has the previous expiry, because meta's t may be on either
+// side of the flag that changes it.
 func TestDecideBefore(t *testing.T) {
 	const now = 1000
 	cur := Item{Version: 7, Stored: 7, CAS: 7, Value: []byte("1"), Size: 1, Expires: 5000}
@@ -69,7 +69,7 @@ func TestDecideBefore(t *testing.T) {
 	}
 }
 
-// TestDecideNeverShowsNil: nil is a value nobody asked for, not an empty one.
+// TestDecideNeverShowsNil: nil means that no value was requested, not an empty one.
 func TestDecideNeverShowsNil(t *testing.T) {
 	op := Op{Verb: Get, Mode: WantValue}
 	if _, res := op.Decide(&Item{Version: 7}, 0, nil); res.Status != Hit || res.Item.Value == nil {
@@ -81,8 +81,8 @@ func TestDecideNeverShowsNil(t *testing.T) {
 	}
 }
 
-// TestDecideBuildsInBuffer: a value that must be built is built where the caller
-// says if there is room, and the item's own bytes stay as they are.
+// TestDecideBuildsInBuffer: a new value is built in the caller's buffer if that is large
+// enough, and the bytes of the item do not change.
 func TestDecideBuildsInBuffer(t *testing.T) {
 	value := append(make([]byte, 0, 64), "10"...)
 	cur := Item{Version: 7, Stored: 7, Value: value, Size: 2}
@@ -113,7 +113,7 @@ func TestDecideRefusesFlush(t *testing.T) {
 	(&Op{Verb: Flush}).Decide(&Item{}, 0, nil)
 }
 
-// benchmarked are the decisions a busy node makes. None may allocate.
+// benchmarked are frequent decisions. None may allocate.
 var benchmarked = []struct {
 	name string
 	op   Op
@@ -155,5 +155,56 @@ func BenchmarkDecide(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// TestDecideFill: an item from elsewhere is stored only if the key was not written since its
+// claim, and clients cannot see a claim.
+func TestDecideFill(t *testing.T) {
+	const now = 1_790_000_000_000
+	key := Key{Text: []byte("k")}
+	var cur Item
+	version := Version(100)
+	do := func(op Op) Result {
+		t.Helper()
+		op.Key = key
+		c, res := op.Decide(&cur, now, nil)
+		if !c.None() {
+			version++
+			c.Stamp(version)
+			res.Stamped(&c)
+			cur = c.Item
+		}
+		return res
+	}
+	claim := Op{Verb: Get, Mode: Vivify, VivifyTTL: -1}
+	fill := func(unique uint64) Op {
+		return Op{Verb: Set, Mode: IfCAS | Vivify, Compare: unique, Value: []byte("old")}
+	}
+	for name, between := range map[string]struct {
+		op   Op
+		want Status // of the fill
+	}{
+		"nothing":       {Op{Verb: Get}, Stored},
+		"another claim": {claim, Stored},
+		"a delete":      {Op{Verb: Delete}, NotFound},
+		"a set":         {Op{Verb: Set, Value: []byte("new")}, Exists},
+		"an add":        {Op{Verb: Add, Value: []byte("new")}, Exists},
+	} {
+		cur = Item{}
+		claimed := do(claim)
+		if !claimed.Absent || cur.Live(now) || !cur.Claim() {
+			t.Fatalf("claimed: %+v, the item is %+v", claimed, cur)
+		}
+		if res := do(between.op); res.Status == Hit && !res.Absent || res.Status == Deleted {
+			t.Errorf("%s: it found the claim: %+v", name, res)
+		}
+		if res := do(fill(claimed.Item.CAS)); res.Status != between.want {
+			t.Errorf("%s: the fill came to %v, want %v", name, res.Status, between.want)
+		}
+	}
+	cur = Item{}
+	if res := do(fill(0)); res.Status != NotFound {
+		t.Errorf("without a claim: %v", res.Status)
 	}
 }

@@ -1,22 +1,21 @@
-// Package attune holds the words every other package shares: what a client
-// asked ([Op]), what replicas do about it ([Change]), what the client is told
-// ([Result]), and the [Item] and [Version] all three speak of.
+// Package attune has the central types: what a client requests ([Op]), what replicas apply
+// ([Change]), what the client receives ([Result]), and the [Item] and [Version] that all three
+// refer to.
 //
-// Two ideas keep the system small. A consistency level is two answers: when
-// may a write be acknowledged, and what must a replica have reached before it
-// answers a read. And an operation is decided once, by [Op.Decide], into a
-// Change that names the version it was decided on; replicas compare versions
-// and never decide again. So the log and gossip carry the same Change into the
-// same replica, and every memcache verb is one pure function.
+// A consistency level answers two questions: when may a write be acknowledged, and what must a
+// replica have applied before it serves a read. And an operation is decided once, by [Op.Decide],
+// into a Change that names the version it was decided on; replicas compare versions and never
+// decide again. So the log and gossip carry the same Change to the same replica, and every memcache
+// command is one pure function.
 //
-// A command travels top to bottom, once:
+// A command passes these packages:
 //
 //	controller   reads the socket, calls protocol to make an Op of the bytes
 //	consistency  Engine.Write decides the Op and orders the Change,
-//	             or Engine.Barrier says when a read may be answered here
+//	             or Engine.Barrier waits until a read may be served here
 //	replica      compares versions, keeps the index entry
 //	kvadapter    keeps the bytes
 //
-// This package imports only the standard library, starts nothing, and reads no
-// clock.
+// This package is pure: it has no state, starts no goroutine and reads no clock. [Trace], which does,
+// is only named here.
 package attune

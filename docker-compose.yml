@@ -11,6 +11,8 @@
 #                           after the other for a rolling upgrade
 #   PUBLISH=10.0.0.1        where the ports are, in place of 127.0.0.1
 #   MEMCACHED_IMAGE=...     another memcached, with a shell and nc, or bash
+#   BACKEND=valkey          values in Valkey instead; VALKEY_IMAGE=redis:7 is Redis:
+#                           docker-compose --profile valkey --profile attune up -d attune1 attune2 attune3
 #
 # A controller that restarts is filled by the others; when all stop, all is gone.
 # docker-compose.data.yml keeps log and state in volumes.
@@ -27,6 +29,14 @@ x-memcached: &memcached
     interval: 3s
     timeout: 2s
     retries: 3
+
+x-valkey: &valkey
+  profiles: ["valkey"]
+  image: ${VALKEY_IMAGE:-valkey/valkey:8}
+  # The port is memcached's, so that BACKEND alone says which of the two is used. Only containers
+  # of this file reach it, so it needs no password.
+  command: ["--port", "11211", "--protected-mode", "no", "--save", "", "--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"]
+  restart: unless-stopped
 
 x-attune: &attune
   profiles: ["attune"]
@@ -62,27 +72,31 @@ services:
     <<: *memcached
     ports: ["${PUBLISH:-127.0.0.1}:11203:11211"]
 
+  valkey1: *valkey
+  valkey2: *valkey
+  valkey3: *valkey
+
   attune1:
     <<: *attune
-    depends_on: [memcached1]
+    depends_on: ["${BACKEND:-memcached}1"]
     environment:
       <<: *cluster
       ATTUNE_NAME: attune1
-      ATTUNE_BACKEND: memcached://memcached1:11211
+      ATTUNE_BACKEND: ${BACKEND:-memcached}://${BACKEND:-memcached}1:11211
     ports: ["${PUBLISH:-127.0.0.1}:8000:8000", "${PUBLISH:-127.0.0.1}:9090:9090"]
   attune2:
     <<: *attune
-    depends_on: [memcached2]
+    depends_on: ["${BACKEND:-memcached}2"]
     environment:
       <<: *cluster
       ATTUNE_NAME: attune2
-      ATTUNE_BACKEND: memcached://memcached2:11211
+      ATTUNE_BACKEND: ${BACKEND:-memcached}://${BACKEND:-memcached}2:11211
     ports: ["${PUBLISH:-127.0.0.1}:8001:8000", "${PUBLISH:-127.0.0.1}:9091:9090"]
   attune3:
     <<: *attune
-    depends_on: [memcached3]
+    depends_on: ["${BACKEND:-memcached}3"]
     environment:
       <<: *cluster
       ATTUNE_NAME: attune3
-      ATTUNE_BACKEND: memcached://memcached3:11211
+      ATTUNE_BACKEND: ${BACKEND:-memcached}://${BACKEND:-memcached}3:11211
     ports: ["${PUBLISH:-127.0.0.1}:8002:8000", "${PUBLISH:-127.0.0.1}:9092:9090"]

@@ -18,8 +18,8 @@ var (
 	dropped = regexp.MustCompile(`[^\pL\pN _-]`)
 )
 
-// TestLinks follows every link to a file of this repository, and to a heading in it, from
-// all pages and from what is deployed.
+// TestLinks checks every link to a file of this repository, and to a heading in it, from all
+// pages and from deployed files.
 func TestLinks(t *testing.T) {
 	anchors := make(map[string]map[string]bool) // by page
 	found := 0
@@ -68,8 +68,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// anchorsOf returns the anchors that GitHub gives the headings of a page; nil if there is
-// no such file.
+// anchorsOf returns the anchors that GitHub generates for the headings of a page; nil if the
+// file does not exist.
 func anchorsOf(name string) map[string]bool {
 	raw, err := os.ReadFile(name)
 	if info, e := os.Stat(name); e == nil && info.IsDir() {
@@ -85,4 +85,31 @@ func anchorsOf(name string) map[string]bool {
 		there[m[2]] = true
 	}
 	return there
+}
+
+// TestFormatVersions compares the versions in docs/install.md, which matter for upgrades, with
+// the code.
+func TestFormatVersions(t *testing.T) {
+	page, err := os.ReadFile("docs/install.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ format, file, version string }{
+		{"peer protocol", "cluster/wire.go", `protoVersion = (\d+)`},
+		{"data directory, linearizable and sequential", "consistency/disk/identity.go", `Raft +Format = (\d+)`},
+		{"data directory, causal and eventual", "consistency/disk/identity.go", `Journal +Format = 0x8(\d)`},
+		{"files of `pebble://`", "kvadapter/pebble.go", `pebbleFiles = pebble\.Format(\w+)`},
+		{"snapshot", "internal/snapshot/snapshot.go", `firstLine = magic \+ "(\d+)`},
+	} {
+		raw, err := os.ReadFile(c.file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		version := regexp.MustCompile(c.version).FindSubmatch(raw)
+		if version == nil {
+			t.Errorf("%s has no %s", c.file, c.version)
+		} else if row := "\n| " + c.format + " | " + string(version[1]) + " | "; !strings.Contains(string(page), row) {
+			t.Errorf("docs/install.md has no row %q", row)
+		}
+	}
 }

@@ -16,61 +16,72 @@ import (
 
 const module = "github.com/attunekv/attune"
 
-// allowed says which packages of this module each package may import. It is the
-// tree of docs/design.md: imports go down only, and siblings never import each
-// other. A new line here is a decision about the design.
+// allowed is the set of packages of this module that each package may import. It is the tree of
+// docs/design.md: imports go down only, and siblings never import each other. A new line here
+// is a design decision.
 var allowed = map[string][]string{
-	"": {}, // the words: everything may import them, they import nothing
+	"":               {"internal/trace"}, // the central types: every package may import them
+	"internal/trace": {},
 
 	"protocol":            {""},
-	"kvadapter":           {"", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room"},
+	"kvadapter":           {"", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "internal/prefetch"},
-	"cluster":             {"internal/rawio"}, // it carries frames, and does not know what is in them
-	"consistency/gossip":  {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
-	"consistency/ordered": {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/repair", "consistency/disk", "consistency/ordered/raftlog"},
+	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch"},
+	"replica/writebehind": {"", "kvadapter"},
+	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
+	"consistency/gossip":  {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
+	"consistency/ordered": {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/raftlog"},
 	"consistency":         {"", "replica", "cluster", "consistency/disk", "consistency/repair", "consistency/gossip", "consistency/ordered"},
-	"controller":          {"", "protocol", "consistency", "replica", "kvadapter", "cluster", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+
+	"controller/admin": {"", "consistency", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 
 	"consistency/codec":           {""},
-	"consistency/repair":          {"", "kvadapter", "replica", "cluster"},
+	"consistency/forward":         {""},
+	"consistency/repair":          {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
+	"consistency/placement":       {},
 	"consistency/gossip/sketch":   {},
 	"consistency/disk":            {},
 	"consistency/disk/disktest":   {"consistency/disk"}, // for tests only
 	"consistency/gossip/journal":  {"consistency/disk"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
 
-	// The client side knows the server only by the wire.
+	// Clients share no code with the server.
 	"client":                  {},
 	"client/internal/memtest": {},
-	"client/admin":            {"internal/typed"},
+	"client/admin":            {"internal/typed", "internal/tlsfiles"},
 	"client/shell":            {"client", "client/admin", "internal/typed"},
 	"internal/bench":          {},
 	"internal/typed":          {},
 	"internal/prefetch":       {},
 	"internal/snapshot":       {},
+	"internal/reread":         {},
+	"internal/tlsfiles":       {"internal/reread", "internal/typed"},
+	"internal/users":          {"internal/reread", "internal/typed"},
 	"internal/otlp":           {""},
 	"internal/room":           {},
+	"internal/oldfleet":       {"kvadapter"},
 	"internal/rawio":          {},
 	"internal/history":        {},
 	"internal/history/broken": {"internal/history"},
 	"internal/testbed":        {},
 	"internal/verify":         {"internal/history", "internal/history/broken", "internal/testbed"},
 	"internal/attunetest":     {"internal/testbed"}, // for tests only
+	"internal/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "controller", "internal/bench", "internal/typed", "internal/snapshot", "internal/verify"},
-	// What people read to write their own: they import what those could.
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "controller", "internal/bench", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},
 	"docs/examples/session": {"client"},
 	"docs/examples/feed":    {"client"},
 }
 
-// standardOnly are the packages that import nothing from outside the module and
-// the standard library.
-var standardOnly = []string{"", "protocol", "client/internal/memtest", "internal/testbed", "internal/attunetest", "internal/snapshot", "internal/otlp"}
+// standardOnly are the packages that import only the standard library and packages of this
+// module.
+var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/testbed", "internal/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/release"}
 
-// TestImportsGoDownOnly reads every file that is not a test, for any platform.
+// TestImportsGoDownOnly checks every file that is not a test, for all platforms.
 func TestImportsGoDownOnly(t *testing.T) {
 	seen := make(map[string]bool)
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
@@ -113,7 +124,7 @@ func TestImportsGoDownOnly(t *testing.T) {
 	}
 }
 
-// refuse says why pkg may not import name, or "".
+// refuse returns why pkg may not import name, or "".
 func refuse(pkg, name string) string {
 	first, _, _ := strings.Cut(name, "/")
 	switch inside := strings.TrimPrefix(strings.TrimPrefix(name, module), "/"); {
@@ -133,7 +144,7 @@ func refuse(pkg, name string) string {
 	return ""
 }
 
-func TestRefuseTellsWhatIsAllowed(t *testing.T) {
+func TestRefuse(t *testing.T) {
 	for _, c := range []struct {
 		pkg, name string
 		ok        bool
@@ -144,7 +155,7 @@ func TestRefuseTellsWhatIsAllowed(t *testing.T) {
 		{"protocol", "bytes", true},
 		{"protocol", module + "/controller", false},            // up
 		{"protocol", module + "/kvadapter", false},             // a sibling
-		{"consistency/gossip", module + "/consistency", false}, // its interface, which it satisfies without
+		{"consistency/gossip", module + "/consistency", false}, // its interface, which it implements without the import
 		{"", module + "/protocol", false},
 		{"", "golang.org/x/sys/unix", false},
 		{"newcomer", module, false},
@@ -156,7 +167,7 @@ func TestRefuseTellsWhatIsAllowed(t *testing.T) {
 	}
 }
 
-// TestDesignPageDrawsThePackages keeps the tree of docs/design.md complete.
+// TestDesignPageDrawsThePackages checks that the tree in docs/design.md is complete.
 func TestDesignPageDrawsThePackages(t *testing.T) {
 	page, err := os.ReadFile("docs/design.md")
 	if err != nil {

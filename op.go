@@ -1,7 +1,7 @@
 package attune
 
-// Verb says what an Op does. Dialects differ in how they spell it, not in what
-// it means.
+// Verb is the kind of an Op. Dialects have different names for a verb, but the meaning is the
+// same.
 type Verb uint8
 
 const (
@@ -17,7 +17,7 @@ const (
 	Incr
 	Decr
 	Touch
-	// Flush kills every item written before Exptime comes (at once if 0).
+	// Flush removes all items written before Exptime (now if 0).
 	Flush
 )
 
@@ -25,46 +25,46 @@ const (
 type Mode uint16
 
 const (
-	// WantValue: a Get's result needs the value's bytes, not only its description.
+	// WantValue: the result of a Get needs the value, not only the metadata.
 	WantValue Mode = 1 << iota
-	// IfCAS: fail with Exists unless the item's cas unique is Compare. Set and
-	// Replace are cas then, and fail with NotFound if there is no item. Append,
-	// Prepend, Incr and Decr take a Compare of 0 for none. Add ignores it.
+	// IfCAS: fail with Exists unless the CAS of the item is Compare. Set and Replace then mean
+	// cas, and fail with NotFound if there is no item. For Append, Prepend, Incr and Decr a
+	// Compare of 0 means no condition. Add ignores it.
 	IfCAS
-	// ChooseCAS: the item's new cas unique, if it gets one, is CAS (meta flag E).
-	// A CAS of 0 chooses nothing.
+	// ChooseCAS: if the item gets a new CAS, it is Op.CAS (meta flag E), unless that is 0.
 	ChooseCAS
-	// Retime: set the item's exptime from Exptime (gat; meta flag T on mg, md, ma).
+	// Retime: set the expiry of the item from Exptime (gat; meta flag T on mg, md, ma).
 	Retime
-	// Vivify: on a miss create the item, with exptime VivifyTTL: empty for Get,
-	// with Value and Flags for Append and Prepend, Initial for Incr and Decr (meta
-	// flag N; binary incr with an exptime other than all ones).
+	// Vivify: on a miss create the item, with exptime VivifyTTL: empty for Get, with Value and
+	// Flags for Append and Prepend, Initial for Incr and Decr (meta flag N; binary incr with an
+	// exptime other than all ones). A Delete leaves a tombstone, if the level has them. For Set
+	// with IfCAS see [Op.Fills].
 	Vivify
-	// Lease: the read takes part in meta's anti-stampede protocol: the first to
-	// read a stale item, or one created by Vivify, or one with less than
-	// RecacheTTL seconds left, wins; the others learn that somebody did.
+	// Lease: the read takes part in meta's protocol against stampedes. The first client that
+	// reads a stale item, or one created by Vivify, or one with less than RecacheTTL seconds
+	// left, gets the lease; later ones learn that it is taken.
 	Lease
 	// Recache: with Lease, RecacheTTL is valid (meta flag R).
 	Recache
-	// Invalidate: md marks the item stale instead of deleting it; ms with a
-	// Compare lower than the item's cas unique stores, and stays stale (I).
+	// Invalidate: md marks the item as stale instead of deleting it; ms with a Compare lower
+	// than the CAS of the item stores, and the item stays stale (I).
 	Invalidate
-	// Clear: md keeps the item and its cas unique, with an empty value and what
-	// Flags and, with Retime, Exptime say (x).
+	// Clear: md keeps the item and its CAS, with an empty value, Flags and, with Retime,
+	// Exptime (x).
 	Clear
-	// NoBump: do not count the read as a use (mg without h, l, t: still counts;
-	// set only where the dialect says so).
+	// NoBump: do not count the read as a use. (mg without h, l and t counts as a use all the
+	// same.)
 	NoBump
-	// IfMatch is meta mg's C: a hit whose cas unique is Compare needs no value.
+	// IfMatch is meta mg's C: a hit whose CAS is Compare needs no value.
 	IfMatch
 )
 
-// Op is one thing a client asked of one key. Its slices belong to the caller
-// and must stay as they are until the Op's Result is read.
+// Op is one operation that a client requests for one key. Its slices belong to the caller and
+// must not change until the Result was read.
 type Op struct {
 	Verb       Verb
 	Mode       Mode
-	Flags      uint32 // the client's: Set, Add, Replace, Append with Vivify, Clear
+	Flags      uint32 // client flags: Set, Add, Replace, Append with Vivify, Clear
 	Key        Key
 	Value      []byte
 	Exptime    int64  // seconds as on the wire: see Deadline
@@ -78,3 +78,15 @@ type Op struct {
 
 // Has reports whether all bits of m are set.
 func (m Mode) Has(bits Mode) bool { return m&bits == bits }
+
+// Fills reports whether op stores an item that was written elsewhere, unless the key was
+// written here after a certain time: a Set with IfCAS and Vivify. Where all replicas apply
+// changes in one order, that time is marked by a claim, see [Op.Claims]: op stores nothing
+// unless the claim with CAS Compare still exists. Elsewhere Compare is the version that the
+// item gets, so that later writes win.
+func (op *Op) Fills() bool { return op.Verb == Set && op.Mode.Has(IfCAS|Vivify) }
+
+// Claims reports whether op creates a claim if there is no item: a Get with Vivify alone and a
+// negative VivifyTTL. A claim is an empty item that has expired, so it is invisible to clients.
+// One claim serves all callers. Any write to the key removes it, and so does a Delete.
+func (op *Op) Claims() bool { return op.Verb == Get && op.Mode == Vivify && op.VivifyTTL < 0 }

@@ -1,17 +1,23 @@
 #!/usr/bin/env bash
-# Builds attune and starts a cluster of controllers on this machine. It returns
-# when they serve; ./stop.sh stops them.
+# Builds attune, unless this version of it is installed, and starts a cluster of
+# controllers on this machine. It returns when they serve; ./stop.sh stops them. If
+# some of them run already, it starts those that are missing.
 #
 #   ./startup.sh                        three controllers, linearizable, on ports 8000-8002
 #   CONSISTENCY=sequential ./startup.sh another level: linearizable, sequential, causal,
 #                                       or eventual
 #   NODES=5 ./startup.sh                another number of controllers
+#   SHARDS=16 REPLICAS=2 NODES=6 ./startup.sh  the keys in 16 parts, each on two of them
 #   BACKEND=memcached ./startup.sh      values in memcached, on 127.0.0.1:11201 and up:
 #                                       one each, by docker-compose if Docker runs,
 #                                       else from local binaries
+#   BACKEND=valkey ./startup.sh         values in Valkey or Redis, on 127.0.0.1:6401 and up,
+#                                       from a local binary: one each
 #   BACKEND=pebble DATA=data ./startup.sh  values, log and state in data/n1, ...
 #   DATA=data ./startup.sh              log and state in data/n1, data/n2, ...: the
 #                                       cluster comes back with what it had
+#   TLS=1 ./startup.sh                  encrypted between the controllers, and the page also by
+#                                       https; the certificates are in run/certs
 #   HOST=.. PORT=.. PEER=.. GOSSIP=.. ADMIN=..  where the first controller listens;
 #                                       the others count up (127.0.0.1, 8000, 7400,
 #                                       7946, 9090)
@@ -24,10 +30,14 @@ mkdir -p $run
 
 say() { echo "startup.sh: $*" >&2; }
 
-# A start that fails leaves nothing running.
+before="" # the controllers that run already
+started="" # what this start has added
+
+# A start that fails leaves nothing running but what ran before.
 fail() {
 	say "$*"
-	./stop.sh >/dev/null
+	# shellcheck disable=SC2086 # names have no blanks
+	if [ -z "$before" ]; then ./stop.sh >/dev/null; elif [ -n "$started" ]; then ./stop.sh $started >/dev/null; fi
 	exit 1
 }
 
@@ -56,7 +66,16 @@ start() {
 	shift
 	nohup "$@" >"$run/$name.log" 2>&1 &
 	printf '%s\n%s\n' $! "$*" >"$run/$name.pid"
+	started+=" $name"
 	until running "$name" || ! kill -0 $! 2>/dev/null; do sleep 0.01; done
+}
+
+# process_at NAME HOST:PORT: prints what a server says of itself, its process among it.
+process_at() {
+	case $1 in
+	valkey-*) (exec 3<>"/dev/tcp/${2/:/\/}" && printf 'INFO server\r\nQUIT\r\n' >&3 && tr -d '\r' <&3) ;;
+	*) bin/attune cli -s "$2" stats ;;
+	esac
 }
 
 # await NAME ADDRESS: returns when the process answers there. Its number tells it
@@ -65,30 +84,76 @@ await() {
 	local pid
 	pid=$(head -n 1 "$run/$1.pid")
 	for _ in $(seq 100); do
-		if bin/attune cli -s "$2" stats 2>/dev/null | grep -E "^pid +$pid\$" >/dev/null; then return; fi
+		if process_at "$1" "$2" 2>/dev/null | grep -E "^(pid +|process_id:)$pid\$" >/dev/null; then return; fi
 		kill -0 "$pid" 2>/dev/null || fail "$1 did not start: $(cat "$run/$1.log")"
 		sleep 0.1
 	done
 	fail "$1 does not answer on $2 after 10 s; see $run/$1.log"
 }
 
-# build makes bin/attune. On a terminal it shows what it downloads and compiles.
+# build makes bin/attune, without pebble and valkey if neither is needed: they take a third of the
+# time. On a terminal it shows what it downloads and compiles, elsewhere every hundredth package.
+# With this GOGC the compiler needs 2 to 10 % less time, and a third more memory.
 build() {
-	local version
-	version=$(git describe --tags --always --dirty 2>/dev/null || echo dev)
-	set -- env CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$version" -o bin/attune
-	if [ ! -t 1 ]; then
-		"$@" ./cmd/attune
-		return
-	fi
-	"$@" -v ./cmd/attune 2>&1 | while IFS= read -r line; do
+	local compiled=0 line every=100 tags=fewbackends
+	[ ! -t 1 ] || every=1
+	if needs_all || { [ -x bin/attune ] && has_all bin/attune; }; then tags=""; fi
+	env GOGC="${GOGC-400}" CGO_ENABLED=0 go build -v -tags "$tags" -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$version" \
+		-o bin/attune ./cmd/attune 2>&1 | while IFS= read -r line; do
 		case $line in
-		"go: downloading "*) printf '\r\033[K  %.70s' "${line#go: }" ;;
-		*" "* | "#"*) printf '\r\033[K%s\n' "$line" ;; # an error
-		*) printf '\r\033[K  compiling %.60s' "$line" ;;
+		"go: downloading "*) [ $every != 1 ] || printf '\r\033[K  %.70s' "${line#go: }" ;;
+		*" "* | "#"*) printf '%s\n' "$line" ;; # an error
+		*)
+			compiled=$((compiled + 1))
+			if [ $every = 1 ]; then
+				printf '\r\033[K  %d packages, now %.50s' $compiled "$line"
+			elif [ $((compiled % every)) = 0 ]; then
+				echo "  $compiled packages"
+			fi
+			;;
 		esac
 	done
-	printf '\r\033[K'
+	[ $every != 1 ] || printf '\r\033[K'
+}
+
+# needs_all: BACKEND is one that the first build leaves out.
+needs_all() { [[ ${BACKEND-} == pebble || ${BACKEND-} == valkey ]]; }
+
+# has_all PROGRAM: it has all backends.
+has_all() { [[ "$("$1" --version 2>/dev/null || echo " without all")" != *" without "* ]]; }
+
+# is PROGRAM: it is an attune of the version of this tree, with what BACKEND needs. A tree with
+# changes has no version.
+is() {
+	[[ $version != dev && $version != *-dirty ]] && [[ "$("$1" --version 2>/dev/null) " == "attune $version "* ]] &&
+		{ ! needs_all || has_all "$1"; }
+}
+
+# find_attune leaves the program to start in bin/attune: one of this version that is there or
+# installed, or a new one.
+find_attune() {
+	local version installed
+	version=$(git describe --tags --always --dirty 2>/dev/null || echo dev)
+	installed=$(command -v attune || true)
+	mkdir -p bin
+	if is bin/attune; then
+		echo "bin/attune is $version already"
+	elif [ -n "$installed" ] && is "$installed"; then
+		echo "starting $installed, which is $version"
+		ln -sf "$installed" bin/attune
+	elif command -v go >/dev/null; then
+		echo "building bin/attune; the first time takes about a minute"
+		[ ! -L bin/attune ] || rm bin/attune # or an installed one would be overwritten
+		build
+	elif [ -x bin/attune ]; then
+		say "there is no Go to build with: starting bin/attune as it is"
+	elif [ -n "$installed" ]; then
+		say "there is no Go to build with: starting $installed"
+		ln -sf "$installed" bin/attune
+	else
+		say "Go is not installed: get 1.26 or newer from https://go.dev/dl"
+		exit 1
+	fi
 }
 
 memcached_of_docker() {
@@ -106,7 +171,7 @@ memcached_of_docker() {
 	[ -n "$($compose ps -q "${names[@]}" 2>/dev/null)" ] || echo "$compose" >$run/compose
 	if ! $compose up -d "${names[@]}" >$run/compose.log 2>&1; then
 		say "docker-compose could not start memcached, see $run/compose.log; trying local binaries"
-		./stop.sh >/dev/null
+		[ -n "$before" ] || ./stop.sh >/dev/null
 		return 1
 	fi
 	echo "memcached: three containers on 127.0.0.1:11201-11203"
@@ -123,6 +188,19 @@ memcached_of_this_machine() {
 	done
 	for i in $(seq "$servers"); do await memcached-$((11200 + i)) 127.0.0.1:$((11200 + i)); done
 	echo "memcached: $servers processes on 127.0.0.1:11201 and up"
+}
+
+valkey_of_this_machine() {
+	local i port program
+	program=$(command -v valkey-server || command -v redis-server) ||
+		fail "BACKEND=valkey needs Valkey or Redis (Debian: apt-get install redis-server)"
+	for i in $(seq "$NODES"); do
+		port=$((6400 + i))
+		running valkey-$port || start valkey-$port "$program" --bind 127.0.0.1 --port $port --dir "$run" --save "" \
+			--maxmemory 256mb --maxmemory-policy allkeys-lru --set-proc-title no # by which stop.sh knows it
+	done
+	for i in $(seq "$NODES"); do await valkey-$((6400 + i)) 127.0.0.1:$((6400 + i)); done
+	echo "valkey: $NODES processes on 127.0.0.1:6401 and up"
 }
 
 # alive: fails unless all controllers run. One that ended is why the others wait.
@@ -145,13 +223,6 @@ ready() {
 	fail "$1 is not ready after 30 s: ${answer##*$'\n'}; see $run/$1.log"
 }
 
-for pidfile in "$run"/n*.pid; do
-	name=$(basename "$pidfile" .pid)
-	if running "$name"; then
-		say "$name runs already as process $(head -n 1 "$pidfile"); ./stop.sh stops it"
-		exit 1
-	fi
-done
 CONSISTENCY=${CONSISTENCY:-${ATTUNE_CONSISTENCY:-linearizable}}
 NODES=${NODES:-3}
 if ! [[ $NODES =~ ^[1-9][0-9]?$ ]]; then
@@ -164,7 +235,7 @@ case $CONSISTENCY$NODES in causal1 | eventual1) [ -n "${DATA-}" ] || alone=yes ;
 HOST=${HOST:-127.0.0.1} PORT=${PORT:-8000} PEER=${PEER:-7400} GOSSIP=${GOSSIP:-7946} ADMIN=${ADMIN:-9090}
 servers=$NODES
 case ${BACKEND-} in
-"" | embedded) ;;
+"" | embedded | valkey) ;;
 memcached) if [ "$NODES" = 1 ]; then servers=3; fi ;;
 pebble)
 	if [ -z "${DATA-}" ]; then
@@ -175,53 +246,74 @@ pebble)
 	DATA=$(cd "$DATA" && pwd) # a URL has the whole path
 	;;
 *)
-	say "BACKEND is embedded, memcached or pebble, not $BACKEND"
+	say "BACKEND is embedded, memcached, valkey or pebble, not $BACKEND"
 	exit 1
 	;;
 esac
-if command -v go >/dev/null; then
-	echo "building bin/attune; the first time takes a minute or two"
-	build
-elif [ -x bin/attune ]; then
-	say "there is no Go to build with: starting bin/attune as it is"
-elif command -v attune >/dev/null; then
-	say "there is no Go to build with: starting $(command -v attune)"
-	mkdir -p bin
-	ln -s "$(command -v attune)" bin/attune
-else
-	say "Go is not installed: get 1.26 or newer from https://go.dev/dl"
+seeds=""
+for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$HOST:$((GOSSIP + i)); done
+
+# command_of NUMBER: sets command to what starts that controller.
+command_of() {
+	local i=$(($1 - 1)) name=n$1
+	command=(bin/attune serve --config config.ini --name "$name" --listen "$HOST:$((PORT + i))" --admin "$HOST:$((ADMIN + i))" --consistency "$CONSISTENCY")
+	if [ $alone = no ]; then
+		command+=(--peer "$HOST:$((PEER + i))" --gossip "$HOST:$((GOSSIP + i))" --join "$seeds" --expect "$NODES")
+		[ -z "${DATA-}" ] || [ "${BACKEND-}" = pebble ] || command+=(--data-dir "$DATA/$name")
+	fi
+	[ -z "${SHARDS-}" ] || command+=(--shards "$SHARDS" --replicas "${REPLICAS:-3}")
+	if [ -n "${TLS-}" ]; then
+		command+=(--tls-cert "$run/certs/$name.crt" --tls-key "$run/certs/$name.key" --tls-ca "$run/certs/ca.crt"
+			--peer-tls require --gossip-key-file "$run/certs/gossip.key" --admin-tls accept)
+	fi
+	case ${BACKEND-} in
+	embedded) command+=(--backend embedded) ;;
+	pebble) command+=(--backend "pebble://$DATA/$name") ;;
+	valkey) command+=(--backend valkey://127.0.0.1:$((6401 + i))) ;;
+	memcached)
+		if [ "$NODES" = 1 ]; then
+			command+=(--backend "memcached://127.0.0.1:11201,127.0.0.1:11202,127.0.0.1:11203")
+		else
+			command+=(--backend memcached://127.0.0.1:$((11201 + i)))
+		fi
+		;;
+	esac
+}
+
+# Controllers that run already stay, if they are of the cluster that is to be started.
+for pidfile in "$run"/n*.pid; do
+	name=$(basename "$pidfile" .pid)
+	running "$name" || continue
+	command_of "${name#n}"
+	if [ "${name#n}" -gt "$NODES" ] || [ "$(sed -n 2p "$pidfile")" != "${command[*]}" ]; then
+		say "$name runs already, with other settings, as process $(head -n 1 "$pidfile"); ./stop.sh stops it"
+		exit 1
+	fi
+	before+=" $name"
+done
+if [ "$(wc -w <<<"$before")" -eq "$NODES" ]; then
+	say "the cluster runs already:$before; ./stop.sh stops it"
 	exit 1
 fi
+[ -z "$before" ] || echo "running already:$before; starting the others"
+find_attune
 
 if [ "${BACKEND-}" = memcached ]; then
 	memcached_of_docker || memcached_of_this_machine
+elif [ "${BACKEND-}" = valkey ]; then
+	valkey_of_this_machine
 fi
 # They share the machine, and with more threads than cores would wake each other up.
 if [ -z "${GOMAXPROCS-}" ]; then
 	cores=$(getconf _NPROCESSORS_ONLN)
 	export GOMAXPROCS=$((cores > NODES ? cores / NODES : 1))
 fi
-seeds=""
-for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$HOST:$((GOSSIP + i)); done
-for i in $(seq 0 $((NODES - 1))); do
-	name=n$((i + 1))
-	flags=(--name "$name" --listen "$HOST:$((PORT + i))" --admin "$HOST:$((ADMIN + i))" --consistency "$CONSISTENCY")
-	if [ $alone = no ]; then
-		flags+=(--peer "$HOST:$((PEER + i))" --gossip "$HOST:$((GOSSIP + i))" --join "$seeds" --expect "$NODES")
-		[ -z "${DATA-}" ] || [ "${BACKEND-}" = pebble ] || flags+=(--data-dir "$DATA/$name")
+for i in $(seq "$NODES"); do
+	if ! running "n$i"; then
+		command_of "$i"
+		[ -z "${TLS-}" ] || [ -f "$run/certs/n$i.crt" ] || bin/attune certs --dir "$run/certs" "n$i" >/dev/null
+		start "n$i" "${command[@]}"
 	fi
-	case ${BACKEND-} in
-	embedded) flags+=(--backend embedded) ;;
-	pebble) flags+=(--backend "pebble://$DATA/$name") ;;
-	memcached)
-		if [ "$NODES" = 1 ]; then
-			flags+=(--backend "memcached://127.0.0.1:11201,127.0.0.1:11202,127.0.0.1:11203")
-		else
-			flags+=(--backend memcached://127.0.0.1:$((11201 + i)))
-		fi
-		;;
-	esac
-	start $name bin/attune serve --config config.ini "${flags[@]}"
 done
 for i in $(seq 0 $((NODES - 1))); do ready n$((i + 1)) "$HOST" $((ADMIN + i)); done
 

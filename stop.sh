@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Stops exactly what startup.sh started, and waits for it.
+# Stops exactly what startup.sh started, and waits for it. With names, such as n2, it
+# stops those alone; ./startup.sh starts them again.
 set -euo pipefail
 cd "$(dirname "$0")"
 run=run
@@ -38,13 +39,25 @@ stop() {
 	rm -f "$file"
 }
 
+if [ $# -gt 0 ]; then
+	for name in "$@"; do
+		if [ ! -f "$run/$name.pid" ]; then
+			echo "startup.sh has started no $name" >&2
+			exit 1
+		fi
+	done
+	for name in "$@"; do stop "$name" & done
+	wait
+	exit
+fi
+
 # All controllers at once: the last ones need not wait for each other.
 for file in "$run"/n*.pid; do
 	[ -f "$file" ] || continue
 	stop "$(basename "$file" .pid)" &
 done
 wait
-for file in "$run"/memcached-*.pid; do
+for file in "$run"/memcached-*.pid "$run"/valkey-*.pid; do
 	[ -f "$file" ] || continue
 	stop "$(basename "$file" .pid)"
 done

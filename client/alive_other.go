@@ -4,6 +4,6 @@ package client
 
 import "net"
 
-// alive cannot be told here without waiting, so that the first request after a
-// server restarted may end in a LostError.
+// alive cannot check this without blocking here, so the first request after a restart of the
+// server may end in a LostError.
 func alive(net.Conn) bool { return true }

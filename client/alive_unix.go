@@ -3,17 +3,21 @@
 package client
 
 import (
+	"crypto/tls"
 	"net"
 	"syscall"
 )
 
-// alive reports whether an idle connection is open and silent. A read that would
-// have to wait says so. An end of file is a server that closed; a byte is a
-// reply that nobody asked for, after which the stream makes no sense.
+// alive reports whether an idle connection is open, with nothing to read: a read would block.
+// At the end of file the server has closed it. Any byte is an unexpected response, after which
+// the stream cannot be parsed.
 func alive(nc net.Conn) bool {
+	if secure, ok := nc.(*tls.Conn); ok {
+		nc = secure.NetConn()
+	}
 	sc, ok := nc.(syscall.Conn)
 	if !ok {
-		return true // a wrapper, TLS for one, may have bytes of its own to read
+		return true // a wrapper may have buffered bytes
 	}
 	raw, err := sc.SyscallConn()
 	if err != nil {

@@ -13,17 +13,17 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// DefaultTimeout is what [New] sets Timeout to. It is longer than a controller's
-// own limit for a command, so that one which cannot serve gets to say why.
+// DefaultTimeout is the Timeout that [New] sets. It is longer than a controller's own limit for
+// a command, so that a controller which cannot execute a command can respond with the reason.
 const DefaultTimeout = 2 * time.Second
 
-// ErrUnreachable is wrapped by the error of an operation for which no controller
-// could be dialled. It was not sent, so it did not happen; try again later.
+// ErrUnreachable is wrapped by the error of an operation for which no controller could be
+// dialed. It was not executed; retry later.
 var ErrUnreachable = errors.New("no controller reachable")
 
-// LostError is returned by an operation whose connection broke, or whose Timeout
-// passed, after it was begun. It may or may not have happened; the caller knows
-// whether repeating it is safe.
+// LostError is returned by an operation whose connection broke, or whose Timeout passed, after
+// it was started. Its outcome is unknown: it may have been executed. The caller decides whether
+// it can be repeated.
 type LostError struct {
 	Controller string // its address, as given to New
 	Err        error  // of the connection: io.EOF, a *net.OpError, ...
@@ -35,35 +35,37 @@ func (e *LostError) Error() string {
 
 func (e *LostError) Unwrap() error { return e.Err }
 
-// Client is a gomemcache client for the controllers of one cluster. Its methods
-// may be called from many goroutines; its fields, those of the embedded client
-// included, are set before the first call.
+// Client is a gomemcache client for the controllers of one cluster. Its methods may be called
+// concurrently. Its fields, and those of the embedded client, must be set before the first
+// call.
 type Client struct {
-	// Client is the gomemcache client whose methods and fields these are. Its
-	// own DialContext is taken: set the one below.
+	// Client is the embedded gomemcache client. Its own DialContext is in use: set the one
+	// below.
 	*memcache.Client
 
-	// DialContext, if not nil, connects to a controller in place of net.Dialer,
-	// for example with TLS. The network is "tcp" or "unix". A connection that
-	// does not implement syscall.Conn is not checked before it is used again, so
-	// the first request after a restart may end in a LostError.
+	// DialContext, if not nil, connects to a controller instead of net.Dialer. The network is
+	// "tcp" or "unix". A connection that is neither a *tls.Conn nor a syscall.Conn is not
+	// checked before it is reused, so the first request after a restart may end in a LostError.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
+
+	// Access is for controllers that use TLS or require a login.
+	Access Access
 
 	controllers *controllers
 
 	mu   sync.Mutex
-	idle *rawConn // the connection Raw used last, if it can be used again
+	idle *rawConn // the last connection of Raw, if it can be reused
 }
 
-// New returns a client for the given controllers, each "host:port", "unix:/path"
-// or "/path". It connects to nothing yet; names are resolved at each dial.
-// Without controllers every operation returns memcache.ErrNoServers.
+// New returns a client for the given controllers, each "host:port", "unix:/path" or "/path",
+// with "tls:" in front if it uses TLS. It does not connect yet; names are resolved at each
+// dial. Without controllers every operation returns memcache.ErrNoServers.
 func New(servers ...string) *Client {
 	c := &Client{controllers: &controllers{addrs: append([]string(nil), servers...)}}
 	c.Client = memcache.NewFromSelector(c.controllers)
 	c.Client.Timeout = DefaultTimeout
 	c.Client.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// gomemcache's deadline is for one dial, and this may be several.
+		// gomemcache's deadline is for one dial, and connect may need several.
 		cn, err := c.connect(context.WithoutCancel(ctx))
 		if err != nil {
 			return nil, err // not cn: a nil *conn is not a nil net.Conn
@@ -95,9 +97,8 @@ func (c *Client) timeout() time.Duration {
 	return memcache.DefaultTimeout // as gomemcache does
 }
 
-// connect dials the current controller, and the next ones if that fails: each
-// once, for at most Timeout. This is where any operation moves on, writes
-// included, as nothing was sent yet.
+// connect dials the current controller, and if that fails the next ones: each once, for at most
+// Timeout. Any operation may switch controllers here, writes included, as nothing was sent yet.
 func (c *Client) connect(ctx context.Context) (*conn, error) {
 	at := c.controllers.current.Load()
 	var failures []string
@@ -106,8 +107,9 @@ func (c *Client) connect(ctx context.Context) (*conn, error) {
 		if err == nil {
 			return &conn{Conn: nc, client: c, at: at}, nil
 		}
-		if errors.Is(err, context.Canceled) {
-			return nil, err // the caller's doing, not the controller's
+		var login *LoginError
+		if errors.Is(err, context.Canceled) || errors.As(err, &login) {
+			return nil, err // canceled by the caller: no failure of the controller
 		}
 		failures = append(failures, err.Error())
 		c.controllers.failed(at)
@@ -126,26 +128,24 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	network, address := endpoint(addr)
-	return dial(ctx, network, address)
+	return c.Access.dial(ctx, dial, addr)
 }
 
-// ErrorLine returns the line with which the server refused the operation that
-// failed with err: ERROR, CLIENT_ERROR or SERVER_ERROR, with its text. It
-// reports false if err is anything else.
+// ErrorLine returns the line with which the server rejected the operation that failed with err:
+// ERROR, CLIENT_ERROR or SERVER_ERROR, with its text. It returns false for any other err.
 //
-// gomemcache has the line inside its error texts only, in one of three forms.
+// gomemcache has the line only in its error texts, in one of three forms.
 func ErrorLine(err error) (line string, ok bool) {
 	if err == nil {
 		return "", false
 	}
-	var refused refusal
+	var refused errorLine
 	var number *strconv.NumError
 	text := err.Error()
 	switch {
 	case errors.As(err, &refused):
 		return string(refused), true
-	case errors.As(err, &number): // incr and decr took the line for a number
+	case errors.As(err, &number): // incr and decr tried to parse the line as a number
 		line = number.Num
 	case strings.HasPrefix(text, "memcache: client error: "):
 		line = "CLIENT_ERROR " + text[len("memcache: client error: "):]
@@ -155,15 +155,15 @@ func ErrorLine(err error) (line string, ok bool) {
 		}
 	}
 	line = strings.TrimRight(line, "\r\n")
-	return line, isRefusal(line)
+	return line, isErrorLine(line)
 }
 
-// refusal is the error of a Raw call: the server's line.
-type refusal string
+// errorLine is the error of a Raw call: the server's line.
+type errorLine string
 
-func (r refusal) Error() string { return string(r) }
+func (r errorLine) Error() string { return string(r) }
 
-func isRefusal(line string) bool {
+func isErrorLine(line string) bool {
 	return strings.HasPrefix(line, "ERROR") || // "ERROR Too many open connections"
 		strings.HasPrefix(line, "CLIENT_ERROR") || strings.HasPrefix(line, "SERVER_ERROR")
 }

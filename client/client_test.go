@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// open returns a client with a short timeout that the test's end closes.
+// open returns a client with a short timeout, which is closed at the end of the test.
 func open(t *testing.T, servers ...string) *Client {
 	c := New(servers...)
 	c.Timeout = 200 * time.Millisecond
@@ -58,7 +58,7 @@ func TestStaysWithOneControllerAndMovesOnFailure(t *testing.T) {
 	}
 
 	a.Stop()
-	must(t, set(c, "k", "v")) // a write, yet no error: it was not sent to the dead one
+	must(t, set(c, "k", "v")) // a write without an error: it was not sent to the dead one
 	at(t, c, b)
 
 	a.Start()
@@ -68,7 +68,7 @@ func TestStaysWithOneControllerAndMovesOnFailure(t *testing.T) {
 	}
 	at(t, c, b)
 	if a.Seen() != before {
-		t.Fatal("it went back although nothing had failed")
+		t.Fatal("it switched back without a failure")
 	}
 
 	b.Stop()
@@ -82,7 +82,7 @@ func TestMovesOnTimeout(t *testing.T) {
 	a.Answer(func(string) string { return "hang" })
 	c := open(t, a.Addr, b.Addr)
 
-	it, err := c.Get("k") // a read is asked again, elsewhere
+	it, err := c.Get("k") // a read is repeated on another controller
 	must(t, err)
 	if string(it.Value) != "from b" {
 		t.Fatalf("got %q", it.Value)
@@ -107,16 +107,16 @@ func TestLostWriteIsNotRepeated(t *testing.T) {
 		if how == "hang" {
 			var ne net.Error
 			if !errors.As(err, &ne) || !ne.Timeout() {
-				t.Fatalf("%v does not say it is a timeout", err)
+				t.Fatalf("%v is no timeout", err)
 			}
 		}
 		at(t, c, b)
 	}
 }
 
-// A controller that refuses has done nothing, so that anything is sent to another
-// one, once to each.
-func TestRefusedIsSentElsewhere(t *testing.T) {
+// A controller that rejects an operation has not executed it, so any operation is sent to the
+// other controllers, once to each.
+func TestRejectedIsSentElsewhere(t *testing.T) {
 	for _, line := range refusals {
 		a, b := memtest.Serve(t, ""), memtest.Serve(t, "")
 		a.Answer(func(string) string { return line + ": why" })
@@ -150,7 +150,7 @@ func TestRefusedIsSentElsewhere(t *testing.T) {
 	}
 }
 
-func TestRestartWhileIdleCostsNothing(t *testing.T) {
+func TestRestartWhileIdle(t *testing.T) {
 	a, b := memtest.Serve(t, ""), memtest.Serve(t, "")
 	c := open(t, a.Addr, b.Addr)
 	must(t, set(c, "n", "1"))
@@ -214,7 +214,7 @@ func TestIdleConnectionsFollow(t *testing.T) {
 	}
 	wg.Wait()
 	if a.Seen() != before {
-		t.Fatal("pooled connections went on talking to the controller that was left")
+		t.Fatal("pooled connections still use the previous controller")
 	}
 }
 
@@ -245,7 +245,7 @@ func TestDialContextIsUsed(t *testing.T) {
 			t.Errorf("asked to dial %s %s", network, address)
 		}
 		nc, err := new(net.Dialer).DialContext(ctx, "tcp", a.Addr)
-		return struct{ net.Conn }{nc}, err // as a TLS connection: no syscall.Conn
+		return struct{ net.Conn }{nc}, err // like a TLS connection: no syscall.Conn
 	}
 	must(t, set(c, "k", "v"))
 	must(t, set(c, "k", "v"))
@@ -301,8 +301,8 @@ func TestRaw(t *testing.T) {
 	}
 }
 
-// A caller that stops early must not leave its rest to the next one.
-func TestRawDropsWhatWasNotRead(t *testing.T) {
+// If a caller stops early, the next one must not receive the rest.
+func TestRawDropsUnreadResponses(t *testing.T) {
 	a := memtest.Serve(t, "")
 	c := open(t, a.Addr)
 	must(t, c.Raw(t.Context(), []byte("stats\r\n"), func(_, _ []byte) bool { return false }))
@@ -326,8 +326,8 @@ func TestErrorLine(t *testing.T) {
 			if got, ok := ErrorLine(err); got != line || !ok {
 				t.Errorf("%d: got %q from %v, want %q", i, got, err, line)
 			}
-			if server := strings.HasPrefix(line, "SERVER_ERROR"); readAgain(err) != server || refused(err) {
-				t.Errorf("%d: after %v a read would be asked for again: %v, and a write: %v", i, err, readAgain(err), refused(err))
+			if server := strings.HasPrefix(line, "SERVER_ERROR"); readAgain(err) != server || notExecuted(err) {
+				t.Errorf("%d: after %v a read would be asked for again: %v, and a write: %v", i, err, readAgain(err), notExecuted(err))
 			}
 		}
 	}

@@ -4,25 +4,29 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"time"
 )
 
-// conn is a connection as gomemcache's pool, or Raw, keeps it. Used by one
-// goroutine at a time.
+// unauthenticated is the response of a server that requires a login.
+const unauthenticated = "CLIENT_ERROR unauthenticated"
+
+// conn is a connection in the pool of gomemcache, or of Raw. It is used by one goroutine at a
+// time.
 type conn struct {
 	net.Conn // to the controller below; replaced by ready
 	client   *Client
 	at       uint32 // index of the controller
-	// busy: a request was begun and nothing of its reply was read yet. A client
-	// that does not pipeline reads a reply before it writes again, so the first
-	// Write while not busy is the beginning of a request.
+	// busy: a request was started, and nothing of its response was read yet. A client without
+	// pipelining reads a response before it writes again, so the first Write while not busy is
+	// the beginning of a request.
 	busy bool
+	// used: a response was read. Before that, unread data may be what a TLS server sends after
+	// the handshake, and not an unexpected response.
+	used bool
 }
 
-// Write sends a part of a request. Before the first part it makes sure that the
-// connection is worth sending to.
+// Write sends part of a request. Before the first part it checks the connection.
 func (cn *conn) Write(p []byte) (int, error) {
 	if !cn.busy {
 		if err := cn.ready(context.Background()); err != nil {
@@ -36,23 +40,28 @@ func (cn *conn) Write(p []byte) (int, error) {
 
 func (cn *conn) Read(p []byte) (int, error) {
 	n, err := cn.Conn.Read(p)
-	if cn.busy && bytes.HasPrefix(p[:n], []byte("HTTP/")) { // no reply of a memcache server begins so
+	if cn.busy {
 		addr := cn.client.controllers.addrs[cn.at]
-		return 0, fmt.Errorf("%s speaks HTTP, not memcache: if it is the admin address of a controller, use --admin %s", addr, addr)
+		switch {
+		case bytes.HasPrefix(p[:n], []byte("HTTP/")): // no memcache response begins with that
+			return 0, speaksHTTP(addr)
+		case bytes.HasPrefix(p[:n], []byte(unauthenticated)):
+			return 0, &LoginError{Server: addr, Reply: unauthenticated}
+		}
 	}
 	if n > 0 {
-		cn.busy = false
+		cn.busy, cn.used = false, true
 	}
 	return n, cn.lost(err)
 }
 
-// ready replaces the connection if it leads to a controller that is not the
-// current one any more, or was closed by its server while idle. It costs one
-// system call, and spares a write the choice between failing for nothing and
-// being repeated blindly. A server that closes between this check and the
-// request cannot be told from one that executed it: that is a LostError.
+// ready replaces the connection if it belongs to a controller that is no longer the current
+// one, or if its server closed it while it was idle. The check costs one system call. Without
+// it, a write on a dead connection would either fail needlessly or be repeated although it may
+// have been executed. If the server closes the connection between this check and the request,
+// the outcome is unknown: a LostError.
 func (cn *conn) ready(ctx context.Context) error {
-	if cn.at == cn.client.controllers.current.Load() && alive(cn.Conn) {
+	if cn.at == cn.client.controllers.current.Load() && (!cn.used || alive(cn.Conn)) {
 		return nil
 	}
 	fresh, err := cn.client.connect(ctx)
@@ -60,17 +69,17 @@ func (cn *conn) ready(ctx context.Context) error {
 		return err
 	}
 	cn.Conn.Close()
-	cn.Conn, cn.at = fresh.Conn, fresh.at
+	cn.Conn, cn.at, cn.used = fresh.Conn, fresh.at, false
 	return cn.extend()
 }
 
-// extend gives the next step a whole Timeout.
+// extend gives the next step the whole Timeout.
 func (cn *conn) extend() error {
 	return cn.SetDeadline(time.Now().Add(cn.client.timeout()))
 }
 
-// lost makes a failure of the connection a LostError and leaves the controller.
-// A connection closed on this side says nothing about the controller.
+// lost turns a failure of the connection into a LostError and switches to the next controller.
+// A connection closed by this client is no failure of the controller.
 func (cn *conn) lost(err error) error {
 	if err == nil || errors.Is(err, net.ErrClosed) {
 		return err

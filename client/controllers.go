@@ -8,10 +8,10 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// controllers is the list of controllers and which of them is current. It is
-// the selector gomemcache asks for a key's server, and also the server it
-// answers: one address for all, so that gomemcache's pool, which is keyed by
-// address, does not hold on to connections of a controller that was left.
+// controllers is the list of controllers, and which of them is current. It is the selector that
+// gomemcache queries for the server of a key, and also the server that it returns: one address
+// for all controllers. So gomemcache's pool, which is keyed by address, has no connections that
+// only a former controller could use.
 type controllers struct {
 	addrs   []string
 	current atomic.Uint32 // an index into addrs
@@ -33,9 +33,9 @@ func (cs *controllers) PickServer(string) (net.Addr, error) {
 	return cs, nil
 }
 
-// Each implements memcache.ServerSelector. One controller stands for all: a
-// flush_all reaches every replica from any of them, and a second one would only
-// kill what was written since the first.
+// Each implements memcache.ServerSelector. It returns only one controller: a flush_all on any
+// of them applies to every replica, and a second one would only delete what was written since
+// the first.
 func (cs *controllers) Each(f func(net.Addr) error) error {
 	if len(cs.addrs) == 0 {
 		return memcache.ErrNoServers
@@ -43,17 +43,16 @@ func (cs *controllers) Each(f func(net.Addr) error) error {
 	return f(cs)
 }
 
-// failed makes the controller after at the current one. Many requests to one
-// controller fail together, and only the first of them moves it: the others find
-// that at is no longer current.
+// failed makes the controller after at the current one. Requests to one controller often fail
+// together. Only the first switches: for the others at is no longer current.
 func (cs *controllers) failed(at uint32) {
 	cs.current.CompareAndSwap(at, cs.after(at))
 }
 
 func (cs *controllers) after(at uint32) uint32 { return (at + 1) % uint32(len(cs.addrs)) }
 
-// endpoint splits a controller's address into what net.Dial wants: a path, with
-// or without "unix:" before it, is a unix socket.
+// endpoint returns the arguments of net.Dial for an address: a path, with or without "unix:"
+// before it, is a unix socket.
 func endpoint(addr string) (network, address string) {
 	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
 		return "unix", path

@@ -1,60 +1,66 @@
-// Package client is a Go client for attune: gomemcache's whole API, on a
-// connection that stays with one controller and moves on when that one fails.
+// Package client is a Go client for attune: the whole API of gomemcache, on connections to one
+// controller, with failover to the next one.
 //
 //	c := client.New("10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000")
 //	err := c.Set(&memcache.Item{Key: "greeting", Value: []byte("hello")})
 //
-// Memcache clients normally spread keys over their servers, because each server
-// holds a part of them. Controllers of one attune cluster all hold the same
-// items, so spreading gains nothing, and would cost a session its consistency:
-// what a connection is promised at the causal and sequential levels is promised
-// by the controller it talks to.
+// Memcache clients normally distribute keys over their servers, as each server has a part of
+// them. All controllers of an attune cluster have the same items, so distribution has no
+// benefit. It would also cost the session guarantees of the levels causal and sequential, which
+// apply to the connections of one controller.
 //
 // # Parts
 //
-//   - [Client] embeds *memcache.Client, and repeats what is safe to repeat.
-//   - controllers is gomemcache's ServerSelector and the one address it sees. It
-//     knows which controller is the current one.
-//   - conn is one pooled connection. It is bound to a controller per request, not
-//     for life: between two requests it follows the current controller, and
-//     replaces itself if its server closed it meanwhile (a restart, an idle
-//     timeout), so that no request is wasted on a dead connection.
-//   - [Client.Raw] speaks what gomemcache does not: meta commands, stats, version.
+//   - [Client] embeds *memcache.Client, and repeats operations that can be repeated safely.
+//   - controllers is gomemcache's ServerSelector, and the only address that it returns. It has
+//     the current controller.
+//   - conn is a pooled connection. It is bound to a controller per request, not for its
+//     lifetime: between two requests it switches to the current controller, and reconnects if
+//     its server closed it meanwhile (a restart, an idle timeout), so that no request fails on
+//     a dead connection.
+//   - [Client.Raw] sends requests that gomemcache does not support: meta commands, stats,
+//     version.
 //
-// # When a controller fails
+// # TLS and logins
 //
-// The first controller given is used until a dial, a read or a write fails or
-// takes longer than Timeout, or the controller refuses to serve. Then the next one in
-// the list is, and after the last the first again. Nobody returns to a controller
-// only because it is back: a client that does so moves twice for every restart. List
-// the nearest controller first; processes that should share the load list them in
-// different orders.
+// An address with tls: in front uses TLS, and Access has the credentials:
 //
-// An operation that fails tells whether it may have happened:
+//	c := client.New("tls:10.0.0.1:11212", "tls:10.0.0.2:11212")
+//	c.Access.User, c.Access.Password = "shop", password
 //
-//   - [ErrUnreachable]: no controller took the connection. Nothing was sent. By
-//     then every controller was tried, once, for at most Timeout each.
-//   - [LostError]: the connection broke, or Timeout passed, with the request
-//     under way. A write may or may not have happened, and is never repeated: a
-//     second incr would count twice. Get and GetMulti are repeated, at most once
-//     per controller.
-//   - a line for which [ErrorLine] reports SERVER_ERROR not ready, no quorum or
-//     clock skew: nothing was done, so any operation, but for Raw, was sent to the
-//     others too, once to each, and this is what the last one says.
-//   - a line for which ErrorLine reports another SERVER_ERROR: as with LostError, a
-//     write may or may not have happened, and a read was sent to the others too. After
-//     a write the controller stays the current one, as it is alive and can explain
-//     itself.
+// If the login is missing or wrong, operations return a [LoginError]. They were not
+// executed, and no other controller is tried.
 //
-// So a controller that is stopped in order costs no operation: until it closes a
-// connection it refuses what comes late, instead of leaving it unanswered.
+// # Failover
 //
-// # One request
+// The first controller is used until a dial, a read or a write fails or takes longer than
+// Timeout, or the controller rejects a command because it cannot serve. Then the client switches
+// to the next one in the list, and after the last to the first. It does not switch back when a
+// controller returns, as that would double the number of switches per restart. List the nearest
+// controller first; processes that should share the load list them in different orders.
 //
-// Set asks the selector for an address and gets the only one there is, takes an
-// idle connection from gomemcache's pool, or dials through [Client.DialContext],
-// trying each controller in turn. The first Write checks that the connection
-// still leads to the current controller and is not closed, and dials again if
-// not: nothing was sent yet, so that is safe for any operation. The reply is
-// read, and the connection goes back to the pool.
+// The error of an operation tells whether it may have been executed:
+//
+//   - [ErrUnreachable]: no controller accepted a connection. Nothing was sent. Every controller
+//     was tried once, for at most Timeout each.
+//   - [LostError]: the connection broke, or Timeout passed, after the request was started. The
+//     outcome of a write is unknown, and it is never repeated: a second incr would count twice.
+//     Get and GetMulti are repeated, at most once per controller.
+//   - a line for which [ErrorLine] reports SERVER_ERROR not ready, no quorum or clock skew: not
+//     executed. So any operation, except Raw, was sent to each of the other controllers once,
+//     and this is the response of the last.
+//   - a line for which ErrorLine reports another SERVER_ERROR: as with LostError, the outcome of
+//     a write is unknown, and a read was sent to the other controllers. After a write the
+//     controller stays the current one, as it is alive and responds with a reason.
+//
+// So an orderly stop of a controller fails no operation: until it closes a connection, it
+// rejects late commands instead of ignoring them.
+//
+// # Example
+//
+// Set requests an address from the selector, which has only one, and takes an idle connection
+// from gomemcache's pool, or dials through [Client.DialContext], which tries each controller in
+// turn. The first Write checks that the connection belongs to the current controller and is
+// open, and else dials again. Nothing was sent yet, so that is safe for any operation. The
+// response is read, and the connection returns to the pool.
 package client

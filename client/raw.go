@@ -10,28 +10,28 @@ import (
 )
 
 const (
-	maxLine  = 8 << 10 // a reply line; the longest hold a key of 250 bytes
-	maxBlock = 1 << 30 // a data block: the largest item memcached can be told to keep
+	maxLine  = 8 << 10 // a response line; the longest have a key of 250 bytes
+	maxBlock = 1 << 30 // a data block: the largest item size that memcached accepts as a setting
 )
 
-// rawConn is a connection that Raw uses.
+// rawConn is a connection of Raw.
 type rawConn struct {
 	*conn
 	r *bufio.Reader
 }
 
-// Raw sends a request as it is, line ends and data blocks included, to the
-// current controller and hands reply lines to each, without their line ends,
-// until it returns false. After a VA or VALUE line, block is the data block;
-// otherwise it is nil. Both are valid during the call only.
+// Raw sends a request unchanged, line ends and data blocks included, to the current controller.
+// It calls each for every response line, without its line end, until that returns false. After
+// a VA or VALUE line, block is the data block; otherwise it is nil. Both are valid only during
+// the call.
 //
-// It is the caller who knows which reply is the last. For meta commands, which
-// may be told to say nothing, append "mn\r\n" to the request and stop at MN.
+// The caller must recognize the last response. For meta commands, which may have no response,
+// append "mn\r\n" to the request and stop at MN.
 //
-// A line ERROR, CLIENT_ERROR or SERVER_ERROR is returned as an error, see
-// [ErrorLine], and is the last line read. Other errors are as in the package
-// comment; if ctx ends the connection is closed and ctx's cause is returned.
-// Nothing is repeated. Each step, the write and every reply, may take Timeout.
+// A line ERROR, CLIENT_ERROR or SERVER_ERROR is returned as an error, see [ErrorLine], and no
+// further line is read. Other errors are as in the package comment. If ctx ends, the connection
+// is closed and the cause of ctx is returned. Nothing is repeated. Each step, the write and
+// every response, may take Timeout.
 func (c *Client) Raw(ctx context.Context, request []byte, each func(line, block []byte) (more bool)) error {
 	rc, err := c.rawConn(ctx)
 	if err != nil {
@@ -40,7 +40,7 @@ func (c *Client) Raw(ctx context.Context, request []byte, each func(line, block 
 	nc := rc.Conn
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	err = rc.roundTrip(request, each)
-	if !stop() { // it was closed, or is just being closed
+	if !stop() { // the connection is closed, or being closed
 		nc.Close()
 		if err != nil {
 			return context.Cause(ctx)
@@ -55,7 +55,7 @@ func (c *Client) Raw(ctx context.Context, request []byte, each func(line, block 
 	return nil
 }
 
-// rawConn takes the idle connection, or dials. It is ready for a request.
+// rawConn takes the idle connection, or dials. The connection is ready for a request.
 func (c *Client) rawConn(ctx context.Context) (*rawConn, error) {
 	c.mu.Lock()
 	rc := c.idle
@@ -75,8 +75,8 @@ func (c *Client) rawConn(ctx context.Context) (*rawConn, error) {
 	return rc, nil
 }
 
-// keep makes rc, which may be nil, the idle connection, and closes the one it
-// takes the place of: of calls made at the same time one keeps its connection.
+// keep makes rc, which may be nil, the idle connection, and closes the previous one: of
+// concurrent calls only one keeps its connection.
 func (c *Client) keep(rc *rawConn) {
 	c.mu.Lock()
 	old := c.idle
@@ -103,8 +103,8 @@ func (rc *rawConn) roundTrip(request []byte, each func(line, block []byte) bool)
 			return err
 		}
 		line = bytes.TrimRight(line, "\r\n")
-		if isRefusal(string(line)) {
-			return refusal(line)
+		if isErrorLine(string(line)) {
+			return errorLine(line)
 		}
 		block, err := rc.block(&line)
 		if err != nil {
@@ -116,8 +116,8 @@ func (rc *rawConn) roundTrip(request []byte, each func(line, block []byte) bool)
 	}
 }
 
-// block reads the data block that line announces. Reading it overwrites the
-// buffer that line is in, so line is copied first.
+// block reads the data block after line. That overwrites the buffer that contains line, so line
+// is copied first.
 func (rc *rawConn) block(line *[]byte) ([]byte, error) {
 	fields := bytes.Fields(*line)
 	var size []byte
@@ -131,7 +131,7 @@ func (rc *rawConn) block(line *[]byte) ([]byte, error) {
 	}
 	n, err := strconv.ParseUint(string(size), 10, 31)
 	if err != nil || n > maxBlock {
-		return nil, fmt.Errorf("reply %q has no usable length", *line)
+		return nil, fmt.Errorf("response %q has no valid length", *line)
 	}
 	*line = bytes.Clone(*line)
 	block := make([]byte, n+2)
@@ -140,7 +140,7 @@ func (rc *rawConn) block(line *[]byte) ([]byte, error) {
 	}
 	block, ok := bytes.CutSuffix(block, []byte("\r\n"))
 	if !ok {
-		return nil, fmt.Errorf("data block of reply %q does not end after %d bytes", *line, n)
+		return nil, fmt.Errorf("data block of response %q does not end after %d bytes", *line, n)
 	}
 	return block, nil
 }

@@ -12,22 +12,23 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 const (
-	// maxConns is how many connections the peer port holds. Peers need three
-	// each; strangers get the rest.
+	// maxConns limits the connections to the peer port. Each peer needs three; the rest
+	// is for clients that have not identified themselves yet.
 	maxConns = 4096
 	readSize = 64 << 10
 )
 
-// Limit sets the longest body a node accepts of a kind, in bytes, instead of
-// [DefaultLimit]. A peer that sends a longer one loses its connection.
+// Limit sets the longest accepted body of a kind, in bytes, instead of [DefaultLimit]. A
+// peer that sends a longer one is disconnected.
 func Limit(bytes int) HandleOption {
 	return func(limit *int) { *limit = min(bytes, MaxFrame) }
 }
 
-// HandleOption changes how a handler is registered.
+// HandleOption is an option of a handler.
 type HandleOption func(limit *int)
 
 func limitOf(options []HandleOption) int {
@@ -49,21 +50,6 @@ type frameHandler struct {
 	fn    func(from uint64, body []byte)
 }
 
-// Handle registers who gets the frames of a kind, which is at least [MinKind].
-// fn runs on the goroutine that reads the connection, so that frames of one
-// connection come in order and one that is slow holds back its class of its
-// sender only. After a reconnection the last frames of the old connection may be
-// handled at the same time as the first of the new one. On Linux a connection is
-// given up when fn, or this process, lets its sender wait for five seconds.
-//
-// The body is memory of its own and fn's to keep: raft holds on to the entries
-// it carries without copying them. Frames of a kind nobody handles are dropped
-// and counted, as they may come from a newer release.
-func (c *Cluster) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
-	checkKind(kind)
-	c.frames[kind].Store(&frameHandler{limitOf(options), fn})
-}
-
 // accept serves the peer port until it is closed.
 func (c *Cluster) accept() {
 	wait := time.Duration(0)
@@ -73,7 +59,7 @@ func (c *Cluster) accept() {
 			if c.ctx.Err() != nil {
 				return
 			}
-			// No descriptors, most likely. Others may close theirs.
+			// Most likely there are no file descriptors; some may be closed soon.
 			c.warnings.error("", "cannot accept peers", zap.Error(err))
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
 			select {
@@ -83,25 +69,26 @@ func (c *Cluster) accept() {
 			continue
 		}
 		wait = 0
-		if !c.enter(conn) {
+		peer := &socket{Conn: rawio.Conn(conn)}
+		if !c.track(peer) {
 			conn.Close()
 			continue
 		}
 		c.wg.Go(func() {
-			defer c.exit(conn)
-			c.serve(conn)
+			defer c.untrack(peer)
+			c.serve(peer)
 		})
 	}
 }
 
-// connPeer is what is known of the other end of a connection, once it said hello.
+// connPeer identifies the peer of a connection, once its HELLO is accepted.
 type connPeer struct {
 	cluster, from uint64
 	class         Class
 }
 
-// enter remembers a connection, so that Close ends it.
-func (c *Cluster) enter(conn net.Conn) bool {
+// track registers a connection, so that Close closes it.
+func (c *Cluster) track(conn net.Conn) bool {
 	c.connsMu.Lock()
 	defer c.connsMu.Unlock()
 	if c.ctx.Err() != nil {
@@ -115,22 +102,22 @@ func (c *Cluster) enter(conn net.Conn) bool {
 	return true
 }
 
-func (c *Cluster) exit(conn net.Conn) {
+func (c *Cluster) untrack(conn net.Conn) {
 	conn.Close()
 	c.connsMu.Lock()
 	delete(c.conns, conn)
 	c.connsMu.Unlock()
 }
 
-// serve reads one connection to its end.
-func (c *Cluster) serve(conn net.Conn) {
+// serve reads one connection until it ends.
+func (c *Cluster) serve(conn *socket) {
 	peer := conn.RemoteAddr().String()
 	host, _, _ := net.SplitHostPort(peer)
-	if tcp, ok := conn.(*net.TCPConn); ok {
+	if tcp := tcpOf(conn); tcp != nil {
 		tcp.SetKeepAliveConfig(keepAlive)
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
-	h, err := c.welcome(conn)
+	h, err := c.acceptHello(conn)
 	if err == nil && h.to != 0 {
 		conn.SetDeadline(time.Time{})
 		st := &c.stats[h.class]
@@ -142,12 +129,16 @@ func (c *Cluster) serve(conn net.Conn) {
 		}
 		st.connsIn.Add(-1)
 	}
-	var bad garbage
-	var no *refusal
+	var bad protocolError
+	var no *rejection
+	var untrusted *tlsError
 	switch {
+	case errors.As(err, &untrusted):
+		c.refused.Add(1)
+		c.warnings.warn(host, "rejected a connection to the peer port: "+untrusted.Error())
 	case errors.As(err, &bad):
 		c.invalid.Add(1)
-		c.warnings.warn(host, "the peer port received data that attune does not send", zap.String("what", string(bad)))
+		c.warnings.warn(host, "invalid data at the peer port: closed the connection", zap.String("what", string(bad)))
 	case errors.As(err, &no):
 		c.refused.Add(1)
 		c.warnings.warn(h.name+"@"+host, "rejected a peer: "+no.reason)
@@ -156,62 +147,79 @@ func (c *Cluster) serve(conn net.Conn) {
 	}
 }
 
-// welcome reads and answers the first words of a connection.
-func (c *Cluster) welcome(conn net.Conn) (h hello, err error) {
+// acceptHello does the handshake of an accepted connection.
+func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	var class [1]byte
 	if _, err := io.ReadFull(conn, class[:]); err != nil {
 		return h, err
 	}
+	if class[0] == tlsfiles.Handshake {
+		if err := c.acceptTLS(conn); err != nil {
+			return h, err
+		}
+		if _, err := io.ReadFull(conn, class[:]); err != nil {
+			return h, explainTLS(err)
+		}
+	} else if c.o.TLS.Required && Class(class[0]) < classes {
+		return h, c.rejectPlain(conn)
+	}
 	if Class(class[0]) >= classes {
-		return h, garbage("an unknown class of connection")
+		return h, protocolError("unknown connection class")
 	}
 	kind, body, err := readSmall(conn)
 	if err != nil {
 		return h, err
 	}
 	if kind != kindHello {
-		return h, garbage("a first frame that is no hello")
+		return h, protocolError("first frame is not HELLO")
 	}
 	h, err = parseHello(body)
 	if errors.Is(err, errVersion) {
-		err = &refusal{fmt.Sprintf("this controller uses version %d of the peer protocol: run the same release on all controllers", protoVersion)}
+		err = &rejection{fmt.Sprintf("this controller uses version %d of the peer protocol: run the same release on all controllers", protoVersion)}
 	} else if err == nil && h.class != Class(class[0]) {
-		err = garbage("two different classes in one hello")
+		err = protocolError("conflicting classes in HELLO")
 	}
-	if err == nil && c.faults.active.Load() != nil && c.cutOff(h.name) {
+	if err == nil && conn.tls != nil {
+		err = verifyCert(conn.tls, h.name, h.peer)
+	}
+	if err == nil && c.faults.active.Load() != nil && c.partitioned(h.name) {
 		return h, errFault
 	}
 	if err == nil {
-		if why := c.judge(&h); why != "" {
-			err = &refusal{why}
+		if why := c.checkHello(&h); why != "" {
+			err = &rejection{why}
 		}
 	}
-	var no *refusal
-	if errors.As(err, &no) {
+	var no *rejection
+	var untrusted *tlsError
+	if errors.As(err, &untrusted) {
+		no = &rejection{untrusted.Error()}
+	}
+	if no != nil || errors.As(err, &no) {
 		reason := no.reason[:min(len(no.reason), maxReason)]
 		conn.Write(appendFrame(nil, kindRefused, nil, []byte(reason)))
 	}
 	if err != nil {
 		return h, err
 	}
-	// Before the answer, so that Belong either finds the connection here or has
-	// changed what judge goes by.
-	if h.to != 0 && !c.admit(conn, &h) {
-		return h, &refusal{c.judge(&h)}
+	// Before the response, so that SetCluster either finds the connection here or has
+	// changed the hash that checkHello compares.
+	if h.to != 0 && !c.identify(conn, &h) {
+		return h, &rejection{c.checkHello(&h)}
 	}
 	w := welcome{id: c.o.ID, nonce: c.nonce, age: c.age(), name: c.o.Name}
 	if _, err := conn.Write(appendFrame(nil, kindWelcome, nil, w.append(nil))); err != nil {
 		return h, err
 	}
 	if h.to != 0 {
-		c.heard(&h)
+		c.helloReceived(&h, conn.tls != nil)
 	}
 	return h, nil
 }
 
-// admit notes the cluster of a connection's peer, unless this node has become a
-// member of another one since judge looked.
-func (c *Cluster) admit(conn net.Conn, h *hello) bool {
+// identify records the peer of a connection, unless this controller has joined another
+// cluster since checkHello.
+func (c *Cluster) identify(conn net.Conn, h *hello) bool {
 	c.connsMu.Lock()
 	defer c.connsMu.Unlock()
 	if foreign(h.cluster, c.hash.Load()) {
@@ -221,30 +229,30 @@ func (c *Cluster) admit(conn net.Conn, h *hello) bool {
 	return true
 }
 
-// judge says why a peer is refused, or "".
-func (c *Cluster) judge(h *hello) string {
+// checkHello returns why a peer is rejected, or "".
+func (c *Cluster) checkHello(h *hello) string {
 	own := c.hash.Load()
 	switch {
 	case h.to == 0 && h.class == Calls:
-		return "" // merely asks who is here
+		return "" // asks for the identity only
 	case h.kind != c.o.Kind:
-		return fmt.Sprintf("%s is of a %s cluster, this is a %s one: they are never merged", h.name, h.kind, c.o.Kind)
+		return fmt.Sprintf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", h.name, h.kind, c.o.Kind)
 	case foreign(h.cluster, own):
 		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
 	case h.to != c.o.ID:
-		return fmt.Sprintf("%016x is gone, %s is %016x now", h.to, c.o.Name, c.o.ID)
+		return fmt.Sprintf("id %016x is obsolete: %s has id %016x", h.to, c.o.Name, c.o.ID)
 	case (h.cluster == 0 || own == 0) && (h.class == Control || h.class == Log):
-		return "no cluster yet"
+		return "not a member of a cluster yet"
 	}
 	return ""
 }
 
-// foreign reports whether two hashes name two clusters.
+// foreign reports whether two hashes name different clusters.
 func foreign(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 
 // read reads frames until the connection ends.
 func (c *Cluster) read(conn net.Conn, h hello) error {
-	r := bufio.NewReaderSize(rawio.Conn(conn), readSize)
+	r := bufio.NewReaderSize(conn, readSize)
 	st := &c.stats[h.class]
 	for {
 		kind, n, err := readHead(r)
@@ -255,53 +263,39 @@ func (c *Cluster) read(conn net.Conn, h hello) error {
 			return err
 		}
 		if c.faults.active.Load() != nil {
-			if lost, err := c.spoilIn(r, &h, kind, n); err != nil {
+			if lost, err := c.applyFaultsIn(r, &h, kind, n); err != nil {
 				return err
 			} else if lost {
 				continue
 			}
 		}
+		to, from, size := c.Port, h.from, n
+		if kind == kindAddressed {
+			if to, from, kind, n, err = c.readAddress(r, h.from, n); err != nil {
+				return err
+			}
+		}
 		switch {
 		case kind >= MinKind:
-			err = c.readFrame(r, h.from, kind, n)
+			err = to.readFrame(r, from, kind, n)
 		case h.class == Calls && kind == kindRequest:
-			err = c.readRequest(r, h.from, n)
+			err = to.readRequest(r, from, n)
 		case h.class == Calls && kind == kindResponse:
 			err = c.readResponse(r, h.from, n)
 		default:
-			err = garbage(fmt.Sprintf("a frame of kind %d on class %s", kind, h.class))
+			err = protocolError(fmt.Sprintf("invalid frame kind %d on class %s", kind, h.class))
 		}
 		if err != nil {
 			return err
 		}
 		st.framesIn.Add(1)
-		st.bytesIn.Add(uint64(frameHead + n))
+		st.bytesIn.Add(uint64(frameHead + size))
 	}
 }
 
-func (c *Cluster) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
-	handler := c.frames[kind].Load()
-	if handler == nil {
-		if n > DefaultLimit {
-			return garbage("a long frame of an unknown kind")
-		}
-		c.unknown.Add(1)
-		_, err := r.Discard(n)
-		return unexpected(err)
-	}
-	if n > handler.limit {
-		return garbage(fmt.Sprintf("a frame of kind %d with %d bytes, where %d is the limit", kind, n, handler.limit))
-	}
-	body, err := readBody(r, n)
-	if err == nil {
-		handler.fn(from, body)
-	}
-	return err
-}
-
-// hungUp calls fn when the peer closes a connection it has nothing to send on,
-// or sends something nevertheless. It returns when the connection is closed.
-func hungUp(conn net.Conn, fn context.CancelFunc) {
+// waitClosed calls fn when the peer closes a connection on which it has nothing to send, or
+// sends something nevertheless. It returns when the connection is closed.
+func waitClosed(conn net.Conn, fn context.CancelFunc) {
 	var b [1]byte
 	conn.Read(b[:])
 	fn()

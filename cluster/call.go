@@ -13,24 +13,23 @@ import (
 	"time"
 )
 
-// Errors of Call and Stream. One that is neither of these says that nobody knows
-// whether the request was executed.
+// Errors of Call and Stream. With any other error the outcome is unknown: the request may
+// have been executed.
 var (
-	// ErrNotSent is wrapped by errors of Call and Stream when the request was
-	// certainly not executed and never will be: the peer is unknown or cannot be
-	// reached, refuses this node, is overloaded, or has no handler for it. It may
-	// be tried again, there or elsewhere.
+	// ErrNotSent is wrapped by errors of Call and Stream if the request was not executed
+	// and never will be: the peer is unknown, unreachable or overloaded, rejects this
+	// controller, or has no handler for the request. The caller may retry, there or elsewhere.
 	ErrNotSent = errors.New("not sent")
-	// ErrLost is wrapped by errors of Call when the connection broke after the
-	// request was sent: it may have been executed.
-	ErrLost = errors.New("connection lost while waiting for the answer")
+	// ErrLost is wrapped by errors of Call if the connection broke after the request was
+	// sent: it may have been executed.
+	ErrLost = errors.New("connection lost while waiting for the response")
 	// ErrClosed is returned by calls of a Cluster after Close.
 	ErrClosed = errors.New("this controller is shutting down")
 )
 
-// RemoteError is what a handler of another node returned: the text of its error.
-// The request was executed as far as that says. A handler whose caller needs to
-// tell errors apart puts them into its answer instead.
+// RemoteError is the text of an error that a peer's handler returned. How much of the
+// request was executed depends on that handler. If callers need to distinguish errors, the
+// handler encodes them in its response instead.
 type RemoteError struct {
 	From uint64
 	Text string
@@ -39,8 +38,8 @@ type RemoteError struct {
 func (e *RemoteError) Error() string { return e.Text }
 
 const (
-	// maxCalls is how many requests of others a node executes at a time, and
-	// maxCallBytes how long they may be together, unless it is one.
+	// maxCalls limits the concurrent calls that a controller executes, and maxCallBytes
+	// their total size. A single call may exceed that.
 	maxCalls     = 1024
 	maxCallBytes = 256 << 20
 )
@@ -50,28 +49,28 @@ type callHandler struct {
 	fn    func(ctx context.Context, from uint64, body []byte) ([]byte, error)
 }
 
-// HandleCall registers who answers calls of a kind, which is at least [MinKind].
-// fn runs on a goroutine of its own; ctx ends when the caller will not wait any
-// longer (if it set itself a deadline) or the node closes, and fn must return
-// soon after. The body is fn's to keep, and what it returns is cluster's. An
-// error becomes the caller's [RemoteError].
+// HandleCall registers the handler for calls of a kind, which is at least [MinKind]. fn runs
+// on its own goroutine. ctx ends at the caller's deadline, if it has one, or when the cluster
+// is closed, and fn must return soon after. fn may keep the body, and must not use its result
+// after it returned. An error becomes the caller's [RemoteError].
 //
-// A node that executes too many calls already refuses more, with [ErrNotSent].
-func (c *Cluster) HandleCall(kind byte, fn func(ctx context.Context, from uint64, body []byte) ([]byte, error), options ...HandleOption) {
+// Calls above the limit of concurrent ones are rejected with [ErrNotSent].
+func (p *Port) HandleCall(kind byte, fn func(ctx context.Context, from uint64, body []byte) ([]byte, error), options ...HandleOption) {
 	checkKind(kind)
-	c.callees[kind].Store(&callHandler{limitOf(options), fn})
+	p.callees[kind].Store(&callHandler{limitOf(options), fn})
 }
 
-// Call asks a node and waits for its answer, which is the caller's to keep. The
-// body belongs to cluster from then on. Errors: wrapping [ErrNotSent] if the
-// request was certainly not executed; a [RemoteError]; wrapping [ErrLost] or
-// the cause of ctx's end if it may have been.
-func (c *Cluster) Call(ctx context.Context, to uint64, kind byte, body []byte) ([]byte, error) {
+// Call sends a request to a peer and returns the response, which the caller may keep. The
+// body belongs to cluster from then on. The error wraps [ErrNotSent] if the request was
+// certainly not executed. If it may have been executed, the error is a [RemoteError], or
+// wraps [ErrLost] or the cause of ctx's end.
+func (p *Port) Call(ctx context.Context, to uint64, kind byte, body []byte) ([]byte, error) {
 	checkKind(kind)
-	return c.call(ctx, to, kind, body)
+	return p.call(ctx, to, kind, body)
 }
 
-func (c *Cluster) call(ctx context.Context, to uint64, kind byte, body []byte) ([]byte, error) {
+func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte) ([]byte, error) {
+	c, to := p.cluster, p.controller(replica)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, context.Cause(ctx))
 	}
@@ -79,25 +78,25 @@ func (c *Cluster) call(ctx context.Context, to uint64, kind byte, body []byte) (
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, ErrClosed)
 	}
 	if len(body) > MaxFrame-requestHead {
-		return nil, fmt.Errorf("%w: %d bytes are too many", ErrNotSent, len(body))
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(body))
 	}
 	l := c.link(to, Calls)
 	if l == nil {
-		return nil, fmt.Errorf("%w: no node with id %016x is known", ErrNotSent, to)
+		return nil, fmt.Errorf("%w: %s is unknown", ErrNotSent, c.describe(to))
 	}
 	var timeout time.Duration
 	if end, ok := ctx.Deadline(); ok {
 		timeout = max(time.Until(end), time.Millisecond)
 	}
-	p := c.calls.add(to)
-	f := frame{kind: kindRequest, body: body, call: p}
-	putRequest(&f, p.id, timeout, kind)
+	request := c.calls.add(to)
+	f := frame{to: p.address(replica), kind: kindRequest, body: body, call: request}
+	putRequest(&f, request.id, timeout, kind)
 	if !l.send(f) {
-		c.calls.finish(p, nil, ErrNotSent)
-		return nil, fmt.Errorf("%w: %016x cannot be reached or is too slow", ErrNotSent, to)
+		c.calls.finish(request, nil, ErrNotSent)
+		return nil, fmt.Errorf("%w: %s is unreachable or overloaded", ErrNotSent, c.describe(to))
 	}
 	select {
-	case a := <-p.answer:
+	case a := <-request.answer:
 		return a.body, a.err
 	case <-ctx.Done():
 	case <-c.ctx.Done():
@@ -106,26 +105,26 @@ func (c *Cluster) call(ctx context.Context, to uint64, kind byte, body []byte) (
 	if why == nil {
 		why = ErrClosed
 	}
-	if p.state.CompareAndSwap(callQueued, callGivenUp) {
+	if request.state.CompareAndSwap(callQueued, callCanceled) {
 		why = fmt.Errorf("%w: %w", ErrNotSent, why)
 	}
-	c.calls.finish(p, nil, why)
-	a := <-p.answer // ours, or one that came just now
+	c.calls.finish(request, nil, why)
+	a := <-request.answer // that error, or a response that arrived just now
 	return a.body, a.err
 }
 
 // States of a call.
 const (
-	callQueued  int32 = iota // not sent
-	callSent                 // it is being written or was
-	callGivenUp              // never to be sent
+	callQueued   int32 = iota // not sent
+	callSent                  // being written, or written
+	callCanceled              // canceled before it was sent
 )
 
-// call is one that waits for its answer.
+// call is a request that waits for its response.
 type call struct {
 	id, to uint64
 	state  atomic.Int32
-	answer chan answer // gets exactly one: from whoever removed it from the table
+	answer chan answer // receives exactly one, from the goroutine that removed the call from the table
 }
 
 type answer struct {
@@ -133,12 +132,59 @@ type answer struct {
 	err  error
 }
 
-// calls are those that wait. Their ids go up from a random number, so that an
-// answer to a former process of the same node answers nothing.
+// calls are the requests that wait for a response. Their ids ascend from a random number, so
+// that a late response to a previous process of this controller matches none.
 type calls struct {
 	mu      sync.Mutex
 	next    uint64
 	waiting map[uint64]*call // by id
+
+	received map[uint64]*window // ids of the calls of each peer
+}
+
+// window is the newest id of a peer's calls, and which of those before it were received.
+type window struct {
+	newest uint64
+	seen   [windowLen / 64]uint64 // a bit each, by id
+}
+
+const (
+	windowLen = 4096
+	// restarted is how far the ids of a new process of a peer are from those of the former.
+	restarted = 1 << 32
+)
+
+// isNew reports whether a call is received for the first time. A network that delivers a frame twice
+// must not have a command executed twice.
+func (cs *calls) isNew(from, id uint64) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	w := cs.received[from]
+	if w == nil {
+		if cs.received == nil || len(cs.received) >= maxUnlisted { // former processes are among them
+			cs.received = make(map[uint64]*window)
+		}
+		w = &window{newest: id - restarted}
+		cs.received[from] = w
+	}
+	ahead := int64(id - w.newest)
+	switch {
+	case ahead >= windowLen || ahead <= -restarted:
+		w.seen = [windowLen / 64]uint64{}
+		w.newest = id
+	case ahead > 0:
+		for ; w.newest != id; w.newest++ {
+			next := (w.newest + 1) % windowLen
+			w.seen[next/64] &^= 1 << (next % 64)
+		}
+	case ahead <= -windowLen:
+		return false
+	}
+	at := id % windowLen
+	bit := uint64(1) << (at % 64)
+	is := w.seen[at/64]&bit == 0
+	w.seen[at/64] |= bit
+	return is
 }
 
 func (cs *calls) add(to uint64) *call {
@@ -154,7 +200,7 @@ func (cs *calls) add(to uint64) *call {
 	return p
 }
 
-// finish answers a call, unless it is answered.
+// finish completes a call, unless it is complete.
 func (cs *calls) finish(p *call, body []byte, err error) {
 	cs.mu.Lock()
 	_, ok := cs.waiting[p.id]
@@ -165,7 +211,7 @@ func (cs *calls) finish(p *call, body []byte, err error) {
 	}
 }
 
-// find returns the call that an answer from a node is for, or nil.
+// find returns the call that a response belongs to, or nil.
 func (cs *calls) find(id, from uint64) *call {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -175,8 +221,8 @@ func (cs *calls) find(id, from uint64) *call {
 	return nil
 }
 
-// lost gives up the calls that were sent to a node.
-func (cs *calls) lost(to uint64) {
+// failSent fails the calls that were sent to a peer, with ErrLost.
+func (cs *calls) failSent(to uint64) {
 	cs.mu.Lock()
 	var gone []*call
 	for id, p := range cs.waiting {
@@ -191,31 +237,36 @@ func (cs *calls) lost(to uint64) {
 	}
 }
 
-// readRequest reads a call of another node and has it executed.
-func (c *Cluster) readRequest(r *bufio.Reader, from uint64, n int) error {
+// readRequest reads a call from a peer and executes it on a new goroutine.
+func (p *Port) readRequest(r *bufio.Reader, from uint64, n int) error {
+	c, controller := p.cluster, p.controller(from)
 	if n < requestHead {
-		return garbage("a call that is too short")
+		return protocolError("truncated request")
 	}
 	var head [requestHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return unexpected(err)
+		return unexpectedEOF(err)
 	}
 	id, timeout, kind := binary.LittleEndian.Uint64(head[:]), binary.LittleEndian.Uint32(head[8:]), head[12]
 	n -= requestHead
-	handler := c.callees[kind].Load()
+	if !c.calls.isNew(controller, id) {
+		_, err := r.Discard(n)
+		return unexpectedEOF(err)
+	}
+	handler := p.callees[kind].Load()
 	if handler == nil {
-		if n > DefaultLimit {
-			return garbage("a long call of an unknown kind")
+		if n > p.unknownLimit() {
+			return protocolError("request of unknown kind exceeds the limit")
 		}
 		c.unknown.Add(1)
 		if _, err := r.Discard(n); err != nil {
-			return unexpected(err)
+			return unexpectedEOF(err)
 		}
-		c.respond(from, id, statusNotExecuted, fmt.Appendf(nil, "%s has no handler for calls of kind %d", c.o.Name, kind))
+		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s has no handler for calls of kind %d", c.o.Name, kind))
 		return nil
 	}
 	if n > handler.limit {
-		return garbage(fmt.Sprintf("a call of kind %d with %d bytes, where %d is the limit", kind, n, handler.limit))
+		return protocolError(fmt.Sprintf("request of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
 	}
 	running, bytes := c.callsRunning.Add(1), c.callBytes.Add(int64(n))
 	done := func() {
@@ -225,9 +276,9 @@ func (c *Cluster) readRequest(r *bufio.Reader, from uint64, n int) error {
 	if running > maxCalls || bytes > maxCallBytes && running > 1 {
 		done()
 		if _, err := r.Discard(n); err != nil {
-			return unexpected(err)
+			return unexpectedEOF(err)
 		}
-		c.respond(from, id, statusNotExecuted, fmt.Appendf(nil, "%s is busy", c.o.Name))
+		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is overloaded", c.o.Name))
 		return nil
 	}
 	body, err := readBody(r, n)
@@ -235,28 +286,30 @@ func (c *Cluster) readRequest(r *bufio.Reader, from uint64, n int) error {
 		done()
 		return err
 	}
+	if !p.begin() {
+		done()
+		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is stopping", c.o.Name))
+		return nil
+	}
 	c.wg.Go(func() {
+		defer p.running.Done()
 		defer done()
-		ctx, cancel := c.ctx, context.CancelFunc(func() {})
-		if timeout > 0 {
-			ctx, cancel = context.WithTimeout(ctx, time.Duration(timeout)*time.Millisecond)
-		}
+		ctx, cancel := p.bounded(timeout)
 		defer cancel()
 		out, err := handler.fn(ctx, from, body)
 		switch {
 		case err != nil:
-			c.respond(from, id, statusFailed, []byte(err.Error()))
+			c.respond(controller, id, statusFailed, []byte(err.Error()))
 		case len(out) > MaxFrame-responseHead:
-			c.respond(from, id, statusFailed, fmt.Appendf(nil, "the answer of %d bytes is too long", len(out)))
+			c.respond(controller, id, statusFailed, fmt.Appendf(nil, "the response exceeds the limit: %d bytes", len(out)))
 		default:
-			c.respond(from, id, statusDone, out)
+			c.respond(controller, id, statusDone, out)
 		}
 	})
 	return nil
 }
 
-// respond sends an answer, if the caller can be reached: else it finds out by
-// its deadline.
+// respond sends a response. If the caller is unreachable, its call fails by its deadline.
 func (c *Cluster) respond(to, id uint64, status byte, body []byte) {
 	if l := c.link(to, Calls); l != nil {
 		f := frame{kind: kindResponse, body: body}
@@ -265,21 +318,21 @@ func (c *Cluster) respond(to, id uint64, status byte, body []byte) {
 	}
 }
 
-// readResponse reads the answer to a call of this node.
+// readResponse reads the response to a call of this controller.
 func (c *Cluster) readResponse(r *bufio.Reader, from uint64, n int) error {
 	if n < responseHead {
-		return garbage("an answer that is too short")
+		return protocolError("truncated response")
 	}
 	var head [responseHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return unexpected(err)
+		return unexpectedEOF(err)
 	}
 	n -= responseHead
 	p := c.calls.find(binary.LittleEndian.Uint64(head[:]), from)
 	if p == nil {
-		// Its caller is gone, so no memory is spent on it.
+		// The call was canceled: discard the body without allocating memory.
 		_, err := r.Discard(n)
-		return unexpected(err)
+		return unexpectedEOF(err)
 	}
 	body, err := readBody(r, n)
 	if err != nil {
@@ -293,7 +346,7 @@ func (c *Cluster) readResponse(r *bufio.Reader, from uint64, n int) error {
 	case statusNotExecuted:
 		c.calls.finish(p, nil, fmt.Errorf("%w: %s", ErrNotSent, printable(body)))
 	default:
-		return garbage("an answer of an unknown status")
+		return protocolError("unknown response status")
 	}
 	return nil
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-func TestCallAnswers(t *testing.T) {
+func TestCallResponses(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleCall(testKind, func(_ context.Context, from uint64, body []byte) ([]byte, error) {
 		if from != a.o.ID {
@@ -67,6 +68,9 @@ func TestNotSentWasNotExecuted(t *testing.T) {
 	}
 	never("unknown node", "known", 99, within(t), testKind)
 	never("itself", "known", a.o.ID, within(t), testKind)
+	if name := a.describe(b.o.ID); name != "b" {
+		t.Errorf("errors name b as %q", name)
+	}
 	never("no handler", "handler", b.o.ID, within(t), testKind+1)
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("too late"))
@@ -75,8 +79,8 @@ func TestNotSentWasNotExecuted(t *testing.T) {
 		t.Fatalf("%d calls were executed", n)
 	}
 
-	// While b dies and comes back, every call ends in one of two ways, and those
-	// that were certainly not executed are not counted by either b.
+	// While b restarts repeatedly, every call either succeeds or fails, and those that were
+	// certainly not executed are not counted by b.
 	sure, unsure := int64(0), int64(0)
 	o := b.o
 	o.Peer, o.Gossip, o.Join = b.PeerAddr(), b.GossipAddr(), []string{a.GossipAddr()}
@@ -122,24 +126,25 @@ func TestNotSentWasNotExecuted(t *testing.T) {
 			executed.Add(1)
 			return nil, nil
 		})
-		b.Belong(testCluster)
+		b.SetCluster(testCluster)
 		was = executed.Load()
 		attunetest.Eventually(t, "calls are executed again", func() bool { return executed.Load() > was })
 		close(stop)
 		wg.Wait()
 	}
 	if n := executed.Load(); n < sure || n > sure+unsure {
-		t.Errorf("%d executed, %d for sure and %d perhaps", n, sure, unsure)
+		t.Errorf("%d executed; %d succeeded, %d have an unknown outcome", n, sure, unsure)
 	}
-	t.Logf("%d executed, %d for sure, %d perhaps", executed.Load(), sure, unsure)
+	t.Logf("%d executed; %d succeeded, %d have an unknown outcome", executed.Load(), sure, unsure)
 }
 
 func TestCallLostIsNotNotSent(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	entered := make(chan struct{})
 	b.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
 		close(entered)
-		<-ctx.Done() // b closes
+		<-ctx.Done() // b is closed
 		return nil, nil
 	})
 	out := make(chan error, 1)
@@ -155,12 +160,13 @@ func TestCallLostIsNotNotSent(t *testing.T) {
 }
 
 func TestCallDeadline(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	told := make(chan bool, 1)
 	b.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-		<-ctx.Done() // the caller's deadline came along, a little early
+		<-ctx.Done() // the caller's deadline is passed on, a little early
 		told <- true
-		time.Sleep(100 * time.Millisecond) // an answer in time would be one
+		time.Sleep(100 * time.Millisecond) // a response in time would be accepted
 		return nil, nil
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -176,7 +182,8 @@ func TestCallDeadline(t *testing.T) {
 	}
 }
 
-func TestTooManyCallsAreRefused(t *testing.T) {
+func TestTooManyCallsAreRejected(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	release := make(chan struct{})
 	b.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) {
@@ -192,7 +199,7 @@ func TestTooManyCallsAreRefused(t *testing.T) {
 		}()
 	}
 	for range over {
-		if err := receive(t, "a call is refused", out); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "busy") {
+		if err := receive(t, "a call is rejected", out); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "overloaded") {
 			t.Error(err)
 		}
 	}
@@ -204,8 +211,9 @@ func TestTooManyCallsAreRefused(t *testing.T) {
 	}
 }
 
-// Two answers that the caller must not take for its own.
-func TestStaleAnswersAreIgnored(t *testing.T) {
+// The caller must ignore responses that are not for its call.
+func TestStaleResponsesAreIgnored(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	release := make(chan struct{})
 	b.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) {
@@ -238,7 +246,7 @@ func TestStaleAnswersAreIgnored(t *testing.T) {
 	attunetest.Eventually(t, "both were read", func() bool { return a.Stats().Class[Calls].FramesIn >= was+2 })
 	close(release)
 	if got := receive(t, "the answer", out); got != "right" {
-		t.Errorf("took %q for the answer", got)
+		t.Errorf("accepted the response %q", got)
 	}
 }
 
@@ -256,9 +264,10 @@ func BenchmarkCall(b *testing.B) {
 	})
 }
 
-// A request that was half written when the connection broke may have been
-// executed, for all its sender knows; the one behind it was not.
+// A request that was partly written when the connection broke may have been executed. The
+// request after it was not.
 func TestHalfWrittenCallIsLost(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -274,7 +283,7 @@ func TestHalfWrittenCallIsLost(t *testing.T) {
 		_, err := a.Call(within(t), id, testKind, make([]byte, 30<<20))
 		first <- err
 	}()
-	conn, err := l.Accept() // and read nothing but hello
+	conn, err := l.Accept() // reads nothing but HELLO
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,31 +20,40 @@ import (
 	"go.uber.org/zap"
 )
 
-// Options say who a node is and where it looks for others.
+// Options configure a controller and name its seeds.
 type Options struct {
-	Name string // stable label, at most 64 bytes; unique among the nodes that run
-	ID   uint64 // of this memory; not 0, random, never used again for another
-	Kind string // of engine, at most 32 bytes; nodes of another kind are refused
-	// Expect is how many nodes must find each other before one of them founds
-	// the cluster, at least 1. It should be the number of all nodes: if it is at
-	// most half of that, two clusters can come to be.
+	Name string // stable label, at most 64 bytes; unique among running controllers
+	ID   uint64 // of this state; not 0, random, never reused for another state
+	Kind string // of engine, at most 32 bytes; controllers of another kind are rejected
+	// Shards is the number of shards, if there are several: see [Cluster.OpenPort].
+	Shards int
+	// Expect is the number of controllers required to bootstrap a cluster, at least 1.
+	// It should be the number of all controllers: with half of that or less, two
+	// clusters can be bootstrapped.
 	Expect int
 
-	Peer string // host:port to listen on for peers; an empty host is every address
-	// PeerAdvertise is the host:port others dial; a name is resolved anew for
-	// each connection. By default it is Peer, or if that is every address, the
-	// host of the gossip address.
+	Peer string // host:port to listen on for peers; an empty host means all addresses
+	// PeerAdvertise is the host:port that peers dial; a name is resolved for each
+	// connection. Default: Peer, or, if that means all addresses, the host of the
+	// gossip address.
 	PeerAdvertise string
 	Gossip        string // host:port to listen on for gossip, TCP and UDP
-	// GossipAdvertise is the host:port others gossip with. By default it is
-	// Gossip, or if that is every address, this machine's private one.
+	// GossipAdvertise is the host:port that peers gossip with. Default: Gossip, or, if
+	// that means all addresses, the private address of this machine.
 	GossipAdvertise string
-	// Join names nodes that may be there already, as host:port of their gossip.
-	// Names are resolved again at every attempt, and all their addresses tried.
-	// It may name this node too.
+	// Join lists seeds, as host:port of their gossip. Names are resolved at every
+	// attempt, and all their addresses tried. This controller may be included.
 	Join []string
 
-	Listen, Admin string // addresses others are told, to show them
+	Listen, Admin string // addresses that peers display
+	// ListenAlso is a second address for clients, if one uses TLS and one does not.
+	ListenAlso string
+	AdminTLS   bool // Admin uses TLS
+
+	// TLS protects the peer port; without Files it is plain text.
+	TLS TLS
+	// GossipKeys protect gossip: see [Cluster.SetGossipKeys].
+	GossipKeys GossipKeys
 
 	Log *zap.Logger
 }
@@ -54,52 +63,52 @@ const (
 	maxKind = 32
 
 	tcpTimeout = 3 * time.Second
-	// gossipLabel keeps other programs that gossip with memberlist apart.
+	// gossipLabel separates attune from other programs that use memberlist.
 	gossipLabel = "attune"
 )
 
-// Cluster is this node among the others. Its methods may be called concurrently.
+// Cluster is this controller's membership in a cluster, and its connections to peers. Its
+// methods may be called concurrently.
 type Cluster struct {
-	o        Options
-	log      *zap.Logger
-	warnings *warner
-	nonce    uint64 // of this Open
-	opened   time.Time
-	place    atomic.Pointer[place]
-	bound    net.TCPAddr // where this node listens for gossip
+	o          Options
+	log        *zap.Logger
+	warnings   *warner
+	nonce      uint64 // of this Open
+	opened     time.Time
+	advertised atomic.Pointer[advertised]
+	bound      net.TCPAddr // the gossip listener
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // all goroutines started here
 	once   sync.Once      // Close
 
-	list      atomic.Pointer[memberlist.Memberlist] // replaced when place is
-	transport *transport                            // of list, for who opens that
+	list      atomic.Pointer[memberlist.Memberlist] // replaced with advertised
+	transport *transport                            // of list; used while gossip is opened
 	listener  net.Listener
-	// hash is that of the cluster this node belongs to, 0 for none. It is set
-	// under connsMu.
-	hash   atomic.Uint64
-	ready  atomic.Bool
-	served atomic.Pointer[Servers] // what SetServers was called with last
-	retell chan struct{}           // has room for one: our own words have changed
-	fatal  chan error              // has room for one
+	// hash is that of this controller's cluster, 0 for none. It is set under connsMu.
+	hash        atomic.Uint64
+	ready       atomic.Bool
+	served      atomic.Pointer[Servers] // last argument of SetServers
+	metaChanged chan struct{}           // capacity 1: the metadata has changed
+	fatal       chan error              // capacity 1
 
-	members members
-	boot    boot
-	seeds   seeds
+	members   members
+	bootstrap bootstrap
+	seeds     seeds
+	keys      gossipKeys
 
 	linksMu sync.RWMutex
 	links   map[linkKey]*link
 
 	connsMu sync.Mutex
-	conns   map[net.Conn]connPeer // open ones
+	conns   map[net.Conn]connPeer
 	faults  faults
 
-	frames    [256]atomic.Pointer[frameHandler]
-	callees   [256]atomic.Pointer[callHandler]
-	streamers [256]atomic.Pointer[streamHandler]
-	onDown    atomic.Pointer[func(id uint64, class Class)]
-	onChange  atomic.Pointer[func()]
+	*Port // of shard 0
+	// ports are those of the other shards. The map is replaced, never changed; stores are under
+	// linksMu.
+	ports atomic.Pointer[map[uint16]*Port]
 
 	calls          calls
 	callsRunning   atomic.Int64
@@ -110,16 +119,16 @@ type Cluster struct {
 	refused, invalid, unknown atomic.Uint64
 }
 
-// place is where others find this node.
-type place struct {
+// advertised are the addresses at which peers reach this controller.
+type advertised struct {
 	ip     net.IP // of gossip
-	gossip string // what others gossip with, ip:port
-	peer   string // what others dial
+	gossip string // ip:port
+	peer   string // host:port
 }
 
-// Open opens both ports and starts looking for the others, for whom it never
-// waits. Handlers should be registered before Belong: until then nobody sends
-// frames, and calls and streams of a kind without handler are refused.
+// Open opens both ports and starts to search for peers, without waiting for any. Register
+// handlers before SetCluster: until then no peer sends frames, and calls and streams of a kind
+// without handler are rejected.
 func Open(o Options) (*Cluster, error) {
 	if err := o.check(); err != nil {
 		return nil, err
@@ -129,13 +138,16 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Log, warnings: newWarner(o.Log), nonce: rand.Uint64(), opened: time.Now(),
-		retell: make(chan struct{}, 1), fatal: make(chan error, 1),
+		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1),
 		links: make(map[linkKey]*link), conns: make(map[net.Conn]connPeer),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.Port = newPort(c, 0, 0)
+	c.ports.Store(&map[uint16]*Port{})
 	c.members.open(c)
-	c.callees[callPromise].Store(&callHandler{DefaultLimit, c.promise})
-	c.callees[callLeave].Store(&callHandler{DefaultLimit, c.leaves})
+	c.keys.open(o.GossipKeys)
+	c.callees[callPromise].Store(&callHandler{DefaultLimit, c.handlePromise})
+	c.callees[callLeave].Store(&callHandler{DefaultLimit, c.handleLeave})
 	for _, open := range []func() error{c.openPeer, c.openGossip} {
 		if err := open(); err != nil {
 			c.Close()
@@ -144,7 +156,7 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c.wg.Go(c.accept)
 	c.wg.Go(c.join)
-	c.wg.Go(c.tell)
+	c.wg.Go(c.announce)
 	c.wg.Go(c.members.notify)
 	return c, nil
 }
@@ -163,7 +175,7 @@ func (o *Options) check() error {
 	return nil
 }
 
-// openPeer listens for peers. They are served once gossip is there too.
+// openPeer listens for peers. Connections are served once gossip is open too.
 func (c *Cluster) openPeer() error {
 	l, err := net.Listen("tcp", c.o.Peer)
 	if err != nil {
@@ -173,24 +185,25 @@ func (c *Cluster) openPeer() error {
 	return nil
 }
 
-// openGossip starts memberlist, which from then on tells others about this node. It is
-// called again when this machine has another address: see follow.
+// openGossip starts memberlist, which announces this controller. It is called again when
+// the address of this machine or the encryption changes: see reopenGossip.
 func (c *Cluster) openGossip() error {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = c.o.Name
 	conf.Label = gossipLabel
-	conf.Logger = log.New(gossipLog{c.log}, "", 0)
+	conf.Logger = log.New(gossipLog{c}, "", 0)
+	c.keys.configure(conf)
 	conf.TCPTimeout = tcpTimeout
-	// A dead node is noticed within 2 to 3 s: half a second between probes, and
-	// three of those under suspicion, six if nobody else can tell.
+	// A dead member is detected within 2 to 3 s: half a second between probes, then
+	// three probe intervals of suspicion, or six if no other member confirms it.
 	conf.ProbeInterval = 500 * time.Millisecond
 	conf.ProbeTimeout = 250 * time.Millisecond
 	conf.SuspicionMult = 3
 	conf.SuspicionMaxTimeoutMult = 2
 	conf.GossipInterval = 100 * time.Millisecond
 	conf.PushPullInterval = 15 * time.Second
-	// Else who comes back at another address is refused for as long as anybody
-	// remembers the former one.
+	// Without it a member that returns with another address is rejected for as long as
+	// any member remembers the previous one.
 	conf.DeadNodeReclaimTime = time.Second
 	host, port, err := hostPort(c.o.Gossip)
 	if err != nil {
@@ -224,12 +237,12 @@ func (c *Cluster) openGossip() error {
 		return fmt.Errorf("the announced gossip address: %w; set it", err)
 	}
 	conf.AdvertiseAddr = ip.String()
-	at := &place{ip: ip, gossip: net.JoinHostPort(conf.AdvertiseAddr, strconv.Itoa(conf.AdvertisePort))}
+	at := &advertised{ip: ip, gossip: net.JoinHostPort(conf.AdvertiseAddr, strconv.Itoa(conf.AdvertisePort))}
 	if at.peer, err = c.advertisedPeer(conf.AdvertiseAddr); err != nil {
 		transport.Shutdown()
 		return fmt.Errorf("the announced peer address: %w", err)
 	}
-	c.place.Store(at)
+	c.advertised.Store(at)
 	d := delegate{c, at}
 	conf.Delegate, conf.Events, conf.Conflict, conf.Alive, conf.Merge = d, d, d, d, d
 	own := c.meta()
@@ -246,7 +259,7 @@ func (c *Cluster) openGossip() error {
 	return nil
 }
 
-// advertisedPeer is the address others are told to dial.
+// advertisedPeer returns the address that peers dial.
 func (c *Cluster) advertisedPeer(gossipHost string) (string, error) {
 	bound := c.listener.Addr().(*net.TCPAddr)
 	if c.o.PeerAdvertise != "" {
@@ -265,7 +278,7 @@ func (c *Cluster) advertisedPeer(gossipHost string) (string, error) {
 	return bound.String(), nil
 }
 
-// anyHost stands for every IPv4 address of the machine.
+// anyHost means all IPv4 addresses of the machine.
 const anyHost = "0.0.0.0"
 
 // hostPort resolves an address to listen on.
@@ -280,40 +293,39 @@ func hostPort(addr string) (string, int, error) {
 	return a.IP.String(), a.Port, nil
 }
 
-// PeerAddr returns the address that others are told to dial.
-func (c *Cluster) PeerAddr() string { return c.place.Load().peer }
+// PeerAddr returns the advertised peer address.
+func (c *Cluster) PeerAddr() string { return c.advertised.Load().peer }
 
-// GossipAddr returns the address that others are told to gossip with.
-func (c *Cluster) GossipAddr() string { return c.place.Load().gossip }
+// GossipAddr returns the advertised gossip address.
+func (c *Cluster) GossipAddr() string { return c.advertised.Load().gossip }
 
 // age is the time since Open in milliseconds.
 func (c *Cluster) age() uint64 { return uint64(time.Since(c.opened).Milliseconds()) }
 
-// Hash is the number that clusters go by on the wire and in [Member].
+// Hash returns the number that identifies a cluster on the wire and in [Member].
 func Hash(clusterID [16]byte) uint64 {
 	return max(xxh3.Hash(clusterID[:]), 1) // 0 is none
 }
 
-// Belong makes this node a member of a cluster from now on: it says so by gossip
-// and to peers it connects to, and refuses members of others. A node belongs to
-// one cluster for as long as it is open: calling Belong with another one later
-// is Fatal, but see [Cluster.Move].
-func (c *Cluster) Belong(clusterID [16]byte) {
+// SetCluster makes this controller a member of a cluster: it announces that by gossip and in
+// its handshakes, and rejects members of other clusters. A controller belongs to one
+// cluster until Close: a later call with another id is Fatal, but see [Cluster.ChangeCluster].
+func (c *Cluster) SetCluster(clusterID [16]byte) {
 	hash := Hash(clusterID)
 	switch old := c.hash.Load(); old {
 	case 0:
-		c.belong(hash)
+		c.setCluster(hash)
 	case hash:
 	default:
-		c.die(fmt.Errorf("this controller belongs to cluster %016x and was told to join %016x: restart it", old, hash))
+		c.fatalError(fmt.Errorf("this controller belongs to cluster %016x and cannot join %016x: restart it", old, hash))
 	}
 }
 
-// Move takes this node from its cluster to another, as an operator has forced it
-// to go on without the others: these are foreigners from now on.
-func (c *Cluster) Move(clusterID [16]byte) { c.belong(Hash(clusterID)) }
+// ChangeCluster moves this controller to another cluster, after an operator forced it to continue
+// without its peers. Those are members of a foreign cluster from then on.
+func (c *Cluster) ChangeCluster(clusterID [16]byte) { c.setCluster(Hash(clusterID)) }
 
-func (c *Cluster) belong(hash uint64) {
+func (c *Cluster) setCluster(hash uint64) {
 	c.connsMu.Lock()
 	c.hash.Store(hash)
 	for conn, other := range c.conns {
@@ -324,55 +336,55 @@ func (c *Cluster) belong(hash uint64) {
 	c.connsMu.Unlock()
 	c.linksMu.RLock()
 	for _, l := range c.links {
-		l.again()
+		l.reconnect()
 	}
 	c.linksMu.RUnlock()
-	c.boot.belongs()
-	c.changedWords()
+	c.bootstrap.joined()
+	c.updateMeta()
 	c.members.changed()
 }
 
-// SetReady tells the others whether this node serves clients.
+// SetReady announces whether this controller serves clients.
 func (c *Cluster) SetReady(ready bool) {
 	if c.ready.Swap(ready) != ready {
-		c.changedWords()
+		c.updateMeta()
 		c.members.changed()
 	}
 }
 
-// SetServers tells the others which list of servers this node gives to clients.
+// SetServers announces which list of servers this controller gives to clients.
 func (c *Cluster) SetServers(s Servers) {
 	c.served.Store(&s)
-	c.changedWords()
+	c.updateMeta()
 }
 
-func (c *Cluster) changedWords() {
+func (c *Cluster) updateMeta() {
 	select {
-	case c.retell <- struct{}{}:
+	case c.metaChanged <- struct{}{}:
 	default:
 	}
 }
 
-// tell has memberlist tell others when our own words have changed, and says them
-// once more when that is done. memberlist 0.7 may lose an update from its queue: the
-// queue numbers a message, drops the one it replaces, and begins to count anew if that
-// was the last; another node's message of the same length then takes the same place.
-// Nobody would hear of it before the next push/pull.
-func (c *Cluster) tell() {
+// announce has memberlist broadcast changed metadata, and repeats each broadcast once.
+// memberlist 0.7 may lose an update from its queue: the queue numbers a message, drops the
+// one it replaces, and restarts the numbering if that was the last; a message of the same
+// length from another member then takes the same place. Without the repetition, peers would
+// not receive the update before the next push/pull.
+func (c *Cluster) announce() {
 	for {
 		select {
-		case <-c.retell:
+		case <-c.metaChanged:
 		case <-c.ctx.Done():
 			return
 		}
 		for left := 2; left > 0; left-- {
-			// The error is that not everybody was told yet.
+			// The error is a timeout: the broadcast is not finished yet.
 			if err := c.list.Load().UpdateNode(time.Second); err != nil {
 				c.log.Debug("gossip is slow", zap.Error(err))
 				left = 2
 			}
 			select {
-			case <-c.retell:
+			case <-c.metaChanged:
 				left = 3
 			case <-time.After(time.Second):
 			case <-c.ctx.Done():
@@ -382,11 +394,12 @@ func (c *Cluster) tell() {
 	}
 }
 
-// meta is what this node says of itself.
+// meta returns the metadata of this controller.
 func (c *Cluster) meta() meta {
 	m := meta{
 		id: c.o.ID, cluster: c.hash.Load(), expect: uint16(c.o.Expect), ready: c.ready.Load(),
-		kind: c.o.Kind, peer: c.place.Load().peer, listen: c.o.Listen, admin: c.o.Admin,
+		tls: c.o.TLS.Files != nil, adminTLS: c.o.AdminTLS,
+		kind: c.o.Kind, peer: c.advertised.Load().peer, listen: c.o.Listen, also: c.o.ListenAlso, admin: c.o.Admin,
 	}
 	if s := c.served.Load(); s != nil {
 		m.servers = *s
@@ -394,53 +407,23 @@ func (c *Cluster) meta() meta {
 	return m
 }
 
-// Fatal gets an error when this node must stop: its name is used by another that
-// runs. The text tells the operator what to do. It is never closed.
+// Fatal receives an error when this controller must stop, as another running one has its
+// name. The text tells the operator what to do. The channel is never closed.
 func (c *Cluster) Fatal() <-chan error { return c.fatal }
 
-func (c *Cluster) die(err error) {
+func (c *Cluster) fatalError(err error) {
 	select {
 	case c.fatal <- err:
-	default: // one reason is enough
+	default: // the first error is kept
 	}
 }
 
-// OnChange registers who is told, on a goroutine of this package and without any
-// lock, that something about the members has changed. Changes in quick
-// succession may be told once.
-func (c *Cluster) OnChange(fn func()) { c.onChange.Store(&fn) }
-
-// OnDown registers who is told that a connection to a node broke or could not be
-// made, so that frames of that class may be lost. It is called on the goroutine
-// that sends to that node, without any lock, and holds it up.
-func (c *Cluster) OnDown(fn func(id uint64, class Class)) { c.onDown.Store(&fn) }
-
-// Send queues a frame of a kind from [MinKind] on for a node, and never blocks.
-// The body, at most [MaxFrame] bytes, belongs to cluster from then on and must
-// not change. False: it will certainly not be sent, as the node is not known,
-// could not be reached a moment ago, or its queue is full. True promises nothing.
-// Bulk is for streams only.
-func (c *Cluster) Send(to uint64, class Class, kind byte, body []byte) bool {
-	checkKind(kind)
-	if class >= Bulk || len(body) > MaxFrame {
-		return false
-	}
-	l := c.link(to, class)
-	if l == nil {
-		if class < classes {
-			c.stats[class].dropped.Add(1)
-		}
-		return false
-	}
-	return l.send(frame{kind: kind, body: body})
-}
-
-// Close closes both ports and all connections, and waits for everything that was
-// started, handlers included. So it must not be called by one.
+// Close closes both ports and all connections, and waits for all goroutines, handlers
+// included. So a handler must not call it.
 func (c *Cluster) Close() error {
 	c.once.Do(func() {
-		// Whoever starts a goroutine under one of these locks has started it, or
-		// sees the end of ctx.
+		// Goroutines are started under one of these locks: either they are running
+		// now, or their starter sees the end of ctx.
 		c.faults.mu.Lock()
 		c.linksMu.Lock()
 		c.seeds.mu.Lock()
@@ -458,7 +441,7 @@ func (c *Cluster) Close() error {
 		}
 		c.leaveGossip()
 		c.wg.Wait()
-		c.leaveGossip() // follow may have opened it again
+		c.leaveGossip() // followAddress may have reopened it
 	})
 	return nil
 }
@@ -469,14 +452,14 @@ func (c *Cluster) leaveGossip() {
 	}
 }
 
-// transport is memberlist's own, but for dials and connections that end when the
-// cluster is closed: a peer that does not answer must not hold up Close.
+// transport is memberlist's own transport, except that its dials and connections end with
+// the cluster: a peer that does not respond must not block Close.
 type transport struct {
 	*memberlist.NetTransport
 	c       *Cluster
 	ctx     context.Context         // of c
-	packets chan *memberlist.Packet // from sift
-	streams chan net.Conn           // from sift
+	packets chan *memberlist.Packet // from filter
+	streams chan net.Conn           // from filter
 	down    chan struct{}           // closed by closeDown
 
 	closeDown func()
@@ -484,8 +467,8 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-// openTransport listens for gossip. With port 0 the kernel picks one for TCP,
-// which may be taken for UDP.
+// openTransport listens for gossip. With port 0 the kernel picks a TCP port, which may be
+// in use for UDP: then it tries again.
 func openTransport(c *Cluster, host string, port int, logger *log.Logger) (t *transport, err error) {
 	for range 10 {
 		var net *memberlist.NetTransport
@@ -506,7 +489,7 @@ func newTransport(c *Cluster, inner *memberlist.NetTransport) *transport {
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), down: make(chan struct{}),
 	}
 	t.closeDown = sync.OnceFunc(func() { close(t.down) })
-	c.wg.Go(t.sift)
+	c.wg.Go(t.filter)
 	return t
 }
 
@@ -523,28 +506,29 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	return &boundConn{Conn: conn, stop: context.AfterFunc(t.ctx, func() { conn.Close() })}, nil
+	return &ctxConn{Conn: conn, stop: context.AfterFunc(t.ctx, func() { conn.Close() })}, nil
 }
 
-type boundConn struct {
+type ctxConn struct {
 	net.Conn
 	stop func() bool
 }
 
-func (b *boundConn) Close() error {
+func (b *ctxConn) Close() error {
 	b.stop()
 	return b.Conn.Close()
 }
 
-// gossipLog hands memberlist's log lines on. They are for who looks for them:
-// what an operator must know is said by this package.
-type gossipLog struct{ log *zap.Logger }
+// gossipLog passes memberlist's log lines on at debug level. This package itself logs what
+// operators need to know.
+type gossipLog struct{ c *Cluster }
 
 var _ io.Writer = gossipLog{}
 
 func (g gossipLog) Write(b []byte) (int, error) {
-	if g.log.Core().Enabled(zap.DebugLevel) {
-		g.log.Debug("gossip", zap.String("line", strings.TrimSpace(string(b))))
+	g.c.warnWrongKey(b)
+	if g.c.log.Core().Enabled(zap.DebugLevel) {
+		g.c.log.Debug("gossip", zap.String("line", strings.TrimSpace(string(b))))
 	}
 	return len(b), nil
 }

@@ -1,61 +1,71 @@
-// Package cluster is what one controller knows of the others, and how it talks
-// to them.
+// Package cluster finds the peers of a controller, tracks which of them are alive,
+// and carries messages between them.
 //
-// Two ports. The gossip port belongs to hashicorp/memberlist, which tells who is
-// there and who died, and carries 512 bytes of each node's own words ([Member]):
-// never data, because its packets are filled with membership first and its
-// queues lose what does not fit. The peer port is TCP and carries everything
-// else, in four classes, so that a vote never waits behind a value.
+// There are two ports. The gossip port belongs to hashicorp/memberlist, which does
+// membership and failure detection. It also carries up to 512 bytes of metadata per
+// controller ([Member]), but no data: its packets are filled with membership first, and
+// its queues drop what does not fit. The peer port is TCP and carries everything else,
+// in four classes, so that a vote never waits behind a value.
 //
-// A node is a name and an id. The name is a label that lasts; the id is a random
-// number that names one memory: who comes back without its memory comes back
-// with another id, and from then on the old id is nobody. The id is settled
-// before [Open], by whoever keeps the node's storage.
+// A controller has a name and an id. The name is a lasting label. The id is a random
+// number that identifies one state: a controller that restarts without its data gets a
+// new id, and the old id is never reused. The caller determines the id before [Open].
 //
-// The parts:
+// The files:
 //
-//	cluster.go  Open, Belong, Leave, Close
-//	members.go  the table of members, fed by memberlist, remembered when it forgets
-//	join.go     looking for the others, again and again
-//	leave.go    who goes on purpose, and who hears of that
-//	follow.go   this machine has another address
-//	clash.go    two nodes of one name: the younger one stops
-//	settle.go   who founds the cluster: Settle
-//	meta.go     a node's own words in gossip
-//	wire.go     frames and the first words of a connection
-//	link.go     the sending end of a connection: queue, dial, write
-//	accept.go   the receiving end
-//	sever.go    breaking a connection, with what is in it
-//	call.go     request and response; stream.go a long answer
-//	fault.go    what goes wrong with the network, or the clock, on purpose
-//	stats.go    counters; limit.go warnings, not too many of them
+//	cluster.go    Open, SetCluster, Leave, Close
+//	members.go    member table: updated by memberlist, keeps members that it drops
+//	join.go       periodic search for peers
+//	leave.go      leaving on purpose, and its propagation
+//	address.go    changes of this machine's address
+//	conflict.go   two controllers with the same name: the younger one stops
+//	bootstrap.go  who bootstraps the cluster: AwaitBootstrap
+//	meta.go       metadata in gossip
+//	wire.go       frames and handshake
+//	link.go       sending end of a connection: queue, dial, write
+//	accept.go     receiving end of a connection
+//	secure.go     TLS and certificate checks
+//	keys.go       gossip encryption keys
+//	port.go       the part of one shard: its handlers and replicas
+//	admission.go  entering a cluster, or founding one
+//	abort.go      aborting a connection, with its unread data
+//	call.go       request and response
+//	stream.go     long responses
+//	fault.go      fault injection: network and clock
+//	stats.go      counters
+//	limit.go      rate limit of warnings
 //
-// # The wire
+// # Wire format
 //
-// Integers are little endian. A connection is simplex: who dialed it sends, who
-// accepted it only reads, so that a network cut in one direction is just that. A
-// response therefore travels on a connection that the other side dialed. The
-// first byte is the [Class]. Then come frames:
+// Integers are little endian. A connection is simplex: the side that dialed sends, the
+// side that accepted only reads, so that a network failure in one direction affects only
+// that direction. A response therefore uses a connection that the other side dialed. The
+// first byte is the [Class], or that of a TLS handshake, which then contains all of the
+// following. Frames follow:
 //
 //	len u32 (of what follows) | kind u8 | body
 //
-// The first is HELLO (kind 0), answered by WELCOME (1) or REFUSED (2, a text);
-// these are the only bytes that flow back, except on Bulk:
+// The first is HELLO (kind 0), answered by WELCOME (1) or REFUSED (2, a text). Except on
+// Bulk, these are the only bytes sent back:
 //
 //	HELLO    "attn" | version u8 | class u8 | cluster u64 | from u64 | to u64 | name | kind | peer
 //	WELCOME  id u64 | nonce u64 | age u64 (ms since Open) | name
 //	REQUEST  (3) call u64 | timeout u32 (ms, 0 none) | kind u8 | body
 //	RESPONSE (4) call u64 | status u8 (0 done, 1 failed, 2 not executed) | body or text
 //	STREAM   (5) kind u8 | body                  the only frame on Bulk after HELLO
-//	CHUNK    (6) crc32c u32 | bytes              flows back
-//	END      (7) total u64                       flows back: all of it came
-//	FAILED   (8) text                            flows back: it did not
+//	CHUNK    (6) crc32c u32 | bytes              sent back
+//	END      (7) total u64                       sent back: the stream is complete
+//	FAILED   (8) text                            sent back: the stream is incomplete
+//	ADDRESSED (9) shard u16 | from u16 | to u16 | kind u8 | body
 //
-// name, kind and peer (the address others reach the sender at) are a length byte
-// and text. cluster is [Hash] of the cluster id, 0 for none: such a node may
-// only call and stream, for it has no log to speak of. A HELLO to id 0 asks who
-// is there. Kinds from [MinKind] on are the users'.
+// name, kind and peer (the address at which peers reach the sender) are a length byte and
+// text. cluster is [Hash] of the cluster id, 0 for none: such a controller may only call
+// and stream, as it has no log. A HELLO to id 0 asks for the identity of the receiver.
+// Kinds from [MinKind] on are defined by users of this package.
 //
-// A length is compared with the limit of its kind before a byte of it is
-// believed, and memory grows as the bytes arrive.
+// A frame for a replica of shard 0 is sent as it is, every other one in ADDRESSED, except
+// responses: with the shard, and the lives of the sending and of the receiving replica.
+//
+// A length is compared with the limit of its kind before memory is allocated, and memory
+// grows as the bytes arrive.
 package cluster

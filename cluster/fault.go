@@ -18,42 +18,41 @@ import (
 
 // Kinds of a [Fault].
 const (
-	FaultDrop      = "drop"      // loses Percent of what goes to and comes from Peers
-	FaultDelay     = "delay"     // holds it back for Delay, in each direction
-	FaultPartition = "partition" // loses all of it
-	FaultPause     = "pause"     // partition from everybody; Paused says so
-	FaultClock     = "clock"     // the wall clock is off by Offset; see Wall
+	FaultDrop      = "drop"      // drops Percent of the messages to and from Peers
+	FaultDelay     = "delay"     // delays messages by Delay, in each direction
+	FaultPartition = "partition" // drops all messages to and from Peers
+	FaultPause     = "pause"     // partition from all peers, and clients get no response: see Paused
+	FaultClock     = "clock"     // shifts the wall clock by Offset: see WallClock
 )
 
 const (
-	// MaxFault is how long a fault may last: who forgets one has it for no longer.
+	// MaxFault is the longest duration of a fault, so that a forgotten one ends.
 	MaxFault = time.Hour
-	// maxFaultDelay stays below deadAfter, or a peer would be given up.
+	// maxFaultDelay stays below deadAfter, or connections to peers would be closed.
 	maxFaultDelay = 2 * time.Second
-	// maxFaultOffset: of what is stamped by a clock that is ahead something stays for
-	// as long as that was.
+	// maxFaultOffset: some effects of timestamps from a clock that was ahead last for as
+	// long as it was ahead.
 	maxFaultOffset = 24 * time.Hour
 )
 
-// Fault is something wrong with the network of this node, or its clock, on purpose. On
-// the network it concerns both directions and all that two nodes say to each other:
-// frames, calls, streams, and gossip, so that failure detection sees it, too; but gossip
-// is never delayed.
+// Fault is an injected fault of this controller's network or clock. On the network it
+// affects both directions and all messages between two controllers: frames, calls, streams,
+// and gossip, so that failure detection notices it too. Gossip is never delayed.
 //
-// A frame of Control or Log is lost without a sound, and so is a packet of gossip. A
-// lost call breaks its connection, as its caller may wait for the answer without end,
-// and so does a lost chunk of a stream.
+// A frame of Control or Log, or a gossip packet, is dropped silently. A dropped call breaks
+// its connection, as its caller may wait for the response without a deadline. So does a
+// dropped chunk of a stream.
 type Fault struct {
 	ID      int           `json:"id"`
 	Kind    string        `json:"kind"`
-	Peers   []string      `json:"peers,omitempty"` // names of nodes
+	Peers   []string      `json:"peers,omitempty"` // names of controllers
 	Percent int           `json:"percent,omitempty"`
 	Delay   time.Duration `json:"delay,omitempty"` // nanoseconds in JSON, as Offset
 	Offset  time.Duration `json:"offset,omitempty"`
 	Until   time.Time     `json:"until"`
 }
 
-// String is f as an operator would say it.
+// String formats f as on the command line.
 func (f Fault) String() string {
 	text := f.Kind
 	for i, p := range f.Peers {
@@ -75,30 +74,31 @@ func (f Fault) String() string {
 	return text
 }
 
-func (f *Fault) on(name string) bool { return f.Kind == FaultPause || slices.Contains(f.Peers, name) }
+func (f *Fault) affects(name string) bool {
+	return f.Kind == FaultPause || slices.Contains(f.Peers, name)
+}
 
-// loses reports whether the next thing between this node and one it concerns is lost.
+// loses reports whether the next message that f affects is dropped.
 func (f *Fault) loses() bool {
 	return f.Kind == FaultPartition || f.Kind == FaultPause || f.Kind == FaultDrop && rand.IntN(100) < f.Percent
 }
 
-// faults are those injected and not over yet.
+// faults are the active faults.
 type faults struct {
-	// active is what hot paths look at: nil if there are none. What it points to is
-	// never modified.
+	// active is read by hot paths: nil if there are no faults. Its target is never modified.
 	active atomic.Pointer[[]Fault]
 
-	mu   sync.Mutex // guards what follows, and the storing of active
-	next int
-	ends map[int]context.CancelFunc // of those in active, by ID
+	mu   sync.Mutex                 // guards the fields below, and stores to active
+	next int                        // ID
+	ends map[int]context.CancelFunc // of the active faults, by ID
 }
 
-// check says what is wrong with a fault that is asked for.
+// check validates a requested fault.
 func (c *Cluster) check(f *Fault, lasts time.Duration) error {
 	known := c.Members()
 	for _, name := range f.Peers {
 		if !slices.ContainsFunc(known, func(m Member) bool { return m.Name == name && !m.Self }) {
-			return fmt.Errorf("no other controller is called %q", name)
+			return fmt.Errorf("unknown peer %q", name)
 		}
 	}
 	switch {
@@ -118,8 +118,8 @@ func (c *Cluster) check(f *Fault, lasts time.Duration) error {
 	return nil
 }
 
-// Inject makes something go wrong from now on, for as long as lasts says, up to
-// [MaxFault]. It returns f with ID and Until. The beginning and the end are logged.
+// Inject starts a fault that lasts up to [MaxFault]. It returns f with ID and Until. Start
+// and end are logged.
 func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
 	if err := c.check(&f, lasts); err != nil {
 		return f, err
@@ -139,25 +139,25 @@ func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
 	fs.ends[f.ID] = cancel
 	all := append(slices.Clone(c.Faults()), f)
 	fs.active.Store(&all)
-	c.log.Warn("a fault was injected; it ends by itself, or with attune fault clear", zap.Stringer("fault", f), zap.Time("until", f.Until))
+	c.log.Warn("fault injected; it ends by itself, or with attune fault clear", zap.Stringer("fault", f), zap.Time("until", f.Until))
 	c.wg.Go(func() {
 		<-ctx.Done()
-		c.mend(f)
+		c.endFault(f)
 	})
 	if f.Kind == FaultPartition || f.Kind == FaultPause {
-		c.breakOff(&f)
+		c.closePartitioned(&f)
 	}
 	return f, nil
 }
 
-// mend ends a fault, unless that has been cleared.
-func (c *Cluster) mend(f Fault) {
+// endFault ends a fault, unless it was cleared.
+func (c *Cluster) endFault(f Fault) {
 	c.faults.mu.Lock()
 	defer c.faults.mu.Unlock()
-	c.mendLocked(f)
+	c.endFaultLocked(f)
 }
 
-func (c *Cluster) mendLocked(f Fault) {
+func (c *Cluster) endFaultLocked(f Fault) {
 	fs := &c.faults
 	cancel, ok := fs.ends[f.ID]
 	if !ok {
@@ -171,88 +171,97 @@ func (c *Cluster) mendLocked(f Fault) {
 	} else {
 		fs.active.Store(nil)
 	}
-	c.log.Warn("a fault that was injected is over", zap.Stringer("fault", f))
+	c.log.Warn("injected fault ended", zap.Stringer("fault", f))
 }
 
-// Faults lists those injected and not over yet. The caller does not modify it.
+// Faults lists the active faults; a nil Cluster has none. The caller must not modify the result.
 func (c *Cluster) Faults() []Fault {
-	if all := c.faults.active.Load(); all != nil {
-		return *all
+	if c != nil {
+		if all := c.faults.active.Load(); all != nil {
+			return *all
+		}
 	}
 	return nil
 }
 
-// ClearFaults ends all of them.
+// ClearFaults ends all faults.
 func (c *Cluster) ClearFaults() {
 	c.faults.mu.Lock()
 	defer c.faults.mu.Unlock()
 	for _, f := range c.Faults() {
-		c.mendLocked(f)
+		c.endFaultLocked(f)
 	}
 }
 
-// Paused reports whether this node is to answer nobody.
+// Paused reports whether a fault keeps this controller from responding to clients.
 func (c *Cluster) Paused() bool {
 	return c.faults.active.Load() != nil && slices.ContainsFunc(c.Faults(), func(f Fault) bool { return f.Kind == FaultPause })
 }
 
-// ClockOffset is how far faults have the wall clock ahead. Without any it costs a look at
-// a pointer.
+// ClockOffset returns by how much faults shift the wall clock. Without faults it costs one
+// pointer load.
 func (c *Cluster) ClockOffset() (sum time.Duration) {
-	if c.faults.active.Load() != nil {
-		for _, f := range c.Faults() {
-			sum += f.Offset
-		}
+	for _, f := range c.Faults() {
+		sum += f.Offset
 	}
 	return sum
 }
 
-// Wall is the time, for all that believes a wall clock. What measures how long something
-// takes has Go's monotonic clock, which faults leave alone.
-func (c *Cluster) Wall() time.Time { return time.Now().Add(c.ClockOffset()) }
+// WallClock returns the time for everything that depends on the wall clock. Durations are
+// measured with Go's monotonic clock, which faults do not change.
+func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
 
-// spoiled says whether what goes to or comes from a node is lost now, or else how long
-// it is held back. It is for when there are faults.
-func (c *Cluster) spoiled(name string) (lost bool, hold time.Duration) {
+// faultFor returns whether the next message to or from a peer is dropped, and else how long
+// it is delayed. It is called only if there are faults.
+func (c *Cluster) faultFor(name string) (lost bool, hold time.Duration) {
 	for _, f := range c.Faults() {
-		if f.on(name) {
+		if f.affects(name) {
 			lost, hold = lost || f.loses(), max(hold, f.Delay)
 		}
 	}
 	return lost, hold
 }
 
-// cutOff reports whether a node is out of reach by a fault.
-func (c *Cluster) cutOff(name string) bool {
+// partitioned reports whether a fault partitions this controller from a peer.
+func (c *Cluster) partitioned(name string) bool {
 	return slices.ContainsFunc(c.Faults(), func(f Fault) bool {
-		return f.on(name) && (f.Kind == FaultPartition || f.Kind == FaultPause)
+		return f.affects(name) && (f.Kind == FaultPartition || f.Kind == FaultPause)
 	})
 }
 
-// nameOf is the name of the node with an id, "" if gossip has not told.
+// nameOf returns the name of the member with an id, "" if gossip has not announced it.
 func (c *Cluster) nameOf(id uint64) string {
 	m, _ := c.Member(id)
 	return m.Name
 }
 
-// errFault is why a connection is closed, or not opened.
-var errFault = errors.New("a fault was injected")
+// describe returns the name of a peer for logs and errors, or its id while gossip has not announced
+// it.
+func (c *Cluster) describe(id uint64) string {
+	if name := c.nameOf(id); name != "" {
+		return name
+	}
+	return fmt.Sprintf("controller %016x", id)
+}
 
-// meddle has faults act on one thing that comes from or goes to id: it waits, or
-// returns an error if that is lost. Without faults it costs a look at a pointer.
-func (c *Cluster) meddle(id uint64) error {
+// errFault is the reason why a connection is closed or not opened.
+var errFault = errors.New("injected fault")
+
+// applyFault applies faults to one message from or to id: it delays the message, or returns
+// an error if the message is dropped. Without faults it costs one pointer load.
+func (c *Cluster) applyFault(id uint64) error {
 	if c.faults.active.Load() == nil {
 		return nil
 	}
-	lost, hold := c.spoiled(c.nameOf(id))
+	lost, hold := c.faultFor(c.nameOf(id))
 	if lost {
 		return errFault
 	}
-	c.hold(hold)
+	c.delay(hold)
 	return nil
 }
 
-func (c *Cluster) hold(d time.Duration) {
+func (c *Cluster) delay(d time.Duration) {
 	if d <= 0 {
 		return
 	}
@@ -262,27 +271,27 @@ func (c *Cluster) hold(d time.Duration) {
 	}
 }
 
-// breakOff closes the connections on which nodes that are out of reach from now on
-// wait for answers.
-func (c *Cluster) breakOff(f *Fault) {
+// closePartitioned closes the connections on which newly partitioned peers wait for
+// responses.
+func (c *Cluster) closePartitioned(f *Fault) {
 	c.connsMu.Lock()
 	defer c.connsMu.Unlock()
 	for conn, p := range c.conns {
-		if p.from != 0 && (p.class == Calls || p.class == Bulk) && f.on(c.nameOf(p.from)) {
+		if p.from != 0 && (p.class == Calls || p.class == Bulk) && f.affects(c.nameOf(p.from)) {
 			conn.Close()
 		}
 	}
 }
 
-// spoil has faults act on what is about to be written, and returns what is left.
-// Answers get lost only with the whole connection: see breakOff.
-func (l *link) spoil(batch []frame) []frame {
+// applyFaults applies faults to a batch that is about to be written, and returns the
+// remaining frames. A response is dropped only with its connection: see closePartitioned.
+func (l *link) applyFaults(batch []frame) []frame {
 	name := l.c.nameOf(l.id)
 	kept, lost := make([]frame, 0, len(batch)), make([]frame, 0, len(batch))
 	var longest time.Duration
 	for _, f := range batch {
-		gone, hold := l.c.spoiled(name)
-		gone = gone && (l.class != Calls || f.call != nil || l.c.cutOff(name))
+		gone, hold := l.c.faultFor(name)
+		gone = gone && (l.class != Calls || f.call != nil || l.c.partitioned(name))
 		if longest = max(longest, hold); gone {
 			if f.call != nil {
 				l.c.calls.finish(f.call, nil, ErrLost)
@@ -293,56 +302,55 @@ func (l *link) spoil(batch []frame) []frame {
 		}
 	}
 	l.lose(lost)
-	l.c.hold(longest)
+	l.c.delay(longest)
 	return kept
 }
 
-// spoilIn has faults act on a frame that came, of whose n bytes of body none is read
-// yet. What is held back is what comes together: each frame for itself would be a queue.
-func (c *Cluster) spoilIn(r *bufio.Reader, h *hello, kind byte, n int) (lost bool, err error) {
-	gone, hold := c.spoiled(h.name)
+// applyFaultsIn applies faults to a received frame, of whose body, n bytes, none is read
+// yet. Frames that arrive together are delayed together: separate delays would add up.
+func (c *Cluster) applyFaultsIn(r *bufio.Reader, h *hello, kind byte, n int) (lost bool, err error) {
+	gone, hold := c.faultFor(h.name)
 	if r.Buffered() <= n {
-		c.hold(hold)
+		c.delay(hold)
 	}
 	switch {
-	case !gone || kind == kindResponse && !c.cutOff(h.name):
+	case !gone || kind == kindResponse && !c.partitioned(h.name):
 		return false, nil
 	case h.class == Calls:
 		return true, errFault
 	}
 	_, err = r.Discard(n)
-	return true, unexpected(err)
+	return true, unexpectedEOF(err)
 }
 
-// gossiper is the name of the node that gossips at an address, "" for none. With
-// anyPort, which connections from others have, any of that host that is cut off.
-func (c *Cluster) gossiper(addr string, anyPort bool) string {
+// nameAt returns the name of the member that gossips at an address, "" for none. With
+// anyPort, for incoming connections, it is any partitioned member on that host.
+func (c *Cluster) nameAt(addr string, anyPort bool) string {
 	host, _, _ := net.SplitHostPort(addr)
 	m := &c.members
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, r := range m.byName {
 		at, _, _ := net.SplitHostPort(r.gossip)
-		if r.gossip == addr || anyPort && at == host && c.cutOff(name) {
+		if r.gossip == addr || anyPort && at == host && c.partitioned(name) {
 			return name
 		}
 	}
 	return ""
 }
 
-// gossipLost reports whether faults lose a packet or a connection of gossip.
+// gossipLost reports whether faults drop a packet or a connection of gossip.
 func (c *Cluster) gossipLost(addr string, anyPort bool) bool {
 	if c.faults.active.Load() == nil {
 		return false
 	}
-	lost, _ := c.spoiled(c.gossiper(addr, anyPort))
+	lost, _ := c.faultFor(c.nameAt(addr, anyPort))
 	return lost
 }
 
-// sift passes on what comes by gossip and is not lost. It takes things from
-// memberlist's transport until that is shut down, which waits for somebody to take
-// what it has.
-func (t *transport) sift() {
+// filter passes on received gossip that faults do not drop. It reads from memberlist's
+// transport until that is shut down, as the shutdown waits for a reader.
+func (t *transport) filter() {
 	for {
 		select {
 		case p := <-t.NetTransport.PacketCh():
@@ -369,7 +377,7 @@ func (t *transport) sift() {
 	}
 }
 
-// Shutdown stops listening. It may be called again.
+// Shutdown stops listening. It may be called repeatedly.
 func (t *transport) Shutdown() error {
 	defer t.closeDown()
 	return t.NetTransport.Shutdown()
@@ -384,7 +392,7 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if t.c.gossipLost(a.Addr, false) {
-		return time.Now(), nil // as the network would have it
+		return time.Now(), nil // as if the network had dropped it
 	}
 	return t.NetTransport.WriteToAddress(b, a)
 }

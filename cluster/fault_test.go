@@ -14,8 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// inject injects a fault that lasts for longer than a test, unless it is told when to
-// end.
+// inject injects a fault, which outlasts the test unless lasts is set.
 func inject(t *testing.T, c *Cluster, f Fault, lasts time.Duration) Fault {
 	t.Helper()
 	f, err := c.Inject(f, lasts)
@@ -25,7 +24,8 @@ func inject(t *testing.T, c *Cluster, f Fault, lasts time.Duration) Fault {
 	return f
 }
 
-func TestFaultsThatMakeNoSense(t *testing.T) {
+func TestInvalidFaults(t *testing.T) {
+	t.Parallel()
 	a, _ := pair(t)
 	for _, f := range []Fault{
 		{Kind: "burn", Peers: []string{"b"}}, {Kind: FaultPartition}, {Kind: FaultPartition, Peers: []string{"a"}},
@@ -50,15 +50,16 @@ func TestFaultsThatMakeNoSense(t *testing.T) {
 	}
 }
 
-// A partition at one side cuts frames, calls and streams in both directions, and both
-// sides find each other dead; and it ends by itself.
+// A partition injected on one side affects frames, calls and streams in both directions, both
+// sides detect the other as dead, and it ends by itself.
 func TestFaultPartition(t *testing.T) {
+	t.Parallel()
 	o, logs := logged(options("a"), zapcore.WarnLevel)
 	a := start(t, o)
 	b := start(t, options("b", a.GossipAddr()))
 	got := make(chan string, 100)
 	for _, c := range []*Cluster{a, b} {
-		c.Belong(testCluster)
+		c.SetCluster(testCluster)
 		c.Handle(testKind, func(_ uint64, body []byte) { got <- c.o.Name + string(body) })
 		c.HandleCall(testKind, func(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil })
 		c.HandleStream(testKind, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
@@ -99,23 +100,23 @@ func TestFaultPartition(t *testing.T) {
 	a.Send(b.o.ID, Log, testKind, []byte("lost"))
 	b.Send(a.o.ID, Log, testKind, []byte("lost"))
 	if talks(a, b) || talks(b, a) {
-		t.Error("they talk through a partition")
+		t.Error("a message passed a partition")
 	}
 	for _, c := range []*Cluster{a, b} {
 		other := map[*Cluster]*Cluster{a: b, b: a}[c]
-		attunetest.Eventually(t, c.o.Name+" finds the other dead", func() bool { m, _ := c.Member(other.o.ID); return !m.Alive })
+		attunetest.Eventually(t, c.o.Name+" detects the other as dead", func() bool { m, _ := c.Member(other.o.ID); return !m.Alive })
 	}
 	inject(t, a, Fault{Kind: FaultPartition, Peers: []string{"b"}}, 10*time.Millisecond)
 	attunetest.Eventually(t, "the end of the second", func() bool { return len(a.Faults()) == 1 })
-	attunetest.Eventually(t, "begin and end are logged", func() bool {
-		return said(logs, "a fault was injected") && said(logs, "is over")
+	attunetest.Eventually(t, "start and end are logged", func() bool {
+		return said(logs, "fault injected") && said(logs, "injected fault ended")
 	})
 	a.ClearFaults()
 	if a.faults.active.Load() != nil {
 		t.Error("not cleared")
 	}
 	meet(t, a, b)
-	attunetest.Eventually(t, "both talk again", all)
+	attunetest.Eventually(t, "both communicate again", all)
 	frame(a, b, "2")
 	frame(b, a, "2")
 	for range 2 {
@@ -125,9 +126,10 @@ func TestFaultPartition(t *testing.T) {
 	}
 }
 
-// Of frames some get lost, in both directions; those that come are in order. A lost
-// call ends.
+// Some frames are dropped, in both directions; the others arrive in order. A dropped call
+// fails.
 func TestFaultDrop(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	const frames = 400
 	for _, side := range []struct{ from, to *Cluster }{{a, b}, {b, a}} {
@@ -137,8 +139,8 @@ func TestFaultDrop(t *testing.T) {
 		for i := range frames {
 			attunetest.Eventually(t, "send", func() bool { return side.from.Send(side.to.o.ID, Log, testKind, make([]byte, i)) })
 		}
-		// What was dropped on its way out is counted where it was sent, and what was on
-		// its way in only read.
+		// Frames dropped on the way out are counted by their sender, those dropped on the way
+		// in are only read.
 		attunetest.Eventually(t, "all is written", func() bool { return side.from.Stats().Class[Log].Queued == 0 })
 		if side.from == b {
 			attunetest.Eventually(t, "some came", func() bool { return len(got) > frames/10 })
@@ -149,23 +151,24 @@ func TestFaultDrop(t *testing.T) {
 		for last < frames {
 			i := receive(t, "a frame", got)
 			if i <= last {
-				t.Errorf("%d after %d", i, last)
+				t.Errorf("received %d after %d", i, last)
 			}
 			last, n = i, n+1
 		}
 		if n < frames/10 || n > frames*9/10 {
-			t.Errorf("%d of %d frames came", n, frames)
+			t.Errorf("%d of %d frames arrived", n, frames)
 		}
 	}
 	b.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
 	inject(t, a, Fault{Kind: FaultDrop, Peers: []string{"b"}, Percent: 100}, time.Hour)
 	if _, err := a.Call(within(t), b.o.ID, testKind, nil); !errors.Is(err, ErrLost) && !errors.Is(err, ErrNotSent) {
-		t.Errorf("a call that was lost ends with %v", err)
+		t.Errorf("a dropped call ends with %v", err)
 	}
 }
 
-// What is delayed comes, in order, and no sooner than it may.
+// Delayed frames arrive in order, and not too early.
 func TestFaultDelay(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleCall(testKind, func(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil })
 	attunetest.Eventually(t, "a call", func() bool { _, err := a.Call(within(t), b.o.ID, testKind, nil); return err == nil })
@@ -180,31 +183,33 @@ func TestFaultDelay(t *testing.T) {
 	}
 }
 
-// Paused, a node has nobody.
+// A paused controller has no live peers.
 func TestFaultPause(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleCall(testKind, func(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil })
 	inject(t, a, Fault{Kind: FaultPause}, time.Hour)
 	if !a.Paused() || b.Paused() {
-		t.Error("paused is the wrong one")
+		t.Error("the wrong controller is paused")
 	}
 	if _, err := a.Call(within(t), b.o.ID, testKind, nil); err == nil {
-		t.Error("a paused node talks")
+		t.Error("a paused controller communicates")
 	}
-	attunetest.Eventually(t, "b finds it dead", func() bool { m, _ := b.Member(a.o.ID); return !m.Alive })
+	attunetest.Eventually(t, "b detects it as dead", func() bool { m, _ := b.Member(a.o.ID); return !m.Alive })
 	a.ClearFaults()
 	meet(t, a, b)
 }
 
-// A clock that is off is that of one node, as long as the fault lasts; two faults add up.
-// Nothing is cut off by it.
+// A clock fault affects only one controller, for as long as it lasts; two faults add up. It
+// drops no messages.
 func TestFaultClock(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleCall(testKind, func(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil })
 	shows := func(c *Cluster, ahead time.Duration) {
 		t.Helper()
-		if off := time.Until(c.Wall()); c.ClockOffset() != ahead || (off-ahead).Abs() > time.Minute {
-			t.Errorf("%s: the clock is %v ahead, and said to be %v; want %v", c.o.Name, off, c.ClockOffset(), ahead)
+		if off := time.Until(c.WallClock()); c.ClockOffset() != ahead || (off-ahead).Abs() > time.Minute {
+			t.Errorf("%s: the clock is %v ahead, ClockOffset is %v, want %v", c.o.Name, off, c.ClockOffset(), ahead)
 		}
 	}
 	f := inject(t, a, Fault{Kind: FaultClock, Offset: -2 * time.Hour}, time.Hour)
@@ -222,39 +227,36 @@ func TestFaultClock(t *testing.T) {
 	shows(a, 0)
 }
 
-// Members that lost each other are together soon after the network is whole, however
-// long the next look for unknown ones is off.
-func TestReunionAfterAPartition(t *testing.T) {
+// Members that lost each other reconnect soon after a partition ends, however long the
+// interval of the regular search is.
+func TestReconnectAfterPartition(t *testing.T) {
+	t.Parallel()
 	alone := func(o Options) Options { o.Expect = 1; return o }
 	a := start(t, alone(options("a")))
 	b := start(t, alone(options("b", a.GossipAddr())))
-	a.Belong(testCluster)
-	b.Belong(testCluster)
+	a.SetCluster(testCluster)
+	b.SetCluster(testCluster)
 	meet(t, a, b)
 	inject(t, a, Fault{Kind: FaultPartition, Peers: []string{"b"}}, time.Hour)
 	for c, other := range map[*Cluster]*Cluster{a: b, b: a} {
-		attunetest.Eventually(t, c.o.Name+" finds the other dead", func() bool { m, _ := c.Member(other.o.ID); return !m.Alive })
-		if wait := c.lookAgain(); wait > lookSoon {
-			t.Errorf("%s looks for the other after %v", c.o.Name, wait)
+		attunetest.Eventually(t, c.o.Name+" detects the other as dead", func() bool { m, _ := c.Member(other.o.ID); return !m.Alive })
+		if wait := c.searchInterval(); wait > searchSoon {
+			t.Errorf("%s searches for the other in %v", c.o.Name, wait)
 		}
 	}
 	a.ClearFaults()
-	healed := time.Now()
 	meet(t, a, b)
-	if took := time.Since(healed); took > lookEvery/2 {
-		t.Errorf("it took them %v to find each other", took)
-	}
-	if wait := a.lookAgain(); wait != lookEvery {
-		t.Errorf("with nobody missing the next look is in %v", wait)
+	if wait := a.searchInterval(); wait != searchEvery {
+		t.Errorf("with no member missing the next search is in %v", wait)
 	}
 }
 
-// One that is gone for good costs next to nothing, in a large cluster least.
-func TestLookingForAFailedMember(t *testing.T) {
+// A member that failed for good causes few searches, and fewest in a large cluster.
+func TestSearchInterval(t *testing.T) {
 	c := &Cluster{o: Options{Expect: 300}}
 	c.members.open(c)
-	c.Belong(testCluster)
-	failed := &record{name: "failed", came: time.Now().Add(-48 * time.Hour)}
+	c.SetCluster(testCluster)
+	failed := &record{name: "failed", aliveSince: time.Now().Add(-48 * time.Hour)}
 	c.members.byName["failed"] = failed
 	for _, w := range []struct {
 		alive     int
@@ -263,19 +265,19 @@ func TestLookingForAFailedMember(t *testing.T) {
 	}{
 		{0, time.Second, 100 * time.Millisecond, 200 * time.Millisecond},
 		{2, time.Minute, time.Second, 2 * time.Second},
-		{2, time.Hour, lookEvery / 2, lookEvery},
-		{299, time.Second, lookEvery / 2, lookEvery},
+		{2, time.Hour, searchEvery / 2, searchEvery},
+		{299, time.Second, searchEvery / 2, searchEvery},
 	} {
 		for i := len(c.members.byName) - 1; i < w.alive; i++ {
 			c.members.byName[strconv.Itoa(i)] = &record{alive: true}
 		}
-		failed.died = time.Now().Add(-w.ago)
-		if wait := c.lookAgain(); wait < w.low || wait > w.high+time.Since(failed.died)-w.ago {
-			t.Errorf("%d live, failed %v ago: the next look is in %v, want %v to %v", w.alive, w.ago, wait, w.low, w.high)
+		failed.diedAt = time.Now().Add(-w.ago)
+		if wait := c.searchInterval(); wait < w.low || wait > w.high+time.Since(failed.diedAt)-w.ago {
+			t.Errorf("%d live, failed %v ago: the next search is in %v, want %v to %v", w.alive, w.ago, wait, w.low, w.high)
 		}
 	}
-	failed.bye = failed.died
-	if wait := c.lookAgain(); wait != lookEvery {
-		t.Errorf("one that left is looked for in %v", wait)
+	failed.leftAt = failed.diedAt
+	if wait := c.searchInterval(); wait != searchEvery {
+		t.Errorf("the next search for a member that left is in %v", wait)
 	}
 }

@@ -16,174 +16,176 @@ import (
 )
 
 const (
-	// lookEvery is how often nodes that should be there are looked for, and
-	// lookSoon how often while a cluster is being founded or a member has just failed.
-	lookEvery    = 15 * time.Second
-	lookSoon     = time.Second
-	contestedFor = 5 * time.Second
-	// A failed member is looked for at intervals of a lookShare of the time since it
-	// failed, and of lookFailed at least (lookSoon, if many look), so a partition lasts
-	// little longer than the network's failure did.
-	lookShare  = 30
-	lookFailed = 200 * time.Millisecond
-	// lookGroup is how many members share the search: more of them look less often.
-	lookGroup = 16
-	// lookMost is how many failed members are asked at a time. One that answers knows
-	// the others.
-	lookMost = 3
+	// searchEvery is the interval at which missing members are searched for. searchSoon is the
+	// interval during bootstrap and right after a member failed.
+	searchEvery  = 15 * time.Second
+	searchSoon   = time.Second
+	searchAllFor = 5 * time.Second
+	// A failed member is searched for at intervals of 1/searchShare of the time since it failed,
+	// and at least searchFailed (searchSoon, if many members search). So a partition lasts little
+	// longer than the network failure.
+	searchShare  = 30
+	searchFailed = 200 * time.Millisecond
+	// searchGroup is the number of members that share the search: with more, each searches less often.
+	searchGroup = 16
+	// searchMost is how many failed members are contacted at a time. One that responds knows
+	// the other members.
+	searchMost = 3
 
 	resolveTimeout = 2 * time.Second
 )
 
-// seeds is what came of looking for the nodes named in Join.
+// seeds is the state of the search for the controllers in Join.
 type seeds struct {
-	mu        sync.Mutex
-	looked    bool            // Join was resolved at least once
-	others    bool            // it names another node than this, or one that does not resolve
-	reached   bool            // one of those has answered
-	asked     map[string]bool // addresses being joined
-	contested time.Time       // until then another node has this one's name
-	asking    bool            // compare runs
-	clashes   int             // how often two nodes were found with one name
-	clash     string          // the last of that, in words
+	mu             sync.Mutex
+	resolved       bool            // Join was resolved at least once
+	hasPeers       bool            // Join has a peer, or a name that does not resolve
+	reached        bool            // one of the seeds has responded
+	contacting     map[string]bool // addresses being contacted
+	searchAllUntil time.Time       // until then live members are contacted too: name conflict, or new address
+	resolving      bool            // resolveConflict runs
+	conflicts      int             // number of name conflicts found
+	conflict       string          // description of the last one
 }
 
-// clashed notes that two nodes have one name.
-func (s *seeds) clashed(one, other *memberlist.Node) {
+// addConflict records that two controllers have the same name.
+func (s *seeds) addConflict(one, other *memberlist.Node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clashes++
-	s.clash = fmt.Sprintf("two controllers are called %s, with the gossip addresses %s and %s: give each its own --name; if one of them has ended, try again in a few seconds", one.Name, one.Address(), other.Address())
+	s.conflicts++
+	s.conflict = fmt.Sprintf("two controllers have the name %s, with gossip addresses %s and %s: give each its own --name; if one of them has stopped, retry in a few seconds", one.Name, one.Address(), other.Address())
 }
 
-// awaited reports whether a node named in Join has yet to be reached.
-func (s *seeds) awaited() bool {
+// pending reports whether a seed has yet to be reached.
+func (s *seeds) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.looked || s.others && !s.reached
+	return !s.resolved || s.hasPeers && !s.reached
 }
 
-// join looks for other nodes until Close: those named in Join and those that
-// were known once. memberlist does neither after it forgot a dead node.
+// join searches for peers until Close: the seeds, and members that died. memberlist does
+// neither after it has dropped a dead member.
 func (c *Cluster) join() {
 	timer, due := time.NewTimer(0), time.Now()
 	defer timer.Stop()
-	address := time.NewTicker(followEvery)
+	address := time.NewTicker(addressInterval)
 	defer address.Stop()
-	var m mover
+	var m addressState
 	for {
 		select {
 		case <-timer.C:
 		case <-address.C:
-			if !c.follow(&m) {
+			if !c.followAddress(&m) {
 				continue
 			}
 		case <-c.members.failed:
-			if sooner := time.Now().Add(c.lookAgain()); sooner.Before(due) {
+			if sooner := time.Now().Add(c.searchInterval()); sooner.Before(due) {
 				due = sooner
 				timer.Reset(time.Until(due))
 			}
 			continue
+		case <-c.keys.changed:
+			c.reopenGossip(&m)
 		case <-c.ctx.Done():
 			return
 		}
-		contested := c.look()
-		c.members.forget()
-		wait := c.lookAgain()
-		if contested || c.seeds.awaited() {
-			wait = lookSoon
+		all := c.search()
+		c.members.dropDead()
+		wait := c.searchInterval()
+		if all || c.seeds.pending() {
+			wait = searchSoon
 		}
 		due = time.Now().Add(wait)
 		timer.Reset(wait)
 	}
 }
 
-// lookAgain is how long to wait before the next look.
-func (c *Cluster) lookAgain() time.Duration {
-	alive, failed, ago := c.members.census()
+// searchInterval returns the time until the next search.
+func (c *Cluster) searchInterval() time.Duration {
+	alive, failed, ago := c.members.countAlive()
 	if c.hash.Load() == 0 && alive+1 < c.o.Expect {
-		return lookSoon
+		return searchSoon
 	}
 	if !failed {
-		return lookEvery
+		return searchEvery
 	}
-	least := lookFailed
-	if alive >= lookGroup {
-		least = lookSoon
+	least := searchFailed
+	if alive >= searchGroup {
+		least = searchSoon
 	}
-	wait := min(max(ago/lookShare, least)*time.Duration(1+alive/lookGroup), lookEvery)
-	return wait/2 + rand.N(wait/2) // so that not all ask at once
+	wait := min(max(ago/searchShare, least)*time.Duration(1+alive/searchGroup), searchEvery)
+	return wait/2 + rand.N(wait/2) // so that members do not search simultaneously
 }
 
-// look asks every address in turn that may have a node nobody here knows, and
-// waits for none of them.
-func (c *Cluster) look() (contested bool) {
+// search contacts every address that may have an unknown controller, without waiting for
+// the responses.
+func (c *Cluster) search() (all bool) {
 	named, unresolved := c.resolve()
 	alive, dead := c.members.addresses()
 	s := &c.seeds
 	s.mu.Lock()
-	contested = time.Now().Before(s.contested)
-	first := !s.looked
-	s.looked, s.others = true, unresolved || len(named) > 0
+	all = time.Now().Before(s.searchAllUntil)
+	first := !s.resolved
+	s.resolved, s.hasPeers = true, unresolved || len(named) > 0
 	if slices.ContainsFunc(named, func(a string) bool { return slices.Contains(alive, a) }) {
 		s.reached = true
 	}
 	s.mu.Unlock()
 	if first {
-		c.members.changed() // Settle may go on
+		c.members.changed() // AwaitBootstrap may continue
 	}
 	for _, addr := range named {
-		if contested || !slices.Contains(alive, addr) {
-			c.ask(addr, true)
+		if all || !slices.Contains(alive, addr) {
+			c.contact(addr, true)
 		}
 	}
-	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || c.here(a) })
+	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || c.isSelf(a) })
 	rand.Shuffle(len(dead), func(i, j int) { dead[i], dead[j] = dead[j], dead[i] })
-	for _, addr := range dead[:min(len(dead), lookMost)] {
-		c.ask(addr, false)
+	for _, addr := range dead[:min(len(dead), searchMost)] {
+		c.contact(addr, false)
 	}
-	if contested {
+	if all {
 		for _, addr := range alive {
 			if !slices.Contains(named, addr) {
-				c.ask(addr, false)
+				c.contact(addr, false)
 			}
 		}
 	}
-	return contested
+	return all
 }
 
-// ask exchanges members with whoever gossips at an address.
-func (c *Cluster) ask(addr string, named bool) {
+// contact exchanges members with the controller at an address, in the background.
+func (c *Cluster) contact(addr string, named bool) {
 	s := &c.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.asked[addr] {
+	if s.contacting[addr] {
 		return
 	}
-	if s.asked == nil {
-		s.asked = make(map[string]bool)
+	if s.contacting == nil {
+		s.contacting = make(map[string]bool)
 	}
-	s.asked[addr] = true
+	s.contacting[addr] = true
 	c.wg.Go(func() {
 		err := c.exchange(addr, named)
 		s.mu.Lock()
-		delete(s.asked, addr)
+		delete(s.contacting, addr)
 		s.mu.Unlock()
 		if err != nil && c.ctx.Err() == nil {
-			c.log.Debug("no node there", zap.String("gossip", addr), zap.Error(err))
+			c.log.Debug("no controller at a gossip address", zap.String("gossip", addr), zap.Error(err))
 			if named {
-				c.complain(addr, err)
+				c.warnUnreachable(addr, err)
 			}
 		}
 	})
 }
 
-// exchange is ask, and returns when it is done. Whoever is named may be who a founder
-// waits for.
+// exchange exchanges members with the controller at an address, and waits for the result. A
+// seed that responds may be what bootstrap waits for.
 func (c *Cluster) exchange(addr string, named bool) error {
 	_, err := c.list.Load().Join([]string{addr})
-	// It may have been this node itself, under an address it does not know: then it
-	// has not met anybody.
+	// It may have been this controller itself, at an address that it does not know: then it
+	// has not reached a peer.
 	alive, _ := c.members.addresses()
 	s := &c.seeds
 	s.mu.Lock()
@@ -196,8 +198,8 @@ func (c *Cluster) exchange(addr string, named bool) error {
 	return err
 }
 
-// resolve returns all addresses of the nodes named in Join but those of this
-// node, and whether a name has none at present.
+// resolve returns all addresses of the seeds without those of this controller, and whether a
+// name does not resolve at present.
 func (c *Cluster) resolve() (addrs []string, unresolved bool) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -215,7 +217,7 @@ func (c *Cluster) resolve() (addrs []string, unresolved bool) {
 				}
 			}
 			for _, a := range found {
-				if !c.here(a) && !slices.Contains(addrs, a) {
+				if !c.isSelf(a) && !slices.Contains(addrs, a) {
 					addrs = append(addrs, a)
 				}
 			}
@@ -225,12 +227,12 @@ func (c *Cluster) resolve() (addrs []string, unresolved bool) {
 	return addrs, unresolved
 }
 
-// lookup returns the addresses of one seed, ip:port each. A seed without port
-// has the one this node gossips on.
+// lookup returns the addresses of one seed, as ip:port. The default port is the gossip port
+// of this controller.
 func (c *Cluster) lookup(ctx context.Context, seed string) ([]string, error) {
 	host, port, err := net.SplitHostPort(seed)
 	if err != nil {
-		_, own, _ := net.SplitHostPort(c.place.Load().gossip)
+		_, own, _ := net.SplitHostPort(c.advertised.Load().gossip)
 		if host, port, err = net.SplitHostPort(net.JoinHostPort(seed, own)); err != nil {
 			return nil, err
 		}
@@ -250,11 +252,11 @@ func (c *Cluster) lookup(ctx context.Context, seed string) ([]string, error) {
 	return addrs, nil
 }
 
-// here reports whether an address is known to be that of this node's gossip: what
-// it tells others, or its port on an address that it listens on. Another address of the
-// loopback network may be another node's.
-func (c *Cluster) here(addr string) bool {
-	if addr == c.place.Load().gossip {
+// isSelf reports whether an address is that of this controller's gossip: the announced one,
+// or its port on an address on which it listens. Another address of the loopback network may
+// belong to another controller.
+func (c *Cluster) isSelf(addr string) bool {
+	if addr == c.advertised.Load().gossip {
 		return true
 	}
 	a, err := netip.ParseAddrPort(addr)
@@ -263,17 +265,17 @@ func (c *Cluster) here(addr string) bool {
 	}
 	ip := net.IP(a.Addr().AsSlice())
 	if c.bound.IP.IsUnspecified() {
-		return ip.IsLoopback() || ours(ip)
+		return ip.IsLoopback() || isLocal(ip)
 	}
-	// The name localhost mostly has two addresses, and nobody listens on the other one.
+	// The name localhost mostly has two addresses, only one of which has a listener.
 	return ip.Equal(c.bound.IP) || localhost(ip) && localhost(c.bound.IP)
 }
 
-// localhost reports whether an address is one of those that the name localhost has.
+// localhost reports whether the name localhost resolves to an address.
 func localhost(ip net.IP) bool { return ip.Equal(net.IPv6loopback) || ip.Equal(net.IPv4(127, 0, 0, 1)) }
 
-// ours reports whether this machine has an address.
-func ours(ip net.IP) bool {
+// isLocal reports whether this machine has an address.
+func isLocal(ip net.IP) bool {
 	local, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(local, func(l net.Addr) bool {
 		n, ok := l.(*net.IPNet)
@@ -281,5 +283,5 @@ func ours(ip net.IP) bool {
 	})
 }
 
-// canonical writes an address as memberlist does, so that they can be compared.
+// canonical formats an address as memberlist does, so that they can be compared.
 func canonical(ip netip.Addr) string { return net.IP(ip.Unmap().AsSlice()).String() }

@@ -7,70 +7,73 @@ import (
 	"time"
 )
 
-// That a node left, and did not fail, it says itself, to each of the others: memberlist
-// keeps to itself which of the two it was. Who is cut off then hears it from the others
-// later, in what is exchanged with the lists of members, for as long as one of them
-// remembers it. Who has started since has never heard of that node at all.
+// A member announces itself that it leaves, by a call to each peer: memberlist does not
+// reveal whether a member left or failed. A partitioned peer learns it later from any member
+// that still has the record, with the exchange of members. A controller that started
+// afterwards has no record of that member at all.
 
-// Leave tells the others that this node goes on purpose, so that nobody waits to
-// see whether it is dead. Only Close should follow. It returns when those heard that can
-// be reached, or with an error when ctx ends.
+// Leave announces that this controller leaves on purpose, so that peers do not wait for
+// failure detection. Only Close should follow. It returns when all reachable peers have
+// received that, or with an error when ctx ends.
 func (c *Cluster) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, tcpTimeout)
 	defer cancel()
 	end, _ := ctx.Deadline()
+	// The calls go first: a member that gossip reports dead before its call arrives counts
+	// as failed until then.
+	calls, stop := context.WithTimeout(ctx, time.Until(end)/2)
+	defer stop()
 	var wg sync.WaitGroup
 	for _, m := range c.Members() {
 		if m.Alive && !m.Self {
-			wg.Go(func() { _, _ = c.call(ctx, m.ID, callLeave, nil) }) // else it takes this one for failed, until it hears of it
+			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, nil) }) // if it fails, the peer takes this member for failed until it receives the announcement from another
 		}
 	}
-	err := c.list.Load().Leave(max(time.Until(end), time.Millisecond))
 	wg.Wait()
-	return err
+	return c.list.Load().Leave(max(time.Until(end), time.Millisecond))
 }
 
-// leaves is told by a node that it goes.
-func (c *Cluster) leaves(_ context.Context, from uint64, _ []byte) ([]byte, error) {
-	c.members.leave(from, time.Now())
+// handleLeave handles the call of a peer that leaves.
+func (c *Cluster) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, error) {
+	c.members.markLeft(from, time.Now())
 	return nil, nil
 }
 
-// leave notes that a node said at some time that it leaves.
-func (m *members) leave(id uint64, at time.Time) {
+// markLeft records that a member announced its leaving at a certain time.
+func (m *members) markLeft(id uint64, at time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.byID[id]
-	if r == nil || r.left() || !at.After(r.bye) {
+	if r == nil || r.left() || !at.After(r.leftAt) {
 		return
 	}
-	if r.bye = at; r.left() {
+	if r.leftAt = at; r.left() {
 		m.changedLocked()
 	}
 }
 
-// leavers are those that left, as nodes exchange them: each id u64 and for how many
-// milliseconds it has been gone, u64.
-func (m *members) leavers() (b []byte) {
+// encodeLeft encodes the members that left, for the exchange with peers: for each, id u64 and
+// the milliseconds since then, u64.
+func (m *members) encodeLeft() (b []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, r := range m.byID {
 		if r.left() {
 			b = binary.LittleEndian.AppendUint64(b, id)
-			b = binary.LittleEndian.AppendUint64(b, uint64(time.Since(r.bye).Milliseconds()))
+			b = binary.LittleEndian.AppendUint64(b, uint64(time.Since(r.leftAt).Milliseconds()))
 		}
 	}
 	return b
 }
 
-// heardOfLeavers takes what another node's leavers returned. Who was seen alive here
-// since has come back.
-func (m *members) heardOfLeavers(b []byte) {
+// mergeLeft merges the result of a peer's encodeLeft. Members that were seen alive since then
+// have returned.
+func (m *members) mergeLeft(b []byte) {
 	for c := (cursor{b: b}); len(c.b) > 0; {
 		id, ago := c.u64(), c.u64()
 		if c.short || ago > uint64(forgetAfter.Milliseconds()) {
 			return
 		}
-		m.leave(id, time.Now().Add(-time.Duration(ago)*time.Millisecond))
+		m.markLeft(id, time.Now().Add(-time.Duration(ago)*time.Millisecond))
 	}
 }

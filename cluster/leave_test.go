@@ -8,10 +8,10 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// gone waits until a node is gone for another, and returns whether it left.
+// gone waits until a member is dead for another, and returns whether it left.
 func gone(t *testing.T, at *Cluster, id uint64) (left bool) {
 	t.Helper()
-	attunetest.Eventually(t, "it is missed", func() bool {
+	attunetest.Eventually(t, "it is detected as dead", func() bool {
 		m, ok := at.Member(id)
 		left = m.Left
 		return ok && !m.Alive
@@ -27,17 +27,18 @@ func leave(t *testing.T, c *Cluster) {
 	c.Close()
 }
 
-// Who says that it goes has left, and who ends without a word has failed, until it is
-// back: what it said before does not count for the next time.
+// A member that calls Leave has left, and one that is closed without it has failed, until it
+// returns: an earlier announcement does not count for the next time.
 func TestLeavingIsNotFailing(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
 	o := options("c", a.GossipAddr())
 	for _, leaves := range []bool{true, false, true} {
-		c := start(t, o) // of one id, as with a data directory
+		c := start(t, o) // with the same id, as with a data directory
 		meet(t, a, b, c)
 		if m, _ := a.Member(o.ID); m.Left {
-			t.Error("it is here and has left")
+			t.Error("it is alive and has left")
 		}
 		if leaves {
 			leave(t, c)
@@ -51,9 +52,10 @@ func TestLeavingIsNotFailing(t *testing.T) {
 	}
 }
 
-// A node that was cut off when another left takes that for failed, and learns better
-// when it reaches one that heard.
-func TestWhoWasCutOffHearsWhoLeft(t *testing.T) {
+// A member that is partitioned while another leaves takes that one for failed, and learns that
+// it left from a third one.
+func TestPartitionedMemberLearnsWhoLeft(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
 	c := start(t, options("c", a.GossipAddr()))
@@ -65,15 +67,16 @@ func TestWhoWasCutOffHearsWhoLeft(t *testing.T) {
 	gone(t, a, b.o.ID)
 	leave(t, c)
 	if !gone(t, a, c.o.ID) {
-		t.Error("who was told does not know")
+		t.Error("the member that received the announcement does not know")
 	}
 	b.ClearFaults()
 	meet(t, a, b)
-	attunetest.Eventually(t, "it hears from the others", func() bool { return gone(t, b, c.o.ID) })
+	attunetest.Eventually(t, "it learns that from another member", func() bool { return gone(t, b, c.o.ID) })
 }
 
-// What others heard longer ago than this node saw that one alive is of an earlier time.
+// An announcement that is older than the last sign of life belongs to an earlier period.
 func TestLeftBeforeItWasSeen(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	id := b.o.ID
 	said := func(ago time.Duration) []byte {
@@ -81,18 +84,34 @@ func TestLeftBeforeItWasSeen(t *testing.T) {
 	}
 	b.Close()
 	gone(t, a, id)
-	a.members.heardOfLeavers(said(time.Hour))
+	a.members.mergeLeft(said(time.Hour))
 	for _, damaged := range [][]byte{said(0)[:15], said(-time.Second), said(2 * forgetAfter)} {
-		a.members.heardOfLeavers(damaged)
+		a.members.mergeLeft(damaged)
 	}
 	if gone(t, a, id) {
-		t.Error("believed what does not hold")
+		t.Error("accepted an outdated announcement")
 	}
-	a.members.heardOfLeavers(said(0))
+	a.members.mergeLeft(said(0))
 	if !gone(t, a, id) {
 		t.Error("not believed")
 	}
-	if got := a.members.leavers(); len(got) != 16 || binary.LittleEndian.Uint64(got) != id {
+	if got := a.members.encodeLeft(); len(got) != 16 || binary.LittleEndian.Uint64(got) != id {
 		t.Errorf("passes on %x", got)
+	}
+}
+
+// A late gossip update from before a member left does not revive it.
+func TestLateUpdateAfterLeave(t *testing.T) {
+	t.Parallel()
+	a, b := pair(t)
+	ready := func() bool { m, _ := a.Member(b.o.ID); return m.Ready }
+	b.SetReady(true)
+	attunetest.Eventually(t, "it is ready", ready)
+	a.members.markLeft(b.o.ID, time.Now())
+	b.SetReady(false)
+	attunetest.Eventually(t, "it is not ready", func() bool { return !ready() })
+	b.Close()
+	if !gone(t, a, b.o.ID) {
+		t.Error("it counts as failed")
 	}
 }

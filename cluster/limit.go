@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// warnEvery is how often one warning about one peer is worth a line.
+	// warnEvery is the interval at which the same warning about the same peer is logged.
 	warnEvery = time.Minute
-	// maxWarnings is how many different ones are told apart. Strangers make them
-	// up, so there must be an end.
+	// maxWarnings limits the warnings that are remembered, as unauthenticated clients can
+	// cause any number of them.
 	maxWarnings = 1024
 )
 
-// warner logs, but the same thing of the same peer once in warnEvery. A cut
-// network or a wrong address is retried many times a second.
+// warner logs the same message about the same peer at most once per warnEvery. An
+// unreachable network or a wrong address is retried many times a second.
 type warner struct {
 	log  *zap.Logger
 	mu   sync.Mutex
@@ -27,7 +27,7 @@ func newWarner(log *zap.Logger) *warner {
 	return &warner{log: log, last: make(map[string]time.Time)}
 }
 
-// fresh reports whether text was not said of peer lately.
+// fresh reports whether text was not logged about peer within warnEvery.
 func (w *warner) fresh(peer, text string) bool {
 	key := peer + "\x00" + text
 	now := time.Now()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,32 +19,34 @@ import (
 const (
 	connectTimeout   = 2 * time.Second
 	handshakeTimeout = 2 * time.Second
-	// deadAfter is how long a peer may leave bytes unacknowledged before its
-	// connection is given up.
+	// deadAfter is how long a peer may leave bytes unacknowledged before its connection
+	// is closed.
 	deadAfter = 5 * time.Second
-	// stuckAfter is deadAfter of a stream, whose receiver may be busy with what
-	// it got.
+	// stuckAfter is the same for a stream, whose receiver may be busy processing.
 	stuckAfter = time.Minute
 
 	minBackoff = 50 * time.Millisecond
 	maxBackoff = time.Second
-	// steadyAfter is how long a connection must have lasted for the next one to
-	// be dialed at once, and not after about minBackoff.
+	// steadyAfter is how long a connection must have lasted for the next one to be
+	// dialed without a delay of about minBackoff.
 	steadyAfter = time.Second
 
-	// copyBelow is the size from which a body is handed to the kernel where it
-	// lies instead of being gathered with its neighbours.
+	// copyBelow is the size from which a body is written from its own memory, and not
+	// copied into a buffer with other frames.
 	copyBelow = 4 << 10
-	// keepScratch is how much memory for gathering a link keeps.
+	// tlsRecord is the most that TLS encrypts and writes at a time.
+	tlsRecord = 16 << 10
+	// keepScratch is the largest write buffer that a link keeps.
 	keepScratch = 256 << 10
 )
 
-// queueLimit is how many bytes may wait for a connection, or be under way into
-// it, by class. One frame is always accepted: it may be larger than that.
+// queueLimit limits the bytes per link that are queued or being written, by class. A single
+// frame is always accepted, even if it is larger.
 var queueLimit = [classes]int{Control: 4 << 20, Log: 64 << 20, Calls: 32 << 20}
 
-// frame is one frame to send.
+// frame is a frame to send.
 type frame struct {
+	to      address
 	kind    byte
 	headLen uint8
 	head    [requestHead]byte
@@ -51,41 +54,42 @@ type frame struct {
 	call    *call // of a request; else nil
 }
 
-func (f *frame) size() int { return frameHead + int(f.headLen) + len(f.body) }
+func (f *frame) size() int { return frameHead + f.to.size() + int(f.headLen) + len(f.body) }
 
-// link is the sending end of one connection: what waits for it, and the
-// goroutine that dials it when there is something to send, and writes.
+// link is the sending end of one connection: its queue, and the goroutine that dials on
+// demand and writes.
 //
-// Frames are lost in three ways, and OnDown is told of each: the peer cannot be
-// dialed (then whatever waited is dropped), a write fails (then whatever was in
-// it), or the connection breaks after the write (nobody knows). What waits while
-// a connection breaks is sent over the next one.
+// Frames are lost in three ways, and OnDown is called for each. If the peer cannot be
+// dialed, the queue is dropped. If a write fails, its batch is dropped. If the connection
+// breaks after a write, the outcome is unknown. Frames that are queued while a connection
+// breaks are sent over the next one.
 type link struct {
 	c      *Cluster
 	id     uint64
 	class  Class
-	ctx    context.Context // ends when nobody wants the link any more
+	ctx    context.Context // ends with the link
 	cancel context.CancelFunc
-	wake   chan struct{} // has room for one: there is something to do
+	wakeup chan struct{} // capacity 1: there is work
 
 	mu      sync.Mutex
 	queue   []frame
 	bytes   int // of queue and of what is being written
 	conn    net.Conn
-	broken  bool // conn is of no use any more
-	renew   bool // say HELLO anew before the next frame
+	broken  bool // conn is unusable
+	renew   bool // reconnect, with a new HELLO, before the next frame
 	closed  bool
-	failed  int       // attempts in a row that came to nothing
-	retryAt time.Time // until then nothing is accepted; set if failed > 0
+	failed  int       // consecutive failed attempts to connect
+	retryAt time.Time // frames are rejected until then; set if failed > 0
 
 	// Used by the goroutine only.
 	opened  time.Time
 	batch   []frame
 	scratch []byte
 	parts   net.Buffers
+	records *bufio.Writer // nil before the first write with TLS
 }
 
-// link returns the one to a node, or nil if nobody knows where that is.
+// link returns the link to a peer, or nil if the peer's address is unknown.
 func (c *Cluster) link(id uint64, class Class) *link {
 	key := linkKey{id, class}
 	c.linksMu.RLock()
@@ -94,13 +98,13 @@ func (c *Cluster) link(id uint64, class Class) *link {
 	if l != nil {
 		return l
 	}
-	if id == c.o.ID || c.address(id) == "" {
+	if id == c.o.ID || c.endpoint(id).addr == "" {
 		return nil
 	}
 	c.linksMu.Lock()
 	defer c.linksMu.Unlock()
 	if l = c.links[key]; l == nil && c.ctx.Err() == nil {
-		l = &link{c: c, id: id, class: class, wake: make(chan struct{}, 1)}
+		l = &link{c: c, id: id, class: class, wakeup: make(chan struct{}, 1)}
 		l.ctx, l.cancel = context.WithCancel(c.ctx)
 		c.links[key] = l
 		c.wg.Go(l.run)
@@ -129,102 +133,102 @@ func (l *link) send(f frame) bool {
 		return false
 	}
 	l.c.stats[l.class].queued.Add(int64(n))
-	l.poke()
+	l.wake()
 	return true
 }
 
-func (l *link) poke() {
+func (l *link) wake() {
 	select {
-	case l.wake <- struct{}{}:
+	case l.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// hope forgets that the peer could not be reached: it was just heard of.
-func (l *link) hope() {
+// resetBackoff allows frames and a dial at once: the peer has just sent a sign of life.
+func (l *link) resetBackoff() {
 	l.mu.Lock()
 	l.failed = 0
 	l.mu.Unlock()
 }
 
-// Reconnect has what is sent to a node next go over new connections, at once: those there
-// are may take seconds to notice that the network works again.
+// Reconnect has the next frames to a peer use new connections. The existing ones may take
+// seconds to notice that the network has recovered.
 func (c *Cluster) Reconnect(id uint64) {
 	c.linksMu.RLock()
 	defer c.linksMu.RUnlock()
 	for class := range Bulk {
 		if l := c.links[linkKey{id, class}]; l != nil {
-			l.again()
+			l.reconnect()
 		}
 	}
 }
 
-// again has the link say HELLO anew before the next frame. What is written
-// already arrives all the same.
-func (l *link) again() {
+// reconnect has the link send a new HELLO, on a new connection, before the next frame.
+// Frames that were already written still arrive.
+func (l *link) reconnect() {
 	l.mu.Lock()
 	l.renew = true
 	l.failed = 0
 	l.mu.Unlock()
-	l.poke()
+	l.wake()
 }
 
 func (l *link) run() {
 	for l.ctx.Err() == nil {
 		select {
-		case <-l.wake:
-			l.turn()
+		case <-l.wakeup:
+			l.process()
 		case <-l.ctx.Done():
 		}
 	}
 	l.mu.Lock()
 	l.closed = true
 	l.mu.Unlock()
-	l.hangUp()
+	l.disconnect()
 	l.drop(l.take())
-	l.down()
+	l.notifyDown()
 }
 
-// turn does whatever there is to do.
-func (l *link) turn() {
+// process does the pending work of the link.
+func (l *link) process() {
 	l.mu.Lock()
 	broken, renew, idle := l.broken, l.renew, len(l.queue) == 0
 	l.mu.Unlock()
 	if broken {
-		l.hangUp()
-		l.ended()
+		l.disconnect()
+		l.connBroken()
 	}
 	if idle {
 		if renew {
-			l.hangUp() // everything is written: the peer reads it to its end
+			l.disconnect() // everything is written: the peer reads it all
 		}
 		return
 	}
 	if renew {
-		l.hangUp()
+		l.disconnect()
 	}
 	if l.conn == nil && !l.connect() {
-		l.fail()
+		l.backOff()
 		return
 	}
 	batch := l.take()
 	if l.c.faults.active.Load() != nil {
-		batch = l.spoil(batch)
+		batch = l.applyFaults(batch)
 	}
 	if err := l.write(batch); err != nil {
-		l.hangUp()
+		l.disconnect()
 		l.lose(batch)
-		l.ended()
-		l.poke()
+		l.connBroken()
+		l.wake()
 		return
 	}
-	n := l.forget(batch)
+	n := l.release(batch)
 	l.c.stats[l.class].framesOut.Add(uint64(len(batch)))
 	l.c.stats[l.class].bytesOut.Add(uint64(n))
 	l.batch = batch[:0]
 }
 
-// take takes everything queued. Its bytes count until forget.
+// take removes and returns the queue. Its bytes count until release.
 func (l *link) take() []frame {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -233,8 +237,8 @@ func (l *link) take() []frame {
 	return batch
 }
 
-// forget lets go of a batch, and returns its size.
-func (l *link) forget(batch []frame) int {
+// release frees a batch, and returns its size.
+func (l *link) release(batch []frame) int {
 	n := 0
 	for i := range batch {
 		n += batch[i].size()
@@ -247,27 +251,31 @@ func (l *link) forget(batch []frame) int {
 	return n
 }
 
-// drop forgets frames that were never written.
+// drop releases frames that were certainly not written.
 func (l *link) drop(batch []frame) {
+	var why error // the same for all
 	for i := range batch {
 		if call := batch[i].call; call != nil {
-			l.c.calls.finish(call, nil, fmt.Errorf("%w: %016x cannot be reached", ErrNotSent, l.id))
+			if why == nil {
+				why = fmt.Errorf("%w: %s cannot be reached", ErrNotSent, l.c.describe(l.id))
+			}
+			l.c.calls.finish(call, nil, why)
 		}
 	}
 	l.lose(batch)
 }
 
-// lose forgets frames that were perhaps written.
+// lose releases frames that may have been written.
 func (l *link) lose(batch []frame) {
 	l.c.stats[l.class].dropped.Add(uint64(len(batch)))
-	l.forget(batch)
+	l.release(batch)
 }
 
-// ended says that a connection broke. After a short one the next is dialed a moment later,
-// as the peer may hang up again. What is sent meanwhile waits: the peer is there, and to
-// refuse would have others do what only it should.
-func (l *link) ended() {
-	l.down()
+// connBroken reports a broken connection. If it was short, the next one is dialed after a
+// delay, as the peer may close that too. Frames sent meanwhile are queued: the peer is alive,
+// and if they were rejected, callers would send elsewhere what is meant for this peer.
+func (l *link) connBroken() {
+	l.notifyDown()
 	if time.Since(l.opened) < steadyAfter {
 		select {
 		case <-time.After(minBackoff/2 + rand.N(minBackoff/2)):
@@ -276,21 +284,21 @@ func (l *link) ended() {
 	}
 }
 
-// fail gives up what waits, and the peer for a moment, before it tells of that:
-// what is sent because it was told is not dropped with the rest.
-func (l *link) fail() {
+// backOff drops the queue and rejects frames for a while, and only then calls OnDown, so
+// that frames sent by that callback are not dropped with the queue.
+func (l *link) backOff() {
 	l.mu.Lock()
 	wait := min(minBackoff<<min(l.failed, 10), maxBackoff)
-	wait = wait/2 + rand.N(wait/2+1) // so that the nodes of a rack do not retry in step
+	wait = wait/2 + rand.N(wait/2+1) // so that controllers do not retry simultaneously
 	l.failed++
 	l.retryAt = time.Now().Add(wait)
 	l.mu.Unlock()
 	l.drop(l.take())
-	l.down()
+	l.notifyDown()
 }
 
-// hangUp closes the connection, if there is one. What was written arrives first.
-func (l *link) hangUp() {
+// disconnect closes the connection, if there is one. Written frames still arrive.
+func (l *link) disconnect() {
 	l.mu.Lock()
 	conn := l.conn
 	l.conn, l.broken, l.renew = nil, false, false
@@ -301,13 +309,14 @@ func (l *link) hangUp() {
 	}
 }
 
-// down tells who must know that frames may be lost.
-func (l *link) down() {
+// notifyDown reports that frames may be lost.
+func (l *link) notifyDown() {
 	if l.class == Calls {
-		l.c.calls.lost(l.id)
+		l.c.calls.failSent(l.id)
 	}
-	if fn := l.c.onDown.Load(); fn != nil && l.c.ctx.Err() == nil {
-		(*fn)(l.id, l.class)
+	l.c.Port.down(l.id, l.class)
+	for _, p := range *l.c.ports.Load() {
+		p.down(l.id, l.class)
 	}
 }
 
@@ -322,8 +331,8 @@ func (l *link) connect() bool {
 	l.opened = time.Now()
 	l.c.stats[l.class].connsOut.Add(1)
 	l.c.wg.Go(func() {
-		// A write that blocks, or a peer that hangs up, is noticed here. There is
-		// nothing to read: a peer that says anything breaks the rules.
+		// This read notices a write that blocks, or a peer that closes the connection.
+		// There is nothing to read: a peer must not send anything here.
 		stop := context.AfterFunc(l.ctx, func() { conn.Close() })
 		defer stop()
 		var b [1]byte
@@ -333,32 +342,35 @@ func (l *link) connect() bool {
 			l.broken = true
 		}
 		l.mu.Unlock()
-		l.poke()
+		l.wake()
 	})
 	return true
 }
 
-// write writes a batch with as few calls of the kernel as it can. Small bodies
-// are gathered; large ones are sent from where they are.
+// write writes a batch with as few system calls as possible. Small bodies are copied into
+// one buffer, large ones are written from their own memory.
 func (l *link) write(batch []frame) error {
+	if s, ok := l.conn.(*socket); ok && s.tls != nil {
+		return l.writeRecords(batch)
+	}
 	need := 0
 	for i := range batch {
-		need += frameHead + int(batch[i].headLen)
+		need += frameHead + batch[i].to.size() + int(batch[i].headLen)
 		if n := len(batch[i].body); n < copyBelow {
 			need += n
 		}
 	}
 	b := l.scratch[:0]
 	if cap(b) < need {
-		b = make([]byte, 0, need) // once, as parts point into it
+		b = make([]byte, 0, need) // allocated once, as parts point into it
 	}
 	parts, from := l.parts[:0], 0
 	for i := range batch {
 		f := &batch[i]
 		if f.call != nil && !f.call.state.CompareAndSwap(callQueued, callSent) {
-			continue // whoever asked does not wait any more
+			continue // its caller has canceled it
 		}
-		b = appendHead(b, f.kind, int(f.headLen)+len(f.body))
+		b = f.to.appendHead(b, f.kind, int(f.headLen)+len(f.body))
 		b = append(b, f.head[:f.headLen]...)
 		if len(f.body) < copyBelow {
 			b = append(b, f.body...)
@@ -370,13 +382,13 @@ func (l *link) write(batch []frame) error {
 	if from < len(b) {
 		parts = append(parts, b[from:])
 	}
-	l.parts = parts // WriteTo eats its receiver, not the array behind it
-	eaten := parts
+	l.parts = parts // WriteTo consumes its receiver, not the array behind it
+	rest := parts
 	var err error
 	if len(parts) == 1 {
 		_, err = l.conn.Write(parts[0])
 	} else {
-		_, err = eaten.WriteTo(rawio.Unwrap(l.conn)) // which has a system call for that
+		_, err = rest.WriteTo(tcpOf(l.conn)) // uses writev
 	}
 	clear(l.parts)
 	l.scratch = b
@@ -386,40 +398,68 @@ func (l *link) write(batch []frame) error {
 	return err
 }
 
-// dial connects to a node and says hello.
-func (c *Cluster) dial(ctx context.Context, id uint64, class Class) (net.Conn, error) {
-	addr := c.address(id)
-	if addr == "" {
-		return nil, errors.New("its address is unknown")
+// writeRecords is write for TLS. As TLS copies everything anyway, it copies all frames into
+// full records.
+func (l *link) writeRecords(batch []frame) error {
+	if l.records == nil {
+		l.records = bufio.NewWriterSize(nil, tlsRecord)
 	}
-	if c.faults.active.Load() != nil && c.cutOff(c.nameOf(id)) {
+	l.records.Reset(l.conn)
+	defer l.records.Reset(nil)
+	for i := range batch {
+		f := &batch[i]
+		if f.call != nil && !f.call.state.CompareAndSwap(callQueued, callSent) {
+			continue // its caller has canceled it
+		}
+		l.scratch = f.to.appendHead(l.scratch[:0], f.kind, int(f.headLen)+len(f.body))
+		l.scratch = append(l.scratch, f.head[:f.headLen]...)
+		l.records.Write(l.scratch) // Flush returns the error
+		l.records.Write(f.body)
+	}
+	return l.records.Flush()
+}
+
+// dial connects to a peer and completes the handshake.
+func (c *Cluster) dial(ctx context.Context, id uint64, class Class) (net.Conn, error) {
+	at := c.endpoint(id)
+	if at.addr == "" {
+		return nil, errors.New("peer address unknown")
+	}
+	if c.faults.active.Load() != nil && c.partitioned(c.nameOf(id)) {
 		return nil, errFault
 	}
-	conn, _, err := c.greet(ctx, addr, id, class)
-	var refused *refusal
+	conn, _, err := c.handshake(ctx, at, id, class)
+	var refused *rejection
+	var untrusted *tlsError
 	switch {
 	case err == nil:
-		return rawio.Conn(conn), nil
+		return conn, nil
 	case errors.As(err, &refused):
-		c.warnings.warn(addr, "a peer rejects this controller: "+refused.reason)
+		c.warnings.warn(at.addr, "a peer rejects this controller: "+refused.reason)
+	case errors.As(err, &untrusted):
+		c.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
 	case ctx.Err() == nil:
-		c.log.Debug("no connection to a peer", zap.String("peer", addr), zap.Stringer("class", class), zap.Error(err))
+		c.log.Debug("no connection to a peer", zap.String("peer", at.addr), zap.Stringer("class", class), zap.Error(err))
 	}
 	return nil, err
 }
 
-// refusal is what a peer said instead of welcome.
-type refusal struct{ reason string }
+// rejection is the text of a peer's REFUSED.
+type rejection struct{ reason string }
 
-func (r *refusal) Error() string { return "refused: " + r.reason }
+func (r *rejection) Error() string { return "rejected: " + r.reason }
 
-// greet opens a connection to an address. To id 0 it asks who is there.
-func (c *Cluster) greet(ctx context.Context, addr string, id uint64, class Class) (_ net.Conn, w welcome, err error) {
+// handshake opens a connection to an address. With id 0 it asks for the peer's identity.
+func (c *Cluster) handshake(ctx context.Context, at endpoint, id uint64, class Class) (_ net.Conn, w welcome, err error) {
+	if c.o.TLS.Required && !at.tls {
+		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
+	}
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: keepAlive}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	tcp, err := dialer.DialContext(ctx, "tcp", at.addr)
 	if err != nil {
 		return nil, w, err
 	}
+	conn := &socket{Conn: rawio.Conn(tcp)}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer func() {
 		if !stop() && err == nil {
@@ -433,37 +473,47 @@ func (c *Cluster) greet(ctx context.Context, addr string, id uint64, class Class
 	if class == Bulk {
 		timeout = stuckAfter
 	}
-	setUserTimeout(conn.(*net.TCPConn), timeout)
+	setUserTimeout(tcp.(*net.TCPConn), timeout)
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	if at.tls && c.o.TLS.Files != nil {
+		if err = c.startTLS(ctx, conn); err != nil {
+			return nil, w, err
+		}
+	}
 	h := hello{
 		class: class, cluster: c.hash.Load(), from: c.o.ID, to: id,
-		name: c.o.Name, kind: c.o.Kind, peer: c.place.Load().peer,
+		name: c.o.Name, kind: c.o.Kind, peer: c.advertised.Load().peer,
 	}
 	if _, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil))); err != nil {
-		return nil, w, err
+		return nil, w, explainTLS(err)
 	}
 	kind, body, err := readSmall(conn)
 	switch {
 	case err != nil:
-		return nil, w, unexpected(err)
+		return nil, w, explainTLS(unexpectedEOF(err))
 	case kind == kindRefused:
-		return nil, w, &refusal{printable(body)}
+		return nil, w, &rejection{printable(body)}
 	case kind != kindWelcome:
-		return nil, w, garbage("an answer to hello that is not attune's")
+		return nil, w, protocolError("invalid response to HELLO")
 	}
 	if w, err = parseWelcome(body); err != nil {
 		return nil, w, err
 	}
+	if conn.tls != nil {
+		if err = verifyCert(conn.tls, w.name, at.addr); err != nil {
+			return nil, w, err
+		}
+	}
 	if id != 0 && w.id != id {
-		return nil, w, fmt.Errorf("%016x answers there instead of %016x", w.id, id)
+		return nil, w, fmt.Errorf("the controller at that address has id %016x, not %016x", w.id, id)
 	}
 	return conn, w, conn.SetDeadline(time.Time{})
 }
 
-// keepAlive notices a peer that vanished while nothing is on its way to it.
+// keepAlive detects a dead peer on an idle connection.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3}
 
-// printable makes a stranger's text fit for a log.
+// printable makes text from a peer fit for a log.
 func printable(b []byte) string {
 	b = b[:min(len(b), maxReason)]
 	text := make([]rune, 0, len(b))

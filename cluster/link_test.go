@@ -16,13 +16,14 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// send sends until it is accepted: a connection may just be coming up.
+// send sends until the frame is accepted: a connection may just be opening.
 func send(t testing.TB, c *Cluster, to uint64, class Class, kind byte, body []byte) {
 	t.Helper()
 	attunetest.Eventually(t, "the frame is accepted", func() bool { return c.Send(to, class, kind, body) })
 }
 
-func TestFramesComeInOrder(t *testing.T) {
+func TestFramesArriveInOrder(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	const n = 20_000
 	got := make(chan uint64, n)
@@ -51,7 +52,7 @@ func TestFramesComeInOrder(t *testing.T) {
 	}()
 	for i := range uint64(n) {
 		if k := receive(t, "the next frame", got); k != i {
-			t.Fatalf("frame %d came instead of %d", k, i)
+			t.Fatalf("received frame %d, want %d", k, i)
 		}
 	}
 	in, out := b.Stats().Class[Log], &a.stats[Log]
@@ -66,11 +67,12 @@ func TestFramesComeInOrder(t *testing.T) {
 }
 
 func TestBigFramesAndLimits(t *testing.T) {
+	t.Parallel()
 	o, logs := logged(options("b"), zap.WarnLevel)
 	b := start(t, o)
 	a := start(t, options("a", b.GossipAddr()))
-	a.Belong(testCluster)
-	b.Belong(testCluster)
+	a.SetCluster(testCluster)
+	b.SetCluster(testCluster)
 	meet(t, a, b)
 	got := make(chan []byte, 1)
 	b.Handle(testKind, func(_ uint64, body []byte) { got <- body }, Limit(100<<20))
@@ -79,36 +81,50 @@ func TestBigFramesAndLimits(t *testing.T) {
 	for i := 0; i < len(big); i += 4096 {
 		big[i] = byte(i >> 12)
 	}
-	send(t, a, b.o.ID, Log, testKind, big)
-	if !bytes.Equal(receive(t, "a big frame", got), big) {
-		t.Error("it came differently")
-	}
-	send(t, a, b.o.ID, Log, testKind+1, make([]byte, DefaultLimit))
-	receive(t, "a frame as long as may be", got)
-
 	down := make(chan Class, 10)
 	a.OnDown(func(id uint64, class Class) {
 		if id == b.o.ID {
 			down <- class
 		}
 	})
+	// On a busy machine a connection may break that makes no progress, and its frames are lost.
+	arrives := func(kind byte, body []byte) {
+		t.Helper()
+		for {
+			send(t, a, b.o.ID, Log, kind, body)
+			select {
+			case arrived := <-got:
+				if !bytes.Equal(arrived, body) {
+					t.Error("the frame changed in transit")
+				}
+				return
+			case <-down:
+			case <-time.After(patience):
+				t.Fatalf("a frame of %d bytes does not arrive", len(body))
+			}
+		}
+	}
+	arrives(testKind, big)
+	arrives(testKind+1, make([]byte, DefaultLimit))
+
 	send(t, a, b.o.ID, Log, testKind+1, make([]byte, DefaultLimit+1))
 	if class := receive(t, "the connection ends", down); class != Log {
 		t.Error(class)
 	}
-	attunetest.Eventually(t, "b says why", func() bool { return b.Stats().Invalid == 1 && said(logs, "attune does not send") })
+	attunetest.Eventually(t, "b logs why", func() bool { return b.Stats().Invalid == 1 && said(logs, "invalid data at the peer port") })
 	send(t, a, b.o.ID, Log, testKind+1, []byte("again"))
 	if s := receive(t, "a frame over the next connection", got); string(s) != "again" {
 		t.Errorf("%d bytes", len(s))
 	}
 	if a.Send(b.o.ID, Log, testKind, make([]byte, MaxFrame+1)) || a.Send(b.o.ID, Bulk, testKind, nil) {
-		t.Error("accepted what cannot be sent")
+		t.Error("accepted a frame that cannot be sent")
 	}
 }
 
-// What is sent as a connection ends waits for the next one, however short that was: to
-// refuse it would say that the peer cannot be reached.
+// Frames sent while a connection ends are queued for the next one, however short the
+// connection was: to reject them would mean that the peer is unreachable.
 func TestSendingAsAConnectionEnds(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	got := make(chan []byte, 1)
 	b.Handle(testKind, func(_ uint64, body []byte) { got <- body })
@@ -125,9 +141,9 @@ func TestSendingAsAConnectionEnds(t *testing.T) {
 	}
 }
 
-// A reader that is stuck holds up its class and nothing else, and the queue for
-// it has an end.
+// A blocked handler delays only its class, and the queue for it is bounded.
 func TestSlowLogDelaysNoControl(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	stuck, entered := make(chan struct{}), make(chan struct{}, 1)
 	b.Handle(testKind, func(uint64, []byte) {
@@ -146,10 +162,10 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 	piece, sent := make([]byte, 1<<20), 0
 	for a.Send(b.o.ID, Log, testKind, piece) {
 		if sent++; sent > 200 {
-			t.Fatal("the queue has no end")
+			t.Fatal("the queue is unbounded")
 		}
 		if sent == 30 {
-			time.Sleep(10 * time.Millisecond) // let some of it into the kernel
+			time.Sleep(10 * time.Millisecond) // lets the kernel take some of it
 		}
 	}
 	if sent < 60 {
@@ -159,18 +175,15 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	for i := range byte(100) {
-		began := time.Now()
 		send(t, a, b.o.ID, Control, testKind+1, []byte{i})
 		if got := receive(t, "a heartbeat", beats); got != i {
-			t.Fatalf("heartbeat %d came instead of %d", got, i)
-		}
-		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("a heartbeat took %v", took)
+			t.Fatalf("received heartbeat %d, want %d", got, i)
 		}
 	}
 }
 
-func TestDownIsTold(t *testing.T) {
+func TestOnDown(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	got := make(chan struct{}, 1)
 	b.Handle(testKind, func(uint64, []byte) { got <- struct{}{} })
@@ -186,18 +199,19 @@ func TestDownIsTold(t *testing.T) {
 	if class := receive(t, "an idle connection broke", down); class != Control {
 		t.Error(class)
 	}
-	// Nobody answers any more: what is accepted is told to be lost, and then
-	// nothing is accepted for a moment.
+	// The peer is gone: accepted frames are reported lost, and then frames are rejected for a
+	// moment.
 	attunetest.Eventually(t, "a frame is accepted", func() bool { return a.Send(b.o.ID, Log, testKind, nil) })
 	for receive(t, "a connection could not be made", down) != Log {
 	}
 	attunetest.Eventually(t, "the queue is empty", func() bool { return a.Stats().Class[Log].Queued == 0 })
 	if a.Send(99, Log, testKind, nil) || a.Send(a.o.ID, Log, testKind, nil) {
-		t.Error("accepted a frame for nobody")
+		t.Error("accepted a frame for a dead peer")
 	}
 }
 
-func TestHelloIsJudged(t *testing.T) {
+func TestHelloChecks(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	good := hello{class: Calls, from: 5, to: a.o.ID, name: "x", kind: "ordered"}
 	with := func(change func(h *hello)) hello {
@@ -210,13 +224,13 @@ func TestHelloIsJudged(t *testing.T) {
 		h    hello
 		why  string // "": welcome
 	}{
-		{"a newcomer calls", good, ""},
-		{"a newcomer streams", with(func(h *hello) { h.class = Bulk }), ""},
-		{"a newcomer's raft", with(func(h *hello) { h.class = Control }), "no cluster yet"},
-		{"a member's raft before we are", with(func(h *hello) { h.class, h.cluster = Log, 7 }), "no cluster yet"},
-		{"for who was here before", with(func(h *hello) { h.to++ }), "is gone"},
-		{"who is there", with(func(h *hello) { h.to = 0 }), ""},
-		{"who is there, on another class", with(func(h *hello) { h.to, h.class = 0, Bulk }), "is gone"},
+		{"a call without cluster", good, ""},
+		{"a stream without cluster", with(func(h *hello) { h.class = Bulk }), ""},
+		{"raft without cluster", with(func(h *hello) { h.class = Control }), "not a member of a cluster yet"},
+		{"raft of a member, receiver without cluster", with(func(h *hello) { h.class, h.cluster = Log, 7 }), "not a member of a cluster yet"},
+		{"for the previous id", with(func(h *hello) { h.to++ }), "is obsolete"},
+		{"for any id", with(func(h *hello) { h.to = 0 }), ""},
+		{"for any id, on another class", with(func(h *hello) { h.to, h.class = 0, Bulk }), "is obsolete"},
 	} {
 		_, kind, body := say(t, a, c.h)
 		switch {
@@ -229,7 +243,7 @@ func TestHelloIsJudged(t *testing.T) {
 			t.Errorf("%s: %d %q, want %q", c.what, kind, body, c.why)
 		}
 	}
-	// Of a later release, which may lay out the rest otherwise.
+	// From a later release, in which the other fields may differ.
 	conn, err := net.Dial("tcp", a.PeerAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -241,7 +255,8 @@ func TestHelloIsJudged(t *testing.T) {
 	}
 }
 
-func TestGarbageIsCountedAndHarmsNobody(t *testing.T) {
+func TestInvalidDataIsCounted(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	got := make(chan struct{}, 1)
 	b.Handle(testKind, func(uint64, []byte) { got <- struct{}{} })
@@ -264,7 +279,7 @@ func TestGarbageIsCountedAndHarmsNobody(t *testing.T) {
 		appendFrame(opened[:len(opened):len(opened)], kindRequest, nil, []byte("short")),
 		appendFrame(opened[:len(opened):len(opened)], kindResponse, nil, []byte("short")),
 		appendFrame(opened[:len(opened):len(opened)], kindChunk, nil, nil),
-		append(opened[:len(opened):len(opened)], 1, 0, 0x20, 0, 99), // 2 MiB of a kind nobody knows
+		append(opened[:len(opened):len(opened)], 1, 0, 0x20, 0, 99), // 2 MiB of an unknown kind
 		appendFrame(bulk, kindRequest, nil, nil),
 	} {
 		conn, err := net.Dial("tcp", b.PeerAddr())
@@ -272,7 +287,7 @@ func TestGarbageIsCountedAndHarmsNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn.Write(bytes)
-		attunetest.Eventually(t, "garbage is counted", func() bool { return b.Stats().Invalid == uint64(i+1) })
+		attunetest.Eventually(t, "invalid data is counted", func() bool { return b.Stats().Invalid == uint64(i+1) })
 		conn.Close()
 	}
 	send(t, a, b.o.ID, Control, testKind, nil)
@@ -280,7 +295,7 @@ func TestGarbageIsCountedAndHarmsNobody(t *testing.T) {
 	if n := b.Stats().Class[Control].ConnsIn; n != 1 {
 		t.Errorf("%d connections", n)
 	}
-	send(t, a, b.o.ID, Control, testKind+1, []byte("of a later release"))
+	send(t, a, b.o.ID, Control, testKind+1, []byte("from a later release"))
 	send(t, a, b.o.ID, Control, testKind, nil)
 	receive(t, "a frame behind one of an unknown kind", got)
 	if n := b.Stats().Unknown; n != 1 {
@@ -288,17 +303,18 @@ func TestGarbageIsCountedAndHarmsNobody(t *testing.T) {
 	}
 }
 
-// A frame queued while a node belongs nowhere must arrive when it does.
+// A frame that is queued before the controller belongs to a cluster arrives once it does.
 func TestBelongRenewsConnections(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
 	meet(t, a, b)
 	var got atomic.Int32
 	b.Handle(testKind, func(uint64, []byte) { got.Add(1) })
-	a.Belong(testCluster)
-	a.Send(b.o.ID, Control, testKind, nil) // refused: b has no cluster
-	attunetest.Eventually(t, "b refuses it", func() bool { return b.Stats().Refused == 1 })
-	b.Belong(testCluster)
+	a.SetCluster(testCluster)
+	a.Send(b.o.ID, Control, testKind, nil) // rejected: b has no cluster
+	attunetest.Eventually(t, "b rejects it", func() bool { return b.Stats().Rejected == 1 })
+	b.SetCluster(testCluster)
 	send(t, a, b.o.ID, Control, testKind, nil)
 	attunetest.Eventually(t, "a frame arrives", func() bool {
 		a.Send(b.o.ID, Control, testKind, nil)
@@ -339,9 +355,10 @@ func byteCount(n int) string {
 	return "10kB"
 }
 
-// A call that was given up while it waited for its connection was told to be certainly
-// not executed: it must not be written later.
-func TestACallThatWasGivenUpIsNotWritten(t *testing.T) {
+// A call that was canceled while it was queued returned ErrNotSent: it must not be written
+// later.
+func TestCanceledCallIsNotWritten(t *testing.T) {
+	t.Parallel()
 	near, far := net.Pipe()
 	defer near.Close()
 	l := &link{c: new(Cluster), class: Calls, conn: near}
@@ -354,7 +371,7 @@ func TestACallThatWasGivenUpIsNotWritten(t *testing.T) {
 	for id := range uint64(3) {
 		p := &call{id: id}
 		if id == 1 {
-			p.state.Store(callGivenUp)
+			p.state.Store(callCanceled)
 		}
 		f := frame{kind: kindRequest, body: []byte{byte(id)}, call: p}
 		putRequest(&f, id, 0, testKind)

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// A probe under way outlives its list, for seconds where packets are late.
+	// A running probe outlives its memberlist, for seconds if packets are delayed.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
@@ -29,7 +29,7 @@ const (
 
 var testCluster = [16]byte{1, 2, 3}
 
-// options are those of a node on loopback ports of its own.
+// options are those of a controller on its own loopback ports.
 func options(name string, join ...string) Options {
 	return Options{
 		Name: name, ID: rand.Uint64() | 1, Kind: "ordered", Expect: 3,
@@ -38,7 +38,7 @@ func options(name string, join ...string) Options {
 	}
 }
 
-// start opens a node and closes it with the test.
+// start opens a controller and closes it with the test.
 func start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	c, err := Open(o)
@@ -49,27 +49,27 @@ func start(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// logged returns o with a log and what is written to it at a level and above.
+// logged returns o with a logger, and the lines logged at level and above.
 func logged(o Options, level zapcore.Level) (Options, *observer.ObservedLogs) {
 	core, logs := observer.New(level)
 	o.Log = zap.New(core)
 	return o, logs
 }
 
-// pair is two members of one cluster that know each other.
+// pair returns two members of one cluster that have found each other.
 func pair(t testing.TB) (a, b *Cluster) {
 	t.Helper()
 	a = start(t, options("a"))
 	b = start(t, options("b", a.GossipAddr()))
-	a.Belong(testCluster)
-	b.Belong(testCluster)
+	a.SetCluster(testCluster)
+	b.SetCluster(testCluster)
 	meet(t, a, b)
 	for _, c := range []*Cluster{a, b} {
 		other := a.o.ID
 		if c == a {
 			other = b.o.ID
 		}
-		attunetest.Eventually(t, "the other tells its cluster", func() bool {
+		attunetest.Eventually(t, "the other announces its cluster", func() bool {
 			m, _ := c.Member(other)
 			return m.Cluster == Hash(testCluster)
 		})
@@ -77,7 +77,7 @@ func pair(t testing.TB) (a, b *Cluster) {
 	return a, b
 }
 
-// meet waits until all know all.
+// meet waits until every controller knows all the others.
 func meet(t testing.TB, all ...*Cluster) {
 	t.Helper()
 	for _, c := range all {
@@ -90,7 +90,7 @@ func meet(t testing.TB, all ...*Cluster) {
 	}
 }
 
-// within is a context that a test which works never sees the end of.
+// within returns a context with a timeout that a passing test does not reach.
 func within(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(cancel)
@@ -114,7 +114,7 @@ func said(logs *observer.ObservedLogs, text string) bool {
 	return slices.ContainsFunc(logs.All(), func(e observer.LoggedEntry) bool { return strings.Contains(e.Message, text) })
 }
 
-// say opens a connection to c's peer port and says hello.
+// say connects to c's peer port and sends HELLO.
 func say(t testing.TB, c *Cluster, h hello) (net.Conn, byte, []byte) {
 	t.Helper()
 	conn, err := net.Dial("tcp", c.PeerAddr())

@@ -15,66 +15,80 @@ import (
 )
 
 const (
-	// forgetAfter is how long a dead node is remembered and looked for.
-	// memberlist forgets one after 30 s, and a partition may last longer.
+	// forgetAfter is how long a dead member is kept and searched for. memberlist drops
+	// it after 30 s, and a partition may last longer.
 	forgetAfter = 24 * time.Hour
-	// maxHeard is how many nodes are remembered that gossip has not told of.
-	maxHeard = 1024
+	// maxUnlisted limits the peers that are known from their handshake only.
+	maxUnlisted = 1024
 )
 
-// Member is what is known of a node.
+// Member describes a controller.
 type Member struct {
-	Name    string
-	ID      uint64
-	Peer    string // host:port of its peer port
-	Gossip  string // ip:port
-	Listen  string // where it serves clients
-	Admin   string // where it answers operators
-	Cluster uint64 // [Hash] of the cluster it belongs to, 0 for none
-	Kind    string
-	Expect  int
-	Alive   bool // as far as gossip knows, and not of a foreign cluster
-	Left    bool // it is gone, and said before that it would go: see [Cluster.Leave]
-	Self    bool
-	Ready   bool // it serves clients, it says
-	Servers Servers
+	Name   string
+	ID     uint64
+	Peer   string // host:port of its peer port
+	Gossip string // ip:port
+	Listen string // address for clients
+	// ListenAlso is a second one: with TLS if Listen has none, or without. May be empty.
+	ListenAlso string
+	Admin      string // address of the admin API
+	// AdminTLS reports whether Admin uses TLS.
+	AdminTLS bool
+	Cluster  uint64 // [Hash] of the cluster it belongs to, 0 for none
+	Kind     string
+	Expect   int
+	Alive    bool // according to gossip, and not in a foreign cluster
+	Left     bool // it left on purpose: see [Cluster.Leave]
+	Self     bool
+	Ready    bool // it announces that it serves clients
+	Servers  Servers
 }
 
-// members is the table of nodes, by name: a name that comes back with another id
-// replaces what it was.
+// members is the member table, by name. A controller that restarts with the same name and
+// another id replaces its previous instance.
 type members struct {
-	c    *Cluster
-	poke chan struct{} // has room for one: the table has changed
-	// failed has room for one: a member is not there any more.
+	c      *Cluster
+	wakeup chan struct{} // capacity 1: the table has changed
+	// failed has capacity 1: a member has died or left.
 	failed chan struct{}
 
-	mu      sync.Mutex
-	byName  map[string]*record // all but this node
-	byID    map[uint64]*record
-	heard   map[uint64]string // addresses from hellos of ids that are not in byID
-	version chan struct{}     // closed and replaced at every change
+	mu       sync.Mutex
+	byName   map[string]*record // without this controller
+	byID     map[uint64]*record
+	unlisted map[uint64]endpoint // by id, from HELLOs; not in byID
+	version  chan struct{}       // closed and replaced on every change
 }
 
 type record struct {
 	name   string
 	gossip string // ip:port
 	meta
-	alive bool
-	came  time.Time // when it was first seen of those times that it was alive last
-	died  time.Time // after that
-	bye   time.Time // when it said that it leaves
+	alive      bool
+	aliveSince time.Time // start of the latest period in which it was alive
+	diedAt     time.Time // end of that period
+	leftAt     time.Time // when it announced that it leaves
 }
 
-// left reports whether it went on purpose the last time it was here.
-func (r *record) left() bool { return !r.alive && r.bye.After(r.came) }
+// left reports whether the member left on purpose, and did not fail.
+func (r *record) left() bool { return !r.alive && r.leftAt.After(r.aliveSince) }
+
+// aliveSince returns when the member with an id was last found alive again.
+func (m *members) aliveSince(id uint64) (at time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.byID[id]; r != nil {
+		at = r.aliveSince
+	}
+	return at
+}
 
 func (m *members) open(c *Cluster) {
-	m.c, m.poke, m.version = c, make(chan struct{}, 1), make(chan struct{})
+	m.c, m.wakeup, m.version = c, make(chan struct{}, 1), make(chan struct{})
 	m.failed = make(chan struct{}, 1)
-	m.byName, m.byID, m.heard = make(map[string]*record), make(map[uint64]*record), make(map[uint64]string)
+	m.byName, m.byID, m.unlisted = make(map[string]*record), make(map[uint64]*record), make(map[uint64]endpoint)
 }
 
-// changed tells everybody who waits for a change.
+// changed wakes all goroutines that wait for a change.
 func (m *members) changed() {
 	m.mu.Lock()
 	m.changedLocked()
@@ -85,7 +99,7 @@ func (m *members) changedLocked() {
 	close(m.version)
 	m.version = make(chan struct{})
 	select {
-	case m.poke <- struct{}{}:
+	case m.wakeup <- struct{}{}:
 	default:
 	}
 }
@@ -97,13 +111,16 @@ func (m *members) change() <-chan struct{} {
 	return m.version
 }
 
-// notify calls OnChange's function.
+// notify calls the function registered with OnChange.
 func (m *members) notify() {
 	for {
 		select {
-		case <-m.poke:
-			if fn := m.c.onChange.Load(); fn != nil {
-				(*fn)()
+		case <-m.wakeup:
+			ports := slices.Collect(maps.Values(*m.c.ports.Load()))
+			for _, p := range append(ports, m.c.Port) {
+				if fn := p.onChange.Load(); fn != nil {
+					(*fn)()
+				}
 			}
 		case <-m.c.ctx.Done():
 			return
@@ -111,7 +128,7 @@ func (m *members) notify() {
 	}
 }
 
-// Members returns all nodes known, this one and dead ones included, by name.
+// Members returns all known controllers by name, including this one and dead ones.
 func (c *Cluster) Members() []Member {
 	m := &c.members
 	m.mu.Lock()
@@ -125,7 +142,7 @@ func (c *Cluster) Members() []Member {
 	return all
 }
 
-// Member returns the node with an id, dead or alive.
+// Member returns the controller with an id, dead or alive.
 func (c *Cluster) Member(id uint64) (Member, bool) {
 	if id == c.o.ID {
 		return c.self(), true
@@ -139,100 +156,107 @@ func (c *Cluster) Member(id uint64) (Member, bool) {
 	return Member{}, false
 }
 
-// self is this node.
+// self describes this controller.
 func (c *Cluster) self() Member {
 	own := c.meta()
-	told := own.member(c.o.Name, true, true)
-	told.Gossip = c.GossipAddr()
-	return told
+	self := own.member(c.o.Name, true, true)
+	self.Gossip = c.GossipAddr()
+	return self
 }
 
 func (m *members) memberLocked(r *record) Member {
-	told := r.member(r.name, r.alive && !foreign(r.cluster, m.c.hash.Load()), false)
-	told.Gossip, told.Left = r.gossip, r.left()
-	return told
+	out := r.member(r.name, r.alive && !foreign(r.cluster, m.c.hash.Load()), false)
+	out.Gossip, out.Left = r.gossip, r.left()
+	return out
 }
 
 func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
-		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), Admin: Reachable(m.admin, m.peer), Cluster: m.cluster,
+		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
 		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers,
 	}
 }
 
-// address returns where to dial an id, "" if nobody knows.
-func (c *Cluster) address(id uint64) string {
+// endpoint is the address at which a peer is dialed.
+type endpoint struct {
+	addr string // "" if unknown
+	tls  bool   // it accepts TLS
+}
+
+// endpoint returns the address of the peer with an id.
+func (c *Cluster) endpoint(id uint64) endpoint {
 	m := &c.members
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.byID[id]; r != nil {
-		return r.peer
+		return endpoint{r.peer, r.tls}
 	}
-	return m.heard[id]
+	return m.unlisted[id]
 }
 
-// heard notes who said hello. It lives, so waiting before the next attempt to
-// reach it is over; and an answer to it can be sent before gossip knows it.
-func (c *Cluster) heard(h *hello) {
+// helloReceived resets the backoff of all links to the peer, which is alive. It keeps the
+// peer's address, so that a response can be sent before gossip announces the peer.
+func (c *Cluster) helloReceived(h *hello, tls bool) {
 	m := &c.members
 	m.mu.Lock()
 	if m.byID[h.from] == nil && h.peer != "" {
-		if len(m.heard) >= maxHeard {
-			for id := range m.heard {
-				delete(m.heard, id) // any: gossip will tell of those that matter
+		if len(m.unlisted) >= maxUnlisted {
+			for id := range m.unlisted {
+				delete(m.unlisted, id) // any one: gossip announces real members
 				break
 			}
 		}
-		m.heard[h.from] = h.peer
+		m.unlisted[h.from] = endpoint{h.peer, tls}
 	}
 	m.mu.Unlock()
 	c.linksMu.RLock()
 	defer c.linksMu.RUnlock()
 	for class := range classes {
 		if l := c.links[linkKey{h.from, class}]; l != nil {
-			l.hope()
+			l.resetBackoff()
 		}
 	}
 }
 
-// learn enters what gossip says of a node that lives.
-func (m *members) learn(name, gossip string, words meta) {
+// update stores the metadata that gossip has of a live member.
+func (m *members) update(name, gossip string, info meta) {
 	m.mu.Lock()
 	r := m.byName[name]
 	if r == nil {
 		r = &record{name: name}
 		m.byName[name] = r
 	}
-	gone := r.id
-	if gone == words.id || m.byID[gone] != r {
-		gone = 0 // or the id goes by another name now
+	oldID := r.id
+	if oldID == info.id || m.byID[oldID] != r {
+		oldID = 0 // or the id has another name now
 	}
-	delete(m.byID, gone)
-	// Who has something new to say after it took its leave is here again.
-	if !r.alive || r.meta != words && r.bye.After(r.came) {
-		r.alive, r.came = true, time.Now()
+	delete(m.byID, oldID)
+	// A member that announces a change after it left has returned. The exception is that
+	// it is no longer ready: such an update may arrive after the call callLeave.
+	if !r.alive || r.meta != info && info.ready && r.leftAt.After(r.aliveSince) {
+		r.alive, r.aliveSince = true, time.Now()
 	}
-	r.meta, r.gossip = words, gossip
+	r.meta, r.gossip = info, gossip
 	m.byID[r.id] = r
-	delete(m.heard, r.id)
+	delete(m.unlisted, r.id)
 	m.changedLocked()
 	m.mu.Unlock()
-	if gone != 0 {
-		m.c.unlink(gone)
+	if oldID != 0 {
+		m.c.unlink(oldID)
 	}
 }
 
-// mourn notes that a node died or left.
-func (m *members) mourn(name string) {
+// markDead records that a member died or left.
+func (m *members) markDead(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.byName[name]; r != nil && r.alive {
-		m.buryLocked(r)
+		m.markDeadLocked(r)
 	}
 }
 
-func (m *members) buryLocked(r *record) {
-	r.alive, r.died = false, time.Now()
+func (m *members) markDeadLocked(r *record) {
+	r.alive, r.diedAt = false, time.Now()
 	m.changedLocked()
 	select {
 	case m.failed <- struct{}{}:
@@ -240,23 +264,23 @@ func (m *members) buryLocked(r *record) {
 	}
 }
 
-// mournOthers notes that all nodes died but those.
-func (m *members) mournOthers(living []*memberlist.Node) {
+// markDeadExcept records that all members died except those.
+func (m *members) markDeadExcept(living []*memberlist.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, r := range m.byName {
 		if r.alive && !slices.ContainsFunc(living, func(n *memberlist.Node) bool { return n.Name == name }) {
-			m.buryLocked(r)
+			m.markDeadLocked(r)
 		}
 	}
 }
 
-// forget drops nodes that have been dead for long.
-func (m *members) forget() {
+// dropDead removes members that have been dead for longer than forgetAfter.
+func (m *members) dropDead() {
 	var gone []uint64
 	m.mu.Lock()
 	for name, r := range m.byName {
-		if !r.alive && time.Since(r.died) > forgetAfter {
+		if !r.alive && time.Since(r.diedAt) > forgetAfter {
 			delete(m.byName, name)
 			if m.byID[r.id] == r {
 				delete(m.byID, r.id)
@@ -271,9 +295,9 @@ func (m *members) forget() {
 	}
 }
 
-// census counts the live nodes but this one, and reports whether one failed, and how
-// long ago the last of those did.
-func (m *members) census() (alive int, failed bool, ago time.Duration) {
+// countAlive returns the number of live members without this one, whether a member failed,
+// and how long ago the last failure was.
+func (m *members) countAlive() (alive int, failed bool, ago time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var last time.Time
@@ -281,14 +305,14 @@ func (m *members) census() (alive int, failed bool, ago time.Duration) {
 		switch {
 		case r.alive:
 			alive++
-		case !r.left() && r.died.After(last):
-			last = r.died
+		case !r.left() && r.diedAt.After(last):
+			last = r.diedAt
 		}
 	}
 	return alive, !last.IsZero(), time.Since(last)
 }
 
-// addresses returns the gossip addresses of all nodes but this one.
+// addresses returns the gossip addresses of all members without this one.
 func (m *members) addresses() (alive, dead []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -302,7 +326,7 @@ func (m *members) addresses() (alive, dead []string) {
 	return alive, dead
 }
 
-// unlink ends the connections to an id that will not come back.
+// unlink closes the links to an id that is not used any more.
 func (c *Cluster) unlink(id uint64) {
 	c.linksMu.Lock()
 	defer c.linksMu.Unlock()
@@ -315,15 +339,15 @@ func (c *Cluster) unlink(id uint64) {
 	}
 }
 
-// delegate is what memberlist calls, mostly under its lock: so nothing here
-// calls memberlist or waits. A memberlist that was given up goes on for a while, and is
-// not believed.
+// delegate has the callbacks of memberlist. It calls most of them under its lock, so they
+// neither call memberlist nor block. A replaced memberlist runs on for a while, and its
+// callbacks are ignored.
 type delegate struct {
 	c  *Cluster
-	at *place // told by this memberlist
+	at *advertised // announced by this memberlist
 }
 
-func (d delegate) obsolete() bool { return d.c.place.Load() != d.at }
+func (d delegate) obsolete() bool { return d.c.advertised.Load() != d.at }
 
 var (
 	_ memberlist.Delegate         = delegate{}
@@ -333,52 +357,52 @@ var (
 	_ memberlist.ConflictDelegate = delegate{}
 )
 
-// NodeMeta returns this node's own words.
+// NodeMeta returns the metadata of this controller.
 func (d delegate) NodeMeta(int) []byte {
 	own := d.c.meta()
-	return own.append(nil) // not longer than the limit: openGossip looked
+	return own.append(nil) // within the limit: checked by openGossip
 }
 
-func (d delegate) NotifyJoin(n *memberlist.Node)   { d.learn(n) }
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.learn(n) }
+func (d delegate) NotifyJoin(n *memberlist.Node)   { d.update(n) }
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.update(n) }
 
-func (d delegate) learn(n *memberlist.Node) {
+func (d delegate) update(n *memberlist.Node) {
 	if n.Name == d.c.o.Name || d.obsolete() {
 		return
 	}
-	if words, err := parseMeta(n.Meta); err == nil { // else NotifyAlive refused it
-		d.c.members.learn(n.Name, n.Address(), words)
+	if info, err := parseMeta(n.Meta); err == nil { // else NotifyAlive rejected it
+		d.c.members.update(n.Name, n.Address(), info)
 	}
 }
 
 func (d delegate) NotifyLeave(n *memberlist.Node) {
 	if !d.obsolete() {
-		d.c.members.mourn(n.Name)
+		d.c.members.markDead(n.Name)
 	}
 }
 
-// NotifyAlive keeps nodes out with whom nothing can be shared.
+// NotifyAlive rejects controllers that cannot be members of this cluster.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == d.c.o.Name {
-		return nil // an echo, or a clash: memberlist tells those apart
+		return nil // an echo, or a name conflict, for which memberlist calls NotifyConflict
 	}
-	why := d.c.reject(n)
+	why := d.c.checkNode(n)
 	if why != nil {
-		d.c.warnings.error(net.JoinHostPort(n.Addr.String(), fmt.Sprint(n.Port)), "refused a node found by gossip: "+why.Error())
+		d.c.warnings.error(net.JoinHostPort(n.Addr.String(), fmt.Sprint(n.Port)), "rejected a controller found by gossip: "+why.Error())
 	}
 	return why
 }
 
-// mergeRefused begins the errors of NotifyMerge, as memberlist passes on their text only.
-const mergeRefused = "refused to exchange members: "
+// mergeRefused is the prefix of errors of NotifyMerge: memberlist passes on only their text.
+const mergeRefused = "rejected the exchange of members: "
 
-// NotifyMerge keeps two clusters from telling each other their members.
+// NotifyMerge prevents two clusters from exchanging their members.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive || n.Name == d.c.o.Name {
 			continue
 		}
-		if why := d.c.reject(n); why != nil {
+		if why := d.c.checkNode(n); why != nil {
 			d.c.warnings.error(n.Address(), mergeRefused+why.Error())
 			return errors.New(mergeRefused + why.Error())
 		}
@@ -386,30 +410,30 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	return nil
 }
 
-// reject says why a node must not become a member, or nil.
-func (c *Cluster) reject(n *memberlist.Node) error {
-	words, err := parseMeta(n.Meta)
+// checkNode returns why a controller must not become a member, or nil.
+func (c *Cluster) checkNode(n *memberlist.Node) error {
+	info, err := parseMeta(n.Meta)
 	own := c.hash.Load()
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s is unknown: %w", printable([]byte(n.Name)), err)
-	case words.kind != c.o.Kind:
-		return fmt.Errorf("%s is of a %s cluster, this is a %s one: they are never merged", n.Name, words.kind, c.o.Kind)
-	case foreign(words.cluster, own):
-		c.members.stray(n.Name, words)
-		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, words.cluster, own)
-	case words.id == c.o.ID:
-		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, words.id)
+		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
+	case info.kind != c.o.Kind:
+		return fmt.Errorf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", n.Name, info.kind, c.o.Kind)
+	case foreign(info.cluster, own):
+		c.members.clusterChanged(n.Name, info)
+		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, info.cluster, own)
+	case info.id == c.o.ID:
+		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, info.id)
 	}
 	return nil
 }
 
-// stray notes that a node that was known has become a member of another cluster.
-func (m *members) stray(name string, words meta) {
+// clusterChanged records that a known controller has joined another cluster.
+func (m *members) clusterChanged(name string, info meta) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r := m.byName[name]; r != nil && r.id == words.id && r.cluster != words.cluster {
-		r.cluster = words.cluster
+	if r := m.byName[name]; r != nil && r.id == info.id && r.cluster != info.cluster {
+		r.cluster = info.cluster
 		m.changedLocked()
 	}
 }
@@ -417,25 +441,25 @@ func (m *members) stray(name string, words meta) {
 func (d delegate) NotifyMsg([]byte)                {}
 func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState and MergeRemoteState exchange who left, as memberlist itself does not
-// tell one that believes it dead already.
-func (d delegate) LocalState(bool) []byte { return d.c.members.leavers() }
+// LocalState and MergeRemoteState exchange which members left. memberlist itself does not
+// send that to a member that has marked them dead already.
+func (d delegate) LocalState(bool) []byte { return d.c.members.encodeLeft() }
 
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	if !d.obsolete() {
-		d.c.members.heardOfLeavers(b)
+		d.c.members.mergeLeft(b)
 	}
 }
 
-// NotifyConflict is told of a node with the name of another that lives.
+// NotifyConflict handles two members with the same name.
 func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
-	d.c.seeds.clashed(existing, other)
+	d.c.seeds.addConflict(existing, other)
 	if existing.Name != d.c.o.Name {
-		d.c.log.Debug("two nodes of one name, or one that moved",
+		d.c.log.Debug("two controllers have the same name, or one has changed its address",
 			zap.String("name", existing.Name), zap.String("at", existing.Address()), zap.String("and", other.Address()))
 		return
 	}
-	if words, err := parseMeta(other.Meta); err == nil {
-		d.c.clash(words.peer, other.Address())
+	if info, err := parseMeta(other.Meta); err == nil {
+		d.c.nameConflict(endpoint{info.peer, info.tls}, other.Address())
 	}
 }

@@ -16,6 +16,7 @@ import (
 )
 
 func TestThreeFindEachOther(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
 	c := start(t, options("c", a.GossipAddr()))
@@ -24,11 +25,11 @@ func TestThreeFindEachOther(t *testing.T) {
 	var changes atomic.Int32
 	a.OnChange(func() { changes.Add(1) })
 	b.SetReady(true)
-	attunetest.Eventually(t, "a hears that b is ready", func() bool {
+	attunetest.Eventually(t, "a learns that b is ready", func() bool {
 		m, _ := a.Member(b.o.ID)
 		return m.Ready
 	})
-	attunetest.Eventually(t, "a was told of a change", func() bool { return changes.Load() > 0 })
+	attunetest.Eventually(t, "a is notified of a change", func() bool { return changes.Load() > 0 })
 
 	all := a.Members()
 	var names []string
@@ -39,7 +40,7 @@ func TestThreeFindEachOther(t *testing.T) {
 		t.Fatalf("members %s", got)
 	}
 	if !all[0].Self || all[1].Self {
-		t.Error("not exactly a is itself")
+		t.Error("Self is not set for a alone")
 	}
 	want := Member{
 		Name: "b", ID: b.o.ID, Peer: b.PeerAddr(), Gossip: b.GossipAddr(), Listen: "127.0.0.1:11211", Admin: "127.0.0.1:9090",
@@ -51,36 +52,37 @@ func TestThreeFindEachOther(t *testing.T) {
 }
 
 func TestSeedsMayComeLater(t *testing.T) {
+	t.Parallel()
 	later := attunetest.FreeAddr(t)
 	a := start(t, options("a", later))
 	if m := a.Members(); len(m) != 1 {
-		t.Fatalf("alone and knows %v", m)
+		t.Fatalf("alone, but knows %v", m)
 	}
 	o := options("b")
 	o.Gossip = later
 	meet(t, a, start(t, o))
 }
 
-// A node that died is remembered, and dialed again where it was once, though
-// nobody gossips about it.
-func TestDeadMemberIsRememberedAndFoundAgain(t *testing.T) {
+// A dead member is kept, and contacted at its last address, even if no peer gossips about it.
+func TestDeadMemberIsFoundAgain(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	o := options("b", a.GossipAddr())
 	o.Gossip, o.Peer = attunetest.FreeAddr(t), attunetest.FreeAddr(t)
 	b := start(t, o)
 	meet(t, a, b)
 	b.Close()
-	attunetest.Eventually(t, "a notices that b is dead", func() bool {
+	attunetest.Eventually(t, "a detects b as dead", func() bool {
 		m, ok := a.Member(o.ID)
 		return ok && !m.Alive && m.Peer == b.PeerAddr()
 	})
-	o.Join = nil // a has to find it
+	o.Join = nil // a must find it
 	meet(t, a, start(t, o))
 }
 
 func TestReturnsWithAnotherIDAtTheSameAddress(t *testing.T) { testReturns(t, true, false) }
-func TestReturnsWithAnotherIDAndAddress(t *testing.T)       { testReturns(t, false, false) }
-func TestReturnsAfterLeaving(t *testing.T)                  { testReturns(t, false, true) }
+func TestReturnsWithAnotherIDAndAddress(t *testing.T)       { t.Parallel(); testReturns(t, false, false) }
+func TestReturnsAfterLeaving(t *testing.T)                  { t.Parallel(); testReturns(t, false, true) }
 
 func testReturns(t *testing.T, samePorts, leaves bool) {
 	a, first := pair(t)
@@ -104,10 +106,10 @@ func testReturns(t *testing.T, samePorts, leaves bool) {
 	meet(t, a, second, c)
 	for _, n := range []*Cluster{a, c} {
 		if m, ok := n.Member(old); ok {
-			t.Errorf("the old id is still %+v", m)
+			t.Errorf("the old id still has %+v", m)
 		}
 		if n.Send(old, Control, testKind, nil) {
-			t.Error("sent to an id that is gone")
+			t.Error("sent to an obsolete id")
 		}
 		if got := len(n.Members()); got != 3 {
 			t.Errorf("%d members", got)
@@ -115,17 +117,18 @@ func testReturns(t *testing.T, samePorts, leaves bool) {
 	}
 	select {
 	case err := <-second.Fatal():
-		t.Errorf("took its former self for another node: %v", err)
+		t.Errorf("took its previous instance for another controller: %v", err)
 	default:
 	}
 	a.linksMu.RLock()
 	defer a.linksMu.RUnlock()
 	if a.links[linkKey{old, Control}] != nil {
-		t.Error("the link to the old id is still there")
+		t.Error("the link to the old id still exists")
 	}
 }
 
 func TestYoungerOfTwoWithOneNameStops(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	elder := start(t, options("b", a.GossipAddr()))
 	meet(t, a, elder)
@@ -133,31 +136,32 @@ func TestYoungerOfTwoWithOneNameStops(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	younger := start(t, options("b", a.GossipAddr()))
-	err := receive(t, "the younger is told to stop", younger.Fatal())
+	err := receive(t, "the younger must stop", younger.Fatal())
 	for _, want := range []string{`"b"`, elder.PeerAddr(), elder.GossipAddr(), "--name"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q does not say %s", err, want)
+			t.Errorf("%q does not contain %s", err, want)
 		}
 	}
 	select {
 	case err := <-elder.Fatal():
-		t.Errorf("the elder is told to stop too: %v", err)
+		t.Errorf("the older must stop too: %v", err)
 	default:
 	}
 	if m, ok := a.Member(elder.o.ID); !ok || !m.Alive {
-		t.Error("the elder was forgotten over it")
+		t.Error("the older was dropped")
 	}
 }
 
-func TestForeignClusterIsRefused(t *testing.T) {
+func TestForeignClusterIsRejected(t *testing.T) {
+	t.Parallel()
 	o, logs := logged(options("a"), zap.ErrorLevel)
 	a := start(t, o)
-	a.Belong(testCluster)
+	a.SetCluster(testCluster)
 	b := start(t, options("b", a.GossipAddr()))
-	b.Belong([16]byte{9})
-	attunetest.Eventually(t, "a says that it refuses", func() bool { return said(logs, "never merged") })
+	b.SetCluster([16]byte{9})
+	attunetest.Eventually(t, "a logs the rejection", func() bool { return said(logs, "never merged") })
 	for _, c := range []*Cluster{a, b} {
-		for _, m := range c.Members() { // b may have been met before it belonged anywhere
+		for _, m := range c.Members() { // b may have been found before it had a cluster
 			if m.Alive && !m.Self {
 				t.Errorf("%s accepted %v", c.o.Name, m)
 			}
@@ -171,8 +175,9 @@ func TestForeignClusterIsRefused(t *testing.T) {
 	}
 }
 
-// Two that met before they had a cluster, and then got different ones.
-func TestMemberThatStraysIsNotAliveAnyMore(t *testing.T) {
+// Two controllers meet without a cluster, and then join different ones.
+func TestMemberOfAnotherClusterIsNotAlive(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
 	meet(t, a, b)
@@ -181,14 +186,14 @@ func TestMemberThatStraysIsNotAliveAnyMore(t *testing.T) {
 	if _, err := b.Call(within(t), a.o.ID, testKind, nil); err != nil {
 		t.Fatal(err)
 	}
-	a.Belong(testCluster)
-	attunetest.Eventually(t, "b hears of a's cluster", func() bool {
+	a.SetCluster(testCluster)
+	attunetest.Eventually(t, "b learns of a's cluster", func() bool {
 		m, _ := b.Member(a.o.ID)
 		return m.Cluster == Hash(testCluster)
 	})
-	b.Belong([16]byte{9})
+	b.SetCluster([16]byte{9})
 	for _, c := range []*Cluster{a, b} {
-		attunetest.Eventually(t, c.o.Name+" does not count the other any more", func() bool {
+		attunetest.Eventually(t, c.o.Name+" no longer counts the other as alive", func() bool {
 			for _, m := range c.Members() {
 				if !m.Self && m.Alive {
 					return false
@@ -203,15 +208,16 @@ func TestMemberThatStraysIsNotAliveAnyMore(t *testing.T) {
 	})
 }
 
-func TestOtherKindIsRefused(t *testing.T) {
+func TestOtherKindIsRejected(t *testing.T) {
+	t.Parallel()
 	o, logs := logged(options("a"), zap.ErrorLevel)
 	a := start(t, o)
 	o = options("b", a.GossipAddr())
 	o.Kind = "gossip"
 	b := start(t, o)
-	attunetest.Eventually(t, "a says that it refuses", func() bool { return said(logs, "never merged") })
+	attunetest.Eventually(t, "a logs the rejection", func() bool { return said(logs, "never merged") })
 	for _, c := range []*Cluster{a, b} {
-		for _, m := range c.Members() { // b may have been met before it belonged anywhere
+		for _, m := range c.Members() { // b may have been found before it had a cluster
 			if m.Alive && !m.Self {
 				t.Errorf("%s accepted %v", c.o.Name, m)
 			}
@@ -224,22 +230,24 @@ func TestOtherKindIsRefused(t *testing.T) {
 }
 
 func TestSecondClusterIsFatal(t *testing.T) {
+	t.Parallel()
 	a := start(t, options("a"))
-	a.Belong(testCluster)
-	a.Belong(testCluster)
+	a.SetCluster(testCluster)
+	a.SetCluster(testCluster)
 	select {
 	case err := <-a.Fatal():
 		t.Fatal(err)
 	default:
 	}
-	a.Belong([16]byte{9})
+	a.SetCluster([16]byte{9})
 	receive(t, "a must stop", a.Fatal())
 	if m, _ := a.Member(a.o.ID); m.Cluster != Hash(testCluster) {
 		t.Error("changed its cluster")
 	}
 }
 
-func TestOpenSaysWhatIsWrong(t *testing.T) {
+func TestOpenErrors(t *testing.T) {
+	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -260,23 +268,24 @@ func TestOpenSaysWhatIsWrong(t *testing.T) {
 		c, err := Open(o)
 		if err == nil {
 			c.Close()
-			t.Errorf("opened in spite of its %s", what)
+			t.Errorf("opened with an invalid %s", what)
 		} else if !strings.Contains(err.Error(), what) {
-			t.Errorf("%q does not speak of %s", err, what)
+			t.Errorf("%q does not contain %s", err, what)
 		}
 	}
 }
 
 func TestAdvertisedAddresses(t *testing.T) {
+	t.Parallel()
 	o := options("a")
 	o.Peer, o.Gossip, o.GossipAdvertise = ":0", "0.0.0.0:0", "127.0.0.1:0"
 	a := start(t, o)
 	host, port, _ := net.SplitHostPort(a.PeerAddr())
 	if host != "127.0.0.1" || port == "0" {
-		t.Errorf("peers are told %s", a.PeerAddr())
+		t.Errorf("the advertised peer address is %s", a.PeerAddr())
 	}
-	if !a.here(a.GossipAddr()) || !a.here(fmt.Sprintf("127.0.0.1:%d", a.bound.Port)) || a.here("127.0.0.1:1") {
-		t.Error("does not know itself")
+	if !a.isSelf(a.GossipAddr()) || !a.isSelf(fmt.Sprintf("127.0.0.1:%d", a.bound.Port)) || a.isSelf("127.0.0.1:1") {
+		t.Error("does not recognize its own address")
 	}
 	o = options("b", a.GossipAddr())
 	o.PeerAdvertise = "b.example:0"
@@ -284,13 +293,18 @@ func TestAdvertisedAddresses(t *testing.T) {
 	meet(t, a, b)
 	m, _ := a.Member(b.o.ID)
 	if host, port, _ := net.SplitHostPort(m.Peer); host != "b.example" || port != fmt.Sprint(b.listener.Addr().(*net.TCPAddr).Port) {
-		t.Errorf("peers are told %s", m.Peer)
+		t.Errorf("the advertised peer address is %s", m.Peer)
 	}
 }
 
 func FuzzMeta(f *testing.F) {
 	full := meta{id: 7, cluster: 9, expect: 3, ready: true, kind: "ordered", peer: "h:1", listen: "h:2", admin: "h:3"}
 	f.Add(full.append(nil))
+	full.also, full.servers = "tls:h:4", Servers{1, 2}
+	f.Add(full.append(nil))
+	if m, err := parseMeta(full.append(nil)); err != nil || m != full {
+		f.Errorf("%+v became %+v, %v", full, m, err)
+	}
 	f.Add(append(full.append(nil), "of a later version"...))
 	f.Add([]byte{metaVersion})
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -6,39 +6,50 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"strings"
 
 	"github.com/hashicorp/memberlist"
 )
 
-// metaVersion is the first byte of a node's own words in gossip. Fields may be
-// appended without a new version: who does not know them ignores them.
+// metaVersion is the first byte of the metadata. Fields may be appended without a new version:
+// older releases ignore them.
 const metaVersion = 1
 
-const metaReady = 1 // bit of the flags
+// Bits of the flags.
+const (
+	metaReady    = 1 << iota
+	metaTLS      // the peer port accepts TLS
+	metaAdminTLS // the admin address uses TLS
+	metaAlso     // there is a second address for clients
+)
 
-// meta is what a node says of itself by gossip.
+// meta is the metadata that a controller announces by gossip.
 //
-//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | servers u64 u64
+//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64
 //
-// servers is left out as long as there is no version, and where it has no room.
+// also is present if metaAlso is set.
+// servers is omitted if its version is 0 or it does not fit.
 type meta struct {
 	id, cluster               uint64
 	expect                    uint16
-	ready                     bool
+	ready, tls, adminTLS      bool
 	kind, peer, listen, admin string
+	also                      string
 	servers                   Servers
 }
 
-// Servers says which list of servers a controller gives to its clients: a hash of it,
-// and its version. Where lists are equal, controllers agree on the largest version.
+// Servers identifies the list of servers that a controller gives to its clients, by hash and
+// version. Controllers with equal lists agree on the largest version.
 type Servers struct{ Hash, Version uint64 }
 
 const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
 	var flags byte
-	if m.ready {
-		flags |= metaReady
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != ""} {
+		if set {
+			flags |= bit
+		}
 	}
 	b = append(b, metaVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, m.id)
@@ -47,6 +58,9 @@ func (m *meta) append(b []byte) []byte {
 	for _, s := range [...]string{m.kind, m.peer, m.listen, m.admin} {
 		b = appendText(b, s)
 	}
+	if m.also != "" {
+		b = appendText(b, m.also)
+	}
 	if m.servers.Version > 0 && len(b)+serversSize <= memberlist.MetaMaxSize {
 		b = binary.LittleEndian.AppendUint64(b, m.servers.Hash)
 		b = binary.LittleEndian.AppendUint64(b, m.servers.Version)
@@ -54,9 +68,9 @@ func (m *meta) append(b []byte) []byte {
 	return b
 }
 
-// check says what does not fit into gossip.
+// check validates the sizes.
 func (m *meta) check() error {
-	for _, s := range [...]string{m.kind, m.peer, m.listen, m.admin} {
+	for _, s := range [...]string{m.kind, m.peer, m.listen, m.admin, m.also} {
 		if len(s) > math.MaxUint8 {
 			return fmt.Errorf("%.40q... is %d bytes long, at most %d can be announced", s, len(s), math.MaxUint8)
 		}
@@ -74,20 +88,31 @@ func parseMeta(b []byte) (meta, error) {
 	if c.u8() != metaVersion {
 		return meta{}, errMeta
 	}
-	m := meta{ready: c.u8()&metaReady != 0, id: c.u64(), cluster: c.u64(), expect: c.u16()}
+	flags := c.u8()
+	m := meta{
+		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0,
+		id: c.u64(), cluster: c.u64(), expect: c.u16(),
+	}
 	m.kind, m.peer, m.listen, m.admin = c.text(), c.text(), c.text(), c.text()
-	if c.short || m.id == 0 {
+	if flags&metaAlso != 0 {
+		m.also = c.text()
+	}
+	if c.short || m.id == 0 || (flags&metaAlso != 0) != (m.also != "") {
 		return meta{}, errMeta
 	}
-	if len(c.b) >= serversSize { // older controllers send none
+	if len(c.b) >= serversSize { // older releases send none
 		m.servers = Servers{Hash: c.u64(), Version: c.u64()}
 	}
 	return m, nil
 }
 
-// Reachable is where other machines reach a node that listens at addr. On every address
-// of its machine that includes the one of its peer port, which others are known to dial.
+// Reachable returns the address at which other machines reach a controller that listens at
+// addr. If that means all addresses of its machine, the host is that of its peer port, which
+// peers are known to reach. A tls: prefix is kept.
 func Reachable(addr, peer string) string {
+	if plain, secure := strings.CutPrefix(addr, "tls:"); secure {
+		return "tls:" + Reachable(plain, peer)
+	}
 	host, port, err := net.SplitHostPort(addr)
 	if ip := net.ParseIP(host); err != nil || host != "" && (ip == nil || !ip.IsUnspecified()) {
 		return addr // unix sockets are among these
@@ -98,13 +123,13 @@ func Reachable(addr, peer string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// appendText appends s, which is at most 255 bytes long, after its length.
+// appendText appends the length of s, at most 255 bytes, and s.
 func appendText(b []byte, s string) []byte {
 	return append(append(b, byte(len(s))), s...)
 }
 
-// cursor reads fields off the front of b. After one that is not all there, short
-// is true and every field is zero.
+// cursor decodes fields from the front of b. After a truncated one, short is true and every
+// further field is zero.
 type cursor struct {
 	b     []byte
 	short bool

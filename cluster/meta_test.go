@@ -2,8 +2,9 @@ package cluster
 
 import "testing"
 
-// What a node listens on is no address to others if it is every address of its machine.
+// A listener on all addresses of its machine is announced with an address that peers can reach.
 func TestMembersAreReachable(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ addr, peer, want string }{
 		{"10.0.0.2:9090", "10.0.0.9:7400", "10.0.0.2:9090"},
 		{"0.0.0.0:9090", "10.0.0.9:7400", "10.0.0.9:9090"},
@@ -18,7 +19,7 @@ func TestMembersAreReachable(t *testing.T) {
 	} {
 		words := meta{listen: c.addr, admin: c.addr, peer: c.peer}
 		if m := words.member("n2", true, false); m.Listen != c.want || m.Admin != c.want {
-			t.Errorf("%s of a node with the peer address %s: %s and %s, want %s", c.addr, c.peer, m.Listen, m.Admin, c.want)
+			t.Errorf("%s of a controller with the peer address %s: %s and %s, want %s", c.addr, c.peer, m.Listen, m.Admin, c.want)
 		}
 	}
 }

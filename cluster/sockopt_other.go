@@ -7,6 +7,6 @@ import (
 	"time"
 )
 
-// setUserTimeout does nothing where the kernel has no such word: there a peer
-// that vanished while something is on its way to it is noticed later.
+// setUserTimeout does nothing on kernels without that option: there a peer that dies while
+// data is in transit to it is detected later.
 func setUserTimeout(*net.TCPConn, time.Duration) {}

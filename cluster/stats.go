@@ -2,20 +2,20 @@ package cluster
 
 import "sync/atomic"
 
-// Stats counts since Open, but for those called gauges.
+// Stats are counters since Open, except those marked as gauges.
 type Stats struct {
-	Class   [classes]ClassStats // by [Class]
-	Refused uint64              // connections that this node refused
-	Invalid uint64              // connections that sent what no attune sends
-	Unknown uint64              // frames and calls of a kind nobody handles
+	Class    [classes]ClassStats // by [Class]
+	Rejected uint64              // connections that this controller rejected
+	Invalid  uint64              // connections that sent invalid data
+	Unknown  uint64              // frames and calls of a kind without handler
 }
 
 // ClassStats counts the connections of one class.
 type ClassStats struct {
-	FramesIn, FramesOut uint64 // whole ones, HELLO not counted; of Bulk: chunks
+	FramesIn, FramesOut uint64 // complete frames without HELLO; of Bulk: chunks
 	BytesIn, BytesOut   uint64 // of those frames
-	Dropped             uint64 // frames refused by Send or lost with a connection
-	Queued              int64  // gauge: bytes waiting or being written
+	Dropped             uint64 // frames that Send rejected, or lost with a connection
+	Queued              int64  // gauge: bytes queued or being written
 	ConnsIn, ConnsOut   int64  // gauges
 }
 
@@ -25,9 +25,9 @@ type classCounters struct {
 	_                                               [64]byte // classes do not share a cache line
 }
 
-// Stats returns the counters, each right by itself.
+// Stats returns the counters. They are read one by one, not as of one moment.
 func (c *Cluster) Stats() Stats {
-	s := Stats{Refused: c.refused.Load(), Invalid: c.invalid.Load(), Unknown: c.unknown.Load()}
+	s := Stats{Rejected: c.refused.Load(), Invalid: c.invalid.Load(), Unknown: c.unknown.Load()}
 	for i := range c.stats {
 		n := &c.stats[i]
 		s.Class[i] = ClassStats{

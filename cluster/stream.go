@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// maxStreams is how many streams a node serves at a time.
+	// maxStreams limits the concurrent streams that a controller serves.
 	maxStreams = 64
-	// chunkSize is how much goes under one checksum.
+	// chunkSize is the size of a chunk, which has one checksum.
 	chunkSize = 64 << 10
-	// maxChunk is the longest chunk that is accepted.
+	// maxChunk is the largest accepted chunk.
 	maxChunk = 1 << 20
 )
 
@@ -29,69 +29,69 @@ type streamHandler struct {
 	fn    func(ctx context.Context, from uint64, request []byte, w io.Writer) error
 }
 
-// HandleStream registers who answers streams of a kind, which is at least
-// [MinKind]. fn writes the answer; its end is marked when fn returns nil, and the
-// receiver gets an error otherwise. ctx ends when the receiver hangs up or the
-// node closes. A receiver that takes nothing for a minute loses its connection.
-func (c *Cluster) HandleStream(kind byte, fn func(ctx context.Context, from uint64, request []byte, w io.Writer) error, options ...HandleOption) {
+// HandleStream registers the handler for streams of a kind, which is at least [MinKind]. fn
+// writes the response. If fn returns nil, the end is marked, else the receiver gets the error.
+// ctx ends when the receiver disconnects or the cluster is closed. A receiver that reads nothing
+// for a minute is disconnected.
+func (p *Port) HandleStream(kind byte, fn func(ctx context.Context, from uint64, request []byte, w io.Writer) error, options ...HandleOption) {
 	checkKind(kind)
-	c.streamers[kind].Store(&streamHandler{limitOf(options), fn})
+	p.streamers[kind].Store(&streamHandler{limitOf(options), fn})
 }
 
-// Stream asks a node for a long answer, over a connection of its own. The reader
-// returns io.EOF after the last byte of an answer that is complete, and another
-// error if it ends in any other way: io.ErrUnexpectedEOF if the connection was
-// cut, or nothing came for a minute; a [RemoteError] if the sender gave up. The
-// caller closes it. ctx bounds the whole stream. Errors of Stream itself wrap
+// Stream requests a long response from a peer, over its own connection. The reader returns
+// io.EOF after the last byte of a complete response. Else it returns io.ErrUnexpectedEOF if the
+// connection broke, or nothing arrived for a minute, or a [RemoteError] if the sender failed.
+// The caller closes the reader. ctx bounds the whole stream. Errors of Stream itself wrap
 // [ErrNotSent].
-func (c *Cluster) Stream(ctx context.Context, to uint64, kind byte, request []byte) (io.ReadCloser, error) {
+func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []byte) (io.ReadCloser, error) {
+	c, to := p.cluster, p.controller(replica)
 	checkKind(kind)
 	if len(request) > MaxFrame-1 {
-		return nil, fmt.Errorf("%w: %d bytes are too many", ErrNotSent, len(request))
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(request))
 	}
 	conn, err := c.dial(ctx, to, Bulk)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
-	if !c.enter(conn) { // so that Close ends it
+	if !c.track(conn) { // so that Close ends it
 		conn.Close()
-		return nil, fmt.Errorf("%w: no more connections", ErrNotSent)
+		return nil, fmt.Errorf("%w: too many connections", ErrNotSent)
 	}
 	s := newStream(ctx, c, to, conn, conn)
-	head := append(appendHead(nil, kindStream, 1+len(request)), kind)
+	head := append(p.address(replica).appendHead(nil, kindStream, 1+len(request)), kind)
 	parts := net.Buffers{head, request}
 	if _, err := parts.WriteTo(conn); err != nil {
 		s.close()
-		return nil, fmt.Errorf("%w: %w", ErrNotSent, err) // half a request is none
+		return nil, fmt.Errorf("%w: %w", ErrNotSent, err) // an incomplete request is not executed
 	}
 	return s, nil
 }
 
-// stream is the receiving end.
+// stream is the receiving end of a stream.
 type stream struct {
-	c        *Cluster
-	ctx      context.Context // of whoever asked
-	from     uint64
-	conn     net.Conn
-	r        *bufio.Reader
-	patience time.Duration // with a sender that says nothing, and does not hang up either
-	close    func()
+	c           *Cluster
+	ctx         context.Context // of the caller
+	from        uint64
+	conn        net.Conn
+	r           *bufio.Reader
+	idleTimeout time.Duration // for a sender that neither sends nor disconnects
+	close       func()
 
 	buf   []byte // memory of the chunks
-	chunk []byte // what is left of the current one, in buf
+	chunk []byte // unread part of the current one, in buf
 	total uint64
-	err   error // from now on
+	err   error // of all further reads
 }
 
-// newStream reads r, which is conn but in tests, until ctx ends.
+// newStream reads r, which is conn except in tests, until ctx ends.
 func newStream(ctx context.Context, c *Cluster, from uint64, conn net.Conn, r io.Reader) *stream {
 	c.stats[Bulk].connsOut.Add(1)
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	return &stream{
-		c: c, ctx: ctx, from: from, conn: conn, r: bufio.NewReaderSize(r, readSize), patience: stuckAfter,
+		c: c, ctx: ctx, from: from, conn: conn, r: bufio.NewReaderSize(r, readSize), idleTimeout: stuckAfter,
 		close: sync.OnceFunc(func() {
 			stop()
-			c.exit(conn)
+			c.untrack(conn)
 			c.stats[Bulk].connsOut.Add(-1)
 		}),
 	}
@@ -109,29 +109,29 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads a chunk, or the end as io.EOF.
+// next reads a chunk, or returns io.EOF at the end.
 func (s *stream) next() error {
-	s.conn.SetReadDeadline(time.Now().Add(s.patience))
+	s.conn.SetReadDeadline(time.Now().Add(s.idleTimeout))
 	kind, n, err := readHead(s.r)
 	if err == nil {
-		err = s.c.meddle(s.from)
+		err = s.c.applyFault(s.from)
 	}
 	if err != nil {
-		return s.cut(err)
+		return s.endError(err)
 	}
 	switch {
 	case kind == kindChunk && n > chunkHead && n <= chunkHead+maxChunk,
 		kind == kindEnd && n == 8,
 		kind == kindFailed && n <= maxHandshake:
 	default:
-		return garbage(fmt.Sprintf("a frame of kind %d with %d bytes in a stream", kind, n))
+		return protocolError(fmt.Sprintf("invalid frame in a stream: kind %d, %d bytes", kind, n))
 	}
 	if cap(s.buf) < n {
 		s.buf = make([]byte, max(n, chunkHead+chunkSize))
 	}
 	b := s.buf[:n]
 	if _, err := io.ReadFull(s.r, b); err != nil {
-		return s.cut(err)
+		return s.endError(err)
 	}
 	st := &s.c.stats[Bulk]
 	st.framesIn.Add(1)
@@ -139,7 +139,7 @@ func (s *stream) next() error {
 	switch kind {
 	case kindEnd:
 		if total := binary.LittleEndian.Uint64(b); total != s.total {
-			return garbage(fmt.Sprintf("a stream of %d bytes that claims to be %d long", s.total, total))
+			return protocolError(fmt.Sprintf("a stream has %d bytes, and its end frame says %d", s.total, total))
 		}
 		return io.EOF
 	case kindFailed:
@@ -150,11 +150,11 @@ func (s *stream) next() error {
 		s.total += uint64(len(data))
 		return nil
 	}
-	return garbage("a chunk that was damaged on its way")
+	return protocolError("wrong checksum of a chunk")
 }
 
-// cut is the error of a connection that ended too early.
-func (s *stream) cut(err error) error {
+// endError returns the error of a connection that ended too early.
+func (s *stream) endError(err error) error {
 	switch {
 	case s.ctx.Err() != nil:
 		return context.Cause(s.ctx)
@@ -171,32 +171,37 @@ func (s *stream) Close() error {
 	return nil
 }
 
-// serveStream answers the one request of a Bulk connection.
+// serveStream serves the single request of a Bulk connection.
 func (c *Cluster) serveStream(conn net.Conn, h hello) error {
-	if tcp, ok := conn.(*net.TCPConn); ok {
+	if tcp := tcpOf(conn); tcp != nil {
 		setUserTimeout(tcp, stuckAfter)
 	}
 	conn.SetReadDeadline(time.Now().Add(stuckAfter))
 	kind, n, err := readHead(conn)
+	p, from := c.Port, h.from
+	if err == nil && kind == kindAddressed {
+		p, from, kind, n, err = c.readAddress(conn, h.from, n)
+	}
 	if err != nil {
 		return err
 	}
 	if kind != kindStream || n < 1 {
-		return garbage("a bulk connection that asks for no stream")
+		return protocolError("first frame on class bulk is not STREAM")
 	}
 	var b [1]byte
 	if _, err := io.ReadFull(conn, b[:]); err != nil {
-		return unexpected(err)
+		return unexpectedEOF(err)
 	}
 	n--
 	w := &chunkWriter{c: c, to: h.from, conn: conn}
-	handler := c.streamers[b[0]].Load()
-	if handler == nil {
+	handler := p.streamers[b[0]].Load()
+	if handler == nil || !p.begin() {
 		c.unknown.Add(1)
 		return w.fail(fmt.Errorf("%s has no handler for streams of kind %d", c.o.Name, b[0]))
 	}
+	defer p.running.Done()
 	if n > handler.limit {
-		return garbage(fmt.Sprintf("a request for a stream with %d bytes, where %d is the limit", n, handler.limit))
+		return protocolError(fmt.Sprintf("stream request has %d bytes, limit is %d", n, handler.limit))
 	}
 	request, err := readBody(conn, n)
 	if err != nil {
@@ -204,25 +209,25 @@ func (c *Cluster) serveStream(conn net.Conn, h hello) error {
 	}
 	if c.streamsRunning.Add(1) > maxStreams {
 		c.streamsRunning.Add(-1)
-		return w.fail(fmt.Errorf("%s is busy with other streams", c.o.Name))
+		return w.fail(fmt.Errorf("%s serves too many streams", c.o.Name))
 	}
 	defer c.streamsRunning.Add(-1)
 	conn.SetReadDeadline(time.Time{})
-	ctx, cancel := context.WithCancel(c.ctx)
+	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	c.wg.Go(func() { hungUp(conn, cancel) })
-	if err := handler.fn(ctx, h.from, request, w); err != nil {
+	c.wg.Go(func() { waitClosed(conn, cancel) })
+	if err := handler.fn(ctx, from, request, w); err != nil {
 		return w.fail(err)
 	}
 	return w.end()
 }
 
-// chunkWriter gathers what a handler writes into chunks.
+// chunkWriter buffers the output of a handler in chunks.
 type chunkWriter struct {
 	c     *Cluster
 	to    uint64
 	conn  net.Conn
-	buf   []byte // the frame being filled, its head included
+	buf   []byte // the current frame, with its head
 	total uint64
 	err   error // of the connection; nothing is written after it
 }
@@ -260,7 +265,7 @@ func (w *chunkWriter) send(b []byte) {
 	if w.err != nil {
 		return
 	}
-	if w.err = w.c.meddle(w.to); w.err != nil {
+	if w.err = w.c.applyFault(w.to); w.err != nil {
 		return
 	}
 	w.conn.SetWriteDeadline(time.Now().Add(stuckAfter))
@@ -278,7 +283,7 @@ func (w *chunkWriter) end() error {
 	return w.err
 }
 
-// fail tells the receiver that the stream is not complete, and why.
+// fail sends the receiver the reason why the stream is incomplete.
 func (w *chunkWriter) fail(err error) error {
 	text := err.Error()
 	w.send(appendFrame(nil, kindFailed, nil, []byte(text[:min(len(text), maxReason)])))

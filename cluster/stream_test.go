@@ -23,7 +23,8 @@ func noise(n int) []byte {
 	return b
 }
 
-func TestStreamComesWhole(t *testing.T) {
+func TestStreamIsComplete(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	data := noise(3<<20 + 17)
 	b.HandleStream(testKind, func(_ context.Context, from uint64, request []byte, w io.Writer) error {
@@ -50,7 +51,7 @@ func TestStreamComesWhole(t *testing.T) {
 			t.Errorf("%d bytes of %d, %v", len(got), n, err)
 		}
 		if _, err := r.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("after its end: %v", err)
+			t.Errorf("after the end: %v", err)
 		}
 		r.Close()
 		r.Close()
@@ -61,6 +62,7 @@ func TestStreamComesWhole(t *testing.T) {
 }
 
 func TestStreamThatFailsIsAnError(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleStream(testKind, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
 		w.Write(noise(200_000))
@@ -90,9 +92,9 @@ func TestStreamThatFailsIsAnError(t *testing.T) {
 	}
 }
 
-// Wherever the connection is cut, or a bit of it changed, the reader gets an
-// error and no byte that is wrong.
+// Wherever the connection breaks, or a bit changes, the reader gets an error and no wrong byte.
 func TestStreamCutOrDamagedIsAnError(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	data := noise(150_000)
 	b.HandleStream(testKind, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
@@ -122,7 +124,7 @@ func TestStreamCutOrDamagedIsAnError(t *testing.T) {
 	}
 }
 
-// tape returns what b streams.
+// tape returns the bytes that b streams.
 func tape(t *testing.T, b *Cluster) []byte {
 	h := hello{class: Bulk, cluster: Hash(testCluster), from: 5, to: b.o.ID, name: "x", kind: "ordered"}
 	conn, kind, _ := say(t, b, h)
@@ -137,14 +139,15 @@ func tape(t *testing.T, b *Cluster) []byte {
 	return whole
 }
 
-// replay reads bytes as a stream that ends with them.
+// replay reads a stream from bytes.
 func replay(c *Cluster, wire []byte) ([]byte, error) {
 	s := newStream(context.Background(), c, 5, nopConn{}, bytes.NewReader(wire))
 	return io.ReadAll(s)
 }
 
-// Chunks that are missing leave no trace but the length.
+// Only the length reveals missing chunks.
 func TestStreamThatLacksChunksIsAnError(t *testing.T) {
+	t.Parallel()
 	c := new(Cluster)
 	c.ctx = t.Context()
 	chunk := appendFrame(nil, kindChunk, binary.LittleEndian.AppendUint32(nil, crc32.Checksum([]byte("abc"), castagnoli)), []byte("abc"))
@@ -161,8 +164,9 @@ type nopConn struct{ net.Conn }
 func (nopConn) Close() error                    { return nil }
 func (nopConn) SetReadDeadline(time.Time) error { return nil }
 
-// A peer that dies in the middle, and one that is closed.
+// The sender dies during the stream, or is closed.
 func TestStreamEndsWithTheOther(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	ended := make(chan error, 2)
 	b.HandleStream(testKind, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
@@ -183,7 +187,7 @@ func TestStreamEndsWithTheOther(t *testing.T) {
 		return r
 	}
 	open(within(t)).Close()
-	receive(t, "the sender notices that the receiver hung up", ended)
+	receive(t, "the sender notices that the receiver disconnected", ended)
 
 	ctx, cancel := context.WithCancelCause(t.Context())
 	r := open(ctx)
@@ -193,13 +197,13 @@ func TestStreamEndsWithTheOther(t *testing.T) {
 	if _, err := r.Read(make([]byte, 1)); !errors.Is(err, enough) {
 		t.Error(err)
 	}
-	receive(t, "the sender notices that the receiver gave up", ended)
+	receive(t, "the sender notices that the receiver canceled", ended)
 
 	r = open(within(t))
 	defer r.Close()
 	b.Close()
 	if _, err := io.ReadAll(r); err == nil {
-		t.Error("a stream of a node that closed looks complete")
+		t.Error("the stream of a closed controller looks complete")
 	}
 
 	c := start(t, options("c", a.GossipAddr()))
@@ -220,9 +224,10 @@ func TestStreamEndsWithTheOther(t *testing.T) {
 	}
 }
 
-// A sender whose process stands still keeps its connection. Who asked gives it up all
-// the same, or it would never ask another one.
+// The connection of a suspended sender stays open. The receiver gives up all the same, or it would
+// never request the stream from another peer.
 func TestStreamOfASilentSenderEnds(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	b.HandleStream(testKind, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		w.Write(noise(chunkSize))
@@ -237,7 +242,7 @@ func TestStreamOfASilentSenderEnds(t *testing.T) {
 	if _, err := io.ReadFull(r, make([]byte, chunkSize)); err != nil {
 		t.Fatal(err)
 	}
-	r.(*stream).patience = 50 * time.Millisecond
+	r.(*stream).idleTimeout = 50 * time.Millisecond
 	if _, err := r.Read(make([]byte, 1)); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Error(err)
 	}
@@ -252,7 +257,7 @@ func FuzzStream(f *testing.F) {
 	f.Fuzz(func(t *testing.T, wire []byte) {
 		got, err := replay(c, wire)
 		if err == nil && len(got) > len(wire) {
-			t.Fatal("more came out than went in")
+			t.Fatal("read more than the input")
 		}
 	})
 }

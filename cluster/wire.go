@@ -7,20 +7,20 @@ import (
 	"io"
 )
 
-// Class says what a connection carries. Each has a connection, a queue and
-// goroutines of its own.
+// Class is the class of traffic on a connection. Each class has its own connection, queue and
+// goroutines.
 type Class uint8
 
 const (
 	Control Class = iota // small and urgent: heartbeats, votes, read indexes
-	Log                  // entries
+	Log                  // log entries
 	Calls                // requests and responses
 	Bulk                 // streams: one connection each
 
 	classes
 )
 
-// String is the word for it in logs and metrics.
+// String returns the name used in logs and metrics.
 func (c Class) String() string {
 	if c < classes {
 		return [classes]string{"control", "log", "calls", "bulk"}[c]
@@ -32,14 +32,14 @@ const (
 	protoVersion = 2
 	magic        = "attn"
 
-	// MinKind is the lowest kind of a frame, call or stream that users of this
-	// package may define; those below are its own.
+	// MinKind is the lowest kind of a frame, call or stream that users of this package may
+	// define; lower ones are reserved.
 	MinKind = 16
-	// MaxFrame is the longest body that can be sent at all, in bytes: a value of
-	// 128 MiB with what surrounds it, and as much again.
+	// MaxFrame is the longest body that can be sent, in bytes: a value of 128 MiB with its
+	// metadata, and as much again.
 	MaxFrame = 256 << 20
-	// DefaultLimit is the longest body a node accepts of a kind whose handler
-	// was registered without [Limit], in bytes.
+	// DefaultLimit is the longest accepted body of a kind whose handler was registered
+	// without [Limit], in bytes.
 	DefaultLimit = 1<<20 + 64<<10
 
 	maxHandshake = 1 << 10 // HELLO, WELCOME, REFUSED
@@ -62,21 +62,22 @@ const (
 	kindChunk
 	kindEnd
 	kindFailed
+	kindAddressed
 )
 
 // Statuses of a response.
 const (
 	statusDone        byte = iota
-	statusFailed           // executed, as far as it got
-	statusNotExecuted      // and never will be
+	statusFailed           // executed, at least partly
+	statusNotExecuted      // not executed, and never will be
 )
 
-// garbage is the error of bytes that no attune wrote.
-type garbage string
+// protocolError is the error of data that attune never sends.
+type protocolError string
 
-func (g garbage) Error() string { return string(g) }
+func (g protocolError) Error() string { return string(g) }
 
-// hello opens a connection.
+// hello is the first frame of a connection.
 type hello struct {
 	class             Class
 	cluster, from, to uint64
@@ -94,14 +95,14 @@ func (h *hello) append(b []byte) []byte {
 	return appendText(b, h.peer)
 }
 
-// errVersion is returned by parseHello for a peer of another version, which may
-// have laid out everything behind the version otherwise.
+// errVersion is returned by parseHello for a peer with another protocol version, in which the
+// fields after the version may differ.
 var errVersion = errors.New("it uses another version of the peer protocol: run the same release on all controllers")
 
 func parseHello(b []byte) (hello, error) {
 	c := cursor{b: b}
 	if string(c.take(len(magic))) != magic {
-		return hello{}, garbage("a first frame that is not attune's")
+		return hello{}, protocolError("first frame is not from attune")
 	}
 	if v := c.u8(); !c.short && v != protoVersion {
 		return hello{}, errVersion
@@ -110,16 +111,16 @@ func parseHello(b []byte) (hello, error) {
 	h.name, h.kind, h.peer = c.text(), c.text(), c.text()
 	switch {
 	case c.short:
-		return hello{}, garbage("a first frame that is too short")
+		return hello{}, protocolError("truncated HELLO")
 	case h.class >= classes:
-		return hello{}, garbage("an unknown class of connection")
+		return hello{}, protocolError("unknown connection class")
 	case h.from == 0:
-		return hello{}, garbage("a peer without an id")
+		return hello{}, protocolError("HELLO without an id")
 	}
 	return h, nil
 }
 
-// welcome answers a hello.
+// welcome is the response to a hello.
 type welcome struct {
 	id, nonce, age uint64 // age in ms
 	name           string
@@ -136,49 +137,47 @@ func parseWelcome(b []byte) (welcome, error) {
 	c := cursor{b: b}
 	w := welcome{id: c.u64(), nonce: c.u64(), age: c.u64(), name: c.text()}
 	if c.short {
-		return welcome{}, garbage("a welcome that is too short")
+		return welcome{}, protocolError("truncated WELCOME")
 	}
 	return w, nil
 }
 
-// appendFrame appends a frame whose body is in two parts.
+// appendFrame appends a frame, whose body is head and body.
 func appendFrame(b []byte, kind byte, head, body []byte) []byte {
 	b = appendHead(b, kind, len(head)+len(body))
 	b = append(b, head...)
 	return append(b, body...)
 }
 
-// appendHead appends what comes before a body of n bytes.
+// appendHead appends the head of a frame with a body of n bytes.
 func appendHead(b []byte, kind byte, n int) []byte {
 	return append(binary.LittleEndian.AppendUint32(b, uint32(n+1)), kind)
 }
 
-// readHead reads what comes before a body: its kind and how long it claims to
-// be, which is at most MaxFrame. The error is io.EOF where a frame could begin.
+// readHead reads the head of a frame: its kind and the length of its body, at most MaxFrame.
+// The error is io.EOF if the input ends before the frame.
 func readHead(r io.Reader) (kind byte, n int, err error) {
 	var b [frameHead]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
 		return 0, 0, err
 	}
 	size := binary.LittleEndian.Uint32(b[:])
-	if size == 0 || size > MaxFrame+1 {
-		return 0, 0, garbage("a frame of an impossible length")
+	if size == 0 || size > 1+addressLen+MaxFrame {
+		return 0, 0, protocolError("invalid frame length")
 	}
 	return b[4], int(size) - 1, nil
 }
 
-// bodyStep is how much memory a length alone is worth. What is longer gets more
-// as its bytes arrive, twice as much each time, so that a peer has to send what
-// it wants us to hold.
+// bodyStep is how much memory is allocated for a body in advance. For a longer one it is doubled
+// as the bytes arrive, so that a peer must send what it makes this controller allocate.
 const bodyStep = 1 << 20
 
-// readBody reads n bytes, which the caller has compared with a limit, into
-// memory of their own.
+// readBody reads n bytes into new memory. The caller has compared n with a limit.
 func readBody(r io.Reader, n int) ([]byte, error) {
 	b := make([]byte, min(n, bodyStep))
 	for have := 0; ; {
 		if _, err := io.ReadFull(r, b[have:]); err != nil {
-			return nil, unexpected(err)
+			return nil, unexpectedEOF(err)
 		}
 		if have = len(b); have == n {
 			return b, nil
@@ -189,21 +188,21 @@ func readBody(r io.Reader, n int) ([]byte, error) {
 	}
 }
 
-// readSmall reads one frame of a handshake.
+// readSmall reads a frame of the handshake.
 func readSmall(r io.Reader) (kind byte, body []byte, err error) {
 	kind, n, err := readHead(r)
 	if err != nil {
 		return 0, nil, err
 	}
 	if n > maxHandshake {
-		return 0, nil, garbage("a handshake that is too long")
+		return 0, nil, protocolError("handshake frame exceeds the limit")
 	}
 	body, err = readBody(r, n)
 	return kind, body, err
 }
 
-// unexpected turns the end of the input within a frame into the error it is.
-func unexpected(err error) error {
+// unexpectedEOF turns io.EOF within a frame into io.ErrUnexpectedEOF.
+func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}

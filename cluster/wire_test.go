@@ -53,9 +53,10 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// A length alone gets a peer no more than bodyStep of memory, however large it
-// claims its frame to be.
+// A length alone makes a controller allocate no more than bodyStep, however large the frame
+// claims to be.
 func TestLengthAloneGetsLittleMemory(t *testing.T) {
+	t.Parallel()
 	largest := 0
 	sent := strings.NewReader(strings.Repeat("x", 3*bodyStep))
 	_, err := readBody(readerFunc(func(p []byte) (int, error) {
@@ -66,7 +67,7 @@ func TestLengthAloneGetsLittleMemory(t *testing.T) {
 		t.Error(err)
 	}
 	if largest > 2*bodyStep {
-		t.Errorf("asked for %d bytes at once after %d had come", largest, 3*bodyStep)
+		t.Errorf("allocated %d bytes at once after %d had arrived", largest, 3*bodyStep)
 	}
 }
 

@@ -1,9 +1,11 @@
 package consistency
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/attunekv/attune"
 )
@@ -40,18 +42,17 @@ func ParseLevel(s string) (Level, error) {
 // deadline: the backend is slow or hung, or op-timeout too short for it.
 var ErrTimeout = errors.New("timed out waiting for the backend; see op-timeout")
 
-// Engine keeps one level's promise for one shard.
+// Engine implements a level for one shard.
 //
-// Write, Barrier and Recover answer in the [attune.Call], and wait for nothing but
-// locks: not for others, and not for a backend outside this process. One that returns true
-// has answered already. One that returns false answers later, and says so by
-// calling c.Done, once: from any goroutine, also before it returned false, and
-// with locks held, since Done neither blocks nor calls the engine. It is not
-// called when true is returned. A Call has one request under way at a time;
-// until its answer, the caller neither changes nor reads anything in it.
+// Write, Barrier and Recover store their results in the [attune.Call], and block on nothing but
+// locks: neither on peers nor on an external backend. If one returns true, the Call is complete. If
+// it returns false, it calls c.Done once when the Call is complete: from any goroutine, possibly
+// before it has returned, and with locks held, since Done neither blocks nor calls the engine. A
+// Call has one request in progress at a time; until it is complete, the caller neither modifies nor
+// reads the Call.
 //
-// An engine gives up at c.Deadline, and may as soon as c.Ctx ends: then nobody
-// reads the answer.
+// An engine gives up at c.Deadline, and may do so as soon as c.Ctx ends, as the results are not
+// read any more.
 type Engine interface {
 	// Write decides c.Ops in order and makes them take effect, all of them in
 	// flight together; c.Res[i] answers c.Ops[i] (len(c.Res) == len(c.Ops)). The
@@ -63,13 +64,12 @@ type Engine interface {
 	// Barrier answers once the local replica may answer any read begun before
 	// the call. c.Err: the level cannot be kept now.
 	Barrier(c *attune.Call) bool
-	// Recover is called when the local replica has lost the bytes of an item it
-	// has in its index. c.Res[0].Item (len(c.Res) == 1) is the item from
-	// elsewhere or, if nobody has it, the zero Item after exactly that version
-	// was removed: a miss. At a level where a miss is no fact, one that is not live
-	// is a miss without that. c.Err: none of these could be done now. An engine whose
-	// clock stands still at times has a method Due(expires int64) bool: an item that is
-	// due may be given to Recover as well, which has the clock go on.
+	// Recover is called when the backend has lost the bytes of an item in the index.
+	// c.Res[0].Item (len(c.Res) == 1) is the item with the bytes of a peer or, if no peer has
+	// them, the zero Item, after exactly that version was removed: a miss. At causal and
+	// eventual an expired Item is a miss, too, without a removal. c.Err: neither was possible
+	// now. An engine whose clock may stand still has a method Due(expires int64) bool: an item
+	// that is due may be passed to Recover as well, which advances the clock.
 	Recover(c *attune.Call, key attune.Key, lost attune.Item) bool
 	// Now is the engine's clock for expiry, in unix milliseconds. It goes with
 	// what the replica holds: a Barrier may move both, so what is read behind one
@@ -79,7 +79,26 @@ type Engine interface {
 	Ready() <-chan struct{}
 	// Health says why the level is not served now; nil if it is.
 	Health() error
-	// Close stops what Open started and waits for it. Requests still under way
-	// are answered as failed, or never: nobody waits for them any more.
+	// Close stops what Open started and waits for it. Calls in progress fail, or are never
+	// completed.
 	Close() error
+}
+
+// Barrier is [Engine.Barrier] for callers that may block: it returns once the replica may serve a
+// read of session that begins now. timeout 0 is none but that of ctx.
+func Barrier(ctx context.Context, e Engine, session attune.Session, timeout time.Duration) error {
+	passed := make(chan struct{})
+	c := &attune.Call{Ctx: ctx, Done: func() { close(passed) }, Session: session}
+	if timeout > 0 {
+		c.Deadline = time.Now().Add(timeout)
+	}
+	if e.Barrier(c) {
+		return c.Err
+	}
+	select {
+	case <-passed:
+		return c.Err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }

@@ -32,14 +32,20 @@ type Options struct {
 	// Alone is a controller without a cluster, at the levels causal and eventual. The
 	// rest means nothing to it.
 	Alone bool
-	// OpenCluster opens the peer port, for a member that goes by id, of a cluster of
+	// OpenCluster opens the Port, for a member that goes by id, of a cluster of
 	// that kind.
-	OpenCluster func(id uint64, kind string) (*cluster.Cluster, error)
+	OpenCluster func(id uint64, kind string) (*cluster.Port, error)
+	// Shard is set if the cluster has several, for each of them: the controller is a member
+	// already.
+	Shard *Shard
 	// Expect is how many controllers make a new cluster.
 	Expect int
 	// DataDir keeps the log and the state, as Sync says: os or always. Empty: a
 	// controller that restarts is a new member, and is filled by the others.
 	DataDir, Sync string
+	// Shares is among how many engines of this process the memory for what others may still need is
+	// divided: of the log, or of changes; 0 is 1.
+	Shares int
 	// Full says why nothing more may be written to the disks of this controller; nil
 	// that there is room, or that it writes to none. Deletions are carried out all the
 	// same.
@@ -52,11 +58,14 @@ type Options struct {
 	// RepairRate is how many bytes a second are fetched from others for a backend
 	// outside this process that lacks them, 0 for no limit.
 	RepairRate int64
-	// Trace begins to trace what another controller asks for, as part of its span. It
-	// returns nil if nobody keeps what is traced here, and is nil if nobody ever does.
+	// Trace begins to trace ops of another controller, as part of its span. It returns nil if
+	// traces are not collected here, and is nil if they never are.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
 }
+
+// Shard is one of several in a cluster.
+type Shard = cluster.Replica
 
 // AllAcks is a WriteAcks of every controller that is alive.
 const AllAcks = gossip.All
@@ -102,7 +111,12 @@ type (
 
 // Group is an [Engine] whose replicas agree by a quorum.
 type Group interface {
+	Leaver
 	Status() Status
+	// Admission is what all members of the cluster have in common.
+	Admission() cluster.Admission
+	// SetHolders says which replicas a shard of several should have, by id.
+	SetHolders(ids []uint64)
 	// ForceNewCluster goes on with this replica alone: see attune recover.
 	ForceNewCluster() error
 	// Transfer makes the controller called to lead, or if that is empty one that is up
@@ -143,8 +157,8 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate,
-			DataDir: o.DataDir, Sync: sync, Full: o.Full, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
-			OpenCluster: func(id uint64) (*cluster.Cluster, error) { return o.OpenCluster(id, kindOrdered) },
+			DataDir: o.DataDir, Sync: sync, Full: o.Full, Shard: o.Shard, Shares: o.Shares, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
+			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
 		if err != nil {
 			return nil, err
@@ -154,7 +168,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		g := gossip.Options{
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
-			DataDir: o.DataDir, Full: o.Full, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
+			DataDir: o.DataDir, Full: o.Full, Shard: o.Shard, Shares: o.Shares, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {
 			var err error
@@ -163,7 +177,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 			}
 		}
 		if !o.Alone {
-			g.OpenCluster = func(id uint64) (*cluster.Cluster, error) { return o.OpenCluster(id, level.String()) }
+			g.OpenCluster = func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, level.String()) }
 		}
 		e, err := gossip.Open(ctx, g)
 		if err != nil {
@@ -223,12 +237,19 @@ func (g Gossiping) Seek(ctx context.Context, save *replica.Save, fn func(key []b
 // LeaveForGood says why this controller must not leave; it always leaves for good.
 func (g Gossiping) LeaveForGood() error { return g.e.LeaveForGood() }
 
-// Home is the name of the controller that decides ops on a key which look at what is
-// there first.
-func (g Gossiping) Home(key attune.KeyHash) string { return g.e.Home(key) }
+// Before is the version of an item that somebody else stored, and that is read from now
+// on: see [attune.Op.Fills].
+func (g Gossiping) Before() attune.Version { return g.e.Before() }
+
+// Owner is the name of the controller that executes read-modify-write commands on a key.
+func (g Gossiping) Owner(key attune.KeyHash) string { return g.e.Owner(key) }
 
 // Origin is the name of the controller that issued a version; "" if that is not known.
 func (g Gossiping) Origin(v attune.Version) string { return g.e.Origin(v) }
+
+// CatchUp returns when this replica has what the others had when it was called. An error is the cause
+// of ctx.
+func (g Gossiping) CatchUp(ctx context.Context) error { return g.e.CatchUp(ctx) }
 
 // Status tells how this member and the others are.
 func (g Gossiping) Status() GossipStatus { return g.e.Status() }

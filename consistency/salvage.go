@@ -13,6 +13,7 @@ import (
 // Salvaged is what could be read of a data directory.
 type Salvaged struct {
 	Node    string // whose it was
+	Gen     uint32 // the generation of the data, as in the stamps of a backend
 	Replica *replica.Replica
 	// Clock is that of the items, in unix milliseconds, when it was Time.
 	Clock int64
@@ -43,6 +44,6 @@ func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged
 	if err != nil {
 		return nil, err
 	}
-	s.Node, s.Missing = rest.Charter.ID.Name, rest.Missing
+	s.Node, s.Gen, s.Missing = rest.Charter.ID.Name, rest.Charter.ID.Gen, rest.Missing
 	return s, nil
 }

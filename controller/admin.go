@@ -2,35 +2,47 @@ package controller
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
-	"fmt"
-	"net"
-	"net/http"
-	"net/http/pprof"
-	"strings"
-	"sync"
-	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"go.uber.org/zap"
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// adminServer is the HTTP side: the page for people at / and its /api, /healthz,
-// /readyz, /metrics, /loglevel, /config, /fault, /recover, /leader/transfer, /join, /leave,
-// /snapshot, /explain, /watch, /trace, and /debug/pprof when asked for. Whatever changes
-// something needs the admin token, if there is one, and so does what tells keys or values.
-type adminServer struct {
-	ln    net.Listener
-	http  *http.Server
-	done  chan struct{} // closed when Serve returned
-	peers *peerViews
-	// using is held for reading by who needs the replica; it guards closed.
-	using  sync.RWMutex
-	closed bool
+// operated is the Node as package admin uses it.
+type operated struct{ *Node }
+
+var _ admin.Controller = operated{}
+
+// newAdmin returns the admin API, which is not served yet.
+func (n *Node) newAdmin() *admin.Server {
+	c := &n.cfg
+	var addrs []string
+	for _, a := range c.Listen {
+		addrs = append(addrs, announced(a))
+	}
+	o := admin.Options{
+		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
+		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
+		Log: n.log, LogLevel: c.LogLevel, Events: &n.events,
+		RequireTLS: !c.AdminTLS.plain(), MaxTrace: inSize, Internal: isReserved,
+	}
+	if c.AdminTLS.Files.Or(c.TLS).CA != "" {
+		o.PeerTLS = func(name, host string) (*tls.Config, error) {
+			files, err := n.tlsFiles(c.AdminTLS.Files)
+			if err != nil {
+				return nil, err
+			}
+			return files.ClientOf(name, host), nil
+		}
+	}
+	return admin.New(n.ctx, o, operated{n})
 }
 
+// openAdmin serves the admin API, if it has an address.
 func (n *Node) openAdmin(context.Context) error {
 	if n.cfg.Admin == "" {
 		return nil
@@ -39,116 +51,84 @@ func (n *Node) openAdmin(context.Context) error {
 	if err != nil {
 		return err
 	}
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(&collector{n},
-		collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux := http.NewServeMux()
-	a := &adminServer{
-		ln: ln,
-		http: &http.Server{
-			Handler:           n.guard(mux, ln.Addr()),
-			ReadHeaderTimeout: 5 * time.Second, ErrorLog: zap.NewStdLog(n.log),
-		},
-		done:  make(chan struct{}),
-		peers: newPeerViews(n),
+	secured, err := secureAdmin(ln, &n.cfg.AdminTLS, func() (*tlsfiles.Files, error) { return n.tlsFiles(n.cfg.AdminTLS.Files) })
+	if err != nil {
+		return errors.Join(err, ln.Close())
 	}
-	n.handleWeb(mux, a)
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintln(w, "ok")
-	})
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := n.Ready(); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		// Reads and deletions are served, and most of what a cache is asked is reads.
-		if err := n.full(); err != nil {
-			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
-			return
-		}
-		fmt.Fprintln(w, "ready")
-	})
-	// Not only when Open is done: a controller that came back to a lost quorum waits
-	// in there for good, and is told here to go on without.
-	whenEngine := func(h http.Handler) http.HandlerFunc {
-		return func(w http.ResponseWriter, r *http.Request) {
-			if n.health.Load() == nil {
-				http.Error(w, n.opening().Error(), http.StatusServiceUnavailable)
-				return
-			}
-			h.ServeHTTP(w, r)
-		}
-	}
-	// What cannot be collected is left out, and the rest is shown.
-	mux.HandleFunc("GET /metrics", a.whileOpen(promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-		ErrorHandling: promhttp.ContinueOnError, ErrorLog: zap.NewStdLog(n.log),
-	}).ServeHTTP))
-	whileOpen := func(serve http.HandlerFunc) http.HandlerFunc { return whenEngine(a.whileOpen(serve)) }
-	mux.HandleFunc("GET /snapshot", n.authorized(whileOpen(n.serveSnapshot)))
-	mux.HandleFunc("GET /explain", n.authorized(whileOpen(n.serveExplain)))
-	mux.HandleFunc("GET /watch", n.authorized(whileOpen(n.serveWatch)))
-	mux.HandleFunc("/trace", whileOpen(n.serveTrace))
-	mux.HandleFunc("/leader/transfer", whenEngine(http.HandlerFunc(n.serveTransfer)))
-	mux.HandleFunc("/join", n.serveJoin) // also while it looks for the others
-	mux.HandleFunc("/leave", whenEngine(http.HandlerFunc(n.serveLeave)))
-	mux.HandleFunc("GET /config", n.serveConfig)
-	mux.HandleFunc("/fault", n.serveFault)
-	mux.HandleFunc("/recover", whenEngine(http.HandlerFunc(n.serveRecover)))
-	if n.cfg.LogLevel != nil {
-		// GET shows it, PUT {"level":"debug"} changes it.
-		mux.Handle("/loglevel", n.cfg.LogLevel)
-	}
-	if n.cfg.Pprof {
-		for path, serve := range map[string]http.HandlerFunc{
-			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
-		} {
-			mux.HandleFunc("/debug/pprof/"+path, n.authorized(serve))
-		}
-	}
-	go func() {
-		defer close(a.done)
-		if err := a.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			n.log.Error("admin server ended; health checks and metrics are gone until a restart", zap.Error(err))
-		}
-	}()
-	n.watching.Go(n.observe)
-	n.admin = a
+	n.adminAddr = boundAddr(ln)
+	n.admin.Serve(secured)
 	return nil
 }
 
-// whileOpen keeps the engine and the replica there while h runs.
-func (a *adminServer) whileOpen(h http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		a.using.RLock()
-		defer a.using.RUnlock()
-		if !a.closed { // else the connection is, too
-			h(w, r)
+func (n operated) Settings() admin.Settings {
+	c := n.inUse()
+	return admin.Settings{
+		TokenFile: c.AdminTokenFile, ReadTokenFile: c.AdminReadTokenFile, Backend: c.Backend,
+		MemoryLimit: c.MemoryLimit, MaxSkew: c.MaxSkew, OpTimeout: c.OpTimeout, Unprotected: n.unprotected(), All: c.Settings,
+	}
+}
+
+func (n operated) Serving() bool { return n.opened.Load() && !n.draining.Load() }
+
+func (n operated) Cluster() *cluster.Cluster { return n.cluster.Load() }
+
+func (n operated) Shards() []admin.Shard {
+	if shards := n.engines.Load(); shards != nil {
+		return *shards
+	}
+	return nil
+}
+
+func (n operated) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
+	number = 1
+	if n.keeper != nil {
+		number = n.keeper.number(key)
+	}
+	if at := n.route(key); at != nil {
+		sh = &admin.Shard{Engine: at.engine, Replica: at.replica, Backend: at.backend}
+	}
+	return sh, number, n.cfg.Shards
+}
+
+func (n operated) Whole() error { return n.whole() }
+
+func (n operated) Placement(ctx context.Context) (*admin.Placement, error) {
+	if n.keeper == nil {
+		return nil, nil
+	}
+	return n.keeper.placement(ctx)
+}
+
+func (n operated) Room() *room.Watch { return n.room }
+
+func (n operated) Counts() admin.Counts {
+	t := n.totals()
+	c := admin.Counts{Hits: t.n[getHits], Misses: t.n[getMisses], Failed: t.n[backendErrors], Connections: n.curConns.Load()}
+	for i := range numClasses {
+		of := &c.Writes
+		if i == classGet {
+			of = &c.Reads
+		}
+		buckets, _ := n.latency(i)
+		for b := range of {
+			of[b] += buckets[b]
 		}
 	}
+	return c
 }
 
-func (a *adminServer) addr() string { return boundAddr(a.ln) }
-
-// adminStat is the admin address as clients are told: as bound, or unix: and a path.
-func (n *Node) adminStat() string {
-	if strings.HasPrefix(n.cfg.Admin, "unix:") {
-		return n.cfg.Admin
-	}
-	return n.AdminAddr()
+func (n operated) Execute(commands []byte) (reply string, t *attune.Trace, err error) {
+	return n.runTraced(commands)
 }
 
-func (a *adminServer) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	err := a.http.Shutdown(ctx)
-	if err != nil { // a scrape or profile that would not end
-		err = a.http.Close()
+func (n operated) Leave() {
+	stop := func() {
+		n.left.Store(true)
+		n.stopOnce.Do(func() { close(n.stop) })
 	}
-	<-a.done
-	a.peers.close()
-	a.using.Lock()
-	defer a.using.Unlock()
-	a.closed = true
-	return err
+	if n.keeper != nil {
+		n.keeper.leave(stop)
+		return
+	}
+	stop()
 }

@@ -11,110 +11,144 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// wireVersion is what clients are told to `version`: three bare numbers, which
-// libmemcached and node memcached insist on. It is the memcached release whose
-// protocol is spoken, for clients choose their features by it; the release of
-// attune is in `stats` as attune_version.
+// wireVersion is the response to `version`: three bare numbers, which libmemcached and node
+// memcached require. It is the memcached release whose protocol is implemented, as clients choose
+// their features by it; the release of attune is in `stats` as attune_version.
 const wireVersion = "1.6.45"
 
 // MaxMaxItemSize is the largest value of Config.MaxItemSize.
 const MaxMaxItemSize = 128 << 20
 
-// Config is everything a Node can be told. The zero value of a field is its
-// default where the comment says so.
+// Setting is one of the operator's choices.
+type Setting = admin.Setting
+
+// Config is the configuration of a Node. The zero value of a field is its default where the comment
+// says so.
 type Config struct {
 	// Name is the node's name in the cluster and in logs.
 	Name string
 	// Version is the release of this binary, shown in stats and metrics.
 	Version string
-	// Listen holds memcache addresses: host:port, or unix:/path.
+	// Listen holds memcache addresses: host:port, or unix:/path. With tls: in front, clients
+	// speak TLS there.
 	Listen []string
+	// ListenTLS names the files for that which differ from those of TLS, and TLSClients says
+	// whether clients need a certificate.
+	ListenTLS  tlsfiles.Names
+	TLSClients TLSClients
+	// DisableTLSResumption has every TLS connection of a client make a full handshake.
+	DisableTLSResumption bool
+	// AuthFile names the file of users and passwords; empty: clients need not log in.
+	AuthFile string
 	// Admin is the HTTP address; empty for none.
 	Admin string
-	// AdminTokenFile holds what must be said at Admin to change something there, or to be
-	// told keys or values; empty: nothing must.
+	// AdminTokenFile names the file of the token that requests to Admin need to change something,
+	// or to read keys or values; empty: none is needed.
 	AdminTokenFile string
+	// AdminReadTokenFile names the file of the token for all other requests to Admin but /healthz
+	// and /readyz; empty: none is needed.
+	AdminReadTokenFile string
+	// TLS names the certificate, key and CA of all ports without their own.
+	TLS tlsfiles.Names
+	// AdminTLS and PeerTLS are how these ports speak TLS.
+	AdminTLS, PeerTLS PortTLS
 	// Pprof serves /debug/pprof on Admin.
 	Pprof bool
 	// Level is the consistency level.
 	Level consistency.Level
-	// Peer is where the other controllers of a cluster connect; PeerAdvertise is
-	// what they are told, if that is not it.
+	// Peer is the address for connections of other controllers; PeerAdvertise is the one that they
+	// are told, if it differs.
 	Peer, PeerAdvertise string
 	// Gossip is the address of membership, TCP and UDP.
 	Gossip string
+	// GossipKeyFile names the file of the keys that encrypt gossip; empty: it is plain text.
+	GossipKeyFile string
 	// Join holds gossip addresses of other controllers.
 	Join []string
-	// Expect is how many controllers make a new cluster.
+	// Expect is the number of controllers required to bootstrap a new cluster.
 	Expect int
-	// DataDir keeps the replication log; empty for none, or one beside the bytes if
-	// Backend keeps these in a directory of this machine. Sync is how: os or always.
+	// Shards is into how many parts the keys are divided; 1: every controller has all of them. It is
+	// the same on all controllers, and does not change. The rest is for more than one: Replicas is on
+	// how many controllers each part is, Zone what fails together with this controller, and
+	// ReplaceAfter when the parts of a controller that is away are copied to others.
+	Shards, Replicas int
+	Zone             string
+	ReplaceAfter     time.Duration
+	// DataDir is the directory of the replication log. Empty: none, or one beside the values if
+	// Backend stores these in a directory of this machine. Sync is when it is synced: os or always.
 	DataDir, Sync string
-	// WriteAcks is how many controllers must have a change before it is
-	// acknowledged, this one included, or consistency.AllAcks; MaxSkew how far this
-	// clock may be from the others'; and TombstoneMaxAge how long an absent
-	// controller keeps the others from forgetting what was deleted. All three are for
-	// the levels causal and eventual.
+	// WriteAcks is how many replicas, this one included, must have a write before it is
+	// acknowledged, or consistency.AllAcks. MaxSkew is how far this clock may differ from the
+	// others. After TombstoneMaxAge an absent controller does not delay tombstone collection any
+	// more. All three are for the levels causal and eventual.
 	WriteAcks       int
 	MaxSkew         time.Duration
 	TombstoneMaxAge time.Duration
 	// Backend is a kvadapter URL.
 	Backend string
-	// RepairRate is how many bytes a second are fetched from other controllers for a
-	// backend outside this process that lacks them; 0 is no limit.
+	// WarmFrom is the URL of memcached servers that this cluster takes over from; empty for
+	// none. See oldfleet.Open.
+	WarmFrom string
+	// RepairRate bounds the bytes per second that are fetched from peers for an external backend
+	// that lacks them; 0 is no limit.
 	RepairRate int64
 	// MemoryLimit bounds index and in-process values together, in bytes;
 	// 0 is no limit.
 	MemoryLimit int64
-	// HotCache is the bytes of memory for values that are read often, where the
-	// backend is not in this process, besides MemoryLimit; 0 is none.
+	// HotCache is the memory for frequently read values of an external backend, in bytes, in
+	// addition to MemoryLimit; 0 is none.
 	HotCache int64
 	// MaxItemSize is the largest value a client may store, in bytes.
 	MaxItemSize int
-	// MaxConns bounds client connections; one more is told so and closed.
+	// MaxConns bounds client connections; further ones receive an error and are closed.
 	MaxConns int
-	// Threads is how many event loops serve the connections, where event loops
-	// do; 0 is as many as GOMAXPROCS, which whoever runs the process may bring to the
-	// same number. Fewer cost less CPU per command, more serve more.
+	// MaxConnsPerAddress bounds those from one address; 0 is no limit.
+	MaxConnsPerAddress int
+	// Threads is the number of event loops that serve connections, on systems that have them; 0 is
+	// GOMAXPROCS, which the process may set to the same number. Fewer loops use less CPU per
+	// command, more serve more commands.
 	Threads int
-	// IdleTimeout closes a connection on which nothing moved, 0 never. It also
-	// ends one whose client does not read its replies.
+	// IdleTimeout closes a connection without traffic, 0 never; also one whose client does not read
+	// its responses.
 	IdleTimeout time.Duration
 	// OpTimeout is how long a command may wait for the engine or the backend.
 	OpTimeout time.Duration
 	// DrainTimeout is how long Close lets sessions finish.
 	DrainTimeout time.Duration
-	// DisableFlush refuses flush_all.
+	// DisableFlush rejects flush_all.
 	DisableFlush bool
 	// EnableShutdown lets clients stop the node with `shutdown`.
 	EnableShutdown bool
 
-	// EnableFaults lets /fault on Admin break the network of this node, and its clock.
+	// EnableFaults allows /fault on Admin to disturb the network and the clock of this node.
 	EnableFaults bool
-	// Settings is what this was made of, for /config.
+	// Settings are those that this was made of, for /config.
 	Settings []Setting
 
 	Log *zap.Logger
 	// LogLevel, if set, can be read and changed at /loglevel on Admin.
 	LogLevel *zap.AtomicLevel
 
-	// TraceEndpoint is the URL of an OpenTelemetry collector that takes OTLP over HTTP;
-	// without a path it gets /v1/traces. Empty: nothing is exported. TraceSample is the
-	// fraction of commands that are traced.
+	// TraceEndpoint is the URL of an OpenTelemetry collector for OTLP over HTTP; without a path,
+	// /v1/traces is added. Empty: nothing is exported. TraceSample is the fraction of commands that
+	// are traced.
 	TraceEndpoint string
 	TraceSample   float64
-	// LogSample is how many lines of Log that say the same are written.
+	// LogSample limits repeated lines of Log.
 	LogSample LogSample
 
-	// goroutines serves every connection on a goroutine of its own, as where
-	// there is no event loop; tests set it.
+	// goroutines serves every connection on its own goroutine, as on systems without event loops;
+	// set by tests.
 	goroutines bool
 	// calls is how many socket calls an event loop makes together; 0 is maxCalls.
 	calls int
-	// wrap, if set, replaces the engine; tests set it.
+	// wrap, if set, replaces the engine; set by tests.
 	wrap func(consistency.Engine) consistency.Engine
 }
 
@@ -129,6 +163,9 @@ func Default() Config {
 		Peer:            "127.0.0.1:7400",
 		Gossip:          "127.0.0.1:7946",
 		Expect:          1,
+		Shards:          1,
+		Replicas:        3,
+		ReplaceAfter:    10 * time.Minute,
 		Sync:            "os",
 		WriteAcks:       1,
 		MaxSkew:         5 * time.Second,
@@ -142,12 +179,14 @@ func Default() Config {
 		OpTimeout:       time.Second,
 		DrainTimeout:    10 * time.Second,
 		TraceSample:     0.001,
+		PeerTLS:         PortTLS{Mode: TLSOff},
+		AdminTLS:        PortTLS{Mode: TLSOff},
 		LogSample:       LogSample{First: 50, Every: 500},
 		Log:             zap.NewNop(),
 	}
 }
 
-// threads is how many event loops there are to be.
+// threads returns the number of event loops.
 func (c *Config) threads() int {
 	if c.Threads > 0 {
 		return c.Threads
@@ -155,7 +194,7 @@ func (c *Config) threads() int {
 	return runtime.GOMAXPROCS(0)
 }
 
-// Validate reports the first setting that cannot be used, by its flag name.
+// Validate returns an error for the first invalid setting, with the name of its flag.
 func (c *Config) Validate() error {
 	bad := func(key, format string, args ...any) error {
 		return fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...))
@@ -166,10 +205,20 @@ func (c *Config) Validate() error {
 	if len(c.Listen) == 0 {
 		return bad("listen", "want at least one address, such as 127.0.0.1:8000 or unix:/run/attune.sock")
 	}
-	for _, a := range c.Listen {
+	for _, at := range c.Listen {
+		a, secure := splitTLS(at)
 		if err := checkAddr(a); err != nil {
 			return bad("listen", "%v", err)
 		}
+		if secure && c.ListenTLS.Or(c.TLS).Cert == "" {
+			return bad("listen", "%s needs a certificate: set tls-cert and tls-key", at)
+		}
+		if secure && c.TLSClients == NoCertificate && c.clientsAt(at) != NoCertificate && c.ListenTLS.Or(c.TLS).CA == "" {
+			return bad("listen", "%s needs tls-ca, the CA that certificates of clients are from", at)
+		}
+	}
+	if c.TLSClients != NoCertificate && c.ListenTLS.Or(c.TLS).CA == "" {
+		return bad("tls-auth-clients", "want tls-ca, the CA that certificates of clients are from")
 	}
 	if c.Admin != "" {
 		if err := checkAddr(c.Admin); err != nil {
@@ -177,9 +226,12 @@ func (c *Config) Validate() error {
 		}
 	}
 	if c.AdminTokenFile != "" {
-		if _, err := readToken(c.AdminTokenFile); err != nil {
+		if _, err := admin.ReadToken(c.AdminTokenFile); err != nil {
 			return bad("admin-token-file", "%v", err)
 		}
+	}
+	if err := c.validateTLS(bad); err != nil {
+		return err
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < 8<<20 {
 		return bad("memory-limit", "want 0 (none) or at least 8MiB, have %d bytes", c.MemoryLimit)
@@ -196,11 +248,24 @@ func (c *Config) Validate() error {
 	if c.MaxConns < 1 {
 		return bad("max-conns", "want at least 1, have %d", c.MaxConns)
 	}
+	if c.MaxConnsPerAddress < 0 {
+		return bad("max-conns-per-address", "want 0 (no limit) or more, have %d", c.MaxConnsPerAddress)
+	}
 	if c.Threads < 0 || c.Threads > 1024 {
 		return bad("threads", "want 0 (all that are there) to 1024, have %d", c.Threads)
 	}
 	if err := c.validateCluster(bad); err != nil {
 		return err
+	}
+	if err := c.validateShards(bad); err != nil {
+		return err
+	}
+	if c.WarmFrom != "" {
+		fleet, err := oldfleet.Open(c.WarmFrom)
+		if err != nil {
+			return bad("warm-from", "%v", err)
+		}
+		fleet.Close()
 	}
 	if _, err := traceURL(c.TraceEndpoint); err != nil {
 		return bad("trace-endpoint", "%v", err)
@@ -222,16 +287,16 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// Alone reports whether this controller has no cluster: at the levels causal and
-// eventual, one that neither expects others nor is to find them, and keeps nothing
-// on disk. It opens no peer port, and causal is then what eventual is.
+// Alone reports whether this controller has no cluster: at the levels causal and eventual, if it
+// expects no others, joins none, and stores nothing on disk. It opens no peer port, and causal is
+// then the same as eventual.
 func (c *Config) Alone() bool {
-	return c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.dataDir() == ""
+	return c.Shards <= 1 && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.dataDir() == ""
 }
 
-// dataDir is DataDir or, if bytes are kept in a directory of this machine and
-// nothing is said about the rest, one beside them: bytes outlive a controller only
-// together with what says which of them are current.
+// dataDir returns DataDir or, if that is empty and values are stored in a directory of this
+// machine, one beside them: values survive a restart only together with the index, which says which
+// of them are current.
 func (c *Config) dataDir() string {
 	if dir, _ := kvadapter.PebbleDir(c.Backend); c.DataDir == "" && dir != "" {
 		return filepath.Join(dir, "state")
@@ -239,7 +304,7 @@ func (c *Config) dataDir() string {
 	return c.DataDir
 }
 
-// validateCluster looks at what is about other controllers.
+// validateCluster checks the settings of the cluster.
 func (c *Config) validateCluster(bad func(key, format string, args ...any) error) error {
 	if c.WriteAcks < 1 {
 		return bad("write-acks", "want 1 or more, or all, have %d", c.WriteAcks)
@@ -261,7 +326,7 @@ func (c *Config) validateCluster(bad func(key, format string, args ...any) error
 			return bad(a.key, "want host:port, have %q", a.addr)
 		}
 	}
-	// Others dial these. An empty host would be their own.
+	// Peers dial these. With an empty host they would dial themselves.
 	if host, err := tcpHost(c.PeerAdvertise); c.PeerAdvertise != "" && (err != nil || host == "") {
 		return bad("peer-advertise", "want host:port, have %q", c.PeerAdvertise)
 	}
@@ -279,7 +344,30 @@ func (c *Config) validateCluster(bad func(key, format string, args ...any) error
 	return nil
 }
 
-// splitAddr says how to listen on a.
+// validateShards checks the settings of a cluster with several shards.
+func (c *Config) validateShards(bad func(key, format string, args ...any) error) error {
+	switch {
+	case c.Shards < 1 || c.Shards > 1024:
+		return bad("shards", "want 1 to 1024, have %d", c.Shards)
+	case c.Replicas < 1 || c.Replicas > 7:
+		return bad("replicas", "want 1 to 7, have %d", c.Replicas)
+	case c.ReplaceAfter < time.Second:
+		return bad("replace-after", "want at least 1s, have %v", c.ReplaceAfter)
+	case len(c.Zone) > 64:
+		return bad("zone", "want at most 64 characters, have %d", len(c.Zone))
+	case c.Shards == 1:
+		return nil
+	case c.Backend != "embedded":
+		return bad("shards", "several are possible with backend embedded, not with another one")
+	case c.WarmFrom != "":
+		return bad("shards", "several are not possible together with warm-from")
+	case c.MemoryLimit != 0 && c.MemoryLimit < int64(c.Shards)<<20:
+		return bad("memory-limit", "%d shards need at least %d MiB, have %d bytes", c.Shards, c.Shards, c.MemoryLimit)
+	}
+	return nil
+}
+
+// splitAddr returns the arguments of net.Listen for a.
 func splitAddr(a string) (network, address string) {
 	if path, ok := strings.CutPrefix(a, "unix:"); ok {
 		return "unix", strings.TrimPrefix(path, "//")
@@ -287,7 +375,7 @@ func splitAddr(a string) (network, address string) {
 	return "tcp", a
 }
 
-// tcpHost is the host of a host:port, which may be empty: every address of the machine.
+// tcpHost returns the host of a host:port. It may be empty: every address of the machine.
 func tcpHost(a string) (host string, err error) {
 	if err := checkAddr(a); err != nil || strings.HasPrefix(a, "unix:") {
 		return "", fmt.Errorf("%q is not host:port", a)
@@ -296,7 +384,7 @@ func tcpHost(a string) (host string, err error) {
 	return host, err
 }
 
-// commas says how to write several addresses, if a looks like that.
+// commas returns a hint on how to separate several addresses, if a looks like that.
 func commas(a string) string {
 	if strings.ContainsAny(a, " \t;|") {
 		return ", with commas between several"

@@ -11,15 +11,16 @@ import (
 // firstRead is how much a connection reads before it takes a workspace.
 const firstRead = 2 << 10
 
-// serveConn moves a session's bytes on a goroutine of its own. It is how a
-// connection is served on systems without epoll; otherwise see loop.
+// serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
+// loop.
 func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 	s := newSession(n, stripe)
-	s.local = c.LocalAddr().String()
-	answered := make(chan struct{}, 1) // room for the answer nobody waits for
+	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
+	_, s.secure = c.(*secured)
+	answered := make(chan struct{}, 1) // room for a response after the connection was closed
 	s.call.Done = func() { answered <- struct{}{} }
 	defer s.abandon()
-	// What an idle connection waits with, so as not to hold a workspace.
+	// An idle connection waits with this buffer, so as not to hold a workspace.
 	var first [firstRead]byte
 	for last := false; ; {
 		if last && s.idle() && !s.leaving {
@@ -30,7 +31,7 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		case s.leaving && s.idle():
 			c.SetReadDeadline(s.until)
 		case last && s.idle():
-			// What already reached the socket is still answered.
+			// Commands that already reached the socket are still answered.
 			c.SetReadDeadline(time.Now().Add(lastRead))
 		case last:
 			c.SetReadDeadline(n.drainDeadline())
@@ -63,6 +64,9 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		}
 		// A drain wakes readers by a deadline: see wakeConns.
 		now := time.Now()
+		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !n.draining.Load() {
+			n.idleConns.Add(1)
+		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) || !n.draining.Load() || last && now.After(n.drainDeadline()) {
 			return
 		}
@@ -70,15 +74,15 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 			if now.Sub(s.until) < lastRead {
 				return
 			}
-			// This goroutine did not run for a while, and a deadline that is over hides
-			// what came meanwhile.
+			// This goroutine did not run for a while, and an expired deadline hides what was
+			// received meanwhile.
 			s.until = now.Add(lastRead)
 		}
 	}
 }
 
-// pump steps the session until it wants input, and writes what it answers. It
-// reports whether the connection goes on.
+// pump steps the session until it wants input, and writes its responses. It reports whether the
+// connection stays open.
 func (n *Node) pump(c net.Conn, s *session, answered <-chan struct{}) bool {
 	for {
 		w := s.step(time.Now())
@@ -99,7 +103,7 @@ func (n *Node) pump(c net.Conn, s *session, answered <-chan struct{}) bool {
 		case wantAnswer:
 			select {
 			case <-answered:
-			case <-n.ctx.Done(): // the drain is over, whether the engine answers or not
+			case <-n.ctx.Done(): // the drain has ended, even if the engine has not responded
 				return false
 			}
 		case wantClose:
@@ -121,7 +125,7 @@ func writeAll(c net.Conn, segs [][]byte) (int64, error) {
 	return bufs.WriteTo(c)
 }
 
-// stream writes a long answer as it is made.
+// stream writes a long response while it is produced.
 func (s *session) stream(w io.Writer) error {
 	buf := make([]byte, 0, highWater)
 	flush := func() error {
@@ -145,7 +149,7 @@ func (s *session) stream(w io.Writer) error {
 	return flush()
 }
 
-// patientWriter gives each write the time in which something must move.
+// patientWriter sets a deadline for each write.
 type patientWriter struct {
 	net.Conn
 	patience time.Duration // 0 is endless
@@ -158,8 +162,8 @@ func (w patientWriter) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// abandon ends a session whose connection is gone. If the engine owes it an
-// answer, what the engine has of it stays as it is, and is collected after.
+// abandon ends a session whose connection is closed. If a request to the engine is in progress, its
+// memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
 	if n := s.node; n.draining.Load() && !s.idle() && time.Now().After(n.drainDeadline()) {
 		n.cut.Add(1)
@@ -169,7 +173,7 @@ func (s *session) abandon() {
 		t.End("the connection was closed")
 	}
 	if s.n > 0 {
-		s.work = nil // left in the middle of work, it is of no use to others, or the engine's
+		s.work = nil // it is not reusable: work is in progress, perhaps in the engine
 	}
 	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
 	s.release()

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,7 +17,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/otlp"
+	"github.com/attunekv/attune/internal/reread"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -27,90 +28,101 @@ import (
 // Node is one controller: a memcache server over an engine, a replica and a
 // backend.
 type Node struct {
-	cfg     Config                 // as it was opened
+	cfg     Config                 // at the start
 	conf    atomic.Pointer[Config] // see inUse
 	log     *zap.Logger
 	started time.Time
-	ctx     context.Context // ends when the node does; commands run under it
+	ctx     context.Context // ends with the node; that of commands
 	cancel  context.CancelCauseFunc
 
-	shards []*shard    // of the one keyspace; see route
+	// shards has the one shard or, if there are several, the directory, and keeper the others.
+	shards []*shard
+	keeper *keeper
+	old    *oldFleet   // nil without warm-from; set before clients are served
 	room   *room.Watch // on the disks that are written to; nil if there are none
-	// cluster is there while the engine looks for its place in it, and later.
+	// cluster is set while the engine still joins or bootstraps it, and later.
 	cluster atomic.Pointer[cluster.Cluster]
-	// health is of the engine, once there is one: shards do not change from then on.
-	health    atomic.Pointer[func() error]
+	// engines are those of the replicas here, once one is open.
+	engines   atomic.Pointer[[]admin.Shard]
 	opened    atomic.Bool             // Open is done: before, only the admin address answers
 	giveUp    context.CancelCauseFunc // ends Open
 	fatal     chan error              // has room for one
-	events    events                  // what log was told
-	samples   samples
+	events    admin.Events            // of log
+	admin     *admin.Server
+	adminAddr string // as bound; empty without one
 	discovery discovery
-	reloads   reloads
-	stripes   []counters
-	loops     []*loop      // empty where connections have goroutines
-	batched   atomic.Int32 // whether they make socket calls together: see newTurn
+	// certificates are those of all ports.
+	certificates certificates
+	gossipKeys   atomic.Pointer[reread.Files] // nil without a file, and before there is a cluster
+	plainGossip  atomic.Bool                  // gossip also accepts plain text
+	logins       logins
+	shaking      atomic.Int64 // clients in their TLS handshake
+	handshakes   struct{ full, resumed, failed atomic.Uint64 }
+	// reconfiguring is held while conf is replaced.
+	reconfiguring sync.Mutex
+	stripes       []counters
+	loops         []*loop      // empty where connections have goroutines
+	batched       atomic.Int32 // whether they make socket calls together: see newTurn
 
 	listeners  []net.Listener
-	admin      *adminServer
 	accepting  sync.WaitGroup // one per listener
 	background sync.WaitGroup // connections on goroutines, detached streams
 	watching   sync.WaitGroup // for fatal errors
 
 	draining   atomic.Bool
 	drainUntil atomic.Int64  // unix nanoseconds, set before draining
-	cut        atomic.Int64  // connections that the end of the drain closed while they were owed something
-	stop       chan struct{} // closed when a client asked for shutdown, or an operator for leave
+	cut        atomic.Int64  // connections closed at the end of the drain before all their commands were answered
+	stop       chan struct{} // closed by a client with shutdown, or an operator with leave
 	stopOnce   sync.Once
-	left       atomic.Bool // for good: an operator said so
+	left       atomic.Bool // an operator removed this node from its cluster
 
 	mu    sync.Mutex
 	conns map[uint64]*connInfo // guarded by mu
+	hosts map[string]int       // how many connections each has; guarded by mu
 
 	tracer      atomic.Pointer[tracer] // nil: nothing is exported
 	traceCounts otlp.Counts
 	logSample   logSample
 
-	watches       atomic.Int64 // clients of /watch
-	tracing       sync.Mutex   // held while a command is traced
 	connIDs       atomic.Uint64
 	curConns      atomic.Int64
 	totalConns    atomic.Uint64
 	rejectedConns atomic.Uint64
+	idleConns     atomic.Uint64           // closed by idle-timeout
 	resetAt       atomic.Pointer[figures] // what `stats reset` subtracts
 }
 
-// shard is one engine and the replica it keeps.
+// shard is an engine and its replica.
 type shard struct {
+	number  int // from 1, where there are several; 0 is the directory
 	engine  consistency.Engine
+	group   consistency.Group // the same, if its replicas agree by a quorum; else nil
+	leaver  consistency.Leaver
 	replica *replica.Replica
 	backend kvadapter.Backend
 	// remote says that bytes are outside this process: what is not at hand is
 	// fetched, and the session waits.
 	remote bool
-	fetch  *fetcher // if remote
 	// peers says that there may be others who have bytes that are out of reach here.
 	peers bool
-	// alone says that engine and bytes have only this process to do with: a
-	// request waits for nothing, so it gets no deadline, and a barrier changes
-	// nothing, so the clock need not be read again behind it. Both are a tenth of
-	// a small read.
+	// alone says that engine and values depend on this process only: a request waits for nothing,
+	// so it gets no deadline, and a barrier changes nothing, so the clock need not be read again
+	// after it. Both cost a tenth of a small read.
 	alone bool
-	// due reports whether an item should have expired that the clock of the engine says is
-	// live: Recover tells what is there then. Nil: that clock never stands still.
+	// due reports whether an item should have expired although it is live by the clock of the
+	// engine: then Recover returns the current state. Nil: that clock never stands still.
 	due func(expires int64) bool
 }
 
-// connInfo is what is known of a connection from outside its session.
+// connInfo is the state of a connection that is used outside its session.
 type connInfo struct {
 	remote, local string
 	active        atomic.Int64 // unix seconds of the last input
 	conn          net.Conn     // nil if an event loop serves it
 }
 
-// Open starts a node in order: admin, backend, engine and replica, listeners. The
-// node serves when Open returns: in a cluster that is when it is a full member, for
-// which it waits until ctx ends. On error nothing is left running.
+// Open starts a node. The node serves when Open returns: in a cluster that is when it is a full
+// member, for which it waits until ctx ends. On error nothing is left running.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -120,28 +132,33 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		started: time.Now(),
 		stripes: make([]counters, 8),
 		conns:   make(map[uint64]*connInfo),
+		hosts:   make(map[string]int),
 		stop:    make(chan struct{}),
 		fatal:   make(chan error, 1),
 	}
 	n.logSample.set(cfg.LogSample)
-	n.log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(n.logSample.thin), zap.WrapCore(n.events.keep))
+	n.log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(n.logSample.thin), zap.WrapCore(n.events.Keep))
 	n.trace(&n.cfg)
 	n.conf.Store(&n.cfg)
-	n.Reloaded(nil)
 	ctx, n.giveUp = context.WithCancelCause(ctx)
 	defer n.giveUp(nil)
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.resetAt.Store(new(figures))
+	n.admin = n.newAdmin()
 	for _, part := range []struct {
 		name string
 		open func(ctx context.Context) error
 	}{
+		{"certificates", n.openTLS},
+		{"auth-file", n.openUsers},
 		{"admin", n.openAdmin},
 		{"listen", n.tryListen},
 		{"store", n.openShard},
 		{"event loops", n.openLoops},
 		{"cluster", n.awaitReady},
+		{"warm-from", n.openOldFleet},
 		{"listen", n.openListeners},
+		{"ports", n.warnUnprotected},
 	} {
 		if err := part.open(ctx); err != nil {
 			n.closeNow(errors.New("start failed"))
@@ -158,7 +175,13 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func (n *Node) openShard(ctx context.Context) error {
-	backend, err := kvadapter.Open(n.cfg.Backend, kvadapter.Log(n.log))
+	if n.cfg.Shards > 1 {
+		return n.openKeeper(ctx)
+	}
+	if err := n.checkOneShard(); err != nil {
+		return err
+	}
+	backend, err := kvadapter.Open(n.cfg.Backend, kvadapter.Log(n.log), kvadapter.TLSFiles(n.openFiles))
 	if err != nil {
 		return err
 	}
@@ -171,55 +194,64 @@ func (n *Node) openShard(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, backend.Close())
 	}
-	shardNumber := len(n.shards)
-	sh.engine, err = consistency.Open(ctx, n.cfg.Level, consistency.Options{
+	sh.engine, err = consistency.Open(ctx, n.cfg.Level, n.engineOptions(sh, 0, full))
+	if err != nil {
+		n.room.Close()
+		return errors.Join(err, backend.Close())
+	}
+	sh.opened(n)
+	n.lookForForeigners(sh)
+	n.shards = append(n.shards, sh)
+	n.engines.Store(&[]admin.Shard{{Engine: sh.engine, Replica: sh.replica, Backend: backend}})
+	return nil
+}
+
+// engineOptions are those of the engine of sh, which sets the replica of that. number is that of
+// the shard if there are several. full says why a disk has no room; nil: none is written to.
+func (n *Node) engineOptions(sh *shard, number int, full func() error) consistency.Options {
+	return consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
-			o.Backend, o.MemoryLimit, o.HotCache = backend, n.cfg.MemoryLimit, n.cfg.HotCache
+			o.Backend, o.MemoryLimit, o.HotCache = sh.backend, n.cfg.MemoryLimit, n.cfg.HotCache
+			if n.keeper != nil {
+				o.MemoryLimit = n.keeper.quota(number, o.MemoryLimit)
+			}
 			sh.replica = replica.Open(o)
 			return sh.replica, nil
 		},
-		Alone:       alone,
+		Alone:       n.cfg.Alone(),
 		Node:        n.cfg.Name,
 		MaxItem:     n.cfg.MaxItemSize,
 		OpenCluster: n.openCluster,
 		Expect:      n.cfg.Expect,
-		DataDir:     n.cfg.dataDir(),
+		DataDir:     n.shardDir(number),
 		Full:        full,
 		Sync:        n.cfg.Sync,
 		WriteAcks:   n.cfg.WriteAcks, MaxSkew: n.cfg.MaxSkew, TombstoneMaxAge: n.cfg.TombstoneMaxAge,
 		RepairRate: n.cfg.RepairRate,
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
-			return n.traceFor(shardNumber, span, ops)
+			return n.traceFor(number, span, ops)
 		},
 		Log: n.log,
-	})
-	if err != nil {
-		if n.room != nil {
-			n.room.Close()
-		}
-		return errors.Join(err, backend.Close())
 	}
-	if g, ok := sh.engine.(interface{ Fatal() <-chan error }); ok {
+}
+
+// opened completes a shard whose engine is open.
+func (sh *shard) opened(n *Node) {
+	if g, ok := sh.engine.(interface{ Fatal() <-chan error }); ok && (sh.number == 0 || n.cfg.Level >= consistency.Causal) {
 		n.watch(g.Fatal())
 	}
 	if e, ok := sh.engine.(interface{ Due(expires int64) bool }); ok {
 		sh.due = e.Due
 	}
-	if sh.remote {
-		sh.fetch = newFetcher(n.ctx, sh.replica, backend)
-	}
+	sh.group, _ = sh.engine.(consistency.Group)
+	sh.leaver, _ = sh.engine.(consistency.Leaver)
 	if n.cfg.wrap != nil {
 		sh.engine = n.cfg.wrap(sh.engine)
 	}
-	n.lookForForeigners(sh)
-	n.shards = append(n.shards, sh)
-	health := sh.engine.Health
-	n.health.Store(&health)
-	return nil
 }
 
-// watchRoom watches the disks that this node writes to. full says that one has too
-// little room; it is nil if there are none.
+// watchRoom watches the disks that this node writes to. full says that one has too little space; it
+// is nil if there are none.
 func (n *Node) watchRoom() (full func() error, err error) {
 	dir := n.cfg.dataDir()
 	if dir == "" {
@@ -248,16 +280,16 @@ func (n *Node) watchRoom() (full func() error, err error) {
 	return n.room.Err, nil
 }
 
-// full is why writes are refused here, for want of room on a disk, or nil.
-func (n *Node) full() error {
-	if n.room == nil {
-		return nil
-	}
-	return n.room.Err()
-}
-
-// awaitReady returns when the level is served here.
+// awaitReady returns when the level is served.
 func (n *Node) awaitReady(ctx context.Context) error {
+	if k := n.keeper; k != nil {
+		select {
+		case <-k.ready:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", k.Health(), context.Cause(ctx))
+		}
+	}
 	for _, sh := range n.shards {
 		select {
 		case <-sh.engine.Ready():
@@ -276,126 +308,12 @@ func (n *Node) openLoops(context.Context) (err error) {
 	return err
 }
 
-// tryListen sees that the addresses of clients are free before this node enters a
-// cluster. They are opened when it serves: clients that come earlier are refused,
-// and try another controller.
-func (n *Node) tryListen(context.Context) error {
-	for _, a := range n.cfg.Listen {
-		l, err := listen(a, "listen")
-		if err != nil {
-			return err
-		}
-		l.Close()
-	}
-	return nil
-}
-
-func (n *Node) openListeners(context.Context) error {
-	for _, a := range n.cfg.Listen {
-		l, err := listen(a, "listen")
-		if err != nil {
-			return err
-		}
-		n.listeners = append(n.listeners, l)
-	}
-	for _, l := range n.listeners {
-		n.accepting.Add(1)
-		go n.accept(l)
-	}
-	return nil
-}
-
-// listen opens an address that setting holds. A unix socket nobody answers on is
-// a leftover of a killed process and is replaced.
-func listen(addr, setting string) (net.Listener, error) {
-	network, address := splitAddr(addr)
-	l, err := net.Listen(network, address)
-	if err != nil && network == "unix" {
-		if c, dialErr := net.Dial(network, address); dialErr == nil {
-			c.Close()
-			return nil, fmt.Errorf("%s: another process is listening there", addr)
-		}
-		if st, statErr := os.Lstat(address); statErr == nil && st.Mode()&os.ModeSocket != 0 {
-			os.Remove(address)
-			l, err = net.Listen(network, address)
-		}
-	}
-	if errors.Is(err, syscall.EADDRINUSE) {
-		err = fmt.Errorf("%w; choose another address with --%s, or stop what uses this one", err, setting)
-	}
-	return l, err
-}
-
-// accept takes connections until its listener is closed.
-func (n *Node) accept(l net.Listener) {
-	defer n.accepting.Done()
-	for {
-		c, err := l.Accept()
-		if errors.Is(err, net.ErrClosed) {
-			return
-		}
-		if err != nil {
-			// Out of descriptors, most likely: it passes when a client leaves.
-			n.log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
-			select {
-			case <-time.After(100 * time.Millisecond):
-			case <-n.ctx.Done():
-			}
-			continue
-		}
-		n.admit(c)
-	}
-}
-
-// admit starts serving a connection, unless there are too many.
-func (n *Node) admit(c net.Conn) {
-	if n.curConns.Add(1) > int64(n.inUse().MaxConns) {
-		n.curConns.Add(-1)
-		n.rejectedConns.Add(1)
-		c.SetWriteDeadline(time.Now().Add(time.Second))
-		c.Write([]byte("ERROR Too many open connections\r\n"))
-		c.Close()
-		return
-	}
-	n.totalConns.Add(1)
-	id := n.connIDs.Add(1)
-	stripe := &n.stripes[id%uint64(len(n.stripes))]
-	info := &connInfo{remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
-	info.active.Store(time.Now().Unix())
-	left := func() {
-		n.mu.Lock()
-		delete(n.conns, id)
-		n.mu.Unlock()
-		n.curConns.Add(-1)
-	}
-	if len(n.loops) == 0 {
-		info.conn = c
-	}
-	n.mu.Lock()
-	n.conns[id] = info
-	n.mu.Unlock()
-	if len(n.loops) > 0 {
-		if err := n.loops[id%uint64(len(n.loops))].add(c, info, left); err != nil {
-			left()
-			n.log.Warn("connection dropped", zap.Error(err))
-		}
-		return
-	}
-	n.background.Add(1)
-	go func() {
-		defer n.background.Done()
-		defer left()
-		defer c.Close()
-		n.serveConn(c, info, stripe)
-	}()
-}
-
-// connAddr is an address as `stats conns` has it.
-func connAddr(a net.Addr) string { return a.Network() + ":" + a.String() }
-
-// route says which shard serves key, and fills in the key's hash if it was not
-// routed before. Today there is one shard; the caller may not assume it.
+// route returns the shard of key, nil if that is not here, and sets the hash of the key if it has
+// none.
 func (n *Node) route(key *attune.Key) *shard {
+	if n.keeper != nil {
+		return n.keeper.routes.Load().local[n.keeper.number(key)]
+	}
 	sh := n.shards[0]
 	if key.Hash == (attune.KeyHash{}) {
 		key.Hash = sh.replica.Hash(key.Text)
@@ -403,10 +321,18 @@ func (n *Node) route(key *attune.Key) *shard {
 	return sh
 }
 
-// now is the clock replies are formatted by, in unix milliseconds.
+// here lists the replicas of this node, that of the directory included.
+func (n *Node) here() []*shard {
+	if n.keeper != nil {
+		return n.keeper.here()
+	}
+	return n.shards
+}
+
+// now returns the time for responses, in unix milliseconds.
 func (n *Node) now() int64 { return n.shards[0].engine.Now() }
 
-// Ready reports why the node does not serve its level, or nil.
+// Ready returns why the node does not serve its level, or nil.
 func (n *Node) Ready() error {
 	if n.draining.Load() {
 		return errors.New("draining")
@@ -414,10 +340,12 @@ func (n *Node) Ready() error {
 	if !n.opened.Load() {
 		return n.opening()
 	}
-	for _, sh := range n.shards {
-		if err := sh.engine.Health(); err != nil {
-			return fmt.Errorf("level %v is not served: %w", n.cfg.Level, err)
-		}
+	health := n.shards[0].engine.Health
+	if n.keeper != nil {
+		health = n.keeper.Health
+	}
+	if err := health(); err != nil {
+		return fmt.Errorf("level %v is not served: %w", n.cfg.Level, err)
 	}
 	return nil
 }
@@ -431,8 +359,11 @@ func (n *Node) Addrs() []string {
 	return addrs
 }
 
-// boundAddr is where l listens, as a setting has it.
+// boundAddr returns the address of l in the format of the settings.
 func boundAddr(l net.Listener) string {
+	if t, ok := l.(*tlsListener); ok {
+		return "tls:" + boundAddr(t.Listener)
+	}
 	if l.Addr().Network() == "unix" {
 		return "unix:" + l.Addr().String()
 	}
@@ -440,34 +371,32 @@ func boundAddr(l net.Listener) string {
 }
 
 // AdminAddr is the HTTP address as bound, or "".
-func (n *Node) AdminAddr() string {
-	if n.admin == nil {
-		return ""
-	}
-	return n.admin.addr()
-}
+func (n *Node) AdminAddr() string { return n.adminAddr }
 
-// ShutdownAsked is closed when a client stopped the node with `shutdown`, or an operator
-// with `attune leave`.
+// Log is the log of this node: that of its Config, and the events of the web page.
+func (n *Node) Log() *zap.Logger { return n.log }
+
+// Reloaded records for /config and /metrics that the settings were read again, and why the previous
+// ones stay in use, if they do.
+func (n *Node) Reloaded(err error) { n.admin.Reloaded(err) }
+
+// ShutdownAsked is closed when a client sent `shutdown`, or an operator used `attune leave`.
 func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
 const (
-	// lastRead is how long a drain waits for bytes under way to a session that is
-	// owed nothing.
+	// lastRead is how long a drain waits for commands in transit to an idle session.
 	lastRead = 10 * time.Millisecond
-	// lastCall is how long after that a session refuses commands before it is
-	// closed. A connection that is just closed leaves a client that has sent a
-	// command at that moment in doubt about it.
+	// lastCall is how long after that a session rejects commands before it is closed. If it were
+	// closed at once, a client that has just sent a command would not know whether it was executed.
 	lastCall = 200 * time.Millisecond
 )
 
-// errLeaving: nothing was done.
+// errLeaving: the command was not executed.
 var errLeaving = errors.New("not ready: this controller is stopping")
 
-// Close drains the node, within DrainTimeout and until ctx ends: it accepts no
-// more connections, finishes the commands it received, refuses the next one of
-// each session that falls idle and closes it, then stops admin, engine and
-// backend. The error tells what was cut short.
+// Close drains the node, within DrainTimeout and until ctx ends: it accepts no more connections,
+// finishes the commands it received, rejects further ones and closes their connections, then stops
+// the admin API, the engine and the backend. The error says what was interrupted.
 func (n *Node) Close(ctx context.Context) error {
 	n.drainUntil.Store(time.Now().Add(n.inUse().DrainTimeout).UnixNano())
 	n.draining.Store(true)
@@ -518,8 +447,7 @@ func (n *Node) Close(ctx context.Context) error {
 
 func (n *Node) drainDeadline() time.Time { return time.Unix(0, n.drainUntil.Load()) }
 
-// wakeConns ends the reads of sessions on goroutines, so that they notice the
-// drain.
+// wakeConns interrupts the reads of sessions on goroutines, so that they notice the drain.
 func (n *Node) wakeConns() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -537,7 +465,7 @@ func (n *Node) stopAccepting() {
 	n.accepting.Wait()
 }
 
-// closeNow is the mirror of Open, from wherever it got to.
+// closeNow closes what Open has opened, in reverse order.
 func (n *Node) closeNow(cause error) error {
 	n.draining.Store(true)
 	n.stopAccepting()
@@ -548,19 +476,25 @@ func (n *Node) closeNow(cause error) error {
 	n.background.Wait()
 	n.cancel(cause)
 	n.watching.Wait()
+	if n.old != nil {
+		n.old.close()
+	}
 	var errs []error
-	if n.admin != nil {
-		errs = append(errs, n.admin.close())
+	errs = append(errs, n.admin.Close())
+	if n.keeper != nil {
+		errs = append(errs, n.keeper.close())
 	}
 	for _, sh := range n.shards {
 		errs = append(errs, sh.engine.Close())
-		if sh.remote {
-			sh.fetch.running.Wait()
-		}
 		errs = append(errs, sh.backend.Close())
 	}
-	if n.room != nil {
-		n.room.Close()
+	n.room.Close()
+	n.closeTLS()
+	if f := n.gossipKeys.Load(); f != nil {
+		f.Close()
+	}
+	if n.logins.users != nil {
+		n.logins.users.Close()
 	}
 	if t := n.tracer.Swap(nil); t != nil {
 		t.exporter.Close()

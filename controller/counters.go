@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
 
-// counter names one figure that sessions count.
+// counter identifies a figure that sessions count.
 type counter uint8
 
 const (
@@ -83,23 +84,19 @@ func classOf(op *attune.Op) class {
 	return classStore
 }
 
-// latencyBuckets is how many histogram buckets there are: bucket i counts
-// latencies up to 2^i microseconds, the last one everything.
-const latencyBuckets = 25
-
-// counters is one stripe of the node's counters. Sessions are dealt to stripes
-// so that cores do not fight over cache lines; readers add the stripes up.
+// counters is one stripe of the counters of a node. Sessions are spread over stripes so that cores
+// do not compete for cache lines; the sum is what counts.
 type counters struct {
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
-		buckets [latencyBuckets]atomic.Uint64
-		sum     atomic.Uint64 // nanoseconds
+		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // as those of admin.Latencies
+		sum     atomic.Uint64                           // nanoseconds
 	}
 	_ [64]byte
 }
 
-// tally is what a session counted since it last told its stripe, without
-// atomic operations: a pipeline of commands costs a stripe a few additions.
+// tally is what a session has counted and not added to its stripe yet. It needs no atomic
+// operations: a pipeline of commands costs a stripe a few additions.
 type tally struct {
 	n       [numCounters]uint32
 	dirty   uint32 // a bit per counter
@@ -111,11 +108,11 @@ func (t *tally) add(c counter, n int) {
 	t.dirty |= 1 << c
 }
 
-// flush adds the tally to the stripe; every operation in it took took.
+// flush adds the tally to the stripe. Each of its operations is counted with the duration took.
 func (t *tally) flush(c *counters, took time.Duration) {
 	t.flushCounts(c)
 	us := uint64(max(took, 0) / time.Microsecond)
-	bucket := min(bits.Len64(us), latencyBuckets-1)
+	bucket := min(bits.Len64(us), kvadapter.LatencyBuckets-1)
 	for i, n := range t.classes {
 		if n > 0 {
 			c.latency[i].buckets[bucket].Add(uint64(n))
@@ -125,8 +122,7 @@ func (t *tally) flush(c *counters, took time.Duration) {
 	}
 }
 
-// flushCounts is flush without the latencies, which are not known before the
-// replies are written.
+// flushCounts is flush without the latencies, which are unknown until the responses are written.
 func (t *tally) flushCounts(c *counters) {
 	for t.dirty != 0 {
 		i := bits.TrailingZeros32(t.dirty)
@@ -136,10 +132,10 @@ func (t *tally) flushCounts(c *counters) {
 	}
 }
 
-// op counts one executed operation the way memcached does.
+// op counts an executed operation as memcached does.
 func (t *tally) op(r *protocol.Request, res *attune.Result) {
 	op := &r.Op
-	if r.TooLarge { // a set that was refused; the Delete only cleans up after it
+	if r.TooLarge { // a rejected set; the Delete only removes the previous item
 		t.classes[classStore]++
 		t.add(storeTooLarge, 1)
 		return
@@ -162,7 +158,7 @@ func (t *tally) op(r *protocol.Request, res *attune.Result) {
 		switch {
 		case r.Meta() && !op.Mode.Has(attune.Lease): // me, which is no read
 		case op.Mode.Has(attune.Retime) && (hit || !r.Meta()):
-			// A read that sets the time is a touch; but a miss of mg is one of a get.
+			// A get that sets the time is a touch; but a miss of mg counts as one of get.
 			t.add(cmdTouch, 1)
 			t.either(hit, touchHits, touchMisses)
 		default:
@@ -205,7 +201,7 @@ func (t *tally) either(yes bool, hit, miss counter) {
 	}
 }
 
-// count counts incr and decr: an item they created or refused is neither a hit nor a
+// count counts incr and decr: creating an item, or rejecting its value, is neither a hit nor a
 // miss.
 func (t *tally) count(res *attune.Result, hit, miss counter) {
 	switch {

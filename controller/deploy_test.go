@@ -253,9 +253,11 @@ func readDashboard(t *testing.T) map[string]string {
 func TestDeployNamesWhatIsExported(t *testing.T) {
 	all := make(exported)
 	dir := t.TempDir()
+	certificates, users := newPKI(t).names, authFile(t, "a:b")
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
 		nodes := startThree(t, level, func(i int, cfg *Config) {
 			cfg.DataDir = fmt.Sprintf("%s/%v%d", dir, level, i)
+			cfg.TLS, cfg.AuthFile = certificates, users
 			cfg.Backend = "memcached://" + attunetest.FreeAddr(t) // that it is down is exported too
 		})
 		attunetest.Eventually(t, "all know all", func() bool {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,49 +11,111 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// discovery is the list that `config get cluster` gave last, in a cluster.
+// discovery is the last response to `config get cluster`, in a cluster.
 type discovery struct {
 	mu      sync.Mutex // guards the rest
-	servers []protocol.Server
+	servers directory
 	told    cluster.Servers // what the other controllers know of it
 }
 
-// config answers `config get cluster`: where the controllers are that serve clients,
-// for clients that keep their list of servers by it.
+// directory lists the servers for clients: addresses with TLS, and without. A client gets those of
+// the kind that it has used to ask.
+type directory struct{ plain, secure []protocol.Server }
+
+// add adds an address of the setting listen of a controller that is reached at elsewhere.
+func (d *directory) add(addr, elsewhere string) {
+	addr, secure := splitTLS(addr)
+	list := &d.plain
+	if secure {
+		list = &d.secure
+	}
+	*list = appendServer(*list, addr, elsewhere)
+}
+
+func (d *directory) of(secure bool) []protocol.Server {
+	if secure {
+		return d.secure
+	}
+	return d.plain
+}
+
+// hash is the same on all controllers, and never 0.
+func (d *directory) hash() uint64 {
+	h := fnv.New64a()
+	for _, s := range d.plain {
+		fmt.Fprintf(h, "%s|%s ", s.Host, s.Port)
+	}
+	for _, s := range d.secure {
+		fmt.Fprintf(h, "tls:%s|%s ", s.Host, s.Port)
+	}
+	return max(1, h.Sum64())
+}
+
+// listenAlso is the first address of clients that speaks TLS if the first of all does not, or
+// the other way round; empty if there is none.
+func (c *Config) listenAlso() string {
+	_, first := splitTLS(c.Listen[0])
+	for _, a := range c.Listen {
+		if _, secure := splitTLS(a); secure != first {
+			return a
+		}
+	}
+	return ""
+}
+
+// config answers `config get cluster`: the addresses of ready controllers, for clients that update
+// their list of servers with it.
 func (s *session) config(r *protocol.Request) {
-	version, servers := s.node.servers(s.local)
+	version, servers := s.node.servers(s.local, s.secure)
 	s.out.grew(r.AppendConfig(s.out.buf, version, servers))
 }
 
-// servers lists the controllers that are ready. While none is, as without a quorum,
-// the last list stands: elsewhere clients would find nothing better. asked is the
-// address at which the client has reached this controller.
+// keepServers lists the controllers every second, so that all agree on the version of the list
+// before clients request it.
+func (n *Node) keepServers() {
+	ticks := time.NewTicker(time.Second)
+	defer ticks.Stop()
+	for {
+		select {
+		case <-ticks.C:
+			n.servers("", false)
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// servers lists the controllers that are ready. While none is, as without a quorum, the last list
+// stays: clients would find nothing better elsewhere. asked is the address at which the client has
+// reached this controller, and secure says that it speaks TLS.
 //
-// A client takes no list that is older than its own, and asks all controllers in turn.
-// So the version grows with every change, from seconds of unix time, which outlive any
-// restart; and controllers tell each other theirs, and take the largest that one of
-// them has for the same list.
-func (n *Node) servers(asked string) (version int64, servers []protocol.Server) {
+// A client ignores lists that are older than its own, and asks all controllers in turn. So the
+// version grows with every change, from the unix time in seconds, which survives any restart; and
+// controllers exchange their versions, and use the highest that one of them has for the same list.
+func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
+	var all directory
 	c := n.cluster.Load()
 	if c == nil {
 		for _, a := range n.Addrs() {
-			servers = appendServer(servers, a, asked)
+			all.add(a, asked)
 		}
+		servers = all.of(secure)
 		return n.started.Unix(), servers[:min(len(servers), 1)]
 	}
 	members := c.Members()
 	for _, m := range members {
 		if m.Ready {
-			servers = appendServer(servers, m.Listen, m.Peer)
+			all.add(m.Listen, m.Peer)
+			all.add(m.ListenAlso, m.Peer)
 		}
 	}
 	d := &n.discovery
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	changed := len(servers) > 0 && !slices.Equal(servers, d.servers)
 	now := d.told
+	changed := len(all.plain)+len(all.secure) > 0 && all.hash() != now.Hash
 	if changed {
-		d.servers, now.Hash = servers, hashServers(servers)
+		d.servers, now.Hash = all, all.hash()
 	}
 	newest := now.Version
 	for _, m := range members {
@@ -74,20 +135,11 @@ func (n *Node) servers(asked string) (version int64, servers []protocol.Server) 
 		d.told = now
 		c.SetServers(now)
 	}
-	return int64(now.Version), d.servers
+	return int64(now.Version), d.servers.of(secure)
 }
 
-// hashServers is the same on all controllers.
-func hashServers(servers []protocol.Server) uint64 {
-	h := fnv.New64a()
-	for _, s := range servers {
-		fmt.Fprintf(h, "%s|%s ", s.Host, s.Port)
-	}
-	return h.Sum64()
-}
-
-// appendServer appends where a controller that listens at addr is reached; nowhere, by
-// others, if that is a unix socket.
+// appendServer appends the address at which peers and their clients reach a controller that listens
+// at addr; nothing if that is a unix socket.
 func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.Server {
 	network, _ := splitAddr(addr)
 	host, port, err := reached(addr, elsewhere)
@@ -97,8 +149,8 @@ func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.
 	return append(servers, protocol.Server{Host: host, Port: port})
 }
 
-// reached splits an address that a controller listens on. If that is every address of
-// its machine, the host is that of elsewhere, at which it is known to be reached.
+// reached splits a listen address. If that is every address of its machine, the host is that of
+// elsewhere, at which it was reached.
 func reached(addr, elsewhere string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(addr)
 	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 // discover asks where servers are, reading the answer as clients do: by its length.
@@ -95,6 +97,72 @@ func TestClientsFindTheControllers(t *testing.T) {
 	}
 }
 
+// TestDiscoveryByTLS: a client gets addresses that speak what it speaks, and each is answered
+// there.
+func TestDiscoveryByTLS(t *testing.T) {
+	p := newPKI(t)
+	for _, goroutines := range []bool{false, true} {
+		cfg := p.config()
+		cfg.goroutines = goroutines
+		n := start(t, cfg)
+		if _, servers := p.dial(t, n, nil).discover(); "tls:"+strings.Join(servers, " ") != n.Addrs()[0] {
+			t.Errorf("alone, by TLS: %q, want %s", servers, n.Addrs()[0])
+		}
+		if _, servers := plain(t, n).discover(); strings.Join(servers, " ") != n.Addrs()[1] {
+			t.Errorf("alone, without: %q, want %s", servers, n.Addrs()[1])
+		}
+	}
+	nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
+		cfg.Listen, cfg.TLS = []string{"tls:0.0.0.0:0", "127.0.0.1:0"}, p.names
+		if i == 1 { // the order does not matter
+			cfg.Listen = []string{"127.0.0.1:0", "tls:0.0.0.0:0"}
+		}
+		if i == 2 {
+			cfg.Listen = cfg.Listen[:1]
+		}
+		for j, a := range cfg.Listen { // others are told the port of the setting
+			cfg.Listen[j] = strings.TrimSuffix(a, "0") + portOf(t)
+		}
+	})
+	stats := dialAddr(t, nodes[0].cfg.Listen[1]).stats("attune")
+	if got, want := stats["listen_also_n2"], strings.Replace(nodes[1].cfg.Listen[1], "0.0.0.0", "127.0.0.1", 1); got != want {
+		t.Errorf("stats attune has %q as the other address of n2, want %s", got, want)
+	}
+	for _, secure := range []bool{true, false} {
+		var want []string
+		for _, n := range nodes {
+			for _, a := range n.cfg.Listen {
+				if a, its := splitTLS(a); its == secure {
+					want = append(want, strings.Replace(a, "0.0.0.0", "127.0.0.1", 1))
+				}
+			}
+		}
+		ask := func(addr string) *client {
+			if !secure {
+				return dialAddr(t, addr)
+			}
+			c, err := tls.Dial("tcp", addr, p.client(tlsfiles.Names{}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { c.Close() })
+			return &client{Conn: c, r: bufio.NewReader(c), t: t}
+		}
+		for _, addr := range want {
+			c := ask(addr)
+			attunetest.Eventually(t, fmt.Sprint("all with TLS: ", secure), func() bool {
+				_, servers := c.discover()
+				return strings.Join(servers, " ") == strings.Join(want, " ")
+			})
+		}
+	}
+}
+
+func portOf(t *testing.T) string {
+	_, port, _ := net.SplitHostPort(attunetest.FreeAddr(t))
+	return port
+}
+
 // TestDiscoveryInBinary: Amazon's clients that speak binary have an opcode for it.
 func TestDiscoveryInBinary(t *testing.T) {
 	n := start(t, testConfig())
@@ -141,7 +209,7 @@ func TestDiscoveryWhileNobodyIsReady(t *testing.T) {
 	}
 	for range 100 { // the engine, which knows better, sees to it at times
 		n.cluster.Load().SetReady(false)
-		if v, s := n.servers(""); v != version || len(s) != 1 {
+		if v, s := n.servers("", false); v != version || len(s) != 1 {
 			t.Fatalf("version %d, then %d: %v", version, v, s)
 		}
 	}

@@ -1,41 +1,38 @@
-// Package controller is one node: it accepts memcache connections, runs their
-// commands on an engine and a replica, and shows operators what it does.
+// Package controller is one controller: it accepts memcache connections and executes their commands
+// on an engine and a replica. Package admin, below it, is for operators.
 //
-// Its parts:
+//	controller.go    Node: opens its parts in order, and closes them in reverse
+//	config.go        its configuration; reload.go: what can change while it runs
+//	accept.go        connections of clients, up to the limits
+//	session.go       the commands of one connection: parse, batch, respond
+//	execute.go       requests to the engine, and their results
+//	loop_linux.go    the I/O of many sessions on one goroutine (epoll); turn_linux.go: its system calls
+//	conn.go          the I/O of one session on a goroutine of its own
+//	output.go        responses gathered for one write
+//	tls.go           clients with TLS; tls_linux.go: on an event loop
+//	certificates.go  TLS files of all ports; secure.go: how the other ports speak TLS
+//	login.go         users, and which commands they may execute
+//	counters.go      what sessions count; stats.go, metrics.go: shown
+//	tracer.go        sampled commands, for an OpenTelemetry collector; trace.go: one for an operator
+//	logsample.go     repeated lines of the log
+//	cluster.go       the peer port; discovery.go: the list of controllers for clients
+//	fleet.go         servers of a backend
+//	oldfleet.go      memcached servers that this cluster takes over from; oldfleet_session.go: their sessions
+//	left.go          a controller that was removed from its cluster
+//	salvage.go       the items of a damaged data directory
+//	admin.go         the controller as package admin sees it
 //
-//	controller.go  Node: parts opened in order, drained in reverse
-//	session.go     one connection's commands: parse, batch, answer
-//	execute.go     asking the engine: what waits, and what is done with the answer
-//	fetch.go       values from a backend outside this process, for many sessions at once
-//	loop_linux.go  moves the bytes of many sessions on one goroutine (epoll)
-//	conn.go        moves the bytes of one session on a goroutine of its own
-//	output.go      replies gathered for one write
-//	counters.go    what sessions count; stats.go and metrics.go show it
-//	samples.go     what they counted in the last 15 minutes; events.go what was logged
-//	admin.go       HTTP: health, metrics, log level, profiles, recovery
-//	web.go         the page for people, in web/; web_peers.go asks the others for it
-//	snapshot.go    all items of one moment, over HTTP
-//	fleet.go       servers of a backend: watched, and exchanged while it serves
-//	discovery.go   where clients find the controllers that are ready
-//	explain.go     what all controllers have of a key; watch.go: changes as they come
-//	trace.go       a command of an operator's, and when it came where
-//	tracer.go      commands that are traced by chance, for an OpenTelemetry collector
-//	logsample.go   which lines of the log are written when many say the same
-//	lead.go        handing over leadership; leaving for good
-//	cluster.go     the other controllers: peer port, members, forcing a new cluster
+// A request: an event loop (or a conn) reads from the socket to session.space and calls
+// session.step. That parses commands into a batch, serves reads from the replica after one barrier,
+// passes consecutive writes to the engine in one call, and appends the responses to session.out.
+// When no complete command is left, or highWater bytes are gathered, out is written in one system
+// call. A client that does not read is not read from.
 //
-// One request through it: a loop (or a conn) reads what the socket holds to where
-// session.space says, and calls session.step. That parses commands into a batch,
-// answers reads from the replica behind one barrier, hands the writes that stand
-// together to the engine at once, and appends the replies to session.out. When
-// nothing whole is left, or highWater bytes are gathered, out is written in one
-// system call. A client that does not read stops being read from.
-//
-// An engine that answers later keeps the session's attune.Call. The session parks
-// in the middle of its batch, and step returns wantAnswer; Call.Done puts it on the
-// list of its loop, and wakes that, or its goroutine. Called again, step goes on at
-// the same command. Meanwhile the loop serves others: a thousand connections that
-// wait for a quorum cost their buffers, and no goroutine. So it is with values that
-// must be fetched from a backend outside this process: what the replica does not have
-// at hand the session leaves to a fetcher, whose round trips it shares with others.
+// An engine that responds later keeps the session's attune.Call. The session is parked in the
+// middle of its batch, and step returns wantAnswer; Call.Done adds it to the list of its loop and
+// wakes that, or its goroutine. The next step continues at the same command. Meanwhile the loop
+// serves others: a thousand connections that wait for a quorum cost their buffers, and no
+// goroutine. The same happens with values of a backend outside this process: the session requests
+// what the replica does not have in memory from a writebehind.Queue, which shares its round trips
+// among sessions.
 package controller

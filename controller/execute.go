@@ -4,33 +4,39 @@ import (
 	"errors"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// asked is what a session has asked the engine for.
+// asked is the request to the engine that a session waits for.
 type asked uint8
 
 const (
-	askedNothing asked = iota
-	askedBarrier       // for the reads received so far
-	askedFetch         // of bytes for the current read, and for others behind it
-	askedRecover       // of the bytes of the current read
-	askedLease         // the write that the current read turned out to be
-	askedWrites        // those of the batch that stand together
-	askedFlush         // of one shard
+	askedNothing  asked = iota
+	askedBarrier        // for the reads received so far
+	askedFetch          // of bytes for the current read, and for others behind it
+	askedRecover        // of the bytes of the current read
+	askedLease          // the write that the current read requires
+	askedWrites         // consecutive ones of the batch
+	askedParts          // what is for several shards, or for one that is elsewhere
+	askedOldRead        // what the current read lacks, from the old fleet, and others behind it
+	askedOldWrite       // to have the old fleet made ready for what stands together
 )
 
-// isRead reports whether op is answered by the local replica behind a barrier.
-// A lease may turn out to need a write; see read.
+// isRead reports whether op is served by the local replica after a barrier. A lease may require a
+// write; see read.
 func isRead(op *attune.Op) bool {
 	return op.Verb == attune.Get && !op.Mode.Has(attune.Retime)
 }
 
-// answered takes note of an answer that came later. What was asked for a read
-// the read takes itself, when run calls it again.
+// answered handles a response that came later. That to a read is handled by the read itself, when
+// run calls it again.
 func (s *session) answered() {
 	asked := s.asked
 	s.asked = askedNothing
@@ -52,38 +58,39 @@ func (s *session) answered() {
 	case askedWrites:
 		s.wrote()
 		s.opsToTell = len(s.work.ops)
-	case askedFlush:
-		s.wrote()
-		s.flushedOne()
+	case askedOldRead:
+		// The key may have been written meanwhile, and a miss there is one only if it was not.
+		s.barrier, s.barred = false, nil
+		s.work.ahead.forget()
+		s.now = s.clock()
 	}
 }
 
-// limit sets when the engine gives up what it is asked next.
+// limit sets the deadline of the next request to the engine.
 func (s *session) limit(sh *shard) {
 	if !sh.alone {
 		s.call.Deadline = s.deadline(sh)
 	}
 }
 
-// deadline is when to give up what sh is asked now; zero is never.
+// deadline returns the deadline of a request to sh that is made now; zero is none.
 func (s *session) deadline(sh *shard) time.Time {
 	d := s.conf.OpTimeout
 	switch {
 	case d == 0:
 		return time.Time{}
 	case sh.remote:
-		// Others that this turn served may have taken their time: it is longer where
-		// bytes go to a backend.
+		// The turn may have served other connections first, which takes longer if values are
+		// written to a backend.
 		return time.Now().Add(d)
 	}
 	return s.turn.Add(d)
 }
 
-// read answers one read, unless it has to ask the engine: then it is called
-// again.
+// read serves a read, unless it has to wait for the engine: then it is called again.
 func (s *session) read(r *protocol.Request) {
 	op := &r.Op
-	sh := s.node.route(&op.Key)
+	sh := s.route(&op.Key)
 	if s.got == askedLease {
 		s.got = askedNothing
 		s.tellLease(r)
@@ -97,10 +104,12 @@ func (s *session) read(r *protocol.Request) {
 		s.tell(r, &attune.Result{Status: attune.Failed, Err: err})
 		return
 	}
+	if s.node.old != nil && !item.Live(s.now) && s.missedHere(&item) {
+		return
+	}
 	change, res := op.Decide(&item, s.now, nil)
 	if !change.None() {
-		// The reader wins a lease or creates the item: that is a write, and is
-		// decided where writes are.
+		// The read wins a lease or creates the item: that is a write, and is decided like one.
 		s.used.fetched, s.used.accessed = item.Fetched, item.Accessed
 		s.work.ops = append(s.work.ops[:0], *op)
 		if s.execute(sh, askedLease) {
@@ -114,19 +123,19 @@ func (s *session) read(r *protocol.Request) {
 	s.tell(r, &res)
 }
 
-// tellLease answers a read that was a write.
+// tellLease responds to a read that was a write.
 func (s *session) tellLease(r *protocol.Request) {
 	res := &s.work.res[0]
 	if !res.Absent {
-		// The engine read the item once more: what the reply tells of its use is
-		// from before this command.
+		// The engine read the item once more: the response is to say how it was used before this
+		// command.
 		res.Item.Fetched, res.Item.Accessed = s.used.fetched, s.used.accessed
 	}
 	s.tell(r, res)
 }
 
-// look gets the item a read asks for: the zero Item if there is none, or if the
-// engine was asked and answers later.
+// look returns the item for a read: the zero Item if there is none, or if the engine responds
+// later.
 func (s *session) look(sh *shard, op *attune.Op) (attune.Item, error) {
 	if s.got == askedRecover {
 		s.got = askedNothing
@@ -140,7 +149,7 @@ func (s *session) look(sh *shard, op *attune.Op) (attune.Item, error) {
 				return attune.Item{}, nil
 			}
 			if s.passed(); !sh.alone {
-				s.now = s.node.now() // the barrier may have moved it, and what it is compared with
+				s.now = s.clock() // the barrier may have advanced it, and the replica
 			}
 		}
 		if s.barred != nil {
@@ -163,7 +172,7 @@ func (s *session) look(sh *shard, op *attune.Op) (attune.Item, error) {
 		}
 	} else {
 		item, err = sh.replica.Get(s.call.Ctx, op.Key, s.work.value, bump)
-		// A Large one is the store's own memory: nothing may be read into it.
+		// A Large value is the backend's own memory, and must not be overwritten.
 		if len(item.Value) < kvadapter.Large && cap(item.Value) > cap(s.work.value) {
 			s.work.value = item.Value[:0]
 		}
@@ -175,16 +184,15 @@ func (s *session) look(sh *shard, op *attune.Op) (attune.Item, error) {
 	return item, err
 }
 
-// passed takes note of what came of a barrier. One that failed is not tried
-// again for the reads that were received with it: in a pipeline, each would wait
-// as long as the first.
+// passed handles the result of a barrier. A failed one is not repeated for the reads received with
+// it: in a pipeline, each would wait as long as the first.
 func (s *session) passed() {
 	s.barred = s.call.Err
 	s.barrier = s.barred == nil
 }
 
-// retrieve has the engine find the bytes of an item that the replica has lost, or what is
-// there once one has expired that is due.
+// retrieve has the engine fetch the value of an item that the replica has lost, or the current
+// state of one that is due to expire.
 func (s *session) retrieve(sh *shard, op *attune.Op, lost attune.Item) (attune.Item, error) {
 	if len(s.work.res) == 0 {
 		s.work.res = append(s.work.res, attune.Result{})
@@ -198,6 +206,21 @@ func (s *session) retrieve(sh *shard, op *attune.Op, lost attune.Item) (attune.I
 	return s.work.res[0].Item, s.call.Err
 }
 
+// ahead are the values that a session fetches together: those of the read it is at and of others
+// behind it in the batch. While they are on their way they belong to the queue of the replica.
+type ahead struct {
+	writebehind.Read
+	slot   [batchSize]uint8 // batch[i] has Got[slot[i]-1], if not 0
+	rounds int              // for the current read
+}
+
+// forget drops what was fetched, and the memory that it holds.
+func (a *ahead) forget() {
+	clear(a.slot[:])
+	clear(a.Got)
+	a.Keys, a.Got, a.rounds, a.Done = a.Keys[:0], a.Got[:0], 0, nil
+}
+
 // here gets the item of the current read if it need not be fetched, or was. Of
 // later reads no more than bytes were fetched with it: each sees what the index says
 // when its turn comes, so they see things in order.
@@ -206,7 +229,7 @@ func (s *session) here(sh *shard, op *attune.Op, bump bool) (item attune.Item, o
 	var none replica.Got
 	got := &none
 	if i := a.slot[s.next]; i > 0 {
-		got = &a.got[i-1]
+		got = &a.Got[i-1]
 	}
 	item, ok, err = sh.replica.Here(op.Key, got, bump)
 	if !ok && a.rounds == fetchRounds {
@@ -230,7 +253,7 @@ func (s *session) fetchAhead(sh *shard) bool {
 	a.forget()
 	a.rounds = rounds + 1
 	size := 0 // what a client that does not read would make this session hold
-	for i := s.next; i < s.n && size < highWater; i++ {
+	for i := s.next; i < s.together() && size < highWater; i++ {
 		r := &s.work.batch[i]
 		if r.Kind != protocol.Op {
 			continue
@@ -239,26 +262,26 @@ func (s *session) fetchAhead(sh *shard) bool {
 			break
 		}
 		var got replica.Got
-		if r.Op.NeedsValue() && s.node.route(&r.Op.Key) == sh && sh.replica.Lacks(r.Op.Key, &got) {
-			size += got.Size()
-			a.keys, a.got = append(a.keys, r.Op.Key), append(a.got, got)
-			a.slot[i] = uint8(len(a.keys))
+		if r.Op.NeedsValue() && s.route(&r.Op.Key) == sh && sh.replica.Lacks(r.Op.Key, &got) {
+			size += got.Size
+			a.Keys, a.Got = append(a.Keys, r.Op.Key), append(a.Got, got)
+			a.slot[i] = uint8(len(a.Keys))
 		} else if i == s.next {
 			return false // they have come by another way since
 		}
 	}
-	a.deadline, a.done = s.deadline(sh), s.call.Done
+	a.Deadline, a.Timeout, a.Done = s.deadline(sh), consistency.ErrTimeout, s.call.Done
 	s.asked = askedFetch
-	sh.fetch.add(a)
+	sh.replica.Queue().Get(&a.Read)
 	return true
 }
 
-// write executes the writes of the batch from next on that one shard serves.
-// Answers that need no engine may stand between them; a read may not.
+// write executes the writes of the batch from next on. Commands that need no engine may be between
+// them; a read may not, and a flush is executed alone.
 func (s *session) write() {
 	var sh *shard
 	s.work.ops = s.work.ops[:0]
-	for i := s.next; i < s.n; i++ {
+	for i := s.next; i < s.together(); i++ {
 		r := &s.work.batch[i]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop {
 			continue
@@ -267,33 +290,34 @@ func (s *session) write() {
 			break
 		}
 		if r.Op.Verb == attune.Flush {
-			if sh == nil {
-				s.work.ops = append(s.work.ops, r.Op)
-				if s.tracer != nil {
-					s.weigh(&r.Op, 1)
-				}
-				s.flushAll()
-				return
+			if len(s.work.ops) > 0 {
+				break
+			}
+			s.work.ops = append(s.work.ops, r.Op)
+			if s.part == nil && !s.work.old.prepared {
+				s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", r.Op.Exptime))
+			}
+			if sh = s.only; sh == nil {
+				sh = s.node.shards[0]
 			}
 			break
 		}
-		if to := s.node.route(&r.Op.Key); sh != nil && to != sh {
-			break
-		} else {
-			sh = to
-		}
+		sh = s.route(&r.Op.Key)
 		s.work.ops = append(s.work.ops, r.Op)
 	}
 	if s.tracer != nil {
 		s.weigh(&s.work.ops[0], len(s.work.ops))
+	}
+	if s.node.old != nil && s.tellOldFleet() {
+		return
 	}
 	if s.execute(sh, askedWrites) {
 		s.opsToTell = len(s.work.ops)
 	}
 }
 
-// execute writes s.work.ops to sh, and reports whether the results are in
-// s.work.res: if not, they are once what was asked is answered.
+// execute passes s.work.ops to sh. It reports whether the results are in s.work.res; if not, they
+// are when the engine has responded.
 func (s *session) execute(sh *shard, what asked) bool {
 	for len(s.work.res) < len(s.work.ops) {
 		s.work.res = append(s.work.res, attune.Result{})
@@ -308,38 +332,14 @@ func (s *session) execute(sh *shard, what asked) bool {
 	return true
 }
 
-// wrote cleans up behind a write.
+// wrote cleans up after a write.
 func (s *session) wrote() {
 	for i := range s.work.ops {
-		s.work.ops[i].Value = nil // it may be Large, and the store's to drop
+		s.work.ops[i].Value = nil // it may be Large, and released by the backend
 	}
 	s.barrier, s.barred = false, nil
-	// Replies count from no earlier than the writes did, or a TTL just set would
-	// read back a second longer.
-	s.now = s.node.now()
-	s.work.ahead.forget() // what was fetched may have changed
-}
-
-// flushAll executes the one Flush in s.work.ops on every shard that has not had
-// it. It failed if it failed anywhere.
-func (s *session) flushAll() {
-	for s.flush.shards < len(s.node.shards) {
-		if !s.execute(s.node.shards[s.flush.shards], askedFlush) {
-			return
-		}
-		s.flushedOne()
-	}
-	if s.flush.err != nil {
-		s.work.res[0].Status, s.work.res[0].Err = attune.Failed, s.flush.err
-	}
-	s.flush.shards, s.flush.err = 0, nil
-	s.opsToTell = 1
-}
-
-// flushedOne takes note that one more shard has answered a flush.
-func (s *session) flushedOne() {
-	if res := &s.work.res[0]; res.Status == attune.Failed {
-		s.flush.err = res.Err
-	}
-	s.flush.shards++
+	// The time of responses must not be before the writes, or a TTL that was just set would be
+	// returned a second longer.
+	s.now = s.clock()
+	s.work.ahead.forget() // fetched values may have changed
 }

@@ -3,21 +3,21 @@ package controller
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/url"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/replica"
 )
 
-func explain(t *testing.T, n *Node, key string) *explanation {
+func explain(t *testing.T, n *Node, key string) *admin.Explanation {
 	t.Helper()
 	code, body := httpGet(t, n, "/explain?key="+url.QueryEscape(key))
-	x := new(explanation)
+	x := new(admin.Explanation)
 	if err := json.Unmarshal([]byte(body), x); code != 200 || err != nil {
 		t.Fatalf("%d %s: %v", code, body, err)
 	}
@@ -25,7 +25,7 @@ func explain(t *testing.T, n *Node, key string) *explanation {
 }
 
 // everywhere waits until all three have something of a key, in a state.
-func everywhere(t *testing.T, n *Node, key string, state replica.State) (x *explanation) {
+func everywhere(t *testing.T, n *Node, key string, state replica.State) (x *admin.Explanation) {
 	t.Helper()
 	attunetest.Eventually(t, key+" is "+string(state)+" on all", func() bool {
 		x = explain(t, n, key)
@@ -138,40 +138,5 @@ func TestExplainBytesThatAreLost(t *testing.T) {
 	m.Kill()
 	if x := explain(t, n, "k"); x.Get != "refused" || x.Copies[0].Bytes != replica.Unknown || x.Copies[0].StoreError == "" {
 		t.Errorf("%+v", x)
-	}
-}
-
-func TestJudge(t *testing.T) {
-	expired := keyCopy{State: replica.Present, Bytes: replica.InMemory, Version: 9, Expires: 1, TTL: -1500}
-	lacking := keyCopy{State: replica.Present, Bytes: replica.Lost, Version: 9, Stored: 9}
-	silent := keyCopy{State: replica.Present, Bytes: replica.Unknown, Version: 9, Stored: 9, StoreError: "down"}
-	has := keyCopy{State: replica.Present, Bytes: replica.InHot, Version: 9, Stored: 9}
-	newer := keyCopy{State: replica.Present, Bytes: replica.InMemory, Version: 10, Stored: 10}
-	for name, c := range map[string]struct {
-		own, other keyCopy
-		refused    error
-		forgets    bool
-		get, why   string
-	}{
-		"expired":             {own: expired, get: "miss", why: "expired 1.5s ago"},
-		"lost":                {own: lacking, other: keyCopy{State: replica.Absent}, get: "miss", why: "no other controller has it"},
-		"lost, one is silent": {own: lacking, other: keyCopy{Error: "no answer"}, get: "refused", why: "n2 may have it"},
-		"the same of a cache": {own: lacking, other: keyCopy{Error: "no answer"}, forgets: true, get: "miss", why: "n2 may have it"},
-		"lost here":           {own: lacking, other: has, get: "hit", why: "comes from n2"},
-		"out of reach":        {own: silent, other: newer, get: "refused", why: "down"},
-		"out of reach here":   {own: silent, other: has, get: "hit", why: "comes from n2"},
-		"behind":              {own: has, other: newer, get: "hit", why: "n2 has a newer version"},
-		"not there yet":       {own: keyCopy{State: replica.Absent}, other: newer, get: "miss", why: "n2 has a newer version"},
-		"evicted":             {own: keyCopy{State: replica.Evicted, Version: 9}, get: "miss", why: "evicted"},
-		"flushed":             {own: keyCopy{State: replica.Flushed, Version: 9}, get: "miss", why: "flush_all"},
-		"freed":               {own: keyCopy{State: replica.Freed, Version: 9}, get: "miss", why: "expired"},
-		"no quorum":           {own: has, refused: errors.New("no quorum"), get: "refused", why: "no quorum"},
-		"staged":              {own: keyCopy{State: replica.Present, Bytes: replica.Staged}, get: "hit", why: "queued"},
-	} {
-		c.own.Controller, c.other.Controller = "n1", "n2"
-		x := explanation{Controller: "n1", Copies: []keyCopy{c.own, c.other}, forgets: c.forgets}
-		if x.judge(c.refused); x.Get != c.get || !strings.Contains(x.Why, c.why) {
-			t.Errorf("%s: %s, %q", name, x.Get, x.Why)
-		}
 	}
 }

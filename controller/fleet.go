@@ -1,15 +1,12 @@
 package controller
 
 import (
-	"fmt"
-
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// watchFleet logs which server of a backend goes down and comes back: once each,
-// however many calls meet it.
+// watchFleet logs when a server of a backend fails or recovers, once each.
 func (n *Node) watchFleet(backend kvadapter.Backend) {
 	fleet, ok := backend.(kvadapter.Fleet)
 	if !ok {
@@ -24,42 +21,16 @@ func (n *Node) watchFleet(backend kvadapter.Backend) {
 	})
 }
 
-// lookForForeigners logs that the servers of a backend hold items which a controller that
-// begins empty does not serve: who moves from memcached may expect otherwise.
+// lookForForeigners warns if the servers of a backend hold items while this controller starts
+// empty: it does not serve them, which users who migrate from memcached may not expect.
 func (n *Node) lookForForeigners(sh *shard) {
 	if _, ok := sh.backend.(kvadapter.Fleet); !ok || sh.replica.Len() > 0 {
 		return
 	}
 	n.watching.Go(func() {
 		if items, err := sh.replica.Held(n.ctx); err == nil && items > int64(sh.replica.Len()) {
-			n.log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; see docs/from-memcached.md",
+			n.log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
 				zap.Int64("items", items))
 		}
 	})
-}
-
-// fleetServers lists the servers of all backends.
-func (n *Node) fleetServers() (all []kvadapter.Server) {
-	for _, sh := range n.shards {
-		if fleet, ok := sh.backend.(kvadapter.Fleet); ok {
-			all = append(all, fleet.Servers()...)
-		}
-	}
-	return all
-}
-
-// fleetLine is a server in a word and two numbers: calls that failed, and the mean
-// time of one in microseconds, 0 for none.
-func fleetLine(v *kvadapter.Server) string {
-	state, mean, calls := "up", int64(0), uint64(0)
-	if v.Down {
-		state = "down"
-	}
-	for _, n := range v.Latency.Buckets {
-		calls += n
-	}
-	if calls > 0 {
-		mean = v.Latency.Sum.Microseconds() / int64(calls)
-	}
-	return fmt.Sprintf("%s %d %d", state, v.Errors, mean)
 }

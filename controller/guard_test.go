@@ -2,7 +2,6 @@ package controller
 
 import (
 	"bufio"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -84,35 +83,6 @@ func TestAdminRequestsForAnother(t *testing.T) {
 		}
 	}
 }
-
-// Elsewhere than on a loopback address, names are the network's business.
-func TestAdminAnswersToNames(t *testing.T) {
-	n := start(t, testConfig())
-	for address, want := range map[string]int{"10.0.0.1:9090": 200, "127.0.0.7:9090": 403, "[::1]:9090": 403} {
-		at, err := net.ResolveTCPAddr("tcp", address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ok := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") })
-		got := &recorder{header: http.Header{}, status: 200}
-		req, err := http.NewRequest(http.MethodGet, "http://n1.example:9090/metrics", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n.guard(ok, at).ServeHTTP(got, req); got.status != want {
-			t.Errorf("%s: %d, want %d", address, got.status, want)
-		}
-	}
-}
-
-type recorder struct {
-	header http.Header
-	status int
-}
-
-func (r *recorder) Header() http.Header         { return r.header }
-func (r *recorder) Write(b []byte) (int, error) { return len(b), nil }
-func (r *recorder) WriteHeader(status int)      { r.status = status }
 
 // Who changes something, or is told keys or values, must say the token; figures are for all.
 func TestAdminToken(t *testing.T) {

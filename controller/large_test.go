@@ -217,6 +217,9 @@ func TestIdleTimeout(t *testing.T) {
 		half.end()
 		attunetest.Eventually(t, "only the one in use is left", func() bool { return n.curConns.Load() == 1 })
 		c.ask("get none\r\n", "END\r\n")
+		if kicks := c.stats("")["idle_kicks"]; kicks != "2" && kicks != "3" { // the deaf one may fail as a writer
+			t.Errorf("idle_kicks is %q", kicks)
+		}
 	})
 }
 

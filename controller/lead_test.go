@@ -78,7 +78,8 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 		t.Errorf("decided by %s, and then by %s", first.By, now.By)
 	}
 	for _, n := range nodes {
-		if by := n.decidedBy(attune.Version(first.Version)); by != old.cfg.Name {
+		g, _ := n.group()
+		if by := g.Origin(attune.Version(first.Version)); by != old.cfg.Name {
 			t.Errorf("%s says that %q decided what %s did", n.cfg.Name, by, old.cfg.Name)
 		}
 	}
@@ -100,7 +101,7 @@ func TestLeaveForGood(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
 			attunetest.Eventually(t, "all are there", func() bool {
 				for _, n := range nodes {
-					if n.Ready() != nil || len(n.members()) != 3 {
+					if n.Ready() != nil || len(n.cluster.Load().Members()) != 3 {
 						return false
 					}
 					if g, ok := n.group(); ok && g.Status().Voters != 3 {

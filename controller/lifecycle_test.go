@@ -308,6 +308,7 @@ func TestShutdownCommand(t *testing.T) {
 	cfg.EnableShutdown = true
 	n = start(t, cfg)
 	c := dial(t, n)
+	c.ask("shutdown now\r\nmn\r\n", "CLIENT_ERROR invalid shutdown mode\r\nMN\r\n")
 	c.send("shutdown\r\n")
 	c.end()
 	select {

@@ -7,25 +7,23 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// LogSample is how much of a log is written when many lines say the same, fields aside:
-// the First of each second, and of the others each that is a multiple of Every, or none
-// if that is 0. The zero value writes all.
+// LogSample limits lines of a log with the same message: in each second the First are written, and
+// of the others every Every-th, or none if that is 0. The zero value writes all.
 //
-// Only what goes on in spite of what happened is left out: a line of level error or
-// above is always written.
+// Lines of level error and above are always written.
 type LogSample struct{ First, Every int }
 
 // logSample is the LogSample in use.
 type logSample struct {
-	judge   atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all is written
-	in      LogSample                    // what judge goes by; of the goroutine that calls set
+	judge   atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
+	in      LogSample                    // the rule of judge; used only by the goroutine that calls set
 	dropped atomic.Uint64                // lines
 }
 
-// set goes over to rule.
+// set applies a rule.
 func (l *logSample) set(rule LogSample) {
 	if rule == l.in {
-		return // what it has counted in this second counts
+		return // keep the counts of this second
 	}
 	if l.in = rule; rule == (LogSample{}) {
 		l.judge.Store(nil)
@@ -39,10 +37,10 @@ func (l *logSample) set(rule LogSample) {
 	l.judge.Store(&judge)
 }
 
-// thin has core get no more than is to be written.
+// thin returns a core that passes to core only the lines that are to be written.
 func (l *logSample) thin(core zapcore.Core) zapcore.Core { return thinned{core, l} }
 
-// thinned is a core that is asked only for lines which are to be written.
+// thinned is a core that receives only the lines that are to be written.
 type thinned struct {
 	zapcore.Core
 	rule *logSample
@@ -59,7 +57,7 @@ func (c thinned) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Ch
 	return c.Core.Check(line, to)
 }
 
-// yes is a core that wants all, for the sampler to be asked what it lets through.
+// yes is a core that accepts all lines, to ask the sampler which it lets through.
 type yes struct{ zapcore.Core }
 
 var letThrough = new(zapcore.CheckedEntry)

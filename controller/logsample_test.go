@@ -39,7 +39,7 @@ func TestLogSample(t *testing.T) {
 		t.Errorf("%v", first.ContextMap())
 	}
 	events := 0
-	for _, e := range n.events.list() {
+	for _, e := range n.events.List() {
 		for i := range 30 {
 			if e.Text == fmt.Sprintf("lost; node n1; part a; i %d", i) || e.Text == fmt.Sprintf("lost; part a; i %d", i) {
 				events++

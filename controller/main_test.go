@@ -66,6 +66,11 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) { test(t, clusterConfig(t, level)) })
 	}
+	t.Run("shards", func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Shards = 8
+		test(t, cfg)
+	})
 	for _, goroutines := range []bool{false, true} {
 		name := "memcached"
 		if goroutines {

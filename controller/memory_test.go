@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune/internal/attunetest"
 )
@@ -47,6 +48,7 @@ func TestMemoryLimitHolds(t *testing.T) {
 			i++
 		}
 		sent += ask.Len()
+		c.SetDeadline(time.Now().Add(patience)) // for each part: the machine may be busy
 		c.ask(ask.String()+"mn\r\n", "MN\r\n")
 		c.send("get" + readHot.String() + "\r\n")
 		found := 0

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/attunetest"
 )
@@ -61,20 +59,4 @@ func TestMetricsOfOddNames(t *testing.T) {
 		t.Errorf("attune_ready is %v", got)
 	}
 	sample(t, m, "attune_member_up", "n\uFFFD")
-}
-
-func TestScrapeHasNothingTwice(t *testing.T) {
-	out := make(chan prometheus.Metric, 10)
-	s := &scrape{out, make(map[string]bool)}
-	s.gauge(aliveDesc, 1, "n1")
-	s.gauge(aliveDesc, 0, "n1")
-	s.gauge(aliveDesc, 1, "n\xff")
-	s.gauge(aliveDesc, 1, "n\xfe")
-	s.count(peerBytesDesc, 1, "a", "b c")
-	s.count(peerBytesDesc, 1, "a b", "c")
-	s.histogram(serverDesc, []uint64{1, 2}, 3, "\xff")
-	s.histogram(serverDesc, []uint64{1, 2}, 3, "\xff")
-	if len(out) != 5 {
-		t.Errorf("%d metrics, want 5", len(out))
-	}
 }

@@ -1,14 +1,14 @@
 package controller
 
-// highWater is how many reply bytes a session gathers before it must write:
-// what one slow reader can hold of this process, give or take one reply.
+// highWater is how many bytes of responses a session gathers before it must write. It bounds what a
+// slow client can hold of this process, give or take one response.
 const highWater = 64 << 10
 
-// keepBuffer is the largest reply buffer that is used again.
+// keepBuffer is the largest response buffer that is reused.
 const keepBuffer = 2 * highWater
 
-// output gathers replies until they are written in one system call. Small
-// values are copied into buf; large ones go by reference between two buffers.
+// output gathers responses until they are written in one system call. Small values are copied into
+// buf; large ones are referenced between two buffers.
 type output struct {
 	segs [][]byte // finished segments, older than buf
 	buf  []byte   // the segment being appended to
@@ -17,15 +17,15 @@ type output struct {
 	flushes int // how often everything gathered was taken, for marks
 }
 
-// empty reports whether nothing is gathered, nor taken and not released.
+// empty reports whether nothing is gathered, and nothing taken is unreleased.
 func (o *output) empty() bool { return o.size == 0 && len(o.segs) == 0 }
 
-// mark is a place in the output to go back to.
+// mark is a position in the output that undo can return to.
 type mark struct{ segs, buf, size, flushes int }
 
 func (o *output) mark() mark { return mark{len(o.segs), len(o.buf), o.size, o.flushes} }
 
-// undo takes back what was appended since m, as far as it was not sent yet.
+// undo removes what was appended since m, unless it was sent.
 func (o *output) undo(m mark) {
 	if m.flushes != o.flushes {
 		m = mark{flushes: o.flushes}
@@ -46,15 +46,14 @@ func (o *output) grew(buf []byte) {
 	o.buf = buf
 }
 
-// refer appends value without copying it. It must never change.
+// refer appends value without copying it. It must not change.
 func (o *output) refer(value []byte) {
 	o.segs = append(o.segs, o.buf, value)
 	o.buf = o.buf[len(o.buf):]
 	o.size += len(value)
 }
 
-// take returns everything gathered as segments, in order, and starts anew. The
-// segments are valid until release.
+// take returns all segments in order, and begins anew. They are valid until release.
 func (o *output) take() [][]byte {
 	if len(o.buf) > 0 {
 		o.segs = append(o.segs, o.buf)
@@ -64,7 +63,7 @@ func (o *output) take() [][]byte {
 	return o.segs
 }
 
-// release says that the taken segments were written.
+// release is called when the taken segments were written.
 func (o *output) release() {
 	split := len(o.segs) > 1 // then buf may be the short end of a large one
 	clear(o.segs)

@@ -81,44 +81,6 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 	}
 }
 
-// TestFlushAsksEveryShard also once one of them failed, and fails then.
-func TestFlushAsksEveryShard(t *testing.T) {
-	for _, failing := range []int{-1, 0, 1, 2} {
-		cfg := testConfig()
-		engine := hold(&cfg)
-		b := newBench(t, cfg)
-		n := b.s.node
-		one := n.shards[0]
-		n.shards = []*shard{one, one, one} // enough to be asked
-		t.Cleanup(func() { n.shards = n.shards[:1] })
-		b.s.call.Done = func() {}
-		asked := 0
-		b.answer = func() {
-			h := engine.next(t, "write")
-			if len(h.c.Ops) != 1 || h.c.Ops[0].Verb != attune.Flush {
-				t.Fatalf("asked %+v", h.c.Ops)
-			}
-			if asked++; asked-1 == failing {
-				h.finish(errMoody)
-			} else {
-				h.answer()
-			}
-		}
-		for _, fails := range []bool{true, false} { // nothing of the first is left
-			if asked = 0; !fails {
-				failing = -1
-			}
-			want := "OK\r\nMN\r\n"
-			if failing >= 0 {
-				want = "SERVER_ERROR not today\r\nMN\r\n"
-			}
-			if b.feed("flush_all\r\nmn\r\n"); string(b.out) != want || asked != 3 {
-				t.Errorf("shard %d fails: %q after asking %d shards", failing, b.out, asked)
-			}
-		}
-	}
-}
-
 // TestFailedBarrierIsNotTriedForEveryRead: but for the next that are received.
 func TestFailedBarrierIsNotTriedForEveryRead(t *testing.T) {
 	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {

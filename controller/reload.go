@@ -2,49 +2,35 @@ package controller
 
 import (
 	"fmt"
-	"net/http"
-	"sync"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Setting is one of the operator's choices, as /config shows it.
-type Setting struct {
-	Name  string `json:"name"`
-	Value string `json:"value"` // in use
-	// From is where Value was found: a flag, a variable of the environment, a line of
-	// the file, or default.
-	From string `json:"from"`
-	// Reloads says that it can change while the controller runs.
-	Reloads bool `json:"reloads"`
-	// Waiting is another value that was found since, and takes a restart.
-	Waiting string `json:"waiting,omitempty"`
-}
-
-// inUse is the configuration that commands go by: that of Open, or of the newest
-// Reconfigure. It is never modified; who needs two values of it asks once.
+// inUse returns the configuration in use: that of Open, or of the last Reconfigure. It is never
+// modified; callers that need two values of it call this once.
 func (n *Node) inUse() *Config { return n.conf.Load() }
 
 // adopt takes over from next what can change while a node runs.
 func (c *Config) adopt(next *Config) {
 	c.Backend, c.RepairRate, c.MemoryLimit, c.HotCache = next.Backend, next.RepairRate, next.MemoryLimit, next.HotCache
-	c.MaxItemSize, c.MaxConns = next.MaxItemSize, next.MaxConns
+	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
 	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
 	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge
 	c.DisableFlush, c.EnableShutdown = next.DisableFlush, next.EnableShutdown
 	c.TraceEndpoint, c.TraceSample, c.LogSample = next.TraceEndpoint, next.TraceSample, next.LogSample
-	c.AdminTokenFile, c.Settings = next.AdminTokenFile, next.Settings
+	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
 }
 
-// Reconfigure goes over to what of next can change while the node serves; the rest
-// of it stays as it was opened. On error nothing has changed: next makes no sense
-// with that, or has another kind of backend. Of the backend it is servers and options
-// that change: commands under way end where they began, and values that are sought on
-// another server now are misses of this store, which the engine mends as any other.
-// Calls must not overlap, nor with Close.
+// Reconfigure applies the settings of next that can change while the node runs; the others stay. On
+// error nothing has changed: next is invalid with the settings that stay, or has another kind of
+// backend. Of a backend, servers and options can change: requests in progress end on the old
+// servers, and values that are now looked for on another server were lost there, which the engine
+// repairs like any lost value. Calls must not overlap with each other or with Close.
 func (n *Node) Reconfigure(next Config) error {
+	n.reconfiguring.Lock()
+	defer n.reconfiguring.Unlock()
 	now := n.inUse()
 	c := *now
 	c.adopt(&next)
@@ -52,7 +38,7 @@ func (n *Node) Reconfigure(next Config) error {
 		return err
 	}
 	if c.Backend != now.Backend {
-		for _, sh := range n.shards { // they have one spec, so the first error is that of all
+		for _, sh := range n.shards { // they have the same URL, so the first error is that of all
 			fleet, ok := sh.backend.(kvadapter.Fleet)
 			if !ok {
 				return fmt.Errorf("backend %s: another one takes a restart", now.Backend)
@@ -62,8 +48,12 @@ func (n *Node) Reconfigure(next Config) error {
 			}
 		}
 	}
-	for _, sh := range n.shards {
-		sh.replica.Resize(c.MemoryLimit, c.HotCache)
+	for _, sh := range n.here() {
+		limit := c.MemoryLimit
+		if n.keeper != nil {
+			limit = n.keeper.quota(sh.number, limit)
+		}
+		sh.replica.Resize(limit, c.HotCache)
 		consistency.Tune(sh.engine, consistency.Tuning{
 			MaxItem: c.MaxItemSize, RepairRate: c.RepairRate,
 			WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
@@ -71,14 +61,14 @@ func (n *Node) Reconfigure(next Config) error {
 	}
 	n.logSample.set(c.LogSample)
 	n.trace(&c)
-	n.conf.Store(&c) // sessions look whether they are to trace when it is another
+	n.conf.Store(&c) // sessions reload their tracer with it
 	if c.IdleTimeout != now.IdleTimeout {
 		n.retime(c.IdleTimeout)
 	}
 	return nil
 }
 
-// retime tells connections that wait for their clients how long they may.
+// retime applies an idle timeout to connections that wait for their clients.
 func (n *Node) retime(idle time.Duration) {
 	for _, l := range n.loops {
 		l.wake()
@@ -94,49 +84,4 @@ func (n *Node) retime(idle time.Duration) {
 			info.conn.SetDeadline(until)
 		}
 	}
-}
-
-// reloads is what came of the last time that the settings were read.
-type reloads struct {
-	mu   sync.Mutex
-	last reload // guarded by mu
-}
-
-// reload is one time that the settings were read.
-type reload struct {
-	Time  time.Time `json:"time"`
-	Error string    `json:"error,omitempty"` // why those of before stay in use
-}
-
-func (r *reloads) get() reload {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.last
-}
-
-// Reloaded notes for /config and /metrics that the settings were read again, and why
-// those of before stay in use, if they do.
-func (n *Node) Reloaded(err error) {
-	last := reload{Time: time.Now()}
-	if err != nil {
-		last.Error = err.Error()
-	}
-	n.reloads.mu.Lock()
-	defer n.reloads.mu.Unlock()
-	n.reloads.last = last
-}
-
-// serveConfig shows the settings in use, and where each came from.
-func (n *Node) serveConfig(w http.ResponseWriter, _ *http.Request) {
-	answer := struct {
-		Loaded   reload    `json:"loaded"`
-		Settings []Setting `json:"settings"`
-	}{n.reloads.get(), append([]Setting{}, n.inUse().Settings...)}
-	for i := range answer.Settings {
-		s := &answer.Settings[i]
-		if s.Name == "log-level" && n.cfg.LogLevel != nil && n.cfg.LogLevel.String() != s.Value {
-			s.Value, s.From = n.cfg.LogLevel.String(), "/loglevel"
-		}
-	}
-	answerJSON(w, answer)
 }

@@ -1,8 +1,11 @@
 package controller
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"io"
+	"path/filepath"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
@@ -11,11 +14,17 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Salvage writes what can be read of a data directory that no controller uses, as a
-// snapshot by that version of attune. damages says where something is missing; told is
-// called with them before anything is written.
-func Salvage(ctx context.Context, dir, version string, w io.Writer, told func(damages []string)) error {
+// Salvage writes the readable items of an unused data directory as a snapshot by that version of
+// attune. With pebble, dir may be the directory of the backend, or a damaged store that was set
+// aside in it. store is the URL of the backend; if it is empty, the values are searched where a
+// backend has its data directory by default. told is called with the damages, before anything is
+// written.
+func Salvage(ctx context.Context, dir, store, version string, w io.Writer, told func(damages []string)) error {
 	backend, err := kvadapter.Open("embedded")
+	if err != nil {
+		return err
+	}
+	dir, values, err := locate(dir, store)
 	if err != nil {
 		return err
 	}
@@ -26,8 +35,25 @@ func Salvage(ctx context.Context, dir, version string, w io.Writer, told func(da
 	if err != nil {
 		return err
 	}
+	if values != "" {
+		damages, err := kvadapter.EachRest(values, func(text []byte, rec kvadapter.Record) error {
+			if rec.Stamp.Gen != s.Gen {
+				return nil
+			}
+			if len(rec.Value) >= kvadapter.Large { // the replica keeps it
+				rec.Value = bytes.Clone(rec.Value)
+			}
+			// The index decides: values that it does not have were deleted or replaced.
+			it := attune.Item{Stored: rec.Stamp.Version, Value: rec.Value}
+			return s.Replica.Restore(ctx, attune.Key{Text: text, Hash: s.Replica.Hash(text)}, it)
+		})
+		if err != nil {
+			return err
+		}
+		s.Missing = append(s.Missing, damages...)
+	}
 	told(s.Missing)
-	save, err := s.Replica.Save(s.Clock, saveMemory)
+	save, err := s.Replica.Save(s.Clock, 0)
 	if err != nil {
 		return err
 	}
@@ -43,6 +69,31 @@ func Salvage(ctx context.Context, dir, version string, w io.Writer, told func(da
 		return err
 	}
 	return out.Close(save.Missing())
+}
+
+// locate returns the directory of the index, and that of the pebble store with the values, or "".
+func locate(dir, store string) (index, values string, err error) {
+	if store != "" {
+		if values, _ = kvadapter.PebbleDir(store); values == "" {
+			return "", "", fmt.Errorf("backend %q: want pebble:///dir", store)
+		}
+	}
+	has := func(name ...string) bool {
+		found, _ := filepath.Glob(filepath.Join(name...)) // the pattern is valid
+		return len(found) > 0
+	}
+	index = dir
+	for _, beside := range []string{"state", "../state"} {
+		if !has(index, "identity*") && has(dir, beside, "identity*") {
+			index = filepath.Join(dir, beside)
+		}
+	}
+	for _, above := range []string{"..", "../.."} {
+		if values == "" && has(index, above, "bytes", "*.sst") {
+			values = filepath.Join(index, above)
+		}
+	}
+	return index, values, nil
 }
 
 func recordOf(key []byte, it *attune.Item) *snapshot.Record {

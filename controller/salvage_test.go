@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // TestAControllerAloneKeepsWhatIsWhole of a data directory that somebody damaged: all that
@@ -49,25 +51,26 @@ func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
 			c.set(fmt.Sprint("k", i), []byte(value(i)))
 		}
 	})
-	damage := func(name string, damage func(b []byte) []byte) {
+	damage := func(dir, name string, damage func(b []byte) []byte) {
 		t.Helper()
-		names, err := filepath.Glob(filepath.Join(cfg.DataDir, name))
-		if err != nil || len(names) != 1 {
+		names, err := filepath.Glob(filepath.Join(dir, name))
+		if err != nil || len(names) == 0 {
 			t.Fatal(names, err)
 		}
-		b, err := os.ReadFile(names[0])
+		newest := names[len(names)-1]
+		b, err := os.ReadFile(newest)
 		if err == nil {
-			err = os.WriteFile(names[0], damage(b), 0o600)
+			err = os.WriteFile(newest, damage(b), 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
-	damage("identity", func(b []byte) []byte { return b[:20] })
-	damage("log-*", flip)
+	damage(cfg.DataDir, "identity", func(b []byte) []byte { return b[:20] })
+	damage(cfg.DataDir, "log-*", flip)
 	there := 0
-	for range 2 { // the second time as any other directory
+	for life := range 2 { // the second time as any other directory, with one more item
 		serve(func(c *client) {
 			for there = 0; there < keys; there++ {
 				c.send(fmt.Sprintf("mg k%d v\r\n", there))
@@ -81,6 +84,12 @@ func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
 			if there < 20 || there > 80 {
 				t.Errorf("%d keys are there, and the damage is in the middle of %d", there, keys)
 			}
+			c.send("stats\r\n")
+			for line := c.line(); line != "END"; line = c.line() {
+				if n, ok := strings.CutPrefix(line, "STAT curr_items "); ok && n != fmt.Sprint(there+life) {
+					t.Errorf("%s items are counted, %d are there", n, there+life)
+				}
+			}
 			c.set("new", []byte("value"))
 		})
 	}
@@ -90,7 +99,7 @@ func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
 	}
 	var file bytes.Buffer
 	var damages []string
-	err = Salvage(t.Context(), aside[0], "test", &file, func(d []string) { damages = d })
+	err = Salvage(t.Context(), aside[0], "", "test", &file, func(d []string) { damages = d })
 	if err != nil || len(damages) < 2 {
 		t.Fatal(damages, err)
 	}
@@ -99,20 +108,68 @@ func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
 		t.Errorf("%d of %d items can be read of the damaged files, %v", len(items), keys, err)
 	}
 
-	damage("state-*", flip)
+	// The log has only what was written since; the values before that are in the backend alone.
+	if dir, _ := kvadapter.PebbleDir(cfg.Backend); dir != "" {
+		serve(func(c *client) {
+			c.send("delete k0\r\n")
+			if line := c.line(); line != "DELETED" {
+				t.Error(line)
+			}
+			c.set("k1", []byte("newer"))
+		})
+		damage(filepath.Join(dir, "bytes"), "MANIFEST-*", flip)
+		for range 2 {
+			serve(func(c *client) {
+				for i := range there {
+					want := value(i)
+					c.send(fmt.Sprintf("mg k%d v\r\n", i))
+					switch line := c.line(); {
+					case line == "EN" && i == 0:
+						continue
+					case line == "EN" || i == 0:
+						t.Errorf("k%d without a list of the backend's files: %s", i, line)
+						continue
+					case i == 1:
+						want = "newer"
+					}
+					if got := c.line(); got != want {
+						t.Errorf("k%d is %.20q", i, got)
+					}
+				}
+			})
+		}
+		file.Reset()
+		if err := Salvage(t.Context(), cfg.DataDir, cfg.Backend, "test", &file, func(d []string) { damages = d }); err != nil || len(damages) > 0 {
+			t.Fatal(damages, err)
+		}
+		items, _, err := readSnapshot(&file)
+		if err != nil || len(items) != there { // one is new, and one deleted
+			t.Errorf("%d of %d items can be read of the directory, %v", len(items), there, err)
+		}
+		serve(func(c *client) {
+			c.set("k0", []byte(value(0)))
+			c.set("k1", []byte(value(1)))
+		})
+	}
+
+	damage(cfg.DataDir, "state-*", flip)
 	serve(func(c *client) {
-		left := 0
+		all := map[string]string{"new": "value"}
 		for i := range there {
-			c.send(fmt.Sprintf("mg k%d v\r\n", i))
+			all[fmt.Sprint("k", i)] = value(i)
+		}
+		left := 0
+		for key, want := range all {
+			c.send("mg " + key + " v\r\n")
 			if c.line() == "EN" {
 				continue
 			}
-			if left++; c.line() != value(i) {
-				t.Errorf("k%d is another", i)
+			if left++; c.line() != want {
+				t.Errorf("%s is another", key)
 			}
 		}
-		if left == there || left < there/4 {
-			t.Errorf("%d of %d items are there, and a part of the state is damaged", left, there)
+		if left == len(all) || left < len(all)/4 {
+			t.Errorf("%d of %d items are there, and a part of the state is damaged", left, len(all))
 		}
 	})
 }

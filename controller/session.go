@@ -1,10 +1,14 @@
 package controller
 
 import (
+	"errors"
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
@@ -12,114 +16,126 @@ import (
 const (
 	// batchSize is how many commands of a pipeline go to the engine at once.
 	batchSize = 32
-	// inSize is the input buffer a connection gets while it has bytes to parse.
-	// It holds any command of usual length whose value is not Large, so only others
-	// have their value read straight into memory of its own.
+	// inSize is the input buffer of a connection while it has bytes to parse. It holds any command
+	// of usual length whose value is not Large; only the values of others are read into their own
+	// memory.
 	inSize = kvadapter.Large + 4<<10
 )
 
-// workspace is what a session needs while it has bytes to work on. An idle one
-// has none: ten thousand idle connections are a common sight.
+// workspace is what a session needs while it processes input. An idle one has none, as there may be
+// ten thousand idle connections.
 type workspace struct {
-	in    [inSize]byte
+	in    *[inSize]byte // nil in a part
 	batch [batchSize]protocol.Request
 	reply []byte // becomes out.buf
 	value []byte // what a read of the local replica may use
 
-	// The writes of the batch that are executed together: res answers ops.
+	// The writes of the batch that are executed together, and their results.
 	ops []attune.Op
 	res []attune.Result
 
-	// Reads of the batch fetched together, where one by one would cost a round
-	// trip each.
+	// Reads of the batch whose values are fetched together, as each fetch costs a round trip.
 	ahead ahead
+
+	old oldReads // only with an old fleet
 }
 
-var workspaces = sync.Pool{New: func() any { return new(workspace) }}
+var workspaces = sync.Pool{New: func() any { return &workspace{in: new([inSize]byte)} }}
 
-// want is what a session needs next from whoever moves its bytes.
+// want is what a session needs next from the goroutine that does its I/O.
 type want uint8
 
 const (
-	wantInput  want = iota // everything understood so far is answered
-	wantOutput             // too many replies gathered: write them, step again
+	wantInput  want = iota // all complete commands are answered
+	wantOutput             // too many responses gathered: write them, then step again
 	wantAnswer             // leave it alone until call.Done is called, then step again
-	wantDetach             // a long answer is due: call detached, then step again
+	wantDetach             // a long response follows: call detached, then step again
 	wantClose              // write what is gathered, then close
 )
 
-// session is one connection's commands, without the connection: whoever moves
-// the bytes puts them where space says, calls received, then step until it wants
-// input, and writes what is in out. So a goroutine and an event loop drive the
-// same code. It is used by one goroutine at a time.
+// session processes the commands of one connection, and does no I/O. Its driver reads to where
+// space says, calls received, then step until it wants input, and writes what is in out. So a
+// goroutine and an event loop drive the same code. It is used by one goroutine at a time.
 //
-// Where the engine answers later, step stops in the middle of the batch and is
-// called again for the same command. It finds what it asked for by then: asking
-// leaves nothing on the stack.
+// Where the engine responds later, step stops in the middle of the batch, and the next call
+// continues at the same command, which finds the response: a request leaves nothing on the stack.
 type session struct {
 	node   *Node
-	local  string  // where the client has reached it
+	local  string  // the address that the client has connected to
+	remote string  // the address of the client
+	secure bool    // the connection has TLS
 	conf   *Config // of this step
 	counts *counters
 	parser protocol.Parser
 	out    output
 
-	call  attune.Call // to the engine, whose it is while asked says so
-	asked asked       // and not answered yet
-	got   asked       // answered, and not used yet by the current read
+	call  attune.Call // to the engine, which owns it while asked is set
+	asked asked       // the request in progress
+	got   asked       // answered, and not yet used by the current read
 	turn  time.Time   // when step was called: deadlines count from it
 
 	work       *workspace // nil while idle
 	start, end int        // the unparsed part of work.in
 	skip       int64      // bytes to drop before the next command
 
-	// big receives a data block directly that is Large or has no room in work.in. Meanwhile the command's line
-	// stays where it is in the input buffer, because work.batch[0] points into it.
+	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
+	// command's line stays in the input buffer, because work.batch[0] points into it.
 	big       []byte
 	bigFilled int
 
-	// The batch: commands in work.batch, parsed and not answered yet. Their
-	// slices point into the input buffer, so the batch is finished before that
-	// moves.
+	// The batch: commands in work.batch that are parsed and not answered. Their slices point into
+	// the input buffer, so it does not move before the batch is finished.
 	n, next int // parsed, answered
+	atOnce  int // how many are parsed together: one before the login, which changes the parser
 
-	// Of those before weighed it is known whether they are traced; call.Trace is of the
-	// current one, and stays for all to come if it was given by who owns the session.
-	tracer  *tracer // nil: none is
+	// For commands before weighed it is decided whether they are traced. call.Trace is that of the
+	// current one or, if given by the owner of the session, of all.
+	tracer  *tracer // nil: none are traced
 	weighed int
 	given   bool
 
-	opsToTell int // how many of work.res are still to be told
+	opsToTell int // how many of work.res have no response yet
 
-	now     int64 // the clock that reads and replies go by, unix ms: no older than the barrier
+	now     int64 // the time for reads and responses, in unix milliseconds; not before the barrier
 	barrier bool  // passed, and nothing received or written since
 	barred  error // the barrier failed, and nothing received or written since
-	reply   mark  // where the replies of the current text read begin
+	reply   mark  // where the response to the current text read begins
 
-	// What the current read found of the item's use, before its lease was written.
+	// How the item was used before the current read, which wrote a lease.
 	used struct {
 		fetched  bool
 		accessed int64
 	}
-	flush struct { // the current one
-		shards int   // that have answered
-		err    error // of one of them
-	}
+	// Where there are several shards, the commands before placed are for only, or split has their
+	// results. seen are the positions of this connection in the shards, at levels that need them.
+	placed int
+	only   *shard
+	split  *split
+	seen   []attune.Session
+	part   *part // that this session executes; nil for a connection
+
+	user    *users.User // that has logged in; nil without auth-file
+	limited bool        // not all commands are allowed to that user
 
 	failed  bool // the current text read was answered with an error
 	closing bool
-	// leaving refuses commands: the node drains, and what came before is answered.
-	// A session that has refused one is closed, as is one that is still idle at
-	// until.
+	// leaving rejects commands, as the node drains; earlier ones are still answered. A session that
+	// has rejected one is closed, and so is one that is still idle at until.
 	leaving, refused bool
 	until            time.Time
-	// detached streams a long answer, with wantDetach.
+	// detached streams a long response, with wantDetach.
 	detached func(emit func(line []byte) error) error
 	tally    tally
 }
 
 func newSession(n *Node, c *counters) *session {
-	s := &session{node: n, counts: c}
+	s := &session{node: n, counts: c, atOnce: batchSize}
+	if users := n.logins.users; users != nil && users.Anonymous() {
+		s.parser.OfferLogin()
+	} else if users != nil {
+		s.parser.RequireLogin()
+		s.atOnce = 1
+	}
 	s.call.Ctx = n.ctx
 	s.configure()
 	return s
@@ -131,9 +147,20 @@ func (s *session) configure() {
 	s.parser.MaxItem = s.conf.MaxItemSize
 	s.parser.NoFlush = s.conf.DisableFlush
 	s.tracer = s.node.tracer.Load()
+	switch users := s.node.logins.users; {
+	case users == nil:
+	case s.user == nil:
+		s.closing = !s.parser.Locked() && !users.Anonymous() // a login is required by now
+	default:
+		if user := users.Now(s.user); user != nil {
+			s.enter(user)
+		} else {
+			s.closing = true // the user was deleted
+		}
+	}
 }
 
-// space returns where the next received bytes go.
+// space returns the memory for the next received bytes.
 func (s *session) space() []byte {
 	if s.big != nil {
 		return s.big[s.bigFilled:]
@@ -150,10 +177,10 @@ func (s *session) space() []byte {
 	return s.work.in[s.end:]
 }
 
-// takes reports whether space is n bytes at least.
+// takes reports whether space has at least n bytes.
 func (s *session) takes(n int) bool { return s.big == nil && inSize-(s.end-s.start) >= n }
 
-// received says that n bytes came.
+// received is called when n bytes were read into space.
 func (s *session) received(n int) {
 	s.barrier, s.barred = false, nil
 	if s.big != nil {
@@ -163,16 +190,15 @@ func (s *session) received(n int) {
 	s.end += n
 }
 
-// idle reports whether the session owes its client nothing: no command is half
-// received and no reply is unsent.
+// idle reports whether no command is partly received, and no response is unsent.
 func (s *session) idle() bool {
 	return s.start == s.end && s.big == nil && s.n == 0 && s.skip == 0 && s.out.empty()
 }
 
-// leave has an idle session refuse what comes from now on.
+// leave has an idle session reject further commands.
 func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(lastCall) }
 
-// release gives the workspace back if there is nothing in it.
+// release returns the workspace to the pool if it is empty.
 func (s *session) release() {
 	if s.work != nil && s.start == s.end && s.big == nil && s.n == 0 && s.out.size == 0 {
 		s.work.reply, s.out.buf = s.out.buf, nil
@@ -182,8 +208,8 @@ func (s *session) release() {
 	}
 }
 
-// step parses and executes what was received; now is the time, more or less. It
-// calls itself done (wantInput) only when no whole command is left.
+// step parses and executes what was received. now is the approximate time. It returns wantInput
+// only when no complete command is left.
 func (s *session) step(now time.Time) want {
 	if s.work == nil {
 		return wantInput
@@ -205,6 +231,12 @@ func (s *session) step(now time.Time) want {
 		more, err := s.parse()
 		if err != nil {
 			s.closing = true
+			if errors.Is(err, protocol.ErrTLS) {
+				s.node.log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.remote), zap.String("address", s.local))
+			}
+		}
+		if s.limited {
+			s.restrict()
 		}
 		if s.n == 0 && !more && err == nil {
 			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
@@ -215,9 +247,9 @@ func (s *session) step(now time.Time) want {
 	}
 }
 
-// parse fills the batch. more is true if it stopped for another reason than a
-// lack of bytes. A command whose data block is not there yet is parsed again
-// when it is: that is cheaper than remembering half of it.
+// parse fills the batch. more is true if it stopped for another reason than a lack of input. A
+// command with an incomplete data block is parsed again later: that is cheaper than keeping the
+// state.
 func (s *session) parse() (more bool, err error) {
 	if s.big != nil {
 		if s.bigFilled < len(s.big) {
@@ -229,7 +261,7 @@ func (s *session) parse() (more bool, err error) {
 		s.n = 1
 		return true, nil
 	}
-	for s.n < batchSize {
+	for s.n < s.atOnce {
 		if s.skip > 0 {
 			drop := min(s.skip, int64(s.end-s.start))
 			s.start += int(drop)
@@ -283,10 +315,10 @@ func (s *session) parse() (more bool, err error) {
 	return true, nil
 }
 
-// run executes and answers the batch, in order.
+// run executes the batch, and appends the responses in order.
 func (s *session) run() want {
 	if s.n > 0 {
-		s.now = s.node.now() // behind a barrier that was answered later, too
+		s.now = s.clock() // also after a barrier that was answered later
 	}
 	if s.next == 0 && (s.n > 2 || s.n == 2 && s.work.batch[1].Kind == protocol.Op) { // a get is two
 		s.prefetch()
@@ -299,14 +331,19 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
+		if r.Kind == protocol.Op && s.next >= s.placed && s.node.keeper != nil && s.part == nil && !s.leaving && !s.place() {
+			return wantAnswer
+		}
 		switch {
 		case s.failed && r.OfRead() && s.opsToTell == 0:
-			// The command was answered with an error: its other keys are moot.
+			// The response to the command is an error, which replaces those of its other keys.
 		case s.failed && (r.Kind == protocol.End || r.Undo):
 			s.failed = false
 		case r.Kind == protocol.Op && s.leaving:
 			s.refused = true
 			s.tell(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
+		case r.Kind == protocol.Op && s.split != nil:
+			s.tell(r, s.split.result(s.next, &s.now))
 		case r.Kind == protocol.Op && isRead(&r.Op):
 			if s.tracer != nil {
 				s.weigh(&r.Op, 1)
@@ -320,7 +357,11 @@ func (s *session) run() want {
 					return wantAnswer
 				}
 			}
-			s.tell(r, &s.work.res[len(s.work.ops)-s.opsToTell])
+			res := &s.work.res[len(s.work.ops)-s.opsToTell]
+			if s.work.old.removed != 0 {
+				s.removedThere(len(s.work.ops)-s.opsToTell, res)
+			}
+			s.tell(r, res)
 			s.opsToTell--
 		default:
 			if s.control(r); s.detached != nil {
@@ -332,26 +373,35 @@ func (s *session) run() want {
 	}
 	if s.n > 0 {
 		s.n, s.next, s.weighed = 0, 0, 0
+		s.unplace()
 		s.work.ahead.forget()
+		s.work.old = oldReads{}
 	}
 	return wantInput
 }
 
-// prefetch asks for the memory that the commands of the batch will touch, so that
-// they do not wait for it one after the other.
+// prefetch prefetches the memory that the commands of the batch will touch, so that they do not
+// wait for it one after the other.
 func (s *session) prefetch() {
-	for i := range s.n {
-		r := &s.work.batch[i]
-		if r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
-			s.node.route(&r.Op.Key).replica.Prefetch(r.Op.Key)
+	for step := range 2 {
+		for i := range s.n {
+			r := &s.work.batch[i]
+			if r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
+				if sh := s.route(&r.Op.Key); sh != nil {
+					sh.replica.Prefetch(r.Op.Key, step)
+				}
+			}
 		}
 	}
 }
 
-// tell appends the reply to an Op and counts it. The error of one key of a text
-// read stands in place of everything the command had to say, because a client
-// that has read an error line reads no further.
+// tell appends the response to an Op and counts it. The error of one key of a text read replaces
+// the whole response of the command, because clients read no further after an error line.
 func (s *session) tell(r *protocol.Request, res *attune.Result) {
+	if s.part != nil {
+		s.part.keep(res)
+		return
+	}
 	s.tally.op(r, res)
 	if s.call.Trace != nil && !s.given {
 		s.traced(res)
@@ -379,16 +429,20 @@ func (s *session) tell(r *protocol.Request, res *attune.Result) {
 	s.out.grew(r.AppendTail(s.out.buf))
 }
 
-// control answers a command that is no Op.
+// control executes a command that is no Op.
 func (s *session) control(r *protocol.Request) {
 	switch r.Kind {
 	case protocol.Reply:
 		if r.TooLarge {
 			s.tally.op(r, nil)
 		}
-		if r.Undo {
+		if r.Moot && s.failed {
+			return
+		}
+		if r.Undo || r.Moot {
 			s.out.undo(s.reply)
 		}
+		s.failed = s.failed || r.Moot
 		s.out.grew(r.AppendReply(s.out.buf))
 	case protocol.End, protocol.Noop:
 		s.out.grew(r.AppendReply(s.out.buf))
@@ -402,6 +456,10 @@ func (s *session) control(r *protocol.Request) {
 		s.dump(r)
 	case protocol.Config:
 		s.config(r)
+	case protocol.Login:
+		s.login(r)
+	case protocol.RefreshCerts: // files may be slow to read
+		s.detached = func(emit func([]byte) error) error { return emit(r.AppendText(nil, s.node.refreshCerts())) }
 	case protocol.Quit:
 		s.closing = true
 		s.n = s.next + 1 // what was sent after it is not executed

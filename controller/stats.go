@@ -2,6 +2,7 @@ package controller
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"os"
@@ -12,13 +13,14 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica"
 )
 
-// stats answers the stats command. The names are memcached's where it has one,
-// because memcached_exporter, memcached-tool and dashboards go by them; a
-// figure that would mean nothing here is left out, not invented.
+// stats answers the stats command. Names are those of memcached, if it has the figure, as
+// memcached_exporter, memcached-tool and dashboards expect them; figures without a meaning here are
+// omitted.
 func (s *session) stats(r *protocol.Request) {
 	n := s.node
 	section := ""
@@ -30,7 +32,7 @@ func (s *session) stats(r *protocol.Request) {
 	}
 	switch section {
 	case "":
-		// What this session counted and has not told yet belongs to it.
+		// Include what this session has not added to its counters yet.
 		s.tally.flushCounts(s.counts)
 		n.generalStats(emit)
 	case "settings":
@@ -42,7 +44,7 @@ func (s *session) stats(r *protocol.Request) {
 	case "conns":
 		n.connStats(emit)
 	case "sizes":
-		// A walk over all items must not hold up other connections.
+		// A scan of all items would block other connections.
 		s.detached = func(line func([]byte) error) error { return n.sizeStats(r, line) }
 		return
 	case "reset":
@@ -55,28 +57,23 @@ func (s *session) stats(r *protocol.Request) {
 		s.out.grew(r.AppendText(s.out.buf, detailReply(r.Args[1:])))
 		return
 	case "attune":
-		for _, st := range n.backendStats() {
-			emit("backend_"+st.Name, st.Value)
-		}
-		r := n.replicaStats()
-		emit("backend_missing", r.Gone-r.Strange)
-		emit("backend_stale", r.Strange)
-		if n.remote() {
-			emit("hot_bytes", r.HotBytes)
-			emit("hot_hits", r.HotHits)
-			emit("hot_misses", r.HotMisses)
-			emit("hot_evictions", r.HotEvicted)
-		}
-		for _, v := range n.fleetServers() {
-			emit("fleet_"+v.Addr, fleetLine(&v))
+		if o := n.old; o != nil {
+			emit("old_fleet_found", o.found.Load())
+			emit("old_fleet_missing", o.missed.Load())
+			emit("old_fleet_failed", o.failed.Load())
+			emit("old_fleet_kept", o.kept.Load())
 		}
 		emit("level", n.cfg.Level)
+		emit("shards", n.cfg.Shards)
 		emit("name", n.cfg.Name)
-		emit("admin", orNone(n.adminStat()))
-		if err := n.full(); err != nil {
+		emit("admin", cmp.Or(n.adminAddr, "-"))
+		if ports := n.unprotected(); ports != "" {
+			emit("unprotected", ports)
+		}
+		if err := n.room.Err(); err != nil {
 			emit("writes_refused", err)
 		}
-		n.clusterStats(emit)
+		n.admin.Stats(emit)
 	default:
 		s.out.grew(r.AppendText(s.out.buf, "ERROR"))
 		return
@@ -84,8 +81,8 @@ func (s *session) stats(r *protocol.Request) {
 	s.out.grew(r.AppendStatEnd(s.out.buf))
 }
 
-// detailReply answers `stats detail`, which memcached uses to count per key
-// prefix. Nothing is counted, so a dump is empty.
+// detailReply answers `stats detail`, with which memcached counts by key prefix. Here nothing is
+// counted, so a dump is empty.
 func detailReply(args [][]byte) string {
 	if len(args) == 1 {
 		switch string(args[0]) {
@@ -98,20 +95,21 @@ func detailReply(args [][]byte) string {
 	return "CLIENT_ERROR usage: stats detail on|off|dump"
 }
 
-// figures are those of `stats` that only grow, until a reset.
+// figures are the counters of `stats`, which `stats reset` resets.
 type figures struct {
 	totals
 	replica            replica.Stats
 	accepted, rejected uint64 // connections
+	idle               uint64 // connections closed by idle-timeout
 }
 
-// figures are those since the start, whatever was reset.
+// figures returns the counters since the start, regardless of resets.
 func (n *Node) figures() figures {
-	return figures{n.totals(), n.replicaStats(), n.totalConns.Load(), n.rejectedConns.Load()}
+	return figures{n.totals(), n.replicaStats(), n.totalConns.Load(), n.rejectedConns.Load(), n.idleConns.Load()}
 }
 
-// sinceReset are figures as `stats` shows them. Those of the replica that are of this
-// moment, such as its items, are never reset.
+// sinceReset returns the counters since the last reset. Gauges of the replica, such as its items,
+// are never reset.
 func (n *Node) sinceReset() figures {
 	f, at := n.figures(), n.resetAt.Load()
 	for i := range f.n {
@@ -119,6 +117,7 @@ func (n *Node) sinceReset() figures {
 	}
 	f.accepted -= at.accepted
 	f.rejected -= at.rejected
+	f.idle -= at.idle
 	r := &f.replica
 	r.Stored -= at.replica.Stored
 	r.Evicted -= at.replica.Evicted
@@ -134,7 +133,7 @@ func (n *Node) generalStats(emit func(string, any)) {
 	f := n.sinceReset()
 	emit("pid", os.Getpid())
 	emit("uptime", int64(now.Sub(n.started)/time.Second))
-	emit("time", n.wall().Unix())
+	emit("time", n.cluster.Load().WallClock().Unix())
 	emit("version", wireVersion)
 	emit("attune_version", n.cfg.Version)
 	emit("pointer_size", strconv.IntSize)
@@ -145,14 +144,27 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("curr_connections", n.curConns.Load())
 	emit("total_connections", f.accepted)
 	emit("rejected_connections", f.rejected)
+	if n.inUse().IdleTimeout > 0 {
+		emit("idle_kicks", f.idle)
+	}
 	emit("connection_structures", n.curConns.Load())
 	for i, name := range counterNames {
 		emit(name, f.n[i])
 	}
 	r := &f.replica
 	emit("get_flushed", r.Flushed)
-	emit("auth_cmds", 0)
-	emit("auth_errors", 0)
+	ok, wrong := n.logins.ok.Load(), n.logins.wrong.Load()
+	emit("auth_cmds", ok+wrong)
+	emit("auth_errors", wrong)
+	if n.clientsTLS() {
+		if !n.cfg.DisableTLSResumption {
+			emit("ssl_new_sessions", n.handshakes.full.Load())
+		}
+		emit("ssl_handshake_errors", n.handshakes.failed.Load())
+		if files, err := n.tlsFiles(n.cfg.ListenTLS); err == nil {
+			emit("time_since_server_cert_refresh", int64(now.Sub(files.Read())/time.Second))
+		}
+	}
 	emit("limit_maxbytes", n.inUse().MemoryLimit)
 	accepting := 1
 	if n.draining.Load() {
@@ -185,6 +197,7 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("maxbytes", n.inUse().MemoryLimit)
 	emit("maxconns", n.inUse().MaxConns)
 	for _, a := range n.Addrs() {
+		a, _ = splitTLS(a)
 		if network, address := splitAddr(a); network == "unix" {
 			emit("domain_socket", address)
 		} else {
@@ -196,8 +209,22 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("num_threads", n.cfg.threads())
 	emit("cas_enabled", "yes")
 	emit("binding_protocol", "auto-negotiate")
-	emit("auth_enabled_sasl", "no")
-	emit("auth_enabled_ascii", "no")
+	emit("auth_enabled_sasl", yes(n.logins.users != nil))
+	emit("auth_enabled_ascii", cmp.Or(n.cfg.AuthFile, "no"))
+	emit("ssl_enabled", yes(n.clientsTLS()))
+	if n.clientsTLS() {
+		files := n.cfg.ListenTLS.Or(n.cfg.TLS)
+		emit("ssl_chain_cert", files.Cert)
+		emit("ssl_key", cmp.Or(files.Key, files.Cert))
+		emit("ssl_ca_cert", cmp.Or(files.CA, "NULL"))
+		emit("ssl_verify_mode", map[TLSClients]int{OptionalCertificate: 1, RequireCertificate: 3}[n.cfg.TLSClients]) // as OpenSSL has them
+		emit("ssl_session_cache", yes(!n.cfg.DisableTLSResumption))
+		emit("ssl_min_version", "tlsv1.2")
+		emit("ssl_keyformat", 1)    // PEM
+		emit("ssl_ciphers", "NULL") // the default ones
+		emit("ssl_wbuf_size", 16<<10)
+		emit("ssl_kernel_tls", "no")
+	}
 	emit("item_size_max", n.inUse().MaxItemSize)
 	emit("maxconns_fast", "yes")
 	emit("flush_enabled", yes(!n.inUse().DisableFlush))
@@ -207,8 +234,11 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("idle_timeout", int64(n.inUse().IdleTimeout/time.Second))
 	emit("consistency", n.cfg.Level)
 	emit("backend", n.inUse().Backend)
-	if n.remote() {
+	if n.shards[0].remote {
 		emit("hot_cache", n.inUse().HotCache)
+	}
+	if n.cfg.WarmFrom != "" {
+		emit("warm_from", n.cfg.WarmFrom)
 	}
 	emit("op_timeout", n.inUse().OpTimeout)
 	emit("drain_timeout", n.inUse().DrainTimeout)
@@ -217,21 +247,31 @@ func (n *Node) settingStats(emit func(string, any)) {
 		return
 	}
 	emit("peer", n.cfg.Peer)
-	emit("peer_advertise", orNone(n.cfg.PeerAdvertise))
+	emit("peer_advertise", cmp.Or(n.cfg.PeerAdvertise, "-"))
 	emit("gossip", n.cfg.Gossip)
-	emit("join", orNone(strings.Join(n.cfg.Join, ",")))
+	emit("join", cmp.Or(strings.Join(n.cfg.Join, ","), "-"))
 	emit("expect", n.cfg.Expect)
-	emit("data_dir", orNone(n.cfg.DataDir))
+	emit("shards", n.cfg.Shards)
+	if n.cfg.Shards > 1 {
+		emit("replicas", n.cfg.Replicas)
+		emit("zone", cmp.Or(n.cfg.Zone, "-"))
+		emit("replace_after", n.cfg.ReplaceAfter)
+	}
+	emit("data_dir", cmp.Or(n.cfg.DataDir, "-"))
 	emit("sync", n.cfg.Sync)
-	if _, ok := n.gossiping(); ok {
-		emit("write_acks", acksOf(n.inUse().WriteAcks))
+	if n.cfg.Level >= consistency.Causal {
+		acks := fmt.Sprint(n.inUse().WriteAcks)
+		if n.inUse().WriteAcks == consistency.AllAcks {
+			acks = "all"
+		}
+		emit("write_acks", acks)
 		emit("max_skew", n.inUse().MaxSkew)
 		emit("tombstone_max_age", n.inUse().TombstoneMaxAge)
 	}
 }
 
-// itemStats and slabStats speak of one class, number 1, that holds everything:
-// the store's own size classes are not memcached's, and sum up to this.
+// itemStats and slabStats have one class, number 1, for all items: the size classes of the backend
+// are not those of memcached.
 func (n *Node) itemStats(emit func(string, any)) {
 	f := n.sinceReset()
 	r := &f.replica
@@ -261,15 +301,15 @@ func (n *Node) slabStats(emit func(string, any)) {
 	active := 0
 	if r.Items > 0 {
 		active = 1
-		emit("1:chunk_size", used/r.Items)
+		emit("1:chunk_size", (used+r.Items-1)/r.Items) // rounded up: tools multiply it by the items, and subtract what these use
 		emit("1:chunks_per_page", 1)
 		emit("1:total_pages", r.Items)
 		emit("1:total_chunks", r.Items)
 		emit("1:used_chunks", r.Items)
 		emit("1:free_chunks", 0)
 		emit("1:free_chunks_end", 0)
-		// No mem_requested: to memcached_exporter it is the one of `stats items`, and a
-		// second one an error.
+		// No mem_requested: memcached_exporter takes it for the one of `stats items`, and rejects a
+		// second one.
 		for _, c := range []counter{getHits, cmdSet, deleteHits, incrHits, decrHits, casHits, casBadval, touchHits} {
 			emit("1:"+counterNames[c], f.n[c])
 		}
@@ -279,6 +319,12 @@ func (n *Node) slabStats(emit func(string, any)) {
 }
 
 func (n *Node) connStats(emit func(string, any)) {
+	for i, l := range n.listeners {
+		p := strconv.Itoa(i + 1)
+		emit(p+":addr", connAddr(l.Addr()))
+		emit(p+":state", "conn_listening")
+		emit(p+":secs_since_last_cmd", int64(time.Since(n.started)/time.Second))
+	}
 	n.mu.Lock()
 	ids := make([]uint64, 0, len(n.conns))
 	for id := range n.conns {
@@ -302,13 +348,18 @@ func (n *Node) connStats(emit func(string, any)) {
 	}
 }
 
-// sizeStats walks all items for a histogram of their sizes in steps of 32
-// bytes, as `stats sizes` has it.
+// sizeStats scans all items for a histogram of their sizes in steps of 32 bytes, as in `stats
+// sizes`.
 func (n *Node) sizeStats(r *protocol.Request, line func([]byte) error) error {
+	if err := n.whole(); err != nil {
+		return line(r.AppendError(nil, err.Error()))
+	}
 	sizes := make(map[int]int)
-	for _, sh := range n.shards {
+	for _, sh := range n.here() {
 		err := sh.replica.Scan(n.ctx, func(key []byte, it attune.Item) bool {
-			sizes[(len(key)+it.Size+31)/32*32]++
+			if !isReserved(key) {
+				sizes[(len(key)+it.Size+31)/32*32]++
+			}
 			return true
 		})
 		if err != nil {
@@ -337,7 +388,7 @@ func (s *session) dump(r *protocol.Request) {
 	limit := -1
 	form, begin, end := appendMetadump, "OK\r\n", "END\r\n"
 	switch string(r.Args[0]) {
-	case "cachedump": // the parser saw to it that these are numbers
+	case "cachedump": // the parser has checked that these are numbers
 		class, _ := strconv.ParseUint(string(r.Args[1]), 10, 32)
 		most, _ := strconv.ParseUint(string(r.Args[2]), 10, 32)
 		if form, begin = appendCachedump, ""; class != 1 {
@@ -355,15 +406,18 @@ func (s *session) dump(r *protocol.Request) {
 		}
 	}
 	s.detached = func(line func([]byte) error) error {
+		if err := n.whole(); err != nil {
+			return line(r.AppendError(nil, err.Error()))
+		}
 		now := n.now()
 		buf := []byte(begin) // with the first line: a list that cannot be made is an error alone
 		var failed error
-		for _, sh := range n.shards {
+		for _, sh := range n.here() {
 			if limit == 0 {
 				break
 			}
 			err := sh.replica.Scan(n.ctx, func(key []byte, it attune.Item) bool {
-				if !it.Live(now) {
+				if !it.Live(now) || isReserved(key) {
 					return true
 				}
 				buf = form(buf, key, &it)
@@ -390,8 +444,8 @@ func appendCachedump(dst, key []byte, it *attune.Item) []byte {
 	return append(dst, " s]\r\n"...)
 }
 
-// appendMgdump appends a command that reads the item as it stands. memcached encodes
-// the keys that came to it encoded; here it is those that would break the line.
+// appendMgdump appends a command that reads the item. memcached encodes the keys that it received
+// encoded; here it is those that would break the line.
 func appendMgdump(dst, key []byte, _ *attune.Item) []byte {
 	dst = append(dst, "mg "...)
 	if bytes.ContainsAny(key, " \r\n") {
@@ -402,7 +456,7 @@ func appendMgdump(dst, key []byte, _ *attune.Item) []byte {
 	return append(dst, '\r', '\n')
 }
 
-// appendEscaped appends key as it stands in a URL, as memcached does in metadump.
+// appendEscaped appends key with URL escapes, as memcached does in metadump.
 func appendEscaped(dst, key []byte) []byte {
 	for _, c := range key {
 		if c > ' ' && c < 0x7f && c != '%' && c != '=' && c != '+' && c != '&' && c != '"' {
@@ -434,11 +488,15 @@ func appendMetadump(dst, key []byte, it *attune.Item) []byte {
 	return append(dst, ' ', '\n') // no CR here
 }
 
-// shutdown stops the node if clients may.
+// shutdown stops the node if clients are allowed to.
 func (s *session) shutdown(r *protocol.Request) {
 	n := s.node
 	if !n.inUse().EnableShutdown {
 		s.out.grew(r.AppendText(s.out.buf, "SERVER_ERROR: shutdown not enabled"))
+		return
+	}
+	if len(r.Args) > 1 || len(r.Args) == 1 && string(r.Args[0]) != "graceful" { // which every stop is
+		s.out.grew(r.AppendText(s.out.buf, "CLIENT_ERROR invalid shutdown mode"))
 		return
 	}
 	s.closing = true
@@ -446,15 +504,13 @@ func (s *session) shutdown(r *protocol.Request) {
 	n.stopOnce.Do(func() { close(n.stop) })
 }
 
-// remote reports whether a backend is outside this process.
-func (n *Node) remote() bool {
-	return slices.ContainsFunc(n.shards, func(sh *shard) bool { return sh.remote })
-}
-
 // replicaStats adds up the replicas of all shards.
 func (n *Node) replicaStats() replica.Stats {
 	var sum replica.Stats
-	for _, sh := range n.shards {
+	for _, sh := range n.here() {
+		if n.keeper != nil && sh.number == 0 {
+			continue // the directory
+		}
 		sum.Add(sh.replica.Stats())
 	}
 	return sum

@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // exporterReads are the fields of `stats` that memcached_exporter reads; without
@@ -134,7 +135,7 @@ func TestStatsSections(t *testing.T) {
 			addrs[value] = true
 		}
 	}
-	if len(addrs) != 2 || !addrs["tcp:"+c.LocalAddr().String()] || !addrs["tcp:"+second.LocalAddr().String()] {
+	if len(addrs) != 3 || !addrs["tcp:"+n.Addrs()[0]] || !addrs["tcp:"+c.LocalAddr().String()] || !addrs["tcp:"+second.LocalAddr().String()] {
 		t.Errorf("conns: %v", st)
 	}
 	c.ask("stats nonsense\r\nstats detail dump\r\nstats detail on\r\nmn\r\n", "ERROR\r\nEND\r\nOK\r\nMN\r\n")

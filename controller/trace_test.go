@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
 func trace(t *testing.T, n *Node, command, reply string) (steps string) {
 	t.Helper()
 	code, body := httpDo(t, n, "POST", "/trace", command)
-	var x traced
+	var x admin.Traced
 	if err := json.Unmarshal([]byte(body), &x); code != 200 || err != nil {
 		t.Fatalf("%q: %d %s: %v", command, code, body, err)
 	}
@@ -130,11 +131,11 @@ func FuzzTrace(f *testing.F) {
 		if len(command) > inSize {
 			return
 		}
-		if x, err := n.runTraced(command); err == nil && len(x.Steps) == 0 {
+		if _, x, err := n.runTraced(command); err == nil && len(x.Steps()) == 0 {
 			t.Errorf("%q: no steps", command)
 		}
-		if x, err := n.runTraced([]byte("mn\r\n")); err != nil || x.Reply != "MN\r\n" {
-			t.Errorf("after %q: %+v, %v", command, x, err)
+		if reply, _, err := n.runTraced([]byte("mn\r\n")); err != nil || reply != "MN\r\n" {
+			t.Errorf("after %q: %q, %v", command, reply, err)
 		}
 	})
 }

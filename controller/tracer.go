@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
-	"slices"
 	"strconv"
 
 	"go.uber.org/zap"
@@ -14,15 +13,15 @@ import (
 	"github.com/attunekv/attune/internal/otlp"
 )
 
-// tracer has some commands traced, and what other controllers ask for as a part of
-// commands that they trace, and gives it all to a collector.
+// tracer traces a sample of commands, and the requests of peers that belong to commands traced
+// there, and exports the traces to a collector.
 type tracer struct {
 	exporter *otlp.Exporter
 	endpoint string
 	sample   float64 // of the commands of clients
 }
 
-// trace goes over to the tracer that c wants.
+// trace replaces the tracer by the one that c describes.
 func (n *Node) trace(c *Config) {
 	was := n.tracer.Load()
 	var next *tracer
@@ -36,7 +35,7 @@ func (n *Node) trace(c *Config) {
 	}
 	n.tracer.Store(next)
 	if was != nil && (next == nil || next.exporter != was.exporter) {
-		n.background.Go(was.exporter.Close) // a collector that hangs is not waited for here
+		n.background.Go(was.exporter.Close) // a collector that hangs must not block this
 	}
 }
 
@@ -62,7 +61,7 @@ func (n *Node) newExporter(url string) *otlp.Exporter {
 
 var errTraceURL = errors.New("want the URL of a collector, such as http://127.0.0.1:4318")
 
-// traceURL is where to post traces to; empty for nowhere.
+// traceURL returns the URL to post traces to; empty for none.
 func traceURL(endpoint string) (string, error) {
 	if endpoint == "" {
 		return "", nil
@@ -80,7 +79,7 @@ func traceURL(endpoint string) (string, error) {
 	return u.String(), nil
 }
 
-// picks reports whether at least one of so many commands is to be traced.
+// picks reports whether at least one of so many commands is sampled.
 func (t *tracer) picks(commands int) bool {
 	for range commands {
 		if rand.Float64() < t.sample {
@@ -90,7 +89,7 @@ func (t *tracer) picks(commands int) bool {
 	return false
 }
 
-// keep is what exports a trace when it has ended; nil if nobody wants it.
+// keep returns the function that exports an ended trace; nil without a collector.
 func (n *Node) keep() func(*attune.Trace) {
 	if t := n.tracer.Load(); t != nil {
 		return t.exporter.Add
@@ -105,8 +104,8 @@ func (n *Node) newTrace(name string, keep func(*attune.Trace)) *attune.Trace {
 	return t
 }
 
-// aboutOps says that a trace is of op and others, so many in all, on a shard. Of its key
-// it says no more than a hash, which is keyed: keys may tell of people.
+// aboutOps adds the attributes of a request with a number of ops to a trace. op is the first. Of
+// its key it adds only a keyed hash, as keys may contain personal data.
 func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 	t.About = append(t.About,
 		attune.Attr{Key: "attune.verb", Value: verbNames[op.Verb]},
@@ -117,8 +116,7 @@ func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 	}
 }
 
-// traceFor begins a trace of what another controller asks a shard for, as part of its
-// span.
+// traceFor begins a trace of a peer's request to a shard, under its span.
 func (n *Node) traceFor(shard int, span attune.SpanContext, ops []attune.Op) *attune.Trace {
 	keep := n.keep()
 	if keep == nil || len(ops) == 0 {
@@ -135,9 +133,9 @@ var verbNames = [...]string{
 	attune.Delete: "delete", attune.Incr: "incr", attune.Decr: "decr", attune.Touch: "touch", attune.Flush: "flush",
 }
 
-// weigh decides whether the commands of the batch from the current one on that go to
-// the engine together, so many, are traced, together. op is the first. It is called
-// again for those that have waited.
+// weigh decides whether the next commands of the batch, which go to the engine in one call, are
+// traced, in one trace. op is the first of them. Repeated calls for commands that have waited have
+// no effect.
 func (s *session) weigh(op *attune.Op, ops int) {
 	if s.weighed > s.next {
 		return
@@ -147,15 +145,15 @@ func (s *session) weigh(op *attune.Op, ops int) {
 		return
 	}
 	t := s.node.newTrace(verbNames[op.Verb], s.tracer.exporter.Add)
-	shard := 0 // a flush is of all, one after the other
-	if op.Verb != attune.Flush {
-		shard = slices.Index(s.node.shards, s.node.route(&op.Key))
+	shard := 0
+	if s.only != nil {
+		shard = s.only.number
 	}
 	aboutOps(t, shard, op, ops)
 	s.call.Trace = t
 }
 
-// traced ends the trace of the current commands with the last of them.
+// traced ends the trace of the current commands after the last of them.
 func (s *session) traced(res *attune.Result) {
 	if s.opsToTell > 1 {
 		return

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -283,7 +284,7 @@ func TestTraceOfAnOperatorIsExported(t *testing.T) {
 	n := start(t, cfg)
 	dial(t, n).set("k", []byte("v"))
 	code, body := httpDo(t, n, "POST", "/trace", "get k\r\n")
-	var x traced
+	var x admin.Traced
 	if err := json.Unmarshal([]byte(body), &x); code != 200 || err != nil || len(x.TraceID) != 32 {
 		t.Fatalf("%d %s: %v", code, body, err)
 	}
@@ -356,7 +357,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 			if name == "refused" {
 				attunetest.Eventually(t, "the log tells", func() bool {
 					told := 0
-					for _, e := range n.events.list() {
+					for _, e := range n.events.List() {
 						if strings.HasPrefix(e.Text, "traces cannot be sent") {
 							told += e.Times
 						}

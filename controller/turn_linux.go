@@ -7,38 +7,41 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/protocol"
 )
 
-// A system call costs more than a small command. So a turn of the loop makes two: one that
-// reads from all connections that epoll has found, and one that sends all replies. What is
-// large goes by itself, and so does everything where the system has no such calls.
+// A system call costs more than a small command. So a turn of the loop makes two: one reads from
+// all ready connections, and one sends all small responses. Large ones are sent separately, and so
+// are all where the system does not support such calls.
 
 const (
-	// maxTurn is how many connections a turn serves at most.
+	// maxTurn bounds the connections served in a turn.
 	maxTurn = 64
-	// maxCalls is how many socket calls are made together: meanwhile nothing else runs on
-	// that thread, and the garbage collector waits for it.
+	// maxCalls bounds the socket calls made together: meanwhile the thread runs nothing else, and
+	// the garbage collector waits for it.
 	maxCalls = 32
-	// smallRead and smallSend are up to what size commands and replies share a call. They
-	// are no powers of two, so that neighbours do not compete for lines of the cache.
+	// smallRead and smallSend bound the sizes of commands and responses that share a call. They are
+	// no powers of two, so that neighbours do not compete for cache lines.
 	smallRead = 4<<10 - 64
 	smallSend = 4<<10 - 64
 )
 
-// turn is what a loop reads and sends together.
+// turn holds the transfers of a loop that are made together.
 type turn struct {
 	batch   *rawio.Batch // nil: nothing
 	in      []byte
 	reads   []rawio.Transfer // into in
 	readers []*loopConn      // of each
+	keys    []attune.Key     // that were read first
 	open    bool             // a flush is to come
 	out     []byte
 	sends   []rawio.Transfer // of out
 	senders []*loopConn      // of each
 }
 
-// newTurn says once why calls are made one by one, if they are.
+// newTurn logs once if calls have to be made one by one, and why.
 func (n *Node) newTurn() turn {
 	batch, err := rawio.NewBatch(cmp.Or(n.cfg.calls, maxCalls))
 	if err != nil {
@@ -61,7 +64,7 @@ func (t *turn) close() {
 	}
 }
 
-// serve handles what epoll has found.
+// serve handles the events of a turn.
 func (l *loop) serve(events []unix.EpollEvent) {
 	t := &l.turn
 	t.open = t.batch != nil && len(events) > 1
@@ -86,6 +89,10 @@ func (l *loop) serve(events []unix.EpollEvent) {
 		next++
 		if lc == reader { // else it was closed meanwhile
 			l.isActive(lc)
+			if lc.tls != nil {
+				l.cameSecret(lc, read.B, read.N, read.Errno)
+				continue
+			}
 			space := lc.s.space()
 			n := copy(space, read.B[:max(read.N, 0)])
 			if n == smallRead { // there may be more; the next turn sees how it ended
@@ -100,7 +107,7 @@ func (l *loop) serve(events []unix.EpollEvent) {
 	t.open = false
 }
 
-// readAhead reads from the connections that can take it.
+// readAhead reads from the connections that can take input.
 func (l *loop) readAhead(events []unix.EpollEvent) {
 	t := &l.turn
 	for _, ev := range events {
@@ -114,13 +121,35 @@ func (l *loop) readAhead(events []unix.EpollEvent) {
 		}
 	}
 	t.batch.Read(t.reads)
+	l.prefetch()
 }
 
-// gather takes over a small reply that is all lc has to say in this turn, and reports
-// whether it did. If there is more after all, flush comes first.
+// prefetch prefetches the memory that the first command of each idle session will touch, so that
+// they do not wait for it one after the other. The session does so for the rest of a pipeline.
+func (l *loop) prefetch() {
+	t := &l.turn
+	t.keys = t.keys[:0]
+	for i := range t.reads {
+		if r := &t.reads[i]; r.N > 0 && t.readers[i].s.work == nil && t.readers[i].tls == nil {
+			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
+				t.keys = append(t.keys, attune.Key{Text: text})
+			}
+		}
+	}
+	for step := range 2 {
+		for i := range t.keys {
+			if sh := l.node.route(&t.keys[i]); sh != nil {
+				sh.replica.Prefetch(t.keys[i], step)
+			}
+		}
+	}
+}
+
+// gather adds a small response to the common call, if it is all that lc sends in this turn, and
+// reports whether it did. If there is more after all, flush comes first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
-	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend {
+	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || lc.tls != nil && (lc.tls.more || lc.tls.ended) {
 		return false
 	}
 	if len(t.sends) == maxTurn {
@@ -135,7 +164,7 @@ func (l *loop) gather(lc *loopConn) bool {
 	return true
 }
 
-// flush sends the replies that were gathered.
+// flush sends the gathered responses.
 func (l *loop) flush() {
 	t := &l.turn
 	if len(t.sends) == 0 {

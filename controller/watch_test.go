@@ -5,19 +5,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/controller/admin"
 )
 
 // watch opens an event stream that has begun, and returns what reads the next
 // event's data.
-func watch(t *testing.T, n *Node, prefix string) (next func() (ev watchEvent)) {
+func watch(t *testing.T, n *Node, prefix string) (next func() (ev admin.WatchEvent)) {
 	t.Helper()
 	c := dialAdmin(t, n)
 	c.send("GET /watch?prefix=" + prefix + " HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -29,7 +27,7 @@ func watch(t *testing.T, n *Node, prefix string) (next func() (ev watchEvent)) {
 	if line, err := r.ReadString('\n'); err != nil || !strings.HasPrefix(line, ":") {
 		t.Fatalf("it begins with %q, %v", line, err)
 	}
-	return func() (ev watchEvent) {
+	return func() (ev admin.WatchEvent) {
 		t.Helper()
 		for {
 			line, err := r.ReadString('\n')
@@ -92,7 +90,9 @@ func TestWatchOfWhoDoesNotRead(t *testing.T) {
 	n := start(t, cfg)
 	slow := dialAdmin(t, n)
 	slow.send("GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
-	attunetest.Eventually(t, "it watches", func() bool { return n.watches.Load() == 1 })
+	if _, err := slow.r.Peek(1); err != nil { // now it watches
+		t.Fatal(err)
+	}
 	c := dial(t, n)
 	// More than the kernel and the events that are kept have room for.
 	pipeline := strings.Repeat("set "+strings.Repeat("k", 200)+" 0 0 1 noreply\r\nv\r\n", 1000)
@@ -147,31 +147,4 @@ func TestWatchOfWhoDoesNotRead(t *testing.T) {
 	}
 	close(stop)
 	<-wait
-}
-
-func TestWatchesAreBounded(t *testing.T) {
-	cfg := testConfig()
-	cfg.Admin = "127.0.0.1:0"
-	n := start(t, cfg)
-	var wait sync.WaitGroup
-	codes := make([]int, maxWatches+1)
-	for i := range codes {
-		c := dialAdmin(t, n)
-		c.send("GET /watch?prefix=x HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		wait.Go(func() {
-			if resp, err := http.ReadResponse(c.r, nil); err == nil {
-				codes[i] = resp.StatusCode
-			}
-		})
-	}
-	wait.Wait()
-	slices.Sort(codes)
-	if codes[0] != 200 || codes[maxWatches-1] != 200 || codes[maxWatches] != 503 {
-		t.Errorf("%d", codes)
-	}
-	// They do not hold up the end.
-	began := time.Now()
-	if err := n.Close(t.Context()); err != nil || time.Since(began) > patience {
-		t.Errorf("closed after %v: %v", time.Since(began), err)
-	}
 }

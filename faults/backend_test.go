@@ -11,6 +11,7 @@ import (
 // One controller's backend restarts empty: the bytes are at its peers, so nothing
 // is missed, and they are brought back.
 func TestRow14OneBackendEmpty(t *testing.T) {
+	onlyLong(t) // TestKillAnyOneMemcached shows it in the short one
 	oneBackend(t, linearizable, func(m *attunetest.Memcached) {
 		m.Kill()
 		m.Start()

@@ -13,6 +13,7 @@ import (
 // Every command of a client goes to another controller, over a new connection. It
 // never goes back in what it sees, as long as there is a majority.
 func TestRow26ClientsHop(t *testing.T) {
+	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
@@ -34,6 +35,7 @@ func TestRow26ClientsHop(t *testing.T) {
 
 // Many connections on all controllers increment one key.
 func TestRow27OneHotCounter(t *testing.T) {
+	onlyLong(t) // TestRow12ForwardArrivesAfterTheNextLeader shows it in the short one
 	const key = "hot"
 	levels(t, func(t *testing.T, level string) {
 		lasts := pick(time.Second, 10*time.Second)
@@ -54,6 +56,7 @@ func TestRow27OneHotCounter(t *testing.T) {
 
 // flush_all races with sets on all controllers.
 func TestRow28FlushRacingSets(t *testing.T) {
+	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Durable: true},

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"syscall"
@@ -23,6 +22,7 @@ import (
 // order, and memcacheds that come back empty, cost no client anything; those that
 // are killed, or cut off, at most the writes that were under way there.
 func TestContainers(t *testing.T) {
+	beside(t)
 	images := buildImages(t)
 	upgraded := func(f *fleet) {
 		f.upgrade()
@@ -71,20 +71,13 @@ type images struct {
 func buildImages(t *testing.T) images {
 	t.Helper()
 	attunetest.NeedDocker(t)
-	if _, err := composeCommand(); err != nil {
-		t.Skip("needs docker-compose: ", err)
-	}
-	memcached, err := testbed.FindMemcached()
-	if err != nil {
-		t.Skip("needs memcached: ", err)
-	}
-	im := images{memcached: fmt.Sprintf("attune-test-memcached:%d", os.Getpid())}
+	attunetest.Compose(t)
+	im := images{memcached: attunetest.MemcachedImage(t)}
 	for i := range 2 {
 		tag := fmt.Sprintf("test-%d-%d", os.Getpid(), i+1)
 		attunetest.BuildImage(t, "attune:"+tag, attuneFiles(t, tag))
 		im.versions = append(im.versions, tag)
 	}
-	attunetest.BuildImage(t, im.memcached, memcachedFiles(t, memcached))
 	return im
 }
 
@@ -93,54 +86,12 @@ func buildImages(t *testing.T) images {
 func attuneFiles(t *testing.T, version string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "attune")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-X main.version="+version, "-o", binary, "../cmd/attune")
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-X main.version="+version, "-o", binary, "../cmd/attune")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	return attunetest.ImageFiles(t, binary)
-}
-
-// library is a file that ldd names.
-var library = regexp.MustCompile(`/\S+`)
-
-// memcachedFiles is a directory with a memcached, what its health check runs, and
-// the libraries of both.
-func memcachedFiles(t *testing.T, memcached string) string {
-	t.Helper()
-	dir := t.TempDir()
-	files := make(map[string]string) // where they are to be, and where they are
-	for name, program := range map[string]string{"memcached": memcached, "bash": "bash", "sh": "bash", "grep": "grep"} {
-		path, err := exec.LookPath(program)
-		if err != nil {
-			t.Skip("needs " + program)
-		}
-		files["/bin/"+name] = path
-		libraries, err := exec.Command("ldd", path).Output()
-		if err != nil {
-			t.Skipf("needs to know the libraries of %s: ldd: %v", path, err)
-		}
-		for _, l := range library.FindAllString(string(libraries), -1) {
-			files[l] = l
-		}
-	}
-	for name, path := range files {
-		raw, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		attunetest.WriteFile(t, filepath.Join(dir, "root", name), raw)
-	}
-	attunetest.WriteFile(t, filepath.Join(dir, "Dockerfile"), []byte("FROM scratch\nCOPY root /\nUSER 65532\nENV PATH=/bin\n"))
-	return dir
-}
-
-// composeCommand is docker-compose, or the plugin that took its place.
-func composeCommand() ([]string, error) {
-	if _, err := exec.LookPath("docker-compose"); err == nil {
-		return []string{"docker-compose"}, nil
-	}
-	return []string{"docker", "compose"}, exec.Command("docker", "compose", "version").Run()
 }
 
 // fleet is the cluster of docker-compose.yml under a project, an address and image
@@ -199,8 +150,8 @@ func startFleet(t *testing.T, im images, i int, v voyage) *fleet {
 // compose runs a docker-compose command.
 func (f *fleet) compose(args ...string) string {
 	f.t.Helper()
-	line, _ := composeCommand()
-	line = append(append(line, f.files...), "-p", f.project, "--profile", "attune")
+	line := append(attunetest.Compose(f.t), f.files...)
+	line = append(line, "-p", f.project, "--profile", "attune")
 	line = append(line, args...)
 	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Env = append(os.Environ(), "CONSISTENCY="+f.level, "VERSION="+f.version, "PUBLISH="+f.host, "MEMCACHED_IMAGE="+f.images.memcached)

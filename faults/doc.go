@@ -23,8 +23,10 @@
 // TestPage and TestPageOfAPartition are apart from it, too: they look at the web page of
 // clusters in trouble, with Chromium, and take its pictures (make screenshots).
 //
-// go test runs the short matrix, about two minutes of it. With ATTUNE_FAULTS=long in
-// the environment all rows run, for longer and at more levels; so does
+// go test runs the short matrix: several rows at a time, and without those whose fault
+// and level others have, too. It has no limits of time, as the machine may be busy. With
+// ATTUNE_FAULTS=long in the environment all rows run, one after the other, for longer, at
+// more levels, and with limits: how long nothing is answered, and until all agree. So does
 //
 //	make faults
 //

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -16,6 +15,7 @@ import (
 // acknowledged is there, and what was deleted is not, at every level, for one
 // controller as for three.
 func TestRow05AllKilledOverPebble(t *testing.T) {
+	beside(t)
 	for i, level := range []string{linearizable, sequential, causal, eventual} {
 		for j, nodes := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%s %d", level, nodes), func(t *testing.T) {
@@ -56,6 +56,7 @@ func TestRow05AllKilledOverPebble(t *testing.T) {
 // One after the other is killed in mid-write, with its bytes in files, and comes back
 // with them.
 func TestRow05OneKilledOverPebble(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		workload := history.Mixed
 		if history.Leaderless(level) {
@@ -112,6 +113,7 @@ func (s *stage) forget(n *attunetest.Controller) {
 
 // What the store took over from the log, which forgot it, outlives all of them, too.
 func TestRow05PebbleHasWhatTheLogForgot(t *testing.T) {
+	beside(t)
 	for i, level := range []string{linearizable, causal} {
 		t.Run(level, func(t *testing.T) {
 			if i == 0 {
@@ -150,6 +152,7 @@ func TestRow05PebbleHasWhatTheLogForgot(t *testing.T) {
 
 // A disk that fills up costs writes, and only as long as it is full.
 func TestRow20DiskWithoutRoom(t *testing.T) {
+	beside(t)
 	for _, level := range []string{eventual, sequential} {
 		t.Run(level, func(t *testing.T) {
 			if level == sequential {
@@ -183,9 +186,10 @@ func TestRow20DiskWithoutRoom(t *testing.T) {
 }
 
 // Files of a stopped controller are damaged: what was in them it has from the others,
-// and alone it answers misses. If it is the list of the files, it begins empty and has all
-// of it again before anybody asks.
+// and alone it answers misses. If it is the list of the files, it finds all of it again in the
+// other files, without its peers.
 func TestRow17DamagedFiles(t *testing.T) {
+	beside(t)
 	for _, test := range []struct {
 		level string
 		nodes int
@@ -223,15 +227,10 @@ func TestRow17DamagedFiles(t *testing.T) {
 			}
 			n.Start()
 			s.WaitReady(n)
-			if test.files == "MANIFEST-*" {
-				attunetest.Eventually(t, "it is filled unasked", func() bool {
-					stats, err := n.Stats("attune")
-					if err != nil {
-						t.Fatal(err)
-					}
-					fetched, err := strconv.Atoi(stats["fill_fetched"])
-					return err == nil && fetched >= len(values)
-				})
+			if test.files == "MANIFEST-*" && test.level == causal { // it serves alone
+				for _, other := range s.Others(n) {
+					other.Stop()
+				}
 			}
 			if test.nodes == 3 {
 				s.reads(n, values)

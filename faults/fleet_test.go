@@ -39,6 +39,7 @@ func (s *stage) fleets(each int, args ...string) (fleets [][]*attunetest.Memcach
 // One of two memcacheds of a controller dies, hangs, or is another at once: what it
 // had comes from the other controllers, and the other one is not slowed down.
 func TestStoreOneOfTwo(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		var fleets [][]*attunetest.Memcached
 		run(t, scenario{
@@ -76,7 +77,7 @@ func TestStoreSmallerThanTheData(t *testing.T) {
 		s.fleets(1, "-m", "2")
 		const keys, size = 3000, 8000
 		value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
-		c, err := history.Dial(s.Nodes[0].Listen, false, attunetest.Patience)
+		c, err := history.Dial(history.Target{Addr: s.Nodes[0].Listen}, false, attunetest.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@ import (
 // reads are sent to the old one, where they queue in its sockets. When it goes on,
 // it still takes itself for the leader, and must not answer them by what it has.
 func TestRow01LeaderPausedWithQueuedReads(t *testing.T) {
+	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		rounds := 0
 		run(t, scenario{
@@ -41,7 +42,7 @@ func pausedLeader(s *stage, key, level string) bool {
 	if old == nil {
 		return false
 	}
-	if out := s.rec.Ask(target(old), set(key, key+".1;")); out.Status != history.Stored {
+	if out := s.rec.Do(target(old), set(key, key+".1;")); out.Status != history.Stored {
 		return false
 	}
 	old.Pause()
@@ -53,7 +54,7 @@ func pausedLeader(s *stage, key, level string) bool {
 	// Acknowledged before the reads are sent: none of them may be older.
 	stored := false
 	for range 20 {
-		out := s.rec.Ask(target(fresh), set(key, key+".2;"))
+		out := s.rec.Do(target(fresh), set(key, key+".2;"))
 		if stored = out.Status == history.Stored; stored {
 			break
 		}
@@ -62,7 +63,7 @@ func pausedLeader(s *stage, key, level string) bool {
 	var wg sync.WaitGroup
 	for range 16 {
 		wg.Go(func() {
-			out := s.rec.Ask(target(old), get(key))
+			out := s.rec.Do(target(old), get(key))
 			if level == linearizable && out.Status == history.Hit && out.Value == key+".1;" {
 				s.t.Errorf("a stale read of %s at %s, which was paused while another led", key, old.Name)
 			}
@@ -77,6 +78,7 @@ func pausedLeader(s *stage, key, level string) bool {
 // The leader's words reach nobody, or nobody's words reach the leader. It must not
 // go on for long believing that it leads, nor drive the others through terms.
 func TestRow09OneWayPartition(t *testing.T) {
+	beside(t)
 	cuts := []struct {
 		name string
 		cut  func(s *stage, leader, other string)
@@ -138,7 +140,7 @@ func TestRow10BridgePartition(t *testing.T) {
 					if bridge {
 						a, c = others[0], others[1]
 					}
-					s.Net.Part([]string{a.Name}, []string{c.Name})
+					s.Net.Partition([]string{a.Name}, []string{c.Name})
 					time.Sleep(5 * time.Second)
 					stable := s.WaitLeader()
 					if stable == nil {
@@ -158,6 +160,7 @@ func TestRow10BridgePartition(t *testing.T) {
 // What was forwarded to a leader that is cut off arrives after another has led and
 // written the key. Every increment counts once, or was never acknowledged.
 func TestRow12ForwardArrivesAfterTheNextLeader(t *testing.T) {
+	beside(t)
 	const key = "counter"
 	cycles := 0
 	s := counting(t, scenario{
@@ -175,7 +178,7 @@ func TestRow12ForwardArrivesAfterTheNextLeader(t *testing.T) {
 				// is alone.
 				s.Net.Cut(rest[0].Name, old.Name)
 				time.Sleep(200 * time.Millisecond)
-				s.Net.Part([]string{old.Name}, []string{rest[0].Name, rest[1].Name})
+				s.Net.Partition([]string{old.Name}, []string{rest[0].Name, rest[1].Name})
 				if s.WaitLeader(rest...) == nil {
 					return
 				}

@@ -13,6 +13,7 @@ import (
 // as a container gets one that is connected to its network again. It finds the others,
 // they find it, and it is the member that it was.
 func TestMovedToAnotherAddress(t *testing.T) {
+	beside(t)
 	if !ownNetwork(t, "ATTUNE_TEST_BINARY="+attunetest.Binary(t)) {
 		return
 	}

@@ -135,6 +135,7 @@ func (w *wires) heal(i, j int) { w.in(i, "ip", "neigh", "del", w.addr(j), "dev",
 
 // The wires themselves: a cut is one machine's, in one direction, and silent.
 func TestWires(t *testing.T) {
+	beside(t)
 	if !ownNetwork(t) {
 		return
 	}
@@ -270,7 +271,7 @@ func wiresApart(t *testing.T, level string, nodes int) {
 			}
 			s.t.Logf("a set took %v at most", longest.Round(time.Millisecond))
 			if longest > busy {
-				s.t.Errorf("that is more than %v", busy)
+				slow(s.t, "that is more than %v", busy)
 			}
 			for _, n := range s.Nodes {
 				op := history.Op{Kind: history.Add, Key: "apart-" + n.Name, Value: n.Name + ".1;"}

@@ -44,7 +44,7 @@ func TestRow08MinorityPartitioned(t *testing.T) {
 func part(s *stage, level string, minority []*attunetest.Controller) {
 	s.t.Helper()
 	majority := s.Others(minority...)
-	s.Net.Part(names(minority), names(majority))
+	s.Net.Partition(names(minority), names(majority))
 	parted(s, level, minority, majority)
 }
 
@@ -83,6 +83,7 @@ func names(nodes []*attunetest.Controller) (s []string) {
 
 // Frames between controllers are lost, late, come twice and out of order.
 func TestRow11BadNetwork(t *testing.T) {
+	beside(t)
 	for _, w := range []history.Workload{history.Counters, history.Mixed, history.CASRegisters, history.Locks, history.Appends}[:pick(1, 5)] {
 		t.Run(w.Name, func(t *testing.T) {
 			run(t, scenario{

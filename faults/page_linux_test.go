@@ -10,6 +10,7 @@ import (
 // A controller is cut off from the others, but not from who looks: the page of one of
 // these shows it as failed, its own that they are, and that it serves nobody.
 func TestPageOfAPartition(t *testing.T) {
+	beside(t)
 	if screenshots == "" {
 		onlyLong(t)
 	}

@@ -18,6 +18,7 @@ import (
 
 // TestPageOfTheShell takes the picture of what commands print on a terminal.
 func TestPageOfTheShell(t *testing.T) {
+	beside(t)
 	if screenshots == "" {
 		t.Skip("there is nothing to be found wrong by it: it takes a picture, for make screenshots")
 	}

@@ -204,6 +204,7 @@ func state(name, word string) string {
 // The page shows who is there, and who is not any more; in the light, in the dark, and
 // on a phone; and the browser finds nothing wrong with it.
 func TestPage(t *testing.T) {
+	beside(t)
 	b := newBrowser(t)
 	level := pick(linearizable, eventual)
 	if screenshots != "" {

@@ -117,6 +117,7 @@ func (s *stage) number(n *attunetest.Controller, name string) (value uint64) {
 // controller does not hear of it. It expires everywhere before that one hears
 // again: the old value is not shown by anybody who had missed it.
 func TestRow22ExpiredOverMissed(t *testing.T) {
+	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level})
 		values := s.fill(s.Nodes[0], "old", 30)
@@ -126,7 +127,7 @@ func TestRow22ExpiredOverMissed(t *testing.T) {
 		missed := s.Nodes[2]
 		for _, broken := range []bool{false, true} {
 			for _, n := range s.Others(missed) {
-				s.Net.Part([]string{missed.Name}, []string{n.Name})
+				s.Net.Partition([]string{missed.Name}, []string{n.Name})
 				if broken {
 					s.Net.Break(missed.Name, n.Name)
 					s.Net.Break(n.Name, missed.Name)
@@ -163,6 +164,7 @@ func TestRow22ExpiredOverMissed(t *testing.T) {
 // Many connections on all controllers increment one key. Its home does it, so that
 // while nobody comes or goes none is lost.
 func TestRow27OneHotCounterOfReplicas(t *testing.T) {
+	onlyLong(t) // on a busy machine members lose each other; gossip has TestIncrIsExactAmongMembers
 	const key = "hot"
 	eachReplica(t, func(t *testing.T, level string) {
 		counting(t, scenario{
@@ -184,6 +186,7 @@ func TestRow27OneHotCounterOfReplicas(t *testing.T) {
 // Frames come late, twice, and out of order, and yet while nobody comes or goes no
 // increment is lost.
 func TestRow27CounterInASlowNetwork(t *testing.T) {
+	beside(t)
 	const key = "slow"
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
@@ -202,6 +205,7 @@ func TestRow27CounterInASlowNetwork(t *testing.T) {
 // flush_all races with sets on all controllers, one of which is cut off now and
 // then.
 func TestRow28FlushAmongReplicas(t *testing.T) {
+	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
@@ -210,7 +214,7 @@ func TestRow28FlushAmongReplicas(t *testing.T) {
 			faults: func(s *stage) {
 				for i := range pick(2, 10) {
 					one := s.Names()[i%3]
-					s.Net.Part([]string{one}, s.Names(one))
+					s.Net.Partition([]string{one}, s.Names(one))
 					pause(s.t, time.Second)
 					s.Net.HealAll()
 					pause(s.t, 500*time.Millisecond)
@@ -262,6 +266,7 @@ func TestRow15AllReplicasBackendsEmpty(t *testing.T) {
 // More is written than fits, to all controllers, and overwritten, deleted and read
 // in between. They stay within their limit and agree on what is left.
 func TestMemoryLimitOfReplicas(t *testing.T) {
+	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		const limit = 16 << 20
 		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit)})
@@ -316,7 +321,7 @@ func churnKey(i int) string { return fmt.Sprintf("churn-%d", i) }
 
 // churn sets keys to 4 KiB, deletes and reads them, many at a time, until end.
 func churn(t *testing.T, n *attunetest.Controller, seed uint64, end time.Time) {
-	c, err := history.Dial(n.Listen, false, attunetest.Patience)
+	c, err := history.Dial(history.Target{Addr: n.Listen}, false, attunetest.Patience)
 	if err != nil {
 		t.Error(err)
 		return

@@ -12,6 +12,7 @@ import (
 
 // Two halves do not hear each other. Both go on, reading and writing.
 func TestRow08HalvesApart(t *testing.T) {
+	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		for name, nodes := range map[string]int{"1 of 3": 3, "2 of 5": 5} {
 			if !long && nodes != 3 {
@@ -28,7 +29,7 @@ func TestRow08HalvesApart(t *testing.T) {
 						for i := range pick(2, 10) {
 							// All together count as cut off from some others, by turns.
 							few := append(slices.Clone(all[i%nodes:]), all[:i%nodes]...)[:(nodes-1)/2]
-							s.Net.Part(few, s.Names(few...))
+							s.Net.Partition(few, s.Names(few...))
 							pause(s.t, pick(time.Second, time.Duration(1+i%3*5)*time.Second))
 							s.Net.HealAll()
 							pause(s.t, pick(500*time.Millisecond, time.Second))
@@ -43,6 +44,7 @@ func TestRow08HalvesApart(t *testing.T) {
 // As long as it lasts, what one side writes is more than its controllers keep to
 // be sent again: the two have to find out what they differ in.
 func TestRow08ApartForMoreThanIsKept(t *testing.T) {
+	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		w := chainedOr(level, history.Large)
 		s, _ := run(t, scenario{
@@ -85,6 +87,7 @@ func TestRow08ApartForMoreThanIsKept(t *testing.T) {
 // What one says is not heard by the others, or what the others say is not heard by
 // one. All go on; what is heard is shown.
 func TestRow09OneIsDeafOrMute(t *testing.T) {
+	onlyLong(t) // TestRow10FlappingCuts shows it in the short one
 	eachReplica(t, func(t *testing.T, level string) {
 		for _, deaf := range []bool{true, false}[:pick(1, 2)] {
 			t.Run(map[bool]string{true: "deaf", false: "mute"}[deaf], func(t *testing.T) {
@@ -120,6 +123,7 @@ func TestRow09OneIsDeafOrMute(t *testing.T) {
 // Two controllers do not hear each other, the third hears both: it tells each what
 // the other said.
 func TestRow10ThirdRelays(t *testing.T) {
+	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
@@ -128,14 +132,14 @@ func TestRow10ThirdRelays(t *testing.T) {
 			rules:          history.Rules{Shared: true},
 			faults: func(s *stage) {
 				a, c := s.Nodes[0], s.Nodes[2]
-				s.Net.Part([]string{a.Name}, []string{c.Name})
+				s.Net.Partition([]string{a.Name}, []string{c.Name})
 				for i := range pick(3, 10) {
 					began := time.Now()
 					s.spread(c, s.fill(a, fmt.Sprint("relayed-", i), 20))
 					took := time.Since(began)
 					s.t.Logf("relayed within %v", took.Round(time.Millisecond))
 					if took > settling {
-						s.t.Errorf("that is more than %v", settling)
+						slow(s.t, "that is more than %v", settling)
 					}
 					pause(s.t, pick(500*time.Millisecond, 2*time.Second))
 				}
@@ -146,6 +150,7 @@ func TestRow10ThirdRelays(t *testing.T) {
 
 // Cuts come and go, and connections are broken.
 func TestRow10FlappingCuts(t *testing.T) {
+	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: pick(3, 5)},
@@ -158,7 +163,7 @@ func TestRow10FlappingCuts(t *testing.T) {
 					a, b := all[i%len(all)], all[(i+1)%len(all)]
 					switch i % 4 {
 					case 0:
-						s.Net.Part([]string{a}, s.Names(a))
+						s.Net.Partition([]string{a}, s.Names(a))
 					case 1:
 						s.Net.Break(a, b)
 						s.Net.Break(b, a)
@@ -180,6 +185,7 @@ func TestRow10FlappingCuts(t *testing.T) {
 
 // Frames between controllers are lost, late, come twice and out of order.
 func TestRow11BadNetworkOfReplicas(t *testing.T) {
+	beside(t)
 	workloads := map[string][]history.Workload{
 		// What others decide need not be here in time at the eventual level, so there a
 		// connection may go back; sets and deletes it may not.
@@ -207,6 +213,7 @@ func TestRow11BadNetworkOfReplicas(t *testing.T) {
 
 // The same for a counter: what came twice is not done twice.
 func TestRow11CounterInABadNetwork(t *testing.T) {
+	beside(t)
 	const key = "counter"
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {

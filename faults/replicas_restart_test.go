@@ -11,6 +11,7 @@ import (
 // A controller without a disk is killed, and comes back empty, as somebody new. It
 // answers when it initial sync complete.
 func TestRow02ReplicaKilled(t *testing.T) {
+	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
@@ -34,6 +35,7 @@ func TestRow02ReplicaKilled(t *testing.T) {
 
 // With write-acks, what is acknowledged is where one kill does not reach it.
 func TestRow02ReplicaKilledAfterOthersHaveIt(t *testing.T) {
+	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--write-acks", "2"}},
@@ -57,6 +59,7 @@ func TestRow02ReplicaKilledAfterOthersHaveIt(t *testing.T) {
 // Two of three are killed, and had everything only in memory. The third goes on,
 // and from it they get what it has.
 func TestRow03OneReplicaSurvives(t *testing.T) {
+	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level})
 		survivor := s.Nodes[1]
@@ -112,6 +115,7 @@ func TestRow04AllReplicasKilled(t *testing.T) {
 
 // All are killed, and have their journals: nothing that was acknowledged is gone.
 func TestRow05AllDurableReplicasKilled(t *testing.T) {
+	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
 	eachReplica(t, func(t *testing.T, level string) {
 		for _, memcached := range []bool{false, true}[:pick(1, 2)] {
 			t.Run(map[bool]string{false: "embedded", true: "memcached"}[memcached], func(t *testing.T) {
@@ -163,6 +167,7 @@ func TestRow05OneDurableReplicaKilled(t *testing.T) {
 // One after the other is stopped in order and started, the next when the one
 // before is ready. Nothing is lost, with a disk or without.
 func TestRow07RollingReplicas(t *testing.T) {
+	onlyLong(t) // TestUpgrade shows it in the short one, without data directories
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		for _, durable := range []bool{false, true}[:pick(1, 2)] {
 			t.Run(map[bool]string{false: "volatile", true: "durable"}[durable], func(t *testing.T) {
@@ -173,7 +178,7 @@ func TestRow07RollingReplicas(t *testing.T) {
 						for range pick(1, 5) {
 							for _, n := range s.Nodes {
 								if took := n.Stop(); took > 5*time.Second*slack {
-									s.t.Errorf("%s took %v to stop", n.Name, took)
+									slow(s.t, "%s took %v to stop", n.Name, took)
 								}
 								n.Start()
 								if !s.WaitReady(n) {
@@ -191,6 +196,7 @@ func TestRow07RollingReplicas(t *testing.T) {
 // The homes of a counter are killed, one after the other, while it is incremented.
 // Increments may be lost with them; none is done twice.
 func TestRow12HomesKilled(t *testing.T) {
+	beside(t)
 	const key = "counter"
 	eachReplicaToo(t, func(t *testing.T, level string) {
 		counting(t, scenario{

@@ -45,7 +45,7 @@ func (s *stage) agree(keys []string) (sv history.Survey) {
 	s.t.Helper()
 	began := time.Now()
 	var ready []history.Target
-	for len(ready) < len(s.Nodes) && time.Since(began) < settling { // a fault may have ended a moment ago
+	for len(ready) < len(s.Nodes) && time.Since(began) < attunetest.Patience { // a fault may have ended a moment ago
 		ready = nil
 		for _, n := range s.Nodes {
 			if n.Ready() == nil {
@@ -69,7 +69,7 @@ func (s *stage) agree(keys []string) (sv history.Survey) {
 	}
 	s.t.Logf("%d controllers agree on %d keys after %v", len(ready), len(keys), took)
 	if took > settling {
-		s.t.Errorf("that is more than %v", settling)
+		slow(s.t, "that is more than %v", settling)
 	}
 	return sv
 }
@@ -108,7 +108,7 @@ func (s *stage) answering(h history.History, from, to int64, most time.Duration)
 		})
 		s.t.Logf("%s answered no write for %v at most", n.Name, gap.Round(time.Millisecond))
 		if gap > most {
-			s.t.Errorf("%s answered no write for %v since %s; at most %v is allowed", n.Name, gap, s.rec.Time(at).Format("15:04:05.000"), most)
+			slow(s.t, "%s answered no write for %v since %s; at most %v is allowed", n.Name, gap, s.rec.Time(at).Format("15:04:05.000"), most)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 // takes part again when it has everything: then the other follower is killed, and
 // the majority needs it.
 func TestRow02VolatileFollowerKilled(t *testing.T) {
+	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
@@ -115,6 +116,7 @@ func (s *stage) restartAll() {
 // All are killed, and have their logs: they are who they were, and everything that
 // was acknowledged is there.
 func TestRow05AllDurableKilled(t *testing.T) {
+	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
 	for _, memcached := range []bool{false, true}[:pick(1, 2)] {
 		t.Run(map[bool]string{false: "embedded", true: "memcached"}[memcached], func(t *testing.T) {
 			run(t, scenario{
@@ -169,6 +171,7 @@ func TestRow06PowerFailure(t *testing.T) {
 // One after the other is stopped in order and started, the next when the one
 // before is ready.
 func TestRow07RollingRestart(t *testing.T) {
+	onlyLong(t) // TestUpgrade shows it in the short one
 	for _, durable := range []bool{false, true}[:pick(1, 2)] {
 		t.Run(map[bool]string{false: "volatile", true: "durable"}[durable], func(t *testing.T) {
 			run(t, scenario{
@@ -179,7 +182,7 @@ func TestRow07RollingRestart(t *testing.T) {
 					for range pick(1, 5) {
 						for _, n := range s.Nodes {
 							if took := n.Stop(); took > 5*time.Second*slack {
-								s.t.Errorf("%s took %v to stop", n.Name, took)
+								slow(s.t, "%s took %v to stop", n.Name, took)
 							}
 							n.Start()
 							if !s.WaitReady(n) {

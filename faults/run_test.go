@@ -42,6 +42,25 @@ func pick[T any](short, whole T) T {
 	return short
 }
 
+// beside lets a row run while others do, as rows mostly wait. In the long matrix, which has limits
+// of time, and for pictures, each has the machine for itself.
+func beside(t *testing.T) {
+	if !long && screenshots == "" {
+		t.Parallel()
+	}
+}
+
+// slow reports that something took longer than it may. That is a failure in the long matrix; the
+// short one shares a machine that may be busy.
+func slow(t *testing.T, format string, args ...any) {
+	t.Helper()
+	if long {
+		t.Errorf(format, args...)
+	} else {
+		t.Logf(format, args...)
+	}
+}
+
 // levels are those that a row runs at: the short matrix takes the first.
 func levels(t *testing.T, f func(t *testing.T, level string), names ...string) {
 	for _, level := range names[:pick(1, len(names))] {
@@ -57,7 +76,7 @@ type scenario struct {
 	attunetest.ClusterOptions
 	workload history.Workload
 	clients  int           // 0: 8
-	pause    time.Duration // 0: 2 ms
+	pause    time.Duration // 0: 2 ms, or 5 ms in the short matrix
 	size     int
 	hop      bool
 	// prepare runs before the clients start.
@@ -109,13 +128,18 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 	}
 	t.Logf("ATTUNE_FAULTS_SEED=%d", seed)
 	sc.Seed = seed
+	var patience time.Duration // 0: that of package history
+	if sc.unfailing && !long { // none may time out because this machine is busy
+		sc.Args = append(slices.Clip(sc.Args), "--op-timeout", "20s")
+		patience = attunetest.Patience
+	}
 	s := &stage{Cluster: attunetest.StartCluster(t, sc.ClusterOptions), t: t}
 	for _, n := range s.Nodes {
 		s.targets = append(s.targets, target(n))
 	}
 	s.rec = &history.Recorder{
-		Targets: s.targets, Clients: cmp.Or(sc.clients, 8), Workload: sc.workload, Size: sc.size, Hop: sc.hop,
-		Pause: cmp.Or(sc.pause, 2*time.Millisecond), Seed: seed,
+		Targets: s.targets, Clients: cmp.Or(sc.clients, 8), Workload: sc.workload, Size: sc.size, Hop: sc.hop, Timeout: patience,
+		Pause: cmp.Or(sc.pause, pick(5*time.Millisecond, 2*time.Millisecond)), Seed: seed,
 	}
 	s.rec.Begin()
 	if sc.prepare != nil {
@@ -195,7 +219,7 @@ func (s *stage) check(sc scenario, h history.History) {
 	s.t.Helper()
 	trial := history.Trial{
 		Level: sc.Level, Workload: sc.workload, History: h, Patience: time.Minute, Dir: s.Dir(), Rules: sc.rules,
-		Unsearched: sc.sums, Begin: counterBegin, Whole: sc.sums && !sc.bounded, Expiry: history.ExpiryRules{Slack: time.Second * slack},
+		Unsearched: sc.sums, Begin: counterBegin, StableMembers: sc.sums && !sc.bounded, Expiry: history.ExpiryRules{Slack: time.Second * slack},
 	}
 	if sc.hop {
 		trial.Process = history.ByClient
@@ -270,7 +294,7 @@ func (s *stage) available(h history.History, from int64, most time.Duration) {
 	since := s.rec.Time(at).Format("15:04:05.000") // as the logs have it
 	s.t.Logf("the longest time without an answered write is %v, since %s", gap.Round(time.Millisecond), since)
 	if gap > most {
-		s.t.Errorf("no write was answered for %v since %s; at most %v is allowed", gap.Round(time.Millisecond), since, most)
+		slow(s.t, "no write was answered for %v since %s; at most %v is allowed", gap.Round(time.Millisecond), since, most)
 	}
 }
 
@@ -305,7 +329,7 @@ func (s *stage) do(n *attunetest.Controller, op history.Op) history.Outcome {
 
 // ask executes one command, once.
 func ask(n *attunetest.Controller, op history.Op) history.Outcome {
-	c, err := history.Dial(n.Listen, false, 3*time.Second)
+	c, err := history.Dial(history.Target{Addr: n.Listen}, false, pick(attunetest.Patience/4, 3*time.Second))
 	if err != nil {
 		return history.Outcome{Value: err.Error()}
 	}

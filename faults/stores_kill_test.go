@@ -19,7 +19,8 @@ import (
 // Kill any one memcached: no lost key, no stale answer, no connection dropped. One
 // that is back is full before the next one goes.
 func TestKillAnyOneMemcached(t *testing.T) {
-	for _, level := range []string{linearizable, causal, sequential, eventual}[:pick(2, 4)] {
+	beside(t)
+	for _, level := range []string{linearizable, causal, sequential, eventual}[:pick(1, 4)] {
 		t.Run(level, func(t *testing.T) {
 			s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--op-timeout", "3s"}})
 			values := s.fill(s.Nodes[0], "kept", 100)

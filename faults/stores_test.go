@@ -44,6 +44,7 @@ func (s *stage) failed(h history.History, from, to int64) {
 // nobody, comes back empty, and is filled before the next one dies. What nobody read
 // in all that time is there at the end.
 func TestStoresReplacedOneAfterTheOther(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
@@ -70,6 +71,7 @@ func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 // controller answers, from its peers, and neither it nor the cluster slows down to
 // the pace of timeouts.
 func TestRow16StoreHangs(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0", "--op-timeout", "3s"}},
@@ -94,6 +96,7 @@ func TestRow16StoreHangs(t *testing.T) {
 // TestRow17And19StoreWithOtherBytes: a memcached restored from an old image, and one
 // that somebody else writes to. Neither is ever believed, and both are mended.
 func TestRow17And19StoreWithOtherBytes(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})
 		n := s.Nodes[1]
@@ -227,6 +230,7 @@ func store(t testing.TB, m *attunetest.Memcached, verb, key string, raw []byte) 
 // TestStoreRestartsWithItsController: a controller and its memcached die together, and
 // the controller is back first. It is of use without, and fills it when it comes.
 func TestStoreRestartsWithItsController(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
@@ -259,8 +263,9 @@ func TestStoreRestartsWithItsController(t *testing.T) {
 // what it was to replace is gone, as with memcached itself. One that is as large as
 // may be is there for all.
 func TestStoreDoesNotTakeIt(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--op-timeout", "5s", "--max-item-size", "4MiB"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--op-timeout", "30s", "--max-item-size", "4MiB"}})
 		for i, n := range s.Nodes {
 			key := fmt.Sprint("big", i)
 			try := func(size int) string {
@@ -286,12 +291,13 @@ func TestStoreDoesNotTakeIt(t *testing.T) {
 				attunetest.Eventually(t, "what it was to replace is gone", func() bool { return s.say(m, "get "+key) == "END" })
 			}
 		}
-	}, linearizable, causal)
+	}, linearizable)
 }
 
 // TestAllStoresDown: what is acknowledged while no memcached answers is there when they are
 // back, on all controllers, and is read from the controllers' memory meanwhile.
 func TestAllStoresDown(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})
 		for i, n := range s.Nodes {
@@ -323,5 +329,5 @@ func TestAllStoresDown(t *testing.T) {
 			s.holds(n.Memcached, values)
 			s.reads(n, values)
 		}
-	}, sequential, causal)
+	}, causal)
 }

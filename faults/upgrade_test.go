@@ -12,6 +12,7 @@ import (
 // other, while clients work. Between two of them both releases are in one cluster, and
 // each decides and forwards what the other asks.
 func TestUpgrade(t *testing.T) {
+	beside(t)
 	released := attunetest.Released(t)
 	for _, level := range []string{linearizable, eventual, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
@@ -30,7 +31,7 @@ func TestUpgrade(t *testing.T) {
 				}
 			}
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true},
+				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: long || level != eventual, Args: []string{"--op-timeout", "20s"}},
 				workload:       history.Registers,
 				keeps:          50,
 				prepare: func(s *stage) {

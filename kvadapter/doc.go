@@ -1,37 +1,34 @@
-// Package kvadapter keeps bytes for a controller. Versions are kept elsewhere,
-// by the replica above, which stamps each record with the version that wrote it
-// and believes a record it reads back only if the stamp is the one it expects.
-// So a store may forget, restart empty, or come back with what it held last
-// week, and is never believed.
+// Package kvadapter stores the bytes of a controller's values. Versions are in the replica's
+// index. Each record is stamped with the version that wrote it, and the replica uses a record
+// only if it has the expected stamp. So a backend may lose records, restart empty, or return
+// with old data.
 //
 // [Backend] is the interface; [Batcher], [BatchWriter], [Bounded], [Scanner], [Lister],
-// [Counter], [Keeper], [Statter], [Fleet], [Memory], [Loader], [Syncer] and [Mender] are what some
-// backends can do besides. [Open] makes one of its name:
+// [Counter], [Keeper], [Statter], [Fleet], [Memory], [Loader], [Syncer] and [Mender] are optional
+// capabilities. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process
 //	memcached   one or many memcached servers, through gomemcache
-//	pebble      files on this machine, through Pebble: see pebble.go; pebble_events.go for
+//	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels
+//	pebble      files on this machine, through Pebble: pebble.go; pebble_events.go for
 //	            full disks and damaged files, pebble_seal.go for a damaged list of files
 //
-// Package storetest holds every backend to the interface. A new backend is a
-// file here, a case in Open, and a test that passes that suite.
+// Package storetest is the conformance suite of all backends. A new backend is a file here, a
+// case in Open, and a test that passes that suite.
 //
 // # One record
 //
-// A set reaches the replica, which stages or makes the call: Put with the key,
-// its hash, and a [Record]. The memcached backend sends stamp and value as one
-// item to the server the key belongs to, together with what others put there. The
-// embedded one finds the key's shard by its hash, writes the record over the one
-// before it if it fits the same chunk, else into a chunk of its size, and links that
-// into the shard's table. A get goes the same way, and appends the value to the
-// buffer it was given.
+// For a set, the replica calls Put with the key, its hash, and a [Record], or queues it for a
+// backend outside the process (package writebehind). The memcached backend sends stamp and value
+// as one item to the key's server. The embedded one finds the key's shard by its hash, overwrites
+// the old record if the new one fits the same chunk, else writes it to a chunk of its size, and
+// links that into the shard's table. A get appends the value to the caller's buffer.
 //
 // # The embedded store
 //
-// It is written here because the replica promises that an item is readable until
-// the replica itself says otherwise, and no cache library lets its caller be the
-// one to say. freecache and bigcache keep a ring that overwrites the oldest when
-// it is full; bigcache also lets one of two keys with the same hash replace the
+// Only the replica may evict or expire an item, and no cache library leaves that to
+// its caller. freecache and bigcache keep a ring that overwrites the oldest when it is
+// full; bigcache also lets one of two keys with the same hash replace the
 // other, and freecache refuses entries over a 1024th of its size. ristretto may
 // drop a Set. otter and theine evict by a policy of their own, and hold each
 // record as objects of the Go heap: several times the overhead for a small one,

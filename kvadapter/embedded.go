@@ -13,9 +13,8 @@ import (
 // maxKey is the longest key the memcache protocol has, in bytes.
 const maxKey = 250
 
-// embedded keeps records in the memory of this process: see the package
-// comment. It forgets nothing by itself, neither evicts nor expires; whoever
-// puts records watches Used and deletes.
+// embedded stores records in the memory of this process: see the package comment. It neither
+// evicts nor expires records: its caller watches Used and deletes.
 //
 // Locks are taken in this order: drainer, shard, class, pool.
 type embedded struct {
@@ -141,13 +140,15 @@ func (s *embedded) delete(key attune.Key) {
 	}
 }
 
-// Prefetch implements Memory: the first chunk of key's bucket, as far as a short
-// record reaches.
-func (s *embedded) Prefetch(key attune.Key) {
+// Prefetch implements Memory: key's bucket, then its first chunk, as far as a short record
+// reaches.
+func (s *embedded) Prefetch(key attune.Key, step int) {
 	hash := key.Hash[1]
 	sh := s.shard(hash)
 	sh.mu.Lock()
-	if h := *sh.head(sh.bucketLocked(hash)); h != 0 {
+	if head := sh.head(sh.bucketLocked(hash)); step == 0 {
+		prefetch.Line(unsafe.Pointer(head))
+	} else if h := *head; h != 0 {
 		const line = 64
 		b := s.chunk(h)
 		for at := 0; at < min(len(b), 4*line); at += line {

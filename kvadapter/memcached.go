@@ -17,6 +17,8 @@ import (
 	"unicode"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
 )
 
 const (
@@ -29,41 +31,39 @@ const (
 	memcachedBatch = 100
 )
 
-// memcached keeps records in one or many memcached servers. A key lives on the
-// server that gomemcache's own ServerList would pick (crc32 modulo the number of
-// servers, in the order of the URL), so other tools find records where they
-// expect them.
+// memcached stores records in one or many memcached servers. A key belongs to the server that
+// gomemcache's own ServerList would choose (crc32 modulo the number of servers, in the order of
+// the URL), so other tools find records where they expect them.
 //
-// Each server has a gomemcache client to itself, and beside it a connection for what
-// is put and deleted (memcachedPipe); what callers want of a server together goes
-// together. So an error
-// names its server, dead connections are dropped for the server that died alone, and
-// no lock is shared between a server that hangs and one that works.
+// Each server has a gomemcache client of its own, and a pipelined connection for small writes
+// (memcachedPipe). So an error names its server, a failure closes the connections of that server
+// only, and a hanging server holds no lock that others need.
 //
-// A call takes as long as its server does, at most the timeout (once more if it
-// first waits for a connection). A context that ends is noticed before a call is
-// sent, not in mid-call: gomemcache knows none, and a batch has many.
+// A call takes at most the timeout, and once more if it first waits for a connection. The end of
+// a context is noticed before a request is sent, not during one: gomemcache has no contexts, and a
+// batch has several.
 //
-// A server that fails some calls in a row is down: calls fail at once, until it
-// answers a probe (memcachedHealth).
+// After some failures in a row a server counts as down: calls fail at once until it responds to a
+// probe (serverHealth).
 //
-// A Put or Delete that timed out may still happen, even after later ones: a
-// server that was stopped reads what its kernel took meanwhile. Then the newest
-// record is lost, which the stamp tells: a miss, never an old value. What did not
-// reach the server's kernel never will (see memcachedConn.judge).
+// A Put or Delete that timed out may still be executed, even after later ones: a server that was
+// stopped reads what its kernel received meanwhile. The newest record is lost then, which the stamp
+// shows: a miss, never a stale value. What did not reach the server's kernel is never executed (see
+// memcachedConn.judge).
 //
-// memcached limits the size of an item, key and its own header included, to 1 MiB
-// unless started with -I: a Put beyond it is ErrTooLarge, and memcached then drops
-// the record put before. Takes tells it before (memcachedLimit). Records never expire there; when memory is short,
-// memcached forgets those least used, which a later Get finds as ErrNotFound.
+// memcached limits the size of an item, key and header included, to 1 MiB unless started with -I.
+// A Put beyond that is ErrTooLarge, and memcached drops the previous record; Takes predicts it
+// (memcachedLimit). When memory is short, memcached evicts the least recently used records, for
+// which Get returns ErrNotFound.
 type memcached struct {
-	fleet atomic.Pointer[memcachedFleet]
+	fleet    atomic.Pointer[memcachedFleet]
+	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
 
 	mu    sync.Mutex // held while fleet is replaced; guards watch
 	watch func(addr string, why error)
 }
 
-// memcachedFleet is the servers of a URL. It never changes.
+// memcachedFleet is the servers of a URL. It is immutable.
 type memcachedFleet struct {
 	slots   []*memcachedServer // by crc32 of the stored key; a server may have many
 	servers []*memcachedServer // each once
@@ -80,29 +80,34 @@ var (
 	_ Fleet       = (*memcached)(nil)
 )
 
-const memcachedScheme = "memcached://"
+const (
+	memcachedScheme    = "memcached://"
+	memcachedTLSScheme = "memcacheds://"
+)
 
 // newMemcached makes the backend of a URL
 //
 //	memcached://host:port[,host:port...][?timeout=500ms&max_idle=64]
 //	memcached:///path/to/socket[,/path/to/socket...]
+//	memcacheds://[user@]host:port[,host:port...][?password_file=..&ca=..&cert=..&key=..]
 //
-// A server listed twice gets twice the keys. timeout bounds one request, from
-// dial to answer, for each MiB that it moves; max_idle is the connections kept
-// to a server and the most in use at once, but for three by which single records
-// go. Nothing is dialled and no name is
-// looked up until a call needs it, and every dial looks the name up again: a
-// server may come late, and may move.
-func newMemcached(spec string) (Backend, error) {
-	m := new(memcached)
+// With memcacheds, by TLS: the server's certificate must be for its host, and lead to one
+// in the file ca or, without that, to one that the system trusts. With a user, by SASL PLAIN.
+//
+// A server listed twice gets twice the keys. timeout bounds one request, from dial to
+// response, for each MiB that it transfers; max_idle is the number of connections that are
+// kept, and of requests in progress, per server, without the one for small writes. Names are
+// resolved when a connection is made, not before: a server may start later, and may move.
+func newMemcached(spec string, o *options) (Backend, error) {
+	m := &memcached{tlsFiles: o.tlsFiles}
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
-// Reconfigure implements Fleet. A server that is in both lists, with the same
-// options, keeps its connections and figures.
+// Reconfigure implements Fleet. A server that is in both URLs, with the same options, keeps its
+// connections and figures.
 func (m *memcached) Reconfigure(spec string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,7 +115,7 @@ func (m *memcached) Reconfigure(spec string) error {
 	if old == nil {
 		old = new(memcachedFleet)
 	}
-	fleet, err := newMemcachedFleet(spec, old)
+	fleet, err := m.newFleet(spec, old)
 	if err != nil {
 		return err
 	}
@@ -128,19 +133,25 @@ func (m *memcached) Reconfigure(spec string) error {
 	return nil
 }
 
-// newMemcachedFleet takes from old what stays.
-func newMemcachedFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
-	rest, ok := strings.CutPrefix(strings.TrimSpace(spec), memcachedScheme)
-	if !ok {
+// newFleet takes from old what stays.
+func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
+	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
+	if scheme += "://"; scheme != memcachedScheme && scheme != memcachedTLSScheme {
 		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", spec)
 	}
 	u, err := parseServers(rest)
 	if err != nil {
-		return nil, fmt.Errorf("backend %q: %w", spec, err)
+		return nil, fmt.Errorf("backend %q: %w", withoutPassword(spec), err)
 	}
-	timeout, maxIdle, err := memcachedOptions(u)
+	options, err := parseMemcachedOptions(u, scheme == memcachedTLSScheme)
 	if err != nil {
 		return nil, err
+	}
+	access := memcachedAccess{user: options.user, passwordFile: options.passwordFile}
+	if options.tls {
+		if access.tls, err = m.tlsFiles(options.files); err != nil {
+			return nil, fmt.Errorf("backend %s: %w", u, err)
+		}
 	}
 	list := u.Host + u.Path
 	if u.Host != "" {
@@ -155,12 +166,12 @@ func newMemcachedFleet(spec string, old *memcachedFleet) (*memcachedFleet, error
 		s := known[addr]
 		if s == nil {
 			i := slices.IndexFunc(old.servers, func(s *memcachedServer) bool {
-				return s.addr == addr && s.timeout == timeout && cap(s.busy) == maxIdle
+				return s.addr == addr && s.options == options
 			})
 			if i >= 0 {
 				s = old.servers[i]
 			} else {
-				s = newMemcachedServer(addr, timeout, maxIdle)
+				s = newMemcachedServer(addr, options, access)
 			}
 			known[addr] = s
 			fleet.servers = append(fleet.servers, s)
@@ -170,8 +181,8 @@ func newMemcachedFleet(spec string, old *memcachedFleet) (*memcachedFleet, error
 	return fleet, nil
 }
 
-// parseServers parses what follows memcached://. The list of servers is kept
-// from url.Parse, which would refuse an IPv6 address in it.
+// parseServers parses what follows the scheme. The list of servers bypasses url.Parse, which
+// rejects an IPv6 address in it.
 func parseServers(rest string) (*url.URL, error) {
 	end := strings.IndexAny(rest+"/", "/?#")
 	start := strings.LastIndexByte(rest[:end], '@') + 1
@@ -193,7 +204,7 @@ func (m *memcached) Watch(fn func(addr string, why error)) {
 	}
 }
 
-// watchServer has m.watch told of s. The caller holds mu.
+// watchServer reports changes of s to m.watch. The caller holds mu.
 func (m *memcached) watchServer(s *memcachedServer) {
 	if fn := m.watch; fn != nil {
 		s.health.watchWith(func(why error) { fn(s.addr, why) })
@@ -209,40 +220,74 @@ func (m *memcached) Servers() []Server {
 	return out
 }
 
-func memcachedOptions(u *url.URL) (timeout time.Duration, maxIdle int, err error) {
-	if u.User != nil || u.Fragment != "" || u.Opaque != "" {
-		return 0, 0, fmt.Errorf("backend %s: want memcached://host:port[,host:port...], no user, password or fragment", u.Redacted())
+// memcachedOptions is a URL without its servers.
+type memcachedOptions struct {
+	timeout            time.Duration
+	maxIdle            int
+	tls                bool
+	files              tlsfiles.Names
+	user, passwordFile string
+}
+
+func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error) {
+	if _, password := u.User.Password(); password {
+		return o, fmt.Errorf("backend %s: a password there could be read by others: write it to a file, and add password_file=FILE", u.Redacted())
+	}
+	if u.Fragment != "" || u.Opaque != "" {
+		return o, fmt.Errorf("backend %s: want memcached://host:port[,host:port...], no fragment", u)
 	}
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
-		return 0, 0, fmt.Errorf("backend %s: %w", u, err)
+		return o, fmt.Errorf("backend %s: %w", u, err)
 	}
-	timeout, maxIdle = memcachedTimeout, memcachedMaxIdle
+	o = memcachedOptions{timeout: memcachedTimeout, maxIdle: memcachedMaxIdle, tls: tls, user: u.User.Username()}
 	for name, values := range query {
 		value := values[0]
 		if len(values) > 1 {
-			return 0, 0, fmt.Errorf("backend %s: option %s is given twice", u, name)
+			return o, fmt.Errorf("backend %s: option %s is given twice", u, name)
 		}
-		switch name {
-		case "timeout":
-			timeout, err = time.ParseDuration(value)
-			if err != nil || timeout <= 0 {
-				return 0, 0, fmt.Errorf("backend %s: timeout=%s: want a duration above 0, such as 500ms", u, value)
+		files := map[string]*string{"password_file": &o.passwordFile, "ca": &o.files.CA, "cert": &o.files.Cert, "key": &o.files.Key}
+		switch {
+		case name == "timeout":
+			o.timeout, err = time.ParseDuration(value)
+			if err != nil || o.timeout <= 0 {
+				return o, fmt.Errorf("backend %s: timeout=%s: want a duration above 0, such as 500ms", u, value)
 			}
-		case "max_idle":
-			maxIdle, err = strconv.Atoi(value)
-			if err != nil || maxIdle < 1 {
-				return 0, 0, fmt.Errorf("backend %s: max_idle=%s: want a number of connections, 1 or more", u, value)
+		case name == "max_idle":
+			o.maxIdle, err = strconv.Atoi(value)
+			if err != nil || o.maxIdle < 1 {
+				return o, fmt.Errorf("backend %s: max_idle=%s: want a number of connections, 1 or more", u, value)
 			}
+		case files[name] != nil && (tls || name == "password_file"):
+			*files[name] = value
+		case files[name] != nil:
+			return o, fmt.Errorf("backend %s: option %s is for TLS: write memcacheds://", u, name)
 		default:
-			return 0, 0, fmt.Errorf("backend %s: unknown option %s: valid are timeout, max_idle", u, name)
+			return o, fmt.Errorf("backend %s: unknown option %s: valid are timeout, max_idle, password_file, ca, cert, key", u, name)
 		}
 	}
-	return timeout, maxIdle, nil
+	if (o.user == "") != (o.passwordFile == "") {
+		return o, fmt.Errorf("backend %s: want both a user, as in user@host:port, and password_file=FILE, or neither", u)
+	}
+	if o.passwordFile != "" {
+		if _, err := typed.Word(o.passwordFile); err != nil {
+			return o, fmt.Errorf("backend %s: %w", u, err)
+		}
+	}
+	return o, nil
 }
 
-// checkMemcachedAddr demands a port: a default one would take the 11212 of
-// "cache1:11211,11212" for a host, and move keys without a word.
+// withoutPassword removes the password from a URL that cannot be parsed.
+func withoutPassword(spec string) string {
+	scheme, rest, _ := strings.Cut(spec, "://")
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+		return scheme + "://..." + rest[at:]
+	}
+	return spec
+}
+
+// checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
+// would be a host, and keys would silently move.
 func checkMemcachedAddr(addr string) error {
 	if strings.HasPrefix(addr, "/") {
 		return nil
@@ -275,32 +320,25 @@ func (f *memcachedFleet) pick(name string) *memcachedServer {
 	if len(f.slots) == 1 {
 		return f.slots[0]
 	}
-	// ServerList hashes 256 bytes at most; a stored key never has more than 250.
+	// ServerList hashes 256 bytes at most; a stored key has up to 250.
 	sum := crc32.ChecksumIEEE([]byte(name))
 	return f.slots[sum%uint32(len(f.slots))]
 }
 
 // Get implements Backend.
 func (m *memcached) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
+	var rec [1]Record
+	var err [1]error
 	name := memcachedKey(key)
-	s := m.fleet.Load().pick(name)
-	s.gets.Add(1)
-	item, err := s.reads.get(ctx, name)
-	if err != nil {
-		return Record{}, err
+	m.fleet.Load().pick(name).getMulti(ctx, []string{name}, []int{0}, rec[:], err[:])
+	if err[0] == nil && len(rec[0].Value) < Large && buf != nil {
+		rec[0].Value = append(buf[:0], rec[0].Value...)
 	}
-	rec, err := s.record(item)
-	if err == nil && len(rec.Value) < Large {
-		if buf == nil {
-			buf = make([]byte, 0, len(rec.Value))
-		}
-		rec.Value = append(buf[:0], rec.Value...) // the item may be another caller's, too
-	}
-	return rec, err
+	return rec[0], err[0]
 }
 
-// GetMulti implements Batcher. It asks all servers at once, each in turn for
-// batches of keys. Equal keys share their value's memory.
+// GetMulti implements Batcher, concurrently for all servers. Equal keys share their value's
+// memory.
 func (m *memcached) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error) {
 	names := make([]string, len(keys))
 	for i, key := range keys {
@@ -309,8 +347,8 @@ func (m *memcached) GetMulti(ctx context.Context, keys []attune.Key, recs []Reco
 	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) { s.getMulti(ctx, names, idx, recs, errs) })
 }
 
-// each calls fn for every server that has some of the names, with their indexes, for
-// all at once, and returns when they have returned.
+// each calls fn concurrently for every server of the names, with the indexes of its names, and
+// returns when all calls have returned.
 func (f *memcachedFleet) each(names []string, fn func(s *memcachedServer, idx []int)) {
 	wanted := make(map[*memcachedServer][]int, len(f.servers))
 	for i, name := range names {
@@ -320,7 +358,7 @@ func (f *memcachedFleet) each(names []string, fn func(s *memcachedServer, idx []
 	var wg sync.WaitGroup
 	for s, idx := range wanted {
 		if len(wanted) == 1 {
-			fn(s, idx) // a goroutine would only add its own start
+			fn(s, idx) // without the cost of a goroutine
 		} else {
 			wg.Go(func() { fn(s, idx) })
 		}
@@ -333,29 +371,20 @@ func (m *memcached) Put(ctx context.Context, key attune.Key, rec Record) error {
 	return m.Write(ctx, &Write{Key: key, Record: rec})
 }
 
-// Delete implements Backend. memcached finds records by text alone: without it
-// the record stays until memcached forgets it, and its stamp gives it away.
+// Delete implements Backend. memcached finds records by text only: without it the record
+// stays until it expires or is evicted, and its stamp matches no entry.
 func (m *memcached) Delete(ctx context.Context, key attune.Key) error {
 	return m.Write(ctx, &Write{Key: key, Delete: true})
 }
 
 // Write implements Keeper.
 func (m *memcached) Write(ctx context.Context, w *Write) error {
-	if w.nothing() {
-		return nil
-	}
-	name := memcachedKey(w.Key)
-	s := m.fleet.Load().pick(name)
-	if w.large() {
-		return s.putLarge(ctx, name, w)
-	}
-	seat := s.seat(name, w)
-	s.pipe.do(ctx, seat)
-	return leave(seat)
+	var err [1]error
+	m.WriteMulti(ctx, []Write{*w}, err[:])
+	return err[0]
 }
 
-// WriteMulti implements BatchWriter. What is for a server goes in as few round trips as
-// may be, for all servers at once.
+// WriteMulti implements BatchWriter, concurrently for all servers.
 func (m *memcached) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	names := make([]string, len(writes))
 	for i := range writes {

@@ -171,10 +171,11 @@ func TestMemcachedRestart(t *testing.T) {
 }
 
 func TestMemcachedHung(t *testing.T) {
+	t.Parallel()
 	hung, addr := startMemcached(t)
 	_, other := startMemcached(t)
-	const timeout = 500 * time.Millisecond
-	b := openMemcached(t, addr+","+other, "?timeout=500ms")
+	const timeout = 2 * time.Second // the other server is to answer within it, on any machine
+	b := openMemcached(t, addr+","+other, "?timeout=2s")
 	servers := []string{addr, other}
 	stuck, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
 	mustPut(t, b, stuck, mrec(1, "v"))
@@ -218,7 +219,7 @@ func TestMemcachedHung(t *testing.T) {
 	start := time.Now()
 	for range 100 {
 		_, err := b.Get(t.Context(), mkey(stuck), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable, addr, "500ms")
+		mustFail(t, err, kvadapter.ErrUnavailable, addr, "2s")
 	}
 	if d := time.Since(start); d > 2*timeout+slack {
 		t.Errorf("100 calls took %v", d)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"strconv"
-	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
@@ -27,39 +26,6 @@ type memcachedLimit struct {
 	most   atomic.Int64 // bytes of an item, all included; 0: the server has not said
 	wanted atomic.Bool
 	asking atomic.Bool
-}
-
-// memcachedErrands are what is asked beside the calls. Each ends soon.
-type memcachedErrands struct {
-	mu      sync.Mutex // held while one is added, and by close
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-}
-
-func (e *memcachedErrands) open() { e.ctx, e.cancel = context.WithCancel(context.Background()) }
-
-// run has a goroutine call fn, unless running says that one does, or e is closed.
-func (e *memcachedErrands) run(running *atomic.Bool, fn func(context.Context)) {
-	if running.Swap(true) {
-		return
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.ctx.Err() == nil {
-		e.running.Go(func() {
-			defer running.Store(false)
-			fn(e.ctx)
-		})
-	}
-}
-
-// close ends those under way. None begins after it.
-func (e *memcachedErrands) close() {
-	e.mu.Lock()
-	e.cancel()
-	e.mu.Unlock()
-	e.running.Wait()
 }
 
 // fits reports whether an item of that size is surely no larger than may be: a server

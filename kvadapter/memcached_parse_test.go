@@ -98,11 +98,11 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("STORED"), uint8(0))
 	f.Add([]byte("STORED\r\nSERVER_ERROR Out of memory during read\r\nSTORED\r\n"), uint8(0))
 	f.Fuzz(func(t *testing.T, answers []byte, deletes uint8) {
-		s := newMemcachedServer("server:11211", memcachedTimeout, 1)
+		s := newMemcachedServer("server:11211", memcachedOptions{timeout: memcachedTimeout, maxIdle: 1}, memcachedAccess{})
 		unset := errors.New("no outcome yet")
-		var batch []*memcachedWriteSeat
+		var batch []*memcachedWrite
 		for i := range 8 {
-			batch = append(batch, &memcachedWriteSeat{load: memcachedWrite{command: memcachedCommand(deletes >> i & 1)}, err: unset})
+			batch = append(batch, &memcachedWrite{command: memcachedCommand(deletes >> i & 1), err: unset})
 		}
 		rest, err := s.readOutcomes(bufio.NewReader(bytes.NewReader(answers)), batch)
 		if err == nil && len(rest) > 0 {
@@ -117,11 +117,11 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 		for i, w := range batch[:len(batch)-len(rest)] {
 			line := strings.TrimRight(string(lines[i]), "\r")
 			switch {
-			case w.err == nil && w.load.command == memcachedSet && line == "STORED":
-			case w.err == nil && w.load.command == memcachedDelete && (line == "DELETED" || line == "NOT_FOUND"):
-			case errors.Is(w.err, ErrTooLarge) && w.load.command == memcachedSet && strings.Contains(line, "too large"):
+			case w.err == nil && w.command == memcachedSet && line == "STORED":
+			case w.err == nil && w.command == memcachedDelete && (line == "DELETED" || line == "NOT_FOUND"):
+			case errors.Is(w.err, ErrTooLarge) && w.command == memcachedSet && strings.Contains(line, "too large"):
 			case errors.Is(w.err, ErrUnavailable) && strings.HasPrefix(line, "SERVER_ERROR "):
-			case errors.Is(w.err, ErrFull) && w.load.command == memcachedSet && strings.Contains(line, "out of memory"):
+			case errors.Is(w.err, ErrFull) && w.command == memcachedSet && strings.Contains(line, "out of memory"):
 			default:
 				t.Fatalf("%q comes to %v", line, w.err)
 			}

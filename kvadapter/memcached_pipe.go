@@ -15,17 +15,15 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// memcachedPipe brings small records and deletions to a server, all that wait in one
-// round trip (memcachedConvoy), which gomemcache cannot.
+// memcachedPipe sends many small records and deletions to a server in one round trip, which
+// gomemcache cannot.
 //
-// A batch takes the timeout for each MiB at most, and so does who is queued behind
-// one before. What was sent and not answered when an idle connection turns out dead
-// is sent again.
+// A batch takes the timeout for each MiB at most, and so does each batch that waits for another.
+// Commands without a response when an idle connection turns out dead are sent again.
 type memcachedPipe struct {
-	memcachedConvoy[memcachedWrite]
 	server *memcachedServer
+	turn   chan struct{} // has room for one: whoever uses what follows
 
-	// What follows is used by who sends.
 	nc  net.Conn // nil before the first request, and after a failure
 	in  *bufio.Reader
 	out *bufio.Writer
@@ -35,6 +33,7 @@ type memcachedPipe struct {
 type memcachedWrite struct {
 	request []byte // as it is sent
 	command memcachedCommand
+	err     error // the outcome
 }
 
 // memcachedCommand is what a pipe knows.
@@ -46,27 +45,56 @@ const (
 	memcachedTouch
 )
 
-type memcachedWriteSeat = memcachedSeat[memcachedWrite]
-
-var memcachedWrites = sync.Pool{New: func() any { return &memcachedWriteSeat{turn: make(chan bool, 1)} }}
+var memcachedWrites = sync.Pool{New: func() any { return new(memcachedWrite) }}
 
 const (
 	// pipeBatch is the most commands of a batch. All are written before an answer
 	// is read, so the answers must fit the buffers of the connection.
 	pipeBatch = 512
 	// pipeBytes is about the most bytes of a batch.
-	pipeBytes = memcachedStride
+	pipeBytes  = memcachedStride
+	pipeBuffer = 32 << 10
+	// pipeTLSBuffer holds what becomes one TLS record, also when the binary protocol makes
+	// it longer. memcached 1.6 reads as much of a record as a command needs, or its buffer
+	// of 16 KiB holds, and does not look for the rest before more comes: so no record may have
+	// the end of one command and the beginning of the next.
+	pipeTLSBuffer = 8 << 10
 )
 
-func (p *memcachedPipe) open(s *memcachedServer) {
-	p.server, p.lanes, p.room, p.send = s, 1, pipeRoom, p.sendAll
+func (p *memcachedPipe) open(s *memcachedServer) { p.server, p.turn = s, make(chan struct{}, 1) }
+
+// do sends commands in batches, and returns when each has its outcome: that of the server, or the
+// cause of ctx if that ends before it is sent.
+func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
+	for len(all) > 0 {
+		n := 0
+		for size := 0; n < min(len(all), pipeBatch) && size < pipeBytes; n++ {
+			size += len(all[n].request)
+		}
+		batch := all[:n]
+		all = all[n:]
+		select {
+		case p.turn <- struct{}{}:
+			if ctx.Err() == nil {
+				p.sendAll(batch)
+				p.end()
+				continue
+			}
+			p.end()
+		case <-ctx.Done():
+		}
+		for _, w := range batch {
+			w.err = context.Cause(ctx)
+		}
+	}
 }
 
-func pipeRoom(first *memcachedWriteSeat, queue []*memcachedWriteSeat) (n int) {
-	for size := len(first.load.request); n < len(queue) && n < pipeBatch-1 && size < pipeBytes; n++ {
-		size += len(queue[n].load.request)
+// end lets another caller use the pipe.
+func (p *memcachedPipe) end() {
+	<-p.turn
+	if p.server.retired.Load() {
+		p.rest()
 	}
-	return n
 }
 
 // nothing reports whether w is a deletion by hash alone: memcached finds none.
@@ -75,26 +103,27 @@ func (w *Write) nothing() bool { return w.Delete && w.Key.Text == nil }
 // large reports whether w would hold up those behind it in a pipe.
 func (w *Write) large() bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
 
-// writeMulti does those of writes that idx lists, all of this server.
+// writeMulti does those of writes that idx lists, all of this server. Large records have connections
+// of their own.
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
-	seats := make([]*memcachedWriteSeat, 0, len(idx))
-	for _, i := range idx {
-		if w := &writes[i]; !w.nothing() && !w.large() {
-			seats = append(seats, s.seat(names[i], w))
-		}
-	}
-	s.pipe.do(ctx, seats...)
+	var large sync.WaitGroup
+	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
 		switch w := &writes[i]; {
 		case w.nothing():
 			errs[i] = nil
 		case w.large():
-			errs[i] = s.putLarge(ctx, names[i], w)
+			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w) })
 		default:
-			errs[i] = leave(seats[0])
-			seats = seats[1:]
+			commands, of = append(commands, s.command(names[i], w)), append(of, i)
 		}
 	}
+	s.pipe.do(ctx, commands)
+	for n, w := range commands {
+		errs[of[n]], w.err = w.err, nil
+		memcachedWrites.Put(w)
+	}
+	large.Wait()
 }
 
 // putLarge has the client put a record: it takes one slice.
@@ -107,28 +136,22 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) e
 	return s.call(ctx, func() error { return s.client.Set(&item) })
 }
 
-// seat returns what takes w through the pipe. It must leave.
-func (s *memcachedServer) seat(name string, w *Write) *memcachedWriteSeat {
-	seat := memcachedWrites.Get().(*memcachedWriteSeat)
-	request := seat.load.request[:0]
+// command returns what the pipe sends for w, from memcachedWrites.
+func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
+	c := memcachedWrites.Get().(*memcachedWrite)
+	request := c.request[:0]
 	switch {
 	case w.Delete:
 		s.deletes.Add(1)
-		seat.load = memcachedWrite{appendDelete(request, name), memcachedDelete}
+		c.request, c.command = appendDelete(request, name), memcachedDelete
 	case w.Renew:
 		s.renewals.Add(1)
-		seat.load = memcachedWrite{appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch}
+		c.request, c.command = appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch
 	default:
 		s.puts.Add(1)
-		seat.load = memcachedWrite{appendSet(request, name, s.exptime(w.Keep), w.Key.Text, w.Record), memcachedSet}
+		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w.Key.Text, w.Record), memcachedSet
 	}
-	return seat
-}
-
-// leave returns the outcome of a seat, which others may have from then on.
-func leave(seat *memcachedWriteSeat) error {
-	defer memcachedWrites.Put(seat)
-	return seat.err
+	return c
 }
 
 func appendSet(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
@@ -151,7 +174,7 @@ func appendTouch(dst []byte, name string, exptime int32) []byte {
 }
 
 // sendAll gives each of the batch its outcome.
-func (p *memcachedPipe) sendAll(batch []*memcachedWriteSeat) {
+func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	s, start, rest := p.server, time.Now(), batch
 	s.lookUp(start)
 	err := s.refused(len(batch))
@@ -181,7 +204,7 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWriteSeat) {
 
 // exchange sends commands and reads the answers. It returns those that were not
 // answered, and why: the connection is closed then.
-func (p *memcachedPipe) exchange(batch []*memcachedWriteSeat) (rest []*memcachedWriteSeat, err error) {
+func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
 	defer func() {
 		if err != nil {
 			p.hangUp()
@@ -193,7 +216,12 @@ func (p *memcachedPipe) exchange(batch []*memcachedWriteSeat) (rest []*memcached
 		}
 	}
 	for _, w := range batch {
-		if _, err := p.out.Write(w.load.request); err != nil {
+		if p.out.Buffered() > 0 && p.out.Available() < len(w.request) { // see pipeTLSBuffer
+			if err := p.out.Flush(); err != nil {
+				return batch, err
+			}
+		}
+		if _, err := p.out.Write(w.request); err != nil {
 			return batch, err
 		}
 	}
@@ -218,15 +246,26 @@ func (p *memcachedPipe) connect() error {
 		return err
 	}
 	if p.nc = nc; p.in == nil {
-		p.in, p.out = bufio.NewReaderSize(nc, 4<<10), bufio.NewWriterSize(nc, 32<<10)
+		size := pipeBuffer
+		if p.server.access.tls != nil {
+			size = pipeTLSBuffer
+		}
+		p.in, p.out = bufio.NewReaderSize(nc, 4<<10), bufio.NewWriterSize(nc, size)
 	}
 	p.in.Reset(nc)
 	p.out.Reset(nc)
 	return nil
 }
 
-// rest closes the connection unless it is in use: somebody else needs its place.
-func (p *memcachedPipe) rest() { p.idle(p.hangUp) }
+// rest closes the connection unless it is in use: something else needs its place.
+func (p *memcachedPipe) rest() {
+	select {
+	case p.turn <- struct{}{}:
+		p.hangUp()
+		<-p.turn
+	default:
+	}
+}
 
 // hangUp closes the connection, if there is one.
 func (p *memcachedPipe) hangUp() {
@@ -239,14 +278,14 @@ func (p *memcachedPipe) hangUp() {
 // readOutcomes reads the answers to commands. It returns those that were not
 // answered, and why the connection is of no more use: answers that nobody expects end it,
 // as what they belong to cannot be told.
-func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWriteSeat) (rest []*memcachedWriteSeat, err error) {
+func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
 	for i, w := range batch {
 		line, err := in.ReadSlice('\n')
 		if err != nil {
 			return batch[i:], err
 		}
 		line = bytes.TrimRight(line, "\r\n")
-		command := w.load.command
+		command := w.command
 		switch answer := string(line); {
 		case command == memcachedSet && answer == "STORED",
 			command == memcachedDelete && (answer == "DELETED" || answer == "NOT_FOUND"),

@@ -41,15 +41,20 @@ func appendMemcachedRecord(dst, text []byte, rec Record) []byte {
 	if !verbatim(text) {
 		format = memcachedTexted
 	}
-	dst = binary.LittleEndian.AppendUint16(dst, memcachedMagic)
-	dst = binary.LittleEndian.AppendUint16(dst, format)
-	dst = binary.LittleEndian.AppendUint32(dst, rec.Stamp.Gen)
-	dst = binary.LittleEndian.AppendUint64(dst, uint64(rec.Stamp.Version))
+	dst = appendStamp(dst, format, rec.Stamp)
 	if format == memcachedTexted {
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(text)))
 		dst = append(dst, text...)
 	}
 	return append(dst, rec.Value...)
+}
+
+// appendStamp appends what is before the value, and before its text, if there is one.
+func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
+	dst = binary.LittleEndian.AppendUint16(dst, memcachedMagic)
+	dst = binary.LittleEndian.AppendUint16(dst, format)
+	dst = binary.LittleEndian.AppendUint32(dst, stamp.Gen)
+	return binary.LittleEndian.AppendUint64(dst, uint64(stamp.Version))
 }
 
 // parseMemcachedRecord returns the record in raw, whose memory it shares, and

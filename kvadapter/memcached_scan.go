@@ -322,6 +322,8 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 		bytes.Equal(line, []byte("ERROR locked try again later")),    // its hash table grows
 		bytes.Equal(line, []byte("ERROR an unknown error happened")): // its crawler starts or ends
 		return false, fmt.Errorf("%w: it answered %q; try again later", errListBusy, line)
+	case string(line) == notInBinary:
+		return false, s.unavailable("it cannot list its keys to who has to speak the binary protocol, as SASL requires")
 	case bytes.Contains(line, []byte("disabled")):
 		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):

@@ -21,27 +21,28 @@ import (
 // figures.
 type memcachedServer struct {
 	addr    string
+	options memcachedOptions
+	access  memcachedAccess
 	timeout time.Duration
 	client  *memcache.Client // for what is read, and records of Large or more
-	reads   memcachedReads   // has the client get single records
 	pipe    memcachedPipe    // for the other records, and deletions
-	// busy has a token for each call on its way, but those of reads and pipe. Without
+	// busy has a token for each call on its way, but those of pipe. Without
 	// a bound, a thousand sessions would dial a thousand connections, and close all
 	// but max_idle of them a moment later, again and again.
 	busy chan struct{}
 
-	health  memcachedHealth
+	health  serverHealth
 	room    memcachedRoom
 	names   memcachedNames
-	errands memcachedErrands
+	errands errands
 
 	reclaiming atomic.Bool
 	limit      memcachedLimit
 	made       time.Time
-	clock      atomic.Int64     // unix time there when this was made, in seconds; 0: not asked
-	latency    memcachedLatency // of calls that were made
-	retired    atomic.Bool      // no connection is kept
-	started    atomic.Int64     // unix time there; 0: not known
+	clock      atomic.Int64  // unix time there when this was made, in seconds; 0: not asked
+	latency    serverLatency // of calls that were made
+	retired    atomic.Bool   // no connection is kept
+	started    atomic.Int64  // unix time there; 0: not known
 
 	gets     atomic.Int64 // keys asked for
 	hits     atomic.Int64 // records found
@@ -56,18 +57,20 @@ type memcachedServer struct {
 	restarts atomic.Int64 // noticed
 }
 
-func newMemcachedServer(addr string, timeout time.Duration, maxIdle int) *memcachedServer {
+func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess) *memcachedServer {
+	timeout, maxIdle := o.timeout, o.maxIdle
 	s := &memcachedServer{
 		addr:    addr,
+		options: o,
+		access:  access,
 		made:    time.Now(),
 		timeout: timeout,
 		busy:    make(chan struct{}, maxIdle),
 	}
 	s.client = memcache.NewFromSelector(&memcachedAddr{addr})
 	s.client.Timeout = timeout
-	s.client.MaxIdleConns = maxIdle + readLanes
+	s.client.MaxIdleConns = maxIdle
 	s.client.DialContext = s.dialClient
-	s.reads.open(s, maxIdle)
 	s.pipe.open(s)
 	s.errands.open()
 	s.health.closing, s.health.ask = make(chan struct{}), s.ping
@@ -202,7 +205,7 @@ func (s *memcachedServer) close() {
 	s.health.close()
 	s.errands.close()
 	s.retired.Store(true)
-	s.pipe.retire(s.pipe.hangUp)
+	s.pipe.rest() // or whoever uses it does
 	s.dropIdle()
 }
 
@@ -245,7 +248,14 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 		var items map[string]*memcache.Item
 		if failed == nil {
 			failed = s.call(ctx, func() (err error) {
-				items, err = s.client.GetMulti(batch)
+				if len(batch) > 1 {
+					items, err = s.client.GetMulti(batch)
+					return err
+				}
+				item, err := s.client.Get(batch[0])
+				if err == nil {
+					items = map[string]*memcache.Item{batch[0]: item}
+				}
 				return err
 			})
 		}
@@ -290,7 +300,7 @@ func (s *memcachedServer) appendStats(out []Stat, prefix string) []Stat {
 		{"timeouts", s.timedOut.Load()},
 		{"retries", s.retries.Load()},
 		{"dials", s.dials.Load()},
-		{"busy", int64(len(s.busy) + s.reads.underWay() + s.pipe.underWay())},
+		{"busy", int64(len(s.busy) + len(s.pipe.turn))},
 		{"down", down},
 		{"wait_us", time.Duration(s.latency.sum.Load()).Microseconds()},
 	} {
@@ -306,8 +316,11 @@ func (s *memcachedServer) explain(err error) error {
 	var (
 		connect *memcache.ConnectTimeoutError
 		op      *net.OpError
+		no      denied
 	)
 	switch {
+	case errors.As(err, &no):
+		return s.unavailable(no.Error())
 	case errors.As(err, &connect):
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case noAnswer(err):
@@ -373,9 +386,18 @@ func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn
 	return nc, nil
 }
 
-// connect makes a connection. The dialer looks names up, each time, and tries all their
-// addresses. If that fails, the server is where it was.
+// connect makes a connection that the server serves.
 func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
+	nc, err := s.reach(ctx)
+	if err != nil || s.access == (memcachedAccess{}) {
+		return nc, err
+	}
+	return s.enter(ctx, nc)
+}
+
+// reach connects to the server. The dialer looks names up, each time, and tries all their
+// addresses. If that fails, the server is where it was.
+func (s *memcachedServer) reach(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
 	dialer := net.Dialer{Resolver: s.names.resolver}
 	addr := memcachedAddr{s.addr}
@@ -490,7 +512,7 @@ func (c *memcachedConn) Read(p []byte) (int, error) {
 // perhaps repeated or superseded since.
 func (c *memcachedConn) judge(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		if tcp, ok := rawio.Unwrap(c.Conn).(*net.TCPConn); ok {
+		if tcp := memcachedSocket(c.Conn); tcp != nil {
 			_ = tcp.SetLinger(0) // fails if closed already
 		}
 		return err

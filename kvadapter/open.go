@@ -5,47 +5,71 @@ import (
 	"strings"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 // Option changes how Open opens.
 type Option func(*options)
 
-type options struct{ log *zap.Logger }
+type options struct {
+	log      *zap.Logger
+	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
+}
 
 // Log has the backend tell l what an operator should know. Without it nobody is
 // told.
 func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
 
+// TLSFiles has the backend take TLS files from open, whose caller closes them. Without it,
+// they are read once.
+func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
+	return func(o *options) { o.tlsFiles = open }
+}
+
 // Open opens the backend that spec names:
 //
 //	embedded                                            memory of this process
 //	memcached://host:port[,host:port...][?timeout=..&max_idle=..]
+//	memcacheds://[user@]host:port[,...][?password_file=..&ca=..&cert=..&key=..]  by TLS
+//	valkey://host:port[,host:port...][/db][?master=..]  Valkey or Redis: one, a Cluster, or Sentinels; valkeys:// by TLS
 //	pebble:///dir[?cache=..&reserve=..]                 files on this machine
 //
 // It reaches for no server, so it fails only on a spec that makes no sense, or a
 // directory that cannot be used: a server that is down now may be up when it is
 // first needed.
 func Open(spec string, opts ...Option) (Backend, error) {
-	o := options{log: zap.NewNop()}
+	o := options{log: zap.NewNop(), tlsFiles: func(names tlsfiles.Names) (*tlsfiles.Files, error) {
+		f, err := tlsfiles.Open(names, func(error) {})
+		if err == nil {
+			f.Close()
+		}
+		return f, err
+	}}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if spec = strings.TrimSpace(spec); spec == "embedded" {
 		return newEmbedded(), nil
 	}
-	if strings.HasPrefix(spec, memcachedScheme) {
-		return newMemcached(spec)
+	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {
+		return newMemcached(spec, &o)
+	}
+	if scheme, _, ok := strings.Cut(spec, "://"); ok {
+		if _, known := valkeySchemes[scheme]; known {
+			return newValkey(spec, &o)
+		}
 	}
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
 		p, err := parsePebble(rest)
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", spec, err)
 		}
-		s, err := openPebble(p, o.log)
+		s, err := newPebble(p, o.log)
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", spec, err)
 		}
 		return s, nil
 	}
-	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...] or pebble:///dir", spec)
+	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", spec)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestOpenNamesTheChoices(t *testing.T) {
-	for _, spec := range []string{"", "Embedded", "memory", "embedded://", "redis://127.0.0.1:6379", "127.0.0.1:11211", "localhost:11211"} {
+	for _, spec := range []string{"", "Embedded", "memory", "embedded://", "rocksdb://127.0.0.1:6379", "127.0.0.1:11211", "localhost:11211"} {
 		b, err := kvadapter.Open(spec)
 		if err == nil {
 			t.Errorf("%q is opened as %T", spec, b)

@@ -1,14 +1,14 @@
+//go:build !fewbackends
+
 package kvadapter
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,12 +22,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/room"
-	"github.com/attunekv/attune/internal/typed"
 )
 
 const (
-	// pebbleCache is the cache of a URL that names none, in bytes.
-	pebbleCache = 64 << 20
 	// pebbleMemTable is how much is gathered in memory before it is written to a
 	// file, and pebbleMemTables how often that may be waiting to be written.
 	pebbleMemTable  = 16 << 20
@@ -37,9 +34,6 @@ const (
 	// pebbleScan is how many records Scan takes between two looks at the files,
 	// which could not be deleted while it looks.
 	pebbleScan = 1024
-	// pebbleReserve is the least that reserve may be: who waits for room goes on when
-	// there is so much, and must get somewhere with it.
-	pebbleReserve = 16 << 20
 	// pebbleFiles is the format of the files that stores are brought to at their start,
 	// from which there is no way back. A Pebble that knows a newer one is released
 	// first, and the format raised by the release after it: so the release before can
@@ -92,82 +86,24 @@ var (
 	_ Syncer  = (*pebbleStore)(nil)
 )
 
-// pebbleOptions are what a URL says.
+// pebbleOptions are what a URL says, and where its directory is.
 type pebbleOptions struct {
-	dir            string
-	cache, reserve int64
-	fs             vfs.FS // tests have others
+	pebbleURL
+	fs vfs.FS // tests have others
 }
 
-// PebbleDir is the directory that a backend's URL names, and how many bytes are to be
-// left free on its disk: Put refuses when they are not, and who decides writes should
-// before. dir is "" if the URL is not of that kind, or makes no sense.
-func PebbleDir(spec string) (dir string, reserve uint64) {
-	rest, ok := strings.CutPrefix(spec, "pebble://")
-	if !ok {
-		return "", 0
-	}
-	o, err := parsePebble(rest)
-	if err != nil {
-		return "", 0
-	}
-	return filepath.Dir(o.dir), uint64(o.reserve)
-}
-
-// parsePebble reads what follows pebble://, a path and perhaps options:
-//
-//	pebble:///dir[?cache=64MiB&reserve=128MiB]
-//
-// cache is the memory for what was read; reserve the room that is left free on the
-// disk: with less, nothing is put (at least 16MiB).
-func parsePebble(rest string) (o pebbleOptions, err error) {
-	path, query, _ := strings.Cut(rest, "?")
-	o = pebbleOptions{cache: pebbleCache, reserve: room.Reserve, fs: vfs.Default}
-	if !filepath.IsAbs(path) {
-		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
-	}
-	o.dir = filepath.Join(filepath.Clean(path), "bytes")
-	values, err := url.ParseQuery(query)
-	if err != nil {
-		return o, err
-	}
-	for name, vs := range values {
-		if len(vs) != 1 {
-			return o, fmt.Errorf("option %q is given %d times", name, len(vs))
-		}
-		size, err := parseSize(vs[0])
-		if err != nil {
-			return o, fmt.Errorf("option %s: %w", name, err)
-		}
-		switch name {
-		case "cache":
-			if o.cache = size; size < 1<<20 {
-				return o, fmt.Errorf("option cache: want at least 1MiB, have %q", vs[0])
-			}
-		case "reserve":
-			if o.reserve = size; size < pebbleReserve {
-				return o, fmt.Errorf("option reserve: want at least 16MiB, have %q", vs[0])
-			}
-		default:
-			return o, fmt.Errorf("no option is called %q: choose cache or reserve", name)
-		}
-	}
-	return o, nil
-}
-
-// parseSize reads bytes with or without a unit.
-func parseSize(s string) (int64, error) {
-	n, err := typed.Size(s)
-	if err == nil && n > 1<<50 {
-		err = strconv.ErrRange
-	}
-	return n, err
+// newPebble opens the store of a URL.
+func newPebble(u pebbleURL, log *zap.Logger) (Backend, error) {
+	return openPebble(pebbleOptions{u, vfs.Default}, log)
 }
 
 // openPebble opens the directory, and makes it if it is not there. Files that
-// contradict themselves are moved beside it, to corrupt-TIME, and an empty store
-// takes their place.
+// contradict themselves are moved beside it, to corrupt-TIME, and a store with all records
+// that can be read in them takes their place.
 func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
+	if _, err := takePlace(o); err != nil { // it was interrupted
+		return nil, err
+	}
 	s, err := startPebble(o, log)
 	switch {
 	case errors.Is(err, os.ErrPermission):
@@ -177,10 +113,8 @@ func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	case err == nil, !pebble.IsCorruptionError(err) && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, errSeal):
 		return s, err
 	}
-	aside := filepath.Join(filepath.Dir(o.dir), asidePrefix+time.Now().UTC().Format("20060102T150405.000000000"))
-	log.Error("backend files are damaged; starting empty, and refilling from peers",
-		zap.String("dir", o.dir), zap.String("moved to", aside), zap.Error(err))
-	if err := setAside(o, aside); err != nil {
+	log.Error("backend files are damaged; recovering the values that they still have", zap.String("dir", o.dir), zap.Error(err))
+	if err := rebuild(o, log); err != nil {
 		return nil, err
 	}
 	if s, err = startPebble(o, log); err != nil {
@@ -192,20 +126,21 @@ func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 
 // setAside moves all files to another directory, and removes an earlier one: one is
 // enough to look at, and each may be large.
-func setAside(o pebbleOptions, to string) error {
+func setAside(o pebbleOptions) (to string, err error) {
 	parent := filepath.Dir(o.dir)
 	names, err := o.fs.List(parent)
 	if err != nil {
-		return err
+		return "", err
 	}
 	for _, name := range names {
 		if strings.HasPrefix(name, asidePrefix) {
 			if err := o.fs.RemoveAll(filepath.Join(parent, name)); err != nil {
-				return err
+				return "", err
 			}
 		}
 	}
-	return o.fs.Rename(o.dir, to)
+	to = filepath.Join(parent, asidePrefix+time.Now().UTC().Format("20060102T150405.000000000"))
+	return to, o.fs.Rename(o.dir, to)
 }
 
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {

@@ -1,3 +1,5 @@
+//go:build !fewbackends
+
 package kvadapter
 
 import (
@@ -9,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
@@ -29,7 +32,7 @@ func BenchmarkPebbleReadsBesideCompaction(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := openPebble(o, zap.NewNop())
+	s, err := openPebble(pebbleOptions{o, vfs.Default}, zap.NewNop())
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build !fewbackends
+
 package kvadapter
 
 import (
@@ -142,7 +144,8 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 		TableFormat: s.db.TableFormat(), FilterPolicy: bloom.FilterPolicy(pebbleBits),
 	})
 	end := append(d.last, 0) // what is excised does not have its end
-	records, dropped, err := s.whole(d.first, end, w.Set)
+	least := (hashHead(end)-hashHead(d.first))>>14 + 1
+	records, dropped, err := whole(d.first, end, least, w.Set, s.readRange)
 	if err = errors.Join(err, w.Close()); err != nil || !dropped {
 		return false, err
 	}
@@ -155,29 +158,22 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 }
 
 // whole calls fn with all records in [first, end) that can be read, and returns their
-// number, and whether there are others. Where the next one is that can be read is not
-// known: hashes are spread evenly, so it is looked for in steps that grow.
-func (s *pebbleStore) whole(first, end []byte, fn func(key, value []byte) error) (n int, damaged bool, err error) {
+// number, and whether there are others. read calls its fn with those from a key on, up to the
+// first damage. Where the next one is that can be read is not known: hashes are spread evenly,
+// so it is looked for in steps, which begin at least and grow.
+func whole(first, end []byte, least uint64, fn func(key, value []byte) error, read func(from, end []byte, fn func(key, value []byte) error) error) (n int, damaged bool, err error) {
 	from := bytes.Clone(first)
-	least := (hashHead(end)-hashHead(first))>>14 + 1
+	var failed error // fn's
 	for step := least; ; step += step/2 + 1 {
-		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: end})
-		if err == nil {
-			for ok := it.First(); ok; ok = it.Next() {
-				var value []byte
-				if value, err = it.ValueAndErr(); err != nil {
-					break
-				}
-				if err := fn(it.Key(), value); err != nil {
-					return n, damaged, errors.Join(err, it.Close())
-				}
+		err := read(from, end, func(key, value []byte) error {
+			if failed = fn(key, value); failed == nil {
 				n, step = n+1, least
-				from = append(append(from[:0], it.Key()...), 0)
+				from = append(append(from[:0], key...), 0)
 			}
-			err = errors.Join(err, it.Close())
-		}
-		if err == nil {
-			return n, damaged, nil
+			return failed
+		})
+		if err == nil || failed != nil {
+			return n, damaged, failed
 		}
 		if !pebble.IsCorruptionError(err) && !errors.Is(err, os.ErrNotExist) {
 			return n, damaged, err
@@ -189,6 +185,24 @@ func (s *pebbleStore) whole(first, end []byte, fn func(key, value []byte) error)
 		}
 		from = binary.BigEndian.AppendUint64(from[:0], at+step)
 	}
+}
+
+// readRange calls fn with the records in [from, end) up to the first that cannot be read.
+func (s *pebbleStore) readRange(from, end []byte, fn func(key, value []byte) error) error {
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: end})
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.ValueAndErr()
+		if err == nil {
+			err = fn(it.Key(), value)
+		}
+		if err != nil {
+			return errors.Join(err, it.Close())
+		}
+	}
+	return it.Close()
 }
 
 // hashHead is the beginning of a key as a number.

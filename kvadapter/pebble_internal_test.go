@@ -1,3 +1,5 @@
+//go:build !fewbackends
+
 package kvadapter
 
 import (
@@ -25,7 +27,7 @@ func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 			synced := map[string]int{} // the newest version that must be there
 			newest := map[string]int{} // the newest that may be
 			for life := range 4 {
-				s, err := openPebble(pebbleOptions{dir: "/d/bytes", cache: 1 << 20, fs: disk}, zap.NewNop())
+				s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, disk}, zap.NewNop())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -89,7 +91,7 @@ func versionIn(t *testing.T, s *pebbleStore, name string) int {
 }
 
 func TestPebbleSyncEndsWithItsContext(t *testing.T) {
-	s, err := openPebble(pebbleOptions{dir: "/d/bytes", cache: 1 << 20, fs: vfs.NewMem()}, zap.NewNop())
+	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, vfs.NewMem()}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +127,7 @@ func FuzzPebbleRecord(f *testing.F) {
 // An upgrade of Pebble alone changes no store: the release before must open it.
 func TestPebbleFilesHaveTheFormatOfReleases(t *testing.T) {
 	fs := vfs.NewMem()
-	s, err := openPebble(pebbleOptions{dir: "/d/bytes", cache: 1 << 20, fs: fs}, zap.NewNop())
+	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, fs}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build !fewbackends
+
 package kvadapter
 
 import (

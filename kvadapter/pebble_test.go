@@ -285,32 +285,138 @@ func scramble(file string) error {
 	return os.WriteFile(file, raw, 0o600)
 }
 
-func TestPebbleBeginsEmptyBesideFilesThatContradictThemselves(t *testing.T) {
-	dir := t.TempDir()
-	s, _ := openPebble(t, dir, "")
-	putPebble(t, s, 0, 100, 100)
-	closed(t, s)
-	files, _ := filepath.Glob(filepath.Join(dir, "bytes", "MANIFEST-*"))
-	if len(files) == 0 {
-		t.Fatal("no such files")
+// loseList removes the list of the tables of a store.
+func loseList(t *testing.T, dir string) {
+	t.Helper()
+	lists, _ := filepath.Glob(filepath.Join(dir, "bytes", "MANIFEST-*"))
+	if len(lists) == 0 {
+		t.Fatal("there is no list of files")
 	}
-	for _, file := range files {
+	for _, file := range lists {
 		if err := os.Remove(file); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s, logs := openPebble(t, dir, "")
-	defer closed(t, s)
-	if n := found(t, s, 100, 100); n != 0 {
-		t.Errorf("%d records are there", n)
+}
+
+// TestPebbleRecoversWhatItsTablesHave if the list of them is lost, and each key's newest
+// record, also if the start that does it ends at any moment.
+func TestPebbleRecoversWhatItsTablesHave(t *testing.T) {
+	const n = 3000
+	rename := func(t *testing.T, dir, from, to string) {
+		t.Helper()
+		if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	putPebble(t, s, 0, 100, 100)
-	if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*", "*.sst")); len(aside) == 0 {
-		t.Error("the damaged files are gone")
+	for _, test := range []struct {
+		what   string
+		damage func(t *testing.T, dir string)
+		least  int // records that are there afterwards
+		told   string
+	}{
+		{"tables are whole", func(*testing.T, string) {}, n, "[]"},
+		{"a table is damaged, too", func(t *testing.T, dir string) {
+			raw, err := os.ReadFile(largestTable(t, dir))
+			if err != nil {
+				t.Fatal(err)
+			}
+			raw[len(raw)/3] ^= 1
+			if err := os.WriteFile(largestTable(t, dir), raw, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}, n * 9 / 10, "values are readable"},
+		{"a table has lost its end, too", func(t *testing.T, dir string) {
+			if err := os.Truncate(largestTable(t, dir), 5000); err != nil {
+				t.Fatal(err)
+			}
+		}, 0, "all 5000 bytes are unreadable"},
+		{"ended while it wrote", func(t *testing.T, dir string) {
+			if err := os.MkdirAll(filepath.Join(dir, "bytes-rebuilding", "rubbish"), 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}, n, "[]"},
+		{"ended before the exchange", func(t *testing.T, dir string) {
+			s, _ := openPebble(t, dir, "")
+			closed(t, s)
+			rename(t, dir, "bytes", "bytes-rebuilt")
+			if err := os.Mkdir(filepath.Join(dir, "bytes"), 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}, n, ""},
+		{"ended within the exchange", func(t *testing.T, dir string) {
+			s, _ := openPebble(t, dir, "")
+			closed(t, s)
+			rename(t, dir, "bytes", "bytes-rebuilt")
+		}, n, ""},
+	} {
+		t.Run(test.what, func(t *testing.T) {
+			dir := t.TempDir()
+			s, _ := openPebble(t, dir, "")
+			for round := range 3 { // older records of the same keys, in other tables
+				for i := range n {
+					rec := pebbleRecord(i, 100)
+					if round < 2 {
+						rec = kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: rec.Stamp.Version - attune.Version(2-round)}, Value: []byte("old")}
+					}
+					if err := s.Put(t.Context(), storetest.Key(fmt.Sprint("key", i)), rec); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if err := s.(kvadapter.Syncer).Sync(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			closed(t, s)
+			loseList(t, dir)
+			test.damage(t, dir)
+			s, logs := openPebble(t, dir, "")
+			there := 0
+			for i := range n { // of a key in the damaged part, an older record may be there: the index names it not
+				rec, err := s.Get(t.Context(), storetest.Key(fmt.Sprint("key", i)), nil)
+				if err == nil && rec.Stamp == pebbleRecord(i, 100).Stamp {
+					there++
+				}
+			}
+			if there < test.least || test.least < n && there == n {
+				t.Errorf("%d of %d records are there, want %d", there, n, test.least)
+			}
+			if test.told != "" {
+				told := logs.FilterMessageSnippet("recovered the readable values").All()
+				if len(told) != 1 || !strings.Contains(fmt.Sprint(told[0].ContextMap()["missing"]), test.told) {
+					t.Errorf("it says %v, want %q", logs.All(), test.told)
+				}
+			}
+			if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*", "*")); test.told != "" && len(aside) == 0 {
+				t.Error("the damaged files are gone")
+			}
+			closed(t, s)
+			s, logs = openPebble(t, dir, "")
+			if logs.Len() != 0 {
+				t.Errorf("the next start complains: %v", logs.All())
+			}
+			closed(t, s)
+			if left, _ := filepath.Glob(filepath.Join(dir, "bytes-*")); len(left) != 0 {
+				t.Errorf("%v are left", left)
+			}
+		})
 	}
-	if logs.FilterMessageSnippet("damaged").Len() != 1 {
-		t.Errorf("nobody is told: %v", logs.All())
+}
+
+// largestTable is the path of that of a store.
+func largestTable(t *testing.T, dir string) (path string) {
+	t.Helper()
+	tables, _ := filepath.Glob(filepath.Join(dir, "bytes", "*.sst"))
+	most := int64(0)
+	for _, table := range tables {
+		if info, err := os.Stat(table); err == nil && info.Size() > most {
+			path, most = table, info.Size()
+		}
 	}
+	if path == "" {
+		t.Fatal("there are no tables")
+	}
+	return path
 }
 
 // TestPebbleNoticesADamagedListOfItsFiles: Pebble takes damage there for its end, and
@@ -360,8 +466,8 @@ func TestPebbleNoticesADamagedListOfItsFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			s, logs := openPebble(t, dir, "")
-			if there := found(t, s, n, 100); there != 0 {
-				t.Errorf("%d records are there beside those that were set aside", there)
+			if there := found(t, s, n, 100); there != n {
+				t.Errorf("%d of %d records were recovered", there, n)
 			}
 			if logs.FilterMessageSnippet("files are damaged").Len() != 1 {
 				t.Errorf("nobody is told: %v", logs.All())
@@ -388,19 +494,11 @@ func TestPebbleSetsAsideOnce(t *testing.T) {
 		s, _ := openPebble(t, dir, "")
 		putPebble(t, s, 0, 10, 100)
 		closed(t, s)
-		lists, _ := filepath.Glob(filepath.Join(dir, "bytes", "MANIFEST-*"))
-		if len(lists) == 0 {
-			t.Fatal("there is no list of files")
-		}
-		for _, file := range lists {
-			if err := os.Remove(file); err != nil {
-				t.Fatal(err)
-			}
-		}
+		loseList(t, dir)
 	}
 	s, _ := openPebble(t, dir, "")
 	defer closed(t, s)
-	if there := found(t, s, 10, 100); there != 0 {
+	if there := found(t, s, 10, 100); there != 10 {
 		t.Errorf("%d records are there", there)
 	}
 	if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*")); len(aside) != 1 {

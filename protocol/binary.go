@@ -1,7 +1,7 @@
 package protocol
 
 import (
-	endian "encoding/binary" // the name binary is the dialect's
+	endian "encoding/binary" // binary is the name of the dialect
 	"strings"
 
 	"github.com/attunekv/attune"
@@ -13,24 +13,23 @@ import (
 //	request   0x80 opcode keylen:2 extlen datatype reserved:2 bodylen:4 opaque:4 cas:8
 //	response  0x81 opcode keylen:2 extlen datatype   status:2 bodylen:4 opaque:4 cas:8
 //
-// The lengths are checked from the header alone, so a packet that will be
-// refused is refused before its body is waited for. Nothing is remembered from
-// one packet to the next: a packet parsed again when more of it has come gives
-// the same Request.
+// The lengths are checked as soon as the header has arrived, so an invalid packet is rejected
+// before its body. There is no state between packets: a packet that is parsed again with more
+// bytes gives the same Request.
 const (
 	binResponse = 0x81
 	binHeader   = 24
-	// binMaxBody is the body from which a length is taken for garbage rather
-	// than for a value to skip, as memcached does.
+	// binMaxBody is the length from which a body is invalid data, and not a value to skip, as in
+	// memcached.
 	binMaxBody = 1 << 30
 	// binNoCreate is the exptime of an incr or decr that must not create.
 	binNoCreate = 1<<32 - 1
-	// binPast is the number of seconds before 2^32 that are no moment in the year
-	// 2106, but times below 0: see binSeconds.
+	// binPast is the number of seconds before 2^32 that are parsed as negative times, and not as
+	// times in 2106: see binSeconds.
 	binPast = 60 * 60 * 24 * 30
 )
 
-// Opcodes that are named elsewhere than in binCommands.
+// Opcodes used outside of binCommands.
 const (
 	binStat  = 0x10
 	binQuitQ = 0x17
@@ -46,11 +45,12 @@ const (
 	binNotStored      = 0x05
 	binNonNumeric     = 0x06
 	binAuthError      = 0x20
+	binAuthContinue   = 0x21
 	binUnknownCommand = 0x81
 	binOutOfMemory    = 0x82
-	// binInternal is in the protocol's published list, though memcached never
-	// needs it. Busy (0x85) and temporary failure (0x86) invite a client to try
-	// again, which is wrong for a write that may have happened.
+	// binInternal is in the published protocol, though memcached never uses it. Busy (0x85) and
+	// temporary failure (0x86) invite clients to retry, which is wrong if the outcome of a write is
+	// unknown.
 	binInternal = 0x84
 )
 
@@ -80,7 +80,7 @@ func binText(status uint16) string {
 	}
 }
 
-// binCommand is what an opcode means and what its packet must look like.
+// binCommand is the meaning of an opcode, and the format of its packet.
 type binCommand struct {
 	known bool
 	kind  Kind
@@ -92,11 +92,11 @@ type binCommand struct {
 	key      binPart
 	value    bool // bytes may follow the key
 
-	quiet bool // success is not told; of a read, the miss is not
-	echo  bool // the reply repeats the key, also on a miss
+	quiet bool // no response to success; for reads, to a miss
+	echo  bool // the response repeats the key, also on a miss
 }
 
-// binPart says whether a packet has some part.
+// binPart is whether a packet has a certain part.
 type binPart uint8
 
 const (
@@ -105,9 +105,9 @@ const (
 	binMaybe
 )
 
-// binCommands is indexed by opcode. The SASL opcodes are not in it: a memcached
-// without SASL answers them as it does any unknown one. Nor is 0x1b, verbosity,
-// which libmemcached sends and memcached does not know.
+// binCommands is indexed by opcode. It does not have the SASL opcodes, which memcached without
+// SASL treats as unknown (see login.go), nor 0x1b, verbosity, which libmemcached sends and
+// memcached does not know.
 var binCommands = [0x61]binCommand{
 	0x00:     binGet(false, false),
 	0x01:     binStore(attune.Set, 8, false),
@@ -171,18 +171,18 @@ func binFlush(quiet bool) binCommand {
 	return binCommand{known: true, verb: attune.Flush, extras: 4, optional: true, quiet: quiet}
 }
 
-// fits reports whether a packet with parts of these lengths may be c.
+// fits reports whether the lengths of a packet's parts are valid for c.
 func (c *binCommand) fits(extras, key, value int) bool {
 	return (extras == c.extras || extras == 0 && c.optional) &&
 		(key > 0 || c.key != binWith) && (key == 0 || c.key != binWithout) &&
 		(value == 0 || c.value)
 }
 
-// binaryWire is what a Request keeps of its packet for the reply.
+// binaryWire are the fields of a packet that the response needs.
 type binaryWire struct {
-	opcode byte // one that binCommands knows, unless the Request is a Reply
-	// status is what a Reply says. With an Op it is success, or the refusal to
-	// be told although the Op succeeded; see parseOp on values too large.
+	opcode byte // one in binCommands, unless the Request is a Reply
+	// status is the status of a Reply. With an Op it is success, or the error to send although
+	// the Op succeeded: see parseOp on values that are too large.
 	status uint16
 	opaque uint32
 }
@@ -190,7 +190,7 @@ type binaryWire struct {
 // nextBinary is Next for the binary dialect.
 func (p *Parser) nextBinary(buf []byte, r *Request) (n int, err error) {
 	if buf[0] != binaryMagic {
-		// What is no packet has no opaque to answer to: close without a word.
+		// Invalid data has no opaque to respond to: close without a response.
 		r.Kind = Quit
 		r.binaryWire = binaryWire{opcode: binQuitQ}
 		return 0, ErrClose
@@ -206,21 +206,26 @@ func (p *Parser) nextBinary(buf []byte, r *Request) (n int, err error) {
 
 	switch {
 	case int64(keyLen+extLen) > bodyLen:
-		r.refuseBinary(binUnknownCommand, 0) // memcached's own choice of status
+		r.rejectBinary(binUnknownCommand, 0) // the status is that of memcached
 		return binHeader, ErrClose
 	case bodyLen > binMaxBody || keyLen > MaxKey:
-		r.refuseBinary(binInvalid, 0)
+		r.rejectBinary(binInvalid, 0)
 		return binHeader, ErrClose
+	case p.login.locked && opcode != binVersion && !isSASL(opcode):
+		r.rejectBinary(binAuthError, 0)
+		return binHeader, ErrClose
+	case (p.login.locked || p.login.checked || p.login.offered) && isSASL(opcode):
+		return p.sasl(buf, r, extLen, keyLen, bodyLen)
 	case int(opcode) >= len(binCommands) || !binCommands[opcode].known:
-		// memcached 1.6 skips the extras and key of such a packet twice, and is
-		// lost in the stream. To skip the body once is what it means to do.
-		r.refuseBinary(binUnknownCommand, bodyLen)
+		// memcached 1.6 skips the extras and key of such a packet twice, and loses its position
+		// in the stream. It means to skip the body once.
+		r.rejectBinary(binUnknownCommand, bodyLen)
 		return binHeader, nil
 	}
 	c := &binCommands[opcode]
 	valueLen := int(bodyLen) - extLen - keyLen
 	if !c.fits(extLen, keyLen, valueLen) {
-		r.refuseBinary(binInvalid, 0)
+		r.rejectBinary(binInvalid, 0)
 		return binHeader, ErrClose
 	}
 	n = binHeader + extLen + keyLen
@@ -233,16 +238,16 @@ func (p *Parser) nextBinary(buf []byte, r *Request) (n int, err error) {
 	case Op:
 		p.parseOp(r, c, endian.BigEndian.Uint64(buf[16:]), buf[binHeader:n-keyLen], key, valueLen)
 	case Stats:
-		r.Args = words(key)
+		r.Args = splitWords(key)
 	case Config:
 		if string(key) != "cluster" {
-			r.refuseBinary(binNotFound, 0)
+			r.rejectBinary(binNotFound, 0)
 		}
 	}
 	return n, nil
 }
 
-// parseOp fills in r.Op, from a packet whose lengths are those of c.
+// parseOp fills in r.Op, from a packet with valid lengths for c.
 func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []byte, valueLen int) {
 	op := &r.Op
 	op.Verb, op.Mode, op.Key.Text = c.verb, c.mode, key
@@ -251,10 +256,10 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 		if len(extras) > 0 {
 			op.Exptime = binSeconds(extras)
 		}
-		return // without a look at cas
+		return // cas is ignored
 	case attune.Flush:
 		if p.NoFlush {
-			r.refuseBinary(binAuthError, 0)
+			r.rejectBinary(binAuthError, 0)
 		} else if len(extras) > 0 {
 			op.Exptime = int64(endian.BigEndian.Uint32(extras))
 		}
@@ -270,7 +275,7 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 		op.Flags = endian.BigEndian.Uint32(extras)
 		op.Exptime = binSeconds(extras[4:])
 		if cas != 0 {
-			op.Verb = attune.Set // to memcached all three are cas then
+			op.Verb = attune.Set // as in memcached, all three are cas then
 		}
 	}
 	if cas != 0 {
@@ -282,20 +287,19 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 	case valueLen <= p.MaxItem:
 		r.Body = valueLen
 	case c.verb == attune.Set:
-		// Whoever sets a value must not find an older one later, so the key is
-		// deleted, whatever the cas.
+		// A client that sets a value must not read an older one later, so the key is deleted,
+		// whatever the cas.
 		r.Op = attune.Op{Verb: attune.Delete, Key: op.Key}
 		r.binaryWire.status = binTooLarge
 		r.TooLarge, r.Skip = true, int64(valueLen)
 	default:
-		r.refuseBinary(binTooLarge, int64(valueLen))
+		r.rejectBinary(binTooLarge, int64(valueLen))
 		r.TooLarge = true
 	}
 }
 
-// binSeconds reads an exptime, which has no sign here. Clients send -1 all the same
-// for an item that is to expire now, and memcached keeps it for 80 years; what they
-// send as moments after 2038 is one.
+// binSeconds parses an exptime, which is unsigned here. Clients nevertheless send -1 for an item
+// that expires now, which memcached keeps for 80 years. Times after 2038 remain valid.
 func binSeconds(field []byte) int64 {
 	v := int64(endian.BigEndian.Uint32(field))
 	if v >= 1<<32-binPast {
@@ -304,17 +308,16 @@ func binSeconds(field []byte) int64 {
 	return v
 }
 
-// refuseBinary makes r a Reply of status, and skip bytes of its packet to be
-// dropped.
-func (r *Request) refuseBinary(status uint16, skip int64) {
+// rejectBinary makes r a Reply with status, and has skip bytes of its packet skipped.
+func (r *Request) rejectBinary(status uint16, skip int64) {
 	r.Kind = Reply
 	r.Op = attune.Op{}
 	r.Skip = skip
 	r.binaryWire.status = status
 }
 
-// appendBinaryHead is AppendHead for the binary dialect. The value comes last in
-// a packet: there is no tail.
+// appendBinaryHead is AppendHead for the binary dialect. The value is last in a packet, so there
+// is no tail.
 func (r *Request) appendBinaryHead(dst []byte, res *attune.Result, _ int64) (out, value []byte) {
 	c := &binCommands[r.binaryWire.opcode]
 	var key []byte
@@ -359,7 +362,7 @@ func (r *Request) appendBinaryHead(dst []byte, res *attune.Result, _ int64) (out
 		return r.appendBinaryStatus(dst, binNonNumeric), nil
 	case attune.TooLarge:
 		if c.verb == attune.Append || c.verb == attune.Prepend {
-			// The bytes to add were not too large, their sum was.
+			// The new bytes alone are not too large, the sum is.
 			return r.appendBinaryStatus(dst, binNotStored), nil
 		}
 		return r.appendBinaryStatus(dst, binTooLarge), nil
@@ -373,7 +376,7 @@ func (r *Request) appendBinaryHead(dst []byte, res *attune.Result, _ int64) (out
 	}
 }
 
-// appendBinaryDone appends the reply to a write that took effect.
+// appendBinaryDone appends the response to a write that took effect.
 func (r *Request) appendBinaryDone(dst []byte, res *attune.Result) []byte {
 	c := &binCommands[r.binaryWire.opcode]
 	switch {
@@ -390,10 +393,12 @@ func (r *Request) appendBinaryDone(dst []byte, res *attune.Result) []byte {
 	return r.appendBinaryHeader(dst, binOK, 0, 0, 0, 0)
 }
 
-// appendBinaryReply is AppendReply for the binary dialect: refusals, NOOP and
-// QUIT. A refusal is told to quiet opcodes, too.
+// appendBinaryReply is AppendReply for the binary dialect: errors, NOOP and QUIT. Quiet opcodes
+// get errors, too.
 func (r *Request) appendBinaryReply(dst []byte) []byte {
 	switch {
+	case r.Kind == Reply && (r.reply != "" || r.binaryWire.status == binAuthContinue):
+		return r.appendSASL(dst)
 	case r.Kind == Reply:
 		return r.appendBinaryStatus(dst, r.binaryWire.status)
 	case binCommands[r.binaryWire.opcode].quiet:
@@ -426,10 +431,9 @@ func (r *Request) appendBinaryStatEnd(dst []byte) []byte {
 	return r.appendBinaryHeader(dst, binOK, 0, 0, 0, 0)
 }
 
-// appendBinaryText is AppendText for the binary dialect. Of the commands it may
-// answer only STAT exists here, whose reply is figures up to an empty one, or a
-// status. So an error becomes the status for what STAT does not know, and words
-// that say that something was done the empty figure.
+// appendBinaryText is AppendText for the binary dialect. Of its commands only STAT exists here,
+// whose response is statistics up to an empty one, or a status. So an error becomes the status
+// for an unknown statistic, and a success the empty statistic.
 func (r *Request) appendBinaryText(dst []byte, line string) []byte {
 	if line == unknown || strings.HasPrefix(line, "CLIENT_ERROR ") {
 		return r.appendBinaryStatus(dst, binNotFound)
@@ -442,14 +446,13 @@ func (r *Request) appendBinaryError(dst []byte, msg string) []byte {
 	return append(r.appendBinaryHeader(dst, binInternal, 0, 0, len(msg), 0), msg...)
 }
 
-// appendBinaryStatus appends a reply of a status that is not success.
+// appendBinaryStatus appends a response with an error status.
 func (r *Request) appendBinaryStatus(dst []byte, status uint16) []byte {
 	text := binText(status)
 	return append(r.appendBinaryHeader(dst, status, 0, 0, len(text), 0), text...)
 }
 
-// appendBinaryHeader appends the header of a reply whose parts have the lengths
-// given.
+// appendBinaryHeader appends the header of a response whose parts have the given lengths.
 func (r *Request) appendBinaryHeader(dst []byte, status uint16, extras, key, value int, cas uint64) []byte {
 	w := &r.binaryWire
 	dst = append(dst, binResponse, w.opcode, byte(key>>8), byte(key), byte(extras), 0, byte(status>>8), byte(status))

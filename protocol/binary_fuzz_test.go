@@ -11,9 +11,8 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// FuzzBinary sends any bytes, after a first that chooses the dialect, whole and
-// cut at any place. Whatever comes, the parser moves on or closes, understands
-// the same, and answers in whole packets.
+// FuzzBinary sends arbitrary bytes after one that selects the dialect, whole and split at any place.
+// The parser must progress or close, parse the same requests, and respond in whole packets.
 func FuzzBinary(f *testing.F) {
 	for _, file := range []string{"testdata/binary_verbs.txt", "testdata/binary_refusals.txt"} {
 		text, err := os.ReadFile(file)
@@ -36,6 +35,7 @@ func FuzzBinary(f *testing.F) {
 		}
 		data = bytes.Clone(data)
 		data[0] = 0x80
+		protocol.FirstKey(data)
 
 		tell := func(feed func(s *binSession)) (*binSession, []string) {
 			s := newBinSession(newBinStore())
@@ -59,7 +59,7 @@ func FuzzBinary(f *testing.F) {
 					s.feed(data[i : i+1])
 				}
 			})
-			// A packet condemned by its header closes before the rest has come.
+			// A packet with an invalid header closes the connection before the rest arrives.
 			if !slices.Equal(got, want) || !slices.Equal(trickle.requests, whole.requests) || trickle.closed != whole.closed {
 				t.Fatalf("byte by byte: %q %q closed %v\nwhole: %q %q closed %v",
 					trickle.requests, got, trickle.closed, whole.requests, want, whole.closed)
@@ -68,7 +68,7 @@ func FuzzBinary(f *testing.F) {
 		if whole.closed || whole.skip > 0 || len(whole.in) == 0 {
 			return
 		}
-		// What is left is less than a packet.
+		// The rest is less than a packet.
 		var p protocol.Parser
 		p.MaxItem = 1000
 		var r protocol.Request

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// binSession does what a session does, with a store that knows no replica.
+// binSession is a session with a map as its store.
 type binSession struct {
 	p       protocol.Parser
 	r       protocol.Request
@@ -113,7 +113,7 @@ func (s *binSession) reply() {
 	}
 }
 
-// binDescribe tells what the parser understood.
+// binDescribe formats the parsed request.
 func binDescribe(r *protocol.Request) string {
 	var b strings.Builder
 	switch r.Kind {
@@ -167,7 +167,7 @@ func binDescribe(r *protocol.Request) string {
 // binNow is the clock of the tests: 2026-01-01 UTC, in unix milliseconds.
 const binNow = 1767225600_000
 
-// binStore is the least that can execute an Op.
+// binStore is a minimal store that executes Ops.
 type binStore struct {
 	items map[string]attune.Item
 	clock attune.Version

@@ -17,12 +17,12 @@ import (
 
 // binPeer is a server of one connection: this parser or a memcached.
 type binPeer interface {
-	// exchange sends a packet and waits for all it is answered.
+	// exchange sends a packet and waits for the complete response.
 	exchange(packet []byte) (requests []string, replies []byte, closed bool)
 }
 
-// binConn is a connection to memcached. It sends a NOOP after each packet to
-// know when the replies are complete.
+// binConn is a connection to memcached. It sends a NOOP after each packet to detect the end of the
+// responses.
 type binConn struct {
 	t *testing.T
 	c net.Conn
@@ -31,13 +31,13 @@ type binConn struct {
 func (b *binConn) exchange(packet []byte) (requests []string, replies []byte, closed bool) {
 	const mark = 0xfeedbeef
 	b.c.SetDeadline(time.Now().Add(5 * time.Second))
-	// The write fails if memcached has closed already, which the read will show.
+	// The write fails if memcached has closed the connection, which the read detects.
 	b.c.Write(append(packet[:len(packet):len(packet)], binPacket(b.t, "NOOP", mark, nil)...))
 	for {
 		reply := make([]byte, 24)
 		if _, err := io.ReadFull(b.c, reply); err != nil {
 			if errors.Is(err, os.ErrDeadlineExceeded) {
-				b.t.Fatalf("memcached does not answer %x", packet[:min(len(packet), 64)])
+				b.t.Fatalf("memcached does not respond to %x", packet[:min(len(packet), 64)])
 			}
 			return nil, replies, true
 		}
@@ -61,9 +61,9 @@ func binStories(t *testing.T) []string {
 	return files
 }
 
-// binTell tells a story to the peers that dial opens and returns it with what
-// they said. To a live memcached it leaves out what it is known to do otherwise.
-func binTell(t *testing.T, story string, live bool, dial func() binPeer) string {
+// binReplay sends the packets of a story to the peers that dial opens, and returns the story with their
+// responses. For a real memcached it omits those marked as different.
+func binReplay(t *testing.T, story string, live bool, dial func() binPeer) string {
 	t.Helper()
 	var b strings.Builder
 	var peer binPeer
@@ -100,8 +100,8 @@ func binTell(t *testing.T, story string, live bool, dial func() binPeer) string 
 	return b.String()
 }
 
-// binCommon is what a story and memcached's telling of it must share: no
-// requests, no conversations marked as different.
+// binCommon returns the part of a story that must be equal for memcached: without requests, and without
+// conversations marked as different.
 func binCommon(story string) string {
 	var b strings.Builder
 	for i, conversation := range strings.Split("\n"+story, "\n== ") {
@@ -118,7 +118,7 @@ func binCommon(story string) string {
 	return b.String()
 }
 
-// binCompare reports the first line that differs, after the packet it answers.
+// binCompare reports the first line that differs, with the packet before it.
 func binCompare(t *testing.T, want, got string) {
 	t.Helper()
 	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
@@ -140,8 +140,8 @@ func binCompare(t *testing.T, want, got string) {
 	}
 }
 
-// binUniques numbers the cas uniques in the order a connection was shown them,
-// so that those of two servers compare.
+// binUniques numbers the cas values in the order in which a connection received them, so that those of
+// two servers are comparable.
 type binUniques []uint64
 
 func (u *binUniques) name(cas uint64) string {
@@ -162,8 +162,7 @@ var binOpcodes = map[string]byte{
 	"SASL_LIST": 0x20, "SASL_AUTH": 0x21, "SASL_STEP": 0x22, "GATK": 0x23, "GATKQ": 0x24,
 }
 
-// binPacket makes a packet from words as the stories have them: an opcode, by
-// name or number, and fields.
+// binPacket makes a packet from the text of a story: an opcode, by name or number, and fields.
 func binPacket(t testing.TB, text string, opaque uint32, uniques *binUniques) []byte {
 	t.Helper()
 	name, rest, _ := strings.Cut(text, " ")
@@ -253,7 +252,7 @@ func binPacket(t testing.TB, text string, opaque uint32, uniques *binUniques) []
 	return append(p, value...)
 }
 
-// binReplies reads packets into the words of the stories.
+// binReplies formats response packets as in the stories.
 func binReplies(t testing.TB, out []byte, uniques *binUniques) (replies []string) {
 	t.Helper()
 	for len(out) > 0 {

@@ -18,11 +18,10 @@ import (
 
 var rewriteBinary = flag.Bool("rewrite-binary", false, "rewrite testdata/binary_*.txt from what the parser does")
 
-// The stories in testdata/binary_*.txt are conversations, one after another, of
-// one store. "== name" opens a connection. "> OPCODE field=..." sends a packet;
-// "=" is the Request made of it and "<" the reply, both written by
-// -rewrite-binary. cas=#2 is the second unique the connection was shown.
-// "! reason" after the name says that memcached is known to differ.
+// The stories in testdata/binary_*.txt are transcripts of conversations with one store. "== name" opens
+// a connection. "> OPCODE field=..." sends a packet. "=" is the parsed Request and "<" the response,
+// both written by -rewrite-binary. cas=#2 is the second cas that the connection received. "! reason"
+// after the name marks a known difference from memcached.
 func TestBinaryStories(t *testing.T) {
 	for _, file := range binStories(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
@@ -31,7 +30,7 @@ func TestBinaryStories(t *testing.T) {
 				t.Fatal(err)
 			}
 			store := newBinStore()
-			got := binTell(t, string(text), false, func() binPeer { return newBinSession(store) })
+			got := binReplay(t, string(text), false, func() binPeer { return newBinSession(store) })
 			if *rewriteBinary {
 				if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 					t.Fatal(err)
@@ -43,7 +42,7 @@ func TestBinaryStories(t *testing.T) {
 	}
 }
 
-// TestBinaryStoriesSplit cuts every packet between any two of its bytes.
+// TestBinaryStoriesSplit splits every packet between any two of its bytes.
 func TestBinaryStoriesSplit(t *testing.T) {
 	for _, file := range binStories(t) {
 		text, err := os.ReadFile(file)
@@ -51,7 +50,7 @@ func TestBinaryStoriesSplit(t *testing.T) {
 			t.Fatal(err)
 		}
 		store := newBinStore()
-		got := binTell(t, string(text), false, func() binPeer {
+		got := binReplay(t, string(text), false, func() binPeer {
 			s := newBinSession(store)
 			s.trickle = true
 			return s
@@ -60,8 +59,7 @@ func TestBinaryStoriesSplit(t *testing.T) {
 	}
 }
 
-// TestBinaryStoriesAgainstMemcached tells the stories to a real memcached and
-// expects the same replies.
+// TestBinaryStoriesAgainstMemcached sends the stories to a real memcached and expects the same responses.
 func TestBinaryStoriesAgainstMemcached(t *testing.T) {
 	for _, file := range binStories(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
@@ -70,7 +68,7 @@ func TestBinaryStoriesAgainstMemcached(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := binTell(t, string(text), true, func() binPeer {
+			got := binReplay(t, string(text), true, func() binPeer {
 				return &binConn{t: t, c: m.Dial()}
 			})
 			binCompare(t, binCommon(string(text)), binCommon(got))
@@ -78,7 +76,7 @@ func TestBinaryStoriesAgainstMemcached(t *testing.T) {
 	}
 }
 
-// TestBinaryMemcapable lets libmemcached's conformance test judge.
+// TestBinaryMemcapable runs libmemcached's conformance test.
 func TestBinaryMemcapable(t *testing.T) {
 	path := ""
 	for _, name := range []string{"memcapable", "memccapable"} {
@@ -147,7 +145,7 @@ func TestBinaryFailure(t *testing.T) {
 		{"SETQ key=a", attune.Result{Status: attune.OutOfMemory}, `SETQ status=0x82 "Out of memory"`},
 		{"SETQ key=a", attune.Result{Status: attune.TooLarge}, `SETQ status=0x03 "Too large."`},
 		{"APPENDQ key=a", attune.Result{Status: attune.TooLarge}, `APPENDQ status=0x05 "Not stored."`},
-		// The value that is too large is told, unless removing the old one failed.
+		// The response is that the value is too large, unless removing the old one failed.
 		{"SET key=a value=x*11", attune.Result{Status: attune.Deleted}, `SET status=0x03 "Too large."`},
 		{"SETQ key=a value=x*11", attune.Result{Status: attune.NotFound}, `SETQ status=0x03 "Too large."`},
 		{"SET key=a value=x*11", attune.Result{Status: attune.Failed, Err: errors.New("no quorum")}, `SET status=0x84 "no quorum"`},
@@ -176,8 +174,8 @@ func TestBinaryNoFlush(t *testing.T) {
 	}
 }
 
-// TestBinaryRefusesEarly: what the header condemns is not waited for.
-func TestBinaryRefusesEarly(t *testing.T) {
+// TestBinaryRejectsEarly: an invalid header is rejected before the body arrives.
+func TestBinaryRejectsEarly(t *testing.T) {
 	for _, packet := range []string{
 		"GET keylen=251 bodylen=251",
 		"GET keylen=20 bodylen=2",

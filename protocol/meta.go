@@ -10,48 +10,46 @@ import (
 )
 
 const (
-	// maxMetaWords bounds a meta command, its own words included.
+	// maxMetaWords bounds a meta command, command and key included.
 	maxMetaWords = 20
 	// maxOpaque bounds an O token, the O included.
 	maxOpaque = 32
 )
 
-// metaFlags is what the flags of a meta command say, before the command makes
-// an Op of it: the same letter means different things to different commands,
-// and one that means nothing to a command is ignored.
+// metaFlags are the parsed flags of a meta command. The command then makes an Op of them: the
+// same letter has different meanings, and a flag without meaning for a command is ignored.
 type metaFlags struct {
 	seen               [2]uint64 // a bit per letter
 	mode               byte      // M
 	ttl, vivify, renew int64     // T, N, R
-	created            int64     // the later of T and N: both set a new item's time
+	created            int64     // the later one of T and N: both set the time of a new item
 	client             uint32    // F
 	compare, cas       uint64    // C, E
 	delta, initial     uint64    // D, J
 	longOpaque         bool      // O
-	key                []byte    // as the item has it: decoded with b
+	key                []byte    // as stored: decoded with b
 }
 
 func (f *metaFlags) has(c byte) bool { return f.seen[c>>6]&(1<<(c&63)) != 0 }
 
-// parse reads all flags. It tells the last of several complaints, as memcached
-// does (a bad F only if there is no other), but stops at a letter that is
-// unknown or comes twice.
-func (f *metaFlags) parse(flags []byte, r *Request) (complaint string) {
+// parse parses all flags. Of several errors it returns the last, as memcached does (a bad F
+// only if there is no other), but it stops at an unknown or repeated letter.
+func (f *metaFlags) parse(flags []byte, r *Request) (errText string) {
 	for {
-		w, rest := cut(flags)
+		w, rest := cutWord(flags)
 		if len(w) == 0 {
-			return complaint
+			return errText
 		}
 		flags = rest
 		c, token := w[0], w[1:]
-		if c >= 128 || f.has(c) { // the former is for survey to refuse
+		if c >= 128 || f.has(c) { // the former is rejected by countFlags
 			return duplicateFlag
 		}
 		f.seen[c>>6] |= 1 << (c & 63)
 		valid, wrong := true, badToken
 		switch c {
 		case 'c', 'f', 'h', 'k', 'l', 'q', 's', 't', 'u', 'v', 'x', 'I':
-		case 'P', 'L': // for routers in between
+		case 'P', 'L': // for proxies
 		case 'b':
 			r.base64 = true
 			f.key = r.decode(f.key)
@@ -69,7 +67,7 @@ func (f *metaFlags) parse(flags []byte, r *Request) (complaint string) {
 		case 'F':
 			var v uint64
 			v, valid = number(token, math.MaxUint32)
-			f.client, wrong = uint32(v), cmp.Or(complaint, badFormat)
+			f.client, wrong = uint32(v), cmp.Or(errText, badFormat)
 		case 'C':
 			f.compare, valid = number(token, math.MaxUint64)
 		case 'E':
@@ -81,7 +79,7 @@ func (f *metaFlags) parse(flags []byte, r *Request) (complaint string) {
 			f.initial, valid = number(token, math.MaxUint64)
 			wrong = badInitial
 		case 'M':
-			// Only the first letter counts; a bare M is no mode either.
+			// Only the first letter counts. An M without letter is an invalid mode.
 			if f.mode = ' '; len(token) > 0 {
 				f.mode = token[0]
 			}
@@ -89,7 +87,7 @@ func (f *metaFlags) parse(flags []byte, r *Request) (complaint string) {
 			return badFlag
 		}
 		if !valid {
-			complaint = wrong
+			errText = wrong
 		}
 	}
 }
@@ -98,78 +96,78 @@ func (f *metaFlags) parse(flags []byte, r *Request) (complaint string) {
 // command's word.
 func (p *Parser) meta(verb byte, args []byte, r *Request) {
 	r.dialect, r.verb = meta, verb
-	key, rest := cut(args)
+	key, rest := cutWord(args)
 	body, valid := 0, len(key) > 0
 	own := 2 // words before the flags
 	if verb == 's' && valid {
 		var size []byte
-		size, rest = cut(rest)
+		size, rest = cutWord(rest)
 		body, valid = length(size)
 		own = 3
 	}
 	if !valid {
-		r.answer(badFormat)
+		r.setReply(badFormat)
 		return
 	}
 	r.flags = rest
 	if verb == 's' {
-		// Dropped unless the command turns out to be sound.
+		// Skipped unless the command is valid.
 		r.Skip = int64(body) + int64(len(crlf))
 	}
 
 	f := metaFlags{key: key}
-	complaint := ""
-	flags, plain := survey(rest)
+	errText := ""
+	flags, plain := countFlags(rest)
 	switch {
 	case len(key) > MaxKey:
-		complaint = badFormat
+		errText = badFormat
 	case own+flags > maxMetaWords:
-		complaint = tooManyFlags
+		errText = tooManyFlags
 	default:
-		complaint = f.parse(rest, r)
+		errText = f.parse(rest, r)
 	}
 	switch {
 	case !plain:
-		complaint = badFormat
-	case complaint != "" && verb == 'a':
-		complaint = badFlagOrTwice // one for all, in this command
+		errText = badFormat
+	case errText != "" && verb == 'a':
+		errText = badFlagOrTwice // this command has one text for all errors
 	}
 	r.quiet = f.has('q')
 	op := &r.Op
 	op.Key.Text = f.key
-	if complaint == "" {
+	if errText == "" {
 		switch verb {
 		case 'g':
 			f.get(op)
 		case 's':
-			complaint = f.set(op)
+			errText = f.set(op)
 		case 'd':
 			f.delete(op)
 		case 'a':
-			complaint = f.arithmetic(op)
+			errText = f.arithmetic(op)
 		case 'e':
 			op.Mode = attune.NoBump
 		}
 	}
-	if complaint == "" && verb == 's' && body > p.MaxItem {
-		r.answerTooLarge(f.key, true)
+	if errText == "" && verb == 's' && body > p.MaxItem {
+		r.rejectTooLarge(f.key, true)
 		return
 	}
-	if complaint == "" && f.longOpaque {
-		complaint = badOpaque
+	if errText == "" && f.longOpaque {
+		errText = badOpaque
 	}
 	switch {
-	case complaint != "":
-		r.answer(complaint)
+	case errText != "":
+		r.setReply(errText)
 	case verb == 's':
 		r.Body, r.Trailer, r.Skip = body, len(crlf), 0
 	}
 }
 
-// survey counts the flags of a meta command and reports whether all begin with
-// what is, by a loose measure, a letter or a digit. Any other makes the command
-// malformed, whatever else is wrong with it.
-func survey(flags []byte) (n int, plain bool) {
+// countFlags returns the number of flags, and whether all of them begin with a letter or digit,
+// by a loose definition. Any other character makes the command malformed, whatever other errors
+// it has.
+func countFlags(flags []byte) (n int, plain bool) {
 	plain = true
 	before := byte(' ')
 	for _, c := range flags {
@@ -182,8 +180,7 @@ func survey(flags []byte) (n int, plain bool) {
 	return n, plain
 }
 
-// decode returns the bytes of a key sent in base64, in r's own memory; none if
-// it is no base64.
+// decode returns the decoded bytes of a base64 key, in r's own memory; none if it is invalid.
 func (r *Request) decode(key []byte) []byte {
 	var err error
 	r.decoded, err = base64.StdEncoding.AppendDecode(r.decoded[:0], key)
@@ -193,8 +190,8 @@ func (r *Request) decode(key []byte) []byte {
 	return r.decoded
 }
 
-// get makes op of mg. Any mg takes part in the lease: one without N and R wins
-// a stale item too.
+// get converts mg into op. Every mg takes part in the lease: without N and R, too, it can win a
+// stale item.
 func (f *metaFlags) get(op *attune.Op) {
 	op.Mode = attune.Lease
 	if f.has('v') {
@@ -216,8 +213,8 @@ func (f *metaFlags) get(op *attune.Op) {
 	f.choose(op)
 }
 
-// set makes op of ms.
-func (f *metaFlags) set(op *attune.Op) (complaint string) {
+// set converts ms into op.
+func (f *metaFlags) set(op *attune.Op) (errText string) {
 	switch f.mode {
 	case 0, 'S':
 		op.Verb = attune.Set
@@ -239,7 +236,7 @@ func (f *metaFlags) set(op *attune.Op) (complaint string) {
 		f.create(op, f.vivify)
 		f.expect(op)
 	case attune.Set, attune.Replace:
-		// With a unique to compare, replace is set: both need an item.
+		// With a cas to compare, replace and set are equal: both need an item.
 		if f.has('C') {
 			op.Verb = attune.Set
 			op.Mode |= attune.IfCAS
@@ -253,7 +250,7 @@ func (f *metaFlags) set(op *attune.Op) (complaint string) {
 	return ""
 }
 
-// delete makes op of md.
+// delete converts md into op.
 func (f *metaFlags) delete(op *attune.Op) {
 	op.Verb = attune.Delete
 	if f.has('C') {
@@ -271,8 +268,8 @@ func (f *metaFlags) delete(op *attune.Op) {
 	f.choose(op)
 }
 
-// arithmetic makes op of ma.
-func (f *metaFlags) arithmetic(op *attune.Op) (complaint string) {
+// arithmetic converts ma into op.
+func (f *metaFlags) arithmetic(op *attune.Op) (errText string) {
 	switch f.mode {
 	case 0, 'I', '+':
 		op.Verb = attune.Incr
@@ -292,8 +289,7 @@ func (f *metaFlags) arithmetic(op *attune.Op) (complaint string) {
 	return ""
 }
 
-// expect makes op compare the unique. A unique of 0 compares nothing here, as
-// in memcached.
+// expect makes op compare the cas. As in memcached, 0 means no comparison.
 func (f *metaFlags) expect(op *attune.Op) {
 	if f.compare != 0 {
 		op.Mode |= attune.IfCAS
@@ -322,10 +318,10 @@ func (f *metaFlags) choose(op *attune.Op) {
 	}
 }
 
-// appendMeta appends the reply to a meta command.
+// appendMeta appends the response to a meta command.
 func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, value []byte) {
 	status := ""
-	done := false // the command did what it was sent for
+	done := false // the command succeeded
 	switch r.outcome(res) {
 	case attune.Hit, attune.Stored, attune.Deleted, attune.Touched, attune.Counted:
 		status, done = "HD", true
@@ -343,7 +339,7 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 	if r.verb == 'e' {
 		return r.appendDebug(dst, res, done, now), nil
 	}
-	// q hides the nominal answer: a miss of mg, the success of the others.
+	// q suppresses the normal response: a miss of mg, the success of the others.
 	if r.quiet && (res.Status == attune.Miss || done && r.verb != 'g') {
 		return dst, nil
 	}
@@ -367,14 +363,14 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 	dst = r.appendFlags(dst, res, done, now)
 	dst = append(dst, crlf...)
 	if digits != nil {
-		// The number is this function's own memory: it goes out with the head.
+		// The number is in local memory, so it is sent with the head.
 		dst = append(dst, digits...)
 		dst = append(dst, crlf...)
 	}
 	return dst, value
 }
 
-// matches reports whether mg's C holds, so that the client has the value.
+// matches reports whether mg's C holds, that is, the client has the value.
 func (r *Request) matches(res *attune.Result) bool {
 	return r.Op.Mode.Has(attune.IfMatch) && res.Item.CAS == r.Op.Compare
 }
@@ -383,7 +379,7 @@ func (r *Request) matches(res *attune.Result) bool {
 func (r *Request) wants(c byte) bool {
 	for rest := r.flags; ; {
 		var w []byte
-		if w, rest = cut(rest); len(w) == 0 {
+		if w, rest = cutWord(rest); len(w) == 0 {
 			return false
 		}
 		if w[0] == c {
@@ -392,15 +388,15 @@ func (r *Request) wants(c byte) bool {
 	}
 }
 
-// appendFlags appends the flags that are answered, in the order they were sent
-// in, and then those the server adds.
+// appendFlags appends the flags that have a response, in the order of the request, and then
+// those that the server adds.
 func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int64) []byte {
 	it := &res.Item
-	// t tells the time at its place among the flags: T and N set it at theirs.
+	// t returns the time as of its position among the flags: T and N change it at theirs.
 	expires := res.Before
 	for rest := r.flags; ; {
 		var w []byte
-		if w, rest = cut(rest); len(w) == 0 {
+		if w, rest = cutWord(rest); len(w) == 0 {
 			break
 		}
 		c := w[0]
@@ -426,7 +422,7 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 		}
 		v := uint64(0)
 		switch {
-		case r.verb == 's' && !done: // ms tells of a failure what it can
+		case r.verb == 's' && !done: // ms returns what is known after a failure
 			if c == 's' {
 				v = uint64(len(r.Op.Value))
 			} else if c != 'c' {
@@ -473,7 +469,7 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 	return dst
 }
 
-// appendDebug appends the reply to me. The slab class is always 1, and the size
+// appendDebug appends the response to me. The slab class is always 1, and the size
 // is that of key and value.
 func (r *Request) appendDebug(dst []byte, res *attune.Result, hit bool, now int64) []byte {
 	if !hit {
@@ -499,7 +495,7 @@ func (r *Request) appendDebug(dst []byte, res *attune.Result, hit bool, now int6
 	return append(dst, crlf...)
 }
 
-// appendKey appends the key the way it was sent.
+// appendKey appends the key as it was sent.
 func (r *Request) appendKey(dst []byte) []byte {
 	if r.base64 {
 		return base64.StdEncoding.AppendEncode(dst, r.Op.Key.Text)
@@ -507,8 +503,8 @@ func (r *Request) appendKey(dst []byte) []byte {
 	return append(dst, r.Op.Key.Text...)
 }
 
-// appendTTL appends the seconds an item has left, rounded up so that a TTL just
-// set reads back the same; -1 if it does not expire.
+// appendTTL appends the remaining seconds of an item, rounded up so that a new TTL reads back
+// unchanged; -1 if it does not expire.
 func appendTTL(dst []byte, expires, now int64) []byte {
 	if expires == 0 {
 		return append(dst, "-1"...)
@@ -516,5 +512,5 @@ func appendTTL(dst []byte, expires, now int64) []byte {
 	return strconv.AppendInt(dst, max(expires-now+999, 0)/1000, 10)
 }
 
-// idle is the seconds since an item was last used.
+// idle returns the seconds since an item was last used.
 func idle(it *attune.Item, now int64) uint64 { return uint64(max(now/1000-it.Accessed, 0)) }

@@ -2,59 +2,67 @@ package protocol
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/attunekv/attune"
 )
 
-// Kind says what a Request wants of the session.
+// Kind is what the session must do with a Request.
 type Kind uint8
 
 const (
-	// Op: execute Request.Op and reply with its result.
+	// Op: execute Request.Op and respond with its result.
 	Op Kind = iota
-	// End closes a text read of several keys: reply its terminator. The keys
-	// came before it, a Request each, so a line of any length needs no memory.
+	// End ends a text read of several keys: respond with the terminator. Each key was a
+	// Request of its own, so a line of any length needs no memory.
 	End
-	// Reply: nothing to execute; the parser knows the answer (an error, OK). It
-	// may be empty: an error after noreply, or bytes that were only dropped.
+	// Reply: there is nothing to execute, as the parser knows the response (an error, OK). It may
+	// be empty: for an error after noreply, or if bytes were only skipped.
 	Reply
-	// Noop: mn and binary NOOP; reply after everything before it.
+	// Noop: mn and binary NOOP; respond after all earlier requests.
 	Noop
-	// Version, Stats, Shutdown and Dump (lru_crawler metadump and mgdump, stats
-	// cachedump) are answered by the controller. Args holds the words after the
-	// command: for Stats none, "settings", "detail on"...; for Shutdown none or
-	// "graceful"; for Dump "metadump all", "mgdump 1,2", "cachedump 1 100".
+	// Version, Stats, Shutdown and Dump (lru_crawler metadump and mgdump, stats cachedump) are
+	// executed by the controller. Args has the words after the command: for Stats none,
+	// "settings", "detail on"...; for Shutdown none or "graceful"; for Dump "metadump all",
+	// "mgdump 1,2", "cachedump 1 100".
 	Version
 	Stats
 	Shutdown
 	Dump
-	// Config is `config get cluster`: reply with where clients find servers.
+	// Config is `config get cluster`: respond with the list of servers.
 	Config
-	// Quit: close once everything before it is answered and written.
+	// Quit: close once the responses to all earlier requests are written.
 	Quit
+	// Login: after SetBody, Request.User and Request.Password are the credentials of the client;
+	// respond with AppendLogin. Parse the next request only after that.
+	Login
+	// RefreshCerts: read the TLS files again, and reply with AppendText.
+	RefreshCerts
 )
 
 const (
 	// MaxKey is the longest key, in bytes.
 	MaxKey = 250
-	// MaxLine is the longest command line, in bytes, its terminator included,
-	// and more than any binary header with extras and key. With that many bytes
-	// in hand [Parser.Next] always moves on. Reads of several keys may be longer.
+	// MaxLine is the longest command line, in bytes, terminator included, and more than any
+	// binary header with extras and key. With that many bytes [Parser.Next] always progresses.
+	// Reads of several keys may be longer.
 	MaxLine = 16 << 10
-	// maxOpenLine is how much of a line may be in hand without its end: see
+	// maxOpenLine is the longest beginning of a line that may wait for its end: see
 	// [Parser.Endless].
 	maxOpenLine = 2 << 10
 )
 
-// ErrClose is returned by Next when the stream can no longer be understood, or
-// must not be answered: the session writes what it owes and closes. The Request
-// is then a Reply to write first, or a Quit.
+// ErrClose is returned by Next if the stream cannot be parsed any further, or must not get a
+// response. The session writes all pending responses and closes. The Request is then a Reply to
+// write first, or a Quit.
 var ErrClose = errors.New("connection closed by protocol")
 
-// Request is one command of a connection, or one key of a multi-key read. The
-// session owns it and reuses it; its slices point into the buffer given to
-// [Parser.Next], or into the Request, and live as long as that. The reply is
-// made from them too, so that is until the reply is appended.
+// ErrTLS is an ErrClose: the client uses TLS.
+var ErrTLS = fmt.Errorf("%w: the client speaks TLS", ErrClose)
+
+// Request is one command of a connection, or one key of a multi-key read. The session owns and
+// reuses it. Its slices point into the buffer passed to [Parser.Next], or into the Request. They
+// must stay valid until the response is appended, which uses them too.
 type Request struct {
 	Kind Kind
 	Op   attune.Op // with Kind Op
@@ -64,31 +72,35 @@ type Request struct {
 	// if there is none. The block is Body+Trailer bytes on the wire.
 	Body    int
 	Trailer int // 2 for text (CR LF), 0 for binary
-	// Skip is how many bytes to read and drop before the next request: the
-	// block of a command that was refused.
+	// Skip is the number of bytes to skip before the next request: the data block of a rejected
+	// command.
 	Skip int64
-	// First is set on the first key of a text read, so that the session can
-	// remember where the command's replies begin; Undo, on a Reply, asks it to
-	// take back those of this command that were not sent yet.
+	// First is set on the first key of a text read, so that the session can remember where the
+	// responses to the command begin. Undo, on a Reply, means that the session must remove those
+	// that were not sent yet.
 	First, Undo bool
-	// TooLarge marks a command refused for the size of its value. Where
-	// memcached then removes the value the key had, so that no client takes it
-	// for the one it failed to store, Op is that Delete: its reply is the refusal
-	// whatever its result. Elsewhere the Request is a Reply.
+	// Moot is set when a key of a text read is rejected: the error replaces all responses to the
+	// command, later ones included.
+	Moot bool
+	// User and Password are the credentials of a Kind Login. If User is nil, the login fails.
+	User, Password []byte
+	// TooLarge marks a command whose value is too large. In some cases memcached then removes the
+	// existing value, so that no client takes it for the one that it failed to store. Then Op is
+	// that Delete, and the response is the error whatever the result. In the others the Request
+	// is a Reply.
 	TooLarge bool
 
-	// What the reply looks like; see AppendHead.
+	// The format of the response: see AppendHead.
 	wire
 }
 
-// Parser turns one connection's bytes into Requests and Results back into
-// bytes. The first byte of the connection chooses binary (0x80) or text. It
-// does no I/O, starts no goroutine, and allocates nothing for get, set and
-// their meta and binary relatives.
+// Parser turns the bytes of one connection into Requests, and Results back into bytes. The first
+// byte of the connection selects binary (0x80) or text. The parser does no I/O, starts no
+// goroutine, and does not allocate for get, set and their meta and binary equivalents.
 type Parser struct {
 	// MaxItem is the largest value accepted, in bytes.
 	MaxItem int
-	// NoFlush refuses flush_all.
+	// NoFlush rejects flush_all.
 	NoFlush bool
 
 	state

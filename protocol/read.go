@@ -2,17 +2,17 @@ package protocol
 
 import "github.com/attunekv/attune"
 
-// reading is a text read whose keys are being handed out: get, gets, gat or
-// gats. Its line may be longer than any buffer.
+// reading is the state of a text read: get, gets, gat or gats. Each key becomes a Request, and the
+// line may be longer than any buffer.
 type reading struct {
 	withCAS bool  // gets, gats
 	retime  bool  // gat, gats
 	exptime int64 // with retime
-	begun   bool  // a key was handed out
+	begun   bool  // a key was returned
 }
 
-// readCommand recognises a read by its first bytes, the blank included, and
-// returns where its arguments begin: 0 if it is none.
+// readCommand recognizes a read by its first bytes, the blank included, and returns the position of
+// its arguments, or 0 if it is another command.
 func readCommand(buf []byte) (read reading, args int) {
 	if len(buf) < 4 || buf[0] != 'g' {
 		return reading{}, 0
@@ -32,25 +32,24 @@ func readCommand(buf []byte) (read reading, args int) {
 	return reading{}, 0
 }
 
-// found is what scan came upon.
-type found uint8
+// scanResult is a result of scan.
+type scanResult uint8
 
 const (
-	partial found = iota // the buffer ended
+	partial scanResult = iota // the buffer ended
 	lineEnd
 	word
-	longWord // longer than asked for
+	longWord // longer than max
 )
 
-// scan finds the next word of a line whose end may not have come yet, in
-// buf[at:], and says buf[start:stop] is it. With partial and lineEnd, start is
-// where the blanks end.
-func scan(buf []byte, at, max int) (start, stop int, f found) {
+// scan finds the next word of a possibly incomplete line in buf[at:]. The word is buf[start:stop].
+// With partial and lineEnd, start is the end of the blanks.
+func scan(buf []byte, at, max int) (start, stop int, f scanResult) {
 	for at < len(buf) && buf[at] == ' ' {
 		at++
 	}
 	start = at
-	// One byte more than max: it may be the CR of the line's end.
+	// One byte more than max: it may be the CR of the line end.
 	for ; at < len(buf) && at-start <= max+1; at++ {
 		switch buf[at] {
 		case ' ':
@@ -76,10 +75,10 @@ func scan(buf []byte, at, max int) (start, stop int, f found) {
 	return start, at, partial
 }
 
-// firstKey parses the beginning of a read up to and with its first key, so
-// that what is wrong with the command itself is told before anything else.
+// firstKey parses a read up to and including its first key, so that errors of the command itself
+// are found before any key is returned.
 func (p *Parser) firstKey(buf []byte, at int, read reading, r *Request) (n int, err error) {
-	head := buf[:min(len(buf), MaxLine)] // all of it must be here
+	head := buf[:min(len(buf), MaxLine)] // the command must fit into that
 	if read.retime {
 		start, stop, f := scan(head, at, MaxLine)
 		if f != word {
@@ -90,8 +89,8 @@ func (p *Parser) firstKey(buf []byte, at int, read reading, r *Request) (n int, 
 		}
 		valid := false
 		if read.exptime, valid = seconds(buf[start:stop]); !valid {
-			r.answer(badExptime)
-			return p.waste(buf, stop), nil
+			r.setReply(badExptime)
+			return p.skipLine(buf, stop), nil
 		}
 		at = stop
 	} else if _, stop, f := scan(head, at, MaxKey); f == partial || f == lineEnd {
@@ -101,23 +100,22 @@ func (p *Parser) firstKey(buf []byte, at int, read reading, r *Request) (n int, 
 	return p.nextKey(buf, at, r)
 }
 
-// noKey answers a read whose first key is not there: not yet, or not at all.
-func (p *Parser) noKey(buf []byte, at int, f found, r *Request) (n int, err error) {
+// noKey handles a read whose first key is missing, or has not arrived yet.
+func (p *Parser) noKey(buf []byte, at int, f scanResult, r *Request) (n int, err error) {
 	if f != lineEnd {
-		return wait(buf)
+		return needMore(buf)
 	}
-	r.answer(badFormat)
-	return p.waste(buf, at), nil
+	r.setReply(badFormat)
+	return p.skipLine(buf, at), nil
 }
 
-// nextKey hands out the next key of a read, as soon as it is known to be whole,
-// and then the end of the line. The byte after a key is left for the next call,
-// which must have something to consume.
+// nextKey returns the next key of a read once it is complete, and then the end of the line. The
+// byte after a key is left for the next call, which must have something to consume.
 func (p *Parser) nextKey(buf []byte, at int, r *Request) (n int, err error) {
 	start, stop, f := scan(buf, at, MaxKey)
 	switch f {
 	case partial:
-		// Blanks alone may fill any buffer: drop them.
+		// Blanks could fill any buffer: skip them.
 		if start-at >= MaxKey {
 			p.place = atKeys
 			r.Kind = Reply
@@ -126,13 +124,12 @@ func (p *Parser) nextKey(buf []byte, at int, r *Request) (n int, err error) {
 		return 0, nil
 	case lineEnd:
 		r.Kind, r.reply = End, end
-		return p.waste(buf, start), nil
+		return p.skipLine(buf, start), nil
 	case longWord:
-		// One error in place of all replies to this command; those to earlier
-		// commands stand.
-		r.answer(badFormat)
+		// One error replaces all responses to this command, but not those to earlier commands.
+		r.setReply(badFormat)
 		r.Undo = p.read.begun
-		return p.waste(buf, stop), nil
+		return p.skipLine(buf, stop), nil
 	}
 	op := &r.Op
 	op.Mode = attune.WantValue

@@ -13,34 +13,35 @@ func (p *Parser) nextText(buf []byte, r *Request) (n int, err error) {
 	switch p.place {
 	case atKeys:
 		return p.nextKey(buf, 0, r)
-	case atWaste:
+	case atSkip:
 		r.Kind = Reply
-		return p.waste(buf, 0), nil
+		return p.skipLine(buf, 0), nil
+	case atLogin:
+		return p.nextLogin(buf, r)
 	}
 	if read, at := readCommand(buf); at > 0 {
 		return p.firstKey(buf, at, read, r)
 	}
-	// A line is judged by where its end is, not by how much of it has come, so
-	// that the same bytes mean the same whatever packets they come in.
+	// A line is accepted or rejected by the position of its end, not by how much of it has
+	// arrived, so that the result does not depend on packets.
 	i := bytes.IndexByte(buf[:min(len(buf), MaxLine)], '\n')
 	if i < 0 {
-		return wait(buf)
+		return needMore(buf)
 	}
 	return i + 1, p.line(trimCR(buf[:i]), i+1, r)
 }
 
-// wait asks for more bytes, unless a line is too long already.
-func wait(buf []byte) (n int, err error) {
+// needMore requests more bytes, unless the line is too long already.
+func needMore(buf []byte) (n int, err error) {
 	if len(buf) >= MaxLine {
 		return 0, ErrClose
 	}
 	return 0, nil
 }
 
-// Endless reports whether buf, all that a client has sent and Next has not consumed,
-// is to be taken for no command: more than 2 KiB of a line without its end, and no
-// read. memcached closes the connection then, but answers lines as long as its buffer
-// that arrive whole.
+// Endless reports whether buf, all bytes that a client has sent and Next has not consumed,
+// cannot be a command: more than 2 KiB of a line without its end, and no read. memcached
+// then closes the connection, but accepts lines as long as its buffer that arrive at once.
 func (p *Parser) Endless(buf []byte) bool {
 	if len(buf) <= maxOpenLine || p.binary || p.place != atLine || bytes.IndexByte(buf, '\n') >= 0 {
 		return false
@@ -49,7 +50,7 @@ func (p *Parser) Endless(buf []byte) bool {
 	return read == 0
 }
 
-// trimCR drops the CR of a line ended by CR LF.
+// trimCR removes the CR of a line that ends with CR LF.
 func trimCR(line []byte) []byte {
 	if n := len(line); n > 0 && line[n-1] == '\r' {
 		return line[:n-1]
@@ -57,17 +58,17 @@ func trimCR(line []byte) []byte {
 	return line
 }
 
-// waste drops what is left of a line from buf[at:] and returns how far it got.
-func (p *Parser) waste(buf []byte, at int) (n int) {
+// skipLine skips the rest of a line from buf[at:] and returns the new position.
+func (p *Parser) skipLine(buf []byte, at int) (n int) {
 	if i := bytes.IndexByte(buf[at:], '\n'); i >= 0 {
 		p.place = atLine
 		return at + i + 1
 	}
-	p.place = atWaste
+	p.place = atSkip
 	return len(buf)
 }
 
-// line parses a whole line, which took size bytes on the wire.
+// line parses a complete line, which has size bytes on the wire.
 func (p *Parser) line(line []byte, size int, r *Request) error {
 	// A leading blank makes the command word empty, hence unknown.
 	command, args := line, []byte(nil)
@@ -92,7 +93,7 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "cas":
 		p.store(args, attune.Set, true, r)
 	case "delete":
-		// Old clients send a time too, which is ignored.
+		// Old clients also send a time, which is ignored.
 		p.keyed(args, attune.Delete, 1, r)
 	case "incr":
 		p.keyed(args, attune.Incr, 2, r)
@@ -101,8 +102,8 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "touch":
 		p.keyed(args, attune.Touch, 2, r)
 	case "get", "gets", "gat", "gats":
-		// With a blank after it the command was taken for a read: no keys.
-		r.answer(badFormat)
+		// Followed by a blank it would have been parsed as a read: there are no keys.
+		r.setReply(badFormat)
 	case "flush_all":
 		p.flush(args, r)
 	case "version":
@@ -110,18 +111,20 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "stats":
 		stats(args, r)
 	case "verbosity":
-		// Accepted for clients that set it; how much is logged is not theirs.
+		// Accepted for compatibility. It does not change the log level.
 		r.quiet = asksNoReply(args)
-		w, _ := cut(args)
+		w, _ := cutWord(args)
 		if _, valid := number(w, math.MaxUint32); !valid {
-			r.answer(badFormat)
+			r.setReply(badFormat)
 		} else {
-			r.answer(ok)
+			r.setReply(ok)
 		}
 	case "quit":
 		r.Kind = Quit
 	case "shutdown":
-		r.Kind, r.Args, r.quiet = Shutdown, words(args), asksNoReply(args)
+		r.Kind, r.Args, r.quiet = Shutdown, splitWords(args), asksNoReply(args)
+	case "refresh_certs":
+		r.Kind = RefreshCerts
 	case "lru_crawler":
 		crawl(args, r)
 	case "config":
@@ -135,31 +138,31 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	return nil
 }
 
-// unknownCommand answers what memcached does not have, or what has no meaning
-// here: there are no slabs and no LRU to tune (slabs, lru, cache_memlimit), and
-// no log to watch over this connection.
+// unknownCommand handles commands that memcached does not have, and those without a meaning
+// in attune: there are no slabs and no LRU to tune (slabs, lru, cache_memlimit), and no log to
+// watch over this connection.
 func unknownCommand(line, args []byte, size int, r *Request) error {
 	if size < 4 {
-		r.answer(badFormat)
+		r.setReply(badFormat)
 		return nil
 	}
-	// A browser, or a page that makes one send memcache commands in a form: the
-	// rest of what it sends must not be read.
-	if w := last(args); len(w) >= 5 && string(w[:5]) == "HTTP/" {
+	// A browser, possibly made to send memcache commands in a form: the rest of its request
+	// must not be parsed.
+	if w := lastWord(args); len(w) >= 5 && string(w[:5]) == "HTTP/" {
 		return ErrClose
 	}
 	r.quiet = asksNoReply(line)
-	r.answer(unknown)
+	r.setReply(unknown)
 	return nil
 }
 
-// asksNoReply reports whether a command asks for silence: its last word says so.
-func asksNoReply(args []byte) bool { return string(last(args)) == noreply }
+// asksNoReply reports whether the last word of a command is noreply.
+func asksNoReply(args []byte) bool { return string(lastWord(args)) == noreply }
 
-// words splits the arguments of a rare command.
-func words(args []byte) (list [][]byte) {
+// splitWords splits the arguments of a rare command.
+func splitWords(args []byte) (list [][]byte) {
 	for {
-		w, rest := cut(args)
+		w, rest := cutWord(args)
 		if len(w) == 0 {
 			return list
 		}
@@ -167,9 +170,9 @@ func words(args []byte) (list [][]byte) {
 	}
 }
 
-// length parses the size of a data block. One that cannot be parsed leaves no
-// way to know what follows the line: memcached reads it as commands, so clients
-// see an error for each.
+// length parses the size of a data block. If it is invalid, the end of the block is unknown.
+// Like memcached, the parser then parses the block as commands, so clients get an error for
+// each.
 func length(w []byte) (n int, valid bool) {
 	v, valid := number(w, math.MaxInt32-2)
 	return int(v), valid
@@ -177,13 +180,13 @@ func length(w []byte) (n int, valid bool) {
 
 // store parses <key> <flags> <exptime> <bytes> [<cas unique>] [noreply].
 func (p *Parser) store(args []byte, verb attune.Verb, compare bool, r *Request) {
-	key, rest := cut(args)
-	flags, rest := cut(rest)
-	exptime, rest := cut(rest)
-	size, rest := cut(rest)
+	key, rest := cutWord(args)
+	flags, rest := cutWord(rest)
+	exptime, rest := cutWord(rest)
+	size, rest := cutWord(rest)
 	body, valid := length(size)
 	if !valid {
-		r.answer(badFormat)
+		r.setReply(badFormat)
 		return
 	}
 	if len(rest) > 0 {
@@ -193,20 +196,20 @@ func (p *Parser) store(args []byte, verb attune.Verb, compare bool, r *Request) 
 	op.Verb = verb
 	op.Key.Text = key
 	block := int64(body) + int64(len(crlf))
-	f, valid := digits(flags, math.MaxUint64) // of which 32 bits are kept
+	f, valid := digits(flags, math.MaxUint64) // the lower 32 bits are used
 	seconds, timely := storeSeconds(exptime)
 	valid = valid && timely && len(key) <= MaxKey
 	if compare && valid {
-		unique, _ := cut(rest)
+		unique, _ := cutWord(rest)
 		op.Mode |= attune.IfCAS
 		op.Compare, valid = number(unique, math.MaxUint64)
 	}
 	switch {
 	case !valid:
-		r.answer(badFormat)
+		r.setReply(badFormat)
 		r.Skip = block
 	case body > p.MaxItem:
-		r.answerTooLarge(key, verb == attune.Set && !compare)
+		r.rejectTooLarge(key, verb == attune.Set && !compare)
 		r.Skip = block
 	default:
 		if verb != attune.Append && verb != attune.Prepend {
@@ -216,15 +219,14 @@ func (p *Parser) store(args []byte, verb attune.Verb, compare bool, r *Request) 
 	}
 }
 
-// keyed parses <key> [<number>] [noreply], of which at least need words must
-// be there.
+// keyed parses <key> [<number>] [noreply], of which at least need words are required.
 func (p *Parser) keyed(args []byte, verb attune.Verb, need int, r *Request) {
-	key, rest := cut(args)
-	arg, rest := cut(rest)
-	_, rest = cut(rest) // noreply, or ignored
-	surplus, _ := cut(rest)
+	key, rest := cutWord(args)
+	arg, rest := cutWord(rest)
+	_, rest = cutWord(rest) // noreply, or ignored
+	surplus, _ := cutWord(rest)
 	if len(key) == 0 || need == 2 && len(arg) == 0 {
-		r.answer(badFormat)
+		r.setReply(badFormat)
 		return
 	}
 	r.quiet = asksNoReply(args)
@@ -242,31 +244,31 @@ func (p *Parser) keyed(args []byte, verb attune.Verb, need int, r *Request) {
 	}
 	switch {
 	case len(key) > MaxKey:
-		r.answer(badFormat)
+		r.setReply(badFormat)
 	case !valid:
-		r.answer(complaint)
+		r.setReply(complaint)
 	case verb == attune.Delete && len(surplus) > 0:
-		// The newest memcached ignores whatever follows the key, others refuse it.
-		// Whoever sends so much meant another command, or several deletes.
-		r.answer(badFormat)
+		// The newest memcached ignores everything after the key, others reject it. A client
+		// that sends so much meant another command, or several deletes.
+		r.setReply(badFormat)
 	}
 }
 
-// flush parses [<exptime>] [noreply]. A negative time is as good as none.
+// flush parses [<exptime>] [noreply]. A negative time is ignored.
 func (p *Parser) flush(args []byte, r *Request) {
 	r.quiet = asksNoReply(args)
 	if p.NoFlush {
-		r.answer(noFlush)
+		r.setReply(noFlush)
 		return
 	}
 	r.Op.Verb = attune.Flush
-	w, rest := cut(args)
-	if len(w) == 0 || r.quiet && len(last(rest)) == 0 {
+	w, rest := cutWord(args)
+	if len(w) == 0 || r.quiet && len(lastWord(rest)) == 0 {
 		return
 	}
 	v, valid := seconds(w)
 	if !valid {
-		r.answer(badExptime)
+		r.setReply(badExptime)
 		return
 	}
 	r.Op.Exptime = max(v, 0)
@@ -277,49 +279,48 @@ const slabClasses = 64
 
 // stats parses [<section> [<argument>...]].
 func stats(args []byte, r *Request) {
-	r.Kind, r.Args = Stats, words(args)
+	r.Kind, r.Args = Stats, splitWords(args)
 	if len(r.Args) == 0 || string(r.Args[0]) != "cachedump" {
 		return
 	}
 	if len(r.Args) < 3 {
-		r.answer(badLine)
+		r.setReply(badLine)
 		return
 	}
 	slab, valid := number(r.Args[1], math.MaxUint32)
 	_, limited := number(r.Args[2], math.MaxUint32)
 	switch {
 	case !valid || !limited:
-		r.answer(badFormat)
+		r.setReply(badFormat)
 	case slab >= slabClasses:
-		r.answer(badSlab)
+		r.setReply(badSlab)
 	default:
 		r.Kind, r.Args = Dump, r.Args[:3]
 	}
 }
 
-// crawl parses the lru_crawler commands, of which those that list keys have a
-// meaning here.
+// crawl parses the lru_crawler commands. Only those that list keys have a meaning in attune.
 func crawl(args []byte, r *Request) {
-	r.Args = words(args)
+	r.Args = splitWords(args)
 	if len(r.Args) == 2 && (string(r.Args[0]) == "metadump" || string(r.Args[0]) == "mgdump") {
 		r.Kind = Dump
 		if which := string(r.Args[1]); which != "all" && which != "hash" {
 			for id := range bytes.SplitSeq(r.Args[1], []byte(",")) {
 				if v, valid := number(id, slabClasses-1); !valid || v == 0 {
-					r.answer(badClass)
+					r.setReply(badClass)
 				}
 			}
 		}
 		return
 	}
 	r.quiet = asksNoReply(args)
-	r.answer(unknown)
+	r.setReply(unknown)
 }
 
-// empty is a value of no bytes: AppendHead's nil means that none follows.
+// empty is a value without bytes. With nil, AppendHead would mean that no value follows.
 var empty = []byte{}
 
-// appendText appends the reply to a classic command.
+// appendText appends the response to a classic command.
 func (r *Request) appendText(dst []byte, res *attune.Result) (out, value []byte) {
 	if r.quiet {
 		return dst, nil
@@ -349,9 +350,8 @@ func (r *Request) appendText(dst []byte, res *attune.Result) (out, value []byte)
 	return appendFailure(dst, res), nil
 }
 
-// outcome is the status to tell. An append that would make the value too large
-// stores nothing and is told so: no client takes that for a refusal of its own
-// bytes, which were small enough.
+// outcome returns the status to send. An append that would make the value too large stores
+// nothing and gets NOT_STORED: a client would otherwise take its own bytes for too large.
 func (r *Request) outcome(res *attune.Result) attune.Status {
 	if res.Status == attune.TooLarge && (r.Op.Verb == attune.Append || r.Op.Verb == attune.Prepend) {
 		return attune.NotStored
@@ -377,8 +377,7 @@ func (r *Request) appendValue(dst []byte, it *attune.Item) (out, value []byte) {
 	return append(dst, crlf...), value
 }
 
-// appendFailure appends the error line of a Status that is one, in both text
-// dialects.
+// appendFailure appends the error line of a failed Status, in both text dialects.
 func appendFailure(dst []byte, res *attune.Result) []byte {
 	switch res.Status {
 	case attune.NonNumeric:

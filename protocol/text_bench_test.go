@@ -8,8 +8,8 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// hotPaths are the exchanges that must not allocate: what is sent, how many
-// requests it is, and the result they all have.
+// hotPaths are the exchanges that must not allocate: the input, the number of requests in it, and the
+// result for all of them.
 var hotPaths = []struct {
 	name, send string
 	requests   int
@@ -34,7 +34,7 @@ func hotHit() attune.Result {
 	return attune.Result{Status: attune.Hit, Item: attune.Item{Value: value, Size: 100, Flags: 7, CAS: 1 << 60, Expires: textNow + 9000}}
 }
 
-// exchange parses data, which is whole, and answers all of it with res.
+// exchange parses complete data, and responds to all requests with res.
 func exchange(p *protocol.Parser, r *protocol.Request, data, out []byte, res *attune.Result) (reply []byte, requests int) {
 	for len(data) > 0 {
 		n, err := p.Next(data, r)

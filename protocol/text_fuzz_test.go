@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/protocol"
 )
 
-// FuzzText demands of any bytes: the parser never panics, never consumes what
-// it was not given, always moves on when a line's worth of bytes is there, and
-// understands the same whatever packets they come in.
+// FuzzText checks for arbitrary input that the parser never panics, never consumes more than the input,
+// progresses once it has MaxLine bytes, and parses the same requests however the input is split.
 func FuzzText(f *testing.F) {
 	for _, seed := range []string{
 		"get a b  c\r\ngets a\ngat 10 a b\r\ngats -1 a\r\n",
@@ -27,8 +28,9 @@ func FuzzText(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if len(data) > 4096 || bytes.HasPrefix(data, []byte{0x80}) {
-			return // the other dialect has its own
+			return // the binary dialect has its own test
 		}
+		protocol.FirstKey(data)
 		checkSplits(t, data, 1000, 16, anyResult)
 	})
 }

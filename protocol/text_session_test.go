@@ -14,27 +14,27 @@ import (
 // textNow is the clock of the tests: 2026-01-01 UTC, in unix milliseconds.
 const textNow = 1767225600_000
 
-// textSession is the smallest session there can be: it hands the parser what
-// has arrived and writes down what comes of it.
+// textSession is a minimal session: it passes input to the parser and records the requests and
+// responses.
 type textSession struct {
 	parser protocol.Parser
-	// result answers the next Op.
+	// result returns the result of the next Op.
 	result func(op *attune.Op) attune.Result
 
 	in      []byte
 	skip    int64
-	failed  bool // a key of the current read did
+	failed  bool // a key of the current read failed
 	closed  bool
-	log     []string // requests as described, replies as "< " and the bytes
-	replies []byte   // all replies, with nothing taken back
+	log     []string // requests as described, responses as "< " and the bytes
+	replies []byte   // all responses, including removed ones
 }
 
 func newTextSession(maxItem int, result func(op *attune.Op) attune.Result) *textSession {
 	return &textSession{parser: protocol.Parser{MaxItem: maxItem}, result: result}
 }
 
-// feed is a packet arriving. A command whose block is not whole is parsed again
-// when more has come, as sessions may.
+// feed processes a received packet. A command whose data block is incomplete is parsed again with more
+// bytes, as sessions may do.
 func (s *textSession) feed(t testing.TB, data []byte) {
 	s.in = append(s.in, data...)
 	var r protocol.Request
@@ -105,12 +105,12 @@ func (s *textSession) execute(r *protocol.Request) {
 	case protocol.Stats:
 		s.note(describe(r))
 		out = r.AppendStatEnd(r.AppendStat(nil, "pid", "42"))
-	case protocol.Shutdown, protocol.Dump:
+	case protocol.Shutdown, protocol.Dump, protocol.RefreshCerts:
 		s.note(describe(r))
 		out = r.AppendText(nil, "controller's")
 	default:
 		if out = r.AppendReply(nil); len(out) == 0 && r.Kind == protocol.Reply && r.Skip == 0 {
-			return // only dropped bytes, in pieces that depend on the packets
+			return // only skipped bytes, in parts that depend on the packets
 		}
 		s.note(describe(r))
 		s.closed = r.Kind == protocol.Quit
@@ -123,18 +123,18 @@ func (s *textSession) execute(r *protocol.Request) {
 
 func (s *textSession) note(line string) { s.log = append(s.log, line) }
 
-// escape makes bytes one readable line.
+// escape formats bytes as one readable line.
 func escape(b []byte) string {
 	q := strconv.Quote(string(b))
 	return strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`)
 }
 
-// describe writes a request down with all that is not zero.
+// describe formats a request with all fields that are not zero.
 func describe(r *protocol.Request) string {
 	var b strings.Builder
 	say := func(format string, args ...any) { fmt.Fprintf(&b, format, args...) }
 	if r.Kind != protocol.Op {
-		names := [...]string{"", "end", "reply", "noop", "version", "stats", "shutdown", "dump", "config", "quit"}
+		names := [...]string{"", "end", "reply", "noop", "version", "stats", "shutdown", "dump", "config", "quit", "login", "refresh"}
 		say("%s", names[r.Kind])
 		for _, a := range r.Args {
 			say(" %s", escape(a))
@@ -188,7 +188,7 @@ func describe(r *protocol.Request) string {
 	return b.String()
 }
 
-// anyResult makes up results for fuzzing: every status in turn.
+// anyResult returns results for fuzzing: every status in turn.
 func anyResult() func(*attune.Op) attune.Result {
 	calls := 0
 	return func(op *attune.Op) attune.Result {
@@ -203,8 +203,8 @@ func anyResult() func(*attune.Op) attune.Result {
 	}
 }
 
-// checkSplits parses data whole, byte by byte and, up to every, in two parts
-// split at each place, and demands the same requests and replies of all.
+// checkSplits parses data whole, byte by byte and, up to every, split in two at each place, and expects
+// the same requests and responses.
 func checkSplits(t testing.TB, data []byte, maxItem, every int, result func() func(*attune.Op) attune.Result) {
 	t.Helper()
 	run := func(parts ...[]byte) []string {

@@ -17,9 +17,8 @@ var rewrite = flag.Bool("rewrite", false, "rewrite testdata/text_*.txt and meta_
 // storyMaxItem is the largest value in the stories.
 const storyMaxItem = 64
 
-// A paragraph of a story is one connection: what the client sends (>), the
-// results its operations have (=), and what comes of it, which -rewrite
-// rewrites: each request as the parser understood it, and its reply (<).
+// A paragraph of a story is the transcript of one connection: the input (>), the results of its
+// operations (=), and the output, which -rewrite writes: each parsed request and its response (<).
 type paragraph struct {
 	comments, sent, results, outcome []string
 }
@@ -35,7 +34,7 @@ func (p *paragraph) String() string {
 	return strings.Join(append(lines, p.outcome...), "\n") + "\n"
 }
 
-// bytes is what the client sends.
+// bytes returns the input.
 func (p *paragraph) bytes(t *testing.T) []byte {
 	t.Helper()
 	s, err := strconv.Unquote(`"` + strings.ReplaceAll(strings.Join(p.sent, ""), `"`, `\"`) + `"`)
@@ -45,7 +44,7 @@ func (p *paragraph) bytes(t *testing.T) []byte {
 	return []byte(s)
 }
 
-// answers returns a source of p's results, in order.
+// answers returns a function that returns p's results in order.
 func (p *paragraph) answers(t *testing.T) func(*attune.Op) attune.Result {
 	next := 0
 	return func(*attune.Op) attune.Result {
@@ -64,8 +63,8 @@ var statusNames = map[string]attune.Status{
 	"toolarge": attune.TooLarge, "outofmemory": attune.OutOfMemory, "failed": attune.Failed,
 }
 
-// parseResult reads a status and what is not zero in the result: value=hello
-// ttl=30 (seconds left) idle=5 (seconds since use) won ...
+// parseResult parses a status and the nonzero fields of the result: value=hello ttl=30 (remaining
+// seconds) idle=5 (seconds since use) won ...
 func parseResult(t *testing.T, line string) (res attune.Result) {
 	t.Helper()
 	words := strings.Fields(line)
@@ -75,7 +74,7 @@ func parseResult(t *testing.T, line string) (res attune.Result) {
 	}
 	it := &res.Item
 	it.Accessed = textNow / 1000
-	had := "" // before=, the seconds that were left before, where that differs
+	had := "" // before=, the remaining seconds before the command, if different
 	for _, w := range words[1:] {
 		name, arg, _ := strings.Cut(w, "=")
 		v, _ := strconv.ParseUint(arg, 10, 64)
@@ -191,7 +190,7 @@ func TestTextStories(t *testing.T) {
 	}
 }
 
-// TestTextStoriesSplit tells every story in all ways it may come off the wire.
+// TestTextStoriesSplit runs every story with the input split in all ways.
 func TestTextStoriesSplit(t *testing.T) {
 	for _, path := range storyFiles(t) {
 		for _, p := range readStory(t, path) {

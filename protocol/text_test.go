@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// TestTextLongLines closes on a line too long to be a command, wherever it is
-// cut, and on none that is not.
+// TestTextLongLines: a line that is too long for a command closes the connection, wherever it is split,
+// and no other line does.
 func TestTextLongLines(t *testing.T) {
 	pad := func(n int) string { return strings.Repeat("x", n) }
 	for _, c := range []struct {
@@ -41,7 +41,7 @@ func TestTextLongLines(t *testing.T) {
 	}
 }
 
-// TestTextReadOfManyKeys reads a line far longer than the buffer it passes.
+// TestTextReadOfManyKeys reads a line that is much longer than the buffer.
 func TestTextReadOfManyKeys(t *testing.T) {
 	const keys = 100_000
 	line := []byte("gets")
@@ -72,13 +72,13 @@ func TestTextReadOfManyKeys(t *testing.T) {
 		t.Errorf("replied %q", got)
 	}
 	if most > protocol.MaxKey {
-		t.Errorf("%d bytes had to be kept, want at most a key", most)
+		t.Errorf("%d bytes were buffered, want at most a key", most)
 	}
 }
 
-// TestTextUndoOnlyTakesBackItsOwn: an error in the first key of a read has
-// nothing to take back, and the reply before it must not be taken instead.
-func TestTextUndoOnlyTakesBackItsOwn(t *testing.T) {
+// TestTextUndoKeepsEarlierResponses: an error in the first key of a read has no responses to remove, and
+// the response to the previous command must stay.
+func TestTextUndoKeepsEarlierResponses(t *testing.T) {
 	long := strings.Repeat("k", protocol.MaxKey+1)
 	for sent, undo := range map[string]bool{
 		"get " + long + "\r\n":            false,
@@ -110,7 +110,7 @@ func TestTextNoFlush(t *testing.T) {
 	}
 }
 
-// TestTextBinaryIsDecidedOnce: only the first byte of a connection chooses.
+// TestTextBinaryIsDecidedOnce: only the first byte of a connection selects the dialect.
 func TestTextBinaryIsDecidedOnce(t *testing.T) {
 	s := newTextSession(100, nil)
 	s.feed(t, []byte("version\r\n\x80\x0b\r\nversion\r\n"))
@@ -138,8 +138,8 @@ func TestTextAppendError(t *testing.T) {
 	}
 }
 
-// TestTextReplyWithoutResult: a result nobody filled in is an error to the
-// client, not silence, which would leave it waiting.
+// TestTextReplyWithoutResult: without a result the client gets an error. Without any response it would
+// wait.
 func TestTextReplyWithoutResult(t *testing.T) {
 	for _, sent := range []string{"get k\r\n", "delete k\r\n", "mg k v\r\n", "ma k q\r\n", "me k\r\n"} {
 		var p protocol.Parser
@@ -154,8 +154,8 @@ func TestTextReplyWithoutResult(t *testing.T) {
 	}
 }
 
-// TestTextRequestsAreReused: nothing of a request shows in the next one that is
-// parsed into the same memory.
+// TestTextRequestsAreReused: no field of a request is left in the next one that is parsed into the same
+// memory.
 func TestTextRequestsAreReused(t *testing.T) {
 	var p protocol.Parser
 	p.MaxItem = 10

@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// dialect says how a Request was spelled, and so how its reply must be.
+// dialect is the dialect of a Request, and so of its response.
 type dialect uint8
 
 const (
@@ -15,66 +15,74 @@ const (
 	binary
 )
 
-// binaryMagic is the first byte of a binary connection. No text command begins
-// with it.
+// binaryMagic is the first byte of a binary connection. No text command begins with it.
 const binaryMagic = 0x80
 
-// wire is what a Request keeps of its own spelling, for the reply.
+// tlsHandshake is the first byte of a TLS connection.
+const tlsHandshake = 0x16
+
+// wire has the details of a Request that determine the format of its response.
 type wire struct {
 	dialect dialect
 	verb    byte // meta: the second letter of the command
 	quiet   bool // text noreply, meta q
 	withCAS bool // text gets, gats
 	base64  bool // meta b
-	// reply is the answer known to the parser, without line end.
+	// reply is the response of a Reply, without line end.
 	reply string
-	// flags are meta's flags as they were sent: the reply repeats their order.
+	// flags are the flags of a meta command as sent: the response repeats their order.
 	flags []byte
-	// decoded is the memory of a key sent in base64. It outlives the Request's
-	// reuse, so that decoding allocates once per Request.
+	// decoded is the memory of a decoded base64 key. It is kept when the Request is reused, so
+	// that decoding allocates once per Request.
 	decoded []byte
 
 	binaryWire
 }
 
-// reset makes r a blank request of a dialect.
+// reset clears r for a request of a dialect.
 func (r *Request) reset(d dialect) {
 	decoded := r.decoded
 	*r = Request{Body: -1, wire: wire{dialect: d, decoded: decoded}}
 }
 
-// place is where in the text stream a Parser stands.
+// place is the position of a Parser in the syntax of a text stream.
 type place uint8
 
 const (
 	atLine  place = iota // at the beginning of a line
 	atKeys               // in the keys of a read
-	atWaste              // in what is left of a line that was answered
+	atSkip               // in the rest of a line that already has its response
+	atLogin              // at the beginning of a line, before the login
 )
 
-// state is what a Parser remembers between two requests.
+// state is the state of a Parser between two requests.
 type state struct {
-	chosen bool // the connection's dialect is known
+	chosen bool // the dialect of the connection is known
 	binary bool
 
 	place place
 	read  reading // with atKeys
+	login login
 }
 
-// Next parses one request from buf into r and returns how many bytes it
-// consumed: 0, with a nil error, when buf holds no whole request yet; call it
-// again with the same bytes and more. What it did not consume it did not
-// remember either, so a session may also drop a request and parse its bytes
-// again later.
+// Next parses one request from buf into r and returns the number of consumed bytes. It returns 0 and
+// a nil error if buf has no complete request yet: call it again with the same bytes and more. It
+// keeps no state of bytes that it did not consume, so a session may also drop a request and parse
+// its bytes again later.
 //
-// With r.Body >= 0 the session obtains the data block and calls SetBody before
-// it executes the request. Next returns no other error than ErrClose.
+// If r.Body >= 0, the session must read the data block and call SetBody before it executes the
+// request. The only errors of Next are ErrClose and ErrTLS.
 func (p *Parser) Next(buf []byte, r *Request) (n int, err error) {
 	if len(buf) == 0 {
 		return 0, nil
 	}
 	if !p.chosen {
 		p.chosen, p.binary = true, buf[0] == binaryMagic
+		if buf[0] == tlsHandshake {
+			r.reset(text)
+			r.setReply(noTLS)
+			return len(buf), ErrTLS
+		}
 	}
 	if p.binary {
 		r.reset(binary)
@@ -89,12 +97,16 @@ func (p *Parser) Next(buf []byte, r *Request) (n int, err error) {
 	return n, err
 }
 
-// SetBody gives r its data block: value is r.Body bytes and is kept by
-// reference in r.Op.Value, trailer is the r.Trailer bytes after it. A trailer
-// that is no line end turns r into a Reply that says so.
+// SetBody passes the data block to r: value has r.Body bytes and is kept by reference in r.Op.Value,
+// trailer has the r.Trailer bytes after it. If trailer is not CR LF, r becomes a Reply with the
+// error.
 func (p *Parser) SetBody(r *Request, value, trailer []byte) {
+	if r.Kind == Login {
+		p.setLogin(r, value, trailer)
+		return
+	}
 	if r.Trailer > 0 && string(trailer) != crlf {
-		r.answer(badChunk)
+		r.setReply(badChunk)
 		return
 	}
 	r.Op.Value = value
@@ -103,18 +115,17 @@ func (p *Parser) SetBody(r *Request, value, trailer []byte) {
 // Meta reports whether r is a meta command.
 func (r *Request) Meta() bool { return r.dialect == meta }
 
-// OfRead reports whether r is a key of a text read, whose replies an End ends.
-// When one fails, its error is to stand in place of all replies of the command,
-// the End too: a client that has read an error line reads no further.
+// OfRead reports whether r is a key of a text read, whose responses end with an End. If one fails,
+// its error must replace all responses to the command, the End included: clients stop reading after
+// an error line.
 func (r *Request) OfRead() bool {
 	return r.dialect == text && r.Kind == Op && r.Op.Verb == attune.Get
 }
 
-// AppendHead appends the reply to a Kind Op up to its value, and returns the
-// value that must follow. With a nil value the reply is complete; with any
-// other, an empty one too, AppendTail ends it. It may append nothing (noreply,
-// q, a miss of get). now, in unix milliseconds, is what remaining and elapsed
-// times are counted from.
+// AppendHead appends the response to a Kind Op up to its value, and returns the value to send next.
+// If that is nil, the response is complete; otherwise, even if it is empty, AppendTail must follow.
+// It may append nothing (noreply, q, a miss of get). now, in Unix milliseconds, is the reference for
+// remaining and elapsed times.
 func (r *Request) AppendHead(dst []byte, res *attune.Result, now int64) (out, value []byte) {
 	switch {
 	case r.dialect == binary:
@@ -127,7 +138,7 @@ func (r *Request) AppendHead(dst []byte, res *attune.Result, now int64) (out, va
 	return r.appendText(dst, res)
 }
 
-// AppendTail appends what follows the value AppendHead returned.
+// AppendTail appends what follows the value that AppendHead returned.
 func (r *Request) AppendTail(dst []byte) []byte {
 	if r.dialect == binary {
 		return dst
@@ -135,7 +146,7 @@ func (r *Request) AppendTail(dst []byte) []byte {
 	return append(dst, crlf...)
 }
 
-// AppendReply appends the answer to a Kind End, Reply, Noop or Quit.
+// AppendReply appends the response to a Kind End, Reply, Noop or Quit.
 func (r *Request) AppendReply(dst []byte) []byte {
 	if r.dialect == binary {
 		return r.appendBinaryReply(dst)
@@ -146,8 +157,8 @@ func (r *Request) AppendReply(dst []byte) []byte {
 	return appendLine(dst, r.reply)
 }
 
-// AppendVersion appends the answer to a Kind Version. Clients parse version as
-// three numbers with dots between them, the first of which is not 0.
+// AppendVersion appends the response to a Kind Version. Clients parse version as three numbers with
+// dots between them, the first of which is not 0.
 func (r *Request) AppendVersion(dst []byte, version string) []byte {
 	if r.dialect == binary {
 		return r.appendBinaryVersion(dst, version)
@@ -155,7 +166,7 @@ func (r *Request) AppendVersion(dst []byte, version string) []byte {
 	return appendLine(append(dst, "VERSION "...), version)
 }
 
-// AppendStat appends one figure of the answer to a Kind Stats.
+// AppendStat appends one statistic of the response to a Kind Stats.
 func (r *Request) AppendStat(dst []byte, name, value string) []byte {
 	if r.dialect == binary {
 		return r.appendBinaryStat(dst, name, value)
@@ -166,7 +177,7 @@ func (r *Request) AppendStat(dst []byte, name, value string) []byte {
 	return appendLine(dst, value)
 }
 
-// AppendStatEnd ends the answer to a Kind Stats.
+// AppendStatEnd ends the response to a Kind Stats.
 func (r *Request) AppendStatEnd(dst []byte) []byte {
 	if r.dialect == binary {
 		return r.appendBinaryStatEnd(dst)
@@ -174,12 +185,12 @@ func (r *Request) AppendStatEnd(dst []byte) []byte {
 	return appendLine(dst, end)
 }
 
-// A Server is where clients find one, as AppendConfig tells it.
+// Server is the address of a server in AppendConfig.
 type Server struct{ Host, Port string }
 
-// AppendConfig appends the answer to a Kind Config, which caches of clouds invented:
-// clients that poll it go over to servers if version is larger than the one they have.
-// The second field, where there is an address for who is near, is the host again.
+// AppendConfig appends the response to a Kind Config, a command of cloud providers. Clients that poll
+// it switch to servers if version is larger than the one they have. The second field, for an internal
+// address, repeats the host.
 func (r *Request) AppendConfig(dst []byte, version int64, servers []Server) []byte {
 	body := fmt.Appendf(nil, "%d\n", version)
 	for i, s := range servers {
@@ -195,8 +206,8 @@ func (r *Request) AppendConfig(dst []byte, version int64, servers []Server) []by
 	return fmt.Appendf(dst, "CONFIG cluster 0 %d\r\n%s\r\nEND\r\n", len(body), body)
 }
 
-// AppendText appends a line of an answer that is neither figures nor an item:
-// RESET, ERROR, a refusal of shutdown. The line end is added.
+// AppendText appends a line that is neither a statistic nor an item: RESET, ERROR, or the rejection of
+// shutdown. It adds the line end.
 func (r *Request) AppendText(dst []byte, line string) []byte {
 	switch {
 	case r.dialect == binary:
@@ -207,8 +218,8 @@ func (r *Request) AppendText(dst []byte, line string) []byte {
 	return appendLine(dst, line)
 }
 
-// AppendError appends SERVER_ERROR and msg, or what the dialect has for it. A
-// text command with noreply gets none, as in memcached.
+// AppendError appends SERVER_ERROR and msg, or the equivalent of the dialect. As in memcached, a text
+// command with noreply gets no response.
 func (r *Request) AppendError(dst []byte, msg string) []byte {
 	switch {
 	case r.dialect == binary:
@@ -219,9 +230,9 @@ func (r *Request) AppendError(dst []byte, msg string) []byte {
 	return appendServerError(dst, msg)
 }
 
-// answer makes r a Reply. A text command with noreply asked not to be told, of
-// errors either; a meta command with q is told of errors all the same.
-func (r *Request) answer(reply string) {
+// setReply makes r a Reply. A text command with noreply gets no response, not even an error; a meta
+// command with q gets errors.
+func (r *Request) setReply(reply string) {
 	r.Kind = Reply
 	r.Body, r.Trailer = -1, 0
 	if r.reply = reply; r.dialect == text && r.quiet {
@@ -229,11 +240,10 @@ func (r *Request) answer(reply string) {
 	}
 }
 
-// answerTooLarge refuses a value that is too large, and removes the value the key
-// had if remove is set. The Delete is no part of what the client asked, so it
-// has none of the command's conditions.
-func (r *Request) answerTooLarge(key []byte, remove bool) {
-	r.answer(tooLarge)
+// rejectTooLarge rejects a value that is too large. If remove is set, it deletes the existing value.
+// The client did not request that Delete, so it has none of the command's conditions.
+func (r *Request) rejectTooLarge(key []byte, remove bool) {
+	r.setReply(tooLarge)
 	r.TooLarge = true
 	if remove {
 		r.Kind = Op

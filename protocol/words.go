@@ -2,8 +2,7 @@ package protocol
 
 import "math"
 
-// The words of the text dialects, as memcached spells them. Clients compare
-// these byte by byte.
+// Words and responses of the text dialects, as in memcached. Clients compare them byte by byte.
 const (
 	crlf    = "\r\n"
 	noreply = "noreply"
@@ -30,6 +29,16 @@ const (
 	tooLarge    = "SERVER_ERROR object too large for cache"
 	outOfMemory = "SERVER_ERROR out of memory storing object"
 
+	unauthenticated = "CLIENT_ERROR unauthenticated"
+	longLogin       = "CLIENT_ERROR auth token too long"
+	badLoginEnd     = "CLIENT_ERROR bad command line termination"
+	badLogin        = "CLIENT_ERROR bad authentication token format"
+	loginFailed     = "CLIENT_ERROR authentication failure"
+
+	// These two do not exist in memcached.
+	denied = "CLIENT_ERROR permission denied"
+	noTLS  = "CLIENT_ERROR this address does not speak TLS"
+
 	metaNoop       = "MN"
 	badToken       = "CLIENT_ERROR bad token in command line format"
 	badFlag        = "CLIENT_ERROR invalid flag"
@@ -44,14 +53,14 @@ const (
 	badMetaDelta   = "CLIENT_ERROR invalid numeric delta value"
 )
 
-// appendLine appends s and a line end.
+// appendLine appends s and CR LF.
 func appendLine(dst []byte, s string) []byte {
 	dst = append(dst, s...)
 	return append(dst, crlf...)
 }
 
-// appendServerError appends a SERVER_ERROR line. msg comes from anywhere, a
-// store's own words included, so line ends in it become blanks.
+// appendServerError appends a SERVER_ERROR line. Line ends in msg, which may be the text of a
+// backend, become blanks.
 func appendServerError(dst []byte, msg string) []byte {
 	dst = append(dst, "SERVER_ERROR "...)
 	for i := range len(msg) {
@@ -64,9 +73,9 @@ func appendServerError(dst []byte, msg string) []byte {
 	return append(dst, crlf...)
 }
 
-// cut splits off the first word of a line. Blanks alone separate words: keys
-// may hold tabs and control bytes. w is empty if there is no word left.
-func cut(line []byte) (w, rest []byte) {
+// cutWord splits the first word off a line. Only blanks separate words: keys may contain tabs and
+// control characters. w is empty if there is no word left.
+func cutWord(line []byte) (w, rest []byte) {
 	i := 0
 	for i < len(line) && line[i] == ' ' {
 		i++
@@ -77,8 +86,8 @@ func cut(line []byte) (w, rest []byte) {
 	return line[:i], line[i:]
 }
 
-// last returns the last word of a line, empty if there is none.
-func last(line []byte) []byte {
+// lastWord returns the last word of a line, empty if there is none.
+func lastWord(line []byte) []byte {
 	n := len(line)
 	for n > 0 && line[n-1] == ' ' {
 		n--
@@ -90,13 +99,13 @@ func last(line []byte) []byte {
 	return line[i:n]
 }
 
-// The most bytes a number may have on the wire, leading zeros and sign included.
+// The largest length of a number on the wire, leading zeros and sign included.
 const (
 	digits32 = 11
 	digits64 = 22
 )
 
-// number parses digits and nothing else, up to max.
+// number parses an unsigned decimal up to max.
 func number(w []byte, max uint64) (v uint64, valid bool) {
 	if len(w) > digits64 || len(w) > digits32 && max <= math.MaxUint32 {
 		return 0, false
@@ -116,8 +125,7 @@ func digits(w []byte, max uint64) (v uint64, valid bool) {
 	return v, len(w) > 0 && v <= max
 }
 
-// signed splits the sign off a number, and says how large what is left may be if
-// the number has bits bits.
+// signed splits the sign off a number with bits bits, and returns the maximum of the rest.
 func signed(w []byte, bits int) (abs []byte, negative bool, max uint64) {
 	max = 1<<(bits-1) - 1
 	if len(w) > 0 && w[0] == '-' {
@@ -136,9 +144,9 @@ func seconds(w []byte) (v int64, valid bool) {
 	return int64(u), valid
 }
 
-// storeSeconds parses the exptime of set and its kind. Here a number may have 64
-// bits, of which the lower 32 count, with their sign: clients that keep times
-// without one send 4294967295 for -1, which means that the item is to expire now.
+// storeSeconds parses the exptime of set and similar commands. Here a number may have 64 bits, of
+// which the lower 32 count, as a signed number: clients that store times unsigned send 4294967295
+// for -1, which means that the item expires now.
 func storeSeconds(w []byte) (v int64, valid bool) {
 	abs, negative, max := signed(w, 64)
 	u, valid := digits(abs, max)

@@ -15,14 +15,13 @@ import (
 // It decides nothing and waits for nothing. A [kvadapter.Memory] has the bytes
 // when Apply returns, or err says why it would not take them; then the entry
 // names bytes that do not exist, and the engine evicts that version. For any
-// other backend the bytes are staged, and the caller must call [Replica.Settle]
-// once for every change that was applied.
+// other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, i := s.find(c.Key.Hash)
-	if !holds(c, e, attune.Version(r.floor.Load())) || e == nil && s.overtaken(c) {
+	if !holds(c, e, attune.Version(r.floor.Load())) || e == nil && r.overtaken(c) {
 		return false, nil
 	}
 	if ws := r.watches.Load(); ws != nil {
@@ -33,7 +32,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 			r.drop(s, c, e, i)
 		}
 		if r.memory == nil && c.Key.Text != nil {
-			s.put(c, r.gen)
+			r.put(c)
 		}
 		return true, nil
 	}
@@ -74,7 +73,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	}
 	s.stored++
 	if r.memory == nil {
-		s.put(c, r.gen)
+		r.put(c)
 		return true, nil
 	}
 	return true, r.memory.Put(context.Background(), c.Key, kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value})
@@ -123,7 +122,7 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	case r.memory != nil:
 		// Its Delete cannot fail: there is no server, and ctx never ends.
 		_ = r.memory.Delete(context.Background(), c.Key)
-	case c.Key.Text == nil: // no deletion is staged
+	case c.Key.Text == nil: // no deletion is queued
 		r.loosen(c.Key.Hash, until)
 	}
 }
@@ -157,6 +156,15 @@ func (r *Replica) Flush(floor attune.Version) {
 	if ws := r.watches.Load(); ws != nil {
 		tell(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
 	}
+}
+
+// FlushNow kills every item there is. It asks next for the floor while nothing
+// else happens here: all that was applied by then must be older than the answer.
+// So no touch carries a dead item over the floor, and nothing written later dies.
+func (r *Replica) FlushNow(next func() attune.Version) {
+	r.lockAll()
+	defer r.unlockAll()
+	r.Flush(next())
 }
 
 // raise makes a at least v.

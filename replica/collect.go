@@ -26,11 +26,10 @@ func (r *Replica) SetCollected(cut attune.Version) { raise(&r.collected, uint64(
 // Collected is the cut as it was last set; 0 if it never was.
 func (r *Replica) Collected() attune.Version { return attune.Version(r.collected.Load()) }
 
-// Collect goes on, for n entries, with a pass over the index that drops what is
-// not above the cut c and deleted, evicted, or was expired at its millisecond;
-// done says that it is over. Another c begins a new pass. fn is told of every
-// drop, and must not call r; entries that a flush killed were none before, so
-// they are dropped in silence.
+// Collect continues, for n entries, a pass over the index that drops entries with a version up to
+// the horizon c that are deleted, evicted, or had expired by its millisecond. done reports the end
+// of the pass. Another c begins a new one. fn is called for every dropped entry, and must not call
+// r; entries that a flush had deleted did not count before, and are dropped without a call.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was Mark)) (done bool) {
 	p := &r.collect
 	p.Lock()

@@ -184,12 +184,7 @@ func TestRestoredBytesFollowTheChange(t *testing.T) {
 	go func() {
 		second <- r.Restore(context.Background(), key, attune.Item{Stored: 1, Value: []byte("one")})
 	}()
-	eventually(func() bool {
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.stage[key.Hash].owners == 2
-	})
+	eventually(func() bool { return r.queue.Version(key.Hash) == 3 })
 	b.end <- nil
 	if err := <-first; err != nil {
 		t.Error(err)

@@ -45,7 +45,7 @@ func (sh *shadow) wants(p uint32) bool {
 	return sh.done <= p && p < sh.pages() && (sh.saved == nil || sh.saved[p] == nil)
 }
 
-// keep takes over a page that nobody will change any more.
+// keep stores a page that will not be modified any more.
 func (sh *shadow) keep(p int, pg *page) {
 	if !sh.wants(uint32(p)) {
 		return
@@ -71,8 +71,8 @@ func (s *segment) save(i uint32) {
 	}
 }
 
-// lockAll stops everything: what happens until unlockAll is one moment to
-// readers and writers of all keys. Nobody else ever holds two of the locks.
+// lockAll locks all segments: to readers and writers of all keys, everything until unlockAll is
+// one moment. No other code holds more than one of the locks.
 func (r *Replica) lockAll() {
 	for i := range r.segs {
 		r.segs[i].mu.Lock()

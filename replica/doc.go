@@ -1,82 +1,77 @@
-// Package replica is one node's copy of a shard: versions here, bytes there.
+// Package replica is one controller's copy of a shard: the versions, with the bytes in a backend.
 //
-// For every key it keeps an index entry of one cache line (hash, versions, cas
-// unique, flags, expiry, size, recency), and leaves the bytes to a
-// [kvadapter.Backend], stamped with the version that wrote them. A backend that
-// restarted, evicted, hung or came back with old bytes is therefore noticed:
-// bytes whose stamp is not the indexed one are never an answer.
+// For every key it keeps an index entry of one cache line (hash, versions, cas unique, flags,
+// expiry, size, recency), and leaves the bytes to a [kvadapter.Backend], stamped with the version
+// that wrote them. If a backend restarted, evicted, hung or returned with old data, the stamps do
+// not match, and the bytes are not used.
 //
 // The parts:
 //
-//	replica.go  Open, Peek, Get; Here, Lacks, Bring: reading in steps that do not wait
+//	replica.go  Open, Peek, Get; Here, Lacks: reading in steps that do not block
 //	apply.go    Apply and Flush: versions are compared, nothing is decided
-//	merge.go    Merge, MergeAll, Mark: Apply where changes come in any order;
+//	merge.go    Merge, MergeAll, Mark: Apply where changes arrive in any order;
 //	            Each, Fetch: what a peer may lack
-//	collect.go  Collect, Free: what is no longer needed of the dead
-//	settle.go   bytes on their way to a backend that is not in this process
-//	hot.go      bytes from such a backend that are read often
-//	durable.go  what is different if bytes outlive this process
-//	evict.go    Over, Victim, Dead: what should go, as Changes to be stamped
+//	collect.go  Collect, Free: dropping tombstones and expired items
+//	behind.go   what package writebehind needs of the index, and Settle
+//	hot.go      a cache of frequently read values of one; keep.go: their expiry there
+//	tidy.go     deleting what an external backend keeps needlessly
+//	durable.go  what is different if the backend survives a restart
+//	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
 //	index.go    the index: 256 segments of dense pages
-//	cut.go      Cut: the index of one moment, written out while it changes
-//	install.go  Install: a peer's index in place of this one; Digest compares them
-//	save.go     Save: all items of one moment, taken while they change
-//	export.go   Export, Import, Restore: bytes from replica to replica
-//	watch.go    NewWatch: what takes effect here, for who looks on; look.go: Look, all of one key
+//	cut.go      Cut: a snapshot of the index, written while it changes
+//	install.go  Install: replacing the index by a peer's; Digest compares them
+//	rest.go     installing what is left of a damaged state
+//	save.go     Save: a snapshot of all items, read while they change
+//	export.go   Export, Import, Restore: copying values between replicas; WriteState, ReadState: what a
+//	            restart begins with
+//	watch.go    NewWatch: a stream of events; look.go: Look, everything about a key
 //	stats.go    counters; scan.go lists items
 //
-// One set: the engine stamps a [attune.Change] and calls Apply, which locks the
-// key's segment, compares versions and publishes the entry. If the backend is a
-// [kvadapter.Memory] its Put happens under the same lock, so bytes and index
-// change together. Otherwise the bytes are staged beside the index, readable at
-// once, and Settle waits until the backend has them.
+// A set: the engine stamps a [attune.Change] and calls Apply, which locks the key's segment,
+// compares versions and updates the entry. If the backend is a [kvadapter.Memory], its Put happens
+// under the same lock, so bytes and index change together. Otherwise the bytes are put into a
+// [writebehind.Queue], where they can be read at once, and Settle waits until the backend has them.
 //
-// One get: Get finds the entry, takes the bytes from the stage, the cache of hot
-// ones or the backend, and compares stamps. If they differ and the index has not
-// moved on meanwhile, the bytes are lost and the answer is [ErrGone]: the engine
-// gets them from a peer, or removes exactly that version and reports a miss.
+// A get: Get finds the entry, takes the bytes from the queue, the cache or the backend, and
+// compares stamps. If they differ and the index has not changed meanwhile, the bytes are lost and
+// the result is [ErrGone]: the engine gets them from a peer, or removes exactly that version and
+// reports a miss.
 //
-// One new replica of an engine with peers: an old one Cuts its index, where its
-// log is then, and writes it; the new one Installs it and applies the log from
-// there. The bytes follow, by Export and Import, or singly by Restore, and may
-// come from later than the Cut: what the index does not name yet is passed over,
-// and the log brings it. Once all of an Export was imported, and the log applied
-// as far as it was at the end of that, no bytes are missing that the exporter had.
+// A new replica of an engine with peers: an old one Cuts its index at a position of its log and
+// writes it; the new one Installs it and applies the log from there. The bytes follow, by Export
+// and Import, or one by one with Restore, and may be newer than the Cut: versions that the index
+// does not name yet are skipped, as the log brings them. Once all of an Export was imported, and
+// the log applied up to its position at the end of that, the replica has all bytes that the
+// exporter had.
 //
-// A replica drops an entry only by a Change, also for expiry and eviction:
-// Victim and Dead merely propose. There are no tombstones: a delete removes the
-// entry. With a single controller nothing acknowledged before a deletion comes
-// back, as its clock issues each version once; a change stamped before and
-// applied after it is concurrent with it, and may win. An engine with peers must
-// apply changes in one order everywhere, as a log has them, or remember a
-// deletion's version until all have seen it.
+// A replica drops an entry only by a Change, also for expiry and eviction: Victim and Dead merely
+// propose. Without [Options.Tombstones] a delete removes the entry. With a single controller no
+// deleted value comes back, as its clock issues each version once; a change stamped before the
+// delete and applied after it is concurrent with it, and may win. An engine with peers must apply
+// changes in one order everywhere, as a log has them, or keep tombstones.
 //
 // # Tombstones
 //
-// With [Options.Tombstones] it is remembered, and Merge takes the place of
-// Apply. Replicas hear of changes in different orders, more than once, and of
-// some only in a bulk of all that they lack. So what becomes of a key must follow
-// from the changes alone: every entry has a [Mark], and the newest wins. There
-// are four ways to go:
+// With [Options.Tombstones] deletions are kept in the index, and Merge replaces Apply. Replicas
+// receive changes in different orders, more than once, and some only by reconciliation. So the
+// state of a key must follow from the set of its changes alone: every entry has a [Mark], and the
+// newest wins. There are four ways to remove an item:
 //
-//   - A delete has a version of its own, and its entry stays, dead.
-//   - An eviction, for room or because the bytes are lost, is no write, and must
-//     never beat one. It says that exactly one version is dead: the entry keeps
-//     that version, marked. Replicas that evict the same version each for itself
-//     have the same entry.
-//   - An expired item needs no change: its expiry is on all replicas, and each
-//     frees the bytes when its clock is there. The entry stays what it was, for if
-//     it went, an older version could come back from where it is still held.
-//   - A flush is one version, the floor, below which nothing counts; entries below
-//     it are no entries, and go whenever they are met.
+//   - A delete has a version of its own, and leaves a tombstone.
+//   - An eviction, for memory or because the bytes are lost, must never replace a write. It
+//     removes exactly one version: the entry keeps that version, marked as dead. Replicas that
+//     evict the same version independently have the same entry.
+//   - An expired item needs no change: all replicas know its expiry, and each frees the bytes
+//     when its clock reaches it. The entry stays, or an older version could come back from a
+//     replica that still has it.
+//   - A flush is one version, the floor. Entries with that version or an older one count as
+//     absent, and are removed when they are found.
 //
-// Dead entries are dropped by a cut: the engines agree on a version up to which
-// all replicas have everything. Then [Replica.Collect] drops what is dead up to
-// there, by the cut alone and no clock, and what still comes with such a version
-// for a key without an entry can only be of the dead, and is refused. Until then
-// they cost a cache line each, and evicting items gives back their bytes only.
+// Tombstones are dropped up to a horizon: a version up to which all replicas have all changes, by
+// agreement of the engines. [Replica.Collect] drops them without reading a clock. A change with
+// such a version that arrives later, for a key without an entry, is rejected, as its item was
+// deleted. Until then a tombstone costs a cache line, so evicting items frees their bytes only.
 //
-// The index may know of items that have no bytes here: it heard of them by their
-// hash, or of a touch of a version that never came. Reading them is ErrGone, and
-// Restore brings the bytes.
+// The index may name items without bytes here: it received only their hash, or a touch of a version
+// that has not arrived. Reading them is ErrGone, and Restore adds the bytes.
 package replica

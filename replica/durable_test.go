@@ -68,42 +68,10 @@ func applyTo(t *testing.T, r *Replica, c attune.Change) *attune.Change {
 	return &c
 }
 
-func TestPersistGivesUpNothing(t *testing.T) {
-	r, f := durableReplica()
-	c := applyTo(t, r, changeOf(r, "k", 1, "value"))
-	f.refuse.Store(2)
-	for range 2 {
-		if err := r.Persist(t.Context(), c.Key.Hash, c.Item.Version); !errors.Is(err, errRefused) {
-			t.Error(err)
-		}
-		if it, err := r.Get(t.Context(), c.Key, nil, false); err != nil || string(it.Value) != "value" {
-			t.Errorf("while it is not taken: %q, %v", it.Value, err)
-		}
-	}
-	persist(t, r, c)
-	if _, rec, ok := f.Load(c.Key.Hash, nil); !ok || string(rec.Value) != "value" {
-		t.Errorf("after two failures the store has %q", rec.Value)
-	}
-	if n := r.Stats().Staged; n != 0 {
-		t.Errorf("%d keys are on the stage", n)
-	}
-	// Not even when it must end: the bytes stay to be read.
-	c = applyTo(t, r, changeOf(r, "other", 2, "more"))
-	enough := errors.New("enough")
-	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(enough)
-	if err := r.Persist(ctx, c.Key.Hash, c.Item.Version); !errors.Is(err, enough) {
-		t.Error(err)
-	}
-	if it, err := r.Get(t.Context(), c.Key, nil, false); err != nil || string(it.Value) != "more" {
-		t.Errorf("given up: %q, %v", it.Value, err)
-	}
-}
-
 // persist brings the bytes of an applied change to the store.
 func persist(t *testing.T, r *Replica, c *attune.Change) {
 	t.Helper()
-	if err := r.Persist(t.Context(), c.Key.Hash, c.Item.Version); err != nil {
+	if err := r.Settle(t.Context(), c); err != nil {
 		t.Error(err)
 	}
 }
@@ -126,11 +94,12 @@ func TestImportWaitsForRoomInADurableStore(t *testing.T) {
 	}
 	// No longer than somebody wants it.
 	r, store = durableReplica()
+	defer r.Queue().Close()
 	mustInstall(t, r, snapshot(t, a))
 	store.refuse.Store(1 << 30)
 	enough := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
-	time.AfterFunc(2*roomRetry, func() { cancel(enough) })
+	time.AfterFunc(200*time.Millisecond, func() { cancel(enough) })
 	if _, err := r.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, enough) {
 		t.Error(err)
 	}

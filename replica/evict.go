@@ -6,7 +6,6 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
@@ -68,30 +67,15 @@ func (r *Replica) Fits(n int) bool {
 }
 
 // Takes says whether the backend would take a value of size bytes, before it is
-// decided that it will. Errors: those of [kvadapter.Bounded], and of what RefuseBy gave.
+// decided that it will. Errors: those of [kvadapter.Bounded] and of [writebehind.Queue.Rejects].
 func (r *Replica) Takes(key attune.Key, size int) error {
-	if r.refuse != nil {
-		if err := r.refuse(key); err != nil {
-			return err
-		}
+	if err := r.queue.Rejects(key); err != nil {
+		return err
 	}
 	if r.bounded == nil {
 		return nil
 	}
 	return r.bounded.Takes(key, size)
-}
-
-// RefuseBy has Takes fail with fn's error, if it returns one. It is called before the
-// first use of r.
-func (r *Replica) RefuseBy(fn func(key attune.Key) error) { r.refuse = fn }
-
-// Server is the number of the backend's server that a key belongs to, as
-// [kvadapter.Spread] has it; 0 if there is but one.
-func (r *Replica) Server(key attune.Key) int {
-	if s, ok := r.backend.(kvadapter.Spread); ok {
-		return s.Server(key)
-	}
-	return 0
 }
 
 // Victim proposes the removal of one item: a dead one if it meets one, else the
@@ -151,7 +135,7 @@ func (r *Replica) prey(spare attune.KeyHash, now uint64) (c attune.Change, ok bo
 			return false
 		}
 		if e.mark(r.Floor()) == 0 || e.expired(r.freed.Load()) {
-			r.free(s, e) // nobody need be told
+			r.free(s, e) // no change is needed
 			return false
 		}
 		used := e.usedAt()
@@ -220,7 +204,7 @@ func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
 		n -= int(pos - stop)
 		floor := r.floor.Load()
 		for ; pos > stop; pos-- {
-			if e := s.at(pos - 1); e.expired(at) || uint64(e.version) <= floor {
+			if e := s.at(pos - 1); e.expired(at) && !e.claims(at) || uint64(e.version) <= floor {
 				out = append(out, removal(e))
 			}
 		}

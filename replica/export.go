@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // Records on their way to another replica, in little endian:
@@ -41,12 +42,21 @@ func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
 }
 
+// WriteState writes what a replica begins with after a restart, for [Replica.ReadState]: the index as of
+// the Cut, and if the backend is in this process the bytes behind it, as Export does. Errors: those of both.
+func (c *Cut) WriteState(ctx context.Context, w io.Writer) error {
+	if _, err := c.WriteTo(w); err != nil || !c.replica.Immediate() {
+		return err
+	}
+	return c.replica.Export(ctx, w)
+}
+
 // Keys calls fn for the keys that have their bytes here, or others that the store did
 // not forget, in no order, some twice, and those that come or go meanwhile perhaps,
 // until it returns false. The text is valid during the call. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
-	// What leaves the stage meanwhile the backend has when it is scanned.
-	if !r.eachStaged(fn) {
+	// What leaves the queue meanwhile the backend has when it is scanned.
+	if !r.eachQueued(fn) {
 		return nil
 	}
 	if l, ok := r.backend.(kvadapter.Lister); ok {
@@ -130,7 +140,7 @@ func (x *exporter) add(text []byte) error {
 	key.Text = x.texts[len(x.texts)-len(text):]
 	var got Got
 	x.r.Lacks(key, &got)
-	x.keys, x.got, x.size = append(x.keys, key), append(x.got, got), x.size+got.Size()
+	x.keys, x.got, x.size = append(x.keys, key), append(x.got, got), x.size+got.Size
 	if len(x.keys) < recordBatch && x.size < recordBytes {
 		return nil
 	}
@@ -142,11 +152,13 @@ func (x *exporter) flush() error {
 	var keys []attune.Key
 	var ask []*Got
 	for i := range x.got {
-		if got := &x.got[i]; got.stored != 0 {
+		if got := &x.got[i]; got.Stored != 0 {
 			keys, ask = append(keys, x.keys[i]), append(ask, got)
 		}
 	}
-	x.r.Bring(x.ctx, keys, ask)
+	for i, found := range x.r.queue.Fetch(x.ctx, keys) {
+		ask[i].Record, ask[i].Err = found.Record, found.Err
+	}
 	for i, key := range x.keys {
 		it, ok, err := x.r.Here(key, &x.got[i], false)
 		if !ok { // it was written meanwhile
@@ -186,19 +198,16 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	return x.w.sum()
 }
 
-// eachStaged calls fn for the keys that have bytes on their way to the backend,
+// eachQueued calls fn for the keys that have bytes on their way to the backend,
 // with no lock held, until it returns false, as it then does.
-func (r *Replica) eachStaged(fn func(text []byte) bool) bool {
+func (r *Replica) eachQueued(fn func(text []byte) bool) bool {
 	for i := range r.segs {
-		s := &r.segs[i]
 		var texts [][]byte
-		s.mu.Lock()
-		for _, st := range s.stage {
-			if !st.delete && st.key.Text != nil {
-				texts = append(texts, st.key.Text) // it is never modified
+		r.queue.Each(uint8(i), func(e *writebehind.Entry) {
+			if !e.Delete && e.Key.Text != nil {
+				texts = append(texts, e.Key.Text) // it is never modified
 			}
-		}
-		s.mu.Unlock()
+		})
 		for _, text := range texts {
 			if !fn(text) {
 				return false

@@ -391,6 +391,40 @@ func TestRestoreNeverOvertakes(t *testing.T) {
 	}
 }
 
+// A state has the index, and the bytes only if the backend ends with this process.
+func TestStateIsReadAsItWasWritten(t *testing.T) {
+	shared := newStore()
+	for name, backend := range map[string]func() kvadapter.Backend{
+		"memory": func() kvadapter.Backend { return newMemory() },
+		"remote": func() kvadapter.Backend { return shared },
+	} {
+		a := Open(Options{Backend: backend(), Gen: 1})
+		for i := range 100 {
+			mustApply(t, a, put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1), fmt.Sprint("value ", i)))
+		}
+		cut, err := a.Cut()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var state bytes.Buffer
+		err = cut.WriteState(t.Context(), &state)
+		cut.Close()
+		b := Open(Options{Backend: backend(), Gen: 1})
+		if err = errors.Join(err, b.ReadState(t.Context(), &state)); err != nil || state.Len() > 0 {
+			t.Fatal(name, err, state.Len())
+		}
+		if a.Digest() != b.Digest() {
+			t.Error(name, "has another index")
+		}
+		for i := range 100 {
+			it, err := b.Get(t.Context(), keyOf(b, fmt.Sprint(i)), nil, false)
+			if err != nil || string(it.Value) != fmt.Sprint("value ", i) {
+				t.Errorf("%s: %d is %q, %v", name, i, it.Value, err)
+			}
+		}
+	}
+}
+
 func TestExportDoesNotAllocatePerRecord(t *testing.T) {
 	measure := func(n int) (out, in float64) {
 		a := Open(Options{Backend: embedded(t)})
@@ -580,19 +614,16 @@ func BenchmarkImport(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/record")
 }
 
-// crowd is a remote that counts how many Puts are under way at a time.
-type crowd struct {
+// batched is a remote that counts batches of writes.
+type batched struct {
 	*remote
-	now, most atomic.Int64
+	batches atomic.Int64
 }
 
-func (c *crowd) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) error {
-	if n := c.now.Add(1); n > c.most.Load() {
-		c.most.Store(n)
-	}
-	defer c.now.Add(-1)
+func (b *batched) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
+	b.batches.Add(1)
 	time.Sleep(time.Millisecond)
-	return c.remote.Put(ctx, key, rec)
+	b.remote.WriteMulti(ctx, writes, errs)
 }
 
 // A store outside this process is asked for many records in a round trip, and brought
@@ -620,14 +651,14 @@ func TestTransfersTakeFewRoundTrips(t *testing.T) {
 	if from.gets.Load() > 0 || from.multis.Load() > n/recordBatch+4 {
 		t.Errorf("export took %d gets and %d of many", from.gets.Load(), from.multis.Load())
 	}
-	to := &crowd{remote: &remote{store: newStore()}}
+	to := &batched{remote: &remote{store: newStore()}}
 	b := Open(Options{Backend: to, Gen: 1})
 	mustInstall(t, b, snapshot(t, a))
 	if kept, err := b.Import(ctx, &stream); kept != n+8 || err != nil {
 		t.Fatal(kept, err)
 	}
-	if to.gets.Load() > 0 || to.multis.Load() > n/recordBatch+4 || to.most.Load() < 16 {
-		t.Errorf("import took %d gets and %d of many, and %d puts at a time", to.gets.Load(), to.multis.Load(), to.most.Load())
+	if to.gets.Load() > 0 || to.multis.Load() > n/recordBatch+4 || to.batches.Load() > n/8 {
+		t.Errorf("import took %d gets and %d of many, and %d batches of writes", to.gets.Load(), to.multis.Load(), to.batches.Load())
 	}
 	for i := range n {
 		mustGet(t, b, keyOf(b, fmt.Sprint("key", i)), fmt.Sprint("value", i))

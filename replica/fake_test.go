@@ -92,7 +92,9 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 			missing, ask = append(missing, key), append(ask, &got[i])
 		}
 	}
-	r.Bring(ctx, missing, ask)
+	for i, found := range r.queue.Fetch(ctx, missing) {
+		ask[i].Record, ask[i].Err = found.Record, found.Err
+	}
 	for i, key := range keys {
 		var ok bool
 		if items[i], ok, errs[i] = r.Here(key, &got[i], bump); !ok { // written meanwhile
@@ -134,7 +136,7 @@ func (m *memory) Load(h attune.KeyHash, buf []byte) (text []byte, rec kvadapter.
 	return text, rec, true
 }
 
-func (m *memory) Prefetch(attune.Key) {}
+func (m *memory) Prefetch(attune.Key, int) {}
 
 func (m *memory) Used() int64 {
 	m.mu.Lock()

@@ -17,16 +17,14 @@ const (
 	hotShare = 64
 )
 
-// hot keeps bytes that are read again and again, in front of a backend outside
-// this process. It is not asked what is current: the index is, and bytes with
-// another stamp than it names are no hit. So nothing needs to be taken out of it,
-// whatever becomes of a key, and it is as coherent as the index.
+// hot caches frequently read values of an external backend. The index tells which version is
+// current, and bytes with another stamp are no hit. So nothing needs to be invalidated, and the
+// cache is as coherent as the index.
 //
-// As long as there is room, a value gets in by being written or read. From when one
-// had to go for another, it gets in when it is read for the second time since it was
-// written, if the cache then finds it worth what must go for it; and one that
-// replaces what is in gets in by being written. All work is done by who calls: it has no
-// goroutine, and nothing to close.
+// Until the first eviction every value that is written or read is cached. Later, a value is a
+// candidate when it is read for the second time since it was written, and the cache's policy
+// decides; a write replaces the cached value of its key. The cache does its work in the calling
+// goroutine, has none of its own, and needs no Close.
 type hot struct {
 	cache   *otter.Cache[attune.KeyHash, kvadapter.Record]
 	most    atomic.Int64 // bytes of a value

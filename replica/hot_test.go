@@ -71,12 +71,12 @@ func TestEveryValueIsHotWhileThereIsRoom(t *testing.T) {
 // read reads a key, as a client does, and reports how often the store was asked.
 func (f *remote) read(t testing.TB, r *Replica, key attune.Key, want string) (asked int64) {
 	t.Helper()
-	before := f.gets.Load()
+	before := f.gets.Load() + f.multis.Load()
 	it, err := r.Get(context.Background(), key, nil, true)
 	if err != nil || string(it.Value) != want {
 		t.Fatalf("%s = %.40q, %v, want %.40q", key.Text, it.Value, err, want)
 	}
-	return f.gets.Load() - before
+	return f.gets.Load() + f.multis.Load() - before
 }
 
 func TestValueReadAgainIsHot(t *testing.T) {
@@ -320,7 +320,8 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 		if !r.Lacks(key, got) {
 			t.Fatal("nothing to fetch")
 		}
-		r.Bring(ctx, []attune.Key{key}, []*Got{got})
+		found := r.queue.Fetch(ctx, []attune.Key{key})[0]
+		got.Record, got.Err = found.Record, found.Err
 		return got
 	}
 	here(new(Got), true, "", nil) // absent
@@ -330,8 +331,8 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 		t.Error("counted as read")
 	}
 	one := bring()
-	if one.Size() != 3 {
-		t.Errorf("asked for %d bytes", one.Size())
+	if one.Size != 3 {
+		t.Errorf("asked for %d bytes", one.Size)
 	}
 	mustApply(t, r, put(key, 2, "two"))
 	here(one, false, "", nil) // it was written meanwhile
@@ -348,7 +349,7 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 	here(bring(), true, "", ErrGone)
 	failed := new(Got)
 	r.Lacks(key, failed)
-	failed.Fail(kvadapter.ErrUnavailable)
+	failed.Err = kvadapter.ErrUnavailable
 	here(failed, true, "", kvadapter.ErrUnavailable)
 	// Staged bytes are here at once.
 	c := put(key, 4, "staged")

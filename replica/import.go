@@ -8,12 +8,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // Import reads what [Replica.Export] wrote and keeps, as Restore does, those
@@ -32,12 +30,21 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 	in := r.importer(ctx, rd)
 	err = in.read()
 	if kept := in.flush(); err == nil {
-		err = kept // else what came before is kept all the same
+		err = kept // else the records read so far are kept
 	}
 	if err != nil {
 		err = fmt.Errorf("records from a peer: %w", err)
 	}
-	return in.n.Load(), err
+	return in.n, err
+}
+
+// ReadState reads what [Cut.WriteState] wrote, before the replica is used. Errors: those of Install and Import.
+func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
+	if err := r.Install(rd); err != nil || !r.Immediate() {
+		return err
+	}
+	_, err := r.Import(ctx, rd)
+	return err
 }
 
 func (r *Replica) importer(ctx context.Context, rd io.Reader) *importer {
@@ -50,12 +57,12 @@ type importer struct {
 	r   *Replica
 	ctx context.Context
 	src sumReader
-	n   atomic.Int64 // records kept
+	n   int64 // records kept
 
 	recs   []content
 	memory []byte // that keys of recs are in, and values that are not large
 	size   int    // of values of recs
-	skip   []byte // that is read into what nobody needs
+	skip   []byte // buffer for data that is skipped
 	head   [13 + maxKey]byte
 }
 
@@ -132,9 +139,9 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	s := in.r.segment(rec.key.Hash)
 	s.mu.Lock()
 	named := in.r.names(s, rec.key, stored, size)
-	staged := named && in.r.memory == nil && s.value(&attune.Item{Stored: stored}, rec.key.Hash) != nil
+	queued := named && in.r.queue.Value(rec.key.Hash, stored) != nil
 	s.mu.Unlock()
-	if !named || staged {
+	if !named || queued {
 		for ; size > 0; size -= len(in.skip) {
 			if err := in.src.read(in.skip[:min(size, len(in.skip))]); err != nil {
 				return err
@@ -161,22 +168,13 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 }
 
 // flush keeps what was taken.
-func (in *importer) flush() error {
-	var err error
+func (in *importer) flush() (err error) {
 	if in.r.memory != nil {
 		for i := 0; i < len(in.recs) && err == nil; i++ {
 			err = in.keepHere(&in.recs[i])
 		}
 	} else {
-		var lacking []content
-		lacking, err = in.r.lacking(in.ctx, in.recs)
-		var all sync.WaitGroup
-		errs := make([]error, len(lacking))
-		for i := range lacking {
-			all.Go(func() { errs[i] = in.keep(&lacking[i]) })
-		}
-		all.Wait()
-		err = cmp.Or(err, cmp.Or(errs...))
+		err = in.send()
 	}
 	clear(in.recs) // or it keeps large values
 	in.recs, in.memory, in.size = in.recs[:0], in.memory[:0], 0
@@ -190,27 +188,34 @@ func (in *importer) keepHere(rec *content) error {
 	if has || err != nil {
 		return err
 	}
-	return in.keep(rec)
-}
-
-// keep brings a record to the backend, if that takes it.
-func (in *importer) keep(rec *content) error {
-	kept, err := in.r.restore(in.ctx, rec)
-	for errors.Is(err, kvadapter.ErrFull) && in.r.Durable() {
-		select {
-		case <-time.After(roomRetry):
-			kept, err = in.r.restore(in.ctx, rec)
-		case <-in.ctx.Done():
-			return context.Cause(in.ctx)
-		}
-	}
+	kept, err := in.r.restore(rec, nil)
 	if kept && err == nil {
-		in.n.Add(1)
+		in.n++
 	}
-	if errors.Is(err, kvadapter.ErrTooLarge) || in.r.memory == nil && errors.Is(err, kvadapter.ErrFull) {
+	if errors.Is(err, kvadapter.ErrTooLarge) {
 		return nil
 	}
 	return err
+}
+
+// send brings the records that a backend outside this process lacks there.
+func (in *importer) send() error {
+	lacking, failed := in.r.lacking(in.ctx, in.recs)
+	all := newOutcomes(len(lacking))
+	for i := range lacking {
+		if kept, _ := in.r.restore(&lacking[i], all.next()); !kept {
+			all.owing--
+		}
+	}
+	err := all.wait(in.ctx, func(err error) {
+		switch {
+		case err == nil:
+			in.n++
+		case !errors.Is(err, kvadapter.ErrTooLarge) && !errors.Is(err, kvadapter.ErrFull):
+			failed = cmp.Or(failed, err)
+		}
+	})
+	return cmp.Or(err, failed)
 }
 
 // names reports whether the index names stored, of size bytes, for key.
@@ -226,7 +231,7 @@ func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []att
 	for _, key := range keys {
 		s := r.segment(key.Hash)
 		s.mu.Lock()
-		if e := r.lookup(s, key.Hash); e != nil && !e.bare() && s.stage[key.Hash] == nil && !r.forgotten(e) {
+		if e := r.lookup(s, key.Hash); e != nil && !e.bare() && r.queue.Version(key.Hash) == 0 && !r.forgotten(e) {
 			named = append(named, content{key: key, stored: e.stored, size: int(e.size)})
 		}
 		s.mu.Unlock()
@@ -252,16 +257,15 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 		switch e := r.lookup(s, key.Hash); {
 		case e == nil || e.bare() || e.stored != stored[i]:
 			in[i] = true
-		case s.stage[key.Hash] == nil:
+		case r.queue.Version(key.Hash) == 0:
 			recs, asked, of = append(recs, content{key: key, stored: e.stored, size: int(e.size)}), append(asked, key), append(of, i)
 		}
 		s.mu.Unlock()
 	}
-	found, errs := make([]kvadapter.Record, len(recs)), make([]error, len(recs))
-	r.fetch(ctx, asked, found, errs)
+	found := r.queue.Fetch(ctx, asked)
 	for n, i := range of {
 		var err error
-		in[i], err = r.has(&recs[n], &found[n], errs[n])
+		in[i], err = r.has(&recs[n], &found[n].Record, found[n].Err)
 		failed = cmp.Or(failed, err)
 	}
 	return in, failed
@@ -274,10 +278,9 @@ func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []conten
 	for i := range recs {
 		keys[i] = recs[i].key
 	}
-	found, errs := make([]kvadapter.Record, len(recs)), make([]error, len(recs))
-	r.fetch(ctx, keys, found, errs)
+	found := r.queue.Fetch(ctx, keys)
 	for i := range recs {
-		has, err := r.has(&recs[i], &found[i], errs[i])
+		has, err := r.has(&recs[i], &found[i].Record, found[i].Err)
 		if err != nil {
 			return lacking, err
 		}
@@ -304,17 +307,29 @@ func (r *Replica) has(rec *content, found *kvadapter.Record, err error) (bool, e
 // backend has them. A Value of [kvadapter.Large] or more is handed over. Errors:
 // the backend's, the cause of ctx.
 func (r *Replica) Restore(ctx context.Context, key attune.Key, it attune.Item) error {
-	_, err := r.restore(ctx, &content{key, it.Stored, len(it.Value), it.Value})
-	return err
+	one := newOutcomes(1)
+	kept, err := r.restore(&content{key, it.Stored, len(it.Value), it.Value}, one.next())
+	if !kept || r.memory != nil {
+		return err
+	}
+	return cmp.Or(one.wait(ctx, func(outcome error) { err = outcome }), err)
 }
 
-// restore goes through the stage if the backend is elsewhere: put there behind
-// the replica's back, old bytes could replace newer ones.
-func (r *Replica) restore(ctx context.Context, rec *content) (kept bool, err error) {
-	key := rec.key
-	s := r.segment(key.Hash)
+// RestoreLater is Restore that does not wait for a backend outside this process.
+func (r *Replica) RestoreLater(key attune.Key, it attune.Item) {
+	_, _ = r.restore(&content{key, it.Stored, len(it.Value), it.Value}, nil)
+}
+
+func (r *Replica) restore(rec *content, done func(error)) (kept bool, err error) {
+	s := r.segment(rec.key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return r.restoreLocked(s, rec, done)
+}
+
+// restoreLocked queues the bytes if the backend is elsewhere, and done is called with the outcome.
+func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kept bool, err error) {
+	key := rec.key
 	if !r.names(s, key, rec.stored, rec.size) {
 		return false, nil
 	}
@@ -325,20 +340,12 @@ func (r *Replica) restore(ctx context.Context, rec *content) (kept bool, err err
 		e.meta |= uint64(len(key.Text)&0xff) << keyShift
 		r.count(s, e, 1)
 	}
-	stamp := kvadapter.Stamp{Gen: r.gen, Version: rec.stored}
+	record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Value: rec.value}
 	if r.memory != nil {
-		return true, r.memory.Put(context.Background(), key, kvadapter.Record{Stamp: stamp, Value: rec.value})
+		return true, r.memory.Put(context.Background(), key, record)
 	}
-	// In the stage they are as new as the change that names them now, or bytes of
-	// a version between, which that change replaced, would count as newer.
-	st, until := s.own(key), rec.stored
-	switch {
-	case st.rec.Stamp.Version == rec.stored && !st.delete:
-		until = st.version
-	case st.version < e.version:
-		st.delete = false
-		st.hold(e.version, stamp, rec.value)
-		until = st.version
-	}
-	return true, r.settle(ctx, s, st, until)
+	// They count as being as new as the change that names them now, or bytes of a version between,
+	// which that change replaced, would count as newer.
+	r.queue.Put(writebehind.Entry{Key: key, Version: e.version, Record: record, Spare: true}, done)
+	return true, nil
 }

@@ -79,6 +79,14 @@ func (e *entry) expired(at uint64) bool {
 	return e.expires() != 0 && e.expires() <= at
 }
 
+// claimTime is how long a claim is kept, in milliseconds.
+const claimTime = 10_000
+
+// claims reports whether e is a claim, see [attune.Op.Claims], that may still be needed.
+func (e *entry) claims(at uint64) bool {
+	return e.expires() == 1 && e.size == 0 && e.meta&metaLeased != 0 && at < uint64(e.version)>>timeShift+claimTime
+}
+
 // bytes is what the item counts for its user: key and value.
 func (e *entry) bytes() int64 {
 	if e.bare() {
@@ -106,9 +114,8 @@ func (e *entry) bury(m Mark) {
 	}
 }
 
-// item is what readers are shown of an entry that is not dead. One whose bytes
-// were freed expired before time began: whoever freed them may have looked at
-// the clock after the reader did.
+// item is the item of a live entry. If its bytes were freed it has expired at the beginning of
+// time, as the reader's clock may show an earlier time than that which freed them.
 func (e *entry) item() attune.Item {
 	it := e.full()
 	if e.bare() {
@@ -169,9 +176,6 @@ type segment struct {
 	shadow *shadow
 	// part is what an open Save still wants of this segment, or nil.
 	part *part
-
-	// stage holds bytes on their way to a backend outside this process.
-	stage map[attune.KeyHash]*staged
 
 	counters
 	_ [64]byte // the next segment's mutex is on another cache line

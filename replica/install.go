@@ -174,7 +174,7 @@ func (r *Replica) Install(rd io.Reader) error {
 // the one that was. Of its segments it uses what makes the index, and bytes.
 type Prepared struct {
 	segs     []segment
-	tombs    bool // Options.Tombstones of who reads it
+	tombs    bool // Options.Tombstones of the reader
 	floor    uint64
 	items    int64
 	bare     int64
@@ -357,7 +357,7 @@ func (r *Replica) Digest() uint64 {
 				}
 				e.meta &^= usedMask << usedShift
 				if r.tombs {
-					e.meta &^= 0xff << keyShift // who has only heard of it does not know
+					e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
 				}
 				e.encode(&b)
 				sum += xxh3.Hash(b[:entryLen-4]) // used is last

@@ -15,9 +15,9 @@ import (
 const (
 	// A backend keeps bytes longer than an item lives, by an eighth of its time to live
 	// at least, and half of it at most: but by leastGrace at least, and no more than two
-	// mostGrace, in powers of two of milliseconds: 2 s, and twice 35 minutes.
+	// mostGrace, in powers of two of milliseconds: 1 s, and twice 35 minutes.
 	graceShare = 8
-	leastGrace = 11
+	leastGrace = 10
 	mostGrace  = 21
 	// orphanKeep is how long a backend keeps bytes that the index does not name when
 	// they are sent.
@@ -96,19 +96,19 @@ func (r *Replica) reached() uint64 {
 // any more: less than leastGrace, and more than clocks in this process differ by.
 const overdue = 1000
 
-// forgotten reports whether the backend may have forgotten the bytes of e, as it expired.
-// To who reads it, it is as if they had been freed.
+// forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
+// treat them as freed.
 func (r *Replica) forgotten(e *entry) bool {
 	return r.keeping.keeper != nil && e.expires() != 0 && e.expires()+overdue <= r.reached()
 }
 
-// keepOf is how long from now the backend needs what is staged in st.
-func (r *Replica) keepOf(s *segment, st *staged) time.Duration {
-	if r.keeping.keeper == nil || st.delete {
+// keepOf is how long from now the backend needs the record of w.
+func (r *Replica) keepOf(s *segment, w *kvadapter.Write) time.Duration {
+	if r.keeping.keeper == nil || w.Delete {
 		return 0
 	}
-	e := r.lookup(s, st.key.Hash) // none, if it was flushed meanwhile
-	if e == nil || e.bare() || e.stored != st.rec.Stamp.Version {
+	e := r.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
+	if e == nil || e.bare() || e.stored != w.Record.Stamp.Version {
 		return orphanKeep
 	}
 	return r.keep(e)
@@ -137,8 +137,8 @@ func poke(c chan struct{}) {
 	}
 }
 
-// used has an item count as used in the backend that is read here without it, now and
-// then: else the backend takes it for one that nobody needs. e is as it was before.
+// used touches, now and then, an item in the backend that is read from the cache here: else the
+// backend would evict it as unused. e is the entry before the read.
 func (r *Replica) used(key attune.Key, e *entry) {
 	turn := key.Hash[1] & (1<<usedTurn - 1) // not all at once
 	if (r.now()+turn)>>usedTurn != (e.usedAt()+turn)>>usedTurn {
@@ -212,7 +212,7 @@ func (r *Replica) renewAll(ctx context.Context) bool {
 		e := r.lookup(s, h)
 		switch {
 		case e == nil || e.bare():
-		case s.stage[h] != nil: // bytes on their way may have the time from before
+		case r.queue.Version(h) != 0: // bytes on their way may have the time from before
 			all = false
 			r.renew(key)
 		default:

@@ -87,7 +87,7 @@ func (r *Replica) glance(key attune.Key) Look {
 	}
 	l := Look{State: Present, Item: e.full()}
 	switch {
-	case s.value(&l.Item, key.Hash) != nil:
+	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
 		l.Bytes = Staged
 	case r.isHot(&l.Item, key.Hash):
 		l.Bytes = InHot

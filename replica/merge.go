@@ -68,8 +68,8 @@ func eviction(e *entry) attune.Change {
 // mark wins; once all have all of them, however often, all are equal. A removed
 // item leaves an entry with the version of its removal; c.Item.Deleted with
 // c.Item.Version == c.Prior is the eviction of that version, and leaves it
-// marked as dead. Nothing that a flush or the cut of [Replica.SetCollected]
-// killed comes back.
+// marked as dead. Nothing that a flush or the horizon of [Replica.SetCollected]
+// deleted comes back.
 //
 // With guard, for changes decided here, also c.Prior must hold, as for Apply: a
 // dead entry counts as none, an expired one by its version, and an eviction is
@@ -77,8 +77,8 @@ func eviction(e *entry) attune.Change {
 // refused too: by now, it would be decided differently. Without guard, for
 // changes from elsewhere, Prior says no more than whether it is an eviction.
 //
-// at is how long after [Options.Start] that is, for recency and statistics: who has
-// many changes looks at the clock once.
+// at is the time since [Options.Start], for recency and statistics, so that a caller with many
+// changes reads the clock once.
 //
 // was and is are the entry's mark before and after, equal if nothing was
 // applied; an entry that a flush killed is none.
@@ -93,9 +93,9 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 	return r.merge(s, c, guard, r.after(at))
 }
 
-// MergeAll merges changes from elsewhere at one moment: no reader ever sees some
-// of them and not others. out is told of each what Merge returns, in order, while
-// everything stands still: it must not call r.
+// MergeAll merges changes of other replicas atomically: no reader sees some of them and not
+// others. out is called with the results of each Merge, in order, under all locks: it must not call
+// r.
 func (r *Replica) MergeAll(cs []attune.Change, out func(i int, was, is Mark, applied bool, err error)) {
 	now := r.now()
 	r.lockAll()
@@ -110,8 +110,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	e, i := s.find(c.Key.Hash)
 	was = e.mark(r.Floor())
 	is = MarkOf(c.Item.Version, evicts(c))
-	if !r.wins(c, is, e, was, guard) || e == nil && s.overtaken(c) {
-		return was, was, false, nil
+	if !r.wins(c, is, e, was, guard) || e == nil && r.overtaken(c) {
+		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
+			// A touch of it has won, which arrived earlier.
+			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
+		}
+		return was, was, false, err
 	}
 	if ws := r.watches.Load(); ws != nil {
 		r.tellChange(ws, c, e)
@@ -165,19 +169,23 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	case carries:
 		s.stored++
 		if r.memory == nil {
-			s.put(c, r.gen)
+			r.put(c)
 			break
 		}
 		err = r.memory.Put(context.Background(), c.Key, kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value})
 	case r.memory == nil:
 		if r.stages(c) {
-			s.put(c, r.gen)
+			r.put(c)
 		} else if had && !keeps {
 			r.loosen(c.Key.Hash, kept)
 		}
-	case had && !keeps:
-		// As in drop, it cannot fail.
-		_ = r.memory.Delete(context.Background(), c.Key)
+	case !keeps:
+		if had { // as in drop, it cannot fail
+			_ = r.memory.Delete(context.Background(), c.Key)
+		}
+		if !c.Item.Deleted {
+			r.awaited.add(c.Key)
+		}
 	}
 	return was, is, true, err
 }

@@ -43,6 +43,12 @@ func (k *known) collectable(cut attune.Version) bool {
 
 func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, applied bool) {
 	k := g.live(text)
+	defer func() {
+		// What is not applied may still have the bytes for what is.
+		if !applied && g.memory && k != nil && !k.item.Deleted && !k.freed && c.Item.Value != nil && k.item.Stored == c.Item.Stored {
+			k.bytes = true
+		}
+	}()
 	if k != nil {
 		was = k.mark
 	}

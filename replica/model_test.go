@@ -2,10 +2,8 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"pgregory.net/rapid"
 
@@ -206,22 +204,16 @@ func checkSegment(t *rapid.T, s *segment, m map[attune.KeyHash]attune.Version) {
 	}
 }
 
-// slowly is a backend whose Put and WriteMulti wait for the test.
+// slowly is a backend whose Put waits for the test.
 type slowly struct {
 	*remote
 	begin chan kvadapter.Record
 	end   chan error
-	ends  chan []error
 }
 
 func (s *slowly) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
-	for _, w := range writes {
-		s.begin <- w.Record
-	}
-	for i := range copy(errs, <-s.ends) {
-		if errs[i] == nil {
-			_ = s.store.Put(ctx, writes[i].Key, writes[i].Record)
-		}
+	for i := range writes {
+		errs[i] = writes[i].To(ctx, s)
 	}
 }
 
@@ -239,158 +231,5 @@ func (s *slowly) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) 
 }
 
 func newSlowly() *slowly {
-	return &slowly{&remote{store: newStore()}, make(chan kvadapter.Record), make(chan error), make(chan []error)}
-}
-
-// A burst on one key is two sends: the first, and the newest by then.
-func TestSettleSendsTheNewest(t *testing.T) {
-	b := newSlowly()
-	r := Open(Options{Backend: b})
-	key := keyOf(r, "k")
-	const writers = 10
-	done := make(chan error)
-	for v := attune.Version(1); v <= writers; v++ {
-		c := put(key, v, fmt.Sprint("v", v))
-		if applied, _ := r.Apply(c); !applied {
-			t.Fatal("not applied")
-		}
-		go func() { done <- r.Settle(context.Background(), c) }()
-		if v == 1 {
-			if rec := <-b.begin; rec.Stamp.Version != 1 {
-				t.Fatal(rec)
-			}
-		}
-	}
-	mustGet(t, r, key, "v10") // staged, though the backend has nothing yet
-	b.end <- nil
-	if rec := <-b.begin; rec.Stamp.Version != writers {
-		t.Fatalf("sent %d second", rec.Stamp.Version)
-	}
-	b.end <- nil
-	for range writers {
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}
-	mustGet(t, r, key, "v10")
-	if n := r.Stats().Staged; n != 0 {
-		t.Errorf("%d keys still staged", n)
-	}
-}
-
-// A failed send fails every write that is in it or older, also one that asks
-// only later, and none that is newer.
-func TestSettleFails(t *testing.T) {
-	b := newSlowly()
-	r := Open(Options{Backend: b})
-	key := keyOf(r, "k")
-	one, two, three := put(key, 1, "1"), put(key, 2, "2"), put(key, 3, "3")
-	_, _ = r.Apply(one)
-	_, _ = r.Apply(two)
-	first := make(chan error)
-	go func() { first <- r.Settle(context.Background(), one) }()
-	if rec := <-b.begin; rec.Stamp.Version != 2 {
-		t.Fatal(rec)
-	}
-	_, _ = r.Apply(three)
-	b.end <- kvadapter.ErrUnavailable
-	if err := <-first; !errors.Is(err, kvadapter.ErrUnavailable) {
-		t.Error(err)
-	}
-	if err := r.Settle(context.Background(), two); !errors.Is(err, kvadapter.ErrUnavailable) {
-		t.Error("the later asker:", err)
-	}
-	go func() { first <- r.Settle(context.Background(), three) }()
-	<-b.begin
-	b.end <- nil
-	if err := <-first; err != nil {
-		t.Error(err)
-	}
-	mustGet(t, r, key, "3")
-}
-
-// Of many that are settled together each has its own outcome, a key that is there twice
-// is sent once, and what another is sending is waited for.
-func TestSettleAll(t *testing.T) {
-	b := newSlowly()
-	r := Open(Options{Backend: b})
-	if !r.Batches() {
-		t.Fatal("the store does not take many at a time")
-	}
-	var all []Unsettled
-	for i, text := range []string{"a", "b", "a", "c"} {
-		c := put(keyOf(r, text), attune.Version(i+1), fmt.Sprint(i+1))
-		if ok, _ := r.Apply(c); !ok {
-			t.Fatal("not applied")
-		}
-		all = append(all, Unsettled{c.Key.Hash, c.Item.Version})
-	}
-	c := put(keyOf(r, "c"), 5, "5")
-	other := make(chan error)
-	go func() { other <- r.SettleVersion(context.Background(), all[3].Hash, all[3].Version) }()
-	if rec := <-b.begin; rec.Stamp.Version != 4 {
-		t.Fatal(rec)
-	}
-	_, _ = r.Apply(c)
-	all[3].Version = 5
-
-	errs, done := make([]error, len(all)), make(chan struct{})
-	go func() { defer close(done); r.SettleAll(context.Background(), all, errs) }()
-	for _, want := range []attune.Version{3, 2} { // the newest of a, and b
-		if rec := <-b.begin; rec.Stamp.Version != want {
-			t.Fatalf("version %d goes to the store, want %d", rec.Stamp.Version, want)
-		}
-	}
-	b.ends <- []error{nil, kvadapter.ErrUnavailable}
-	b.end <- nil
-	if err := <-other; err != nil {
-		t.Error(err)
-	}
-	if rec := <-b.begin; rec.Stamp.Version != 5 {
-		t.Fatalf("sent %d last, want the newest of c", rec.Stamp.Version)
-	}
-	b.end <- nil
-	<-done
-	for i, err := range errs {
-		if failed := i == 1; failed != errors.Is(err, kvadapter.ErrUnavailable) || !failed && err != nil {
-			t.Errorf("%d: %v", i, err)
-		}
-	}
-	mustGet(t, r, keyOf(r, "a"), "3")
-	mustGet(t, r, keyOf(r, "b"), "2") // it is still here
-	mustGet(t, r, keyOf(r, "c"), "5")
-	r.GiveUp(all[1].Hash)
-	if n := r.Stats().Staged; n != 0 {
-		t.Errorf("%d keys still staged", n)
-	}
-}
-
-// The caller whose time is up does not take the others down with it.
-func TestSettleHandsOver(t *testing.T) {
-	b := newSlowly()
-	r := Open(Options{Backend: b})
-	key := keyOf(r, "k")
-	one, two := put(key, 1, "1"), put(key, 2, "2")
-	_, _ = r.Apply(one)
-	_, _ = r.Apply(two)
-	late := errors.New("late")
-	ctx, cancel := context.WithCancelCause(context.Background())
-	results := make(chan error)
-	go func() { results <- r.Settle(ctx, one) }()
-	<-b.begin
-	go func() { results <- r.Settle(context.Background(), two) }()
-	time.Sleep(time.Millisecond)
-	cancel(late)
-	if err := <-results; !errors.Is(err, late) {
-		t.Error(err)
-	}
-	<-b.begin
-	b.end <- nil
-	if err := <-results; err != nil {
-		t.Error(err)
-	}
-	mustGet(t, r, key, "2")
-	if n := r.Stats().Staged; n != 0 {
-		t.Errorf("%d keys still staged", n)
-	}
+	return &slowly{&remote{store: newStore()}, make(chan kvadapter.Record), make(chan error)}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/prefetch"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // Sentinel errors of reads.
@@ -77,9 +78,9 @@ type Replica struct {
 	tombs   bool // Options.Tombstones
 	durable durable
 	keeping keeping
-	bounded kvadapter.Bounded     // backend, if it is one; else nil
-	batches kvadapter.BatchWriter // the same
-	refuse  func(attune.Key) error
+	bounded kvadapter.Bounded  // backend, if it is one; else nil
+	queue   *writebehind.Queue // of a backend outside this process; else it stays empty
+	held    atomic.Bool        // see HoldBytes
 
 	// start and began are one moment, so that the clock below is monotonic.
 	start time.Time
@@ -97,7 +98,8 @@ type Replica struct {
 	freed     atomic.Uint64 // the latest moment Free was told, an entry's time
 	passed    atomic.Uint64 // what Passed told; 0 nothing
 
-	watches atomic.Pointer[[]*Watch] // nil while nobody watches
+	watches atomic.Pointer[[]*Watch] // nil without watchers
+	awaited awaited                  // with Options.Tombstones and a backend in this process
 
 	sweep   pass // of Dead and Free
 	hunt    pass // of Victim, where live items are rare
@@ -124,12 +126,11 @@ func Open(o Options) *Replica {
 	r.durable.init(o.Backend)
 	r.keeping.init(o.Backend)
 	r.bounded, _ = o.Backend.(kvadapter.Bounded)
-	r.batches, _ = o.Backend.(kvadapter.BatchWriter)
+	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	total := int64(unsafe.Sizeof(*r))
 	for i := range r.segs {
 		s := &r.segs[i]
 		s.heads = make([]uint32, minHeads)
-		s.stage = make(map[attune.KeyHash]*staged)
 		s.counted = s.memory()
 		total += s.counted
 	}
@@ -219,15 +220,12 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 	for range maxReads {
 		it, ok, err := r.Here(key, &got, bump)
 		if ok {
-			n := len(it.Value)
-			fetched := n > 0 && len(got.rec.Value) > 0 && &it.Value[0] == &got.rec.Value[0]
-			if n > 0 && n < kvadapter.Large && !fetched {
-				it.Value = append(buf[:0], it.Value...)
+			if n := len(it.Value); n > 0 && n < kvadapter.Large {
+				it.Value = append(buf[:0], it.Value...) // others may have it, too
 			}
 			return it, err
 		}
-		got.ask(&it)
-		got.rec, got.err = r.backend.Get(ctx, key, buf)
+		got = r.queue.Load(ctx, key, Got{Stored: it.Stored, Size: it.Size}, buf)
 	}
 	return attune.Item{}, ErrBusy
 }
@@ -260,22 +258,9 @@ func (r *Replica) load(ctx context.Context, key attune.Key, buf []byte, bump boo
 	return it, err
 }
 
-// Got is what a backend outside this process had of a key when Bring asked it, for
-// the bytes that the index named before.
-type Got struct {
-	stored attune.Version // what the index named; 0: nothing was asked for
-	size   int
-	rec    kvadapter.Record
-	err    error
-}
-
-// Size is how many bytes were, or are to be, asked for.
-func (g *Got) Size() int { return g.size }
-
-func (g *Got) ask(it *attune.Item) { *g = Got{stored: it.Stored, size: it.Size} }
-
-// Fail says why nothing was asked.
-func (g *Got) Fail(err error) { g.err = err }
+// Got is what a backend outside this process has of a key, for the bytes that the index named when
+// it was asked.
+type Got = writebehind.Got
 
 // Here is Get for as much as can be said without waiting for a backend outside this
 // process. ok says that this is the answer: key is absent, or its bytes are in the
@@ -295,7 +280,7 @@ func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok 
 		return attune.Item{}, true, nil
 	}
 	it = e.item()
-	switch it.Value = s.value(&it, key.Hash); {
+	switch it.Value = r.queue.Value(key.Hash, it.Stored); {
 	case e.bare(), r.forgotten(e):
 		it.Value = []byte{}
 	case it.Value != nil:
@@ -304,18 +289,18 @@ func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok 
 		if bump {
 			r.used(key, e)
 		}
-	case got.stored != 0 && got.err == nil && r.wrote(&it, &got.rec):
-		it.Value = notNil(got.rec.Value)
+	case got.Stored != 0 && got.Err == nil && r.wrote(&it, &got.Record):
+		it.Value = notNil(got.Record.Value)
 		s.hotMisses++
 		if h := r.hot.Load(); bump && (it.Fetched || h.roomy()) {
-			h.add(key.Hash, got.rec)
+			h.add(key.Hash, got.Record)
 		}
-	case got.stored != it.Stored:
+	case got.Stored != it.Stored:
 		return it, false, nil
-	case got.err != nil && !errors.Is(got.err, kvadapter.ErrNotFound):
-		return it, true, got.err
+	case got.Err != nil && !errors.Is(got.Err, kvadapter.ErrNotFound):
+		return it, true, got.Err
 	default:
-		s.lost(got.err == nil)
+		s.lost(got.Err == nil)
 		err = ErrGone
 	}
 	if bump {
@@ -344,45 +329,27 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 		return false
 	}
 	it := e.item()
-	if s.value(&it, key.Hash) != nil || r.isHot(&it, key.Hash) {
+	if r.queue.Value(key.Hash, it.Stored) != nil || r.isHot(&it, key.Hash) {
 		return false
 	}
-	got.ask(&it)
+	*got = Got{Stored: it.Stored, Size: it.Size}
 	return true
 }
 
-// Bring asks the backend for what [Replica.Lacks] noted in got, in one round trip
-// if it can: *got[i] is of keys[i]. A Value may be shared with those of equal keys.
-func (r *Replica) Bring(ctx context.Context, keys []attune.Key, got []*Got) {
-	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	r.fetch(ctx, keys, recs, errs)
-	for i := range keys {
-		got[i].rec, got[i].err = recs[i], errs[i]
-	}
-}
-
-// fetch gets what the backend has of keys, in one round trip if it can.
-func (r *Replica) fetch(ctx context.Context, keys []attune.Key, recs []kvadapter.Record, errs []error) {
-	if b, ok := r.backend.(kvadapter.Batcher); ok && len(keys) > 1 {
-		b.GetMulti(ctx, keys, recs, errs)
-		return
-	}
-	for i, key := range keys {
-		recs[i], errs[i] = r.backend.Get(ctx, key, nil)
-	}
-}
-
-// Prefetch has the processor fetch what a lookup of key will touch first. It is
-// worth its locks when other lookups come in between.
-func (r *Replica) Prefetch(key attune.Key) {
+// Prefetch has the processor fetch what a lookup of key will touch. It is worth its
+// locks when other lookups come in between, and takes two steps for that reason, too: 0
+// fetches where the lookup begins, 1 what it finds there.
+func (r *Replica) Prefetch(key attune.Key, step int) {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
-	if link := s.heads[s.bucket(key.Hash)]; link != 0 {
-		prefetch.Line(unsafe.Pointer(s.at(link - 1)))
+	if head := &s.heads[s.bucket(key.Hash)]; step == 0 {
+		prefetch.Line(unsafe.Pointer(head))
+	} else if *head != 0 {
+		prefetch.Line(unsafe.Pointer(s.at(*head - 1)))
 	}
 	s.mu.Unlock()
 	if r.memory != nil {
-		r.memory.Prefetch(key)
+		r.memory.Prefetch(key, step)
 	}
 }
 
@@ -391,8 +358,8 @@ func (r *Replica) stamp(it *attune.Item) kvadapter.Stamp {
 }
 
 // wrote reports whether rec is what the change that stored it wrote. The size
-// is compared because who appends to an item in a shared store, behind the
-// replica's back, leaves the stamp alone.
+// is compared because another program that appends to an item in a shared backend
+// leaves the stamp as it was.
 func (r *Replica) wrote(it *attune.Item, rec *kvadapter.Record) bool {
 	return rec.Stamp == r.stamp(it) && len(rec.Value) == it.Size
 }
@@ -404,6 +371,9 @@ func notNil(v []byte) []byte {
 	}
 	return v
 }
+
+// Queue is the write-behind queue of the backend, which is empty if that is in this process.
+func (r *Replica) Queue() *writebehind.Queue { return r.queue }
 
 // Immediate reports whether the backend is in this process: then Settle never
 // waits, and Get never fails for want of a server.

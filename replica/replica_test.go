@@ -356,6 +356,7 @@ func TestWhatIsStagedOnlyGetsNewer(t *testing.T) {
 	gone := removal(&entry{hash: key.Hash, version: 10})
 	gone.Key.Text = key.Text
 	gone.Stamp(30)
+	r.HoldBytes()
 	if applied, _ := r.Apply(&gone); !applied {
 		t.Fatal("not deleted")
 	}
@@ -368,6 +369,8 @@ func TestWhatIsStagedOnlyGetsNewer(t *testing.T) {
 	if applied, _ := r.Apply(newer); !applied {
 		t.Fatal("a newer version was refused")
 	}
+	r.queue.Release(key.Hash, 31)
+	r.held.Store(false)
 	for _, c := range []*attune.Change{&gone, newer} {
 		if err := r.Settle(ctx, c); err != nil {
 			t.Fatal(err)
@@ -416,13 +419,12 @@ type overwriting struct {
 	left  int
 }
 
-func (o *overwriting) Get(ctx context.Context, key attune.Key, buf []byte) (kvadapter.Record, error) {
-	rec, err := o.remote.Get(ctx, key, buf)
+func (o *overwriting) GetMulti(ctx context.Context, keys []attune.Key, recs []kvadapter.Record, errs []error) {
+	o.remote.GetMulti(ctx, keys, recs, errs)
 	if o.left > 0 {
 		o.left--
 		o.write()
 	}
-	return rec, err
 }
 
 // A key that others write all the time can be read nevertheless, but one for which there

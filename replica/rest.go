@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // Torn is a state of which parts are missing. Its reader ends in front of each gap; Next goes
@@ -30,11 +31,12 @@ func (r *Replica) InstallRest(ctx context.Context, rd Torn) error {
 		return err
 	}
 	b := make([]byte, blockLen*entryLen)
-	for more := true; more; {
+	for more, damaged := true, false; more; {
 		n, err := in.readBlock(src, b, r.now())
 		more = n > 0
-		if missing(err) {
-			_, err = t.seek(4+len(b), func(b []byte) bool {
+		// Behind damage, a 0 may be anything.
+		if damaged = damaged || missing(err); missing(err) || damaged && n == 0 && err == nil && !r.valuesFollow(in, t.buf) {
+			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
 				more = in.blockAt(b)
 				return more || r.recordAt(in.segs, b)
 			})
@@ -60,17 +62,35 @@ func (r *Replica) InstallRest(ctx context.Context, rd Torn) error {
 	}
 }
 
-// RemoveLost removes the items whose bytes are not here from the index: nobody else has them.
-// It is for a backend that is memory in this process, before the replica is used.
-func (r *Replica) RemoveLost(ctx context.Context) {
+// valuesFollow reports whether buf is behind the 0 that ends an index: its length and checksum are
+// next, and then a record of bytes, or nothing.
+func (r *Replica) valuesFollow(in *Prepared, buf *bufio.Reader) bool {
+	const rest = 8 + 4
+	b, _ := buf.Peek(rest + 13 + maxKey)
+	return len(b) == rest || len(b) > rest && r.recordAt(in.segs, b[rest:])
+}
+
+// RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
+// It is for a backend that is memory in this process, or Durable, before the replica is used.
+// Errors: the backend's.
+func (r *Replica) RemoveLost(ctx context.Context) error {
+	buf := make([]byte, 0, kvadapter.Large)
 	for i := range r.segs {
 		s := &r.segs[i]
 		s.mu.Lock()
 		for at := s.n; at > 0; at-- {
 			e := s.at(at - 1)
 			rec := content{key: attune.Key{Hash: e.hash}, stored: e.stored, size: int(e.size)}
-			found, err := r.memory.Get(ctx, rec.key, nil)
-			if has, _ := r.has(&rec, &found, err); !has && !e.bare() {
+			if e.bare() || r.queue.Value(e.hash, e.stored) != nil { // on the way to the backend
+				continue
+			}
+			found, err := r.backend.Get(ctx, rec.key, buf)
+			has, err := r.has(&rec, &found, err)
+			if err != nil {
+				s.mu.Unlock()
+				return err
+			}
+			if !has {
 				r.count(s, e, -1)
 				s.remove(at - 1)
 			}
@@ -78,6 +98,7 @@ func (r *Replica) RemoveLost(ctx context.Context) {
 		r.account(s)
 		s.mu.Unlock()
 	}
+	return nil
 }
 
 // missing reports whether err is that of a gap, or of what was taken for something else.
@@ -112,26 +133,31 @@ func (t *torn) seek(most int, wanted func([]byte) bool) (bool, error) {
 }
 
 // blockAt reports whether b begins with a block of the index: all entries of one are in one
-// segment.
+// segment. As a single entry may look like one anywhere, so must all that follows.
 func (in *Prepared) blockAt(b []byte) bool {
-	if len(b) < 4 {
-		return false
-	}
-	n := int(le.Uint32(b))
-	if n == 0 || n > blockLen || len(b) < 4+n*entryLen {
-		return false
-	}
-	for i := range n {
-		var e entry
-		err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), in.tombs)
-		if err != nil || e.hash[0]>>56 != uint64(b[4+7]) {
+	for blocks := 0; ; blocks++ {
+		if len(b) < 4 || le.Uint32(b) == 0 {
+			return blocks > 0
+		}
+		n := int(le.Uint32(b))
+		if n > blockLen {
 			return false
 		}
-		if old, _ := in.segs[e.hash[0]>>56].find(e.hash); old != nil {
-			return false
+		if len(b) < 4+n*entryLen {
+			return blocks > 0
 		}
+		for i := range n {
+			var e entry
+			err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), in.tombs)
+			if err != nil || e.hash[0]>>56 != uint64(b[4+7]) || e.stored > e.version {
+				return false
+			}
+			if old, _ := in.segs[e.hash[0]>>56].find(e.hash); old != nil {
+				return false
+			}
+		}
+		b = b[4+n*entryLen:]
 	}
-	return true
 }
 
 // recordAt reports whether b begins with a record of bytes that an entry in segs names.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -56,7 +57,9 @@ func TestInstallRestKeepsWhatIsAroundAGap(t *testing.T) {
 		if err := b.InstallRest(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
-		b.RemoveLost(t.Context())
+		if err := b.RemoveLost(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		there := 0
 		for i := range keys {
 			it, err := b.Get(t.Context(), keyOf(b, fmt.Sprint(i)), nil, false)
@@ -74,4 +77,32 @@ func TestInstallRestKeepsWhatIsAroundAGap(t *testing.T) {
 			t.Fatalf("%d of %d items are there, and %d in the index; at most %.0f are damaged", there, keys, b.Len(), lost)
 		}
 	})
+}
+
+// Whatever the times of the last accesses, which are most of what differs from one state to another,
+// a damaged length of a block costs that block and nothing else.
+func TestInstallRestWithoutTheFirstLength(t *testing.T) {
+	const keys = 2000
+	a := Open(Options{Backend: newMemory(), Gen: 1})
+	for i := range keys {
+		c := put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1)<<20, strings.Repeat("v", i%7))
+		c.Item.Flags = uint32(i)
+		mustApply(t, a, c)
+	}
+	for used := range uint64(256) {
+		for i := range a.segs {
+			for at := range a.segs[i].n {
+				a.segs[i].at(at).use(used << 2)
+			}
+		}
+		index := snapshot(t, a)
+		p := &parts{Reader: bytes.NewReader(index[:9]), rest: [][]byte{index[10:]}}
+		b := Open(Options{Backend: newMemory(), Gen: 1})
+		if err := b.InstallRest(t.Context(), p); err != nil {
+			t.Fatal(err)
+		}
+		if lost := keys - b.Len(); lost > blockLen {
+			t.Errorf("used at %d: %d of %d items are lost", used<<2, lost, keys)
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // Sentinel errors of a Save.
@@ -35,17 +36,14 @@ const (
 	lostMost = 1 << 16
 )
 
-// Save is all items as they were at one moment, bytes included, to be taken while
-// they change.
+// Save is a snapshot of all items with their bytes, read while they change.
 //
-// An item that is about to change, and was not taken yet, is put aside first: once,
-// however often it changes. What is aside is taken before anything else, so memory
-// is needed only for what the taker is behind. It is bounded: see
-// [ErrSaveBehind].
+// An item that is about to change, and was not read yet, is copied first: once, however often it
+// changes. Copies are read before anything else, so the memory for them depends on how slow the
+// reader is. It is bounded: see [ErrSaveBehind].
 //
-// A [Cut] copies pages of the index and would leave the bytes to be fetched later,
-// when they may be gone; and it is needed by engines, which should not wait for
-// whoever is saving.
+// A [Cut] copies pages of the index, and the bytes would have to be fetched later, when they may
+// have changed. There is one at a time, for the engines, which should not wait for a snapshot.
 type Save struct {
 	replica *Replica
 	loader  kvadapter.Loader // nil if bytes are outside this process
@@ -115,11 +113,16 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 	for i := range r.segs {
 		s, p := &r.segs[i], &sv.parts[i]
 		p.pos, s.part = s.n, p
-		// What is on its way to the store may arrive behind the back of a scan.
-		for h, st := range s.stage {
-			if e, _ := s.find(h); e != nil && !st.delete && st.rec.Stamp.Version == e.stored {
-				p.leave(s, e)
+		// What is queued may arrive in the backend behind the back of a scan.
+		var queued []attune.KeyHash
+		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
+			if e, _ := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == e.stored {
+				queued = append(queued, e.hash)
 			}
+		})
+		for _, h := range queued {
+			e, _ := s.find(h)
+			p.leave(s, e)
 		}
 	}
 	return sv, nil
@@ -145,9 +148,9 @@ func (sv *Save) end(i int) {
 	}
 }
 
-// Missing is how many items were there at the moment, and not given to fn: nobody
-// has brought their bytes to this replica yet, or the store has lost them. It is to
-// be asked when Each has returned, and again when some of them were fetched.
+// Missing is the number of items of the snapshot that were not given to fn, as this replica does
+// not have their bytes: they have not arrived yet, or the backend has lost them. It is valid after
+// Each has returned, and changes as they are fetched.
 func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given, 0) }
 
 // Each calls fn for every item of the moment that has its bytes here, in no order.
@@ -171,9 +174,9 @@ func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) er
 	return err
 }
 
-// Lacking returns those of keys whose item of the moment was not given to fn, as its
-// bytes are not here, and these items without them: who can get the bytes elsewhere, of
-// Stored, gives them to [Save.Give]. Each has returned. Errors: the backend's.
+// Lacking returns those of keys whose items are missing, and these items without their bytes. A
+// caller that gets the bytes of version Stored elsewhere passes them to [Save.Give]. It is called
+// after Each has returned. Errors: the backend's.
 func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, items []attune.Item, err error) {
 	for _, key := range keys {
 		sv.mu.Lock()
@@ -460,16 +463,16 @@ func (p *part) leave(s *segment, e *entry) {
 		}
 	default:
 		it := e.full()
-		value := s.value(&it, e.hash)
-		if value == nil {
+		q, there := sv.replica.queue.Find(e.hash)
+		if !there || q.Delete || q.Record.Stamp.Version != it.Stored {
 			if p.owed == nil {
 				p.owed = make(map[attune.KeyHash]attune.Item)
 			}
 			p.owed[e.hash] = it
 			return
 		}
-		it.Value = value
-		aside = saved{text: s.stage[e.hash].key.Text, item: it}
+		it.Value = notNil(q.Record.Value)
+		aside = saved{text: q.Key.Text, item: it}
 	}
 	sv.put(aside)
 }
@@ -505,41 +508,19 @@ func (s *segment) moves(i uint32) {
 	}
 }
 
-// owing returns what a Save wants of the bytes that the store has for st's key,
-// before st replaces or deletes them.
-func (s *segment) owing(st *staged) (sv *Save, it attune.Item, ok bool) {
-	if s.part == nil {
-		return nil, it, false
-	}
-	it, ok = s.part.owed[st.key.Hash]
-	return s.part.save, it, ok && (st.delete || st.rec.Stamp.Version != it.Stored)
+// owed is what a Save wants of the bytes that the backend has for a key.
+type owed struct {
+	save *Save
+	item attune.Item
 }
 
-// rescue puts aside, for a Save, bytes that are about to be replaced in the store, after
-// they departed and before they are sent. If the store does not have them, or does not
-// answer, nobody has them here. No lock is held.
-func (r *Replica) rescue(ctx context.Context, out []sending) {
-	var keys []attune.Key
-	var of []*sending
-	for i := range out {
-		if o := &out[i]; o.save != nil {
-			keys, of = append(keys, o.write.Key), append(of, o)
-		}
+// owing returns what a Save wants of the bytes that w is about to replace or delete.
+func (s *segment) owing(w *kvadapter.Write) (o owed, ok bool) {
+	if s.part == nil {
+		return o, false
 	}
-	if len(of) == 0 {
-		return
-	}
-	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	r.fetch(ctx, keys, recs, errs)
-	for i, o := range of {
-		if errs[i] != nil {
-			recs[i] = kvadapter.Record{}
-		}
-		s := r.segment(o.write.Key.Hash)
-		s.mu.Lock()
-		o.save.rescued(s, o.write.Key, o.old, recs[i])
-		s.mu.Unlock()
-	}
+	it, ok := s.part.owed[w.Key.Hash]
+	return owed{s.part.save, it}, ok && (w.Delete || w.Record.Stamp.Version != it.Stored)
 }
 
 // rescued puts aside rec, what the store has, if it is what an owed item wrote. The

@@ -189,8 +189,8 @@ func TestSaveIsOneMoment(t *testing.T) {
 					t.Fatalf("seed %d: %s comes twice", seed, text)
 				}
 				got[text] = true
-				for _, err := range settleAll(t.Context(), m.r, unsettled) {
-					if err != nil {
+				for _, c := range unsettled {
+					if err := m.r.Settle(t.Context(), c); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -63,7 +63,7 @@ type Stats struct {
 
 // Stats adds up the figures. They are not of one moment.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.usage(), Limit: r.limit.Load()}
+	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.usage(), Limit: r.limit.Load(), Staged: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.Mender); ok {
 		st.Damages = m.Damages()
 	}
@@ -72,7 +72,6 @@ func (r *Replica) Stats() Stats {
 		s := &r.segs[i]
 		s.mu.Lock()
 		st.Bytes += s.bytes
-		st.Staged += int64(len(s.stage))
 		st.Stored += s.stored
 		st.Evicted += s.evicted
 		st.EvictedUnfetched += s.evictedUnfetched

@@ -62,9 +62,9 @@ func stress(t *testing.T, o Options) {
 		wait.Go(func() {
 			var applied []*attune.Change
 			settled := func() {
-				for i, err := range settleAll(ctx, r, applied) {
-					if err != nil {
-						gone := removal(&entry{hash: applied[i].Key.Hash, version: applied[i].Item.Version})
+				for _, c := range applied {
+					if err := r.Settle(ctx, c); err != nil {
+						gone := removal(&entry{hash: c.Key.Hash, version: c.Item.Version})
 						gone.Stamp(next())
 						_, _ = r.Apply(&gone)
 					}
@@ -122,6 +122,7 @@ func stress(t *testing.T, o Options) {
 		})
 	}
 	wait.Wait()
+	eventually(func() bool { return r.Stats().Staged == 0 })
 	if b, ok := backend.(*remote); ok {
 		b.failOnce = 0
 	}
@@ -139,33 +140,4 @@ func stress(t *testing.T, o Options) {
 			check(key, it)
 		}
 	}
-	if n := r.Stats().Staged; n != 0 {
-		t.Errorf("%d keys still staged", n)
-	}
-}
-
-// settleAll settles changes: one by one, or those that are staged together.
-func settleAll(ctx context.Context, r *Replica, all []*attune.Change) []error {
-	errs := make([]error, len(all))
-	if !r.Batches() || rand.N(2) == 0 {
-		for i, c := range all {
-			errs[i] = r.Settle(ctx, c)
-		}
-		return errs
-	}
-	var staged []Unsettled
-	var of []int
-	for i, c := range all {
-		if r.Stages(c) {
-			staged, of = append(staged, Unsettled{c.Key.Hash, c.Item.Version}), append(of, i)
-		}
-	}
-	outcomes := make([]error, len(staged))
-	r.SettleAll(ctx, staged, outcomes)
-	for i, err := range outcomes {
-		if errs[of[i]] = err; err != nil {
-			r.GiveUp(staged[i].Hash)
-		}
-	}
-	return errs
 }

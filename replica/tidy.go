@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -41,8 +43,8 @@ func (t *tidying) init() {
 	t.littered, t.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
-// litterOf is until when the backend has the bytes of e if nobody deletes them; 0 if that
-// does not matter, as they are looked for anyway.
+// litterOf is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
+// that does not matter, as they are found anyway.
 func (r *Replica) litterOf(e *entry) uint64 {
 	if r.keeping.keeper == nil || e.version <= r.Floor() {
 		return 0
@@ -124,31 +126,18 @@ func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
 
 // discardRecords deletes those records that the index does not name and litter tells.
 func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stamp) bool) (n int64, err error) {
-	var batch []Unsettled
+	var batch []attune.Key
 	var failed error
 	flush := func() {
-		errs := make([]error, len(batch))
-		r.SettleAll(ctx, batch, errs)
-		for i, err := range errs {
-			if err == nil {
-				n++
-			} else {
-				failed = err
-				r.GiveUp(batch[i].Hash)
-			}
-		}
-		batch = batch[:0]
-	}
-	unnamed := func(s *segment, h attune.KeyHash) bool {
-		e := r.lookup(s, h)
-		return (e == nil || e.bare()) && s.stage[h] == nil
+		deleted, err := r.deleteUnnamed(ctx, batch)
+		n, failed, batch = n+deleted, cmp.Or(err, failed), batch[:0]
 	}
 	err = r.keeping.keeper.Sift(ctx, func(text []byte) bool {
 		h := r.Hash(text)
 		s := r.segment(h)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return unnamed(s, h)
+		return r.unnamed(s, h)
 	}, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
 		if r.saving.Load() {
 			failed = ErrSaving
@@ -157,16 +146,7 @@ func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stam
 		if !litter(stamp) {
 			return true
 		}
-		key := attune.Key{Text: text, Hash: r.Hash(text)}
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		if unnamed(s, key.Hash) {
-			// A deletion like others: what is written meanwhile comes after it.
-			st := s.own(key)
-			st.delete, st.version = true, 1
-			batch = append(batch, Unsettled{key.Hash, 1})
-		}
-		s.mu.Unlock()
+		batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: r.Hash(text)})
 		if len(batch) == renewBatch {
 			flush()
 			select {
@@ -176,8 +156,6 @@ func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stam
 		}
 		return failed == nil
 	})
-	if len(batch) > 0 {
-		flush()
-	}
+	flush()
 	return n, errors.Join(err, failed)
 }

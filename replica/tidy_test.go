@@ -61,10 +61,12 @@ func TestFlushedOnTheWay(t *testing.T) {
 	now := int64(1_800_000_000_000)
 	r, k := openKeeper(false, &now)
 	c := put(keyOf(r, "k"), attune.Version(since(now)<<timeShift), "value")
+	r.HoldBytes()
 	if _, err := r.Apply(c); err != nil {
 		t.Fatal(err)
 	}
 	r.Flush(c.Item.Version)
+	r.queue.Release(c.Key.Hash, c.Item.Version)
 	if err := r.Settle(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
@@ -80,6 +82,7 @@ func TestTidyOfAFullBackend(t *testing.T) {
 		now := int64(1_800_000_000_000)
 		k := newKeeper(func() int64 { return now })
 		r := Open(Options{Backend: k, Gen: 2})
+		defer r.Queue().Close()
 		before := since(r.began) - 1000
 		for i := range 10 {
 			stamp := kvadapter.Stamp{Gen: 1, Version: attune.Version(before << timeShift)}

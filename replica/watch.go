@@ -35,8 +35,7 @@ type Event struct {
 	Lost    uint64         // how many before it were lost
 }
 
-// Watch is one who watches. It is told everything from NewWatch to Close, as long as
-// it keeps up.
+// Watch receives all events from NewWatch to Close, as long as it reads them in time.
 type Watch struct {
 	rs     []*Replica
 	prefix string
@@ -44,13 +43,12 @@ type Watch struct {
 	lost   atomic.Uint64
 }
 
-// NewWatch tells of all changes in rs of keys that begin with prefix, and of flushes.
-// Of room many events are kept for who reads slowly; what comes then is lost, and
-// counted.
+// NewWatch subscribes to all changes in rs of keys that begin with prefix, and to flushes. Up to
+// room events are buffered for a slow reader; more are dropped and counted.
 //
-// Evictions and expiries go by the hash. Their keys are known if the bytes are in
-// this process; else they are told only where prefix is empty, without the key. Not
-// told is what comes with an index from elsewhere ([Replica.Swap]).
+// Evictions and expiries know only the hash of a key. Its text is known if the bytes are in this
+// process; else the event is sent only if prefix is empty, without the key. An index that is
+// received from a peer ([Replica.Swap]) causes no events.
 func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
 	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, room)}
 	for _, r := range rs {
@@ -74,8 +72,7 @@ func (w *Watch) Close() {
 	}
 }
 
-// setWatches changes the list, which is replaced as a whole: those who tell have
-// none of its locks.
+// setWatches replaces the list, which is read without a lock.
 func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
 	for {
 		was := r.watches.Load()
@@ -94,7 +91,7 @@ func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
 	}
 }
 
-// tell gives the event to those it is for. It waits for nobody.
+// tell sends the event to the watchers of its key, without blocking.
 func tell(ws *[]*Watch, ev Event) {
 	for _, w := range *ws {
 		if !strings.HasPrefix(ev.Key, w.prefix) && ev.Verb != VerbFlush {
@@ -133,8 +130,7 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	tell(ws, ev)
 }
 
-// tellRemoval tells that e's item goes without anybody having said so. What a flush
-// killed was told then.
+// tellRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
 func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
 	if e.version <= r.Floor() {
 		return

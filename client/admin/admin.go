@@ -1,11 +1,11 @@
-// Package admin asks a controller what only its HTTP side answers: its admin address.
-// The command line and the shell go through it; programs that only watch can as well use
-// any HTTP client.
+// Package admin is a client of a controller's admin API. The command line and the shell use it;
+// programs that only read can use any HTTP client.
 package admin
 
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,41 +20,60 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/typed"
 )
 
 const (
-	// maxText is the most bytes of an answer for people, maxJSON of one for programs.
+	// maxText limits a text response, and maxJSON a JSON response, in bytes.
 	maxText = 64 << 10
 	maxJSON = 64 << 20
-	// dialPatience is how long a connection may take to be made.
-	dialPatience = 5 * time.Second
+	// dialTimeout is the timeout of a dial.
+	dialTimeout = 5 * time.Second
 )
 
-// Client asks one controller. Each request has a connection of its own, and goes to Addr
-// alone: proxies that the environment names are for other traffic.
+// Client sends requests to one controller. Each request has its own connection, and goes to
+// Addr directly: proxies in the environment are not used.
 type Client struct {
-	Addr string // host:port or unix:/path, as the setting admin has it
-	// TokenFile is a file with the admin token, which is read for each request; empty if
-	// the controller asks for none.
+	Addr string // host:port or unix:/path, as in the setting admin
+	// TokenFile is a file with the admin token, which is read for each request; empty if the
+	// controller requires none.
 	TokenFile string
-	// Controller, if set, is the name of the controller that requests are for. Another one
-	// that has Addr refuses them.
+	// Controller, if set, is the name of the controller that requests are for. Another one at
+	// Addr rejects them.
 	Controller string
-	// DialContext, if set, connects.
+	// TLS enables TLS if it has a CA.
+	TLS TLS
+	// DialContext, if set, is used to connect.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Refused is an answer that is not what was asked for, with the reason.
+// TLS names files in PEM format, which are read for each request.
+type TLS struct {
+	CA        string // CA certificates that must have signed the controller's
+	Cert, Key string // client certificate, if the controller requires one; Cert may contain the key
+}
+
+// Config returns the TLS configuration for host. Without a CA, those of the system are used.
+func (t TLS) Config(host string) (*tls.Config, error) {
+	files, err := tlsfiles.Open(tlsfiles.Names{CA: t.CA, Cert: t.Cert, Key: t.Key}, func(error) {})
+	if err != nil {
+		return nil, err
+	}
+	defer files.Close()
+	return files.Client(host), nil
+}
+
+// Refused is an error response of a controller, with its reason.
 type Refused struct {
 	Addr   string
 	Status int    // of HTTP
-	Text   string // fit for a terminal
+	Text   string // safe for a terminal
 }
 
 func (r *Refused) Error() string { return r.Addr + " refuses: " + r.Text }
 
-// Get asks for path and returns the body of the answer, which the caller closes. Errors:
+// Get requests path and returns the body of the response, which the caller closes. Errors are
 // [Refused], those of the network and of ctx.
 func (c *Client) Get(ctx context.Context, path string, query url.Values) (io.ReadCloser, error) {
 	if len(query) > 0 {
@@ -63,14 +82,14 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values) (io.Rea
 	return c.do(ctx, http.MethodGet, path, "", nil)
 }
 
-// GetJSON is Get for an answer that is JSON: it is read into v, and returned as it came.
+// GetJSON is Get for a JSON response: it is decoded into v, and returned unchanged.
 func (c *Client) GetJSON(ctx context.Context, path string, query url.Values, v any) ([]byte, error) {
 	body, err := c.Get(ctx, path, query)
 	return c.decode(body, err, v)
 }
 
-// Send has the controller do something: POST, PUT or DELETE path, with a form. The answer
-// is JSON, and read into v unless that is nil.
+// Send sends a request that changes state: POST, PUT or DELETE path, with a form. The response
+// is JSON, and decoded into v unless that is nil.
 func (c *Client) Send(ctx context.Context, method, path string, form url.Values, v any) error {
 	body, err := c.do(ctx, method, path, "application/x-www-form-urlencoded", strings.NewReader(form.Encode()))
 	if v == nil && err == nil {
@@ -80,8 +99,7 @@ func (c *Client) Send(ctx context.Context, method, path string, form url.Values,
 	return err
 }
 
-// Post has the controller carry out what body says. The answer is JSON: it is read into
-// v, and returned as it came.
+// Post sends body. The response is JSON: it is decoded into v, and returned unchanged.
 func (c *Client) Post(ctx context.Context, path string, body []byte, v any) ([]byte, error) {
 	answer, err := c.do(ctx, http.MethodPost, path, "application/octet-stream", bytes.NewReader(body))
 	return c.decode(answer, err, v)
@@ -97,12 +115,12 @@ func (c *Client) decode(body io.ReadCloser, err error, v any) ([]byte, error) {
 		return nil, fmt.Errorf("admin address %s: %w", c.Addr, err)
 	}
 	if err := json.Unmarshal(raw, v); err != nil {
-		return nil, fmt.Errorf("the answer of %s cannot be read: is it the admin address of a controller of this release? %w", c.Addr, err)
+		return nil, fmt.Errorf("cannot decode the response of %s: is it the admin address of a controller of this release? %w", c.Addr, err)
 	}
 	return raw, nil
 }
 
-// do sends a request. The answer is 200, or there is an error.
+// do sends a request. Any status other than 200 is an error.
 func (c *Client) do(ctx context.Context, method, path, kind string, body io.Reader) (io.ReadCloser, error) {
 	if c.Addr == "off" {
 		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
@@ -111,7 +129,19 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if socket, ok := strings.CutPrefix(c.Addr, "unix:"); ok {
 		network, address, host = "unix", strings.TrimPrefix(socket, "//"), "localhost"
 	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+host+path, body)
+	name, _, err := net.SplitHostPort(host)
+	if err != nil {
+		name = host
+	}
+	var secure *tls.Config // nil is plain text
+	scheme := "http://"
+	if c.TLS.CA != "" {
+		if secure, err = c.TLS.Config(name); err != nil {
+			return nil, err
+		}
+		scheme = "https://"
+	}
+	req, err := http.NewRequestWithContext(ctx, method, scheme+host+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("admin address %q: %w", c.Addr, err)
 	}
@@ -139,21 +169,32 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	}
 	dial := c.DialContext
 	if dial == nil {
-		dial = (&net.Dialer{Timeout: dialPatience}).DialContext
+		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: secure, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return dial(ctx, network, address)
 	}}
 	resp, err := transport.RoundTrip(req)
-	if err != nil && errors.Is(err, syscall.ECONNREFUSED) {
-		return nil, fmt.Errorf("%s: %w: no controller has it; attune show lists those there are", at, err)
+	var plain tls.RecordHeaderError
+	if errors.As(err, &plain) {
+		// The certificates may be those of the client port, which has the same flags. Within
+		// this machine the connection cannot be intercepted.
+		if ip, bad := netip.ParseAddr(name); name == "localhost" || bad == nil && ip.IsLoopback() {
+			local := *c
+			local.TLS = TLS{}
+			return local.do(ctx, method, path, kind, body)
+		}
+		return nil, fmt.Errorf("%s has no TLS: leave out --tls-ca, or set admin-tls there", at)
 	}
-	// That is how memcache servers react to HTTP.
+	if err != nil && errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, fmt.Errorf("%s: %w: no controller has this address; attune show lists those that exist", at, err)
+	}
+	// This is how memcache servers respond to HTTP.
 	if err != nil && (errors.Is(err, io.EOF) || strings.Contains(err.Error(), "malformed HTTP response")) {
-		return nil, fmt.Errorf("%s: no HTTP reply (%w): if it is the address for memcache clients, use --server %s", at, err, c.Addr)
+		return nil, fmt.Errorf("%s: no HTTP response (%w): if it is the address for memcache clients, use --server %s", at, err, c.Addr)
 	}
 	if err != nil && c.Controller != "" {
-		err = fmt.Errorf("%w: if it is reached at another address from here, give that with --admin", err)
+		err = fmt.Errorf("%w: if it has another address from here, give that with --admin", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", at, err)
@@ -170,15 +211,17 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	switch {
 	case resp.StatusCode == http.StatusNotFound:
 		before, _, _ := strings.Cut(path, "?")
-		refused.Text = fmt.Sprintf("it does not know %s: it is of an older release, or no controller", before)
+		refused.Text = fmt.Sprintf("unknown path %s: it is an older release, or no controller", before)
+	case strings.Contains(refused.Text, "HTTP request to an HTTPS server"):
+		refused.Text = "it requires TLS: give --tls-ca FILE, with the certificate of its CA"
 	case refused.Text == "":
 		refused.Text = resp.Status
 	}
 	return nil, refused
 }
 
-// Identify checks that Addr is that of the controller that is meant, for controllers of
-// releases that carry out requests for another one.
+// Identify checks that Addr belongs to the intended controller. It is for releases that execute
+// requests meant for another one.
 func (c *Client) Identify(ctx context.Context) error {
 	var node struct{ Name string }
 	if _, err := c.GetJSON(ctx, "/api/node", nil, &node); err != nil {
@@ -187,48 +230,48 @@ func (c *Client) Identify(ctx context.Context) error {
 	return c.Is(node.Name)
 }
 
-// Is returns an error if the controller at Addr, which is called name, is not the one that
-// requests are for.
+// Is returns an error if name, the controller at Addr, is not the one that requests are for.
 func (c *Client) Is(name string) error {
 	if c.Controller == "" || c.Controller == name {
 		return nil
 	}
-	return fmt.Errorf("at %s there is %s, and not %s: nothing was done; give the admin address of %s with --admin", c.Addr, clean(name), c.Controller, c.Controller)
+	return fmt.Errorf("%s is the admin address of %s, not of %s: not executed; give the admin address of %s with --admin", c.Addr, clean(name), c.Controller, c.Controller)
 }
 
-// Reach is the admin address addr of the controller called name, as it is dialled from
-// here, given that its clients reach it at server.
+// Reach returns the admin address addr of the controller called name, as it is dialed from
+// here, if clients reach it at server.
 func Reach(addr, server, name string) (string, error) {
+	server = strings.TrimPrefix(server, "tls:")
 	if strings.HasPrefix(addr, "unix:") {
 		return addr, nil
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return "", fmt.Errorf("%s says that its admin address is %q: %w", name, addr, err)
+		return "", fmt.Errorf("%s reports the admin address %q: %w", name, addr, err)
 	}
 	ip, err := netip.ParseAddr(host)
 	if host != "" && (err != nil || !ip.IsUnspecified() && !ip.IsLoopback()) {
 		return addr, nil
 	}
 	serverHost, _, err := net.SplitHostPort(server)
-	if err != nil || strings.Contains(server, "/") { // a unix socket: it is on this machine
+	if err != nil || strings.Contains(server, "/") { // a unix socket: the controller is on this machine
 		serverHost = "127.0.0.1"
 	}
 	at, atErr := netip.ParseAddr(serverHost)
 	if host == "" || ip.IsUnspecified() {
 		if serverHost == "" || atErr == nil && at.IsUnspecified() {
-			return "", fmt.Errorf("%s says that its admin address is %s, on any address of its machine: say with --admin how to get to it", name, addr)
+			return "", fmt.Errorf("%s reports the admin address %s, which means all addresses of its machine: give a reachable one with --admin", name, addr)
 		}
 		return net.JoinHostPort(serverHost, port), nil
 	}
-	// Its own loopback is another one than ours, unless it is on this machine.
+	// Its loopback address is that of another machine, unless it is on this one.
 	if serverHost != "localhost" && (atErr != nil || !at.IsLoopback()) {
-		return "", fmt.Errorf("the admin address of %s, %s, is on its own machine only: run this there, or say with --admin how to get to it", name, addr)
+		return "", fmt.Errorf("the admin address of %s, %s, is reachable only on its own machine: run this there, or give a reachable one with --admin", name, addr)
 	}
 	return addr, nil
 }
 
-// clean is text that plays no tricks on a terminal.
+// clean removes control characters, which could change the terminal.
 func clean(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(s)

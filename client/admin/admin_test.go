@@ -18,15 +18,15 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// serve has a handler answer at the address that is returned.
+// serve runs a handler and returns its address.
 func serve(t *testing.T, h http.HandlerFunc) string {
 	s := httptest.NewServer(h)
 	t.Cleanup(s.Close)
 	return s.Listener.Addr().String()
 }
 
-// What is said over a unix socket and over TCP, with a token and without, is the same.
-func TestAsking(t *testing.T) {
+// Requests are the same over a unix socket and over TCP, with a token and without.
+func TestRequests(t *testing.T) {
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.ParseForm()
 		body, _ := io.ReadAll(r.Body)
@@ -45,7 +45,7 @@ func TestAsking(t *testing.T) {
 	if err := os.WriteFile(token, []byte("s3cret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1") // it is for others
+	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1") // it must not be used
 	var answer struct{ Said string }
 	for _, at := range []*Client{{Addr: serve(t, h)}, {Addr: "unix:" + socket}, {Addr: "unix://" + socket, TokenFile: token}} {
 		bearer := ""
@@ -68,7 +68,7 @@ func TestAsking(t *testing.T) {
 	}
 }
 
-// Whatever goes wrong, the error says whom it is about, and what to look at.
+// Each error has the address that it concerns, and a hint.
 func TestRefusals(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -86,9 +86,9 @@ func TestRefusals(t *testing.T) {
 		"a reason":   {Client{Addr: says(409, "not now\n")}, 409, "refuses: not now"},
 		"tricks":     {Client{Addr: says(409, "not\x1b[2Jnow")}, 409, `refuses: "not\x1b[2Jnow"`},
 		"no reason":  {Client{Addr: says(503, "")}, 503, "refuses: 503 Service Unavailable"},
-		"older":      {Client{Addr: says(404, "404 page not found")}, 404, "does not know /p: it is of an older release"},
+		"older":      {Client{Addr: says(404, "404 page not found")}, 404, "unknown path /p: it is an older release"},
 		"leads away": {Client{Addr: says(302, "")}, 302, "302 Found"},
-		"no JSON":    {Client{Addr: says(200, "<html>")}, 0, "cannot be read"},
+		"no JSON":    {Client{Addr: says(200, "<html>")}, 0, "cannot decode the response"},
 		"nobody":     {Client{Addr: free.Addr().String()}, 0, "attune show"},
 		"no address": {Client{Addr: "a b"}, 0, `admin address "a b"`},
 		"off":        {Client{Addr: "off"}, 0, "--admin host:port"},
@@ -112,20 +112,20 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// What changes a controller is not even sent to another one: those of older releases do not
-// look for whom it is.
-func TestMeantForAnother(t *testing.T) {
+// A request that changes state is not sent to another controller: older releases do not check
+// which one it is for.
+func TestWrongController(t *testing.T) {
 	changed := 0
 	at := Client{Controller: "n 2", Addr: serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("controller") != "n 2" {
-			t.Errorf("%s does not say for whom it is", r.URL)
+			t.Errorf("%s has no controller=", r.URL)
 		}
 		if r.Method != http.MethodGet {
 			changed++
 		}
 		io.WriteString(w, `{"name": "n1"}`)
 	})}
-	if err := at.Send(t.Context(), http.MethodPost, "/leave?x=y", nil, nil); err == nil || !strings.Contains(err.Error(), "there is n1, and not n 2") || changed != 0 {
+	if err := at.Send(t.Context(), http.MethodPost, "/leave?x=y", nil, nil); err == nil || !strings.Contains(err.Error(), "is the admin address of n1, not of n 2") || changed != 0 {
 		t.Errorf("changed %d times: %v", changed, err)
 	}
 	at.Addr = serve(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, `{"name": "n 2"}`) })

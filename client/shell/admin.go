@@ -11,17 +11,17 @@ import (
 	"github.com/attunekv/attune/client/admin"
 )
 
-// adminPatience limits requests that are no streams. The controller may have to query its
+// adminTimeout limits admin requests, except streams. The controller may have to query its
 // peers.
-const adminPatience = 15 * time.Second
+const adminTimeout = 15 * time.Second
 
-// patient is the running command's context with that limit.
-func (sh *shell) patient() (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(sh.ctx, adminPatience, errors.New("timed out waiting for the controller"))
+// adminContext returns the context of the running command with that limit.
+func (sh *shell) adminContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(sh.ctx, adminTimeout, errors.New("timed out waiting for the controller"))
 }
 
-// FindAdmin returns the HTTP side of the controller that o's servers lead to: at o.Admin, or
-// at the address that the controller itself has.
+// FindAdmin returns the admin client of the controller at o's servers. Its address is o.Admin,
+// or the one that the controller reports.
 func FindAdmin(ctx context.Context, o Options) (*admin.Client, error) {
 	sh := newShell(ctx, o)
 	defer sh.client.Close()
@@ -32,10 +32,10 @@ func FindAdmin(ctx context.Context, o Options) (*admin.Client, error) {
 	return at, nil
 }
 
-// admin is the HTTP side of the current controller: at the address that was given or, if none
-// was, at the one that the controller reports.
+// admin returns the admin client of the current controller. Its address is the given one, or
+// the one that the controller reports.
 func (sh *shell) admin() (*admin.Client, error) {
-	at := &admin.Client{Addr: sh.adminAddr, TokenFile: sh.tokenFile, DialContext: sh.dial}
+	at := &admin.Client{Addr: sh.adminAddr, TokenFile: sh.tokenFile, TLS: sh.adminTLS, DialContext: sh.dial}
 	if at.Addr != "" {
 		return at, nil
 	}
@@ -55,9 +55,9 @@ func (sh *shell) admin() (*admin.Client, error) {
 	if at.Addr, err = admin.Reach(its.admin, server, its.name); err != nil || its.peers == "" || its.peers == at.Addr {
 		return at, err
 	}
-	// Where its clients reach it, another controller may have that port: containers publish
-	// theirs side by side.
-	ctx, cancel := sh.patient()
+	// At the host of the client address, another controller may have that port: containers
+	// publish theirs side by side.
+	ctx, cancel := sh.adminContext()
 	defer cancel()
 	if at.Identify(ctx) != nil {
 		at.Addr = its.peers
@@ -65,15 +65,15 @@ func (sh *shell) admin() (*admin.Client, error) {
 	return at, nil
 }
 
-// identity is what "stats attune" has about a controller itself. Without a name it is another
-// memcache server.
+// identity has the fields of "stats attune" that describe a controller. Without a name the
+// server is another memcache server.
 type identity struct {
 	name, level string
-	admin       string // its admin address, as its settings have it
-	peers       string // the same as other controllers reach it, if there are any
+	admin       string // its admin address, as in its settings
+	peers       string // the admin address that its peers use, if it has peers
 }
 
-// identity requests that of the current controller.
+// identity requests the identity of the current controller.
 func (sh *shell) identity() (its identity, err error) {
 	err = sh.lines("stats", []word{{text: "attune"}}, func(line string) bool {
 		key, value, _ := strings.Cut(strings.TrimPrefix(line, "STAT "), " ")
@@ -94,7 +94,7 @@ func (sh *shell) identity() (its identity, err error) {
 	return its, err
 }
 
-// clean is text that a terminal shows as it is.
+// clean makes text safe for a terminal.
 func clean(s string) string {
 	if printable([]byte(s)) && !strings.ContainsAny(s, "\n\t") {
 		return s

@@ -21,7 +21,7 @@ const explained = `{"key": "user:7", "level": "causal", "controller": "n1", "sha
  {"controller": "n3", "error": "failed: the others \u001b[2J cannot reach it", "size": 0, "flags": 0}],
 "get": "%s", "why": "version 911854549826798484 is here"}`
 
-// adminOf runs a command against an admin address that answers with handler.
+// adminOf runs a command against an admin address that is served by handler.
 func adminOf(t *testing.T, handler http.HandlerFunc, args string) result {
 	t.Helper()
 	s := httptest.NewServer(handler)
@@ -64,7 +64,7 @@ n3           "unknown: failed: the others \x1b[2J cannot reach it"
 	want(t, adminOf(t, answer("hit"), "explain|k"), ExitError, "", "/explain?key=k")
 	want(t, adminOf(t, answer("hit"), "explain"), ExitUsage, "", "usage: explain KEY [--json]")
 	want(t, adminOf(t, http.NotFound, "explain|k"), ExitError, "", "older release")
-	want(t, adminOf(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, "explain|k"), ExitError, "", "cannot be read")
+	want(t, adminOf(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, "explain|k"), ExitError, "", "cannot decode the response")
 }
 
 func TestWatchIsShown(t *testing.T) {
@@ -154,7 +154,7 @@ func FuzzReadEvents(f *testing.F) {
 	})
 }
 
-// Behind published ports, the admin port that a controller tells of may be another one's.
+// Behind published ports, the admin port that a controller reports may belong to another one.
 func TestAdminIsTheControllersOwn(t *testing.T) {
 	controller := func(name string) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

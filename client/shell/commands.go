@@ -15,23 +15,23 @@ import (
 	"github.com/attunekv/attune/internal/typed"
 )
 
-// command is a row of the table that running, help and completion go by.
+// command is a row of the table for execution, help and completion.
 type command struct {
 	name     string
 	aliases  []string
-	args     string   // as help shows them
-	min, max int      // how many of them; max < 0 is any number
-	options  []string // those it takes, of --ttl, --flags, --raw and --json
+	args     string   // as printed by help
+	min, max int      // number of arguments; max < 0 means any number
+	options  []string // accepted ones of --ttl, --flags, --raw and --json
 	sections []string // completions of its first argument
 	short    string   // one line for the list
 	long     string   // more, for `help NAME`; may be empty
 	run      func(sh *shell, in input) error
-	meta     bool // the line goes to the server as typed
-	local    bool // it is no command of memcache
-	operator bool // it is run by Options.Operate
+	meta     bool // the line is sent as typed
+	local    bool // not a memcache command
+	operator bool // executed by Options.Operate
 }
 
-// input is what a command runs on.
+// input is the input of a command.
 type input struct {
 	verb  string
 	args  []word
@@ -39,9 +39,9 @@ type input struct {
 	flags uint32
 	raw   bool
 	json  bool
-	// The rest is for meta commands.
+	// For meta commands only.
 	line  string // as typed, up to " -- "
-	block *word  // what follows it, if there is any
+	block *word  // what follows it, or nil
 }
 
 // commands is a function, not a variable, because help is in the table it prints.
@@ -135,7 +135,7 @@ TOOK the duration of the step.`},
 	}
 }
 
-// optionHelp explains the options of commands. The word in backquotes is that of the value.
+// optionHelp has the help of options. The word in backquotes is the name of the value.
 var optionHelp = map[string]string{
 	"--ttl": "time to live in `seconds`; 0 never expires", "--flags": "`number` from 0 to 4294967295 that is stored with the value",
 	"--raw": "print the exact bytes and nothing else", "--json": "print JSON",
@@ -159,19 +159,19 @@ func lookup(name string) (command, bool) {
 
 func (c command) names() []string { return append([]string{c.name}, c.aliases...) }
 
-// Command describes a command of the shell to a program that has it, too.
+// Command describes a command of the shell to a program that offers it too.
 type Command struct {
 	Name    string
 	Aliases []string
-	Args    string            // as a usage line has them
+	Args    string            // as in a usage line
 	Short   string            // in a line
 	Long    string            // more, or empty
 	Options map[string]string // what they mean, by name without dashes
-	Local   bool              // it is one of attune's own, not of memcache
+	Local   bool              // it is a command of attune, not of memcache
 }
 
-// Commands lists the commands that do the same outside a shell, by way of [Run]. Those of
-// [Options.Operate] are not among them.
+// Commands lists the commands that programs can offer outside a shell, with [Run]. It does not
+// include those of [Options.Operate].
 func Commands() (all []Command) {
 	for _, c := range commands() {
 		if c.operator || c.name == "help" || c.name == "quit" {
@@ -186,7 +186,7 @@ func Commands() (all []Command) {
 	return all
 }
 
-// unknown is the error of a word that is no command.
+// unknown returns the error for an unknown command.
 func unknown(name string) error {
 	var names []string
 	for _, c := range commands() {
@@ -255,8 +255,8 @@ func (sh *shell) getsAndTouch(ttl int32, keys []string, in input) error {
 	return sh.showItems(keys, items, in)
 }
 
-// showItems prints the items found, below a line with their key unless there is only one.
-// Missing items make the command a "no".
+// showItems prints the existing items, each below a line with its key if there are several. If
+// one is missing, the command returns a "no".
 func (sh *shell) showItems(keys []string, items map[string]*memcache.Item, in input) error {
 	var missing []string
 	for _, key := range keys {
@@ -391,7 +391,7 @@ func (sh *shell) version(input) error {
 	})
 }
 
-// lines sends a command that gomemcache does not have, or not whole.
+// lines sends a command that gomemcache lacks or supports only in part.
 func (sh *shell) lines(verb string, args []word, each func(line string) (more bool)) error {
 	for _, a := range args {
 		if !printable([]byte(a.text)) || strings.ContainsAny(a.text, " \t\n") || a.text == "" {
@@ -402,8 +402,8 @@ func (sh *shell) lines(verb string, args []word, each func(line string) (more bo
 	return sh.client.Raw(sh.ctx, []byte(verb+"\r\n"), func(line, _ []byte) bool { return each(string(line)) })
 }
 
-// meta sends a line as it is. An "mn" after it marks where the reply ends, as
-// the flag q may have silenced it.
+// meta sends a line as it is. An "mn" after it marks the end of the response, as the flag q may
+// suppress it.
 func (sh *shell) meta(in input) error {
 	line, value, err := sh.metaRequest(in)
 	if err != nil {
@@ -477,7 +477,7 @@ func (sh *shell) metaRequest(in input) (line string, value []byte, err error) {
 	return strings.Join(slices.Insert(fields, 2, size), " "), value, nil
 }
 
-// value is what a word stands for: itself, a file, or standard input.
+// value returns the value of an argument: its text, a file, or standard input.
 func (sh *shell) value(w word) ([]byte, error) {
 	switch {
 	case !w.bare(1): // its first character is quoted
@@ -498,8 +498,7 @@ func (sh *shell) value(w word) ([]byte, error) {
 	return []byte(w.text), nil
 }
 
-// keysOf rejects words that would not be one key on the wire. gomemcache accepts the empty
-// one.
+// keysOf rejects words that are not a single key on the wire. gomemcache accepts the empty one.
 func keysOf(words []word) ([]string, error) {
 	keys := make([]string, len(words))
 	for i, w := range words {

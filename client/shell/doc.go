@@ -1,5 +1,5 @@
-// Package shell is the body of `attune cli`: memcache commands typed at a terminal, read from a
-// script, or given as one command line.
+// Package shell implements `attune cli`: memcache commands from a terminal, a script, or a
+// command line.
 //
 // # Parts
 //
@@ -10,16 +10,15 @@
 //   - admin.go finds the admin address of the controller, for explain.go, watch.go and
 //     trace.go; operate.go passes operators' commands to the program that has them.
 //   - help.go is help and completion.
-//   - interactive.go is what a terminal needs in addition: line editing, the prompt, history,
-//     Ctrl-C.
+//   - interactive.go is for terminals: line editing, the prompt, history, Ctrl-C.
 //
-// # One command
+// # Example
 //
 // `set greeting "hello, world" --ttl 60` is split into words and looked up in the table, its
 // options are separated from its arguments, and store hands an item to [client.Client]. STORED
-// goes to standard output. A negative reply (NOT_STORED) or an error goes to standard error, so
-// that a script captures only the result it asked for, and becomes the exit code.
+// goes to standard output. A negative response (NOT_STORED) or an error goes to standard error,
+// so that scripts capture only results, and determines the exit code.
 //
-// Classic commands use the same gomemcache API that programs use. Meta commands, stats and
-// version, which it does not have, use [client.Client.Raw].
+// Classic commands use the gomemcache API, as programs do. Meta commands, stats and version,
+// which that does not have, use [client.Client.Raw].
 package shell

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// explanation is the part of the reply of /explain that is printed.
+// explanation has the fields of /explain that are printed.
 type explanation struct {
 	Key, Level, Controller string
 	Shard, Shards          int
@@ -25,8 +25,8 @@ type explanation struct {
 	Get, Why string
 }
 
-// explain prints each controller's copy of a key and whether a get would hit; if not, it is
-// a "no".
+// explain prints each controller's copy of a key and whether a get would hit; if not, it
+// returns a "no".
 func (sh *shell) explain(in input) error {
 	keys, err := keysOf(in.args)
 	if err != nil {
@@ -36,7 +36,7 @@ func (sh *shell) explain(in input) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := sh.patient()
+	ctx, cancel := sh.adminContext()
 	defer cancel()
 	var x explanation
 	raw, err := at.GetJSON(ctx, "/explain", url.Values{"key": keys}, &x)
@@ -91,7 +91,7 @@ func (sh *shell) showExplanation(x *explanation) {
 	sh.table(rows)
 }
 
-// table prints rows in columns, the first as a head.
+// table prints rows in columns, the first as header.
 func (sh *shell) table(rows [][]string) {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)

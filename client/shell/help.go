@@ -86,8 +86,8 @@ func (sh *shell) describe(c command) error {
 	return nil
 }
 
-// Complete returns the lines that a line of a session may become: commands, and the words
-// that may follow some of them.
+// Complete returns the completions of a line: commands, and the words that may follow some of
+// them.
 func Complete(line string) []string {
 	verb, last, argument := strings.Cut(line, " ")
 	cmd, _ := lookup(verb)

@@ -19,13 +19,13 @@ import (
 	"github.com/attunekv/attune/client"
 )
 
-// settling is how long a prompt may take to set the mode of the terminal.
-const settling = 20 * time.Millisecond
+// promptSetup is the longest time in which a prompt sets the mode of the terminal.
+const promptSetup = 20 * time.Millisecond
 
 // interact prompts until Ctrl-D.
 func (sh *shell) interact() int {
-	// The terminal is in raw mode from here on. A signal that ends the process by default
-	// would leave it there.
+	// The terminal is in raw mode from here on. Signals that end the process by default would
+	// leave it in that mode.
 	session, stop := signal.NotifyContext(sh.ctx, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	// A Ctrl-C between a command and the next prompt must not end the process either.
@@ -36,8 +36,8 @@ func (sh *shell) interact() int {
 	found, noTerminal := term.GetState(stdin)
 	defer func() {
 		if session.Err() != nil && noTerminal == nil {
-			// A prompt that is left behind may have been about to change the mode.
-			time.Sleep(settling)
+			// An abandoned prompt may be about to change the mode.
+			time.Sleep(promptSetup)
 			_ = term.Restore(stdin, found)
 		}
 	}()
@@ -45,7 +45,7 @@ func (sh *shell) interact() int {
 	defer editor.Close()
 	editor.SetCtrlCAborts(true)
 	editor.SetTabCompletionStyle(liner.TabPrints)
-	editor.SetCompleter(Complete)
+	editor.SetCompleter(sh.complete)
 	past := openHistory(historyPath())
 	for _, line := range past.lines {
 		editor.AppendHistory(line)
@@ -73,39 +73,39 @@ func (sh *shell) interact() int {
 			return ExitOK
 		}
 		if exitCode(verdict(err)) == ExitError {
-			label.server = "" // it may be another controller now
+			label.server = "" // the controller may have changed
 		}
 	}
 }
 
-// labelPatience is how long a prompt waits for the name of the controller.
-const labelPatience = 300 * time.Millisecond
+// labelTimeout is how long a prompt waits for the controller's name.
+const labelTimeout = 300 * time.Millisecond
 
-// label is the text of the prompt: the name and level of the controller, or the address if it does
-// not answer or is another memcache server.
+// label is the text of the prompt: the name and level of the controller, or the address if it
+// does not respond or is another memcache server.
 type label struct{ server, text string }
 
 func (l *label) of(sh *shell, session context.Context) string {
 	if l.server == sh.client.Controller() && l.server != "" {
 		return l.text
 	}
-	ctx, cancel := context.WithTimeout(session, labelPatience)
+	ctx, cancel := context.WithTimeout(session, labelTimeout)
 	defer cancel()
 	sh.ctx = ctx
-	defer sh.hangUp()
+	defer sh.closeConns()
 	at, err := sh.identity()
 	l.server, l.text = sh.client.Controller(), sh.client.Controller()
 	switch _, answered := client.ErrorLine(err); {
 	case at.name != "" && at.level != "":
 		l.text = clean(at.name) + " (" + clean(at.level) + ")"
 	case err != nil && !answered:
-		l.server = "" // ask again
+		l.server = "" // query again
 	}
 	return l.text
 }
 
-// prompt is editor.Prompt that ends with ctx. The read from the terminal cannot
-// be called off; it is left behind, for the process is about to end.
+// prompt is editor.Prompt that returns when ctx ends. The read from the terminal cannot be
+// canceled; it is abandoned, as the process is about to end.
 func prompt(ctx context.Context, editor *liner.State, text string) (line string, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -120,33 +120,33 @@ func prompt(ctx context.Context, editor *liner.State, text string) (line string,
 	}
 }
 
-// runInterruptibly runs a line until it is done or Ctrl-C is pressed, which is a
-// signal only while no line is being edited. It leaves no connection open: one
-// that waits for a person's next thought keeps a draining controller waiting.
+// runInterruptibly runs a line until it is done or Ctrl-C is pressed, which is a signal only
+// while no line is being edited. It leaves no connection open: an idle one would delay a
+// controller that drains.
 func (sh *shell) runInterruptibly(session context.Context, line string) error {
 	ctx, stop := signal.NotifyContext(session, os.Interrupt)
 	defer stop()
 	sh.ctx = ctx
-	defer sh.hangUp()
-	defer context.AfterFunc(ctx, sh.hangUp)()
+	defer sh.closeConns()
+	defer context.AfterFunc(ctx, sh.closeConns)()
 	err := sh.runLine(line)
 	sh.report(err, "")
 	return err
 }
 
-// dial connects for as long as the running command's context lasts.
+// dial connects within the context of the running command.
 func (sh *shell) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	running := sh.ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(running, cancel)()
 	nc, err := new(net.Dialer).DialContext(ctx, network, address)
-	if err != nil || running.Done() == nil { // a script's or a single command's
+	if err != nil || running.Done() == nil { // of a script or a single command
 		return nc, err
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if running.Err() != nil { // hangUp has come and gone
+	if running.Err() != nil { // closeConns has already run
 		nc.Close()
 		return nil, context.Canceled
 	}
@@ -154,8 +154,8 @@ func (sh *shell) dial(ctx context.Context, network, address string) (net.Conn, e
 	return nc, nil
 }
 
-// hangUp closes the connections of a command.
-func (sh *shell) hangUp() {
+// closeConns closes the connections of the running command.
+func (sh *shell) closeConns() {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, nc := range sh.open {
@@ -164,16 +164,16 @@ func (sh *shell) hangUp() {
 	sh.open = nil
 }
 
-// history is the file that keeps what was typed. Each line is appended as it is
-// entered, so that several shells may share it and none loses its lines when
-// killed. A file that cannot be read or written is no history, and no error.
+// history is the file with the entered lines. Each line is appended when it is entered, so that
+// several shells can share the file, and lines survive a kill. If the file cannot be read or
+// written, there is no history, and no error.
 type history struct {
 	path  string
 	lines []string // the newest, at most liner.HistoryLimit
 }
 
-// historyPath is below $XDG_STATE_HOME if that is set, else in the home
-// directory; "" if there is neither.
+// historyPath returns a path below $XDG_STATE_HOME if that is set, else in the home directory;
+// "" if there is neither.
 func historyPath() string {
 	if dir := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(dir) {
 		return filepath.Join(dir, "attune", "history")
@@ -185,7 +185,7 @@ func historyPath() string {
 	return filepath.Join(home, ".attune_history")
 }
 
-// openHistory reads the file, and shortens it once it is twice too long.
+// openHistory reads the file, and shortens it once it has twice the maximal length.
 func openHistory(path string) *history {
 	h := &history{path: path}
 	data, err := os.ReadFile(path)
@@ -204,8 +204,8 @@ func openHistory(path string) *history {
 	return h
 }
 
-// add keeps a line and reports whether it is one to remember: not an empty one,
-// and not one that begins with a blank, which may hold a secret.
+// add appends a line and reports whether it belongs in the history: empty lines do not, nor
+// those that begin with a blank, which may contain a secret.
 func (h *history) add(line string) bool {
 	if strings.TrimSpace(line) == "" || line[0] == ' ' {
 		return false

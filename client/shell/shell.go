@@ -28,38 +28,43 @@ import (
 
 // Exit codes of [Run].
 const (
-	ExitOK    = 0 // done
-	ExitNo    = 1 // a definite no: not found, not stored, exists
-	ExitUsage = 2 // not a command, or not a valid one; nothing was sent
-	ExitError = 3 // no connection, a lost one, or an error the server reported
+	ExitOK    = 0 // success
+	ExitNo    = 1 // a negative response: not found, not stored, exists
+	ExitUsage = 2 // unknown or invalid command; nothing was sent
+	ExitError = 3 // no connection, a lost one, or an error response
 )
 
 // Options configure a shell.
 type Options struct {
 	Servers []string      // controllers, the preferred one first: see client.New
 	Timeout time.Duration // of each network step; 0 is client.DefaultTimeout
-	Raw     bool          // print values as they are, nothing added
-	Admin   string        // the controller's admin address; empty: the controller is asked for it
+	Raw     bool          // print the exact bytes of values
+	Admin   string        // admin address of the controller; empty: the one that it reports
 	Token   string        // file with the admin token; empty: none is needed
+	TLS     admin.TLS     // for the admin address
+	Access  client.Access // for Servers
 	// Operate runs an operator's command, such as show, for the current controller. [Misused]
-	// and [ErrNo] select the exit code of its errors. Without it there are no such commands.
+	// and [ErrNo] determine the exit code of its errors. If it is nil, these commands do not
+	// exist.
 	Operate func(ctx context.Context, at Target, args []string, out, err io.Writer) error
-	In      io.Reader // commands, or the value "-" of a single command
-	Out     io.Writer // replies
-	Err     io.Writer // negative replies and errors
+	// Complete returns the completions of the last word of an operator's command. It may query
+	// the current controller. If it is nil, only the second word of some commands is completed.
+	Complete func(ctx context.Context, at Target, words []string) []string
+	In       io.Reader // commands, or the value "-" of a single command
+	Out      io.Writer // results
+	Err      io.Writer // negative responses and errors
 }
 
 // Target is the controller that a command is for.
 type Target struct {
-	Server string                        // where clients reach it
-	Admin  func() (*admin.Client, error) // finds its admin address
+	Server string                        // its address for clients
+	Admin  func() (*admin.Client, error) // returns its admin client
 }
 
-// Run executes the command in args, or without args the commands that In holds,
-// line by line; if In and Out are the process's terminal, it prompts for them.
-// It returns an exit code. A script ends at the first line that is worse than a
-// no, and its code is the worst of its lines'; an interactive session's is 0
-// unless the terminal failed or ctx ended.
+// Run executes the command in args, or, without args, the commands in In, line by line; if In
+// and Out are the terminal of the process, it prompts for them. It returns an exit code. A
+// script ends at the first line with a code above ExitNo, and returns the highest code of its
+// lines. An interactive session returns 0 unless the terminal failed or ctx ended.
 func Run(ctx context.Context, o Options, args []string) int {
 	sh := newShell(ctx, o)
 	defer sh.client.Close()
@@ -75,59 +80,60 @@ func Run(ctx context.Context, o Options, args []string) int {
 }
 
 func newShell(ctx context.Context, o Options) *shell {
-	sh := &shell{client: client.New(o.Servers...), raw: o.Raw, adminAddr: o.Admin, tokenFile: o.Token, operator: o.Operate, plain: o.Out, ctx: ctx}
+	sh := &shell{client: client.New(o.Servers...), raw: o.Raw, adminAddr: o.Admin, tokenFile: o.Token, adminTLS: o.TLS, operator: o.Operate, completer: o.Complete, plain: o.Out, ctx: ctx}
 	sh.out, sh.colourOut = bufio.NewWriter(o.Out), colours(o.Out)
 	sh.err, sh.colourErr = o.Err, colours(o.Err)
 	sh.person = isTerminal(o.Out)
 	if o.Timeout > 0 {
 		sh.client.Timeout = o.Timeout
 	}
-	sh.client.DialContext = sh.dial
+	sh.client.DialContext, sh.client.Access = sh.dial, o.Access
 	return sh
 }
 
-// shell runs one command after the other.
+// shell runs commands one after the other.
 type shell struct {
 	client *client.Client
 	raw    bool
-	stdin  io.Reader // what the value "-" reads; nil if commands are read there
+	stdin  io.Reader // input of the value "-"; nil if it has the commands
 	out    *bufio.Writer
 	err    io.Writer
 
 	adminAddr, tokenFile string // as in Options
+	adminTLS             admin.TLS
 	operator             func(ctx context.Context, at Target, args []string, out, err io.Writer) error
-	plain                io.Writer // what out writes to
+	completer            func(ctx context.Context, at Target, words []string) []string
+	plain                io.Writer // below out
 
 	colourOut, colourErr bool
 	person               bool // out is a terminal
 
-	// ctx is that of the running command. Interactively it ends at Ctrl-C, and
-	// open holds the connections to be closed then, as gomemcache knows no
-	// context.
+	// ctx is that of the running command. Interactively it ends at Ctrl-C, and open has the
+	// connections to close then, as gomemcache does not support contexts.
 	ctx  context.Context
 	mu   sync.Mutex // guards open
 	open []net.Conn
 }
 
-// The kinds of failure that are not the network's or the server's.
+// Failures other than those of the network and the server.
 type (
-	no         string // a definite no, in the server's words; "" if they are printed
+	no         string // a negative response, as sent by the server; "" if it is printed already
 	usageError string
 )
 
 func (e no) Error() string         { return string(e) }
 func (e usageError) Error() string { return string(e) }
 
-// Misused is err as that of a command that is not valid.
+// Misused marks err as the error of an invalid command.
 func Misused(err error) error { return usageError(err.Error()) }
 
-// ErrNo is a negative reply that was printed already.
+// ErrNo is a negative response that was printed already.
 var ErrNo error = no("")
 
 // errQuit ends a session.
 var errQuit = errors.New("quit")
 
-// verdict translates errors of gomemcache into those that are printed.
+// verdict converts errors of gomemcache into those that are printed.
 func verdict(err error) error {
 	switch {
 	case errors.Is(err, memcache.ErrCacheMiss):
@@ -160,8 +166,7 @@ func exitCode(err error) int {
 	return ExitError
 }
 
-// report flushes the output of a command, prints its error, with where in front, and returns
-// it.
+// report flushes the output of a command, prints its error, with where in front, and returns it.
 func (sh *shell) report(err error, where string) error {
 	err = verdict(err)
 	if sh.ctx.Err() != nil && err != nil {
@@ -176,8 +181,8 @@ func (sh *shell) report(err error, where string) error {
 	return err
 }
 
-// script runs the lines of r. It continues after a negative reply and stops at an error, as the
-// following lines may depend on the one that failed.
+// script runs the lines of r. It continues after a negative response and stops at an error, as
+// later lines may depend on the failed one.
 func (sh *shell) script(r io.Reader) int {
 	worst, n := ExitOK, 0
 	for line := range typed.Lines(r) {
@@ -215,8 +220,8 @@ func (sh *shell) runLine(line string) error {
 	return sh.run(words)
 }
 
-// runArgs runs a command whose words another shell has split. They have no quotes, and
-// backslashes are literal.
+// runArgs runs a command that is already split into words. They have no quotes, and backslashes
+// are literal.
 func (sh *shell) runArgs(args []string) error {
 	words := make([]word, len(args))
 	for i, a := range args {
@@ -246,7 +251,7 @@ func (sh *shell) runMeta(cmd command, line string, value []word) error {
 	if value == nil && isHelp(strings.TrimSpace(rest)) {
 		return sh.describe(cmd)
 	}
-	line = cmd.name + line[len(verb):] // the server knows no capitals
+	line = cmd.name + line[len(verb):] // the server requires lower case
 	in := input{verb: cmd.name, raw: sh.raw}
 	in.line, in.raw = cutRaw(line, in.raw)
 	switch {
@@ -259,8 +264,7 @@ func (sh *shell) runMeta(cmd command, line string, value []word) error {
 	return cmd.run(sh, in)
 }
 
-// cutRaw takes the word --raw off a meta line: no flag of the protocol begins
-// with a dash.
+// cutRaw removes the word --raw from a meta line: no flag of the protocol begins with a dash.
 func cutRaw(line string, raw bool) (string, bool) {
 	before, ok := strings.CutSuffix(line, " --raw")
 	return before, ok || raw
@@ -276,7 +280,7 @@ func (sh *shell) run(words []word) error {
 		return err
 	}
 	valid := len(in.args) >= cmd.min && (cmd.max < 0 || len(in.args) <= cmd.max)
-	if cmd.asksHelp(words[1:], valid) {
+	if cmd.requestsHelp(words[1:], valid) {
 		return sh.describe(cmd)
 	}
 	if !valid {
@@ -285,22 +289,22 @@ func (sh *shell) run(words []word) error {
 	return cmd.run(sh, in)
 }
 
-// isHelp reports whether a word asks for help.
+// isHelp reports whether a word is a help option.
 func isHelp(word string) bool { return word == "--help" || word == "-h" }
 
-// asksHelp reports whether the words after a command request its help. A word in the place of a
-// value is that value, whatever it is. Operators' commands and traced ones do this themselves.
-// valid: the number of arguments is that of the command.
-func (c command) asksHelp(words []word, valid bool) bool {
+// requestsHelp reports whether the words after a command request its help. A word in the position
+// of a value is always a value. Operators' commands and traced ones do this themselves. valid:
+// the command has a valid number of arguments.
+func (c command) requestsHelp(words []word, valid bool) bool {
 	if c.operator || c.name == "trace" && len(words) > 1 || valid && strings.Contains(c.args, "VALUE") {
 		return false
 	}
 	return slices.ContainsFunc(words, func(w word) bool { return isHelp(w.text) && w.bare(len(w.text)) })
 }
 
-// parse separates options from arguments. Options are --name N or --name=N, anywhere
-// after the command; a word that is none of the command's options is an argument,
-// whatever it begins with, because values may begin with anything.
+// parse separates options from arguments. Options are --name N or --name=N, anywhere after the
+// command. Any other word is an argument, whatever it begins with, as values may begin with
+// anything.
 func (in *input) parse(cmd command, words []word) error {
 	for i := 0; i < len(words); i++ {
 		name, value, given := strings.Cut(words[i].text, "=")
@@ -351,8 +355,8 @@ func (sh *shell) result(text string, err error) error {
 // mostShown is the number of bytes of a value that are printed to a terminal.
 const mostShown = 8 << 10
 
-// show prints a value: as text if it is text, else like hexdump -C, as control characters could
-// change the terminal.
+// show prints a value: text unchanged, anything else like hexdump -C, as control characters
+// could change the terminal.
 func (sh *shell) show(value []byte, raw bool) {
 	if raw {
 		sh.out.Write(value)
@@ -363,7 +367,7 @@ func (sh *shell) show(value []byte, raw bool) {
 		shown = value[:mostShown]
 	}
 	if text {
-		sh.out.Write(bytes.ToValidUTF8(shown, nil)) // a cut may have parted a character
+		sh.out.Write(bytes.ToValidUTF8(shown, nil)) // the last character may be truncated
 		sh.out.WriteByte('\n')
 	} else {
 		sh.out.WriteString(hex.Dump(shown))
@@ -377,7 +381,7 @@ func (sh *shell) header(format string, args ...any) {
 	fmt.Fprintln(sh.out, paint(sh.colourOut, "2", fmt.Sprintf(format, args...)))
 }
 
-// printable reports whether a value is text that a terminal shows as it is.
+// printable reports whether a value is text that is safe for a terminal.
 func printable(value []byte) bool {
 	if !utf8.Valid(value) {
 		return false

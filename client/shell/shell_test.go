@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// TestMain is also the shell itself, for the tests that give it a terminal.
+// TestMain also runs the shell itself, for the tests with a terminal.
 func TestMain(m *testing.M) {
 	if server := os.Getenv("SHELL_TEST_SERVER"); server != "" {
 		os.Exit(Run(context.Background(), Options{
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// result is what a run left behind.
+// result is the output and exit code of a run.
 type result struct {
 	code     int
 	out, err string
@@ -43,12 +43,12 @@ func run(t *testing.T, server, stdin string, raw bool, args ...string) result {
 	return result{code, out.String(), err.String()}
 }
 
-// story runs commands one after the other and compares what each left behind.
+// story runs commands one after the other and compares the result of each.
 type step struct {
 	args string // separated by |
 	code int
 	out  string
-	err  string // contained in it; "" is nothing at all
+	err  string // a part of it; "" means no output
 }
 
 func story(t *testing.T, server string, steps []step) {
@@ -61,9 +61,9 @@ func story(t *testing.T, server string, steps []step) {
 	}
 }
 
-// Scripts come with the marks and line ends of the program that saved them, and name files
-// with blanks.
-func TestScriptsAsPeopleSaveThem(t *testing.T) {
+// Scripts have the byte order marks and line ends of the program that saved them, and file
+// names with blanks.
+func TestScriptEncodings(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-m", "16", "-t", "1").Addr
 	file := filepath.Join(t.TempDir(), "My File.txt")
 	if err := os.WriteFile(file, []byte("from file"), 0o600); err != nil {
@@ -196,7 +196,7 @@ func TestCommandsAndExitCodes(t *testing.T) {
 		{"mn|--help", ExitOK, run(t, server, "", false, "help", "mn").out, ""},
 		{"set|--help", ExitOK, run(t, server, "", false, "help", "set").out, ""},
 		{"set|k|v|--help", ExitOK, run(t, server, "", false, "help", "set").out, ""},
-		{"set|k|--help", ExitOK, "STORED\n", ""}, // it is in the place of the value
+		{"set|k|--help", ExitOK, "STORED\n", ""}, // it is in the position of the value
 		{"get|k", ExitOK, "--help\n", ""},
 	})
 
@@ -276,7 +276,7 @@ get a
 	if got := run(t, f.Addr, script, false); got != (result{ExitNo, "STORED\nx y\n1\n", "line 5: NOT_FOUND none\n"}) {
 		t.Errorf("%+v", got)
 	}
-	// The last line may lack its end, and - is not for scripts.
+	// The last line may have no line end, and scripts cannot use -.
 	if got := run(t, f.Addr, "set a -\nget a", false); got.code != ExitUsage || got.out != "" || !strings.Contains(got.err, "line 1: - is standard input") {
 		t.Errorf("%+v", got)
 	}
@@ -292,7 +292,7 @@ get a
 	if got := run(t, f.Addr, "get a --raw", false); got.out != "b " {
 		t.Errorf("%+v", got)
 	}
-	// Worse than a no: the rest is not run.
+	// After an error the rest is not run.
 	f.Answer(func(line string) string {
 		if line == "incr n 1" {
 			return "SERVER_ERROR no quorum"
@@ -313,7 +313,7 @@ ms k T0 -- "a\tb"
 	if got := run(t, server, script, false); got.code != ExitOK {
 		t.Fatalf("%+v", got)
 	}
-	// Quotes in the line itself are the server's to see.
+	// Quotes in the line are sent to the server.
 	if got := run(t, server, "mg k v Oq\"x\nms k 5 -- ''", false); got.out != "VA 3 Oq\"x\na\tb\n" || got.code != ExitUsage {
 		t.Fatalf("%+v", got)
 	}
@@ -339,7 +339,7 @@ func TestHelp(t *testing.T) {
 		t.Errorf("help: %+v", got)
 	}
 	for line := range strings.Lines(Help() + helpKeys) {
-		if len(line) > 101 { // with its end
+		if len(line) > 101 { // with its line end
 			t.Errorf("too long: %s", line)
 		}
 	}
@@ -347,6 +347,29 @@ func TestHelp(t *testing.T) {
 		if !strings.Contains(Help(), fmt.Sprintf("\n  %d  ", i)) {
 			t.Errorf("help does not explain exit code %d", i)
 		}
+	}
+}
+
+func TestCompleteOfOperatorsCommands(t *testing.T) {
+	var asked []string
+	sh := newShell(t.Context(), Options{Servers: []string{"127.0.0.1:1"}, Complete: func(_ context.Context, at Target, words []string) []string {
+		asked = append(words, "at "+at.Server)
+		return []string{"n1", "pebble:///"}
+	}})
+	defer sh.client.Close()
+	for line, want := range map[string][]string{
+		"leave ":                   {"leave", "", "at 127.0.0.1:1"},
+		" LEADER transfer  --to n": {"leader", "transfer", "--to", "n", "at 127.0.0.1:1"},
+	} {
+		got := sh.complete(line)
+		before := strings.TrimSuffix(strings.TrimLeft(line, " "), "n")
+		if !slices.Equal(got, []string{before + "n1 ", before + "pebble:///"}) || !slices.Equal(asked, want) {
+			t.Errorf("%q becomes %q, after a question for %q", line, got, asked)
+		}
+	}
+	asked = nil
+	if got := sh.complete("stats s"); !slices.Equal(got, Complete("stats s")) || asked != nil {
+		t.Errorf("stats s becomes %q, after a question for %q", got, asked)
 	}
 }
 
@@ -388,7 +411,7 @@ func TestHistory(t *testing.T) {
 	for i := range 2 * liner.HistoryLimit {
 		one.add(fmt.Sprint("get ", i))
 	}
-	for range 2 { // while it is shortened, and after
+	for range 2 { // while it is shortened, and afterwards
 		got := openHistory(path).lines
 		if len(got) != liner.HistoryLimit || got[len(got)-1] != fmt.Sprint("get ", 2*liner.HistoryLimit-1) {
 			t.Fatalf("%d lines, the last is %q", len(got), got[len(got)-1])

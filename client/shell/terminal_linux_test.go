@@ -17,7 +17,7 @@ import (
 	"github.com/attunekv/attune/client/internal/memtest"
 )
 
-// terminal is a shell that believes somebody sits in front of it.
+// terminal is a shell on a pseudo-terminal.
 type terminal struct {
 	t       *testing.T
 	pty     *os.File
@@ -60,7 +60,7 @@ func startTerminal(t *testing.T, server string) *terminal {
 	}
 	tty.Close()
 	t.Cleanup(func() { term.cmd.Process.Kill() })
-	go func() { // ends when the shell, the terminal's last user, does
+	go func() { // ends with the shell, the last user of the terminal
 		b := make([]byte, 4096)
 		for {
 			n, err := pty.Read(b)
@@ -75,10 +75,10 @@ func startTerminal(t *testing.T, server string) *terminal {
 	return term
 }
 
-// expect waits until the shell has printed s, and forgets everything up to it.
+// expect waits until the shell has printed s, and discards everything up to it.
 func (term *terminal) expect(s string) {
 	term.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(2 * time.Millisecond) {
 		term.mu.Lock()
 		_, rest, ok := strings.Cut(term.out.String(), s)
 		if ok {
@@ -103,7 +103,7 @@ func (term *terminal) send(keys string) {
 	}
 }
 
-// exit waits for the shell's end.
+// exit waits for the end of the shell.
 func (term *terminal) exit(want int) {
 	term.t.Helper()
 	err := term.cmd.Wait()
@@ -146,7 +146,7 @@ func TestTerminal(t *testing.T) {
 	term.send("this is not sent" + ctrlC)
 	term.expect(prompt)
 
-	// A command that hangs is given up, and the session goes on.
+	// A command that hangs is canceled, and the session continues.
 	before := f.Seen()
 	term.send("incr slow" + enter)
 	for f.Seen() == before {
@@ -160,7 +160,7 @@ func TestTerminal(t *testing.T) {
 	term.send("get k" + enter)
 	term.expect("first value")
 	term.expect(prompt)
-	f.WaitConns(0) // a prompt holds no connection open
+	f.WaitConns(0) // a prompt keeps no connection open
 	term.send(up + enter)
 	term.expect("first value")
 	term.expect(prompt)
@@ -179,7 +179,7 @@ func TestTerminal(t *testing.T) {
 	}
 }
 
-// The prompt names the controller and its level, also after it was replaced by another.
+// The prompt has the name and level of the controller, also after a switch to another.
 func TestTerminalPrompt(t *testing.T) {
 	f := memtest.Serve(t, "")
 	name := func(name string) {
@@ -220,7 +220,7 @@ func TestTerminalPrompt(t *testing.T) {
 	term.exit(ExitOK)
 }
 
-// A signal that ends the shell must leave the terminal as it was found.
+// After a signal the terminal must have its original mode.
 func TestTerminalIsRestoredOnSIGTERM(t *testing.T) {
 	f := memtest.Serve(t, "")
 	term := startTerminal(t, f.Addr)

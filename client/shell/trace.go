@@ -8,12 +8,13 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/attunekv/attune/client"
 )
 
-// traced is the part of the reply of /trace that is printed.
+// traced has the fields of /trace that are printed.
 type traced struct {
 	Controller, Level, Reply string
 	Steps                    []struct {
@@ -39,11 +40,11 @@ func (sh *shell) trace(in input) error {
 	if in.json {
 		inner.out = bufio.NewWriter(io.Discard)
 	}
-	inner.client = client.New(sh.client.Controller())
-	inner.client.Timeout = adminPatience
+	inner.client = client.New(strings.TrimPrefix(sh.client.Controller(), "tls:")) // it is not dialed
+	inner.client.Timeout = adminTimeout
 	inner.client.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return &traceConn{post: func(request []byte) (reply []byte, err error) {
-			ctx, cancel := sh.patient()
+			ctx, cancel := sh.adminContext()
 			defer cancel()
 			var t traced
 			raw, err := at.Post(ctx, "/trace", request, &t)
@@ -80,8 +81,8 @@ func (sh *shell) trace(in input) error {
 	return err
 }
 
-// traceConn is a connection to a memcache server that sends its requests through post: the
-// first Read after a Write posts what was written.
+// traceConn is a connection to a memcache server that sends its requests with post: the first
+// Read after a Write posts the written bytes.
 type traceConn struct {
 	post     func(request []byte) (reply []byte, err error)
 	out, in  bytes.Buffer

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// maxEvent is the longest line of an event stream: a key has 250 bytes, of which JSON
-// makes six each at most.
+// maxEvent is the longest line of an event stream: a key has 250 bytes, of which JSON makes at
+// most six each.
 const maxEvent = 8 << 10
 
 // watched is an event of /watch, or the number of lost events.
@@ -60,7 +60,7 @@ func (sh *shell) watch(in input) error {
 		return nil
 	}, sh.out.Flush)
 	if sh.ctx.Err() != nil {
-		return nil // interrupted: the usual end
+		return nil // interrupted: the normal end
 	}
 	if err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the controller closed the stream: it is shutting down")
@@ -98,12 +98,12 @@ func verbColour(verb string) string {
 	case "touch":
 		return "36"
 	}
-	return "31" // something was removed
+	return "31" // the item was removed
 }
 
-// readEvents hands the data of each event of a stream to each, and calls idle when it
-// has to wait for more, until one of them fails or the stream ends. Kinds and comments
-// are passed over. Data is valid during the call.
+// readEvents calls each with the data of every event of a stream, and idle before it blocks,
+// until one of them fails or the stream ends. Event types and comments are skipped. Data is
+// valid during the call.
 func readEvents(r *bufio.Reader, each func(data []byte) error, idle func() error) error {
 	for {
 		if r.Buffered() == 0 {

@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// word is one argument. Quoted and escaped text is literal: it never makes an option or a file
-// name of a value.
+// word is one argument. Quoted and escaped text is literal: it is never an option or a file
+// name.
 type word struct {
 	text   string
-	quoted bool // any part of it is
-	plain  int  // then, how many bytes stand before that
+	quoted bool // any part of the word is
+	plain  int  // then, the number of bytes before that part
 }
 
 // bare reports whether the first n bytes, or all if there are fewer, are not quoted.
@@ -20,13 +20,13 @@ func (w word) bare(n int) bool { return !w.quoted || w.plain >= n }
 
 var errQuote = errors.New("a quote is not closed")
 
-// split makes words of a line. Blanks separate them, except in quotes:
+// split splits a line into words. Blanks separate them, except in quotes:
 //
-//	'...'    as it stands
+//	'...'    literal
 //	"..."    with escapes: \n \r \t \0 \\ \" \' \xHH and backslash blank
 //
-// A bare word may have the same escapes. Any other escape is an error, rather
-// than a guess that would end up in the data.
+// A bare word may have the same escapes. Any other escape is an error, as a wrong guess would
+// end up in the data.
 func split(line string) ([]word, error) {
 	var words []word
 	var b strings.Builder
@@ -36,7 +36,7 @@ func split(line string) ([]word, error) {
 			w.quoted, w.plain = true, b.Len()
 		}
 	}
-	started := false // a word was: it may be empty, if quoted
+	started := false // a word has begun: it may be empty, if quoted
 	var quote byte   // the open quote, or 0
 	for i := 0; i < len(line); i++ {
 		ch := line[i]
@@ -77,8 +77,8 @@ func split(line string) ([]word, error) {
 	return words, nil
 }
 
-// unescape returns the byte that s, what follows a backslash, begins with, and
-// how long that is.
+// unescape decodes the escape at the beginning of s, which follows a backslash, and returns its
+// length.
 func unescape(s string) (decoded byte, n int, err error) {
 	if s == "" {
 		return 0, 0, errors.New(`the line ends in a backslash`)
@@ -100,7 +100,7 @@ func unescape(s string) (decoded byte, n int, err error) {
 				return byte(v), 3, nil
 			}
 		}
-		return 0, 0, errors.New(`\x wants two hexadecimal digits`)
+		return 0, 0, errors.New(`\x requires two hexadecimal digits`)
 	}
 	return 0, 0, fmt.Errorf(`unknown escape \%c: use \\ for a backslash, or '...'`, []rune(s)[0])
 }

@@ -39,7 +39,7 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-// quote writes s so that split reads it back, byte by byte.
+// quote formats s so that split returns the same bytes.
 func quote(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -58,7 +58,7 @@ func FuzzWords(f *testing.F) {
 		if err != nil || len(words) != 2 || words[0] != (word{text: line, quoted: true}) || words[1] != (word{text: line, quoted: true}) {
 			t.Fatalf("%q came back as %v, %v", line, words, err)
 		}
-		// What a line splits into does not change by writing it differently.
+		// Quoting the words of a line does not change them.
 		words, err = split(line)
 		if err != nil {
 			return

@@ -18,28 +18,50 @@ import (
 	"github.com/attunekv/attune/client/shell"
 )
 
-// adminPatience limits a request to a controller.
-const adminPatience = 15 * time.Second
+// adminTimeout limits a request to a controller.
+const adminTimeout = 15 * time.Second
 
-// addAdmin adds the flags that select the controller whose admin address a command uses, and
-// findAdmin its part of the work.
+// addAdmin adds the flags that select the controller for a command by its admin address.
+// findAdmin evaluates --server.
 func addAdmin(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	addAddresses(fs, c, whose)
 	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; any other one rejects the request")
-	addToken(fs, &c.TokenFile)
 }
 
 func addAddresses(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Addr, "admin", orDefault(os.Getenv(envName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
-	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path")
+	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
+	addAccess(fs, &c.TokenFile, &c.TLS)
 }
 
-func addToken(fs *pflag.FlagSet, file *string) {
-	fs.StringVar(file, "admin-token-file", os.Getenv(envName("admin-token-file")), "file with the admin token, if the controllers require one")
+// addAccess adds the flags for controllers that require a token, and those of addTLS.
+func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
+	fs.StringVar(token, "admin-token-file", os.Getenv(envName("admin-token-file")), "file with the admin token, if the controllers require one")
+	addTLS(fs, t)
 }
 
-// findAdmin asks the controller at --server for its admin address, if the user gave that in
-// place of --admin.
+// addTLS adds the flags for servers that use TLS, or require memcache clients to log in. There
+// is no flag for a password, as other users of the machine could see it.
+func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
+	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
+	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if they require one")
+	fs.StringVar(&t.Key, "tls-key", os.Getenv(clientEnv("tls-key")), "file with the key of --tls-cert")
+	fs.String("user", os.Getenv(clientEnv("user")), "user name, if memcache clients must log in")
+	fs.String("password-file", os.Getenv(clientEnv("password-file")), "file with the password of --user (default: the variable ATTUNE_CLIENT_PASSWORD)")
+}
+
+// access returns the values of those flags, for a command that has them.
+func access(f *pflag.FlagSet) (token string, t admin.TLS) {
+	for name, to := range map[string]*string{"admin-token-file": &token, "tls-ca": &t.CA, "tls-cert": &t.Cert, "tls-key": &t.Key} {
+		if flag := f.Lookup(name); flag != nil {
+			*to = flag.Value.String()
+		}
+	}
+	return token, t
+}
+
+// findAdmin queries the controller at --server for its admin address, if --server is given
+// instead of --admin.
 func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 	f := cmd.Flags()
 	server := f.Lookup("server")
@@ -47,8 +69,10 @@ func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 		return nil
 	}
 	o := shell.Options{Servers: list(server.Value.String())}
-	if token := f.Lookup("admin-token-file"); token != nil {
-		o.Token = token.Value.String()
+	o.Token, o.TLS = access(f)
+	var err error
+	if o.Access, err = clientAccess(f, o.Servers); err != nil {
+		return err
 	}
 	its, err := shell.FindAdmin(ctx, o)
 	if err != nil {
@@ -57,23 +81,24 @@ func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 	return setAdmin(f, its)
 }
 
-// setAdmin makes a command use the admin address of at. A --controller of the user stays.
+// setAdmin makes a command use the admin address of at. An explicit --controller is kept.
 func setAdmin(f *pflag.FlagSet, at *admin.Client) error {
 	if name := f.Lookup("controller"); name != nil && !name.Changed {
-		_ = name.Value.Set(at.Controller) // any text will do
+		_ = name.Value.Set(at.Controller) // any text is valid
 	}
 	return f.Lookup("admin").Value.Set(at.Addr)
 }
 
-// findServers is the reverse of findAdmin: it returns the addresses for memcache clients of the
-// controller at --admin, if the user gave that in place of --server, and servers if not.
+// findServers is the reverse of findAdmin: it returns the client addresses of the controller at
+// --admin, if that is given instead of --server, and else servers.
 func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]string, error) {
 	if !f.Changed("admin") || f.Changed("server") {
 		return servers, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, adminPatience)
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	at := admin.Client{Addr: f.Lookup("admin").Value.String()}
+	at.TokenFile, at.TLS = access(f)
 	var node struct{ Listen []string }
 	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
 		return nil, err
@@ -81,14 +106,23 @@ func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 	if len(node.Listen) == 0 {
 		return nil, errors.New(at.Addr + " does not report an address for memcache clients: give it with --server")
 	}
-	for i, addr := range node.Listen {
-		node.Listen[i] = beside(addr, at.Addr)
+	var plain, secure []string
+	for _, addr := range node.Listen {
+		if addr, is := strings.CutPrefix(addr, "tls:"); is {
+			secure = append(secure, "tls:"+beside(addr, at.Addr))
+		} else {
+			plain = append(plain, beside(addr, at.Addr))
+		}
 	}
-	return node.Listen, nil
+	// A password is sent over TLS if the controller supports it.
+	if len(plain) == 0 || len(secure) > 0 && f.Lookup("user").Value.String() != "" {
+		return secure, nil
+	}
+	return plain, nil
 }
 
-// beside is an address of a controller as it is dialled from here, given its admin address: on
-// the same host, if it is one that only the controller's own machine can use.
+// beside returns an address of a controller as it is dialed from here, given its admin address.
+// A loopback address or one that means all addresses gets the host of the admin address.
 func beside(addr, its string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || strings.HasPrefix(addr, "unix:") {
@@ -103,9 +137,9 @@ func beside(addr, its string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// post has a controller execute a request, and decodes the reply into v, unless that is nil.
+// post sends a request that changes state, and decodes the response into v, unless that is nil.
 func post(ctx context.Context, c *admin.Client, path string, form url.Values, v any) error {
-	ctx, cancel := context.WithTimeout(ctx, adminPatience)
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	return c.Send(ctx, http.MethodPost, path, form, v)
 }

@@ -10,8 +10,7 @@ import (
 	"syscall"
 )
 
-// become has this process run as a user, if it is root's, and lets others do no more with
-// the files and sockets it makes than mask says.
+// become switches a process that runs as root to another user, and sets the umask to mask.
 func become(name string, mask int) error {
 	syscall.Umask(0o777 &^ mask)
 	if name == "" || os.Getuid() != 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/bench"
 )
 
@@ -44,6 +45,9 @@ With --incr every request increments a counter by 1; --keys 1 makes it a single 
 Counters are set to 0 first. With --prefill=false they keep their values, and a missing one is an
 error.
 
+At an address with tls: in front, such as tls:127.0.0.1:11212, the connections speak TLS. --tls-ca
+and --user are for both servers.
+
 Keys begin with "bench:". Ctrl-C ends the run early and reports the results so far. The exit status
 is not 0 if any request failed.`,
 		Example: `  attune bench --server 127.0.0.1:8000 --duration 10s
@@ -71,6 +75,12 @@ is not 0 if any request failed.`,
 			if !slices.Contains(bench.Formats, output) {
 				return fmt.Errorf("--output %q: must be one of %s", output, strings.Join(bench.Formats, ", "))
 			}
+			login, err := clientAccess(cmd.Flags(), strings.Split(o.Server+","+o.VS, ","))
+			if err != nil {
+				return err
+			}
+			login.SASL = o.Protocol == "binary"
+			o.Dial = login.Dial
 			return runBench(cmd, o, output)
 		},
 	}
@@ -98,7 +108,8 @@ is not 0 if any request failed.`,
 	f.IntVar(&o.Rounds, "rounds", o.Rounds, fmt.Sprintf("number of rounds per server (%d with --vs)", vsRounds))
 	f.BoolVar(&o.Prefill, "prefill", o.Prefill, "set every key once before the first round")
 	f.BoolVar(&o.Verify, "verify", o.Verify, "compare every byte of the values read")
-	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for replies")
+	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
+	addTLS(f, new(admin.TLS)) // see clientAccess
 	f.StringVar(&output, "output", output, "output format: "+strings.Join(bench.Formats, ", "))
 	return cmd
 }
@@ -126,8 +137,8 @@ func runBench(cmd *cobra.Command, o bench.Options, output string) error {
 	return report.Failure()
 }
 
-// benchProgress returns what draws the progress of a run, a bar per stage, and
-// what removes the bar at the end.
+// benchProgress returns functions that draw the progress of a run, with a bar per stage, and
+// that remove the bar at the end.
 func benchProgress(w io.Writer) (draw func(bench.Progress), clear func()) {
 	const whole = 1000
 	bar := progressbar.NewOptions(whole,
@@ -138,8 +149,8 @@ func benchProgress(w io.Writer) (draw func(bench.Progress), clear func()) {
 	)
 	draw = func(p bench.Progress) {
 		bar.Describe(fmt.Sprintf("%-22s %9.0f ops/s", p.Stage, p.Rate))
-		// Never complete: the bar would end its line and the next stage start another.
-		_ = bar.Set(int(math.Min(p.Fraction*whole, whole-1))) // nothing to do if a bar cannot be drawn
+		// Never complete, as the bar would end its line, and the next stage would start another.
+		_ = bar.Set(int(math.Min(p.Fraction*whole, whole-1))) // a bar that cannot be drawn is ignored
 	}
 	return draw, func() { _ = bar.Clear() }
 }

@@ -13,26 +13,28 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
 )
 
-// shellFlags are the flags of `attune cli`, and of the commands that are the same as its own.
+// shellFlags are the flags of `attune cli`, and of the equivalent commands.
 type shellFlags struct {
 	servers      []string
 	timeout      time.Duration
 	admin, token string
+	tls          admin.TLS
 	raw          bool
 }
 
-// add adds those that every command of the shell has.
+// add adds the flags that every command of the shell has.
 func (o *shellFlags) add(f *pflag.FlagSet) {
-	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path")
-	f.DurationVar(&o.timeout, "timeout", client.DefaultTimeout, "limit for connecting, sending and each reply")
-	f.StringVar(&o.admin, "admin", "", "admin address of the controller; --server and --admin are found from each other")
-	addToken(f, &o.token)
+	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
+	f.DurationVar(&o.timeout, "timeout", client.DefaultTimeout, "limit for connecting, sending and each response")
+	f.StringVar(&o.admin, "admin", "", "admin address of the controller; each of --server and --admin is derived from the other if missing")
+	addAccess(f, &o.token, &o.tls)
 }
 
-// run runs words in a shell or, without any, the commands that are typed or piped in.
+// run executes words in a shell or, without any, the commands from the terminal or a pipe.
 func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 	if o.timeout <= 0 {
 		return fmt.Errorf("--timeout must be more than 0, not %v", o.timeout)
@@ -42,8 +44,13 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 		fmt.Fprintln(cmd.ErrOrStderr(), err)
 		return exitCode(shell.ExitError)
 	}
+	login, err := clientAccess(cmd.Flags(), servers)
+	if err != nil {
+		return err
+	}
 	code := shell.Run(cmd.Context(), shell.Options{
-		Servers: servers, Timeout: o.timeout, Raw: o.raw, Admin: o.admin, Token: o.token, Operate: operate(o.token),
+		Servers: servers, Timeout: o.timeout, Raw: o.raw, Admin: o.admin, Token: o.token, TLS: o.tls, Access: login,
+		Operate: operate(cmd.Flags()), Complete: completeOperator,
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 	}, words)
 	if code != shell.ExitOK {
@@ -52,7 +59,7 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 	return nil
 }
 
-// newCLICommand is `attune cli`: a shell, or one command for scripts.
+// newCLICommand returns `attune cli`: a shell, or one command for scripts.
 func newCLICommand() *cobra.Command {
 	o := &shellFlags{}
 	cmd := &cobra.Command{
@@ -71,17 +78,17 @@ runs only that one; with commands on standard input it runs those.
 		RunE: o.run,
 	}
 	f := cmd.Flags()
-	f.SetInterspersed(false) // what follows the command belongs to it
+	f.SetInterspersed(false) // flags after the command belong to it
 	o.add(f)
 	f.BoolVar(&o.raw, "raw", false, "print the exact bytes of values and nothing else")
 	return cmd
 }
 
-// newShellCommands are the shell's commands as commands of attune: `attune get k` is
+// newShellCommands returns the commands of the shell as commands of attune: `attune get k` is
 // `attune cli get k`.
 func newShellCommands() (all []*cobra.Command) {
 	for _, c := range shell.Commands() {
-		if c.Name == "version" { // attune's own
+		if c.Name == "version" { // a command of attune itself
 			continue
 		}
 		o, own := &shellFlags{}, pflag.NewFlagSet(c.Name, pflag.ContinueOnError)
@@ -89,7 +96,7 @@ func newShellCommands() (all []*cobra.Command) {
 		cmd := &cobra.Command{
 			Use: strings.TrimSpace(c.Name + " " + c.Args), Aliases: c.Aliases, DisableFlagsInUseLine: true,
 			Short: strings.ToUpper(c.Short[:1]) + c.Short[1:],
-			// The shell knows its options from values, which may begin with a dash.
+			// The shell distinguishes options from values, which may begin with a dash.
 			DisableFlagParsing: true,
 		}
 		cmd.Long = cmd.Short + ".\n\n"
@@ -98,7 +105,7 @@ func newShellCommands() (all []*cobra.Command) {
 		}
 		cmd.Long += "The same as attune cli " + c.Name + ": see attune cli --help for values, output and exit codes."
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			flags, words := part(own, args)
+			flags, words := splitFlags(own, args)
 			if len(words) == 1 && (words[0] == "--help" || words[0] == "-h") {
 				return cmd.Help()
 			}
@@ -120,8 +127,8 @@ func newShellCommands() (all []*cobra.Command) {
 	return all
 }
 
-// part takes the flags of own, each of which has a value, out of the words of a command.
-func part(own *pflag.FlagSet, args []string) (flags, words []string) {
+// splitFlags separates the flags of own, each of which has a value, from the words of a command.
+func splitFlags(own *pflag.FlagSet, args []string) (flags, words []string) {
 	for i := 0; i < len(args); i++ {
 		name, _, given := strings.Cut(args[i], "=")
 		long, isLong := strings.CutPrefix(name, "--")
@@ -140,9 +147,9 @@ func part(own *pflag.FlagSet, args []string) (flags, words []string) {
 	return flags, words
 }
 
-// operate runs an operator's command that was typed in a shell: with its flags, and for the
-// current controller of the shell unless they select another one.
-func operate(token string) func(ctx context.Context, at shell.Target, args []string, out, errs io.Writer) error {
+// operate runs an operator's command from the shell: with the shell's flags, given, and for the
+// current controller of the shell unless the command's flags select another one.
+func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, args []string, out, errs io.Writer) error {
 	return func(ctx context.Context, at shell.Target, args []string, out, errs io.Writer) error {
 		root := newRootCommand()
 		understood := false
@@ -150,8 +157,10 @@ func operate(token string) func(ctx context.Context, at shell.Target, args []str
 		root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
 			understood = true
 			f := cmd.Flags()
-			if t := f.Lookup("admin-token-file"); t != nil && !t.Changed {
-				_ = t.Value.Set(token) // any text will do
+			for _, name := range []string{"admin-token-file", "tls-ca", "tls-cert", "tls-key", "user", "password-file"} {
+				if flag := f.Lookup(name); flag != nil && !flag.Changed {
+					_ = flag.Value.Set(given.Lookup(name).Value.String()) // any text is valid
+				}
 			}
 			if server := f.Lookup("server"); server != nil && !server.Changed && !f.Changed("admin") {
 				if servers, ok := server.Value.(pflag.SliceValue); ok {

@@ -14,12 +14,12 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// The shell's commands are commands of attune, with the same output and exit status.
+// The commands of the shell are also commands of attune, with the same output and exit status.
 func TestShellCommandsAlone(t *testing.T) {
 	p := startServe(t)
 	for _, c := range []struct {
-		args string // with blanks between; S is --server and its address
-		out  string // contained in it; "" is nothing
+		args string // separated by blanks; S is --server and its address
+		out  string // a part of it; "" means no output
 		errs string
 		code int
 	}{
@@ -28,7 +28,7 @@ func TestShellCommandsAlone(t *testing.T) {
 		{"get S k", "v\n", "", 0},
 		{"get k none S", "VALUE k 0 1\nv\n", "NOT_FOUND none", 1},
 		{"mg k t S", "HD t60\n", "", 0},
-		{"put n -5 S", "STORED\n", "", 0}, // no option begins so
+		{"put n -5 S", "STORED\n", "", 0}, // not an option
 		{"get n S", "-5\n", "", 0},
 		{"ms S m -- --server", "HD\n", "", 0},
 		{"get m S", "--server\n", "", 0},
@@ -61,14 +61,14 @@ func TestShellCommandsAlone(t *testing.T) {
 	})
 }
 
-// A controller is found by either of its addresses, or the error says which flag to use.
+// A controller is found by either of its addresses, or the error has the right flag.
 func TestEitherAddress(t *testing.T) {
 	gossip := attunetest.FreeAddr(t)
 	p := startServe(t, "--enable-faults", "--consistency", "linearizable", "--admin", attunetest.FreeAddr(t), "--listen", attunetest.FreeAddr(t),
 		"--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip)
 	memcached := attunetest.StartMemcached(t).Addr
 	for _, c := range []struct {
-		args string // {a} is its admin address, {s} the one for clients, {m} is a memcached
+		args string // {a} is its admin address, {s} the one for clients, {m} that of a memcached
 		want string
 		code int
 	}{
@@ -95,9 +95,9 @@ func TestEitherAddress(t *testing.T) {
 		{"get k --admin {s}", "use --server {s}", 3},
 		{"leader --admin {m}", "use --server {m}", 2},
 		{"leader -s {m}", "{m} is not an attune controller", 2},
-		{"verify -s {a}", "--server takes the one for memcache clients", 2},
-		{"bench --server {a} --ops 1", "--server takes the one for memcache clients", 2},
-		{"verify --admin {a} --time 1ms --workloads register --conns 1", "linearizable, 1 controllers", 2}, // too short to decide
+		{"verify -s {a}", "--server requires the one for memcache clients", 2},
+		{"bench --server {a} --ops 1", "--server requires the one for memcache clients", 2},
+		{"verify --admin {a} --time 1ms --workloads register --conns 1", "linearizable, 1 controllers", 2}, // too short for a result
 		{"show -s {m}", "{m} is not an attune controller", 2},
 		{"explain k -s {m}", "{m} is not an attune controller", 3},
 	} {
@@ -125,7 +125,7 @@ func TestBeside(t *testing.T) {
 	}
 }
 
-// complete is what a shell is told to complete the last word with.
+// completions returns the completions of the last word.
 func completions(t *testing.T, words ...string) []string {
 	t.Helper()
 	out, _, code := run(t, "", append([]string{cobra.ShellCompNoDescRequestCmd}, words...)...)
@@ -133,7 +133,7 @@ func completions(t *testing.T, words ...string) []string {
 	if code != 0 || len(all) == 0 {
 		t.Fatalf("%q: exit %d, %s", words, code, out)
 	}
-	return all[:len(all)-1] // the last is a code for the shell
+	return all[:len(all)-1] // the last one is a directive for the shell
 }
 
 func TestCompletion(t *testing.T) {
@@ -144,11 +144,11 @@ func TestCompletion(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hangs.Close()
-	silent := hangs.Addr().String() // accepts connections and never replies
+	silent := hangs.Addr().String() // accepts connections and never responds
 	for line, want := range map[string]string{
 		"serve --consistency ":               "linearizable sequential causal eventual",
 		"serve --sync ":                      "os always",
-		"serve --backend ":                   "embedded memcached:// pebble:///",
+		"serve --backend ":                   "embedded memcached:// valkey:// pebble:///",
 		"serve --log-level=":                 "debug info warn error",
 		"verify --faults kill,pa":            "kill,pause kill,partition",
 		"leave --admin {a} ":                 "n1 n2 n3",
@@ -158,7 +158,7 @@ func TestCompletion(t *testing.T) {
 		"join --admin {a} --controller ":     "n1 n2 n3",
 		"leave --admin " + silent + " ":      "",
 		"leader transfer -s " + silent + " ": "",
-		"get ":                               "", "cli sn": "snapshot", "stats s": "settings sizes slabs", "trace ap": "append",
+		"get ":                               "", "cli sn": "snapshot", "cli -s {s} leave ": "n1 n2 n3", "cli --admin {a} fault partition n2,": "n2,n1 n2,n3", "stats s": "settings sizes slabs", "trace ap": "append",
 		"ge": "get gets",
 	} {
 		words := strings.Split(strings.NewReplacer("{a}", cluster[0].admin, "{s}", cluster[0].addr).Replace(line), " ")
@@ -169,8 +169,8 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// What is printed by --help fits in 100 columns and begins with a sentence, and the list of
-// attune itself has every command.
+// Every line of --help has at most 100 columns, each help begins with a sentence, and that of
+// attune itself lists every command.
 func TestHelpFits(t *testing.T) {
 	root := newRootCommand()
 	root.InitDefaultHelpCmd()
@@ -194,7 +194,7 @@ func TestHelpFits(t *testing.T) {
 			}
 		}
 		for _, sub := range cmd.Commands() {
-			if sub.Name() != "completion" { // cobra's
+			if sub.Name() != "completion" { // from cobra
 				check(sub)
 			}
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -15,8 +16,8 @@ import (
 	"github.com/attunekv/attune/internal/verify"
 )
 
-// completePatience is how long a completion waits for a controller to list the members.
-const completePatience = 300 * time.Millisecond
+// completeTimeout limits the query for the members in a completion.
+const completeTimeout = 300 * time.Millisecond
 
 // complete registers the possible values of flags and arguments for the completion of shells
 // (attune completion).
@@ -24,17 +25,18 @@ func complete(root *cobra.Command) {
 	levels := []string{"linearizable", "sequential", "causal", "eventual"}
 	for name, flags := range map[string]map[string][]string{
 		"serve": {
-			"consistency": levels, "sync": words["sync"], "backend": {"embedded", "memcached://", "pebble:///"},
-			"log-level": words["log-level"], "log-format": words["log-format"], "after-leave": {"exit", "wait"},
+			"consistency": levels, "sync": words["sync"], "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
+			"log-level": words["log-level"], "log-format": words["log-format"], "admin-tls": words["admin-tls"], "peer-tls": words["peer-tls"], "after-leave": {"exit", "wait"},
 		},
 		"verify": {
 			"level": levels, "store": {"embedded", "memcached", "pebble"},
 			"faults": append([]string{"all", "none"}, verify.Faults()...), "workloads": verify.Workloads(),
 		},
-		"simulate": {"level": {"causal", "eventual"}},
-		"bench":    {"protocol": {"text", "meta", "binary"}, "dist": {"uniform", "zipf"}, "output": bench.Formats},
+		"snapshot salvage": {"backend": {"pebble:///"}},
+		"simulate":         {"level": {"causal", "eventual"}},
+		"bench":            {"protocol": {"text", "meta", "binary"}, "dist": {"uniform", "zipf"}, "output": bench.Formats},
 	} {
-		cmd, _, err := root.Find([]string{name})
+		cmd, _, err := root.Find(strings.Fields(name))
 		for flag, values := range flags {
 			if err == nil {
 				err = cmd.RegisterFlagCompletionFunc(flag, completeList(func(*cobra.Command) []string { return values }))
@@ -55,9 +57,14 @@ func complete(root *cobra.Command) {
 	}
 }
 
-// completeLine completes the words that follow before as the shell does.
+// completeLine completes the words after before like attune's shell.
 func completeLine(before ...string) cobra.CompletionFunc {
-	return func(_ *cobra.Command, args []string, begun string) (all []string, how cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, begun string) (all []string, how cobra.ShellCompDirective) {
+		if len(before) == 0 && len(args) > 0 {
+			if own, _, err := cmd.Root().Find(args[:1]); err == nil && !own.DisableFlagParsing && shell.Complete(args[0]) != nil {
+				return completeOperator(cmd.Context(), selected(cmd.Flags()), append(slices.Clone(args), begun)), cobra.ShellCompDirectiveNoFileComp
+			}
+		}
 		for _, line := range shell.Complete(strings.Join(slices.Concat(before, args, []string{begun}), " ")) {
 			line = strings.TrimSpace(line)
 			all = append(all, line[strings.LastIndex(line, " ")+1:])
@@ -66,7 +73,42 @@ func completeLine(before ...string) cobra.CompletionFunc {
 	}
 }
 
-// completeMembers completes the names of controllers, wherever a command takes them.
+// selected returns the controller that the flags of attune cli select.
+func selected(f *pflag.FlagSet) shell.Target {
+	o := shell.Options{Admin: f.Lookup("admin").Value.String()}
+	o.Token, o.TLS = access(f)
+	o.Servers, _ = f.GetStringSlice("server") // the flag exists
+	o.Access, _ = clientAccess(f, o.Servers)  // without a password, there is nothing to complete
+	return shell.Target{Server: o.Servers[0], Admin: func() (*admin.Client, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
+		defer cancel()
+		return shell.FindAdmin(ctx, o)
+	}}
+}
+
+// targetKey is the key of a context for the [shell.Target] of a completion.
+type targetKey struct{}
+
+// completeOperator completes an operator's command in attune's shell, for the controller at,
+// like other shells do.
+func completeOperator(ctx context.Context, at shell.Target, words []string) (all []string) {
+	var out strings.Builder
+	root := newRootCommand()
+	root.SetArgs(append([]string{cobra.ShellCompNoDescRequestCmd}, words...))
+	root.SetOut(&out)
+	root.SetErr(io.Discard)
+	if root.ExecuteContext(context.WithValue(ctx, targetKey{}, at)) != nil {
+		return nil
+	}
+	for line := range strings.Lines(out.String()) {
+		if !strings.HasPrefix(line, ":") { // a directive for the shell
+			all = append(all, strings.TrimSpace(line))
+		}
+	}
+	return all
+}
+
+// completeMembers completes names of controllers for all flags and arguments that accept them.
 func completeMembers(cmd *cobra.Command) {
 	for _, flag := range []string{"controller", "to"} {
 		if cmd.Flags().Lookup(flag) != nil || cmd.PersistentFlags().Lookup(flag) != nil {
@@ -87,7 +129,7 @@ func completeMembers(cmd *cobra.Command) {
 	}
 }
 
-// completeList completes one of some values, or a list of them with commas between.
+// completeList completes a value, or a comma-separated list of values.
 func completeList(values func(cmd *cobra.Command) []string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, begun string) (all []string, how cobra.ShellCompDirective) {
 		how = cobra.ShellCompDirectiveNoFileComp
@@ -104,22 +146,29 @@ func completeList(values func(cmd *cobra.Command) []string) cobra.CompletionFunc
 	}
 }
 
-// members asks the controller that the flags of a command lead to for the names of all. There
-// are none if it does not answer in time.
+// members returns the names of all members, from the controller that the flags of a command
+// select; none if it does not respond in time.
 func members(cmd *cobra.Command) (names []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), completePatience)
+	ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
 	defer cancel()
-	if findAdmin(ctx, cmd) != nil {
-		return nil
-	}
 	f := cmd.Flags()
-	value := func(f *pflag.Flag) string {
-		if f == nil {
-			return ""
+	at := new(admin.Client)
+	if target, ok := cmd.Context().Value(targetKey{}).(shell.Target); ok && !f.Changed("server") && !f.Changed("admin") {
+		its, err := target.Admin()
+		if err != nil {
+			return nil
 		}
-		return f.Value.String()
+		at.Addr, at.TokenFile, at.TLS = its.Addr, its.TokenFile, its.TLS // the timeout is that of Admin
+	} else {
+		if findAdmin(ctx, cmd) != nil {
+			return nil
+		}
+		at.TokenFile, at.TLS = access(f)
+		if addr := f.Lookup("admin"); addr != nil {
+			at.Addr = addr.Value.String()
+		}
 	}
-	v, err := query(ctx, &admin.Client{Addr: value(f.Lookup("admin")), TokenFile: value(f.Lookup("admin-token-file"))})
+	v, err := query(ctx, at)
 	if err != nil {
 		return nil
 	}

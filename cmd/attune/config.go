@@ -20,22 +20,24 @@ import (
 	"github.com/attunekv/attune/internal/typed"
 )
 
-// settings is what `attune serve` runs with.
+// settings is the configuration of `attune serve`.
 type settings struct {
 	controller.Config
 	logLevel  zapcore.Level
 	logFormat string            // auto, console or json
-	waits     bool              // after attune leave
-	values    map[string]string // of every setting, as it was written
-	from      map[string]string // where that is: a flag, a variable, a line of the file, or default
-	file      string            // empty for none
-	raw       []byte            // what is in it
-	lines     map[string]int    // its settings, and where; those commented out with the sign reversed
-	ended     bool              // it ends at the end of a line
+	waits     bool              // after-leave = wait
+	values    map[string]string // the text of every setting
+	from      map[string]string // its source: a flag, a variable, a line of the file, or default
+	file      string            // configuration file; empty if there is none
+	raw       []byte            // content of file
+	lines     map[string]int    // line numbers of its settings; negative if commented out
+	ended     bool              // file ends with a line end
+	// listening, if not nil, is called once clients are served, with their addresses.
+	listening func(addrs []string)
 }
 
-// setting is one thing an operator may choose. The same key is a flag, a line of
-// config.ini and, upper-cased with underscores, an ATTUNE_ variable.
+// setting is one setting. Its key is a flag, a line of config.ini and, in upper case with
+// underscores, an ATTUNE_ variable.
 type setting struct {
 	key   string
 	value string // default
@@ -43,13 +45,32 @@ type setting struct {
 	set   func(s *settings, value string) error
 }
 
-// allSettings is in the order of config.ini and of the table in docs/settings.md, which a
-// test compares with it.
+// allSettings is in the order of config.ini and of the table in docs/settings.md, which a test
+// compares with it.
 var allSettings = []setting{
 	{"name", "n1", "name of this controller, unique in its cluster",
 		func(s *settings, v string) error { s.Name = v; return nil }},
-	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path",
+	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates",
 		func(s *settings, v string) error { s.Listen = list(v); return nil }},
+	{"auth-file", "", "file with the users that clients must log in as, name:password a line; empty: no login",
+		func(s *settings, v string) error { s.AuthFile = v; return nil }},
+	{"tls-auth-clients", "no", "whether clients at a tls: address need a certificate from tls-ca: no, optional or yes",
+		func(s *settings, v string) error {
+			i := slices.Index(words["tls-auth-clients"], v)
+			if i < 0 {
+				return fmt.Errorf("want no, optional or yes, have %q", v)
+			}
+			s.TLSClients = controller.TLSClients(i)
+			return nil
+		}},
+	{"disable-tls-resumption", "false", "have every TLS connection of a client make a full handshake, instead of resuming an earlier session",
+		func(s *settings, v string) (err error) { s.DisableTLSResumption, err = boolean(v); return }},
+	{"listen-tls-cert", "", "as tls-cert, for clients alone",
+		func(s *settings, v string) error { s.ListenTLS.Cert = v; return nil }},
+	{"listen-tls-key", "", "as tls-key, for listen-tls-cert",
+		func(s *settings, v string) error { s.ListenTLS.Key = v; return nil }},
+	{"listen-tls-ca", "", "as tls-ca, for clients alone",
+		func(s *settings, v string) error { s.ListenTLS.CA = v; return nil }},
 	{"admin", "127.0.0.1:9090", "HTTP address of the web page, metrics, health checks and the admin API; off disables it",
 		func(s *settings, v string) error {
 			if s.Admin = v; v == "off" {
@@ -59,16 +80,53 @@ var allSettings = []setting{
 		}},
 	{"admin-token-file", "", "file with the bearer token required for admin requests that change state or read keys and values; empty disables authentication",
 		func(s *settings, v string) error { s.AdminTokenFile = v; return nil }},
+	{"admin-read-token-file", "", "file with the bearer token required for all other admin requests except /healthz and /readyz; browsers send it as a password",
+		func(s *settings, v string) error { s.AdminReadTokenFile = v; return nil }},
+	{"tls-cert", "", "file with the TLS certificate of this controller, and intermediate ones, in PEM format; read again when it changes",
+		func(s *settings, v string) error { s.TLS.Cert = v; return nil }},
+	{"tls-key", "", "file with the key of tls-cert; empty: it is in the same file",
+		func(s *settings, v string) error { s.TLS.Key = v; return nil }},
+	{"tls-ca", "", "file with the CA certificates that those of clients and other controllers must lead to",
+		func(s *settings, v string) error { s.TLS.CA = v; return nil }},
+	{"admin-tls", "off", "TLS at the admin address: off, accept (TLS and plain text), require, or mutual (require client certificates, too)",
+		func(s *settings, v string) (err error) {
+			s.AdminTLS.Mode, err = tlsMode(v, controller.TLSMutual)
+			return err
+		}},
+	{"admin-tls-cert", "", "tls-cert for the admin address, if it differs",
+		func(s *settings, v string) error { s.AdminTLS.Files.Cert = v; return nil }},
+	{"admin-tls-key", "", "tls-key for the admin address",
+		func(s *settings, v string) error { s.AdminTLS.Files.Key = v; return nil }},
+	{"admin-tls-ca", "", "tls-ca for the admin address",
+		func(s *settings, v string) error { s.AdminTLS.Files.CA = v; return nil }},
 	{"peer", "127.0.0.1:7400", "address for other controllers: replication and state transfer",
 		func(s *settings, v string) error { s.Peer = v; return nil }},
 	{"peer-advertise", "", "address at which other controllers reach --peer, if it differs (NAT, containers)",
 		func(s *settings, v string) error { s.PeerAdvertise = v; return nil }},
+	{"peer-tls", "off", "mutual TLS with other controllers: off, accept (TLS with those that take it) or require",
+		func(s *settings, v string) (err error) { s.PeerTLS.Mode, err = tlsMode(v); return err }},
+	{"peer-tls-cert", "", "tls-cert for the peer address, if it differs",
+		func(s *settings, v string) error { s.PeerTLS.Files.Cert = v; return nil }},
+	{"peer-tls-key", "", "tls-key for the peer address",
+		func(s *settings, v string) error { s.PeerTLS.Files.Key = v; return nil }},
+	{"peer-tls-ca", "", "tls-ca for the peer address: of a CA that issues server certificates for controllers only",
+		func(s *settings, v string) error { s.PeerTLS.Files.CA = v; return nil }},
 	{"gossip", "127.0.0.1:7946", "address for membership and failure detection, TCP and UDP",
 		func(s *settings, v string) error { s.Gossip = v; return nil }},
+	{"gossip-key-file", "", "file with the keys that encrypt gossip, in base64, one a line: the first encrypts, all decrypt; read again when it changes",
+		func(s *settings, v string) error { s.GossipKeyFile = v; return nil }},
 	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one",
 		func(s *settings, v string) error { s.Join = list(v); return nil }},
 	{"expect", "1", "number of controllers required to bootstrap a new cluster",
 		func(s *settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return plain(err) }},
+	{"shards", "1", "parts into which the keys are divided, the same on all controllers; 1: every controller has all keys",
+		func(s *settings, v string) (err error) { s.Shards, err = strconv.Atoi(v); return plain(err) }},
+	{"replicas", "3", "with several shards: controllers that have a copy of each, the same on all",
+		func(s *settings, v string) (err error) { s.Replicas, err = strconv.Atoi(v); return plain(err) }},
+	{"zone", "", "with several shards: what fails together with this controller, such as a rack; copies are spread over zones",
+		func(s *settings, v string) error { s.Zone = v; return nil }},
+	{"replace-after", "10m", "with several shards: how long a controller is absent before its copies are made anew on others",
+		func(s *settings, v string) (err error) { s.ReplaceAfter, err = duration(v); return }},
 	{"data-dir", "", "directory for log and state; empty: a restarted controller is a new member (over pebble:///dir the default is dir/state)",
 		func(s *settings, v string) error { s.DataDir = v; return nil }},
 	{"sync", "os", "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
@@ -90,8 +148,10 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.MaxSkew, err = duration(v); return }},
 	{"tombstone-max-age", "24h", "at causal and eventual: how long tombstones are kept for an absent controller",
 		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = duration(v); return }},
-	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...] or pebble:///dir",
+	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir",
 		func(s *settings, v string) error { s.Backend = v; return nil }},
+	{"warm-from", "", "memcached servers to take over from, memcached://host:port[,host:port...]?hash=modula: misses are fetched there and kept",
+		func(s *settings, v string) error { s.WarmFrom = v; return nil }},
 	{"repair-rate", "64MiB", "bytes per second fetched from peers for a backend that lost values; 0 is no limit",
 		func(s *settings, v string) (err error) { s.RepairRate, err = typed.Size(v); return }},
 	{"memory-limit", "1GiB", "memory for the index and embedded values; 0 is no limit",
@@ -106,6 +166,11 @@ var allSettings = []setting{
 		}},
 	{"max-conns", "10000", "maximum number of client connections",
 		func(s *settings, v string) (err error) { s.MaxConns, err = strconv.Atoi(v); return plain(err) }},
+	{"max-conns-per-address", "0", "maximum number of client connections from one address; 0 is no limit",
+		func(s *settings, v string) (err error) {
+			s.MaxConnsPerAddress, err = strconv.Atoi(v)
+			return plain(err)
+		}},
 	{"threads", "0", "CPU cores to use, and event loops that serve connections; 0 means all available",
 		func(s *settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return plain(err) }},
 	{"idle-timeout", "0s", "close connections that are idle for this long; 0s means never",
@@ -158,6 +223,15 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.LogSample, err = logSample(v); return }},
 }
 
+// tlsMode validates a TLS mode: one of those for all ports, or of more.
+func tlsMode(v string, more ...string) (string, error) {
+	modes := append([]string{controller.TLSOff, controller.TLSAccept, controller.TLSRequire}, more...)
+	if !slices.Contains(modes, v) {
+		return "", fmt.Errorf("want %s or %s, have %q", strings.Join(modes[:len(modes)-1], ", "), modes[len(modes)-1], v)
+	}
+	return v, nil
+}
+
 func logSample(v string) (s controller.LogSample, err error) {
 	if v == "off" {
 		return s, nil
@@ -183,7 +257,7 @@ func list(v string) []string {
 	return out
 }
 
-// unquote drops blanks and one pair of quotes around a value.
+// unquote removes blanks and one pair of quotes around a value.
 func unquote(v string) string {
 	v = strings.TrimSpace(v)
 	for _, q := range [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"‘", "’"}} {
@@ -196,14 +270,16 @@ func unquote(v string) string {
 	return v
 }
 
-// words are the values of settings that are one of a few. Their case does not matter.
+// words are the valid values of settings with a fixed set of values. Their case is ignored.
 var words = map[string][]string{
 	"admin": {"off"}, "sync": {"os", "always"}, "write-acks": {"all"}, "backend": {"embedded"},
+	"admin-tls": {"off", "accept", "require", "mutual"}, "peer-tls": {"off", "accept", "require"},
 	"consistency": {"linearizable", "linearizability", "sequential", "causal", "eventual"},
 	"log-level":   {"debug", "info", "warn", "error"}, "log-format": {"auto", "console", "json"}, "log-sample": {"off"},
+	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of controller.TLSClients
 }
 
-// clean is what was written for a setting, as it would best be.
+// clean returns the canonical form of a setting's text.
 func (st *setting) clean(v string) string {
 	v = unquote(v)
 	of := words[st.key]
@@ -237,7 +313,7 @@ func boolean(v string) (bool, error) {
 	return b, nil
 }
 
-// plain drops strconv's prefix from its errors.
+// plain removes strconv's prefix from its errors.
 func plain(err error) error {
 	var num *strconv.NumError
 	if errors.As(err, &num) {
@@ -246,7 +322,7 @@ func plain(err error) error {
 	return err
 }
 
-// addFlags gives fs a flag per setting, and --config.
+// addFlags adds a flag per setting, and --config, to fs.
 func addFlags(fs *pflag.FlagSet) {
 	for _, s := range allSettings {
 		if s.value == "false" {
@@ -258,8 +334,8 @@ func addFlags(fs *pflag.FlagSet) {
 	fs.String("config", "", "file of settings, see config.ini; the environment and flags override it")
 }
 
-// load resolves every setting: flag before environment before file before
-// default. An error names the flag, variable, or file and line it is about.
+// load resolves every setting: flag before environment before file before default. An error has
+// the flag, variable, or file and line that it concerns.
 func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 	s := settings{Config: controller.Default(), values: make(map[string]string), from: make(map[string]string)}
 	v := viper.New()
@@ -297,14 +373,14 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		}
 	}
 	if err := s.Validate(); err != nil {
-		// Validate names the setting; say where it came from, too.
+		// The error of Validate has the setting; add its source.
 		key, rest, _ := strings.Cut(err.Error(), ": ")
 		return s, fmt.Errorf("%s: %s", s.source(key), rest)
 	}
 	return s, nil
 }
 
-// source says where the value of key came from, for an error about it.
+// source returns the source of key's value, for an error.
 func (s *settings) source(key string) string {
 	switch from := s.from[key]; {
 	case from == "default":
@@ -316,7 +392,7 @@ func (s *settings) source(key string) string {
 	}
 }
 
-// origin says where the value of key came from.
+// origin returns the source of key's value.
 func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lines map[string]int) string {
 	switch {
 	case fs.Changed(key):
@@ -333,9 +409,13 @@ func envName(key string) string {
 	return "ATTUNE_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
 }
 
-// envNames lists the ATTUNE_ variables that are set. One that is almost a
-// setting is refused as a slip of the pen; others are left alone, because
-// Kubernetes invents some for a service that is called attune.
+// clientEnv returns the variable for a flag that clients and controllers share with different
+// values: a shell for operators may also start controllers.
+func clientEnv(key string) string { return envName("client-" + key) }
+
+// envNames returns the ATTUNE_ variables that are set. One that is similar to a setting is
+// rejected as a typing error. Others are ignored, as Kubernetes sets some for a service called
+// attune.
 func envNames(environ []string) (map[string]bool, error) {
 	set := make(map[string]bool)
 	valid := []string{"config"}
@@ -355,9 +435,8 @@ func envNames(environ []string) (map[string]bool, error) {
 	return set, nil
 }
 
-// parse finds the lines and values of the settings in a flat INI file, and refuses what is
-// not a setting. Those that are commented out, as in # name = n1, have the line's number
-// with the sign reversed.
+// parse finds the lines and values of the settings in a flat INI file, and rejects unknown
+// settings. For those that are commented out, as in # name = n1, the line number is negative.
 func parse(file, text string) (lines map[string]int, values map[string]any, err error) {
 	lines, values = make(map[string]int), make(map[string]any)
 	var valid []string
@@ -390,7 +469,7 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 			if near := typed.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
-			return nil, nil, fmt.Errorf("%s: no setting is called %q; %s", at, key, hint)
+			return nil, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
 		}
 		if first := lines[key]; first > 0 {
 			return nil, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
@@ -400,7 +479,7 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 	return lines, values, nil
 }
 
-// suggestFlag adds the nearest flag to the error about an unknown one.
+// suggestFlag adds the most similar flag to the error for an unknown one.
 func suggestFlag(cmd *cobra.Command, err error) error {
 	name, ok := strings.CutPrefix(err.Error(), "unknown flag: --")
 	if !ok {

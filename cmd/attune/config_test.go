@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,11 +17,11 @@ import (
 
 const shippedConfig = "../../config.ini"
 
-// resolve loads settings as `attune serve` does from a command line and an
-// environment, which is a list of NAME=value.
+// resolve loads settings as `attune serve` does, from a command line and an environment, which
+// is a list of NAME=value.
 func resolve(t *testing.T, args []string, environ ...string) (settings, error) {
 	t.Helper()
-	for _, kv := range environ { // viper reads the process's own
+	for _, kv := range environ { // viper reads the environment of the process
 		name, value, _ := strings.Cut(kv, "=")
 		t.Setenv(name, value)
 	}
@@ -32,7 +33,7 @@ func resolve(t *testing.T, args []string, environ ...string) (settings, error) {
 	return load(cmd.Flags(), os.Environ())
 }
 
-// mustResolve is resolve for settings that are good.
+// mustResolve is resolve for valid settings.
 func mustResolve(t *testing.T, args []string, environ ...string) settings {
 	t.Helper()
 	s, err := resolve(t, args, environ...)
@@ -59,7 +60,7 @@ func TestDefaultsOfFlagsAreThoseOfTheController(t *testing.T) {
 	}
 }
 
-// bare leaves out what is an object and not a setting.
+// bare removes the fields that are objects and not settings.
 func bare(c controller.Config) controller.Config {
 	c.Log, c.LogLevel, c.Settings = nil, nil, nil
 	return c
@@ -118,7 +119,22 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"peer": "127.0.0.1:1", "peer-advertise": "example.org:2", "gossip": "127.0.0.1:3", "join": "a:1, b:2",
 		"expect": "3", "data-dir": "data", "sync": "always",
 		"write-acks": "all", "max-skew": "1s", "tombstone-max-age": "1h",
-		"admin-token-file": file(t, "s3cret\n"),
+		"admin-token-file": file(t, "s3cret\n"), "admin-read-token-file": file(t, "read\n"),
+		"auth-file": "users", "tls-auth-clients": "yes", "max-conns-per-address": "7", "gossip-key-file": "keys",
+		"tls-cert": "a.crt", "tls-key": "a.key", "tls-ca": "ca.crt", "admin-tls": "require", "peer-tls": "accept",
+		"disable-tls-resumption": "true", "listen-tls-cert": "a.crt", "listen-tls-key": "a.key", "listen-tls-ca": "ca.crt",
+		"admin-tls-cert": "a.crt", "admin-tls-key": "a.key", "admin-tls-ca": "ca.crt",
+		"peer-tls-cert": "a.crt", "peer-tls-key": "a.key", "peer-tls-ca": "ca.crt",
+		"warm-from": "memcached://old:11211?hash=modula",
+		"shards":    "16", "replicas": "2", "zone": "rack 1", "replace-after": "1m",
+	}
+	needs := map[string][]string{
+		"data-dir":              {"--expect=3"}, // a single controller rejects it
+		"admin-read-token-file": {"--admin-token-file=" + other["admin-token-file"]},
+		"admin-tls":             {"--tls-cert=b.crt"},
+		"shards":                {"--consistency=linearizable"},
+		"peer-tls":              {"--tls-cert=b.crt", "--tls-ca=b.crt"},
+		"tls-auth-clients":      {"--tls-cert=b.crt", "--tls-ca=b.crt"},
 	}
 	for _, st := range allSettings {
 		t.Run(st.key, func(t *testing.T) {
@@ -126,14 +142,11 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 			if !ok {
 				t.Fatal("this test has no second value for the setting")
 			}
-			var level []string
-			if st.key == "data-dir" {
-				level = []string{"--expect=3"} // a controller alone refuses it
-			}
-			base := mustResolve(t, level)
-			flag := mustResolve(t, append(level, "--"+st.key+"="+v))
-			ini := mustResolve(t, append(level, "--config", file(t, st.key+" = "+v+"\n")))
-			env := mustResolve(t, level, envName(st.key)+"="+v)
+			with := slices.Clip(needs[st.key])
+			base := mustResolve(t, with)
+			flag := mustResolve(t, append(with, "--"+st.key+"="+v))
+			ini := mustResolve(t, append(with, "--config", file(t, st.key+" = "+v+"\n")))
+			env := mustResolve(t, with, envName(st.key)+"="+v)
 			if reflect.DeepEqual(clean(flag), clean(base)) {
 				t.Errorf("--%s=%s changes nothing", st.key, v)
 			}
@@ -148,7 +161,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 }
 
 func clean(s settings) settings {
-	// Not where each came from, which differs.
+	// The sources of the values differ.
 	s.Config, s.values, s.from, s.file, s.raw, s.lines, s.ended = bare(s.Config), nil, nil, "", nil, nil, false
 	return s
 }
@@ -156,12 +169,12 @@ func clean(s settings) settings {
 func TestFlagOverEnvironmentOverFileOverDefault(t *testing.T) {
 	path := file(t, "name = file\nmax-conns = 1\nop-timeout = 1m\n")
 	s := mustResolve(t, []string{"--name", "flag", "--config", path},
-		"ATTUNE_NAME=env", "ATTUNE_MAX_CONNS=2", "ATTUNE_DRAIN_TIMEOUT=") // an empty variable is none
+		"ATTUNE_NAME=env", "ATTUNE_MAX_CONNS=2", "ATTUNE_DRAIN_TIMEOUT=") // an empty variable is ignored
 	if s.Name != "flag" || s.MaxConns != 2 || s.OpTimeout != time.Minute || s.DrainTimeout != 10*time.Second {
 		t.Errorf("have name %q (want the flag's), %d connections (the environment's 2), op timeout %v (the file's 1m), drain timeout %v (the default 10s)",
 			s.Name, s.MaxConns, s.OpTimeout, s.DrainTimeout)
 	}
-	// The file itself may be named by a variable.
+	// The path of the file may be in a variable.
 	if s := mustResolve(t, nil, "ATTUNE_NAME=", "ATTUNE_CONFIG="+path); s.Name != "file" {
 		t.Errorf("with ATTUNE_CONFIG the name is %q, want the file's", s.Name)
 	}
@@ -174,7 +187,7 @@ func TestFileFormsThatAreAccepted(t *testing.T) {
 		s.Level != consistency.Linearizable || !reflect.DeepEqual(s.Listen, []string{"127.0.0.1:1", "unix:/tmp/a b"}) {
 		t.Errorf("read as %+v", bare(s.Config))
 	}
-	// As people save and type it: the same as a clean one.
+	// Variants in format and case are equivalent to the canonical form.
 	want := mustResolve(t, []string{"--config", file(t, "listen = 127.0.0.1:1,127.0.0.1:2\njoin = a:1,b:2\nconsistency = causal\nlog-level = warn\nname = n2\npprof = true\nadmin = off\n")})
 	for how, text := range map[string]string{
 		"CR":     "listen = 127.0.0.1:1,127.0.0.1:2\rjoin = a:1,b:2\rconsistency = causal\rlog-level = warn\rname = n2\rpprof = true\radmin = off\r",
@@ -186,7 +199,7 @@ func TestFileFormsThatAreAccepted(t *testing.T) {
 			t.Errorf("%s: read as\n%+v, want\n%+v", how, clean(got), clean(want))
 		}
 	}
-	// A backslash is no continuation: the next line is a setting of its own.
+	// A backslash does not continue a line: the next one is a separate setting.
 	if s := mustResolve(t, []string{"--config", file(t, "name = a\\\nlog-format = json\n")}); s.Name != `a\` || s.logFormat != "json" {
 		t.Errorf("name %q, log-format %q", s.Name, s.logFormat)
 	}
@@ -200,10 +213,10 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		env  string
 		want string // FILE stands for the path of the file
 	}{
-		{name: "unknown key", file: "# c\n\nnmae = x\n", want: `FILE:3: no setting is called "nmae"; did you mean "name"?`},
-		{name: "key of another case", file: "Name = x\n", want: `FILE:1: no setting is called "Name"; did you mean "name"?`},
-		{name: "key in capitals", file: "LISTEN = x\n", want: `FILE:1: no setting is called "LISTEN"; did you mean "listen"?`},
-		{name: "another program's key", file: "maxmemory = 1\n", want: `FILE:1: no setting is called "maxmemory"; attune serve --help lists them`},
+		{name: "unknown key", file: "# c\n\nnmae = x\n", want: `FILE:3: unknown setting "nmae"; did you mean "name"?`},
+		{name: "key of another case", file: "Name = x\n", want: `FILE:1: unknown setting "Name"; did you mean "name"?`},
+		{name: "key in capitals", file: "LISTEN = x\n", want: `FILE:1: unknown setting "LISTEN"; did you mean "listen"?`},
+		{name: "another program's key", file: "maxmemory = 1\n", want: `FILE:1: unknown setting "maxmemory"; attune serve --help lists them`},
 		{name: "key twice", file: "name = x\nname = y\n", want: `FILE:2: "name" was already set in line 1`},
 		{name: "section", file: "[serve]\nname = x\n", want: `FILE:1: sections are not used here; write key = value`},
 		{name: "no equals sign", file: "pprof\n", want: `FILE:1: want key = value, have "pprof"`},
@@ -279,7 +292,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 	}
 }
 
-// Kubernetes gives every pod these for a service called attune.
+// Kubernetes sets these in every pod for a service called attune.
 func TestEnvironmentOfKubernetesIsLeftAlone(t *testing.T) {
 	got := mustResolve(t, nil,
 		"ATTUNE_SERVICE_HOST=10.0.0.1",
@@ -309,7 +322,7 @@ func TestEverySettingHasAFlagThatSaysWhatItIs(t *testing.T) {
 	}
 }
 
-// Two ways to say that there are others, at two levels; and everything else.
+// Settings for a cluster, and for a single controller.
 func TestWhoIsAlone(t *testing.T) {
 	for _, c := range []struct {
 		args  string

@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"regexp"
@@ -15,8 +16,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// TestImage builds the last stage of the Dockerfile, for which no registry is
-// needed, around the binary under test.
+// TestImage builds the last stage of the Dockerfile, which needs no registry, with the binary
+// under test.
 func TestImage(t *testing.T) {
 	attunetest.NeedDocker(t)
 	docker := attunetest.Docker
@@ -51,23 +52,16 @@ func TestImage(t *testing.T) {
 	}
 }
 
-// composeService and composeVariable are lines of what docker-compose config
-// prints.
+// composeService and composeVariable match lines in the output of docker-compose config.
 var (
 	composeService  = regexp.MustCompile(`^  (\w+):$`)
 	composeVariable = regexp.MustCompile(`^      (ATTUNE_\w+): (.*)$`)
 )
 
-// TestComposeFile holds the controllers of docker-compose.yml to what attune
-// accepts, and to each other.
+// TestComposeFile checks that attune accepts the controllers of docker-compose.yml, and that
+// they form one cluster.
 func TestComposeFile(t *testing.T) {
-	compose := []string{"docker-compose"}
-	if _, err := exec.LookPath(compose[0]); err != nil {
-		compose = []string{"docker", "compose"}
-		if err := exec.Command("docker", "compose", "version").Run(); err != nil {
-			t.Skip("needs docker-compose")
-		}
-	}
+	compose := attunetest.Compose(t)
 	args := append(compose[1:], "-f", "../../docker-compose.yml", "--profile", "attune", "config")
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
@@ -85,7 +79,45 @@ func TestComposeFile(t *testing.T) {
 	}
 }
 
-// checkCompose looks at what docker-compose makes of the file.
+// TestComposeValkey starts the controllers of docker-compose.yml over Valkey, and no memcached.
+func TestComposeValkey(t *testing.T) {
+	attunetest.NeedDocker(t)
+	compose := attunetest.Compose(t)
+	valkey, tag := attunetest.ValkeyImage(t), fmt.Sprintf("test-valkey-%d", os.Getpid())
+	attunetest.BuildImage(t, "attune:"+tag, attunetest.ImageFiles(t, attune))
+	host := fmt.Sprintf("127.%d.%d.%d", 64+rand.IntN(128), rand.IntN(256), 1+rand.IntN(254))
+	run := func(args ...string) string {
+		t.Helper()
+		args = append([]string{"-f", "../../docker-compose.yml", "-p", "attune-" + tag, "--profile", "valkey", "--profile", "attune"}, args...)
+		cmd := exec.Command(compose[0], append(compose[1:], args...)...)
+		cmd.Env = append(os.Environ(), "BACKEND=valkey", "VALKEY_IMAGE="+valkey, "VERSION="+tag, "PUBLISH="+host, "CONSISTENCY=sequential")
+		return attunetest.Output(t, cmd)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(run("logs", "--no-color"))
+		}
+		run("down", "-v", "-t", "5")
+	})
+	if run("up", "-d", "attune1", "attune2", "attune3"); t.Failed() {
+		return
+	}
+	attunetest.Eventually(t, "a value goes to Valkey", func() bool {
+		out, err := exec.Command(attune, "cli", "-s", host+":8000", "set", "k", "v").CombinedOutput()
+		return err == nil && strings.Contains(string(out), "STORED")
+	})
+	for _, port := range []string{"8001", "8002"} {
+		attunetest.Eventually(t, "the others have it", func() bool {
+			out, err := exec.Command(attune, "cli", "-s", host+":"+port, "get", "k").CombinedOutput()
+			return err == nil && strings.Contains(string(out), "v")
+		})
+	}
+	if names := attunetest.Docker(t, "ps", "--filter", "label=com.docker.compose.project=attune-"+tag, "--format", "{{.Names}}"); strings.Contains(names, "memcached") || strings.Count(names, "valkey") < 3 {
+		t.Errorf("these run: %s", names)
+	}
+}
+
+// checkCompose checks the configuration that docker-compose derives from the file.
 func checkCompose(t *testing.T, out []byte, level consistency.Level) {
 	for _, want := range []string{"11201", "11202", "11203", "8000", "8001", "8002", "9090", "9091", "9092"} {
 		if !strings.Contains(string(out), want) {

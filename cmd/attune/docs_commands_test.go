@@ -1,111 +1,325 @@
+//go:build linux
+
 package main
 
 import (
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/testbed"
 )
 
-// TestCommandsOfTheDocs parses every attune command in the shell blocks of all pages: its
-// command, flags and number of arguments must be right.
+// notRun are the only commands in the shell blocks of README and docs that
+// TestCommandsOfTheDocs does not run, by their beginnings, with the reasons.
+var notRun = []struct{ command, why string }{
+	{"systemctl ", "needs systemd"},
+	{"docker-compose --profile attune build ", "needs an image registry"},
+	{"BACKEND=valkey docker-compose ", "run by TestComposeValkey"},
+	{"internal/bench/peers/run.sh ", "needs etcd and redis"},
+	{"ROUNDS=9 DURATION=1s internal/bench/peers/twemproxy.sh", "needs twemproxy"},
+	{"SHARE=35 RATIOS=0:1 internal/bench/peers/alone.sh", "needs to create control groups"},
+	{"make test", "runs this test"},
+	{"go test -v ./docs/examples", "part of make test"},
+	{"go run ./docs/examples/", "run by the test in docs/examples"},
+}
+
+// smaller reduces sizes and times in the commands of the docs.
+var smaller = []string{
+	"--time 30s", "--time 1s",
+	"--duration 10s", "--duration 200ms --keys 1000",
+	"--duration 3s --rounds 5", "--duration 100ms --rounds 1 --warmup 100ms --keys 1000",
+	"--duration 2s --rounds 3", "--duration 100ms --rounds 1 --warmup 100ms",
+	"--ratio 0:1 --keys 10000", "--duration 100ms --ratio 0:1 --keys 1000",
+	"--vs 127.0.0.1:11211   #", "--vs 127.0.0.1:11211 --duration 200ms --rounds 1 --keys 1000 #",
+	"--keys 1000000", "--keys 10000",
+	"--nodes 3,10,100,1000,5000 --writes 200 --svg docs/img/", "--nodes 3,10 --writes 20 --svg ",
+	"--nodes 100 --rate 200/s", "--nodes 20 --writes 50 --rate 200/s",
+	"ROUNDS=7 ", "ROUNDS=1 DURATION=500ms RATIOS=0:1 PIPELINES=1 ",
+	"ROUNDS=9 internal/bench/peers/backends.sh", "NODES=1 ROUNDS=1 DURATION=200ms KEYS=1000 RATIOS=0:1 PIPELINES=1 internal/bench/peers/backends.sh",
+}
+
+// shellBlocks returns the shell blocks of a page, without the commands in notRun. A block below
+// a comment is run by the test that refers to that comment.
+func shellBlocks(t *testing.T, page string) (blocks []string) {
+	t.Helper()
+	raw, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, block := range regexp.MustCompile("(?s)(-->\n)?```sh\n(.*?)```").FindAllStringSubmatch(string(raw), -1) {
+		if block[1] != "" {
+			continue
+		}
+		var left strings.Builder
+	lines:
+		for line := range strings.Lines(strings.ReplaceAll(block[2], "\\\n", "")) {
+			for _, not := range notRun {
+				if strings.HasPrefix(line, not.command) {
+					continue lines
+				}
+			}
+			left.WriteString(line)
+		}
+		if left.Len() > 0 {
+			blocks = append(blocks, left.String())
+		}
+	}
+	return blocks
+}
+
+// stage is the environment for commands of the docs: a directory and separate loopback
+// addresses, which only Linux has.
+type stage struct {
+	dir     string
+	net     string // "127.a.b.": replaces 10.0.0. and 10.0.1. of the docs
+	env     []string
+	replace []string // in addition to addresses and sizes
+}
+
+func newStage(t *testing.T) *stage {
+	t.Helper()
+	s := &stage{dir: t.TempDir(), net: fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))}
+	if err := os.Symlink(attune, filepath.Join(s.dir, "attune")); err != nil {
+		t.Fatal(err)
+	}
+	s.env = append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"), "ATTUNE_ADMIN="+s.net+"1:9090")
+	return s
+}
+
+// start starts controllers n1 to n<n> of a cluster at the addresses in the docs. In args {name}
+// is the name.
+func (s *stage) start(t *testing.T, n int, args ...string) (cluster []*process) {
+	t.Helper()
+	for i := range n {
+		name, host := fmt.Sprintf("n%d", i+1), s.net+fmt.Sprint(i+1)
+		own := []string{"--name", name, "--consistency", "linearizable",
+			"--listen", host + ":8000", "--admin", host + ":9090", "--peer", host + ":7400", "--gossip", host + ":7946", "--join", s.net + "1:7946"}
+		for _, arg := range args {
+			own = append(own, strings.ReplaceAll(arg, "{name}", name))
+		}
+		cluster = append(cluster, startServe(t, own...))
+	}
+	return cluster
+}
+
+// prelude ends the background processes of a block, and interrupts a command that runs until
+// then, once it has done its work.
+const prelude = `set -o pipefail
+trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
+until_serving() {
+	"$@" >serving.log 2>&1 &
+	until grep -Eq 'serving|following' serving.log; do kill -0 $! || { cat serving.log; return 1; }; sleep 0.1; done
+	kill $!; wait $!
+}
+`
+
+var foreground = regexp.MustCompile(`(?m)^ *((?:bin/)?attune (?:(?:serve|memcached) [^&\n]*|export .*--follow.*))$`)
+
+// run runs a block as if pasted into a shell, and fails the test if one of its commands fails.
+func (s *stage) run(t *testing.T, block string) {
+	t.Helper()
+	text := strings.NewReplacer(smaller...).Replace(block)
+	text = strings.NewReplacer(append(s.replace, "10.0.0.", s.net, "10.0.1.", s.net, "127.0.0.1", s.net+"1")...).Replace(text)
+	text = foreground.ReplaceAllString(text, "until_serving $1")
+	script := prelude
+	for line := range strings.Lines(text) {
+		script += line + "status=$?; [ $status = 0 ] || { echo \"exit status $status\"; exit 1; }\n"
+	}
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
+	cmd.Dir, cmd.Env = s.dir, s.env
+	cmd.Stdin = strings.NewReader("a password\n") // for attune passwd
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Errorf("%v\n%s\n%s", err, text, out)
+	}
+}
+
+// TestCommandsOfTheDocs runs the shell blocks of README and docs, with smaller sizes but
+// otherwise unchanged. TestTour runs the blocks that show output.
 func TestCommandsOfTheDocs(t *testing.T) {
+	memcached, err := testbed.FindMemcached()
+	if err != nil {
+		t.Skip(err)
+	}
+	for _, program := range []string{"bash", "curl", "openssl", "python3", "zstd"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skip(err)
+		}
+	}
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := regexp.MustCompile("(?s)```(?:sh|console)\n(.*?)```")
-	ends := regexp.MustCompile(` [|&;>#] ?.*| \d?>.*`)
-	variables := regexp.MustCompile(`\$\([^)]*\)|\$\w+`)
-	found := 0
+	var fromSource, operators []string
+	own := make(map[string][]string) // by page: blocks that require other running processes
 	for _, page := range append(pages, "../../README.md") {
-		raw, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, block := range blocks.FindAllStringSubmatch(string(raw), -1) {
-			for line := range strings.Lines(strings.ReplaceAll(block[1], "\\\n", "")) {
-				_, command, ok := strings.Cut(" "+strings.TrimSpace(line), "attune ")
-				if !ok || !regexp.MustCompile(`^(\$ )?(\S+\| )?(sudo )?(\./)?(bin/)?attune `).MatchString(strings.TrimSpace(line)) {
-					continue
-				}
-				args := strings.Fields(ends.ReplaceAllString(variables.ReplaceAllString(command, "1"), ""))
-				cmd, rest, err := newRootCommand().Find(args)
-				if err == nil && !cmd.DisableFlagParsing {
-					if err = cmd.ParseFlags(rest); err == nil {
-						err = cmd.ValidateArgs(cmd.Flags().Args())
-					}
-				}
-				if err != nil {
-					t.Errorf("%s: attune %s: %v", filepath.Base(page), strings.Join(args, " "), err)
-				}
-				found++
+		for _, block := range shellBlocks(t, page) {
+			switch name := filepath.Base(page); {
+			case strings.Contains(block, "./startup.sh"), strings.Contains(block, "bin/attune "):
+				fromSource = append(fromSource, block)
+			case name == "benchmarks.md", name == "containers.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
+				own[name] = append(own[name], block)
+			default:
+				operators = append(operators, block)
 			}
 		}
 	}
-	if found < 40 {
-		t.Errorf("found %d commands in the pages", found)
-	}
-}
 
-// TestOperatorsCommands runs what the pages for operators show, in their order, on a cluster
-// of three that has the addresses of these pages.
-func TestOperatorsCommands(t *testing.T) {
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip("needs bash")
+	if len(fromSource) < 4 || len(operators) < 10 || len(own) != 5 {
+		t.Errorf("found %d and %d blocks, and %d pages", len(fromSource), len(operators), len(own))
 	}
-	dir := t.TempDir()
-	if err := os.Symlink(attune, filepath.Join(dir, "attune")); err != nil {
-		t.Skip(err)
-	}
-	cluster := three(t, "--consistency", "linearizable", "--enable-faults")
-	var replace []string
-	for i, p := range cluster {
-		for _, host := range []string{"10.0.0", "10.0.1"} {
-			replace = append(replace, fmt.Sprintf("%s.%d:9090", host, i+1), p.admin, fmt.Sprintf("%s.%d:8000", host, i+1), p.addr)
-		}
-	}
-	replace = append(replace, "127.0.0.1:9090", cluster[0].admin, "127.0.0.1:8000", cluster[0].addr, "127.0.0.1:11211", cluster[1].addr,
-		"/backup/", dir+"/", "--time 30s", "--time 1s", "--duration 10s", "--duration 200ms", "leave n4", "leave n3")
-	addresses := strings.NewReplacer(replace...)
-	if out, errs, code := run(t, "", "set", "greeting", "hello", "-s", cluster[0].addr); code != 0 {
-		t.Fatal(out, errs)
-	}
-	ran := 0
-	for _, page := range []string{"install", "backup", "verify", "operations"} {
-		raw, err := os.ReadFile("../../docs/" + page + ".md")
+
+	t.Run("operators", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		m, err := testbed.StartMemcached(memcached, s.net+"2:11211")
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(raw), -1) {
-			for line := range strings.Lines(strings.ReplaceAll(block[1], "\\\n", "")) {
-				line = strings.TrimSpace(line)
-				switch {
-				case !strings.HasPrefix(line, "attune ") && !strings.HasPrefix(line, "until attune "),
-					strings.Contains(line, "salvage"), strings.Contains(line, "rest.snap"): // there is no damage here
-					continue
-				case strings.Contains(line, "zstd"):
-					if _, err := exec.LookPath("zstd"); err != nil {
-						continue
-					}
+		defer m.Kill()
+		cluster := s.start(t, 4, "--enable-faults", "--backend", "memcached://"+m.Addr)
+		if out, errs, code := run(t, "", "set", "greeting", "hello", "-s", cluster[0].addr); code != 0 {
+			t.Fatal(out, errs)
+		}
+		damaged := filepath.Join(s.dir, "damaged")
+		alone := startServe(t, "--data-dir", damaged, "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0")
+		if out, errs, code := run(t, "", "set", "k", "v", "-s", alone.addr); code != 0 {
+			t.Fatal(out, errs)
+		}
+		alone.signal(t, syscall.SIGTERM)
+		alone.wait(t)
+		if err := errors.Join(os.Symlink(attune, filepath.Join(s.dir, "attune-new")), os.Mkdir(filepath.Join(s.dir, "bin"), 0o755)); err != nil {
+			t.Fatal(err)
+		}
+		s.replace = []string{
+			"127.0.0.1:11211", m.Addr,
+			"/var/lib/attune/corrupt-20260102T030405.000000Z", damaged,
+			"/backup/", s.dir + "/", "/etc/attune/", s.dir + "/", "/usr/local/bin/", s.dir + "/bin/",
+			"attune fault ", "ATTUNE_ADMIN=" + cluster[0].admin + " attune fault ",
+		}
+		for _, block := range operators {
+			s.run(t, block)
+		}
+		if code := cluster[3].wait(t); code != 0 {
+			t.Errorf("n4 left with status %d", code)
+		}
+	})
+	t.Run("quorum lost", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		cluster := s.start(t, 4)
+		for _, lost := range []int{1, 3} {
+			cluster[lost].signal(t, syscall.SIGKILL)
+		}
+		eventually(t, "a controller without a quorum is not ready", func() bool {
+			_, _, code := run(t, "", "ready", "--admin", cluster[0].admin)
+			return code != 0
+		})
+		for _, block := range own["failures.md"] {
+			s.run(t, block)
+		}
+		if out, errs, code := run(t, "", "set", "k", "v", "-s", cluster[0].addr); code != 0 {
+			t.Errorf("after attune recover: %s%s", out, errs)
+		}
+	})
+	t.Run("from memcached", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		for _, host := range []string{"7", "8"} {
+			m, err := testbed.StartMemcached(memcached, s.net+host+":11211")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer m.Kill()
+		}
+		s.replace = []string{"old1:", s.net + "7:", "old2:", s.net + "8:"}
+		for _, block := range own["from-memcached.md"] {
+			if strings.Contains(block, "attune import ") {
+				startServe(t, "--listen", s.net+"1:11211", "--admin", s.net+"1:9090",
+					"--warm-from", fmt.Sprintf("memcached://%s7:11211,%s8:11211?hash=modula", s.net, s.net))
+			}
+			s.run(t, block)
+		}
+	})
+	t.Run("security", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		s.replace = []string{"n1:9090", s.net + "1:9090", "n1:11212", s.net + "1:11212", "/etc/attune/", s.dir + "/"}
+		for _, block := range own["security.md"] {
+			s.run(t, block)
+			if strings.Contains(block, "attune certs ") {
+				certs := filepath.Join(s.dir, "certs") + "/"
+				s.start(t, 2, "--tls-cert", certs+"{name}.crt", "--tls-key", certs+"{name}.key", "--tls-ca", certs+"ca.crt",
+					"--peer-tls", "require", "--gossip-key-file", certs+"gossip.key", "--admin-tls", "require")
+				if err := os.WriteFile(filepath.Join(s.dir, "shop.password"), []byte("s3cret\n"), 0o600); err != nil {
+					t.Fatal(err)
 				}
-				if command, _, _ := strings.Cut(line, "#"); strings.HasPrefix(command, "attune fault") && !strings.Contains(command, "--admin") {
-					line = command + " --admin 127.0.0.1:9090"
-				}
-				line = strings.Replace(line, "--vs", "--duration 200ms --rounds 1 --vs", 1)
-				cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", addresses.Replace(line))
-				cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
-				if out, err := cmd.CombinedOutput(); err != nil {
-					t.Errorf("%s.md: %s: %v\n%s", page, line, err, out)
-				}
-				ran++
+				startServe(t, "--listen", "tls:"+s.net+"1:11212", "--tls-cert", certs+"n1.crt", "--tls-key", certs+"n1.key", "--auth-file", file(t, "shop:s3cret"))
 			}
 		}
-	}
-	if ran < 15 {
-		t.Errorf("ran %d commands", ran)
-	}
+	})
+	t.Run("benchmarks", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		internal, err := filepath.Abs("../../internal")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Symlink(internal, filepath.Join(s.dir, "internal")); err != nil {
+			t.Fatal(err)
+		}
+		if out, errs, code := run(t, "", "certs", "--dir", s.dir, "server="+s.net+"1"); code != 0 {
+			t.Fatal(out, errs)
+		}
+		s.env = append(s.env, "ATTUNE="+attune)
+		if _, err := testbed.FindValkey(); err != nil {
+			s.replace = []string{"internal/bench/peers/backends.sh", "true"}
+		}
+		s.run(t, strings.Join(own["benchmarks.md"], ""))
+	})
+	t.Run("from source", func(t *testing.T) {
+		t.Parallel()
+		s := newStage(t)
+		s.dir = clone(t)
+		// Memcacheds are local, and builds copy the program under test, as other tests build it.
+		path := programs(t, map[string]string{"docker": "exit 1", "go": `while [ "$1" != -o ]; do shift; done; mkdir -p bin; cp ` + attune + ` "$2"`})
+		s.env = append(s.env, path, "HOST="+s.net+"1", "ATTUNE_ADMIN="+s.net+"1:9090")
+		for _, block := range fromSource {
+			s.run(t, block)
+			script(t, s.dir, "stop.sh")
+		}
+	})
+	t.Run("containers", func(t *testing.T) {
+		t.Parallel()
+		attunetest.NeedDocker(t)
+		compose := attunetest.Compose(t)
+		files := attunetest.ImageFiles(t, attune)
+		var versions []string
+		for i := range 2 {
+			versions = append(versions, fmt.Sprintf("docs-%d-%d", os.Getpid(), i+1))
+			attunetest.BuildImage(t, "attune:"+versions[i], files)
+		}
+		s := newStage(t)
+		s.dir = "../.."
+		s.env = append(s.env, "PUBLISH="+s.net+"1", "VERSION="+versions[0], "MEMCACHED_IMAGE="+attunetest.MemcachedImage(t),
+			"COMPOSE_PROJECT_NAME="+versions[0])
+		s.replace = []string{"docker-compose ", strings.Join(compose, " ") + " ", "VERSION=v2", "VERSION=" + versions[1]}
+		t.Cleanup(func() {
+			down := exec.Command(compose[0], append(compose[1:], "-f", "docker-compose.yml", "-f", "docker-compose.data.yml", "--profile", "attune", "down", "-v", "-t", "5")...)
+			down.Dir, down.Env = s.dir, s.env
+			attunetest.Output(t, down)
+		})
+		for _, block := range own["containers.md"] {
+			s.run(t, block)
+		}
+	})
 }

@@ -17,7 +17,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the settings of the code into docs/settings.md")
 
-// TestSettingsTable holds the table of docs/settings.md to the code. After a change:
+// TestSettingsTable compares the table of docs/settings.md with the code. After a change:
 // go test ./cmd/attune -run SettingsTable -rewrite
 func TestSettingsTable(t *testing.T) {
 	const path, begin, end = "../../docs/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n"
@@ -47,18 +47,18 @@ func TestSettingsTable(t *testing.T) {
 		return
 	}
 	if !*rewrite {
-		t.Fatalf("the table of settings is not the code's: go test ./cmd/attune -run SettingsTable -rewrite\nhave\n%s\nwant\n%s", have, want.String())
+		t.Fatalf("the table of settings differs from the code: go test ./cmd/attune -run SettingsTable -rewrite\nhave\n%s\nwant\n%s", have, want.String())
 	}
 	if err := os.WriteFile(path, []byte(head+begin+want.String()+end+tail), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// longNumber is a cas unique, which no two runs have in common.
+// longNumber matches a cas value, which differs between runs.
 var longNumber = regexp.MustCompile(`\d{15,}`)
 
-// tourCluster starts the three controllers of the tour, and returns what replaces
-// their addresses in it.
+// tourCluster starts the three controllers of the tour, and returns the replacements for their
+// addresses.
 func tourCluster(t *testing.T) *strings.Replacer {
 	t.Helper()
 	var addresses []string
@@ -68,10 +68,10 @@ func tourCluster(t *testing.T) *strings.Replacer {
 	return strings.NewReplacer(addresses...)
 }
 
-// three starts a cluster of that many controllers with these arguments.
+// three starts a cluster of three controllers with these arguments.
 func three(t *testing.T, args ...string) []*process { return threeIn(t, "", args...) }
 
-// threeIn is three whose data is in directories below dir, if that is not empty.
+// threeIn is three with data directories below dir, if that is not empty.
 func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 	t.Helper()
 	first := attunetest.FreeAddr(t)
@@ -84,14 +84,14 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 			own = append(own[:len(own):len(own)], "--data-dir", filepath.Join(dir, name))
 		}
 		cluster = append(cluster, startServe(t, append(own, "--name", name,
-			"--listen", attunetest.FreeAddr(t), "--admin", attunetest.FreeAddr(t), // as they tell the others
+			"--listen", attunetest.FreeAddr(t), "--admin", attunetest.FreeAddr(t), // as announced to peers
 			"--peer", "127.0.0.1:0", "--gossip", gossip, "--join", first)...))
 	}
 	return cluster
 }
 
-// TestTour runs the commands that the README and docs/shell.md show with their output, in
-// their order, on three controllers, and compares what they print.
+// TestTour runs the commands of README and docs/shell.md that are shown with their output, in
+// their order, on three controllers, and compares the output.
 func TestTour(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
@@ -114,7 +114,7 @@ func TestTour(t *testing.T) {
 				command = strings.ReplaceAll(line, "attune cli", "attune cli -s 127.0.0.1:8000")
 			}
 			command = addresses.Replace(strings.ReplaceAll(command, "bin/attune", attune))
-			out, _ := exec.CommandContext(t.Context(), "bash", "-c", command).CombinedOutput() // some are meant to fail
+			out, _ := exec.CommandContext(t.Context(), "bash", "-c", command).CombinedOutput() // some are expected to fail
 			if have := longNumber.ReplaceAllString(strings.TrimSpace(string(out)), "N"); have != longNumber.ReplaceAllString(strings.TrimSpace(want), "N") {
 				t.Errorf("$ %s\nprints\n%s\nthe page shows\n%s", line, have, want)
 			}
@@ -126,8 +126,8 @@ func TestTour(t *testing.T) {
 	}
 }
 
-// TestShow holds what the pages say of attune show and of the metrics, at the levels
-// causal and eventual, to a cluster.
+// TestShow compares the description of attune show and of the metrics, at the levels causal and
+// eventual, with a cluster.
 func TestShow(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/shell.md")
 	if err != nil {
@@ -138,7 +138,7 @@ func TestShow(t *testing.T) {
 	if !ok || !ok2 {
 		t.Fatal("docs/shell.md has no block <!-- show -->")
 	}
-	cluster := three(t, "--consistency", "eventual", "--max-skew", "1m") // what died stays for two
+	cluster := three(t, "--consistency", "eventual", "--max-skew", "1m") // tombstones are kept for two minutes
 	var addresses []string
 	for i, p := range cluster {
 		addresses = append(addresses, p.addr, fmt.Sprintf("127.0.0.1:%d", 8000+i), p.admin, fmt.Sprintf("127.0.0.1:%d", 9090+i))

@@ -44,7 +44,7 @@ func TestMisspelledCommand(t *testing.T) {
 }
 
 func TestHelpOfEveryCommand(t *testing.T) {
-	for _, words := range [][]string{{"help"}, {"serve", "--help"}, {"cli", "--help"}, {"bench", "--help"}, {"ready", "--help"}, {"verify", "--help"}, {"fault", "--help"}, {"fault", "drop", "--help"}, {"join", "--help"}, {"leave", "--help"}, {"leader", "transfer", "--help"}, {"version", "--help"}, {"snapshot", "salvage", "--help"}} {
+	for _, words := range [][]string{{"help"}, {"serve", "--help"}, {"cli", "--help"}, {"bench", "--help"}, {"ready", "--help"}, {"verify", "--help"}, {"fault", "--help"}, {"fault", "drop", "--help"}, {"join", "--help"}, {"leave", "--help"}, {"leader", "transfer", "--help"}, {"version", "--help"}, {"passwd", "--help"}, {"snapshot", "salvage", "--help"}} {
 		out, errs, code := run(t, "", words...)
 		if code != 0 || errs != "" || !strings.Contains(out, "Usage:") {
 			t.Errorf("attune %q: exit %d, %q, and no usage in\n%s", words, code, errs, out)
@@ -52,8 +52,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 	}
 }
 
-// What cannot start ends with status 2 and one line that says what to do.
-// TestThreads: the setting is how many cores the whole process uses.
+// TestThreads: the setting limits the cores of the whole process.
 func TestThreads(t *testing.T) {
 	for _, threads := range []string{"1", "3"} {
 		if page := startServe(t, "--threads", threads).get(t, "/metrics"); !strings.Contains(page, "\ngo_sched_gomaxprocs_threads "+threads+"\n") {
@@ -62,6 +61,7 @@ func TestThreads(t *testing.T) {
 	}
 }
 
+// An invalid configuration exits with status 2 and one line with a hint.
 func TestServeRefusals(t *testing.T) {
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -84,8 +84,8 @@ func TestServeRefusals(t *testing.T) {
 			`^attune: listen: .*/none/a\.sock: .*no such file or directory`},
 		{"socket path that is a file", []string{"--listen", "unix:" + self(t)},
 			`^attune: listen: .*address already in use`},
-		{"unknown backend", []string{"--backend", "redis://h:1"},
-			`^attune: store: unknown backend "redis://h:1": choose embedded, memcached://host:port`},
+		{"unknown backend", []string{"--backend", "rocksdb://h:1"},
+			`^attune: store: unknown backend "rocksdb://h:1": choose embedded, memcached://host:port`},
 		{"backend without servers", []string{"--backend", "memcached://"},
 			`^attune: store: backend .*: want host:port`},
 		{"unknown setting", []string{"--memroy-limit=1GiB"},
@@ -101,7 +101,7 @@ func TestServeRefusals(t *testing.T) {
 	}
 }
 
-// self is the path of a file that must survive.
+// self is the path of a file that must not be removed.
 func self(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "a file")
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
@@ -123,7 +123,7 @@ func TestSocketInADirectoryOneMayNotWrite(t *testing.T) {
 	}
 }
 
-// Both engines say what to do, before they look for others.
+// At both kinds of levels the error has a hint, and appears before the search for peers.
 func TestDataDirOneMayNotWrite(t *testing.T) {
 	for _, level := range []string{"linearizable", "eventual"} {
 		for _, sub := range []string{"", "/new"} {
@@ -137,11 +137,11 @@ func TestDataDirOneMayNotWrite(t *testing.T) {
 	}
 }
 
-// runWithout runs attune as somebody who may not write to dir, which root cannot be.
+// runWithout runs attune as a user without write access to dir, and not as root.
 func runWithout(t *testing.T, dir string, args ...string) (out string, code int) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), attune, args...)
-	if os.Getuid() == 0 { // who may write everywhere
+	if os.Getuid() == 0 { // root can write everywhere
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		for d := dir; d != os.TempDir() && d != "/"; d = filepath.Dir(d) {
 			if err := os.Chmod(d, 0o755); err != nil {
@@ -158,8 +158,8 @@ func runWithout(t *testing.T, dir string, args ...string) (out string, code int)
 	return string(b), cmd.ProcessState.ExitCode()
 }
 
-// SIGTERM answers what was received, closes the listener, and exits 0; a socket
-// file goes with it.
+// After SIGTERM the controller responds to received commands, closes the listener, removes a
+// socket file, and exits with 0.
 func TestTermDrains(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "a.sock")
 	p := startServe(t, "--listen", "127.0.0.1:0,unix:"+socket)
@@ -191,7 +191,7 @@ func TestSecondSignalExitsAtOnce(t *testing.T) {
 		c.send("mn\r\nset half 0 0 4\r\nab")
 		c.expect("MN\r\n")
 		p.signal(t, sig)
-		p.signal(t, sig) // twice at once is timeout(1), or a terminal and a wrapper
+		p.signal(t, sig) // as from timeout(1), or a terminal with a wrapper process
 		time.Sleep(2 * sameSignal)
 		c.send("cd\r\n")
 		c.expect("STORED\r\n")
@@ -212,7 +212,7 @@ func TestSecondSignalExitsAtOnce(t *testing.T) {
 	}
 }
 
-// A drain that does not end in time cuts off who is left, and says so.
+// After drain-timeout the remaining connections are closed, and that is logged.
 func TestDrainTimeout(t *testing.T) {
 	p := startServe(t, "--drain-timeout", "200ms")
 	c := dial(t, "tcp", p.addr)
@@ -236,8 +236,7 @@ func TestClientsMayStopAControllerThatAllowsIt(t *testing.T) {
 	c.expect("SERVER_ERROR: shutdown not enabled\r\n")
 }
 
-// The socket of a controller that was killed is taken over; that of one that
-// lives is not.
+// The socket of a killed controller is replaced; that of a running one is not.
 func TestSocketOfAKilledController(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "a.sock")
 	first := startServe(t, "--listen", "unix:"+socket)
@@ -298,7 +297,7 @@ func TestAdmin(t *testing.T) {
 	if out, errs, code := run(t, "", "ready", "--admin", p.admin); out != "ready\n" || code != 0 {
 		t.Errorf("attune ready: exit %d, %q, %q", code, out, errs)
 	}
-	// A proxy that is there for other traffic, as containers are given one, is none of ours.
+	// A proxy in the environment, as in some containers, is not used.
 	everywhere := strings.Replace(p.admin, "127.0.0.1", "0.0.0.0", 1)
 	cmd := exec.Command(attune, "ready", "--admin", everywhere)
 	cmd.Env = append(os.Environ(), "http_proxy=http://127.0.0.1:1", "HTTP_PROXY=http://127.0.0.1:1", "no_proxy=", "NO_PROXY=")
@@ -306,7 +305,7 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("attune ready with a proxy: %v, %q", err, out)
 	}
 
-	// While it drains it lives and is not ready.
+	// While it drains, it is alive but not ready.
 	c := dial(t, "tcp", p.addr)
 	c.send("mn\r\nset half 0 0 1\r\n")
 	c.expect("MN\r\n")
@@ -332,7 +331,7 @@ func TestAdmin(t *testing.T) {
 	}
 }
 
-// The admin address may be a socket, or off; both are understood by who asks it.
+// The admin address may be a socket, or off; clients handle both.
 func TestAdminOnASocket(t *testing.T) {
 	p := startServe(t, "--admin", "unix:"+filepath.Join(t.TempDir(), "admin"))
 	if out, errs, code := run(t, "", "ready", "--admin", p.admin); out != "ready\n" || code != 0 {
@@ -374,7 +373,7 @@ func TestLogForMachinesAndForPeople(t *testing.T) {
 	_ = people.Wait() // it was killed
 }
 
-// Exit codes are 0 done, 1 a definite no, 2 not a command, 3 no answer.
+// Exit codes are 0 success, 1 a negative response, 2 an invalid command, 3 an error.
 func TestCLIOneShot(t *testing.T) {
 	p := startServe(t)
 	for _, c := range []struct {

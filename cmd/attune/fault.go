@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 )
 
-// newFaultCommand is `attune fault`.
+// newFaultCommand returns `attune fault`.
 func newFaultCommand() *cobra.Command {
 	var at admin.Client
 	cmd := &cobra.Command{
@@ -51,7 +51,7 @@ injected faults into account.`,
 			},
 		}
 		sub.Flags().DurationVar(&lasts, "for", 0, "duration of the fault, at most 1h")
-		_ = sub.MarkFlagRequired("for") // the flag is there
+		_ = sub.MarkFlagRequired("for") // the flag exists
 		return sub
 	}
 	cmd.AddCommand(
@@ -76,9 +76,9 @@ injected faults into account.`,
 	return cmd
 }
 
-// fault sends a request to the controller, and prints the faults that are active then.
+// fault sends a request to the controller, and prints the active faults after it.
 func fault(cmd *cobra.Command, at *admin.Client, method string, form url.Values) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), adminPatience)
+	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 	defer cancel()
 	var all []struct {
 		Text  string

@@ -28,8 +28,8 @@ func (p *process) does(t *testing.T, want string, words ...string) bool {
 	return strings.TrimSpace(out) == want
 }
 
-// A leader that is cut off by a fault leads no more, the others go on, and it is with
-// them again when the fault's time is up.
+// A partitioned leader loses leadership, the other controllers continue, and it rejoins them
+// when the fault has ended.
 func TestFaultPartitionsALeader(t *testing.T) {
 	cluster := three(t, "--consistency", "linearizable", "--enable-faults", "--op-timeout", "2s")
 	named := make(map[string]*process)
@@ -60,18 +60,18 @@ func TestFaultPartitionsALeader(t *testing.T) {
 		t.Errorf("nothing tells of the fault in\n%s", out)
 	}
 	attunetest.Eventually(t, "the end", func() bool { return strings.Contains(old.get(t, "/metrics"), "\nattune_fault_active 0\n") })
-	attunetest.Eventually(t, "what was written, at the old leader", func() bool { return old.does(t, "new", "get", "k") })
-	for _, said := range []string{"a fault was injected", "a fault that was injected is over"} {
+	attunetest.Eventually(t, "the new value at the old leader", func() bool { return old.does(t, "new", "get", "k") })
+	for _, said := range []string{"fault injected", "injected fault ended"} {
 		if !strings.Contains(old.logged(), said) {
 			t.Errorf("the log lacks %q", said)
 		}
 	}
 }
 
-// At the level eventual both sides of a partition go on, and come to the same.
+// At the level eventual both sides of a partition continue, and converge afterwards.
 func TestFaultPartitionsReplicas(t *testing.T) {
 	cluster := three(t, "--consistency", "eventual", "--enable-faults")
-	attunetest.Eventually(t, "all know all", func() bool {
+	attunetest.Eventually(t, "all members see each other", func() bool {
 		out, _, _ := run(t, "", "show", "-s", cluster[0].addr)
 		return strings.Count(out, " equal ") == 2
 	})
@@ -81,7 +81,7 @@ func TestFaultPartitionsReplicas(t *testing.T) {
 			t.Errorf("n%d does not take writes", i+1)
 		}
 	}
-	attunetest.Eventually(t, "the others have it", func() bool { return cluster[2].does(t, "v", "get", "k1") })
+	attunetest.Eventually(t, "its peers have it", func() bool { return cluster[2].does(t, "v", "get", "k1") })
 	if cluster[0].does(t, "v", "get", "k1") || cluster[2].does(t, "v", "get", "k0") {
 		t.Error("something came through the partition")
 	}
@@ -92,13 +92,13 @@ func TestFaultPartitionsReplicas(t *testing.T) {
 		t.Error(out)
 	}
 	for i, p := range cluster {
-		attunetest.Eventually(t, fmt.Sprintf("n%d has it all", i+1), func() bool {
+		attunetest.Eventually(t, fmt.Sprintf("n%d has all items", i+1), func() bool {
 			return p.does(t, "v", "get", "k0") && p.does(t, "v", "get", "k1") && p.does(t, "1", "get", "both")
 		})
 	}
 }
 
-// A paused controller answers nobody, and then all that it was asked.
+// A paused controller responds to no client, and later to all pending requests.
 func TestFaultPauses(t *testing.T) {
 	cluster := three(t, "--consistency", "eventual", "--enable-faults")
 	p := cluster[0]
@@ -139,7 +139,7 @@ func TestFaultRefusals(t *testing.T) {
 		{plain, "list", "enable-faults=true"},
 		{enabled, "pause", `required flag(s) "for" not set`},
 		{enabled, "pause --for 2h", "a fault lasts up to 1h0m0s"},
-		{enabled, "drop n2 3% --for 1s", `no other controller is called "n2"`},
+		{enabled, "drop n2 3% --for 1s", `unknown peer "n2"`},
 		{enabled, "delay n2 soon --for 1s", "delay: want a duration"},
 		{enabled, "drop n2 half --for 1s", "percent: want"},
 		{enabled, "clock sideways 1h --for 1s", "offset: want"},
@@ -152,7 +152,7 @@ func TestFaultRefusals(t *testing.T) {
 	}
 }
 
-// Where a log has the time, a wall clock that is off matters to unix times alone.
+// If the log has the time, a wrong wall clock affects only absolute expiry times.
 func TestFaultClock(t *testing.T) {
 	cluster := three(t, "--consistency", "linearizable", "--enable-faults")
 	p := cluster[0]
@@ -161,7 +161,7 @@ func TestFaultClock(t *testing.T) {
 	absolute := fmt.Sprintf("set k 0 %d 1\r\nv\r\nget k\r\n", time.Now().Unix()+100)
 	c.send(absolute)
 	c.expect("STORED\r\nVALUE k 0 1\r\nv\r\nEND\r\n")
-	for _, one := range cluster { // whoever leads
+	for _, one := range cluster { // whichever leads
 		if out := one.fault(t, "clock", "ahead", "1h", "--for", "1h"); !strings.HasPrefix(out, "clock 1h0m0s ahead, for another ") {
 			t.Error(out)
 		}
@@ -171,7 +171,7 @@ func TestFaultClock(t *testing.T) {
 	if !p.does(t, "STORED", "set", "after", "v", "--ttl", "100") {
 		t.Error("a clock that plays no part keeps a write off")
 	}
-	time.Sleep(time.Second) // for what expires to do so
+	time.Sleep(time.Second) // until items expire
 	for _, key := range []string{"before", "after"} {
 		if !p.does(t, "v", "get", key) {
 			t.Errorf("%s expired by a wall clock", key)

@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/controller"
 )
 
-// newJoinCommand is `attune join`.
+// newJoinCommand returns `attune join`.
 func newJoinCommand() *cobra.Command {
 	var at admin.Client
 	cmd := &cobra.Command{
@@ -48,7 +48,7 @@ address of the new machine.`,
 				if len(met.New) > 0 {
 					found = "new: " + strings.Join(met.New, ", ")
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%s answered; %s; %s now reaches %d members, including itself: %s\n",
+				fmt.Fprintf(cmd.OutOrStdout(), "%s responded; %s; %s now reaches %d members, including itself: %s\n",
 					strings.Join(met.Answered, " and "), found, met.Controller, len(met.Members), strings.Join(met.Members, ", "))
 			}
 			return nil
@@ -58,8 +58,8 @@ address of the new machine.`,
 	return cmd
 }
 
-// whereabouts are the addresses of a controller.
-type whereabouts struct {
+// addresses are the addresses of a controller.
+type addresses struct {
 	Name                        string
 	Alive                       bool
 	Listen, Admin, Peer, Gossip string
@@ -67,11 +67,11 @@ type whereabouts struct {
 
 // furtherController prints how to start an additional controller.
 func furtherController(cmd *cobra.Command, at *admin.Client) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), adminPatience)
+	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 	defer cancel()
 	var known struct {
 		Controller string
-		Members    []whereabouts
+		Members    []addresses
 	}
 	if _, err := at.GetJSON(ctx, "/join", nil, &known); err != nil {
 		return err
@@ -80,7 +80,7 @@ func furtherController(cmd *cobra.Command, at *admin.Client) error {
 	if _, err := at.GetJSON(ctx, "/config", nil, &config); err != nil {
 		return err
 	}
-	line, notes := newcomer(known.Controller, known.Members, config.Settings)
+	line, notes := addCommand(known.Controller, known.Members, config.Settings)
 	fmt.Fprintln(cmd.OutOrStdout(), line)
 	for _, note := range notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), note)
@@ -88,15 +88,15 @@ func furtherController(cmd *cobra.Command, at *admin.Client) error {
 	return nil
 }
 
-// newcomer returns the command that starts an additional controller of a cluster, based on the
-// settings of one of its members, and notes on what the user has to fill in.
-func newcomer(like string, members []whereabouts, all []controller.Setting) (line string, notes []string) {
-	n := further{like: like, members: members}
+// addCommand returns the command that starts an additional controller of a cluster, based on the
+// settings of one of its members, and notes on what the user must adapt.
+func addCommand(like string, members []addresses, all []controller.Setting) (line string, notes []string) {
+	n := newController{like: like, members: members}
 	words := []string{"attune serve"}
 	for _, s := range all {
 		if v := n.setting(s); v != "" {
 			between := " "
-			if v == "true" || v == "false" { // which a flag that is a switch takes only so
+			if v == "true" || v == "false" { // which a boolean flag accepts only in this form
 				between = "="
 			}
 			words = append(words, "--"+s.Name+between+shellWord(v))
@@ -106,24 +106,27 @@ func newcomer(like string, members []whereabouts, all []controller.Setting) (lin
 		notes = append(notes, "Replace HOST by the address of the new machine, as its peers reach it.")
 	}
 	if n.directory {
-		notes = append(notes, "The new controller needs an empty directory of its own.")
+		notes = append(notes, "The new controller needs its own empty directory.")
+	}
+	if n.certificate {
+		notes = append(notes, "The new controller needs its own certificate: attune certs creates one, if it has created the others.")
 	}
 	if n.servers {
-		notes = append(notes, "The new controller needs memcached servers of its own: they hold its replica.")
+		notes = append(notes, "The new controller needs its own memcached servers: they store its replica.")
 	}
 	return strings.Join(words, " \\\n  "), notes
 }
 
-// further is an additional controller.
-type further struct {
-	like    string // the member whose settings it gets
-	members []whereabouts
+// newController is an additional controller.
+type newController struct {
+	like    string // the member whose settings are copied
+	members []addresses
 
-	elsewhere, directory, servers bool // notes that apply
+	elsewhere, directory, certificate, servers bool // notes that apply
 }
 
 // setting returns the new controller's value of a setting, "" if it is the default.
-func (n *further) setting(s controller.Setting) string {
+func (n *newController) setting(s controller.Setting) string {
 	switch s.Name {
 	case "name":
 		return n.name()
@@ -137,20 +140,25 @@ func (n *further) setting(s controller.Setting) string {
 		return strings.Join(addrs, ",")
 	case "listen":
 		first, _, _ := strings.Cut(s.Value, ",")
-		return n.address(first, func(m *whereabouts) string { return m.Listen })
+		prefix := tlsPrefix(first)
+		return prefix + n.address(first[len(prefix):], func(m *addresses) string { return strings.TrimPrefix(m.Listen, "tls:") })
 	case "admin":
-		return n.address(s.Value, func(m *whereabouts) string { return m.Admin })
+		return n.address(s.Value, func(m *addresses) string { return m.Admin })
 	case "peer":
-		return n.address(s.Value, func(m *whereabouts) string { return m.Peer })
+		return n.address(s.Value, func(m *addresses) string { return m.Peer })
 	case "gossip":
-		return n.address(s.Value, func(m *whereabouts) string { return m.Gossip })
+		return n.address(s.Value, func(m *addresses) string { return m.Gossip })
 	}
 	if slices.ContainsFunc(allSettings, func(st setting) bool { return st.key == s.Name && st.value == s.Value }) || s.Value == "" {
-		return "" // its default
+		return "" // the default
 	}
 	switch {
 	case s.Name == "peer-advertise":
-		return n.address(s.Value, func(m *whereabouts) string { return m.Peer })
+		return n.address(s.Value, func(m *addresses) string { return m.Peer })
+	case s.Value != "" && (strings.HasSuffix(s.Name, "tls-cert") || strings.HasSuffix(s.Name, "tls-key")):
+		n.certificate = true
+		dir, file := filepath.Split(s.Value)
+		return dir + strings.Replace(file, n.like, n.name(), 1)
 	case s.Name == "data-dir":
 		return n.dir(s.Value)
 	case s.Name == "backend" && strings.HasPrefix(s.Value, "pebble://"):
@@ -159,34 +167,34 @@ func (n *further) setting(s controller.Setting) string {
 			options = "?" + options
 		}
 		return "pebble://" + n.dir(dir) + options
-	case s.Name == "backend" && strings.HasPrefix(s.Value, "memcached://"):
+	case s.Name == "backend" && strings.HasPrefix(s.Value, "memcached"):
 		n.elsewhere, n.servers = true, true
-		_, options, found := strings.Cut(s.Value, "?")
+		servers, options, found := strings.Cut(s.Value, "?")
 		if found {
 			options = "?" + options
 		}
-		return "memcached://HOST:11211" + options
+		return servers[:max(strings.Index(servers, "://")+len("://"), strings.LastIndexByte(servers, '@')+1)] + "HOST:11211" + options
 	}
 	return s.Value
 }
 
-// name is an unused name.
-func (n *further) name() string {
+// name returns an unused name.
+func (n *newController) name() string {
 	stem := strings.TrimRight(n.like, "0123456789")
 	for i := 1; ; i++ {
 		name := stem + strconv.Itoa(i)
-		if !slices.ContainsFunc(n.members, func(m whereabouts) bool { return m.Name == name }) {
+		if !slices.ContainsFunc(n.members, func(m addresses) bool { return m.Name == name }) {
 			return name
 		}
 	}
 }
 
-// address is that of another controller, given one and how to find those of the members.
-// Those of one machine count their ports up; one that listens on all its addresses does
-// that on another machine, too.
-func (n *further) address(like string, of func(m *whereabouts) string) string {
+// address returns an address for the new controller, given one of a member and a function that
+// returns those of the others. On one machine the port is incremented. A listener on all
+// addresses stays one on another machine.
+func (n *newController) address(like string, of func(m *addresses) string) string {
 	host, port, err := net.SplitHostPort(like)
-	if err != nil { // off, or a unix socket, of which the directory may have room for another
+	if err != nil { // off, or a unix socket, which needs another name in its directory
 		if strings.HasPrefix(like, "unix:") {
 			return like + "." + n.name()
 		}
@@ -209,19 +217,19 @@ func (n *further) address(like string, of func(m *whereabouts) string) string {
 	return net.JoinHostPort(host, strconv.Itoa(top+1))
 }
 
-// sameMachine reports whether the cluster is one of a single machine, so that the
-// newcomer must be there, too.
-func (n *further) sameMachine() bool {
-	return slices.ContainsFunc(n.members, func(m whereabouts) bool {
+// sameMachine reports whether all members are on one machine, so that the new controller must
+// be there too.
+func (n *newController) sameMachine() bool {
+	return slices.ContainsFunc(n.members, func(m addresses) bool {
 		host, _, _ := net.SplitHostPort(m.Gossip)
 		ip := net.ParseIP(host)
 		return ip != nil && ip.IsLoopback()
 	})
 }
 
-// dir is a directory for it, like that of another controller. On another machine it is
-// the same.
-func (n *further) dir(like string) string {
+// dir returns a directory for the new controller, similar to that of another one. On another
+// machine it is the same.
+func (n *newController) dir(like string) string {
 	n.directory = true
 	switch {
 	case !n.sameMachine():
@@ -232,7 +240,7 @@ func (n *further) dir(like string) string {
 	return like + "-" + n.name()
 }
 
-// shellWord is a word as a POSIX shell reads it.
+// shellWord quotes a word for a POSIX shell.
 func shellWord(s string) string {
 	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@%+", r)

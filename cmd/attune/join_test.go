@@ -20,8 +20,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// A controller that looks for others where nobody is finds them when its operator says
-// where they are; and one is started with the line that another one prints.
+// A controller without a valid seed finds its cluster after attune join. Another one is started
+// with the command that attune join prints.
 func TestJoin(t *testing.T) {
 	cluster := three(t, "--consistency", "linearizable", "--memory-limit", "64MiB", "--disable-flush-all")
 	voters := func(want string) {
@@ -36,7 +36,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%q: exit status %d, %s%s; want %d, %s", args, have, out, errs, code, want)
 		}
 	}
-	// It is in nobody's list, and has a wrong one.
+	// No peer has it in its list, and its own list is wrong.
 	gossip, admin, addr := attunetest.FreeAddr(t), attunetest.FreeAddr(t), attunetest.FreeAddr(t)
 	lost := exec.Command(attune, "serve", "--name", "n4", "--consistency", "linearizable", "--expect", "3", "--listen", addr,
 		"--admin", admin, "--peer", "127.0.0.1:0", "--gossip", gossip, "--join", attunetest.FreeAddr(t))
@@ -49,10 +49,11 @@ func TestJoin(t *testing.T) {
 		_, errs, _ := run(t, "", "ready", "--admin", admin)
 		return strings.Contains(errs, "found each other")
 	})
-	// The port of its clients is not open yet; another one's is, and is not what is meant.
-	join(2, "n1 has it as listen, and gossips at", "join", "--admin", cluster[1].admin, cluster[0].addr)
+	// Its own client port is not open yet. That of another controller is, but is not a gossip
+	// address.
+	join(2, "it belongs to n1 (setting listen), whose gossip address is", "join", "--admin", cluster[1].admin, cluster[0].addr)
 	join(2, "does a controller run there", "join", "--admin", cluster[1].admin, addr)
-	join(2, "itself", "join", "--admin", admin, gossip)
+	join(2, "the gossip address of this controller", "join", "--admin", admin, gossip)
 	join(0, "new: n4; n1 now reaches 4 members, including itself: n1, n2, n3, n4", "cli", "-s", cluster[0].addr, "join", gossip)
 	join(0, "no new members", "join", "--admin", cluster[0].admin, gossip)
 	voters("4")
@@ -62,7 +63,7 @@ func TestJoin(t *testing.T) {
 		t.Fatalf("%d %s%s", code, out, errs)
 	}
 	words := strings.Fields(strings.ReplaceAll(out, "\\\n", ""))
-	for i, word := range words { // next to those of a test's controllers others may have theirs
+	for i, word := range words { // ports next to those of the test may be in use
 		if slices.Contains([]string{"--listen", "--admin", "--peer", "--gossip"}, word) {
 			words[i+1] = attunetest.FreeAddr(t)
 		}
@@ -88,9 +89,9 @@ func TestJoin(t *testing.T) {
 }
 
 func TestNewcomer(t *testing.T) {
-	member := func(name, host string, up int) whereabouts {
+	member := func(name, host string, up int) addresses {
 		port := func(from int) string { return net.JoinHostPort(host, strconv.Itoa(from+up)) }
-		return whereabouts{Name: name, Alive: true, Listen: port(8000), Admin: port(9090), Peer: port(7400), Gossip: port(7946)}
+		return addresses{Name: name, Alive: true, Listen: port(8000), Admin: port(9090), Peer: port(7400), Gossip: port(7946)}
 	}
 	set := func(kv ...string) (all []controller.Setting) {
 		for i := 0; i < len(kv); i += 2 {
@@ -99,36 +100,36 @@ func TestNewcomer(t *testing.T) {
 		return all
 	}
 	for name, c := range map[string]struct {
-		members []whereabouts
+		members []addresses
 		all     []controller.Setting
 		want    string // in one line
 		notes   []string
 	}{
 		"one machine": {
-			[]whereabouts{member("n1", "127.0.0.1", 0), member("n2", "127.0.0.1", 1), member("n3", "127.0.0.1", 4)},
+			[]addresses{member("n1", "127.0.0.1", 0), member("n2", "127.0.0.1", 1), member("n3", "127.0.0.1", 4)},
 			set("name", "n1", "listen", "127.0.0.1:8000,unix:/a", "admin", "127.0.0.1:9090", "peer", "127.0.0.1:7400", "gossip", "127.0.0.1:7946", "join", "x",
 				"expect", "3", "data-dir", "/data/n1", "sync", "os", "backend", "pebble:///b/store?cache=1MiB"),
 			"attune serve --name n4 --listen 127.0.0.1:8005 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
 				"--join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7950 --expect 3 --data-dir /data/n4 --backend 'pebble:///b/store-n4?cache=1MiB'",
-			[]string{"directory of its own"},
+			[]string{"its own empty directory"},
 		},
 		"many machines": {
-			[]whereabouts{member("cache-a", "10.0.0.1", 0), {Name: "cache-b", Gossip: "10.0.0.2:7946"}},
+			[]addresses{member("cache-a", "10.0.0.1", 0), {Name: "cache-b", Gossip: "10.0.0.2:7946"}},
 			set("name", "cache-a", "listen", "10.0.0.1:8000", "admin", "0.0.0.0:9090", "peer", "10.0.0.1:7400", "peer-advertise", "", "gossip", "10.0.0.1:7946", "join", "",
 				"backend", "memcached://10.0.0.1:11211?timeout=1s", "data-dir", "/data", "log-format", "auto", "memory-limit", "2GiB"),
 			"attune serve --name cache-a1 --listen HOST:8000 --admin 0.0.0.0:9090 --peer HOST:7400 --gossip HOST:7946 --join 10.0.0.1:7946 " +
 				"--backend 'memcached://HOST:11211?timeout=1s' --data-dir /data --memory-limit 2GiB",
-			[]string{"Replace HOST", "directory of its own", "memcached servers of its own"},
+			[]string{"Replace HOST", "its own empty directory", "its own memcached servers"},
 		},
 		"containers": {
-			[]whereabouts{member("n1", "172.18.0.2", 0)},
+			[]addresses{member("n1", "172.18.0.2", 0)},
 			set("name", "n1", "listen", "0.0.0.0:8000", "admin", "0.0.0.0:9090", "peer", "0.0.0.0:7400", "gossip", "0.0.0.0:7946"),
 			"attune serve --name n2 --listen 0.0.0.0:8000 --admin 0.0.0.0:9090 --peer 0.0.0.0:7400 --gossip 0.0.0.0:7946",
 			nil,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			line, notes := newcomer(c.all[0].Value, c.members, c.all)
+			line, notes := addCommand(c.all[0].Value, c.members, c.all)
 			if got := strings.ReplaceAll(line, " \\\n ", ""); got != c.want {
 				t.Errorf("have %s\nwant %s", got, c.want)
 			}
@@ -147,11 +148,11 @@ func TestNewcomer(t *testing.T) {
 	}
 }
 
-// A controller that takes its time to leave is waited for, and a person is told why.
+// attune leave waits for a controller that takes long to leave, and prints the reason.
 func TestLeaveIsWaitedFor(t *testing.T) {
 	cluster := threeIn(t, t.TempDir(), "--consistency", "sequential", "--drain-timeout", "1m")
 	eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" })
-	if _, errs, code := run(t, "", "leave", "n7", "--admin", cluster[0].admin); code != 2 || !strings.Contains(errs, "knows no member n7") {
+	if _, errs, code := run(t, "", "leave", "n7", "--admin", cluster[0].admin); code != 2 || !strings.Contains(errs, "has no member n7") {
 		t.Errorf("%d %s", code, errs)
 	}
 	if _, errs, code := run(t, "", "cli", "-s", cluster[2].addr, "leave"); code != 2 || !strings.Contains(errs, "usage: leave NAME") {
@@ -160,7 +161,7 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 	c := dial(t, "tcp", cluster[2].addr)
 	c.send("mn\r\nset half 0 0 4\r\nab")
 	c.expect("MN\r\n")
-	// Another one tells where it is.
+	// Another member has its address.
 	if out, errs, code := run(t, "", "leave", "n3", "--admin", cluster[0].admin, "--timeout", "3s"); code != 2 || out != "" ||
 		!strings.Contains(errs, "n3 is leaving") || !strings.Contains(errs, "2s: n3 is draining, 1 connections open") || !strings.Contains(errs, "no confirmation after 3s") {
 		t.Errorf("%d %s%s", code, out, errs)
@@ -181,8 +182,8 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 	})
 }
 
-// Controllers that listen on all addresses of their machines are told apart: the one that is
-// named leaves, and no other.
+// Controllers that listen on all addresses of their machines are distinguished: only the given
+// one leaves.
 func TestLeaveOfTheOneNamed(t *testing.T) {
 	var cluster []*process
 	port := func() string { return strings.TrimPrefix(attunetest.FreeAddr(t), "127.0.0.1") }
@@ -204,7 +205,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 	if out, errs, code := run(t, "", "leave", "n3", "--admin", cluster[0].admin); code != 0 || out != "n3 has left\n" {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
-	// A restart policy has nothing to start again until it is stopped.
+	// The process stays until it is stopped, so a restart policy does not restart it.
 	eventually(t, "it says that it has left", func() bool {
 		_, errs, _ := run(t, "", "ready", "--admin", cluster[2].admin)
 		return strings.Contains(errs, "n3 has left its cluster for good")
@@ -222,7 +223,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 		t.Errorf("%d %s", code, errs)
 	}
 	c := dial(t, "tcp", cluster[1].addr)
-	c.send("set half 0 0 4\r\nab") // what is cut short is no reason to be started again
+	c.send("set half 0 0 4\r\nab") // an interrupted command must not cause a restart
 	if out, errs, code := run(t, "", "leave", "--admin", cluster[1].admin); code != 0 || out != "n2 has left\n" {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
@@ -236,8 +237,8 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 	}
 }
 
-// A controller whose data-dir says that it left for good stays away, and says how it comes
-// back: it ends as one that has done its work, or waits to be stopped.
+// A controller whose data-dir records that it left for good does not rejoin, and logs how to
+// change that: it exits with 0, or waits to be stopped.
 func TestStaysAway(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "left"), nil, 0o600); err != nil {

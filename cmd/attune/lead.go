@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 )
 
-// newLeaderCommand is `attune leader`.
+// newLeaderCommand returns `attune leader`.
 func newLeaderCommand() *cobra.Command {
 	var at admin.Client
 	var to string
@@ -22,7 +22,7 @@ func newLeaderCommand() *cobra.Command {
 eventual have none.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), adminPatience)
+			ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 			defer cancel()
 			asked, err := query(ctx, &at)
 			switch {
@@ -31,7 +31,7 @@ eventual have none.`,
 			case asked.Ordered == nil && asked.Health == "":
 				return fmt.Errorf("level %s has no leader", asked.Level)
 			case asked.leader() == "":
-				return fmt.Errorf("%s knows no leader: %s", asked.Name, asked.Health)
+				return fmt.Errorf("%s has no leader: %s", asked.Name, asked.Health)
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is the leader\n", asked.leader())
 			return err
@@ -49,7 +49,7 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			if to != "" {
 				form.Set("to", to)
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), adminPatience)
+			ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 			defer cancel()
 			asked, err := query(ctx, &at)
 			if err != nil {

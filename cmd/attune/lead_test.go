@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// fetch is attune show --json of a controller.
+// fetch returns attune show --json of a controller.
 func fetch(t *testing.T, p *process) (s shown) {
 	t.Helper()
 	out, errs, code := run(t, "", "show", "--json", "-s", p.addr)
@@ -30,7 +30,7 @@ func eventually(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// One controller is shown, asked, made the leader, and sent away.
+// The shell can show, query, promote and remove every controller of a cluster.
 func TestShellOfACluster(t *testing.T) {
 	cluster := three(t, "--consistency", "linearizable", "--backend", "embedded")
 	names := []string{"n1", "n2", "n3"}
@@ -61,7 +61,7 @@ func TestShellOfACluster(t *testing.T) {
 	}
 	cli(2, "show", "--wach")
 	cli(2, "show", "everything")
-	cli(3, "fault", "list") // they are not enabled
+	cli(3, "fault", "list") // faults are not enabled
 	saved := filepath.Join(t.TempDir(), "a.snap")
 	if out := cli(0, "snapshot", "save", saved); !strings.HasPrefix(out, "saved 1 items") {
 		t.Error(out)
@@ -105,7 +105,7 @@ func TestShellOfACluster(t *testing.T) {
 	if out, errs, code := run(t, "", "leader", "transfer", "--admin", cluster[to].admin, "--to", "nobody"); code != 2 || !strings.Contains(errs, cluster[old].admin+` refuses: there is no member "nobody"`) {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
-	// Whoever is asked, the leader is told.
+	// Any controller forwards the request to the leader.
 	if out, errs, code := run(t, "", "cli", "-s", cluster[to].addr, "leader", "transfer", "--to", names[to]); code != 0 || out != names[to]+" is the leader now\n" {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
@@ -126,7 +126,7 @@ func TestShellOfACluster(t *testing.T) {
 	}
 }
 
-// lines starts a command and returns what it prints.
+// lines starts a command and returns its output.
 func lines(t *testing.T, cmd *exec.Cmd) <-chan string {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
@@ -144,7 +144,7 @@ func lines(t *testing.T, cmd *exec.Cmd) <-chan string {
 		for r := bufio.NewScanner(out); r.Scan(); {
 			select {
 			case next <- r.Text():
-			default: // nobody asks for more
+			default: // no more output is needed
 			}
 		}
 	}()

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// leaveLook is the interval at which a leaving controller is queried, and leaveWord the
+	// leavePoll is the interval at which a leaving controller is queried, and leavePrint the
 	// one at which the state is printed.
-	leaveLook = 200 * time.Millisecond
-	leaveWord = 2 * time.Second
+	leavePoll  = 200 * time.Millisecond
+	leavePrint = 2 * time.Second
 )
 
-// newLeaveCommand is `attune leave`.
+// newLeaveCommand returns `attune leave`.
 func newLeaveCommand() *cobra.Command {
 	var at admin.Client
 	var patience time.Duration
@@ -48,6 +48,10 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if patience <= 0 {
 				return fmt.Errorf("--timeout must be more than 0, not %v", patience)
 			}
+			login, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String()))
+			if err != nil {
+				return err
+			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 			defer cancel()
 			asked, err := query(ctx, &at)
@@ -65,7 +69,7 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if err := post(ctx, &at, "/leave", url.Values{"for-good": {"yes"}}, nil); err != nil {
 				return err
 			}
-			l := leaving{name: name, at: &at, first: &first, others: asked, out: cmd.ErrOrStderr(), began: time.Now()}
+			l := leaving{name: name, at: &at, first: &first, others: asked, access: login, out: cmd.ErrOrStderr(), began: time.Now()}
 			fmt.Fprintf(l.out, "%s is leaving: draining connections\n", name)
 			if err := l.wait(ctx); err != nil {
 				return err
@@ -81,29 +85,30 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 
 // leaving is a controller that is leaving.
 type leaving struct {
-	name   string
-	at     *admin.Client
-	first  *admin.Client // the controller that was queried first
-	others *view         // the members that it reported
-	out    io.Writer
-	began  time.Time
-	word   time.Time // when the state was last printed
+	name    string
+	at      *admin.Client
+	first   *admin.Client // the controller that was queried first
+	others  *view         // the members that it reported
+	access  client.Access // to them
+	out     io.Writer
+	began   time.Time
+	printed time.Time // when the state was last printed
 }
 
 // wait returns when another member reports that the controller has left.
 func (l *leaving) wait(ctx context.Context) error {
-	l.word = l.began
+	l.printed = l.began
 	for {
 		state, err := l.state(ctx)
 		if state == "" {
 			return err
 		}
-		if time.Since(l.word) >= leaveWord {
-			l.word = time.Now()
+		if time.Since(l.printed) >= leavePrint {
+			l.printed = time.Now()
 			fmt.Fprintf(l.out, "%v: %s\n", time.Since(l.began).Round(time.Second), state)
 		}
 		select {
-		case <-time.After(leaveLook):
+		case <-time.After(leavePoll):
 		case <-ctx.Done():
 			if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return context.Cause(ctx)
@@ -118,7 +123,7 @@ func (l *leaving) wait(ctx context.Context) error {
 // restarted.
 func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	at := func(c *admin.Client) (*view, error) {
-		asking, cancel := context.WithTimeout(ctx, trafficPatience)
+		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
 		defer cancel()
 		return query(asking, c)
 	}
@@ -142,9 +147,9 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 			continue
 		}
 		c := client.New(m.Listen)
-		c.Timeout = trafficPatience
-		asking, cancel := context.WithTimeout(ctx, trafficPatience)
-		s, err := ask(asking, c)
+		c.Timeout, c.Access = trafficTimeout, l.access
+		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
+		s, err := queryStats(asking, c)
 		cancel()
 		c.Close()
 		if err != nil {
@@ -158,7 +163,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 		}
 		return "", nil
 	}
-	return fmt.Sprintf("%s does not answer any more, and no other member can be reached from here (%s)", l.name, strings.Join(silent, ", ")), nil
+	return fmt.Sprintf("%s no longer responds, and no other member is reachable from here (%s)", l.name, strings.Join(silent, ", ")), nil
 }
 
 // gone reports whether a member with that state and role has left.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,7 +22,7 @@ var version = "dev"
 
 func main() {
 	root := newRootCommand()
-	args := formerly(os.Args[1:])
+	args := legacyArgs(os.Args[1:])
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "memcached" {
 		args = append([]string{"memcached"}, args...)
 	}
@@ -33,8 +34,11 @@ func main() {
 	case errors.As(err, &code):
 		os.Exit(int(code))
 	default:
-		if strings.Contains(err.Error(), `"HTTP/1.`) { // bench and verify quote the reply that they did not expect
-			err = fmt.Errorf("%w: this is an admin address; --server takes the one for memcache clients", err)
+		if strings.Contains(err.Error(), `"HTTP/1.`) { // bench and verify quote an unexpected response
+			err = fmt.Errorf("%w: this is an admin address; --server requires the one for memcache clients", err)
+		}
+		if strings.Contains(err.Error(), `"CLIENT_ERROR unauthenticated`) {
+			err = fmt.Errorf("%w: the server requires a login: give --user and --password-file", err)
 		}
 		fmt.Fprintln(os.Stderr, "attune:", err)
 		os.Exit(2)
@@ -54,7 +58,7 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Lookup("controller") == nil { // it does not need the admin address, or finds it itself
+			if cmd.Flags().Lookup("controller") == nil { // the command does not need the admin address, or finds it itself
 				return nil
 			}
 			return findAdmin(cmd.Context(), cmd)
@@ -63,7 +67,7 @@ func newRootCommand() *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
-	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newSimulateCommand(), newSnapshotCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newRecoverCommand(), newFaultCommand(), newVersionCommand())
+	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newManCommand(), newVersionCommand())
 	root.AddCommand(newShellCommands()...)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	help := root.HelpFunc()
@@ -89,20 +93,19 @@ func newRootCommand() *cobra.Command {
 	return root
 }
 
-// groups are the commands as `attune --help` lists them: first what a newcomer needs.
+// groups are the groups of commands in `attune --help`: first those for new users.
 var groups = []struct {
 	title string
 	names []string
 }{
 	{"Get started", []string{"serve", "memcached", "cli", "show"}},
-	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "recover", "snapshot"}},
+	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "recover", "snapshot", "import", "export", "certs", "passwd"}},
 	{"Look into a cluster", []string{"explain", "watch", "trace"}},
 	{"Test and measure", []string{"fault", "verify", "bench", "simulate"}},
-	{"Other", []string{"completion", "version"}},
+	{"Other", []string{"completion", "man", "version"}},
 }
 
-// overview is the help of attune itself. Those of memcache are on as few
-// lines as they take.
+// overview returns the help of attune itself. The memcache commands are in a compact list.
 func overview(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString(`attune is a memcache server and proxy with tunable consistency. It keeps data in memory, in files
@@ -134,7 +137,7 @@ Usage:
 	return b.String()
 }
 
-// suggestCommand adds the nearest command to the error about an unknown one.
+// suggestCommand adds the most similar command to the error for an unknown one.
 func suggestCommand(root *cobra.Command, err error) error {
 	var name, path string
 	if err == nil {
@@ -165,12 +168,17 @@ func newVersionCommand() *cobra.Command {
 	}
 }
 
-// about is the version of this binary, of Go, and its platform.
+// about returns the version of this binary and of Go, the platform, and whether startup.sh built
+// it without some backends.
 func about() string {
-	return fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	text := fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "fewbackends"}) {
+		text += " without pebble and valkey"
+	}
+	return text
 }
 
-// release is the version set at link time, or what the Go tool knows.
+// release returns the version set at link time, or else that in the build information.
 func release() string {
 	if version != "dev" {
 		return version

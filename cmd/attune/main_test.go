@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,14 +21,14 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// attune is the binary under test, static as it is shipped. TestMain builds it.
+// attune is the binary under test, static as in releases. TestMain builds it.
 var attune string
 
 const patience = attunetest.Patience
 
 func TestMain(m *testing.M) {
 	os.Exit(func() int {
-		for _, kv := range os.Environ() { // settings of whoever runs the tests
+		for _, kv := range os.Environ() { // settings in the environment of the tests
 			if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "ATTUNE_") {
 				os.Unsetenv(name)
 			}
@@ -38,12 +39,12 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		if err := os.Chmod(dir, 0o755); err != nil { // a test runs it as somebody else
+		if err := os.Chmod(dir, 0o755); err != nil { // a test runs it as another user
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
 		attune = filepath.Join(dir, "attune")
-		build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-X main.version=v1.2.3-test", "-o", attune, ".")
+		build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-X main.version=v1.2.3-test", "-o", attune, ".")
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
@@ -77,14 +78,14 @@ func run(t *testing.T, stdin string, args ...string) (stdout, stderr string, cod
 type process struct {
 	*exec.Cmd
 	addr, admin string        // as bound
-	ended       chan struct{} // closed when it has; ProcessState is set then
+	ended       chan struct{} // closed when it has exited; ProcessState is set then
 
 	mu  sync.Mutex
 	log bytes.Buffer // guarded by mu
 }
 
-// startServe starts a controller on free ports and waits until it serves. The end of
-// the test kills it if it still runs.
+// startServe starts a controller on free ports and waits until it is ready. It is killed at the
+// end of the test.
 func startServe(t *testing.T, args ...string) *process {
 	t.Helper()
 	p := &process{ended: make(chan struct{})}
@@ -114,13 +115,13 @@ func startServe(t *testing.T, args ...string) *process {
 		}
 	})
 	go func() {
-		_ = p.Wait() // tests look at ProcessState
+		_ = p.Wait() // the result is in ProcessState
 		w.Close()
 		logged.Wait()
 		close(p.ended)
 	}()
 	t.Cleanup(func() {
-		_ = p.Process.Kill() // it may have ended
+		_ = p.Process.Kill() // it may have exited
 		<-p.ended
 	})
 	select {
@@ -128,7 +129,7 @@ func startServe(t *testing.T, args ...string) *process {
 	case <-p.ended:
 		t.Fatalf("attune serve %q ended:\n%s", args, p.logged())
 	case <-time.After(patience):
-		t.Fatalf("attune serve %q does not say that it serves:\n%s", args, p.logged())
+		t.Fatalf("attune serve %q does not log that it is ready:\n%s", args, p.logged())
 	}
 	return p
 }
@@ -137,6 +138,26 @@ func (p *process) logged() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.log.String()
+}
+
+// get returns the response of p's admin address.
+func (p *process) get(t *testing.T, path string) string {
+	t.Helper()
+	req, err := http.NewRequest(http.MethodGet, "http://"+p.admin+path, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("Authorization", "Bearer s3cret") // in case one is required
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(body)
 }
 
 // signal sends a signal to the process.

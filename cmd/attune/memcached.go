@@ -12,29 +12,30 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/typed"
 )
 
-// memcachedFlag is an option of memcached, as its man page and memcached.c 1.6.45 have it,
-// and what it is here.
+// memcachedFlag is an option of memcached, as in the man page and memcached.c of 1.6.45, and
+// its equivalent in attune.
 type memcachedFlag struct {
 	short, long string
-	value       string // its default; "false": it takes none
+	value       string // its default; "false": a boolean option
 	usage       string
-	// One of these: a setting of serve and, if its values differ, how to translate them;
-	// why the flag is ignored; why it is refused.
+	// One of these: a setting of serve and, if its values differ, their translation; why the
+	// option is ignored; why it is rejected.
 	key       string
 	translate func(value string) string
 	ignored   string
 	refused   string
 }
 
-// Options that are a part of memcached's own memory management or event loop.
+// noMeaning is for options of memcached's memory management or event loop.
 const noMeaning = "has no meaning here"
 
 var memcachedFlags = []memcachedFlag{
-	{short: "p", long: "port", value: "11211", usage: "TCP port to listen on"},
+	{short: "p", long: "port", value: "11211", usage: "TCP port to listen on; -1 for any free one"},
 	{short: "l", long: "listen", value: "0.0.0.0", usage: "addresses to listen on, host or host:port, comma-separated"},
 	{short: "s", long: "unix-socket", usage: "Unix socket to listen on, instead of TCP"},
 	{short: "a", long: "unix-mask", value: "700", usage: "access mask of the Unix socket, in octal"},
@@ -48,6 +49,10 @@ var memcachedFlags = []memcachedFlag{
 	{short: "A", long: "enable-shutdown", value: "false", usage: "let clients stop the process with the shutdown command", key: "enable-shutdown"},
 	{short: "o", long: "extended", usage: "comma-separated extended options: idle_timeout=SECONDS is honored, those of memcached's memory management are ignored"},
 
+	{short: "Y", long: "auth-file", usage: "file with users and passwords, for the text protocol and SASL", key: "auth-file"},
+	{short: "S", long: "enable-sasl", value: "false", usage: "have clients log in as a user in the file of -Y, or of the variable MEMCACHED_SASL_PWDB"},
+	{short: "Z", long: "enable-ssl", value: "false", usage: "use TLS at all addresses without notls: in front; see -o ssl_chain_cert and ssl_key"},
+
 	{short: "U", long: "udp-port", value: "0", usage: "must be 0"},
 	{short: "k", long: "lock-memory", value: "false", ignored: noMeaning},
 	{short: "r", long: "enable-coredumps", value: "false", ignored: noMeaning},
@@ -55,22 +60,32 @@ var memcachedFlags = []memcachedFlag{
 	{short: "n", long: "slab-min-size", ignored: noMeaning},
 	{short: "L", long: "enable-largepages", value: "false", ignored: noMeaning},
 	{short: "R", long: "max-reqs-per-event", ignored: noMeaning},
-	{short: "b", long: "listen-backlog", ignored: "is what the system allows (net.core.somaxconn)"},
+	{short: "b", long: "listen-backlog", ignored: "is the maximum of the system (net.core.somaxconn)"},
 	{short: "B", long: "protocol", ignored: "all protocols are accepted on one port"},
-	{short: "C", long: "disable-cas", value: "false", ignored: "every item has a cas unique"},
+	{short: "C", long: "disable-cas", value: "false", ignored: "every item has a cas value"},
 	{short: "W", long: "disable-watch", value: "false", ignored: "there is no watch command for clients"},
 
 	{short: "d", long: "daemon", value: "false", refused: "attune stays in the foreground: use systemd, or an & and nohup"},
 	{short: "M", long: "disable-evictions", value: "false", refused: "attune always evicts when memory-limit is reached"},
 	{short: "X", long: "disable-dumping", value: "false", refused: "clients can always list keys"},
-	{short: "S", long: "enable-sasl", value: "false", refused: "clients are not authenticated: see docs/security.md"},
-	{short: "Y", long: "auth-file", refused: "clients are not authenticated: see docs/security.md"},
-	{short: "Z", long: "enable-ssl", value: "false", refused: "there is no TLS: see docs/security.md"},
 	{short: "e", long: "memory-file", refused: "use --data-dir DIR, which keeps items across restarts"},
 	{short: "D", long: "prefix-delimiter", refused: "there are no statistics by prefix"},
 }
 
-// megabytes adds the unit that memcached takes a bare number to have.
+// leastMemory is the smallest memory-limit, in megabytes.
+const leastMemory = 8
+
+// tlsPrefix returns the prefix of an address at which clients speak TLS; "" for others.
+func tlsPrefix(addr string) string {
+	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
+		if strings.HasPrefix(addr, prefix) {
+			return prefix
+		}
+	}
+	return ""
+}
+
+// megabytes adds the unit that memcached assumes for a number.
 func megabytes(v string) string {
 	if strings.Trim(v, "0123456789") == "" {
 		return v + "MiB"
@@ -101,6 +116,8 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 		switch {
 		case f.short == "l":
 			fs.StringArrayP(f.long, f.short, []string{f.value}, usage)
+		case f.short == "o":
+			fs.StringArrayP(f.long, f.short, nil, usage)
 		case f.value == "false":
 			fs.BoolP(f.long, f.short, false, usage)
 		default:
@@ -112,7 +129,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 	addFlags(own)
 	own.VisitAll(func(f *pflag.Flag) {
 		if fs.Lookup(f.Name) == nil {
-			f.Hidden = true // attune serve --help has them
+			f.Hidden = true // they are in attune serve --help
 			fs.AddFlag(f)
 		}
 	})
@@ -139,7 +156,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 			return errors.New("-a: want an access mask in octal, such as 700")
 		}
 		if fs.Lookup("unix-socket").Value.String() == "" {
-			mask = 0o755 // it is for the socket
+			mask = 0o755 // the mask is for the socket
 		}
 		if err := become(fs.Lookup("user").Value.String(), int(mask)); err != nil {
 			return err
@@ -155,13 +172,41 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 		if err != nil {
 			return err
 		}
+		if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
+			s.listening = func(addrs []string) {
+				if err := writePorts(file, addrs); err != nil {
+					s.Log.Warn("the file with the ports could not be written", zap.Error(err))
+				}
+			}
+		}
 		return serve(s, read)
 	}
 	return cmd
 }
 
-// fromMemcached returns the settings of serve that flags of memcached come to, and what
-// the user should know of the others.
+// writePorts writes the TCP ports to a file, in memcached's format. Test suites of clients have it
+// listen on any free port, and wait for this file.
+func writePorts(file string, addrs []string) error {
+	var lines []byte
+	for _, addr := range addrs {
+		host, port, err := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+		if err != nil || strings.HasPrefix(addr, "unix:") {
+			continue
+		}
+		family := "INET"
+		if strings.Contains(host, ":") {
+			family = "INET6"
+		}
+		lines = fmt.Appendf(lines, "TCP %s: %s\n", family, port)
+	}
+	if err := os.WriteFile(file+".lck", lines, 0o644); err != nil {
+		return err
+	}
+	return os.Rename(file+".lck", file)
+}
+
+// fromMemcached translates flags of memcached into settings of serve, and returns notes on the
+// ignored ones.
 func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, err error) {
 	run = make(map[string]string)
 	fs.Visit(func(f *pflag.Flag) { run[f.Name] = f.Value.String() })
@@ -182,48 +227,76 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 	}
 	delete(run, "verbose")
 	if fs.Lookup("udp-port").Value.String() != "0" {
-		return nil, nil, errors.New("-U: there is no UDP: leave it out, or use 0")
+		return nil, nil, errors.New("-U: UDP is not supported: leave it out, or use 0")
 	}
-	more, err := extended(run, fs.Lookup("extended").Value.String())
+	if fs.Changed("enable-sasl") && run["auth-file"] == "" {
+		if run["auth-file"] = os.Getenv("MEMCACHED_SASL_PWDB"); run["auth-file"] == "" {
+			return nil, nil, errors.New("-S: use -Y FILE, whose users can also log in by SASL; a database of saslpasswd2 cannot be read")
+		}
+	}
+	if size, err := strconv.Atoi(fs.Lookup("memory-limit").Value.String()); err == nil && 0 < size && size < leastMemory {
+		run["memory-limit"] = megabytes(strconv.Itoa(leastMemory))
+		notes = append(notes, fmt.Sprintf("-m %d is too little: using %d", size, leastMemory))
+	}
+	options, _ := fs.GetStringArray("extended")
+	more, err := extended(run, strings.Join(options, ","))
 	if err != nil {
 		return nil, nil, err
 	}
-	port := fs.Lookup("port").Value.String()
+	if fs.Changed("enable-ssl") && run["disable-tls-resumption"] == "" {
+		run["disable-tls-resumption"] = "true" // memcached's default
+	}
+	port, socket := fs.Lookup("port").Value.String(), fs.Lookup("unix-socket").Value.String()
+	switch {
+	case port == "-1":
+		port = "0"
+	case port == "0" && socket == "":
+		return nil, nil, errors.New("-p 0 disables TCP: use -s PATH as well, or -p -1 for any free port")
+	}
 	hosts, _ := fs.GetStringArray("listen")
-	listen, err := memcachedAddrs(hosts, port)
+	listen, err := memcachedAddrs(hosts, port, fs.Changed("enable-ssl"))
 	if err != nil {
 		return nil, nil, err
 	}
 	run["listen"] = strings.Join(listen, ",")
-	if socket := fs.Lookup("unix-socket").Value.String(); socket != "" {
+	if socket != "" {
 		run["listen"] = "unix:" + socket
 	}
 	if run["admin"] == "" {
-		run["admin"] = "off" // several servers on a machine have but a port of their own
+		run["admin"] = "off" // several servers on one machine may have only different client ports
 	}
 	if run["join"] != "" {
-		joinAsMemcached(run, listen[0])
+		joinAsMemcached(run, listen[0][len(tlsPrefix(listen[0])):])
 	}
 	return run, append(notes, more...), nil
 }
 
-// memcachedAddrs are the addresses that -l and -p give.
-func memcachedAddrs(hosts []string, port string) (addrs []string, err error) {
+// memcachedAddrs returns the addresses for -l, -p and -Z.
+func memcachedAddrs(hosts []string, port string, secure bool) (addrs []string, err error) {
 	for _, host := range strings.Split(strings.Join(hosts, ","), ",") {
+		host, plain := strings.CutPrefix(host, "notls:")
+		tls := tlsPrefix(host) // btls: or mtls:, whatever -o ssl_verify_mode says
+		host = host[len(tls):]
+		switch {
+		case tls != "" && !secure:
+			return nil, fmt.Errorf("-l %s%s: %s needs -Z", tls, host, tls)
+		case tls == "" && secure && !plain:
+			tls = "tls:"
+		}
 		if strings.Contains(host, "proto[") || strings.Contains(host, "tag") && strings.Count(host, ":") > 1 {
 			return nil, fmt.Errorf("-l %s: want host or host:port; all protocols are accepted on one port", host)
 		}
 		if _, _, err := net.SplitHostPort(host); err == nil {
-			addrs = append(addrs, host)
+			addrs = append(addrs, tls+host)
 			continue
 		}
-		addrs = append(addrs, net.JoinHostPort(strings.Trim(host, "[]"), port))
+		addrs = append(addrs, tls+net.JoinHostPort(strings.Trim(host, "[]"), port))
 	}
 	return addrs, nil
 }
 
-// joinAsMemcached has the same command line on each machine make a cluster: all that tells
-// them apart is the address to listen on, or the name of the machine.
+// joinAsMemcached makes controllers with the same command line on several machines form a
+// cluster. They differ only in the address of the listener, or the name of the machine.
 func joinAsMemcached(run map[string]string, listen string) {
 	seeds := list(run["join"])
 	for i, seed := range seeds {
@@ -247,7 +320,7 @@ func joinAsMemcached(run map[string]string, listen string) {
 	}
 }
 
-// extended reads the suboptions of -o.
+// extended parses the suboptions of -o.
 func extended(run map[string]string, options string) (notes []string, err error) {
 	for _, option := range strings.Split(options, ",") {
 		name, value, _ := strings.Cut(option, "=")
@@ -257,15 +330,25 @@ func extended(run map[string]string, options string) (notes []string, err error)
 			run["idle-timeout"] = value + "s"
 		case strings.HasPrefix(name, "ext_"):
 			return nil, fmt.Errorf("-o %s: use --backend pebble:///DIR, which keeps values on disk", name)
-		case strings.HasPrefix(name, "ssl_"):
-			return nil, fmt.Errorf("-o %s: there is no TLS: see docs/security.md", name)
+		case memcachedTLS[name] != "":
+			run[memcachedTLS[name]] = value
+		case name == "ssl_verify_mode":
+			modes := map[string]string{"0": "no", "1": "optional", "2": "yes", "3": "yes"}
+			if run["tls-auth-clients"] = modes[value]; modes[value] == "" {
+				return nil, fmt.Errorf("-o %s: want 0 to 3, have %q", name, value)
+			}
+		case name == "ssl_session_cache":
+			run["disable-tls-resumption"] = "false"
+		case option == "ssl_min_version=2": // TLS 1.2
+		case name == "ssl_ciphers", name == "ssl_min_version":
+			return nil, fmt.Errorf("-o %s: TLS 1.2 and newer are supported, with secure ciphers only", name)
 		case strings.HasPrefix(name, "proxy_"):
 			return nil, fmt.Errorf("-o %s: use --backend memcached://HOST:PORT", name)
 		case slices.Contains(extendedIgnored, strings.TrimPrefix(name, "no_")):
 			notes = append(notes, fmt.Sprintf("ignored -o %s: %s", name, noMeaning))
 		default:
 			if near := typed.Nearest(name, append([]string{"idle_timeout"}, extendedIgnored...)); near != "" {
-				return nil, fmt.Errorf("-o %s: memcached has no such option; it has %s", name, near)
+				return nil, fmt.Errorf("-o %s: memcached has no such option; did you mean %s?", name, near)
 			}
 			return nil, fmt.Errorf("-o %s: memcached has no such option", name)
 		}
@@ -273,18 +356,22 @@ func extended(run map[string]string, options string) (notes []string, err error)
 	return notes, nil
 }
 
-// extendedIgnored are suboptions of -o that are about memcached's own memory and threads.
+// memcachedTLS are the suboptions of -o with an equivalent setting.
+var memcachedTLS = map[string]string{"ssl_chain_cert": "tls-cert", "ssl_key": "tls-key", "ssl_ca_cert": "tls-ca"}
+
+// extendedIgnored are suboptions of -o for memcached's memory management and threads.
 var extendedIgnored = []string{
 	"maxconns_fast", "hashpower", "hashexpand", "tail_repair_time", "hash_algorithm", "lru_crawler", "lru_crawler_sleep",
 	"lru_crawler_tocrawl", "read_buf_mem_limit", "resp_obj_mem_limit", "lru_maintainer", "hot_lru_pct", "warm_lru_pct",
 	"hot_max_factor", "warm_max_factor", "temporary_ttl", "slab_chunk_max", "slab_reassign", "slab_automove",
 	"slab_automove_freeratio", "slab_automove_window", "watcher_logbuf_size", "worker_logbuf_size", "track_sizes",
-	"modern", "sock_cookie_id", "drop_privileges", "inline_ascii_resp",
+	"modern", "sock_cookie_id", "drop_privileges", "relaxed_privileges", "inline_ascii_resp",
+	"ssl_keyformat", "ssl_wbuf_size", "ssl_kernel_tls",
 }
 
-// formerly returns the arguments that a command line of attune's predecessor in Python
-// comes to: -cons LEVEL -kvh HOST -kvp PORT -p PORT, and -cli -i HOST -p PORT.
-func formerly(args []string) []string {
+// legacyArgs translates a command line of attune's predecessor in Python: -cons LEVEL -kvh HOST
+// -kvp PORT -p PORT, and -cli -i HOST -p PORT.
+func legacyArgs(args []string) []string {
 	given := make(map[string]string)
 	for i := 0; i < len(args); i++ {
 		switch args[i] {

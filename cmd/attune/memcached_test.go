@@ -18,7 +18,7 @@ import (
 func TestMemcachedCommandLine(t *testing.T) {
 	plain := map[string]string{
 		"listen": "0.0.0.0:11211", "memory-limit": "64MiB", "max-conns": "1024", "threads": "0", "max-item-size": "1m",
-		"disable-flush-all": "false", "enable-shutdown": "false", "admin": "off",
+		"disable-flush-all": "false", "enable-shutdown": "false", "admin": "off", "auth-file": "",
 	}
 	for line, want := range map[string]string{
 		"": "", "-m 4096 -c 4096 -p 11212 -l 10.0.0.1 -I 5m -t 4": "memory-limit=4096MiB max-conns=4096 listen=10.0.0.1:11212 max-item-size=5m threads=4",
@@ -30,7 +30,10 @@ func TestMemcachedCommandLine(t *testing.T) {
 		"-o idle_timeout=30,modern,no_lru_crawler -k -f 1.25 -Lr -vv": "idle-timeout=30s",
 		"--consistency causal --admin 127.0.0.1:9090":                 "consistency=causal admin=127.0.0.1:9090",
 		"-l 10.0.0.1 --join 10.0.0.1,10.0.0.2:1 --data-dir /d":        "listen=10.0.0.1:11211 join=10.0.0.1:7946,10.0.0.2:1 data-dir=/d name=10.0.0.1-11211 expect=2 peer=10.0.0.1:7400 gossip=10.0.0.1:7946",
-		"-d": "!foreground", "-M": "!evicts", "-U 11211": "!UDP", "-Z": "!TLS", "-S": "!not authenticated", "-o ext_path=/x:1G": "!pebble",
+		"-Y /users -Z -o ssl_chain_cert=/c,ssl_key=/k,ssl_ca_cert=/ca,ssl_verify_mode=2 -o ssl_session_cache,ssl_min_version=2 -o relaxed_privileges -l 10.0.0.1,notls:127.0.0.1:1": "auth-file=/users listen=tls:10.0.0.1:11211,127.0.0.1:1 tls-cert=/c tls-key=/k tls-ca=/ca tls-auth-clients=yes disable-tls-resumption=false",
+		"-d": "!foreground", "-M": "!evicts", "-U 11211": "!UDP", "-S": "!-Y FILE", "-l mtls:10.0.0.1": "!needs -Z", "-p 0": "!-s PATH",
+		"-Z -l mtls:10.0.0.1,btls:[::1]:2": "listen=mtls:10.0.0.1:11211,btls:[::1]:2 disable-tls-resumption=true",
+		"-S -Y /users":                     "auth-file=/users", "-p -1": "listen=0.0.0.0:0", "-p 0 -s /s": "listen=unix:/s", "-m 3": "memory-limit=8MiB", "-o ext_path=/x:1G": "!pebble",
 		"-o idle_timout=3": "!idle_timeout", "-l proto[binary]:127.0.0.1:1": "!all protocols",
 	} {
 		cmd := newMemcachedCommand()
@@ -56,7 +59,7 @@ func TestMemcachedCommandLine(t *testing.T) {
 	}
 }
 
-// TestCalledMemcached has the binary under that name, as a script that starts memcached would.
+// TestCalledMemcached runs the binary under the name memcached, as scripts may do.
 func TestCalledMemcached(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "memcached")
@@ -68,6 +71,8 @@ func TestCalledMemcached(t *testing.T) {
 	cmd := exec.Command(name, "-l", host, "-p", port, "-m", "100", "-c", "200", "-I", "2m", "-k", "-P", filepath.Join(dir, "pid"))
 	var said bytes.Buffer
 	cmd.Stderr = &said
+	ports := filepath.Join(dir, "ports")
+	cmd.Env = append(os.Environ(), "MEMCACHED_PORT_FILENAME="+ports)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -87,6 +92,10 @@ func TestCalledMemcached(t *testing.T) {
 		}
 		return err == nil
 	})
+	attunetest.Eventually(t, "it writes its port", func() bool { _, err := os.Stat(ports); return err == nil })
+	if got, err := os.ReadFile(ports); string(got) != "TCP INET: "+port+"\n" {
+		t.Errorf("ports %q, %v", got, err)
+	}
 	if pid, err := os.ReadFile(filepath.Join(dir, "pid")); string(pid) != fmt.Sprintln(cmd.Process.Pid) {
 		t.Errorf("pid %q, %v; want %d", pid, err, cmd.Process.Pid)
 	}
@@ -105,7 +114,7 @@ func TestFormerCommandLines(t *testing.T) {
 		"-cons eventual":                                         "serve --listen 0.0.0.0:8000 --consistency eventual",
 		"serve --name n2":                                        "serve --name n2", "-p": "-p", "": "", "-p 8001": "-p 8001",
 	} {
-		if got := formerly(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
+		if got := legacyArgs(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: %q, want %s", line, got, want)
 		}
 	}

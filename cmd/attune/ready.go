@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 )
 
-// newReadyCommand is `attune ready`, for health checks where there is no curl.
+// newReadyCommand returns `attune ready`, for health checks without curl.
 func newReadyCommand() *cobra.Command {
 	var at admin.Client
 	var timeout time.Duration
@@ -44,11 +44,11 @@ it. The same is available as /readyz of the admin address.`,
 		},
 	}
 	addAddresses(cmd.Flags(), &at, "of the controller")
-	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the reply")
+	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the response")
 	return cmd
 }
 
-// ready returns the reply of a controller's /readyz, or an error if the controller does not
+// ready returns the response of a controller's /readyz, or an error if the controller does not
 // serve its level.
 func ready(ctx context.Context, at *admin.Client) (string, error) {
 	body, err := at.Get(ctx, "/readyz", nil)

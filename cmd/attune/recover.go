@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 )
 
-// newRecoverCommand is `attune recover`.
+// newRecoverCommand returns `attune recover`.
 func newRecoverCommand() *cobra.Command {
 	var at admin.Client
 	var force bool

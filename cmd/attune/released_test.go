@@ -24,7 +24,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// released is what testdata/released/README.md says of expected.json.
+// released is the format of expected.json, see testdata/released/README.md.
 type released struct {
 	Archives map[string]struct {
 		Snapshot    string
@@ -42,8 +42,8 @@ type releasedItem struct {
 	Flags, Length                      int
 }
 
-// TestReleasedDataOpensWhole opens what earlier releases left behind, all of it written
-// on other machines, so under other boots than this one.
+// TestReleasedDataOpensWhole opens data directories and snapshots of earlier releases. They
+// were written on other machines, and so under other boots.
 func TestReleasedDataOpensWhole(t *testing.T) {
 	files, err := filepath.Glob("testdata/released/*/expected.json")
 	if err != nil || len(files) == 0 {
@@ -100,7 +100,7 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 	}
 }
 
-// compareReleased asks for every item.
+// compareReleased reads every item.
 func compareReleased(t *testing.T, name, addr string, items []releasedItem, restored bool) {
 	t.Helper()
 	c := dial(t, "tcp", addr)
@@ -123,7 +123,7 @@ func compareReleased(t *testing.T, name, addr string, items []releasedItem, rest
 			t.Fatal(err)
 		}
 		want := "EN"
-		if it.Exists && !(restored && it.Stale) { // a restore leaves out what was invalidated
+		if it.Exists && !(restored && it.Stale) { // a restore skips invalidated items
 			ttl := "t-1"
 			if it.TTL {
 				ttl = "t"
@@ -163,7 +163,7 @@ func (it *releasedItem) has(value []byte) bool {
 	return string(value) == it.Value
 }
 
-// unpack puts the files of an archive into dir.
+// unpack extracts an archive into dir.
 func unpack(archive, dir string) error {
 	f, err := os.Open(archive)
 	if err != nil {

@@ -14,18 +14,17 @@ import (
 	"github.com/attunekv/attune/controller"
 )
 
-// reloadable is the settings that change while the controller serves. All others
-// take a restart: they are addresses, what the cluster goes by, or what a directory
-// was made with.
+// reloadable are the settings that can change at run time. All others require a restart: they
+// are addresses, properties of the cluster, or fixed in a data directory.
 var reloadable = []string{
-	"admin-token-file", "write-acks", "max-skew", "tombstone-max-age", "backend", "repair-rate", "memory-limit", "hot-cache",
-	"max-item-size", "max-conns", "idle-timeout", "op-timeout", "drain-timeout", "disable-flush-all", "enable-shutdown",
+	"admin-token-file", "admin-read-token-file", "write-acks", "max-skew", "tombstone-max-age", "backend", "repair-rate", "memory-limit", "hot-cache",
+	"max-item-size", "max-conns", "max-conns-per-address", "idle-timeout", "op-timeout", "drain-timeout", "disable-flush-all", "enable-shutdown",
 	"trace-endpoint", "trace-sample", "log-level", "log-sample",
 }
 
-// reload reads the settings again and has node take over what it can. It returns
-// those in use from now on: on error those of before, all of them. What is read is
-// in raw either way. whole: see missing.
+// reload reads the settings again and applies to node those that can change. It returns the
+// settings in use from now on; after an error these are the previous ones. raw is that of the
+// new file in either case. whole: see missing.
 func reload(node *controller.Node, inUse settings, whole bool, read func() (settings, error)) settings {
 	next, err := read()
 	merged := inUse
@@ -34,7 +33,7 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 		err = inUse.missing(&next, whole)
 	}
 	if err == nil {
-		merged, err = adopt(node, merged, &next)
+		merged, err = applySettings(node, merged, &next)
 	}
 	if node.Reloaded(err); err != nil {
 		node.Log().Error("settings were not reloaded; the previous ones stay in use", zap.Error(err))
@@ -42,12 +41,12 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 	return merged
 }
 
-// missing is the error of a file that looks cut short, next, against the one in use: by a
-// full disk, or by a program that is still writing it. To take its missing settings for
-// their defaults could evict most items. A setting that was removed on purpose is missing,
-// too, so there must be a sign that the file is complete: a setting that stood behind the
-// missing ones is still there, or commented out; or whole, which says that the file was
-// replaced in one step, or that an operator asked to read it.
+// missing returns an error if the file next looks truncated, compared with the one in use: by a
+// full disk, or because a program is still writing it. If its missing settings reverted to
+// their defaults, most items could be evicted. A setting that was removed on purpose is
+// missing, too, so there must be evidence that the file is complete: a setting that followed
+// the missing ones still exists, or is commented out; or whole is set, which means that the
+// file was replaced in one step, or that an operator requested the reload.
 func (s *settings) missing(next *settings, whole bool) error {
 	var gone []string
 	last, kept, tail := 0, 0, ""
@@ -65,7 +64,7 @@ func (s *settings) missing(next *settings, whole bool) error {
 			tail = st.key
 		}
 	}
-	broken := s.ended && !next.ended // in the middle of a line
+	broken := s.ended && !next.ended // ends in the middle of a line
 	was, is := s.values[tail], next.values[tail]
 	const remedy = "comment out a setting to go back to its default"
 	switch {
@@ -83,8 +82,8 @@ func (s *settings) missing(next *settings, whole bool) error {
 	return nil
 }
 
-// adopt applies settings that were read.
-func adopt(node *controller.Node, inUse settings, next *settings) (settings, error) {
+// applySettings applies new settings.
+func applySettings(node *controller.Node, inUse settings, next *settings) (settings, error) {
 	merged := inUse
 	merged.values, merged.from = make(map[string]string), make(map[string]string)
 	var changed, restart []string
@@ -98,7 +97,7 @@ func adopt(node *controller.Node, inUse settings, next *settings) (settings, err
 		if slices.Contains(reloadable, st.key) {
 			changed = append(changed, change)
 			if err := st.set(&merged, now); err != nil {
-				return inUse, err // never: it was parsed before
+				return inUse, err // impossible: it was parsed before
 			}
 			continue
 		}
@@ -119,7 +118,7 @@ func adopt(node *controller.Node, inUse settings, next *settings) (settings, err
 	if len(changed) > 0 {
 		node.Log().Info("settings reloaded", zap.Strings("changed", changed))
 	} else {
-		node.Log().Info("settings reloaded; none has changed that can change while it runs (flags and the environment override the file)")
+		node.Log().Info("settings reloaded; none of those that can change at run time has changed (flags and the environment override the file)")
 	}
 	if len(restart) > 0 {
 		node.Log().Warn("changed settings need a restart; the previous ones stay in use until then", zap.Strings("settings", restart))
@@ -127,7 +126,7 @@ func adopt(node *controller.Node, inUse settings, next *settings) (settings, err
 	return merged, nil
 }
 
-// shown lists the settings as /config shows them, with what of next is not in use.
+// shown returns the settings for /config, with the values of next that are not in use.
 func (s *settings) shown(next *settings) (all []controller.Setting) {
 	for _, st := range allSettings {
 		one := controller.Setting{
@@ -141,36 +140,35 @@ func (s *settings) shown(next *settings) (all []controller.Setting) {
 	return all
 }
 
-// lookEvery is how often the file of settings is looked at.
-const lookEvery = time.Second
+// checkEvery is the interval at which the settings file is checked.
+const checkEvery = time.Second
 
-// watched is a file that is looked at again and again, instead of asking the kernel
-// to be told. That notices any way to change it: an editor that renames a new file
-// into place, Kubernetes, which exchanges the symbolic link to its directory, a
-// network file system, and an edit that leaves size and time as they were; and it
-// costs some microseconds a look.
+// watched is a file that is polled, instead of requesting notifications from the kernel.
+// Polling detects every kind of change: an editor that renames a new file into place,
+// Kubernetes, which replaces the symbolic link to the directory, a network file system, and an
+// edit that does not change size and time. A check takes some microseconds.
 type watched struct {
 	path string
-	was  found // the content reported last
-	last found // the content at the last look
+	was  found // the last reported content
+	last found // the content at the last check
 }
 
-// found is what a look finds: no raw if the file cannot be read.
+// found is the result of a check: raw is nil if the file cannot be read.
 type found struct {
 	raw []byte
-	in  os.FileInfo // which file that was
+	in  os.FileInfo // identifies the file
 }
 
-// edit is news of a file.
+// edit is a change of a file.
 type edit struct {
 	raw []byte
-	// replaced says that the path names another file than before: one that was written
-	// elsewhere and put there complete, and not one that is written in place.
+	// replaced: the path names another file than before, one that was written elsewhere and
+	// moved there complete, and not one that is written in place.
 	replaced bool
 }
 
-// same reports whether two readings of a file agree. None, of a file that cannot be
-// read, is not that of an empty one.
+// same reports whether two contents of a file are equal. That of an unreadable file, nil,
+// differs from that of an empty one.
 func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 func find(path string) (now found) {
@@ -188,18 +186,17 @@ func find(path string) (now found) {
 	return now
 }
 
-// watch begins to watch path, of which raw is known.
+// watch starts to watch path, whose current content is raw.
 func watch(path string, raw []byte) *watched {
 	w := &watched{path: path, was: find(path)}
 	w.was.raw = raw
 	return w
 }
 
-// look reports whether there is something new in the file. It counts when two looks
-// in a row have found the same, or half of a file would be taken for the whole:
-// without its last lines it most often makes sense, too. So does that the file is
-// missing: for a moment it is while some programs replace it.
-func (w *watched) look() (news edit, ok bool) {
+// check returns a change of the file, once two consecutive checks have found the same content.
+// Otherwise an incomplete file could be used, as it is mostly valid without its last lines. The
+// same holds for a missing file, as some programs remove it for a moment when they replace it.
+func (w *watched) check() (news edit, ok bool) {
 	now := find(w.path)
 	settled := same(now.raw, w.last.raw)
 	w.last = now
@@ -215,7 +212,7 @@ func (w *watched) look() (news edit, ok bool) {
 
 // run sends changes to edits until stop is closed.
 func (w *watched) run(edits chan<- edit, stop <-chan struct{}) {
-	looks := time.NewTicker(lookEvery)
+	looks := time.NewTicker(checkEvery)
 	defer looks.Stop()
 	for {
 		select {
@@ -223,7 +220,7 @@ func (w *watched) run(edits chan<- edit, stop <-chan struct{}) {
 		case <-stop:
 			return
 		}
-		news, ok := w.look()
+		news, ok := w.check()
 		if !ok {
 			continue
 		}

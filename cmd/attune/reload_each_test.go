@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,7 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// config is what p shows at /config, by name.
+// config returns the settings that p shows at /config, by name.
 func (p *process) config(t *testing.T) (all map[string]controller.Setting, failed string) {
 	t.Helper()
 	var shown struct {
@@ -35,23 +34,7 @@ func (p *process) config(t *testing.T) (all map[string]controller.Setting, faile
 	return all, shown.Loaded.Error
 }
 
-// get is what p answers at its admin address.
-func (p *process) get(t *testing.T, path string) string {
-	t.Helper()
-	resp, err := http.Get("http://" + p.admin + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(body)
-}
-
-// TestReloadOfEach changes each setting that can change, and looks whether the
-// controller does what it now says.
+// TestReloadOfEach changes each setting that can change at run time, and checks its effect.
 func TestReloadOfEach(t *testing.T) {
 	gossip := attunetest.FreeAddr(t)
 	big := fmt.Sprintf("set big 0 0 %d\r\n%s\r\n", 1100<<10, strings.Repeat("x", 1100<<10))
@@ -108,6 +91,14 @@ func TestReloadOfEach(t *testing.T) {
 				t.Errorf("with the token: %d %s%s", code, out, errs)
 			}
 		}},
+		{"admin-read-token-file", "", token, func(t *testing.T) {
+			if _, errs, code := run(t, "", "join", "--admin", p.admin); code == 0 || !strings.Contains(errs, "this needs the admin token") {
+				t.Errorf("without the token: %d %s", code, errs)
+			}
+			if _, errs, code := run(t, "", "join", "--admin", p.admin, "--admin-token-file", token); code != 0 {
+				t.Errorf("with the token: %d %s", code, errs)
+			}
+		}},
 		{"hot-cache", "64MiB", "1MiB", nil}, // see TestResize of replica
 		{"repair-rate", "64MiB", "1MiB", nil},
 		{"max-skew", "5s", "20s", func(t *testing.T) {
@@ -128,13 +119,13 @@ func TestReloadOfEach(t *testing.T) {
 			c.t = t
 			c.send("get none\r\n")
 			c.expect("END\r\n")
-			attunetest.Eventually(t, "a trace that nobody takes", func() bool {
+			attunetest.Eventually(t, "a trace without a collector", func() bool {
 				return !strings.Contains(p.get(t, "/metrics"), "attune_traces_total{result=\"dropped\"} 0\n")
 			})
 		}},
 		{"log-sample", "50:500", "off", nil}, // see TestLogSample of controller
 		{"write-acks", "1", "2", func(t *testing.T) {
-			dial(t, "tcp", p.addr).send("set a 0 0 1\r\nv\r\n") // is not answered until write-acks is 1 again
+			dial(t, "tcp", p.addr).send("set a 0 0 1\r\nv\r\n") // has no response until write-acks is 1 again
 			stat("attune", "waiting_for_acks", "1")(t)
 		}},
 		{"op-timeout", "0s", "10ms", asks("set a 0 0 1\r\nv\r\n", "SERVER_ERROR the change took effect here")},
@@ -147,13 +138,17 @@ func TestReloadOfEach(t *testing.T) {
 			c.send("mn\r\n")
 			c.expect("MN\r\n")
 		}},
+		{"max-conns-per-address", "0", "1", func(t *testing.T) {
+			dial(t, "tcp", p.addr).expect("ERROR Too many open connections\r\n")
+		}},
+		{"max-conns-per-address", "1", "0", nil},
 		{"idle-timeout", "0s", "10ms", func(t *testing.T) {
-			if b, err := io.ReadAll(c); err != nil { // what waited before is closed, too
+			if b, err := io.ReadAll(c); err != nil { // connections that were idle before are closed, too
 				t.Errorf("%q, then %v", b, err)
 			}
 		}},
 		{"idle-timeout", "10ms", "0s", nil},
-		{"enable-shutdown", "false", "true", nil}, // its effect is the end
+		{"enable-shutdown", "false", "true", nil}, // its effect is the end of the process
 		{"drain-timeout", "1h", "1ms", func(t *testing.T) {
 			dial(t, "tcp", p.addr).send("set half 0 0 10\r\n")
 			dial(t, "tcp", p.addr).send("shutdown\r\n")
@@ -185,7 +180,7 @@ func TestReloadOfEach(t *testing.T) {
 	}
 }
 
-// signalled has p read path with this text, and waits until /config shows that a
+// signalled writes text to path, sends SIGHUP to p, and waits until /config shows that a
 // setting has changed.
 func (p *process) signalled(t *testing.T, path, text, key, from, to string) {
 	t.Helper()
@@ -202,8 +197,8 @@ func (p *process) signalled(t *testing.T, path, text, key, from, to string) {
 	})
 }
 
-// A file that changes is read without a signal, however it changes; one that makes
-// no sense changes nothing, and both are told.
+// A changed file is read without a signal, whatever the kind of change. An invalid one changes
+// nothing, and both are logged.
 func TestReloadOfAWatchedFile(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -246,18 +241,18 @@ func TestReloadOfAWatchedFile(t *testing.T) {
 	// Written in place.
 	write("1/attune.ini", "max-conns = 1002\nthreads = 1\n")
 	shows("1002", ok, "attune_connections_limit 1002")
-	// As editors do it: another file, renamed.
+	// Like editors: another file, renamed.
 	must(os.Rename(write("new", "max-conns = 1003\nthreads = 2\n"), filepath.Join(dir, "1/attune.ini")))
 	shows("1003", ok)
 	if all, _ := p.config(t); all["threads"].Value != "1" || all["threads"].Waiting != "2" {
 		t.Errorf("%+v, want 1 in use and 2 waiting for a restart", all["threads"])
 	}
-	// As Kubernetes does it: another directory behind a link.
+	// Like Kubernetes: another directory behind a link.
 	write("2/attune.ini", "max-conns = 1004\n")
 	must(os.Symlink("2", filepath.Join(dir, "next")))
 	must(os.Rename(filepath.Join(dir, "next"), filepath.Join(dir, "now")))
 	shows("1004", ok)
-	// Broken off in the middle of a line, and then what cannot be all together.
+	// Truncated in the middle of a line, and then with contradicting settings.
 	write("2/attune.ini", "max-conns = 1005\nmemory-lim")
 	shows("1004", "attune_config_reload_ok 0")
 	write("2/attune.ini", "max-conns = 1006\nmemory-limit = 8MiB\nmax-item-size = 100MiB\n")
@@ -268,7 +263,7 @@ func TestReloadOfAWatchedFile(t *testing.T) {
 	shows("1004", "attune_config_reload_ok 0", "attune_memory_limit_bytes 1.073741824e+09")
 	write("2/attune.ini", "max-conns = 1007\n")
 	shows("1007", ok)
-	// Emptied, and gone for longer than a program takes to replace it.
+	// Emptied, and missing for longer than a program needs to replace it.
 	write("2/attune.ini", "")
 	shows("1007", "attune_config_reload_ok 0")
 	write("2/attune.ini", "max-conns = 1007\n")
@@ -279,13 +274,13 @@ func TestReloadOfAWatchedFile(t *testing.T) {
 	shows("1007", ok)
 }
 
-// A file that was cut short is not taken for one whose settings were removed.
+// A truncated file is distinguished from one whose settings were removed.
 func TestMissingSettings(t *testing.T) {
 	const before = "# limits\nmemory-limit = 4GiB\nmax-conns = 1000\n# safety\ndisable-flush-all = true\n"
 	for _, c := range []struct {
 		name, now string
-		inPlace   string // the reason if it is written in place; empty: it is taken
-		whole     string // and if it was replaced, or read on SIGHUP
+		inPlace   string // the error if it is written in place; empty: it is accepted
+		whole     string // the same if it was replaced, or read on SIGHUP
 	}{
 		{"another value", strings.Replace(before, "4GiB", "2GiB", 1), "", ""},
 		{"without its last line end", strings.TrimSuffix(before, "\n"), "", ""},
@@ -315,15 +310,14 @@ func TestMissingSettings(t *testing.T) {
 	}
 }
 
-// Half of a file is not taken for the whole, even if it makes sense; nor is one that is
-// missing for a moment news.
+// An incomplete file is not used, even if it is valid; nor is a short absence a change.
 func TestWatchWaitsForTheWhole(t *testing.T) {
 	const missing = "missing"
 	path := file(t, "a")
 	w := watch(path, []byte("a"))
 	for i, step := range []struct {
 		text     string
-		replaced bool // by another file
+		replaced bool // replaced by another file
 		news     bool
 	}{
 		{text: "a"}, {text: "a"}, {text: "max-conns = 1"}, {text: "max-conns = 10"}, {text: "max-conns = 10", news: true}, {text: "max-conns = 10"},
@@ -350,7 +344,7 @@ func TestWatchWaitsForTheWhole(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		got, ok := w.look()
+		got, ok := w.check()
 		if ok != step.news || ok && (!same(got.raw, want) || step.text == "c" != got.replaced && step.text != "b") {
 			t.Errorf("look %d at %q: %v, %q, replaced: %v", i, step.text, ok, got.raw, got.replaced)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// reload writes the file that p was started with, has p read it, and waits for a
-// line of its log that has all words, and was not there before.
+// reload writes the file that p was started with, makes p read it, and waits for a new log line
+// that has all words.
 func (p *process) reload(t *testing.T, path, text string, words ...string) {
 	t.Helper()
 	before := len(p.logged())
@@ -35,8 +35,8 @@ func (p *process) reload(t *testing.T, path, text string, words ...string) {
 	})
 }
 
-// TestReload exchanges the memcached servers of a controller in a cluster: values
-// that are sought on another one come back from the other controller.
+// TestReload replaces the memcached servers of a controller in a cluster: values that are
+// missing on the new one are repaired from the peer.
 func TestReload(t *testing.T) {
 	one, two, other := attunetest.StartMemcached(t), attunetest.StartMemcached(t), attunetest.StartMemcached(t)
 	gossip := attunetest.FreeAddr(t)
@@ -78,7 +78,7 @@ func TestReload(t *testing.T) {
 	one.Kill()
 	has(c)
 
-	// What makes no sense, or takes a restart, changes nothing.
+	// Invalid settings, and those that require a restart, change nothing.
 	p.reload(t, path, "backend = memcached://"+two.Addr+"?timout=1s\nlog-level = debug\n", "not reloaded", "unknown option timout")
 	p.reload(t, path, "backend = embedded\nlog-level = debug\n", "not reloaded", "restart")
 	p.reload(t, path, on(two)+"max-conn = 5\n", "not reloaded", "max-conns")
@@ -93,11 +93,11 @@ func TestReload(t *testing.T) {
 	}
 }
 
-// A controller whose bytes are its own has nothing to exchange, and lives on.
+// A controller without external servers rejects a change of the backend, and continues.
 func TestReloadWithoutServers(t *testing.T) {
 	path := file(t, "log-level = info\n")
 	p := startServe(t, "--config", path, "--max-conns", "9")
-	p.reload(t, path, "max-conns = 8\n", "none has changed", "flags")
+	p.reload(t, path, "max-conns = 8\n", "none of those that can change", "flags")
 	p.reload(t, path, "log-level = debug\n", "settings reloaded", "log-level info -> debug")
 	p.reload(t, path, "backend = memcached://127.0.0.1:1\n", "not reloaded", "restart")
 	p.reload(t, path, "", "not reloaded", "lost all of its settings")

@@ -24,7 +24,7 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// clone copies what startup.sh needs of the tree into a directory of its own.
+// clone copies the files that startup.sh needs into a separate directory.
 func clone(t *testing.T) string {
 	t.Helper()
 	for _, tool := range []string{"bash", "go"} {
@@ -43,6 +43,12 @@ func clone(t *testing.T) string {
 			return err
 		}
 		name := d.Name()
+		if rel == ".git" { // in a work tree it is a file, which would make git in the copy use the repository
+			if d.IsDir() {
+				return filepath.SkipDir
+			}
+			return nil
+		}
 		if d.IsDir() {
 			if rel == "bin" || rel == "run" || name == "testdata" || name == "docs" || rel != "." && name[0] == '.' {
 				return filepath.SkipDir
@@ -64,15 +70,15 @@ func clone(t *testing.T) string {
 	return dir
 }
 
-// script runs a script of dir and returns what it printed and its exit code.
+// script runs a script of dir, such as "stop.sh n2", and returns what it printed and its exit code.
 func script(t *testing.T, dir, name string, environ ...string) (output string, code int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute) // it builds; and Cleanup calls it
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute) // the script builds, and Cleanup runs it too
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", name)
+	cmd := exec.CommandContext(ctx, "bash", strings.Fields(name)...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), environ...)
-	out := filepath.Join(t.TempDir(), "out") // a pipe would stay open in what startup.sh leaves behind
+	out := filepath.Join(t.TempDir(), "out") // a pipe would stay open in the processes that startup.sh starts
 	f, err := os.Create(out)
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +94,7 @@ func script(t *testing.T, dir, name string, environ ...string) (output string, c
 	return string(raw), cmd.ProcessState.ExitCode()
 }
 
-// started runs startup.sh and has the end of the test stop what it started.
+// started runs startup.sh, and stops its processes at the end of the test.
 func started(t *testing.T, dir string, environ ...string) string {
 	t.Helper()
 	t.Cleanup(func() { script(t, dir, "stop.sh") })
@@ -99,7 +105,7 @@ func started(t *testing.T, dir string, environ ...string) string {
 	return out
 }
 
-// closed reports whether nobody listens on addr.
+// closed reports whether addr has no listener.
 func closed(addr string) bool {
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -109,10 +115,10 @@ func closed(addr string) bool {
 	return false
 }
 
-// scriptPorts are those of n controllers that startup.sh starts.
+// scriptPorts are the ports of n controllers that startup.sh starts.
 type scriptPorts struct{ n, base int }
 
-// freePorts finds some that nobody uses.
+// freePorts returns unused ones.
 func freePorts(t *testing.T, n int) scriptPorts {
 	t.Helper()
 	base, err := testbed.FreePorts("127.0.0.1", 4*n)
@@ -131,7 +137,7 @@ func (p scriptPorts) environ() []string {
 	}
 }
 
-// closed fails the test if anybody listens on one of the ports.
+// closed fails the test if one of the ports has a listener.
 func (p scriptPorts) closed(t *testing.T) {
 	t.Helper()
 	for port := range 4 * p.n {
@@ -141,8 +147,7 @@ func (p scriptPorts) closed(t *testing.T) {
 	}
 }
 
-// sortedLines are the lines of out, in an order that does not depend on who was
-// faster.
+// sortedLines returns the lines of out, in an order that does not depend on timing.
 func sortedLines(out string) string {
 	lines := strings.SplitAfter(out, "\n")
 	slices.Sort(lines)
@@ -158,7 +163,7 @@ func TestStartupAndStop(t *testing.T) {
 		t.Errorf("startup.sh shows a cluster with %d controllers ready, want 3:\n%s", n, out)
 	}
 
-	// Each has its part of the cores.
+	// Each controller has its share of the cores.
 	cores, err := exec.Command("getconf", "_NPROCESSORS_ONLN").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +174,7 @@ func TestStartupAndStop(t *testing.T) {
 		t.Errorf("a controller of three, on %d cores, does not use %s", online, share)
 	}
 
-	// The commands it prints work as printed, each on another controller.
+	// The printed commands work unchanged, each on another controller.
 	var printed []string
 	for _, m := range regexp.MustCompile(`(?m)^  (bin/attune cli .* (?:set|get) .*?) +(?:one command|and another, of another controller)$`).FindAllStringSubmatch(out, -1) {
 		printed = append(printed, m[1])
@@ -185,7 +190,7 @@ func TestStartupAndStop(t *testing.T) {
 		}
 	}
 
-	// A second start leaves the first alone, also if it is to be another one.
+	// A second start does not affect the first, even with other settings.
 	for _, more := range [][]string{nil, {"CONSISTENCY=eventual"}} {
 		if out, code := script(t, dir, "startup.sh", append(ports.environ(), more...)...); code != 1 || !strings.Contains(out, "runs already") {
 			t.Errorf("a second startup.sh %q: exit %d:\n%s", more, code, out)
@@ -197,6 +202,30 @@ func TestStartupAndStop(t *testing.T) {
 		}
 	}
 
+	// After a crash, a start adds the missing controllers, and does not affect the others and
+	// their data.
+	others := func() string {
+		var all string
+		for _, name := range []string{"n1", "n3"} {
+			raw, err := os.ReadFile(filepath.Join(dir, "run", name+".pid"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			all += string(raw)
+		}
+		return all
+	}
+	before := others()
+	if out, code := script(t, dir, "stop.sh n2"); code != 0 || out != "n2 stopped\n" || !closed(ports.listen(1)) {
+		t.Errorf("stop.sh n2: exit %d, %q", code, out)
+	}
+	if out := started(t, dir, ports.environ()...); !strings.Contains(out, "running already: n1 n3;") || strings.Count(out, "   ready   ") != 3 || others() != before {
+		t.Errorf("startup.sh without n2 prints\n%s", out)
+	}
+	if out, errs, code := run(t, "", "cli", "--server", ports.listen(1), "get", "greeting"); out != "hello\n" {
+		t.Errorf("n2 was started again, and a get prints %q %q, exit %d", out, errs, code)
+	}
+
 	if out, code := script(t, dir, "stop.sh"); code != 0 || sortedLines(out) != threeStopped {
 		t.Errorf("stop.sh: exit %d, %q", code, out)
 	}
@@ -206,12 +235,51 @@ func TestStartupAndStop(t *testing.T) {
 	}
 }
 
-// With DATA a cluster that was stopped comes back with what it had; without, it is
-// a new one. The levels that agree on an order can take over each other's data.
+// An installed attune is started if it has the version of the tree.
+func TestStartupInstalled(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("needs git")
+	}
+	dir, ports, installed := clone(t), freePorts(t, 1), t.TempDir()
+	if err := os.Symlink(attune, filepath.Join(installed, "attune")); err != nil {
+		t.Fatal(err)
+	}
+	tag := func(version string) {
+		for _, args := range [][]string{{"init", "-q"}, {"add", "."}, {"-c", "user.name=t", "-c", "user.email=t@localhost", "commit", "-qm", version, "--allow-empty"}, {"tag", version}} {
+			cmd := exec.Command("git", args...)
+			cmd.Dir, cmd.Env = dir, append(os.Environ(), "GIT_DIR="+filepath.Join(dir, ".git"))
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("git %q: %v\n%s", args, err, out)
+			}
+		}
+	}
+	environ := append(ports.environ(), "NODES=1", "PATH="+installed+":"+os.Getenv("PATH"))
+	for _, c := range []struct{ version, says string }{
+		{"v1.2.3-test", "starting " + installed + "/attune, which is v1.2.3-test\n"},
+		{"v1.2.4-test", "building bin/attune"},
+		{"", "bin/attune is v1.2.4-test already\n"},
+	} {
+		if c.version != "" {
+			tag(c.version)
+		}
+		if out := started(t, dir, environ...); !strings.HasPrefix(out, c.says) {
+			t.Errorf("startup.sh at %s prints\n%s\nwant %q first", c.version, out, c.says)
+		}
+		if out, code := script(t, dir, "stop.sh"); code != 0 || out != "n1 stopped\n" {
+			t.Errorf("stop.sh: exit %d, %q", code, out)
+		}
+	}
+	if _, err := os.Stat(attune); err != nil {
+		t.Error("the installed program was replaced: ", err)
+	}
+}
+
+// With DATA a cluster that was stopped restarts with its items; without, it is a new one. The
+// ordered levels can use each other's data.
 func TestStartupKeepsData(t *testing.T) {
 	dir, ports := clone(t), freePorts(t, 3)
 	get := func(want string) (out string) {
-		for range 50 { // at some levels the last controller hears of it a little later
+		for range 50 { // at some levels the last controller receives the value a little later
 			if out, _, _ = run(t, "", "cli", "--server", ports.listen(2), "get", "k"); out == want {
 				break
 			}
@@ -249,9 +317,9 @@ func TestStartupKeepsData(t *testing.T) {
 	if len(kept) != 3 {
 		t.Errorf("DATA=data has states %q, want one of each controller", kept)
 	}
-	// And one of another engine is left alone.
+	// The data of a level with another engine is not changed.
 	out, code := script(t, dir, "startup.sh", append(ports.environ(), "DATA=data", "CONSISTENCY=eventual")...)
-	// Which of them is missed first is up to the machine.
+	// Which file is reported first depends on timing.
 	if code != 1 || !strings.Contains(out, " did not start: ") || !strings.Contains(out, "at another consistency level") {
 		t.Errorf("eventual in the directory of another engine: exit %d\n%s", code, out)
 	}
@@ -260,8 +328,7 @@ func TestStartupKeepsData(t *testing.T) {
 	}
 }
 
-// The levels whose controllers answer for themselves: what is said to one is heard
-// from the others, soon.
+// At the levels without a leader, a write to one controller soon reaches the others.
 func TestStartupGossip(t *testing.T) {
 	dir := clone(t)
 	for _, level := range []string{"causal", "eventual"} {
@@ -290,12 +357,12 @@ func TestStartupGossip(t *testing.T) {
 	}
 }
 
-// One controller alone is a cluster at the ordered levels only, and what makes no
-// sense is refused before anything is started.
+// A single controller is a valid cluster only at the ordered levels, and invalid settings are
+// rejected before anything is started.
 func TestStartupAlone(t *testing.T) {
 	dir, ports := clone(t), freePorts(t, 1)
 	for _, refused := range []struct{ environ, why string }{
-		{"BACKEND=redis", "embedded, memcached or pebble, not redis"},
+		{"BACKEND=redis", "embedded, memcached, valkey or pebble, not redis"},
 		{"BACKEND=pebble", "say where, as in DATA=data"},
 		{"NODES=some", "1 to 99, not some"},
 		{"CONSISTENCY=strict NODES=1", `unknown consistency level "strict"`},
@@ -324,8 +391,32 @@ func TestStartupAlone(t *testing.T) {
 	}
 }
 
-// A failed start says why and leaves nothing running, and neither script takes
-// somebody else's server for its own.
+// Pebble and Valkey are compiled once one is needed, and from then on.
+func TestStartupBuildsBackendsWhenNeeded(t *testing.T) {
+	dir, ports := clone(t), freePorts(t, 1)
+	built := filepath.Join(dir, "bin", "attune")
+	for _, start := range []struct {
+		environ []string
+		pebble  bool
+	}{{nil, false}, {[]string{"BACKEND=pebble", "DATA=data"}, true}, {nil, true}} {
+		started(t, dir, append(append(ports.environ(), "NODES=1", "CONSISTENCY=eventual"), start.environ...)...)
+		script(t, dir, "stop.sh")
+		version, err := exec.Command(built, "version").Output()
+		if pebble := !strings.HasSuffix(string(version), " without pebble and valkey\n"); err != nil || pebble != start.pebble {
+			t.Errorf("startup.sh with %q left %q, %v", start.environ, version, err)
+		}
+		if start.pebble {
+			continue
+		}
+		out, err := exec.Command(built, "serve", "--listen", ports.listen(0), "--admin", "", "--backend", "pebble://"+dir+"/bytes").CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "make build") {
+			t.Errorf("a backend that was left out: %v, %s", err, out)
+		}
+	}
+}
+
+// A failed start prints the reason and leaves no process running, and neither script mistakes a
+// foreign server for its own.
 func TestStartupBesideAStranger(t *testing.T) {
 	dir, ports := clone(t), freePorts(t, 3)
 	stranger := startServe(t, "--listen", ports.listen(1))
@@ -342,7 +433,7 @@ func TestStartupBesideAStranger(t *testing.T) {
 		}
 	}
 
-	// The number of a process that is gone may belong to another one today.
+	// The id of an exited process may have been reused.
 	pid := fmt.Sprintf("%d\nbin/attune serve --config config.ini --name n1\n", stranger.Process.Pid)
 	if err := os.WriteFile(filepath.Join(dir, "run", "n1.pid"), []byte(pid), 0o644); err != nil {
 		t.Fatal(err)
@@ -353,6 +444,16 @@ func TestStartupBesideAStranger(t *testing.T) {
 	if closed(stranger.addr) {
 		t.Error("stop.sh ended a stranger")
 	}
+}
+
+// programs returns a PATH with these shell scripts first.
+func programs(t *testing.T, scripts map[string]string) string {
+	t.Helper()
+	bin := t.TempDir()
+	for name, text := range scripts {
+		attunetest.WriteFile(t, filepath.Join(bin, name), []byte("#!/bin/sh\n"+text+"\n"))
+	}
+	return "PATH=" + bin + ":" + os.Getenv("PATH")
 }
 
 func TestStartupWithMemcached(t *testing.T) {
@@ -366,18 +467,14 @@ func TestStartupWithMemcached(t *testing.T) {
 		}
 	}
 	dir, ports := clone(t), freePorts(t, 3)
-	// No Docker: this is about local processes, whatever the machine has.
-	bin := t.TempDir()
-	if err := os.WriteFile(filepath.Join(bin, "docker"), []byte("#!/bin/sh\nexit 1\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	environ := append(ports.environ(), "BACKEND=memcached", "PATH="+bin+":"+os.Getenv("PATH"))
+	// No Docker: the test is for local processes.
+	environ := append(ports.environ(), "BACKEND=memcached", programs(t, map[string]string{"docker": "exit 1"}))
 	started(t, dir, environ...)
 
 	c := dial(t, "tcp", ports.listen(0))
 	c.send("set k 0 0 5\r\nhello\r\nget k\r\n")
 	c.expect("STORED\r\nVALUE k 0 5\r\nhello\r\nEND\r\n")
-	// A write is acknowledged by a quorum, and brought to the stores behind that.
+	// A write is acknowledged by a quorum, and written to the backends later.
 	for _, s := range servers {
 		m := dial(t, "tcp", s)
 		attunetest.Eventually(t, s+" holds the value", func() bool {
@@ -405,7 +502,7 @@ func TestStartupWithMemcached(t *testing.T) {
 		}
 	}
 
-	// One port in use: none of the servers stays, and no controller was started.
+	// One port is in use: all started servers are stopped, and no controller is started.
 	l, err := net.Listen("tcp", servers[1])
 	if err != nil {
 		t.Fatal(err)

@@ -54,15 +54,16 @@ on the admin address shows what is in use.`,
 	return cmd
 }
 
-// sameSignal is how long after a signal another one is the same: timeout(1) sends
-// its to the process and to its group, and so do terminals with a wrapper between.
+// sameSignal is the time after a signal in which another one counts as the same: timeout(1)
+// sends its signal to the process and to its group, and so do terminals if there is a wrapper
+// process.
 const sameSignal = 200 * time.Millisecond
 
-// serve runs a controller until it is told to stop. read reads the settings again.
+// serve runs a controller until it is stopped. read reads the settings again.
 func serve(s settings, read func() (settings, error)) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	hangups := make(chan os.Signal, 1) // one that comes while one waits is the same
+	hangups := make(chan os.Signal, 1) // capacity 1: further ones are redundant
 	signal.Notify(hangups, syscall.SIGHUP)
 
 	edits, stop := make(chan edit), make(chan struct{})
@@ -76,7 +77,7 @@ func serve(s settings, read func() (settings, error)) error {
 
 	level := zap.NewAtomicLevelAt(s.logLevel)
 	s.Log = newLogger(s.logFormat, level)
-	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and says so
+	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
 	if s.file != "" && len(s.lines) == 0 {
 		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.file))
 	}
@@ -90,11 +91,14 @@ func serve(s settings, read func() (settings, error)) error {
 		runtime.GOMAXPROCS(s.Threads)
 	}
 	if why := s.Away(); why != "" {
-		return remain(s, why, signals)
+		return stayAway(s, why, signals)
 	}
 	node, err := open(s.Config, signals)
 	if node == nil {
 		return err
+	}
+	if s.listening != nil {
+		s.listening(node.Addrs())
 	}
 	var failed error
 	var signalled time.Time // when the first signal came
@@ -104,14 +108,14 @@ func serve(s settings, read func() (settings, error)) error {
 		case <-hangups:
 			s, stopping = reload(node, s, true, read), false
 		case news := <-edits:
-			if stopping = false; !same(news.raw, s.raw) { // else SIGHUP was faster
+			if stopping = false; !same(news.raw, s.raw) { // else SIGHUP has already reloaded it
 				s = reload(node, s, news.replaced, read)
 			}
 		case sig := <-signals:
 			signalled = time.Now()
 			s.Log.Info("stopping; the same signal again exits at once", zap.Stringer("signal", sig))
 		case <-node.ShutdownAsked():
-			s.Log.Info("stopping; a client sent shutdown, or an operator attune leave")
+			s.Log.Info("stopping; a client sent shutdown, or an operator ran attune leave")
 		case failed = <-node.Fatal():
 			s.Log.Error("stopping after a fatal error", zap.Error(failed))
 		}
@@ -134,7 +138,7 @@ func serve(s settings, read func() (settings, error)) error {
 		if err != nil {
 			s.Log.Warn("stopped uncleanly", zap.Error(err))
 		}
-		return remain(s, orDefault(s.Away(), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
+		return stayAway(s, orDefault(s.Away(), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
 	}
 	if err != nil {
 		return errors.Join(failed, fmt.Errorf("stopped uncleanly: %w", err))
@@ -142,9 +146,9 @@ func serve(s settings, read func() (settings, error)) error {
 	return failed
 }
 
-// remain ends a controller that has left its cluster for good. Exit status 0 says that all
-// is done, for what starts again only what failed.
-func remain(s settings, why string, signals <-chan os.Signal) error {
+// stayAway handles the end of a controller that has left its cluster for good. Exit status 0
+// prevents a restart by supervisors that restart only after failures.
+func stayAway(s settings, why string, signals <-chan os.Signal) error {
 	s.Log.Warn(why)
 	if !s.waits {
 		return nil
@@ -159,14 +163,14 @@ func remain(s settings, why string, signals <-chan os.Signal) error {
 		cancel()
 		return <-remaining
 	case err := <-remaining:
-		s.Log.Warn("the admin address does not answer", zap.Error(err))
+		s.Log.Warn("the admin address does not respond", zap.Error(err))
 		<-signals
 		return nil
 	}
 }
 
-// open starts the node, unless a signal comes first: then there is neither a node
-// nor an error.
+// open starts the node, unless a signal arrives first: then it returns neither a node nor an
+// error.
 func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -185,10 +189,10 @@ func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, erro
 	case sig := <-signals:
 		cfg.Log.Info("stopping before this controller joined its cluster", zap.Stringer("signal", sig))
 		cancel(errors.New(sig.String()))
-		if o := <-done; o.node != nil { // it was faster: it is stopped as any other is
+		if o := <-done; o.node != nil { // it has started meanwhile: it is stopped like any other
 			select {
 			case signals <- sig:
-			default: // two have come since
+			default: // two more signals have arrived
 			}
 			return o.node, nil
 		}
@@ -196,10 +200,10 @@ func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, erro
 	}
 }
 
-// limitHeap makes the collector run often enough that what was replaced or
-// evicted, and is garbage, does not pile up over the memory limit: it bounds the
-// live values, a tenth for what surrounds them, and room for connections, or for
-// those and what is kept for other controllers. GOMEMLIMIT overrides it.
+// limitHeap makes the garbage collector run often enough that replaced and evicted values do
+// not exceed the memory limit by much. The limit of the heap has room for the live values, a
+// tenth for their metadata, and connections; with peers also for data that is kept for them.
+// GOMEMLIMIT overrides it.
 func limitHeap(limit int64, peers bool) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return

@@ -15,9 +15,10 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
 )
 
-// newShowCommand is `attune show`.
+// newShowCommand returns `attune show`.
 func newShowCommand() *cobra.Command {
 	var servers []string
 	var at string
@@ -61,18 +62,24 @@ queries at the controllers' addresses for clients.`,
 			if err != nil {
 				return err
 			}
-			return show(ctx, cmd.OutOrStdout(), servers, asJSON, every)
+			login, err := clientAccess(cmd.Flags(), servers)
+			if err != nil {
+				return err
+			}
+			return show(ctx, cmd.OutOrStdout(), servers, login, asJSON, every)
 		},
 	}
-	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path")
+	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	cmd.Flags().StringVar(&at, "admin", "", "admin address of the controller, instead of --server")
+	addAccess(cmd.Flags(), new(string), new(admin.TLS)) // see findServers and clientAccess
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
+	cmd.AddCommand(newShowShardsCommand())
 	return cmd
 }
 
-// shown is the state of a cluster as a controller reports it.
+// shown is the state of a cluster as reported by a controller.
 type shown struct {
 	Stats   map[string]string `json:"stats"`
 	Members []member          `json:"members,omitempty"`
@@ -81,8 +88,7 @@ type shown struct {
 	Traffic []traffic         `json:"traffic,omitempty"` // with --watch
 }
 
-// member is a controller as "stats attune" has it. The fields that follow are those
-// of the table.
+// member is a controller as in "stats attune". Fields has the columns of the table.
 type member struct {
 	Name   string   `json:"name"`
 	Fields []string `json:"fields"` // state, role or copy, clients, admin, lag, and at some levels ahead and clock
@@ -95,17 +101,18 @@ type storeServer struct {
 }
 
 // show prints the cluster once or, if every is not 0, at that interval until ctx ends.
-func show(ctx context.Context, out io.Writer, servers []string, asJSON bool, every time.Duration) error {
+func show(ctx context.Context, out io.Writer, servers []string, login client.Access, asJSON bool, every time.Duration) error {
 	c := client.New(servers...)
 	defer c.Close()
+	c.Access = login
 	var before rates
 	for {
-		s, err := ask(ctx, c)
+		s, err := queryStats(ctx, c)
 		if err != nil {
 			return ended(ctx, every, err)
 		}
 		if every > 0 {
-			s.Traffic = before.since(ctx, s, c.Controller())
+			s.Traffic = before.since(ctx, s, c.Controller(), login)
 		}
 		if err := s.print(out, asJSON, every > 0); err != nil || every == 0 {
 			return err
@@ -118,7 +125,7 @@ func show(ctx context.Context, out io.Writer, servers []string, asJSON bool, eve
 	}
 }
 
-// ended is err, unless it is that of Ctrl-C, which ends a watch.
+// ended returns err, or nil if it was caused by Ctrl-C, which ends a watch.
 func ended(ctx context.Context, every time.Duration, err error) error {
 	if every > 0 && ctx.Err() != nil {
 		return nil
@@ -126,8 +133,8 @@ func ended(ctx context.Context, every time.Duration, err error) error {
 	return err
 }
 
-// ask requests "stats attune".
-func ask(ctx context.Context, c *client.Client) (*shown, error) {
+// queryStats requests "stats attune".
+func queryStats(ctx context.Context, c *client.Client) (*shown, error) {
 	s := &shown{Stats: make(map[string]string)}
 	err := c.Raw(ctx, []byte("stats attune\r\n"), func(line, _ []byte) bool {
 		name, value, ok := strings.Cut(strings.TrimPrefix(string(line), "STAT "), " ")
@@ -174,7 +181,7 @@ func (s *shown) print(out io.Writer, asJSON, again bool) error {
 	return err
 }
 
-// text writes s for people.
+// text writes s as text.
 func (s *shown) text(out *strings.Builder) {
 	stats := s.Stats
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], orDefault(stats["health"], "ok"))
@@ -183,6 +190,9 @@ func (s *shown) text(out *strings.Builder) {
 	}
 	if why := stats["writes_refused"]; why != "" {
 		fmt.Fprintln(out, "WRITES ARE REJECTED at", stats["name"]+":", why)
+	}
+	if ports := stats["unprotected"]; ports != "" {
+		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
 	}
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")

@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune/client"
 )
 
-// trafficPatience limits a query of a controller's statistics.
-const trafficPatience = time.Second
+// trafficTimeout limits a query of a controller's statistics.
+const trafficTimeout = time.Second
 
 // traffic is the load of a controller since the last query; the first time, since its start.
 type traffic struct {
@@ -23,7 +23,7 @@ type traffic struct {
 	Error    string  `json:"error,omitempty"`
 }
 
-// row is t in a table.
+// row returns t as a row of a table.
 func (t *traffic) row() []string {
 	switch {
 	case t.Error != "":
@@ -46,7 +46,7 @@ type rates map[string]counted
 
 // since queries all controllers of s concurrently, at their addresses for clients. A single
 // controller is at addr.
-func (r *rates) since(ctx context.Context, s *shown, addr string) []traffic {
+func (r *rates) since(ctx context.Context, s *shown, addr string, login client.Access) []traffic {
 	var all []traffic
 	var addrs []string
 	for _, m := range s.Members {
@@ -62,7 +62,7 @@ func (r *rates) since(ctx context.Context, s *shown, addr string) []traffic {
 	for i := range all {
 		wait.Go(func() {
 			var err error
-			if now[i], err = count(ctx, addrs[i]); err != nil {
+			if now[i], err = count(ctx, addrs[i], login); err != nil {
 				all[i].Error = err.Error()
 			}
 		})
@@ -91,12 +91,12 @@ func (t *traffic) between(was, is counted) {
 }
 
 // count reads the counters of the controller at addr.
-func count(ctx context.Context, addr string) (n counted, err error) {
-	ctx, cancel := context.WithTimeout(ctx, trafficPatience)
+func count(ctx context.Context, addr string, login client.Access) (n counted, err error) {
+	ctx, cancel := context.WithTimeout(ctx, trafficTimeout)
 	defer cancel()
 	c := client.New(addr)
 	defer c.Close()
-	c.Timeout = trafficPatience
+	c.Timeout, c.Access = trafficTimeout, login
 	err = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
 		name, value, ok := strings.Cut(strings.TrimPrefix(string(line), "STAT "), " ")
 		if !ok {

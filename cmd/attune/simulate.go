@@ -35,7 +35,7 @@ type simulateOptions struct {
 	reorder    shareFlag
 }
 
-// newSimulateCommand is `attune simulate`.
+// newSimulateCommand returns `attune simulate`.
 func newSimulateCommand() *cobra.Command {
 	o := &simulateOptions{
 		SimOptions: consistency.SimOptions{Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1},
@@ -128,13 +128,13 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 	}
 	for i := range reports {
 		if err == nil && !reports[i].Agreed {
-			err = exitCode(1) // the report says so
+			err = exitCode(1) // the reason is in the report
 		}
 	}
 	return err
 }
 
-// simulateProgress shows the simulated time, and how to wipe that away.
+// simulateProgress returns functions that show the simulated time, and that remove it.
 func simulateProgress(w io.Writer) (progress func(time.Duration), clear func()) {
 	last := time.Now()
 	return func(at time.Duration) {
@@ -220,7 +220,7 @@ func shortBytes(n float64) string {
 	}
 }
 
-// rateFlag is so many per second: 500, 500/s or 0.5/s.
+// rateFlag is a rate per second: 500, 500/s or 0.5/s.
 type rateFlag float64
 
 func (r *rateFlag) Set(s string) error {
@@ -235,7 +235,7 @@ func (r *rateFlag) Set(s string) error {
 func (r *rateFlag) String() string { return strconv.FormatFloat(float64(*r), 'g', -1, 64) + "/s" }
 func (r *rateFlag) Type() string   { return "rate" }
 
-// shareFlag is a share of all: 1% or 0.01.
+// shareFlag is a share: 1% or 0.01.
 type shareFlag float64
 
 func (p *shareFlag) Set(s string) error {

@@ -21,11 +21,11 @@ type panel struct {
 	labelX, labelY string
 }
 
-// colours of lines, readable on white and with red-green colour blindness.
+// colours are the colours of lines, readable on white and with red-green colour blindness.
 var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000"}
 
-// plotSimulation draws two diagrams: the share of controllers that have a write by
-// the time since, and the bytes a controller sends against how many there are.
+// plotSimulation draws two diagrams: the share of controllers that have a write over the time
+// since it, and the bytes that a controller sends over the number of controllers.
 func plotSimulation(reports []consistency.SimReport) []byte {
 	var b bytes.Buffer
 	fmt.Fprint(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="960" height="400" viewBox="0 0 960 400" font-family="sans-serif" font-size="12">`+"\n")
@@ -98,7 +98,7 @@ func plotBytes(b *bytes.Buffer, reports []consistency.SimReport) {
 	}
 }
 
-// bytesFor are those for one purpose, or for all.
+// bytesFor returns the bytes for one purpose, or for all.
 func bytesFor(ts []consistency.SimTraffic, purpose string) (sum float64) {
 	for _, t := range ts {
 		if purpose == "" || t.Purpose == purpose {
@@ -113,7 +113,7 @@ func millis(d time.Duration) float64 { return max(float64(d)/float64(time.Millis
 func (p *panel) atX(x float64) float64 { return p.x + p.w*place(x, p.minX, p.maxX, p.logX) }
 func (p *panel) atY(y float64) float64 { return p.y + p.h*(1-place(y, p.minY, p.maxY, p.logY)) }
 
-// place is where v is between low and high, 0 to 1.
+// place returns the position of v between low and high, from 0 to 1.
 func place(v, low, high float64, log bool) float64 {
 	if log {
 		v, low, high = math.Log10(max(v, low)), math.Log10(low), math.Log10(high)

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// simulate runs the command and returns what it printed.
+// simulate runs the command and returns its output.
 func simulate(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	cmd := newSimulateCommand()
@@ -81,7 +81,7 @@ func TestSimulatePrintsATable(t *testing.T) {
 	}
 }
 
-// TestSimulateTellsDisagreement: scripts go by the exit status.
+// TestSimulateTellsDisagreement: scripts depend on the exit status.
 func TestSimulateTellsDisagreement(t *testing.T) {
 	out, err := simulate(t, "--nodes", "4", "--writes", "50", "--rate", "50", "--partition", "5s", "--limit", "1ms")
 	if code := exitCode(0); !errors.As(err, &code) || code != 1 {

@@ -24,7 +24,7 @@ import (
 	"github.com/attunekv/attune/internal/typed"
 )
 
-// newSnapshotCommand is `attune snapshot`.
+// newSnapshotCommand returns `attune snapshot`.
 func newSnapshotCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
@@ -81,7 +81,8 @@ be able to list its keys: all can, except memcached before 1.6.9.`,
 // minRate prevents the controller from timing out.
 const minRate = 64 << 10
 
-// interruptible is ctx until the first signal; a second one ends the process.
+// interruptible returns a context that ends with ctx or the first signal; a second one ends the
+// process.
 func interruptible(ctx context.Context) (context.Context, func()) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
@@ -101,7 +102,7 @@ func save(ctx context.Context, cmd *cobra.Command, at *admin.Client, file string
 	return saveFrom(cmd, from, file)
 }
 
-// saveFrom saves a snapshot as it is read.
+// saveFrom saves a snapshot while reading it.
 func saveFrom(cmd *cobra.Command, from io.Reader, file string) error {
 	out := cmd.OutOrStdout()
 	if file == "-" {
@@ -111,7 +112,8 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file string) error {
 		}
 		return err
 	}
-	// Beside FILE, so that it can take its name; with a random one, as two may do this.
+	// In the directory of FILE, so that it can be renamed to it; with a random name, as several
+	// processes may do this.
 	temp, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.part")
 	if err != nil {
 		return err
@@ -134,10 +136,10 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file string) error {
 	return nil
 }
 
-// syncDir makes it last which files are in a directory.
+// syncDir syncs the list of files in a directory.
 func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
-		return nil // it cannot be done there, and the file system sees to it
+		return nil // not supported there, and not required by the file system
 	}
 	d, err := os.Open(dir)
 	if err != nil {
@@ -153,8 +155,8 @@ func (sum *contents) warn(errs io.Writer) {
 	}
 }
 
-// check copies a snapshot, and fails if it is incomplete. It copies all bytes nevertheless: the
-// reason is at their end.
+// check copies a snapshot, and returns an error if it is incomplete. It copies all bytes
+// nevertheless, as the reason is at their end.
 func check(from io.Reader, to io.Writer) (sum *contents, err error) {
 	buffered := bufio.NewWriterSize(to, 256<<10)
 	in, err := snapshot.NewReader(io.TeeReader(from, buffered))
@@ -194,7 +196,7 @@ type contents struct {
 	expiring, expired  int64
 	stale              int64
 	missing            int64
-	biggest            []biggest // first the biggest
+	biggest            []biggest // in descending order of size
 }
 
 type biggest struct {
@@ -202,7 +204,7 @@ type biggest struct {
 	size int
 }
 
-// mostBiggest is how many of the biggest items are shown.
+// mostBiggest is the number of biggest items that are shown.
 const mostBiggest = 10
 
 // survey reads a snapshot, which must be complete.
@@ -310,7 +312,7 @@ func inspect(w io.Writer, in *snapshot.Reader) error {
 	for _, b := range sum.biggest {
 		fmt.Fprintf(w, "largest: %d bytes, %q\n", b.size, b.key)
 	}
-	_, err = fmt.Fprintln(w, "the snapshot is whole")
+	_, err = fmt.Fprintln(w, "the snapshot is complete")
 	return err
 }
 

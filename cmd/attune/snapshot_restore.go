@@ -16,26 +16,28 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/snapshot"
 )
 
 const (
-	// restoreBatch and restoreBytes bound what is sent before replies are read. An
-	// item as large as the latter goes alone.
+	// restoreBatch and restoreBytes limit the requests that are sent before responses are read.
+	// An item as large as the latter is sent alone.
 	restoreBatch = 256
 	restoreBytes = 64 << 10
-	// restorePatience is how long temporary errors are retried.
-	restorePatience = 30 * time.Second
-	restorePause    = 200 * time.Millisecond
-	// mostNamed is how many rejected items are listed.
+	// retryTimeout limits the retries after temporary errors.
+	retryTimeout = 30 * time.Second
+	restorePause = 200 * time.Millisecond
+	// mostNamed is the number of rejected items that are listed.
 	mostNamed = 10
-	// longestTTL, in seconds, is the largest that counts from now.
+	// longestTTL, in seconds, is the largest relative exptime.
 	longestTTL = 60 * 60 * 24 * 30
 )
 
 // restorer sends the items of a snapshot to a cluster.
 type restorer struct {
 	servers     []string
+	access      client.Access
 	connections int
 	keep        bool
 	errs        io.Writer
@@ -76,14 +78,18 @@ The exit status is 1 if the server rejected items, for example for their size; t
 			if r.servers, err = findServers(ctx, cmd.Flags(), r.servers); err != nil {
 				return err
 			}
+			if r.access, err = clientAccess(cmd.Flags(), r.servers); err != nil {
+				return err
+			}
 			return withSnapshot(cmd, args[0], func(in *snapshot.Reader, file *os.File) error {
 				return r.restore(ctx, cmd.OutOrStdout(), in, file)
 			})
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVarP(&r.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path")
+	f.StringSliceVarP(&r.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	f.StringVar(&at, "admin", "", "admin address of a controller, instead of --server")
+	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
 	f.BoolVar(&r.keep, "keep", false, "keep existing items")
 	f.IntVar(&r.connections, "connections", 4, "number of connections")
 	return cmd
@@ -114,25 +120,33 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 	return nil
 }
 
-// send reads items and has them stored, and waits until they are.
+// send reads items, sends them, and waits until they are stored.
 func (r *restorer) send(ctx context.Context, in *snapshot.Reader) error {
+	return sendBatches(ctx, r.servers, r.access, r.connections, r.count, func(send func(*batch) error) error {
+		return r.read(ctx, in, send)
+	})
+}
+
+// sendBatches sends the batches that read creates, over several connections, and waits for the
+// responses. count is called with each response, on any goroutine.
+func sendBatches(ctx context.Context, servers []string, access client.Access, connections int, count func(key, reply string), read func(send func(*batch) error) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	batches := make(chan *batch)
 	var workers sync.WaitGroup
-	for range r.connections {
+	for range connections {
 		workers.Go(func() {
-			c := client.New(r.servers...)
+			c := client.New(servers...)
 			defer c.Close()
-			c.Timeout = restorePatience
+			c.Timeout, c.Access = retryTimeout, access
 			for b := range batches {
-				if err := r.store(ctx, c, b); err != nil {
-					cancel(err) // the first counts
+				if err := b.send(ctx, c, count); err != nil {
+					cancel(err) // the first error is returned
 				}
 			}
 		})
 	}
-	err := r.read(ctx, in, func(b *batch) error {
+	err := read(func(b *batch) error {
 		select {
 		case batches <- b:
 			return nil
@@ -148,14 +162,14 @@ func (r *restorer) send(ctx context.Context, in *snapshot.Reader) error {
 	return err
 }
 
-// batch is requests that are sent together.
+// batch is a number of requests that are sent together.
 type batch struct {
 	requests []byte
-	ends     []int // of each
+	ends     []int // end of each request
 	keys     []string
 }
 
-// read makes batches of all items.
+// read creates batches of all items.
 func (r *restorer) read(ctx context.Context, in *snapshot.Reader, send func(*batch) error) error {
 	b := &batch{}
 	var rec snapshot.Record
@@ -171,7 +185,7 @@ func (r *restorer) read(ctx context.Context, in *snapshot.Reader, send func(*bat
 		if rec.Expires != 0 {
 			left = in.Header.Left(&rec, time.Now().UnixMilli())
 		}
-		if r.leaveOut(&rec, left) {
+		if r.skip(&rec, left) {
 			continue
 		}
 		if n := len(b.ends); n > 0 && (n == restoreBatch || len(b.requests)+len(rec.Value) > restoreBytes) {
@@ -188,15 +202,15 @@ func (r *restorer) read(ctx context.Context, in *snapshot.Reader, send func(*bat
 	return ctx.Err()
 }
 
-// leaveOut reports whether an item is not restored, and counts it.
-func (r *restorer) leaveOut(rec *snapshot.Record, left int64) bool {
+// skip reports whether an item must not be restored, and counts it.
+func (r *restorer) skip(rec *snapshot.Record, left int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case rec.Expires != 0 && left <= 0:
 		r.expired++
 	case rec.Stale:
-		r.stale++ // it would come back as good
+		r.stale++ // it would no longer be marked as stale
 	case rec.Leased && len(rec.Value) == 0:
 		r.unfilled++
 	default:
@@ -205,7 +219,7 @@ func (r *restorer) leaveOut(rec *snapshot.Record, left int64) bool {
 	return true
 }
 
-// add appends the request for an item that has left milliseconds to live.
+// add appends the request for an item with left remaining milliseconds.
 func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	req := append(b.requests, "ms "...)
 	binary := false
@@ -220,10 +234,10 @@ func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	req = strconv.AppendInt(append(req, ' '), int64(len(rec.Value)), 10)
 	req = strconv.AppendUint(append(req, " F"...), uint64(rec.Flags), 10)
 	if rec.Expires != 0 {
-		// Rounded up, or the last second would be none.
+		// Rounded up, as 0 would mean no expiry.
 		ttl := (left + 999) / 1000
 		if ttl > longestTTL {
-			// The protocol has 32 bits for a moment: the last is in January 2038.
+			// The protocol has 32 bits for absolute times: the last one is in January 2038.
 			ttl = min((time.Now().UnixMilli()+left+999)/1000, math.MaxInt32)
 		}
 		req = strconv.AppendInt(append(req, " T"...), ttl, 10)
@@ -240,22 +254,21 @@ func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	b.keys = append(b.keys, string(rec.Key))
 }
 
-// store sends a batch until every item is stored or rejected for good. Sending an item twice is
-// harmless.
-func (r *restorer) store(ctx context.Context, c *client.Client, b *batch) error {
-	giveUp := time.Now().Add(restorePatience)
+// send sends a batch until every request has a final response. The requests must be idempotent.
+func (b *batch) send(ctx context.Context, c *client.Client, count func(key, reply string)) error {
+	giveUp := time.Now().Add(retryTimeout)
 	for done, start := 0, 0; done < len(b.ends); {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		before := done
 		err := c.Raw(ctx, b.requests[start:], func(line, _ []byte) bool {
-			r.count(b.keys[done], string(line))
+			count(b.keys[done], string(line))
 			done++
 			return done < len(b.ends)
 		})
-		if line, refused := client.ErrorLine(err); refused && !passing(line) {
-			r.count(b.keys[done], line)
+		if line, refused := client.ErrorLine(err); refused && !isTemporary(line) {
+			count(b.keys[done], line)
 			done++
 			err = nil
 		}
@@ -264,7 +277,7 @@ func (r *restorer) store(ctx context.Context, c *client.Client, b *batch) error 
 		}
 		switch {
 		case done > before:
-			giveUp = time.Now().Add(restorePatience)
+			giveUp = time.Now().Add(retryTimeout)
 		case err != nil && (time.Now().After(giveUp) || !temporary(err)):
 			return err
 		}
@@ -278,8 +291,8 @@ func (r *restorer) store(ctx context.Context, c *client.Client, b *batch) error 
 	return nil
 }
 
-// passing reports whether line is a temporary error.
-func passing(line string) bool {
+// isTemporary reports whether line is a temporary error.
+func isTemporary(line string) bool {
 	return strings.HasPrefix(line, "SERVER_ERROR") && !strings.Contains(line, "too large") && !strings.Contains(line, "out of memory") ||
 		strings.HasPrefix(line, "ERROR Too many")
 }
@@ -288,10 +301,10 @@ func passing(line string) bool {
 func temporary(err error) bool {
 	var lost *client.LostError
 	line, refused := client.ErrorLine(err)
-	return refused && passing(line) || errors.As(err, &lost) || errors.Is(err, client.ErrUnreachable)
+	return refused && isTemporary(line) || errors.As(err, &lost) || errors.Is(err, client.ErrUnreachable)
 }
 
-// count counts the reply to the request for a key.
+// count counts the response to the request for a key.
 func (r *restorer) count(key, reply string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

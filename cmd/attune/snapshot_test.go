@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// Saved at one level, restored at others, in front of another store, and beside what
-// is there.
+// A snapshot of one level is restored at others, with another backend, and into a cluster with
+// items.
 func TestSnapshotMovesData(t *testing.T) {
 	from := startServe(t, "--max-item-size", "2MiB")
 	w := dial(t, "tcp", from.addr)
@@ -45,7 +45,7 @@ func TestSnapshotMovesData(t *testing.T) {
 	out, errs, code = run(t, "", "snapshot", "inspect", file)
 	if code != 0 || errs != "" || !strings.Contains(out, "saved from n1, eventual, at ") || !strings.Contains(out, "items 2009, 18") ||
 		!strings.Contains(out, "with expiry 4, of which") || !strings.Contains(out, "invalidated 1; missing 0") ||
-		!strings.Contains(out, "largest: 1600000 bytes, \"large\"\n") || !strings.HasSuffix(out, "is whole\n") {
+		!strings.Contains(out, "largest: 1600000 bytes, \"large\"\n") || !strings.HasSuffix(out, "is complete\n") {
 		t.Errorf("inspect: %d %q\n%s", code, errs, out)
 	}
 	out, _, code = run(t, "", "snapshot", "inspect", file, "--list")
@@ -105,7 +105,7 @@ func TestSnapshotMovesData(t *testing.T) {
 	}
 }
 
-// Of a damaged file nothing is restored.
+// Nothing is restored from a damaged file.
 func TestDamagedSnapshot(t *testing.T) {
 	from, to := startServe(t), startServe(t)
 	w := dial(t, "tcp", from.addr)
@@ -125,10 +125,10 @@ func TestDamagedSnapshot(t *testing.T) {
 		file []byte
 		says string
 	}{
-		"flipped": {flipped, `damaged, in the block at byte \d+: checksum [0-9a-f]{8}, should be`},
-		"cut off": {[]byte(out[:len(out)-10]), `cut off after \d+ bytes`},
-		"foreign": {[]byte("hello, I am a text\n"), `not a snapshot of attune`},
-		"newer":   {[]byte("attune snapshot 9\n"), `reads format 1`},
+		"flipped":   {flipped, `damaged, in the block at byte \d+: checksum [0-9a-f]{8}, should be`},
+		"truncated": {[]byte(out[:len(out)-10]), `truncated after \d+ bytes`},
+		"foreign":   {[]byte("hello, I am a text\n"), `not a snapshot of attune`},
+		"newer":     {[]byte("attune snapshot 9\n"), `reads format 1`},
 	} {
 		if err := os.WriteFile(file, c.file, 0o600); err != nil {
 			t.Fatal(err)
@@ -154,8 +154,8 @@ func TestDamagedSnapshot(t *testing.T) {
 	}
 }
 
-// What the store has lost is told, and a save that fails says why in what it has
-// written, for whoever reads the pipe.
+// Lost values of the backend are reported. A save that fails writes the reason to its output,
+// for the reader of a pipe.
 func TestSaveOfAStoreThatLostSome(t *testing.T) {
 	m := attunetest.StartMemcached(t)
 	from := startServe(t, "--backend", "memcached://"+m.Addr, "--hot-cache", "0")
@@ -172,16 +172,16 @@ func TestSaveOfAStoreThatLostSome(t *testing.T) {
 	}
 	m.Kill()
 	out, errs, code := run(t, "", "snapshot", "save", "-", "--admin", from.admin)
-	if code != 2 || !strings.Contains(errs, "was not finished") {
+	if code != 2 || !strings.Contains(errs, "was not completed") {
 		t.Errorf("save without the store: %d %q", code, errs)
 	}
-	if _, errs, code := run(t, out, "snapshot", "inspect", "-"); code != 2 || !strings.Contains(errs, "was not finished") {
+	if _, errs, code := run(t, out, "snapshot", "inspect", "-"); code != 2 || !strings.Contains(errs, "was not completed") {
 		t.Errorf("inspect of what it wrote: %d %q", code, errs)
 	}
 }
 
-// A controller that is killed, or that closes, in the middle of a save leaves no file
-// that looks like a snapshot; nor does the save when it is interrupted.
+// If the controller is killed or stopped during a save, or the save is interrupted, no file is
+// left that looks like a snapshot.
 func TestSaveInterrupted(t *testing.T) {
 	for _, what := range []string{"killed", "closed", "interrupted"} {
 		t.Run(what, func(t *testing.T) {
@@ -233,7 +233,7 @@ func TestSaveInterrupted(t *testing.T) {
 	}
 }
 
-// A restore outlives a controller of the cluster.
+// A restore continues when a controller of the cluster fails.
 func TestRestoreWhileAControllerIsKilled(t *testing.T) {
 	from := startServe(t)
 	w := dial(t, "tcp", from.addr)
@@ -273,7 +273,7 @@ func TestRestoreWhileAControllerIsKilled(t *testing.T) {
 	}
 }
 
-// replyLine reads one line, and not a byte more.
+// replyLine reads exactly one line.
 func replyLine(w *wire) (line string) {
 	var b [1]byte
 	for !strings.HasSuffix(line, "\n") {
@@ -285,7 +285,7 @@ func replyLine(w *wire) (line string) {
 	return line
 }
 
-// items is how many items a controller has; 0 if it does not say.
+// items returns the number of items in a controller; 0 if it is unknown.
 func items(addr string) (n int) {
 	c, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {

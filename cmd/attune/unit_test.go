@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestUnit holds the unit file for systemd to what attune has, with the lines in it that
-// are to be uncommented.
+// TestUnit checks the systemd unit file against attune, including the lines in it that users
+// may uncomment.
 func TestUnit(t *testing.T) {
 	raw, err := os.ReadFile("../../deploy/systemd/attune.service")
 	if err != nil {
@@ -38,8 +38,8 @@ func TestUnit(t *testing.T) {
 	if stop, err := time.ParseDuration(set["TimeoutStopSec"] + "s"); err != nil || stop <= drain+5*time.Second {
 		t.Errorf("TimeoutStopSec=%s, and draining takes up to %v", set["TimeoutStopSec"], drain)
 	}
-	// What attune leave ends must stay away, and the addresses of this machine are listed
-	// over netlink.
+	// A controller that has left with attune leave must not be restarted, and the addresses of
+	// the machine are read over netlink.
 	if set["Restart"] != "on-failure" || !strings.Contains(set["RestrictAddressFamilies"], "AF_NETLINK") {
 		t.Errorf("Restart=%s, RestrictAddressFamilies=%s", set["Restart"], set["RestrictAddressFamilies"])
 	}

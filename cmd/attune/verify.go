@@ -2,13 +2,18 @@ package main
 
 import (
 	"context"
+	cryptorand "crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
+	"net/url"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -17,11 +22,14 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/internal/verify"
 )
 
-// Exit codes of `attune verify`; 2 is also that of every command that could not run.
+// Exit codes of `attune verify`. 2 is also the exit code of every command that could not run.
 const (
 	exitViolated = 1
 	exitUnknown  = 2
@@ -35,9 +43,12 @@ type verifyOptions struct {
 	local      verify.LocalOptions
 	json, html string
 	selfTest   bool
+	shards     int
+	replicas   int
+	tls        bool
 }
 
-// newVerifyCommand is `attune verify`.
+// newVerifyCommand returns `attune verify`.
 func newVerifyCommand() *cobra.Command {
 	o := &verifyOptions{Options: verify.Defaults(), local: verify.LocalOptions{Level: "linearizable", Store: "embedded", Faults: []string{"all"}}}
 	cmd := &cobra.Command{
@@ -69,9 +80,9 @@ checkers: it runs them on servers with known defects, and every defect must be f
 			if !set("seed") {
 				o.Seed = rand.Uint64N(1e6)
 			}
-			for _, name := range []string{"level", "store", "durable", "faults"} {
+			for _, name := range []string{"level", "store", "durable", "faults", "tls", "shards", "replicas"} {
 				if set(name) && !set("local") {
-					return fmt.Errorf("--%s is for a cluster of --local: the settings of a running one are fixed, and it gets no faults", name)
+					return fmt.Errorf("--%s is for a cluster of --local: a running cluster has its own settings, and no faults are injected", name)
 				}
 			}
 			switch {
@@ -97,8 +108,9 @@ checkers: it runs them on servers with known defects, and every defect must be f
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated: `host:port`; the other members are found")
+	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated: `host:port`, with tls: in front if it uses TLS; the other members are found")
 	f.StringVar(&o.admin, "admin", "", "admin address of a controller, instead of --server")
+	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
 	f.DurationVar(&o.Time, "time", o.Time, "how long the clients run")
 	f.IntVar(&o.Conns, "conns", o.Conns, "number of connections")
 	f.StringSliceVar(&o.Workloads, "workloads", nil, "workloads of the clients, by default all: "+strings.Join(verify.Workloads(), ", "))
@@ -106,8 +118,11 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	f.Uint64Var(&o.Seed, "seed", 0, "random seed of commands and faults; by default a new one each time")
 	f.IntVar(&o.local.Nodes, "local", 0, "start a cluster of this many controllers, and inject faults")
 	f.StringVar(&o.local.Level, "level", o.local.Level, "with --local: consistency level")
-	f.StringVar(&o.local.Store, "store", o.local.Store, "with --local: backend: embedded, memcached, pebble, or a URL, in which {dir} is a directory per controller")
+	f.StringVar(&o.local.Store, "store", o.local.Store, "with --local: backend: embedded, memcached, valkey, pebble, or a URL, in which {dir} is a directory per controller")
+	f.IntVar(&o.shards, "shards", 1, "with --local: parts into which the keys are divided")
+	f.IntVar(&o.replicas, "replicas", 3, "with --local and --shards: controllers that have a copy of each")
 	f.BoolVar(&o.local.Durable, "durable", false, "with --local: keep data on disk")
+	f.BoolVar(&o.tls, "tls", false, "with --local: encrypt everything, and have clients log in")
 	f.StringSliceVar(&o.local.Faults, "faults", o.local.Faults, "with --local: faults to inject: all, none, or some of "+strings.Join(verify.Faults(), ", "))
 	f.StringVar(&o.json, "json", "", "write the report as JSON to this `file`")
 	f.StringVar(&o.html, "html", "", "write the report as HTML to this `file`")
@@ -115,7 +130,49 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	return cmd
 }
 
-// run runs against a cluster and reports.
+// encrypt makes the controllers of --local, their clients and memcacheds use TLS, with files in
+// dir. They share a certificate, also with the network between the controllers, which drops
+// single frames and so must read them. The test queries their admin addresses without TLS.
+func (o *verifyOptions) encrypt(dir string) error {
+	names := make([]string, o.local.Nodes)
+	for i := range names {
+		names[i] = fmt.Sprintf("n%d", i+1)
+	}
+	certs := certsFlags{dir: dir, days: 1}
+	if err := certs.run(io.Discard, []string{"all=" + strings.Join(names, ",")}); err != nil {
+		return err
+	}
+	cert, key := filepath.Join(dir, "all.crt"), filepath.Join(dir, "all.key")
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		return err
+	}
+	o.local.TLS = &tls.Config{
+		Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, SessionTicketsDisabled: true,
+	}
+	ca, authFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "users")
+	conf, err := admin.TLS{CA: ca}.Config("127.0.0.1")
+	if err != nil {
+		return err
+	}
+	login := &client.Access{TLS: func(string) (*tls.Config, error) { return conf, nil }, User: "verify", Password: cryptorand.Text()}
+	line, err := users.Line(login.User, login.Password, false, nil)
+	if err != nil {
+		return err
+	}
+	o.local.Access = login
+	o.local.Args = []string{
+		"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--auth-file", authFile,
+		"--peer-tls", "require", "--gossip-key-file", filepath.Join(dir, "gossip.key"), "--admin-tls", "accept",
+	}
+	if o.local.Store == "memcached" {
+		o.local.Store = "memcacheds://{memcached}?ca=" + url.QueryEscape(ca)
+		o.local.Memcached = []string{"-Z", "-o", "ssl_chain_cert=" + cert + ",ssl_key=" + key}
+	}
+	return os.WriteFile(authFile, []byte(line), 0o600)
+}
+
+// run tests a cluster and writes the report.
 func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	out := cmd.OutOrStdout()
 	clear := func() {}
@@ -131,17 +188,32 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 			return err
 		}
 		o.local.Seed = o.Seed
+		if o.tls {
+			dir, err := os.MkdirTemp("", "attune-certs-")
+			if err != nil {
+				return err
+			}
+			defer os.RemoveAll(dir)
+			if err := o.encrypt(dir); err != nil {
+				return err
+			}
+		}
+		if o.Sharded = o.shards > 1; o.Sharded {
+			o.local.Args = append(o.local.Args, "--shards", strconv.Itoa(o.shards), "--replicas", strconv.Itoa(o.replicas), "--replace-after", "5s")
+		}
 		if o.Local, err = verify.Start(ctx, o.local); err != nil {
 			return fmt.Errorf("start a cluster: %w", err)
 		}
-		o.Targets, o.Level, o.Whole = o.Local.Targets(), o.local.Level, true
+		o.Targets, o.Level, o.StableMembers = o.Local.Targets(), o.local.Level, true
 		o.Note = func(f verify.Fault) {
 			clear()
 			fmt.Fprintln(out, f)
 		}
 	} else if o.servers, err = findServers(ctx, cmd.Flags(), o.servers); err != nil {
 		return err
-	} else if o.Targets, o.Level, err = verify.Discover(o.servers); err != nil {
+	} else if login, err := clientAccess(cmd.Flags(), o.servers); err != nil {
+		return err
+	} else if o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "%s, %d controllers, seed %d\n", o.Level, len(o.Targets), o.Seed)
@@ -152,7 +224,7 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		if err != nil {
 			return errors.Join(err, broken)
 		}
-		report.Blame(broken)
+		report.AddProblem(broken)
 		if broken != nil {
 			fmt.Fprintf(out, "data and logs of the controllers are in %s\n", o.Local.Dir())
 		}
@@ -181,7 +253,7 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	return nil
 }
 
-// writeFile has write fill the file called name, if it has a name.
+// writeFile creates a file with the output of write, unless name is empty.
 func writeFile(name string, write func(io.Writer) error) error {
 	if name == "" {
 		return nil
@@ -196,7 +268,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 // verifySelf runs the self-test and prints its result for each defect.
 func verifySelf(ctx context.Context, out io.Writer, seed uint64) error {
 	const each = 30 * time.Second
-	ok := verify.SelfTest(ctx, seed, each, func(c verify.Caught) {
+	ok := verify.SelfTest(ctx, seed, each, func(c verify.SelfTestResult) {
 		what, result := "defect: "+c.About, "found by "+c.Check
 		if c.Name == "" {
 			what, result = "no defect", "nothing found"
@@ -216,7 +288,7 @@ func verifySelf(ctx context.Context, out io.Writer, seed uint64) error {
 	return err
 }
 
-// verifyProgress returns what draws how far a run is, and what removes that.
+// verifyProgress returns functions that draw the progress of a run, and that remove it.
 func verifyProgress(w io.Writer) (draw func(verify.Progress), clear func()) {
 	const whole = 1000
 	bar := progressbar.NewOptions(whole,
@@ -224,7 +296,7 @@ func verifyProgress(w io.Writer) (draw func(verify.Progress), clear func()) {
 		progressbar.OptionSetPredictTime(false), progressbar.OptionSetElapsedTime(false),
 	)
 	return func(p verify.Progress) {
-		bar.Describe(fmt.Sprintf("%-10s %9d replies", p.Stage, p.Answered))
-		_ = bar.Set(int(math.Min(p.Fraction*whole, whole-1))) // nothing to do if a bar cannot be drawn
+		bar.Describe(fmt.Sprintf("%-10s %9d responses", p.Stage, p.Answered))
+		_ = bar.Set(int(math.Min(p.Fraction*whole, whole-1))) // a bar that cannot be drawn is ignored
 	}, func() { _ = bar.Clear() }
 }

@@ -4,8 +4,11 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,18 +19,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history/broken"
+	"github.com/attunekv/attune/internal/testbed"
 	"github.com/attunekv/attune/internal/verify"
 )
 
-// verifyRun runs attune verify to its end, however long that takes, and returns what
-// it printed and its report.
+// verifyRun runs attune verify without a timeout, and returns its output and its report.
 func verifyRun(t *testing.T, args ...string) (out string, code int, report verify.Report) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "report.json")
 	cmd := exec.CommandContext(t.Context(), attune, append([]string{"verify", "--json", file}, args...)...)
-	text, _ := cmd.CombinedOutput() // it is the exit code that tells
+	text, _ := cmd.CombinedOutput() // the exit code has the result
 	raw, err := os.ReadFile(file)
 	if err == nil {
 		err = json.Unmarshal(raw, &report)
@@ -38,13 +42,16 @@ func verifyRun(t *testing.T, args ...string) (out string, code int, report verif
 	return string(text), cmd.ProcessState.ExitCode(), report
 }
 
-// A cluster of its own keeps its promise while everything is broken that can be; make
-// verify is that for a minute each, over every store.
+// A local cluster keeps its guarantees during all kinds of faults. make verify does the same
+// for a minute each, over every backend.
 func TestVerifyLocal(t *testing.T) {
 	for _, level := range []string{"linearizable", "sequential", "causal", "eventual"} {
 		t.Run(level, func(t *testing.T) {
 			t.Parallel()
-			out, code, report := verifyRun(t, "--local", "3", "--level", level, "--time", "3s", "--faults", "all")
+			encrypted := level == "causal" || level == "eventual"                // make faults does this at all levels
+			shards := map[string]string{"sequential": "8", "causal": "8"}[level] // make verify has all levels with one shard and with several
+			out, code, report := verifyRun(t, "--local", "3", "--level", level, "--time", "3s", "--faults", "all", fmt.Sprint("--tls=", encrypted),
+				"--shards", cmp.Or(shards, "1"), "--replicas", "2")
 			if code != 0 || report.Verdict != verify.Held {
 				t.Errorf("exit %d\n%s", code, out)
 			}
@@ -55,7 +62,42 @@ func TestVerifyLocal(t *testing.T) {
 	}
 }
 
-// A running cluster is found from one of its controllers, and left as it was.
+// With --tls the clients and the memcacheds of a run use only TLS, and clients log in.
+func TestVerifyEncryptsEverything(t *testing.T) {
+	if _, err := testbed.FindMemcached(); err != nil {
+		t.Skip(err)
+	}
+	o := verifyOptions{local: verify.LocalOptions{Binary: attune, Nodes: 1, Level: "eventual", Store: "memcached"}}
+	if err := o.encrypt(t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+	l, err := verify.Start(t.Context(), o.local)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	c := dial(t, "tcp", strings.TrimPrefix(l.Targets()[0].Addr, "tls:"))
+	c.send("get a\r\n")
+	c.expect("CLIENT_ERROR this address speaks TLS only\r\n")
+	store, err := net.Dial("tcp", l.Nodes[0].Memcached.Addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { store.Close() })
+	fmt.Fprint(store, "version\r\n")
+	if line, err := bufio.NewReader(store).ReadString('\n'); err == nil {
+		t.Errorf("its memcached answers plain text: %q", line)
+	}
+	login := o.local.Access.(*client.Access)
+	login.Password += "x"
+	var refused *client.LoginError
+	if _, err := l.Targets()[0].Connect(attunetest.Patience); !errors.As(err, &refused) {
+		t.Errorf("with a wrong password: %v", err)
+	}
+}
+
+// The members of a running cluster are found from one of its controllers, and their items are
+// not changed.
 func TestVerifyRunningCluster(t *testing.T) {
 	cluster := three(t, "--consistency", "causal")
 	if out, errs, code := run(t, "", "cli", "-s", cluster[0].addr, "set", "mine", "1"); code != 0 {
@@ -70,7 +112,7 @@ func TestVerifyRunningCluster(t *testing.T) {
 		t.Errorf("no page: %v", err)
 	}
 	for _, p := range cluster {
-		attunetest.Eventually(t, "only what was there before is left", func() bool {
+		attunetest.Eventually(t, "only the original items are left", func() bool {
 			out, _, _ := run(t, "", "cli", "-s", p.addr, "stats")
 			return strings.Contains(strings.Join(strings.Fields(out), " "), "curr_items 1 ")
 		})
@@ -80,7 +122,7 @@ func TestVerifyRunningCluster(t *testing.T) {
 	}
 }
 
-// Scripts go by the exit status, people by the last line.
+// Scripts depend on the exit status, people on the last line.
 func TestVerifyTells(t *testing.T) {
 	s, err := broken.Serve(broken.Defect{Level: "sequential", Log: broken.Forgetful}, 1)
 	if err != nil {
@@ -105,7 +147,7 @@ func TestVerifyRefuses(t *testing.T) {
 		"--local 0":                          "at least 1",
 		"--local 3 --level strong":           "choose linearizable",
 		"--local 3 --faults fire":            "no fault is called",
-		"--local 2":                          "need three controllers",
+		"--local 2":                          "at least three controllers",
 		"--local 3 --workloads play":         "no workload is called",
 		"--local 3 --store floppy":           "not ready",
 		"--time 0s":                          "more than 0",
@@ -117,7 +159,7 @@ func TestVerifyRefuses(t *testing.T) {
 	}
 }
 
-// Every store that is broken on purpose is found out.
+// Every store that is broken on purpose is detected.
 func TestVerifySelfTest(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), attune, "verify", "--self-test")
 	out, err := cmd.CombinedOutput()
@@ -129,7 +171,7 @@ func TestVerifySelfTest(t *testing.T) {
 	}
 }
 
-// Whether it is told to end or killed, it leaves no processes behind.
+// Whether it is stopped or killed, it leaves no processes behind.
 func TestVerifyLeavesNothing(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has /proc, and tells a process of its parent's death")
@@ -139,7 +181,7 @@ func TestVerifyLeavesNothing(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			cmd := exec.Command(attune, "verify", "--local", "3", "--time", "1h", "--level", "eventual")
-			cmd.Env = append(os.Environ(), "TMPDIR="+dir) // what it cannot remove any more goes with it
+			cmd.Env = append(os.Environ(), "TMPDIR="+dir) // files that it can no longer remove are removed with it
 			stdout, err := cmd.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -147,14 +189,14 @@ func TestVerifyLeavesNothing(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			defer func() { _ = cmd.Process.Kill() }() // it may have ended
+			defer func() { _ = cmd.Process.Kill() }() // it may have exited
 			lines := bufio.NewScanner(stdout)
 			lines.Scan()
 			children := childrenOf(t, cmd.Process.Pid)
 			if len(children) != 3 || !strings.Contains(lines.Text(), "3 controllers") {
 				t.Errorf("children %v after %q", children, lines.Text())
 			}
-			time.Sleep(time.Second) // it is at work
+			time.Sleep(time.Second) // it is running the clients
 			if err := cmd.Process.Signal(sig); err != nil {
 				t.Fatal(err)
 			}
@@ -162,12 +204,12 @@ func TestVerifyLeavesNothing(t *testing.T) {
 			for lines.Scan() {
 				last = lines.Text()
 			}
-			_ = cmd.Wait() // it was told to end
+			_ = cmd.Wait() // it was stopped
 			if sig == syscall.SIGINT && (cmd.ProcessState.ExitCode() != 0 || !strings.HasPrefix(last, "eventual: held")) {
 				t.Errorf("%v: %s", cmd.ProcessState, last)
 			}
 			for _, pid := range children {
-				attunetest.Eventually(t, "the controllers are gone", func() bool {
+				attunetest.Eventually(t, "the controllers have exited", func() bool {
 					stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 					return err != nil || !strings.Contains(string(stat), "(attune)") || strings.Contains(string(stat), ") Z ")
 				})
@@ -180,7 +222,7 @@ func TestVerifyLeavesNothing(t *testing.T) {
 	}
 }
 
-// childrenOf are the processes that a process started.
+// childrenOf returns the child processes of a process.
 func childrenOf(t *testing.T, pid int) (children []int) {
 	t.Helper()
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -190,7 +232,7 @@ func childrenOf(t *testing.T, pid int) (children []int) {
 	for _, file := range stats {
 		stat, err := os.ReadFile(file)
 		if err != nil {
-			continue // it has ended
+			continue // it has exited
 		}
 		_, rest, _ := strings.Cut(string(stat), ") ")
 		if f := strings.Fields(rest); len(f) > 1 && f[1] == strconv.Itoa(pid) {

@@ -18,7 +18,7 @@ type view struct {
 	Ordered     *struct{ Role, Leader string }
 }
 
-// viewed is a controller as another one sees it.
+// viewed is a controller as reported by another one.
 type viewed struct{ Name, State, Role, Listen, Admin string }
 
 // query requests a controller's view.
@@ -30,7 +30,7 @@ func query(ctx context.Context, at *admin.Client) (*view, error) {
 	return v, at.Is(v.Name)
 }
 
-// leader is the name of the leader, "" if it is unknown or the level has none.
+// leader returns the name of the leader, "" if it is unknown or the level has none.
 func (v *view) leader() string {
 	if v.Ordered == nil {
 		return ""
@@ -46,8 +46,8 @@ func (v *view) member(name string) *viewed {
 	return &v.Members[i]
 }
 
-// turnTo makes at address the controller called name, and no other, given the view of the one
-// that it addressed before.
+// turnTo sets at to the address of the controller called name, and makes it reject requests for
+// others. v is the view of the controller that at addressed before.
 func (v *view) turnTo(at *admin.Client, name string) error {
 	at.Controller = name
 	if name == v.Name {
@@ -56,7 +56,7 @@ func (v *view) turnTo(at *admin.Client, name string) error {
 	m := v.member(name)
 	switch {
 	case m == nil:
-		return fmt.Errorf("%s, at %s, knows no member %s: attune show lists the members", v.Name, at.Addr, name)
+		return fmt.Errorf("%s, at %s, has no member %s: attune show lists the members", v.Name, at.Addr, name)
 	case m.Admin == "" || m.Admin == "-":
 		return fmt.Errorf("%s has no admin address: restart it with --admin host:port", name)
 	}

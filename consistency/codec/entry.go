@@ -16,7 +16,7 @@ const keepBuffer = 1 << 20
 
 // Header is what all records of an entry share.
 type Header struct {
-	// Batch names the proposal to who made it.
+	// Batch identifies the proposal to the member that made it.
 	Batch uint64
 	// Time is the log clock, in unix milliseconds.
 	Time int64

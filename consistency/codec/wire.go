@@ -76,8 +76,8 @@ func (d *decoder) check(ok bool) {
 	}
 }
 
-// take returns the next n bytes, never nil. Whoever appends to them gets memory
-// of their own, and not what follows.
+// take returns the next n bytes, never nil. Appending to them copies, and does not overwrite
+// what follows.
 func (d *decoder) take(n uint64) []byte {
 	if d.bad || n > uint64(len(d.data)) {
 		d.bad = true

@@ -5,20 +5,14 @@ import (
 	"io"
 )
 
-// WriteContent writes what a state of either engine has: a head of the engine's own,
-// the index, and what rest adds to them. size is how much that was.
-func WriteContent(w io.Writer, head []byte, index io.WriterTo, rest func(io.Writer) error) (size int64, err error) {
-	counted := &countingWriter{w: w}
-	if _, err = counted.Write(append(le.AppendUint32(nil, uint32(len(head))), head...)); err == nil {
-		_, err = index.WriteTo(counted)
-	}
-	if err == nil {
-		err = rest(counted)
-	}
-	return counted.n, err
+// WriteHead writes what the state of either engine begins with: a head of the engine's own. The
+// replica's state follows.
+func WriteHead(w io.Writer, head []byte) error {
+	_, err := w.Write(append(le.AppendUint32(nil, uint32(len(head))), head...))
+	return err
 }
 
-// ReadHead reads the head of such a state, of at most so many bytes; the index follows.
+// ReadHead reads it, if it has at most so many bytes.
 func ReadHead(r io.Reader, most uint32) ([]byte, error) {
 	var n [4]byte
 	if _, err := io.ReadFull(r, n[:]); err != nil {
@@ -31,16 +25,4 @@ func ReadHead(r io.Reader, most uint32) ([]byte, error) {
 	head := make([]byte, size)
 	_, err := io.ReadFull(r, head)
 	return head, noEOF(err)
-}
-
-// countingWriter counts what passes.
-type countingWriter struct {
-	w io.Writer
-	n int64
-}
-
-func (w *countingWriter) Write(b []byte) (int, error) {
-	n, err := w.w.Write(b)
-	w.n += int64(n)
-	return n, err
 }

@@ -1,35 +1,39 @@
-// Package disk is a directory in which an engine remembers who it is, a state, and
-// what came since, so that after a restart it is the same. What a state and the records
-// behind it say is the engine's business: package raftlog is one, package journal the
-// other.
+// Package disk is the data directory of an engine, so that the engine continues after a restart. A
+// [Log] has its identity, a state, and the records appended since. What a state and its records contain
+// is the engine's business: raftlog is one user, journal the other.
 //
 // Its parts:
 //
-//	files.go     Files: Take, Release; every change of the directory goes through here
-//	identity.go  who this memory is, and how far its directory may be trusted
-//	segment.go   records: appended to a file, and read from it
-//	state.go     states: WriteState, PublishState, NewestState, OpenState
-//	content.go   what states of both engines begin with
-//	recover.go   what a directory proves; what is done with one that proves nothing
-//	record.go    the one format of all files
-//	disktest/    what both engines' tests do to a directory
+//	log.go       Log: OpenLog, Start, Append, SaveState, LoadState, Replay, Close
+//	recover.go   whether a directory is complete, and setting it aside if not
+//	identity.go  the identity file, under which conditions the directory is valid, and how the
+//	             formats of the two engines differ
+//	segment.go   segments: appending and reading records
+//	state.go     states: writing and reading them
+//	content.go   the beginning of the states of both engines
+//	rest.go      reading what is left of a damaged directory
+//	record.go    the format of records in all files
+//	files.go     the lock, and all changes of the directory
+//	disktest/    crashes and damage, for the tests of this package and of the engines
 //
-// A life: Take; Recover, NewestState and ReadSegment say what there is. If that proves
-// that it is whole, Resume, RemoveNeedless and Adopt make the directory as if nothing
-// had happened to it; else Forsake has people told. A new memory begins with Clear, a
-// charter by Found, NewSegment, and WriteCharter as the last.
+// A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the
+// engine begins under a new ID. An engine that continued under its old one could contradict what it
+// has acknowledged, or told its peers.
 //
 // # Files
 //
 //	lock          held by the process that uses the directory
-//	identity      who; a nonce that all other files must have been made under; what
-//	              they survive (Sync), and the boot they were written in
-//	log-NUMBER    segments of records
-//	state-NUMBER  states
-//	corrupt-TIME  files that contradicted themselves, for people to look at
+//	identity      the identity; a nonce that all other files contain; the conditions under
+//	              which they are valid (Sync), and the boot in which they were written
+//	log-NUMBER    segments of records; another is begun after 64 MiB
+//	state-NUMBER  the state with all records before NUMBER; normally one
+//	corrupt-TIME  damaged files, set aside for inspection
 //
-// A NUMBER has 16 hexadecimal digits; what it counts is the engine's business. Each file
-// is a sequence of records; numbers are little endian:
+// A NUMBER has 16 hexadecimal digits. Segments of a Raft log are counted from 1, and its states have the
+// index of their last entry. In a journal both are positions: bytes of records ever appended, over all
+// segments and without their heads; so each segment begins where the one before ends.
+//
+// Each file is a sequence of records; numbers are little endian:
 //
 //	4  length of the payload, at least 1
 //	4  CRC-32C of the payload
@@ -37,27 +41,34 @@
 //	4  CRC-32C of the nine bytes before, begun with the nonce, the file and the offset
 //	   payload
 //
-// The second checksum finds where records are in a damaged file, and a record is
-// only one where it was written. The payloads:
+// The second checksum locates the records of a damaged file, and is valid only at the record's
+// position. The payloads:
 //
 //	identity  1 format; 8 nonce; 1 sync; of a journal: 1 closed, 8 position of the end;
 //	          string boot; 8 id; 16 cluster; 4 generation; 8 seed; string name.
-//	          A closed Raft log has sync Always, and "sealed at END" as its boot
+//	          A closed Raft log has sync Always, and "sealed at END" as its boot: END is the
+//	          number of the newest segment times 2^32, and its length
 //	segment   head   8 nonce; 8 NUMBER; the engine's own
 //	          then   the engine's own
 //	state     head   8 nonce; the engine's own
-//	          chunk  what WriteState's write wrote at once, or 256 KiB of it
+//	          chunk  one Write of WriteState's write, or 256 KiB of it
 //	          end    8 length of all chunks
 //
 // A string is 1 length and its bytes.
 //
 // # A bad record
 //
-// At the very end of the newest segment it is the Append under which the process or
-// the machine died. Nobody was told that it succeeded, so it is cut off. With [OS]
-// the machine still runs, and a write that was interrupted can only be short. With
-// [Always] it may be anything, as sectors arrive in any order, zeros included; but
-// the next Append waits for the sync, so there is nothing behind it. Anywhere else a
-// bad record is damage: the files are moved to corrupt-TIME. What cannot be told from a
-// torn Append is damage to the last record alone, under Always, after a crash.
+// At the end of the newest segment it is an Append that was interrupted by the end of the process or
+// the machine. It was not acknowledged, so it is removed. With [OS] the machine still runs, and an
+// interrupted write can only be short. With [Always] the record may contain anything, as sectors are
+// written in any order; but the next Append waits for the sync, so there is nothing behind it.
+// Anywhere else a bad record is damage, and the files are moved to corrupt-TIME. Damage to the last
+// record alone, under Always, after a crash, cannot be distinguished from an interrupted Append. In a
+// directory that was closed, a bad record at the end is damage, too.
+//
+// # Close
+//
+// Close syncs everything and writes the end of the log into the identity file. So an orderly shutdown of
+// the machine loses nothing with [OS], although the next boot has another id. Release 2b70598 takes a
+// closed Raft log for one of [Always], and may continue behind that end.
 package disk

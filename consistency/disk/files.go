@@ -56,12 +56,15 @@ type Options struct {
 	Dir string
 	// Sync is what it must survive: OS or Always.
 	Sync Sync
-	// Log is told what is found there; nil is nobody.
+	// Log receives messages about what is found there; may be nil.
 	Log *zap.Logger
 	// BootID names this boot of the machine, for OS; "" asks Linux.
 	BootID string
 	// SegmentBytes is after how many another segment is begun; 0 is 64 MiB.
 	SegmentBytes int64
+	// Hook is nil but in tests: it is called before each change, and by its error
+	// prevents it.
+	Hook func(op, name string) error
 }
 
 const (
@@ -70,7 +73,7 @@ const (
 	lockName      = "lock"
 	identityName  = "identity"
 	copyName      = "identity-copy" // of it, for Rest alone
-	outdatedName  = "outdated"      // says that the rest is: see Files.Outdated
+	outdatedName  = "outdated"      // says that the rest is: see files.Outdated
 	segmentPrefix = "log-"
 	statePrefix   = "state-"
 	// Directories of files that are not used any more: damaged ones, and those that
@@ -80,11 +83,11 @@ const (
 	tmpSuffix      = ".tmp"
 )
 
-// Segment is the name of the segment with that number, which is below 1<<63.
-func Segment(n uint64) string { return numbered(segmentPrefix, n) }
+// segmentName is the name of the segment with that number, which is below 1<<63.
+func segmentName(n uint64) string { return numbered(segmentPrefix, n) }
 
-// State is the name of the state with that number, which is below 1<<63.
-func State(n uint64) string { return numbered(statePrefix, n) }
+// stateName is the name of the state with that number, which is below 1<<63.
+func stateName(n uint64) string { return numbered(statePrefix, n) }
 
 func numbered(prefix string, n uint64) string { return fmt.Sprintf("%s%016x", prefix, n) }
 
@@ -100,21 +103,18 @@ func number(name, prefix string) (uint64, bool) {
 // ErrInUse is what Take fails with while another process has the directory.
 var ErrInUse = errors.New("in use by another process: stop that, or give this one another directory")
 
-// Files is a directory that this process has taken, and all that changes in it.
-type Files struct {
+// files is a directory that this process has taken, and all that changes in it.
+type files struct {
 	Options
-	// Hook is nil but in tests: it is called before each change, and by its error
-	// prevents it.
-	Hook   func(op, name string) error
 	lock   *os.File
 	aside  string // the directory of what was set aside, as long as nothing has its place
 	taking bool   // that is being taken over
 	copied bool   // the identity file has a copy
 }
 
-// Take takes the directory, until [Files.Release]. Errors: ErrInUse; of options that
+// take takes the directory, until release. Errors: ErrInUse; of options that
 // mean nothing; those of the disk.
-func Take(o Options) (*Files, error) {
+func take(o Options) (*files, error) {
 	switch {
 	case o.Dir == "":
 		return nil, errors.New("it needs a directory")
@@ -123,7 +123,7 @@ func Take(o Options) (*Files, error) {
 	case o.SegmentBytes < 0:
 		return nil, fmt.Errorf("segments of %d bytes", o.SegmentBytes)
 	}
-	f := &Files{Options: o}
+	f := &files{Options: o}
 	if f.Log == nil {
 		f.Log = zap.NewNop()
 	}
@@ -161,9 +161,8 @@ func Take(o Options) (*Files, error) {
 // syncAbove is syncDir but in tests.
 var syncAbove = syncDir
 
-// syncWay makes it last where a directory is, from the root on: somebody may have made
-// it and those above a moment ago. One that this process may not read, or on a disk that is
-// not written to, it has not made.
+// syncWay syncs the names of a directory and of those above it, as they may have just been created.
+// It skips directories that this process may not read, or that are on a read-only disk.
 func syncWay(dir string) error {
 	at, err := filepath.Abs(dir)
 	for err == nil && at != filepath.Dir(at) {
@@ -181,11 +180,11 @@ func syncWay(dir string) error {
 	return err
 }
 
-// Release lets another process have the directory.
-func (f *Files) Release() error { return f.lock.Close() }
+// release lets another process have the directory.
+func (f *files) release() error { return f.lock.Close() }
 
-// Advise adds to an error what the operator can do, where that is known.
-func Advise(err error) error {
+// advise adds to an error what the operator can do, where that is known.
+func advise(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: this process must be allowed to read and write the directory and all files in it", err)
 	}
@@ -222,9 +221,9 @@ func newNonce() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-func (f *Files) path(name string) string { return filepath.Join(f.Dir, name) }
+func (f *files) path(name string) string { return filepath.Join(f.Dir, name) }
 
-func (f *Files) before(op, name string) error {
+func (f *files) before(op, name string) error {
 	if f.Hook == nil {
 		return nil
 	}
@@ -232,7 +231,7 @@ func (f *Files) before(op, name string) error {
 }
 
 // create makes a file that must not exist.
-func (f *Files) create(name string) (*os.File, error) {
+func (f *files) create(name string) (*os.File, error) {
 	if err := f.before("create", name); err != nil {
 		return nil, err
 	}
@@ -240,7 +239,7 @@ func (f *Files) create(name string) (*os.File, error) {
 }
 
 // write is one write, if the system lets it be.
-func (f *Files) write(file *os.File, b []byte) error {
+func (f *files) write(file *os.File, b []byte) error {
 	if err := f.before("write", file.Name()); err != nil {
 		return err
 	}
@@ -249,30 +248,30 @@ func (f *Files) write(file *os.File, b []byte) error {
 }
 
 // durable syncs a file if that is what Sync asks for.
-func (f *Files) durable(file *os.File) error {
+func (f *files) durable(file *os.File) error {
 	if f.Sync != Always {
 		return nil
 	}
 	return f.sync(file)
 }
 
-func (f *Files) sync(file *os.File) error {
+func (f *files) sync(file *os.File) error {
 	if err := f.before("sync", file.Name()); err != nil {
 		return err
 	}
 	return file.Sync()
 }
 
-// DurableNames makes it last which files there are, if that is what Sync asks for.
-// After an error nobody knows, and nobody would if another attempt succeeded.
-func (f *Files) DurableNames() error {
+// durableNames syncs the list of files, if Sync requires it. After an error its state is unknown,
+// even if another attempt succeeded.
+func (f *files) durableNames() error {
 	if f.Sync != Always {
 		return nil
 	}
 	return f.syncDir()
 }
 
-func (f *Files) syncDir() error {
+func (f *files) syncDir() error {
 	if err := f.before("syncdir", ""); err != nil {
 		return err
 	}
@@ -282,13 +281,13 @@ func (f *Files) syncDir() error {
 	return nil
 }
 
-// SyncAll syncs what was written without.
-func (f *Files) SyncAll() error {
+// syncAll syncs what was written without.
+func (f *files) syncAll() error {
 	l, err := f.list()
 	if err != nil {
 		return err
 	}
-	written := Listing{Segments: l.Segments, States: l.States}
+	written := listing{Segments: l.Segments, States: l.States}
 	for _, name := range written.names() {
 		file, err := os.OpenFile(f.path(name), os.O_RDWR, 0)
 		if err != nil {
@@ -302,7 +301,7 @@ func (f *Files) SyncAll() error {
 }
 
 // truncate cuts file, and goes to its end.
-func (f *Files) truncate(file *os.File, size int64) error {
+func (f *files) truncate(file *os.File, size int64) error {
 	if err := f.before("truncate", file.Name()); err != nil {
 		return err
 	}
@@ -314,15 +313,15 @@ func (f *Files) truncate(file *os.File, size int64) error {
 }
 
 // rename gives a file another name.
-func (f *Files) rename(from, to string) error {
+func (f *files) rename(from, to string) error {
 	if err := f.before("rename", to); err != nil {
 		return err
 	}
 	return os.Rename(f.path(from), f.path(to))
 }
 
-// Remove removes a file, if it is there.
-func (f *Files) Remove(name string) error {
+// remove removes a file, if it is there.
+func (f *files) remove(name string) error {
 	if err := f.before("remove", name); err != nil {
 		return err
 	}
@@ -332,8 +331,8 @@ func (f *Files) Remove(name string) error {
 	return nil
 }
 
-// Listing is what of ours is in a directory.
-type Listing struct {
+// listing is what of ours is in a directory.
+type listing struct {
 	Segments []uint64 // ascending
 	States   []uint64 // ascending
 	identity bool
@@ -343,8 +342,8 @@ type Listing struct {
 	asides   []string
 }
 
-func (f *Files) list() (*Listing, error) {
-	l := new(Listing)
+func (f *files) list() (*listing, error) {
+	l := new(listing)
 	entries, err := os.ReadDir(f.Dir) // sorted by name, and so by number
 	if err != nil {
 		return nil, err
@@ -377,7 +376,7 @@ func (f *Files) list() (*Listing, error) {
 
 // names are all the files but the lock, in an order to remove them in: no state is
 // left without the segments that belong behind it.
-func (l *Listing) names() []string {
+func (l *listing) names() []string {
 	var names []string
 	if l.identity {
 		names = append(names, identityName) // first: without it the others are nothing
@@ -389,10 +388,10 @@ func (l *Listing) names() []string {
 		names = append(names, outdatedName)
 	}
 	for _, n := range l.States {
-		names = append(names, State(n))
+		names = append(names, stateName(n))
 	}
 	for _, n := range l.Segments {
-		names = append(names, Segment(n))
+		names = append(names, segmentName(n))
 	}
 	return append(names, l.tmps...)
 }

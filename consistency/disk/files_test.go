@@ -20,13 +20,13 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var me = Identity{ID: 77, Cluster: [16]byte{1, 2, 3}, Gen: 4, Seed: 5, Name: "one"}
 
-func taken(t *testing.T, dir string, s Sync) *Files {
+func taken(t *testing.T, dir string, s Sync) *files {
 	t.Helper()
-	f, err := Take(Options{Dir: dir, Sync: s, BootID: "boot1"})
+	f, err := take(Options{Dir: dir, Sync: s, BootID: "boot1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = f.Release() })
+	t.Cleanup(func() { _ = f.release() })
 	return f
 }
 
@@ -52,9 +52,9 @@ func TestOptionsThatMeanNothingAreRefused(t *testing.T) {
 		{}, {Sync: OS}, {Dir: t.TempDir()}, {Dir: t.TempDir(), Sync: Always + 1}, {Dir: file, Sync: OS},
 		{Dir: t.TempDir(), Sync: OS, SegmentBytes: -1}, {Dir: t.TempDir(), Sync: OS, BootID: strings.Repeat("b", 256)},
 	} {
-		if f, err := Take(o); err == nil {
+		if f, err := take(o); err == nil {
 			t.Errorf("took %+v", o)
-			_ = f.Release()
+			_ = f.release()
 		}
 	}
 }
@@ -62,10 +62,10 @@ func TestOptionsThatMeanNothingAreRefused(t *testing.T) {
 func TestOneMayUseADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "d")
 	f := taken(t, dir, OS)
-	if _, err := Take(f.Options); !errors.Is(err, ErrInUse) {
+	if _, err := take(f.Options); !errors.Is(err, ErrInUse) {
 		t.Error(err)
 	}
-	if err := f.Release(); err != nil {
+	if err := f.release(); err != nil {
 		t.Error(err)
 	}
 	taken(t, dir, OS)
@@ -83,12 +83,12 @@ func TestNoIdentity(t *testing.T) {
 func TestAnotherFormatIsNoDamage(t *testing.T) {
 	for _, format := range []Format{Raft, Journal, Journal + 1} {
 		f := taken(t, t.TempDir(), OS)
-		c := f.Found(format, me)
-		if err := f.WriteCharter(&c); err != nil {
+		c := f.found(format, me)
+		if err := f.writeCharter(&c); err != nil {
 			t.Fatal(err)
 		}
 		for _, as := range []Format{Raft, Journal} {
-			got, l, err := f.Recover(as)
+			got, l, err := f.examine(as)
 			if format != as {
 				if !errors.Is(err, ErrFormat) {
 					t.Errorf("%x as %x: %v", format, as, err)
@@ -103,31 +103,31 @@ func TestAnotherFormatIsNoDamage(t *testing.T) {
 func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	for n := range 3 {
-		c := f.Found(Raft, me)
-		if err := f.WriteCharter(&c); err != nil {
+		c := f.found(Raft, me)
+		if err := f.writeCharter(&c); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Truncate(f.path(identityName), 20); err != nil {
 			t.Fatal(err)
 		}
-		_, _, err := f.Recover(Raft)
+		_, _, err := f.examine(Raft)
 		if lost, ok := errors.AsType[*Unproven](err); !ok || !lost.Damaged {
 			t.Fatal(err)
 		}
-		if err := f.Forsake(err); err != nil {
+		if err := f.forsake(err); err != nil {
 			t.Fatal(err)
 		}
-		if _, l, err := f.Recover(Raft); l != nil || err != nil {
+		if _, l, err := f.examine(Raft); l != nil || err != nil {
 			t.Error(l, err)
 		}
-		if err := f.Clear(); err != nil {
+		if err := f.clear(); err != nil {
 			t.Error(err)
 		}
 		if aside, _ := filepath.Glob(f.path(corruptPrefix + "*/" + identityName)); len(aside) != n+1 {
 			t.Errorf("kept: %v", aside)
 		}
 	}
-	if err := f.Forsake(io.ErrUnexpectedEOF); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if err := f.forsake(io.ErrUnexpectedEOF); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Error("not what is on disk:", err)
 	}
 }
@@ -136,7 +136,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 	f := taken(t, t.TempDir(), Always)
 	for _, size := range []int{0, 1, chunkLen - 1, chunkLen, chunkLen + 1, 5*chunkLen + 7} {
 		want := bytes.Repeat([]byte("0123456789a"), size/11+1)[:size]
-		err := f.WriteState(1, 2, []byte("head"), func() error { return nil }, func(w io.Writer) error {
+		err := f.writeState(1, 2, []byte("head"), func() error { return nil }, func(w io.Writer) error {
 			for rest := want; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
 				if err != nil {
@@ -146,10 +146,10 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 			}
 			return nil
 		})
-		if err = errors.Join(err, f.PublishState(2)); err != nil {
+		if err = errors.Join(err, f.publishState(2)); err != nil {
 			t.Fatal(err)
 		}
-		r, err := f.OpenState(1, 2)
+		r, err := f.openState(1, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, err := f.OpenState(3, 2); !errors.Is(err, ErrBad) {
+	if _, err := f.openState(3, 2); !errors.Is(err, ErrBad) {
 		t.Error("that of another memory is read:", err)
 	}
 }
@@ -174,20 +174,20 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 func TestStateThatIsDamaged(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	for n := range uint64(2) {
-		err := f.WriteState(1, n, nil, func() error { return nil }, func(w io.Writer) error {
+		err := f.writeState(1, n, nil, func() error { return nil }, func(w io.Writer) error {
 			_, err := io.WriteString(w, strings.Repeat("x", 3*chunkLen))
 			return err
 		})
-		if err = errors.Join(err, f.PublishState(n)); err != nil {
+		if err = errors.Join(err, f.publishState(n)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b, _ := os.ReadFile(f.path(State(1)))
+	b, _ := os.ReadFile(f.path(stateName(1)))
 	b[2*chunkLen]++
-	if err := os.WriteFile(f.path(State(1)), b, 0o600); err != nil {
+	if err := os.WriteFile(f.path(stateName(1)), b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r, err := f.OpenState(1, 1)
+	r, err := f.openState(1, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestStateThatIsDamaged(t *testing.T) {
 	if !errors.Is(err, ErrBad) {
 		t.Error(err)
 	}
-	n, found, err := f.NewestState(1, []uint64{0, 1}, func(uint64, []byte) error { return nil })
+	n, found, err := f.newestState(1, []uint64{0, 1}, func(uint64, []byte) error { return nil })
 	if n != 0 || !found || err != nil {
 		t.Error(n, found, err)
 	}
@@ -223,9 +223,9 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 			}
 			return nil
 		}
-		f, err := Take(Options{Dir: filepath.Join(dir, "a"), Sync: Always, BootID: "boot1"})
+		f, err := take(Options{Dir: filepath.Join(dir, "a"), Sync: Always, BootID: "boot1"})
 		if err == nil {
-			err = f.Release()
+			err = f.release()
 		}
 		var want []string
 		for d := dir; ; d = filepath.Dir(d) {
@@ -243,11 +243,11 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 // before it was started is of another boot all the same.
 func TestARepeatedBootID(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
-	c := f.Found(Raft, me)
-	if err := f.WriteCharter(&c); err != nil {
+	c := f.found(Raft, me)
+	if err := f.writeCharter(&c); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := f.Recover(Raft); err != nil {
+	if _, _, err := f.examine(Raft); err != nil {
 		t.Fatal(err)
 	}
 	booted := bootedAt()
@@ -259,7 +259,7 @@ func TestARepeatedBootID(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := f.Recover(Raft); !errors.As(err, new(*Unproven)) {
+	if _, _, err := f.examine(Raft); !errors.As(err, new(*Unproven)) {
 		t.Error(err)
 	}
 }
@@ -268,7 +268,7 @@ func TestARepeatedBootID(t *testing.T) {
 func TestWhatIsWholeOfADamagedState(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	record := func(i int) string { return strings.Repeat(string(rune('a'+i)), 100) }
-	err := f.WriteState(1, 1, nil, func() error { return nil }, func(w io.Writer) error {
+	err := f.writeState(1, 1, nil, func() error { return nil }, func(w io.Writer) error {
 		for i := range 10 {
 			if _, err := io.WriteString(w, record(i)); err != nil {
 				return err
@@ -276,10 +276,10 @@ func TestWhatIsWholeOfADamagedState(t *testing.T) {
 		}
 		return nil
 	})
-	if err = errors.Join(err, f.PublishState(1)); err != nil {
+	if err = errors.Join(err, f.publishState(1)); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := os.ReadFile(f.path(State(1)))
+	whole, err := os.ReadFile(f.path(stateName(1)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -297,10 +297,10 @@ func TestWhatIsWholeOfADamagedState(t *testing.T) {
 		{"cut off within a record", func(b []byte) []byte { return b[:head+8*each+50] }, []int{8, 9}, 50},
 		{"cut off between two", func(b []byte) []byte { return b[:head+8*each] }, []int{8, 9}, 0},
 	} {
-		if err := os.WriteFile(f.path(State(1)), c.damage(bytes.Clone(whole)), 0o600); err != nil {
+		if err := os.WriteFile(f.path(stateName(1)), c.damage(bytes.Clone(whole)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r, err := f.OpenState(1, 1)
+		r, err := f.openState(1, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Identity is who a memory is. It goes with the files: where these are lost, so is it.
+// Identity identifies the owner of the data. It is stored with the files, and lost with them.
 type Identity struct {
 	ID      uint64   // never 0, never used by two memories
 	Cluster [16]byte // the cluster
@@ -17,6 +17,9 @@ type Identity struct {
 	Seed    uint64   // keys the hash of keys
 	Name    string   // for people; at most 255 bytes
 }
+
+// NewID draws the ID of an Identity: random, and at most 48 bits long, see cluster.MaxID.
+func NewID() uint64 { return max(newNonce()>>16, 1) }
 
 // Validate is why id cannot be one, or nil.
 func (id *Identity) Validate() error {
@@ -46,12 +49,28 @@ func (f Format) first() uint64 {
 	return 0
 }
 
+// next is the number of the segment behind one with that number and size.
+func (f Format) next(number uint64, size int64) uint64 {
+	if f == Raft {
+		return number + 1
+	}
+	return number + uint64(size-plainHead)
+}
+
+// end is where the segments end if the newest has that number and size. Of two ends the later is larger.
+func (f Format) end(number uint64, size int64) uint64 {
+	if f == Raft {
+		return number<<32 | uint64(size)
+	}
+	return f.next(number, size)
+}
+
 // segmentHead is the length of a segment's first record.
 func (f Format) segmentHead() int64 {
 	if f == Raft {
-		return SegmentHead + raftHead
+		return plainHead + raftHead
 	}
-	return SegmentHead
+	return plainHead
 }
 
 const (
@@ -81,8 +100,8 @@ type Charter struct {
 // know this seal open the directory on any machine, too.
 const sealedAt = "sealed at "
 
-// Found is the charter of a new memory.
-func (f *Files) Found(format Format, id Identity) Charter {
+// found is the charter of a new memory.
+func (f *files) found(format Format, id Identity) Charter {
 	return Charter{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
 }
 
@@ -114,7 +133,7 @@ func (c *Charter) encode() []byte {
 	return b
 }
 
-// ErrFormat is not damage: somebody else can read it.
+// ErrFormat is not damage: another version or level can read the data.
 var ErrFormat = errors.New("its data was written by another version of attune, or at another consistency level: use that, or another directory")
 
 // decode takes the payload of the identity file's record, which is to be of that
@@ -171,7 +190,7 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 
 // readCharter reads the identity file of that name. Errors: ErrBad, ErrFormat, those of
 // reading.
-func (f *Files) readCharter(name string, format Format) (Charter, error) {
+func (f *files) readCharter(name string, format Format) (Charter, error) {
 	var c Charter
 	file, err := os.Open(f.path(name))
 	if err != nil {
@@ -196,35 +215,35 @@ func (f *Files) readCharter(name string, format Format) (Charter, error) {
 	return c, c.decode(payload, format)
 }
 
-// Seal writes down that the segments end at end, and that all files survive anything
-// until they are written again: [Files.Adopt] withdraws it. Nothing may write to the
+// seal writes down that the segments end at end, and that all files survive anything
+// until they are written again: adopt withdraws it. Nothing may write to the
 // directory meanwhile.
-func (f *Files) Seal(c Charter, end uint64) error {
+func (f *files) seal(c Charter, end uint64) error {
 	if f.Sync == OS {
-		if err := f.SyncAll(); err != nil {
+		if err := f.syncAll(); err != nil {
 			return err
 		}
 	}
 	c.Closed, c.End = true, end
-	return f.WriteCharter(&c)
+	return f.writeCharter(&c)
 }
 
-// WriteCharter replaces the identity file, or leaves it as it was, and syncs. On an
-// error nobody knows which of the two is there. The copy is no proof of anything: a
-// release that does not know of it leaves it behind.
-func (f *Files) WriteCharter(c *Charter) error {
-	if err := f.writeCharter(copyName, c); err != nil {
+// writeCharter replaces the identity file atomically, and syncs. After an error it is unknown
+// whether the old or the new one is there. The copy proves nothing, as earlier releases do not
+// update it.
+func (f *files) writeCharter(c *Charter) error {
+	if err := f.writeIdentity(copyName, c); err != nil {
 		return err
 	}
-	if err := f.writeCharter(identityName, c); err != nil {
+	if err := f.writeIdentity(identityName, c); err != nil {
 		return err
 	}
 	return f.syncDir()
 }
 
-func (f *Files) writeCharter(name string, c *Charter) error {
+func (f *files) writeIdentity(name string, c *Charter) error {
 	tmp := name + tmpSuffix
-	if err := f.Remove(tmp); err != nil {
+	if err := f.remove(tmp); err != nil {
 		return err
 	}
 	file, err := f.create(tmp)

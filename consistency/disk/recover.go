@@ -23,9 +23,86 @@ func Damaged(format string, args ...any) error {
 	return &Unproven{fmt.Sprintf(format, args...), true}
 }
 
-// Recover reads the identity file. There is none if the listing is nil. Errors:
+// recover reads the directory, and makes it the log. If it is not complete, the error is an
+// [Unproven]; if it is empty, there is no identity.
+func (l *Log) recover(c Contents) error {
+	charter, ls, err := l.examine(l.format)
+	if err != nil || ls == nil {
+		return err
+	}
+	n, found, err := l.newestState(charter.Nonce, ls.States, c.State)
+	if err != nil {
+		return err
+	}
+	if found {
+		if err := l.begins(n); err != nil {
+			return err
+		}
+	}
+	run, err := l.run(ls.Segments)
+	if err != nil {
+		return err
+	}
+	var size int64
+	for i, n := range run {
+		good, end, err := l.readSegment(&charter, n, i == len(run)-1, c)
+		if errors.Is(err, ErrBad) {
+			err = Damaged("%v", err)
+		}
+		if err != nil {
+			return err
+		}
+		if good == 0 {
+			run = run[:i] // made when the process died: it never had anything
+			break
+		}
+		l.closed, size = append(l.closed, segment{n, end}), good
+		if end > l.Saved() {
+			l.behind.Add(good)
+		}
+	}
+	if len(run) == 0 {
+		return Damaged("there is an identity, and no log")
+	}
+	newest := l.closed[len(run)-1]
+	l.closed = l.closed[:len(run)-1]
+	// Releases that do not know the seal of a Raft log may have gone on behind it.
+	if end := l.format.end(newest.number, size); charter.Closed && (end < charter.End || end > charter.End && l.format == Journal) {
+		return Damaged("the log ends at %x, and was closed at %x", end, charter.End)
+	}
+	if err := c.Complete(); err != nil {
+		return err
+	}
+	if l.active, err = l.resume(charter.Nonce, newest.number, size); err != nil {
+		return err
+	}
+	l.end.Store(newest.end)
+	if err := l.drop(ls); err != nil {
+		return err
+	}
+	err = l.adopt(&charter)
+	l.charter, l.known = charter, err == nil
+	return err
+}
+
+// run is the newest segments without a gap. Those before a gap were being removed; or they are
+// missing, which their contents show.
+func (l *Log) run(all []uint64) ([]uint64, error) {
+	for i := len(all) - 1; i > 0; i-- {
+		info, err := os.Stat(l.path(segmentName(all[i-1])))
+		if err != nil {
+			return nil, err
+		}
+		if l.format.next(all[i-1], info.Size()) != all[i] {
+			return all[i:], nil
+		}
+	}
+	return all, nil
+}
+
+// examine reads the identity file. There is none if the listing is nil. Errors:
 // [Unproven]; ErrFormat; those of reading.
-func (f *Files) Recover(format Format) (Charter, *Listing, error) {
+func (f *files) examine(format Format) (Charter, *listing, error) {
 	l, err := f.list()
 	if err != nil {
 		return Charter{}, nil, err
@@ -57,7 +134,7 @@ func (f *Files) Recover(format Format) (Charter, *Listing, error) {
 
 // writtenBefore reports whether all files were last written before a time. A machine that
 // has no random numbers yet when it starts may give two boots one id.
-func (f *Files) writtenBefore(l *Listing, t time.Time) bool {
+func (f *files) writtenBefore(l *listing, t time.Time) bool {
 	return !slices.ContainsFunc(l.names(), func(name string) bool {
 		info, err := os.Stat(f.path(name))
 		return err != nil || !info.ModTime().Before(t)
@@ -65,16 +142,16 @@ func (f *Files) writtenBefore(l *Listing, t time.Time) bool {
 }
 
 // Outdated notes that the others know more of this memory than it has itself: its directory
-// was replaced by an older copy. The next [Files.Recover] has it set aside. It returns why
+// was replaced by an older copy. The next examine has it set aside. It returns why
 // this process must end.
-func (f *Files) Outdated() error {
+func (f *files) Outdated() error {
 	err := os.WriteFile(f.path(outdatedName), nil, 0o600)
 	return errors.Join(fmt.Errorf("data-dir %s is an older copy of itself: it lacks writes that this controller has acknowledged. Restart the controller: it sets these files aside and rejoins as a new member", f.Dir), err)
 }
 
-// Forsake has people told why what is on disk is not used, and moves it aside. Any other
+// forsake has people told why what is on disk is not used, and moves it aside. Any other
 // error than an [Unproven] is returned.
-func (f *Files) Forsake(err error) error {
+func (f *files) forsake(err error) error {
 	lost, ok := errors.AsType[*Unproven](err)
 	if !ok {
 		return err
@@ -97,50 +174,50 @@ func (f *Files) Forsake(err error) error {
 }
 
 // newAside makes a directory for files that are not used any more.
-func (f *Files) newAside(kind string) (name string, err error) {
+func (f *files) newAside(kind string) (name string, err error) {
 	name = kind + time.Now().UTC().Format("20060102T150405.000000Z")
 	return name, os.Mkdir(f.path(name), 0o700)
 }
 
-// RemoveNeedless removes what is in l and neither of these segments and states.
-func (f *Files) RemoveNeedless(l *Listing, segments, states []uint64) error {
-	needless := Listing{tmps: l.tmps}
+// removeNeedless removes what is in l and neither of these segments and states.
+func (f *files) removeNeedless(l *listing, segments, states []uint64) error {
+	needless := listing{tmps: l.tmps}
 	kept := func(all, keep []uint64) []uint64 {
 		return slices.DeleteFunc(slices.Clone(all), func(n uint64) bool { return slices.Contains(keep, n) })
 	}
 	needless.Segments, needless.States = kept(l.Segments, segments), kept(l.States, states)
 	for _, name := range needless.names() {
-		if err := f.Remove(name); err != nil {
+		if err := f.remove(name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Adopt brings a directory with that charter to this Sync, before anything is written
+// adopt brings a directory with that charter to this Sync, before anything is written
 // to it that survives less, or that its end is not the end of.
-func (f *Files) Adopt(c *Charter) error {
+func (f *files) adopt(c *Charter) error {
 	if !c.Closed && c.Sync == f.Sync && f.copied {
 		return nil
 	}
 	if f.Sync == Always && c.Sync == OS && !c.Closed {
-		if err := f.SyncAll(); err != nil {
+		if err := f.syncAll(); err != nil {
 			return err
 		}
 	}
 	c.Sync, c.boot, c.Closed, c.End = f.Sync, f.BootID, false, 0
-	return f.WriteCharter(c)
+	return f.writeCharter(c)
 }
 
-// Clear removes everything but what is set aside. The identity goes first, and for
+// clear removes everything but what is set aside. The identity goes first, and for
 // certain: without it the others are nothing.
-func (f *Files) Clear() error {
+func (f *files) clear() error {
 	if !f.taking {
 		if err := f.dropTakeover(); err != nil {
 			return err
 		}
 	}
-	if err := f.Remove(identityName); err != nil {
+	if err := f.remove(identityName); err != nil {
 		return err
 	}
 	if err := f.syncDir(); err != nil {
@@ -150,8 +227,8 @@ func (f *Files) Clear() error {
 	if err != nil {
 		return err
 	}
-	if err := f.Remove(copyName); err != nil {
+	if err := f.remove(copyName); err != nil {
 		return err
 	}
-	return f.RemoveNeedless(l, nil, nil)
+	return f.removeNeedless(l, nil, nil)
 }

@@ -26,14 +26,14 @@ type Rest struct {
 	Beyond bool
 	// Missing says of each damage where it is, and how much cannot be read for it.
 	Missing []string
-	files   *Files
-	list    *Listing
+	files   *files
+	list    *listing
 }
 
-// OpenRest reads the identity file of a directory that nobody uses, or the copy of it. It
+// OpenRest reads the identity file of a directory that no process uses, or the copy of it. It
 // changes nothing there. Errors: ErrFormat, those of reading, that there is no identity.
 func OpenRest(dir string, format Format) (*Rest, error) {
-	r := &Rest{Dir: dir, files: &Files{Options: Options{Dir: dir}}}
+	r := &Rest{Dir: dir, files: &files{Options: Options{Dir: dir}}}
 	err := r.files.unused()
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func OpenRest(dir string, format Format) (*Rest, error) {
 }
 
 // unused fails if another process has the directory.
-func (f *Files) unused() error {
+func (f *files) unused() error {
 	lock, err := os.OpenFile(f.path(lockName), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
@@ -67,7 +67,7 @@ func (f *Files) unused() error {
 // Written is when the newest segment was written last.
 func (r *Rest) Written() (time.Time, error) {
 	if n := len(r.list.Segments); n > 0 {
-		info, err := os.Stat(r.files.path(Segment(r.list.Segments[n-1])))
+		info, err := os.Stat(r.files.path(segmentName(r.list.Segments[n-1])))
 		if err != nil {
 			return time.Time{}, err
 		}
@@ -94,7 +94,7 @@ func (r *Rest) Records(fn func(typ byte, payload []byte) error) error {
 		r.note("there is no log")
 	}
 	for i, n := range r.list.Segments {
-		file, err := os.Open(r.files.path(Segment(n)))
+		file, err := os.Open(r.files.path(segmentName(n)))
 		if err != nil {
 			return err
 		}
@@ -104,8 +104,8 @@ func (r *Rest) Records(fn func(typ byte, payload []byte) error) error {
 		}
 		if !whole && !r.Beyond {
 			for _, n := range r.list.Segments[i+1:] {
-				if info, err := os.Stat(r.files.path(Segment(n))); err == nil {
-					r.Missing = append(r.Missing, fmt.Sprintf("%s is behind the damage: %d bytes are not used", Segment(n), info.Size()))
+				if info, err := os.Stat(r.files.path(segmentName(n))); err == nil {
+					r.Missing = append(r.Missing, fmt.Sprintf("%s is behind the damage: %d bytes are not used", segmentName(n), info.Size()))
 				}
 			}
 			return nil
@@ -122,7 +122,7 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 	whole = true
 	seed, size := seedOf(r.Charter.Nonce, 'l', n), info.Size()
 	if size == 0 {
-		r.note(Segment(n) + " is empty")
+		r.note(segmentName(n) + " is empty")
 	}
 	in := newRecords(file, size, seed, MaxRecord)
 	for {
@@ -139,7 +139,7 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 			if whole = false; !r.Beyond {
 				next = size
 			}
-			r.missing(Segment(n), bad.at, next-bad.at)
+			r.missing(segmentName(n), bad.at, next-bad.at)
 			if next == size {
 				return false, nil
 			}
@@ -166,44 +166,41 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 // there is none. Errors: those of reading; read's but that.
 func (r *Rest) State(read func(n uint64, in *StateReader) error) error {
 	for _, n := range slices.Backward(r.list.States) {
-		in, err := r.files.OpenState(r.Charter.Nonce, n)
+		in, err := r.files.openState(r.Charter.Nonce, n)
 		if errors.Is(err, ErrBad) {
-			info, _ := os.Stat(r.files.path(State(n)))
-			r.missing(State(n), 0, info.Size())
+			info, _ := os.Stat(r.files.path(stateName(n)))
+			r.missing(stateName(n), 0, info.Size())
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		in.missing = func(at, bytes int64) { r.missing(State(n), at, bytes) }
+		in.missing = func(at, bytes int64) { r.missing(stateName(n), at, bytes) }
 		err = in.Use(func(io.Reader) error { return read(n, in) })
 		if !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, ErrBad) {
 			return err
 		}
-		r.note(State(n) + " cannot be used, as its beginning is damaged")
+		r.note(stateName(n) + " cannot be used, as its beginning is damaged")
 	}
 	if l := r.list.Segments; len(l) > 0 && l[0] > r.Charter.Format.first() {
-		r.note("there is no state with what was written before " + Segment(l[0]))
+		r.note("there is no state with what was written before " + segmentName(l[0]))
 	}
 	return nil
 }
 
-// Rest is what can be read of the files that were set aside when this directory was
-// opened, or nil. Until [Files.TookOver] a restart begins with them again.
-func (f *Files) Rest(format Format) (*Rest, error) {
-	if f.aside == "" {
+// Rest is what can be read of the files that were set aside when this directory was opened, or nil.
+// Until a state is written a restart begins with them again.
+func (l *Log) Rest() (*Rest, error) {
+	if l.files == nil || l.aside == "" {
 		return nil, nil
 	}
-	r, err := OpenRest(f.path(f.aside), format)
-	f.taking = err == nil
+	r, err := OpenRest(l.path(l.aside), l.format)
+	l.taking = err == nil
 	return r, err
 }
 
-// Taking reports whether what was set aside is being taken over.
-func (f *Files) Taking() bool { return f.taking }
-
-// TookOver is called when a state is on disk that has what was set aside.
-func (f *Files) TookOver() error {
+// tookOver is called when a state is on disk that has what was set aside.
+func (f *files) tookOver() error {
 	if !f.taking {
 		return nil
 	}
@@ -211,20 +208,20 @@ func (f *Files) TookOver() error {
 	return f.dropTakeover()
 }
 
-func (f *Files) dropTakeover() error {
+func (f *files) dropTakeover() error {
 	if f.aside == "" {
 		return nil
 	}
 	f.aside = ""
-	if err := f.Remove(takeoverName); err != nil {
+	if err := f.remove(takeoverName); err != nil {
 		return err
 	}
-	return f.DurableNames()
+	return f.durableNames()
 }
 
 // setAside moves all files into a directory of their own, and notes its name for Rest.
 // Nothing here ever removes that directory.
-func (f *Files) setAside(l *Listing, kind string) (to string, err error) {
+func (f *files) setAside(l *listing, kind string) (to string, err error) {
 	if f.aside, err = f.newAside(kind); err != nil {
 		return "", err
 	}
@@ -241,7 +238,7 @@ func (f *Files) setAside(l *Listing, kind string) (to string, err error) {
 
 // interrupted sets aside what a start wrote that ended before it had taken over the files
 // that were set aside earlier: it has nothing of its own. Where there is a state, it had.
-func (f *Files) interrupted(l *Listing) (bool, error) {
+func (f *files) interrupted(l *listing) (bool, error) {
 	b, err := os.ReadFile(f.path(takeoverName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -254,7 +251,7 @@ func (f *Files) interrupted(l *Listing) (bool, error) {
 		return false, f.dropTakeover()
 	}
 	for _, name := range l.tmps {
-		if err := f.Remove(name); err != nil {
+		if err := f.remove(name); err != nil {
 			return false, err
 		}
 	}

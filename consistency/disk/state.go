@@ -17,17 +17,17 @@ const (
 	syncEvery = 16 << 20
 )
 
-// WriteState writes what write writes to a file, which [Files.PublishState] makes a
+// writeState writes what write writes to a file, which publishState makes a
 // state. Its head is the engine's own. Before each record may is asked, and ends it by
 // its error. Errors: these; write's; those of the disk. There is no file then.
-func (f *Files) WriteState(nonce, n uint64, head []byte, may func() error, write func(io.Writer) error) error {
+func (f *files) writeState(nonce, n uint64, head []byte, may func() error, write func(io.Writer) error) error {
 	if len(head) > chunkLen-8 {
 		return fmt.Errorf("head of %d bytes", len(head))
 	}
-	if err := f.Remove(State(n) + tmpSuffix); err != nil { // of one that failed
+	if err := f.remove(stateName(n) + tmpSuffix); err != nil { // of one that failed
 		return err
 	}
-	file, err := f.create(State(n) + tmpSuffix)
+	file, err := f.create(stateName(n) + tmpSuffix)
 	if err != nil {
 		return err
 	}
@@ -35,28 +35,28 @@ func (f *Files) WriteState(nonce, n uint64, head []byte, may func() error, write
 	w.buf = make([]byte, HeadLen, HeadLen+chunkLen)
 	w.buf = append(le.AppendUint64(w.buf, nonce), head...)
 	if err := errors.Join(w.writeAll(write), file.Close()); err != nil {
-		f.DropState(n)
+		f.dropState(n)
 		return err
 	}
 	return nil
 }
 
-// PublishState makes a file that was written the state of its number.
-func (f *Files) PublishState(n uint64) error {
-	err := f.rename(State(n)+tmpSuffix, State(n))
+// publishState makes a file that was written the state of its number.
+func (f *files) publishState(n uint64) error {
+	err := f.rename(stateName(n)+tmpSuffix, stateName(n))
 	if err != nil {
-		f.DropState(n)
+		f.dropState(n)
 	}
 	return err
 }
 
-// DropState forgets a file that was written. One that cannot be removed now is the
+// dropState forgets a file that was written. One that cannot be removed now is the
 // next time, or by the next Recover.
-func (f *Files) DropState(n uint64) { _ = f.Remove(State(n) + tmpSuffix) }
+func (f *files) dropState(n uint64) { _ = f.remove(stateName(n) + tmpSuffix) }
 
 // stateWriter gathers chunks.
 type stateWriter struct {
-	files    *Files
+	files    *files
 	file     *os.File
 	seed     uint32
 	may      func() error
@@ -135,9 +135,9 @@ type StateReader struct {
 	seed    uint32
 }
 
-// OpenState opens a state, for [StateReader.Use]. Errors: ErrBad, those of reading.
-func (f *Files) OpenState(nonce, n uint64) (*StateReader, error) {
-	file, err := os.Open(f.path(State(n)))
+// openState opens a state, for [StateReader.Use]. Errors: ErrBad, those of reading.
+func (f *files) openState(nonce, n uint64) (*StateReader, error) {
+	file, err := os.Open(f.path(stateName(n)))
 	if err != nil {
 		return nil, err
 	}
@@ -235,11 +235,11 @@ func (r *StateReader) next() error {
 	return &badRecord{at: r.recs.at}
 }
 
-// NewestState finds, of the states of these numbers, the newest that is whole, and
+// newestState finds, of the states of these numbers, the newest that is whole, and
 // whose head, the engine's own, is taken by read. Errors: those of reading.
-func (f *Files) NewestState(nonce uint64, states []uint64, read func(n uint64, head []byte) error) (n uint64, found bool, err error) {
+func (f *files) newestState(nonce uint64, states []uint64, read func(n uint64, head []byte) error) (n uint64, found bool, err error) {
 	for _, n := range slices.Backward(states) {
-		r, err := f.OpenState(nonce, n)
+		r, err := f.openState(nonce, n)
 		if err == nil {
 			err = r.Use(func(r io.Reader) error {
 				_, err := io.Copy(io.Discard, r)
@@ -255,7 +255,7 @@ func (f *Files) NewestState(nonce uint64, states []uint64, read func(n uint64, h
 		if !errors.Is(err, ErrBad) {
 			return 0, false, err
 		}
-		f.Log.Error("a state file is damaged", zap.String("file", State(n)), zap.Error(err))
+		f.Log.Error("a state file is damaged", zap.String("file", stateName(n)), zap.Error(err))
 	}
 	return 0, false, nil
 }

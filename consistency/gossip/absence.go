@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,7 @@ type absence struct {
 	// Guarded by core.mu.
 	since time.Duration // when it ended, until this member has what its peers have; else 0
 	heard time.Duration // when a peer that serves was last heard; 0 never
+	began time.Duration // when since was last set
 }
 
 // absent reports whether this member must not execute read-modify-write commands yet.
@@ -47,9 +49,9 @@ func (k *core) absent() bool {
 }
 
 // holds reports whether one of ops must not be decided here yet.
-func (h *homes) holds(ops []attune.Op) bool {
+func (h *owners) holds(ops []attune.Op) bool {
 	for i := range ops {
-		if homed(&ops[i]) {
+		if needsOwner(&ops[i]) {
 			return h.k.absent()
 		}
 	}
@@ -58,7 +60,7 @@ func (h *homes) holds(ops []attune.Op) bool {
 
 // present waits until ops may be decided here, and reports false if that is not before the
 // deadline, if there is one.
-func (h *homes) present(deadline time.Time) bool {
+func (h *owners) present(deadline time.Time) bool {
 	for h.k.absent() {
 		if h.ctx.Err() != nil || !deadline.IsZero() && !time.Now().Before(deadline) {
 			return false
@@ -91,6 +93,7 @@ func (k *core) comeBack(now time.Duration) {
 		return
 	}
 	k.away.since = max(now, 1)
+	k.away.began = k.away.since
 	k.away.until.Store(int64(forEver))
 	for _, p := range k.near {
 		p.answered, p.caughtUp = false, false
@@ -98,10 +101,32 @@ func (k *core) comeBack(now time.Duration) {
 	k.askAll()
 }
 
+// CatchUp returns when this member has what the others had when it was called, as after an absence:
+// for a client that used one of them before. An error is the cause of ctx.
+func (e *Engine) CatchUp(ctx context.Context) error {
+	k := e.core
+	for began := k.clock.mono(); ; {
+		k.mu.Lock()
+		if k.away.since == 0 && k.away.began <= began {
+			k.comeBack(k.clock.mono())
+		}
+		done := k.away.since == 0
+		k.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-time.After(digestEvery / 5):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
 func (k *core) askAll() {
 	for _, p := range k.near {
 		if p.alive && !p.answered {
-			k.world.send(p.id, cluster.Control, frameFull, nil)
+			k.env.send(p.id, cluster.Control, frameFull, nil)
 		}
 	}
 }

@@ -11,14 +11,14 @@ import (
 // Increments that others acknowledge while a controller stands still, or is cut off, are
 // not lost to the first one that it executes afterwards.
 func TestIncrAfterAnAbsence(t *testing.T) {
-	for name, absent := range map[string]func(s *homeNet) (back func()){
-		"stopped": func(s *homeNet) func() {
+	for name, absent := range map[string]func(s *ownerNet) (back func()){
+		"stopped": func(s *ownerNet) func() {
 			s.nodes[2].dead.Store(true)
 			return func() { s.nodes[2].dead.Store(false) }
 		},
-		"cut off": func(s *homeNet) func() {
+		"cut off": func(s *ownerNet) func() {
 			was := s.ways(fast)
-			s.ways(func(from, to *homeNode, kind byte) []time.Duration {
+			s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
 				if from.at == 2 || to.at == 2 {
 					return nil
 				}
@@ -33,7 +33,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bothLevels(t, 3, func(t *testing.T, s *homeNet) {
+			bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 				x, key := s.nodes[2], s.keyOf(2)
 				x.set(key, "0")
 				time.Sleep(time.Second)
@@ -64,7 +64,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 				if res := x.one(x.incr(key, 1)); res.Number != 312 {
 					t.Errorf("%d increments were lost", 312-res.Number)
 				}
-				if live := *x.homes.live.Load(); len(live) != 3 {
+				if live := *x.owners.live.Load(); len(live) != 3 {
 					t.Errorf("%d owners", len(live))
 				}
 			})

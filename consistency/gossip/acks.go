@@ -17,7 +17,7 @@ var errSlowDisk = errors.New("the change took effect here, and was not written t
 type acks struct {
 	want  atomic.Int64 // members that must have a change, this one included; 0 and 1 are this one
 	queue []ack
-	ended bool // by close: nobody would answer
+	ended bool // by close: there will be no more acknowledgements
 }
 
 // ack waits until all changes of this origin up to seq are where they must be.
@@ -26,7 +26,7 @@ type ack struct {
 	call *attune.Call
 }
 
-// waiting reports whether somebody waits to hear how far the others are.
+// waiting reports whether writes wait for acknowledgements of peers.
 func (a *acks) waiting() bool { return len(a.queue) > 0 }
 
 // await has c answered when enough members have what was written here so far. It
@@ -45,7 +45,7 @@ func (k *core) await(c *attune.Call) bool {
 		return false
 	}
 	k.acks.queue = append(k.acks.queue, ack{k.own.seq, c})
-	k.world.stir()
+	k.env.stir()
 	return true
 }
 
@@ -79,7 +79,7 @@ func (k *core) confirmed() uint64 {
 	return seq
 }
 
-// heard answers those who have waited for what a peer just told.
+// heard completes the writes that a peer's digest has just acknowledged.
 func (a *acks) heard(k *core) {
 	if len(a.queue) == 0 {
 		return
@@ -98,7 +98,7 @@ func (a *acks) heard(k *core) {
 	a.queue = slices.Delete(a.queue, 0, n)
 }
 
-// note notes who has the changes of Calls that are traced.
+// note records which peers have the changes of traced Calls.
 func (a *acks) note(k *core) {
 	for _, w := range a.queue {
 		t := w.call.Trace

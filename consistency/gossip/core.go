@@ -14,9 +14,9 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// world is what a core needs of the outside. A core has no goroutine, network and
+// env is what a core needs of the outside. A core has no goroutine, network and
 // clock of its own, so that clusters of thousands can be simulated.
-type world interface {
+type env interface {
 	// send queues a frame for a member and never blocks. False: certainly not sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
 	// stir has flush called soon: there is something to tell.
@@ -39,13 +39,10 @@ type core struct {
 	causal  bool
 	replica *replica.Replica
 	clock   *clock
-	world   world
+	env     env
 	log     *zap.Logger
-	// remote takes over changes whose bytes must be brought to a store outside
-	// this process.
-	remote func(*attune.Change)
-	// slow reports whether that store takes changes, and not as fast as they come.
-	slow func() bool
+	// arrived is called with every change from elsewhere that took effect.
+	arrived func(*attune.Change)
 
 	skewed  atomic.Bool // its clock is off: it must not write
 	crowded atomic.Bool // the store of a neighbour is slow
@@ -69,7 +66,7 @@ type core struct {
 	deps  []dependency
 	data  []byte // memory of tell
 	rec   reconciler
-	cut   cutter
+	gc    collector
 	acks  acks
 	disk  persisted
 	away  absence
@@ -110,18 +107,18 @@ type progress struct {
 	asks             int
 }
 
-func newCore(id uint64, causal bool, r *replica.Replica, c *clock, w world, log *zap.Logger) *core {
+func newCore(id uint64, causal bool, r *replica.Replica, c *clock, w env, log *zap.Logger) *core {
 	k := &core{
-		id: id, causal: causal, replica: r, clock: c, world: w, log: log,
+		id: id, causal: causal, replica: r, clock: c, env: w, log: log,
 		vv: make(map[uint64]*progress), ring: newRing(ringBytes), peers: make(map[uint64]*peer),
 		doubts: make(map[attune.KeyHash]doubt),
-		sketch: newSketch(r), remote: func(*attune.Change) {}, slow: func() bool { return false },
+		sketch: newSketch(r), arrived: func(*attune.Change) {},
 	}
 	k.own = k.reach(id)
 	k.batch, k.deps = make([]heldUpdate, 0, lookahead), make([]dependency, 0, 8*lookahead)
 	k.held.init()
 	k.rec.init(k)
-	k.cut.init(k)
+	k.gc.init(k)
 	return k
 }
 
@@ -172,13 +169,20 @@ func (k *core) tellOf(p *progress, seq uint64) {
 	p.told, p.dirty = seq, true
 }
 
-// commit gives a change decided here its version and its place in this origin's
-// order, and applies it, all in one step: whoever reads it and writes something
-// else comes after it, on every member. applied is false if what it was decided on
-// is no more: it must be decided again.
+// commit gives a change decided here its version and sequence number, and applies it, in one
+// step: so a write by a client that has read the change follows it on every member. applied is
+// false if the item has changed since the decision, which must be made again. A change that
+// has a version already keeps it.
 func (k *core) commit(c *attune.Change) (applied bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if v := c.Item.Version; v != 0 {
+		if vow := k.gc.vow; vow != nil && v <= vow.horizon {
+			return false, nil // it was promised that nothing as old is to come
+		}
+		c.Stamp(v)
+		return k.take(c, true, k.clock.mono())
+	}
 	// A floor may be ahead of this clock, and nothing below it ever takes effect.
 	newest := max(k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(), k.doubted(c.Key.Hash))
 	now := k.clock.mono()
@@ -188,6 +192,17 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 	}
 	c.Stamp(v)
 	return k.take(c, true, now)
+}
+
+// before is a version that is older than now on every member's clock: a clock that is
+// ahead by more than maxSkew issues none, and what is collected is older than twice that.
+func (k *core) before() attune.Version {
+	k.mu.Lock()
+	margin := k.maxSkew + k.maxSkew/4
+	k.mu.Unlock()
+	now := k.clock.mono()
+	fraction := uint64(now%time.Millisecond) << counterBits / uint64(time.Millisecond)
+	return versionAt(k.clock.at(now)-margin.Milliseconds()) | attune.Version(fraction<<nodeBits|k.clock.node)
 }
 
 // evict kills exactly version v of a key, AnyVersion for whatever there is. That
@@ -267,7 +282,7 @@ func (k *core) tell(record []byte, now time.Duration) {
 	if k.data = data; len(data) >= ringOwn {
 		k.data = nil // it is the ring's
 	}
-	k.world.stir()
+	k.env.stir()
 }
 
 // sketched brings the sketch up to date with an entry of the index.
@@ -318,12 +333,12 @@ func (k *core) apply(rec *codec.Record, now time.Duration) {
 	}
 	k.applied++
 	k.sketched(c.Key.Hash, was, is)
-	k.remote(c)
+	k.arrived(c)
 }
 
-// observe has the clock keep up with a version from elsewhere, unless that is so
-// far ahead that it would take this clock along. Such a change is taken all the
-// same: who drops it diverges.
+// observe advances the clock to a version of another member, unless that is too far ahead: it
+// would set this clock wrong, too. Such a change is applied all the same, as replicas would
+// diverge without it.
 func (k *core) observe(v attune.Version, now time.Duration) {
 	k.newest = max(k.newest, v)
 	if k.clock.reached(v) {
@@ -334,4 +349,41 @@ func (k *core) observe(v attune.Version, now time.Duration) {
 		return
 	}
 	k.clock.observe(v)
+}
+
+// tick does the periodic work. It is called about every digestEvery.
+func (k *core) tick() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.mono()
+	k.rejoin(now)
+	if wait := now - k.digested; wait >= idleEvery || wait >= digestEvery && k.news() {
+		k.digests(now)
+	}
+	if now-k.pastAt >= stuckAfter {
+		k.stuck(now)
+		k.resolve()
+		k.past, k.pastAt = make(map[uint64]uint64, len(k.vv)), now
+		for o, p := range k.vv {
+			k.past[o] = p.seq
+		}
+		k.slew()
+	}
+	k.listen(now)
+	k.askFar()
+	k.askMissing(now)
+	k.acks.expire(time.Now())
+	k.rec.tick(now)
+	k.gc.tick(now)
+}
+
+// join makes this controller a full member, which may write from now on.
+func (k *core) join() {
+	k.pickBits()
+	k.synced = true
+}
+
+// serves reports whether this member may serve clients.
+func (k *core) serves() bool {
+	return k.synced && !k.skewed.Load() && !k.gc.lagging() && k.away.since == 0
 }

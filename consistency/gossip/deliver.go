@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// heldBytes bounds what waits for its dependencies. More is dropped: it is sent
-// again by whoever has it.
+// heldBytes bounds the updates that wait for their dependencies. More are dropped, and sent
+// again later.
 const heldBytes = 16 << 20
 
 // held are updates that came before what they depend on, or before their turn.
@@ -26,8 +26,8 @@ type heldUpdate struct {
 	update
 	deps []dependency
 	rec  codec.Record
-	// frame is the bytes of the frame that data is a piece of, 0 if of none: who
-	// keeps the one keeps the other.
+	// frame is the size of the frame that data is a part of; 0: of none. As long as data is
+	// referenced, the whole frame stays in memory.
 	frame int
 }
 
@@ -129,8 +129,11 @@ func (k *core) updates(from uint64, body []byte) {
 			if c.Key.Text != nil {
 				// Most of the time that a change takes goes to waiting for memory.
 				c.Key.Hash = k.replica.Hash(c.Key.Text)
-				k.replica.Prefetch(c.Key)
+				k.replica.Prefetch(c.Key, 0)
 			}
+		}
+		for i := range batch {
+			k.replica.Prefetch(batch[i].rec.Change.Key, 1)
 		}
 		for i := range batch {
 			progress = k.deliver(&batch[i], now) || progress
@@ -142,7 +145,7 @@ func (k *core) updates(from uint64, body []byte) {
 	}
 	if progress {
 		k.release(now)
-		k.world.stir()
+		k.env.stir()
 	}
 	switch {
 	case flags&wantDigest == 0:

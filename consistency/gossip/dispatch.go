@@ -1,12 +1,11 @@
 package gossip
 
-// frame takes what a member sent: the body is the core's to keep, and nobody
-// changes it any more. Kinds that are not of this engine, and frames of those that
-// are not members, are dropped.
+// frame receives a frame of another member. The core may keep the body, which must not be
+// modified. Frames of unknown kinds, or from controllers that are no members, are dropped.
 func (k *core) frame(from uint64, kind byte, body []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.cut.drops(from, kind) {
+	if k.gc.drops(from, kind) {
 		return
 	}
 	switch kind {
@@ -20,7 +19,7 @@ func (k *core) frame(from uint64, kind byte, body []byte) {
 		k.rec.frame(from, kind, body)
 	case frameMissing:
 		k.missing(from, body)
-	case frameCut:
-		k.cut.frame(from, body)
+	case frameGC:
+		k.gc.frame(from, body)
 	}
 }

@@ -4,10 +4,11 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"sync"
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -15,6 +16,7 @@ import (
 // filed is a store in files, as far as a crash is concerned: what was put and deleted
 // after the last Sync may be lost, from some moment on.
 type filed struct {
+	mu     sync.Mutex
 	ops    []filedOp
 	synced int // so many of ops
 }
@@ -34,10 +36,12 @@ var (
 // crashed is what may be found after a crash.
 func (f *filed) crashed(rng *rand.Rand) *filed {
 	n := f.synced + rng.IntN(len(f.ops)-f.synced+1)
-	return &filed{append([]filedOp(nil), f.ops[:n]...), n}
+	return &filed{ops: append([]filedOp(nil), f.ops[:n]...), synced: n}
 }
 
 func (f *filed) Load(h attune.KeyHash, buf []byte) (text []byte, rec kvadapter.Record, ok bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for i := len(f.ops) - 1; i >= 0; i-- {
 		if o := f.ops[i]; o.hash == h {
 			return append(buf[:0], o.text...), o.rec, o.rec.Value != nil
@@ -55,19 +59,26 @@ func (f *filed) Get(_ context.Context, key attune.Key, buf []byte) (kvadapter.Re
 
 func (f *filed) Put(_ context.Context, key attune.Key, rec kvadapter.Record) error {
 	rec.Value = append([]byte{}, rec.Value...)
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.ops = append(f.ops, filedOp{key.Hash, string(key.Text), rec})
 	return nil
 }
 
 func (f *filed) Delete(_ context.Context, key attune.Key) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.ops = append(f.ops, filedOp{hash: key.Hash})
 	return nil
 }
 
 func (f *filed) Scan(_ context.Context, fn func(key []byte, stamp kvadapter.Stamp, size int) bool) error {
+	f.mu.Lock()
+	ops := slices.Clone(f.ops)
+	f.mu.Unlock()
 	seen := map[attune.KeyHash]bool{}
-	for i := len(f.ops) - 1; i >= 0; i-- {
-		o := f.ops[i]
+	for i := len(ops) - 1; i >= 0; i-- {
+		o := ops[i]
 		if !seen[o.hash] && o.rec.Value != nil && !fn([]byte(o.text), o.rec.Stamp, len(o.rec.Value)) {
 			break
 		}
@@ -96,6 +107,7 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 				}
 				is := map[string]string{}
 				write := func() {
+					l.stirs = nil
 					key, value := fmt.Sprint("k", rng.IntN(4)), fmt.Sprint(life, " ", rng.Uint32())
 					if rng.IntN(4) == 0 {
 						value = ""
@@ -112,6 +124,12 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 					}
 				}
 				l.disk.drain = func(context.Context) error {
+					if rng.IntN(2) == 0 { // the store gets bytes that the journal does not have yet
+						write()
+						queue.send(len(queue.changes))
+						l.stirs = persist
+						return nil
+					}
 					queue.send(len(queue.changes))
 					if rng.IntN(2) == 0 { // what comes while the state is written
 						write()
@@ -160,13 +178,14 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 // sending are changes on their way to a store.
 type sending struct {
 	replica *replica.Replica
-	changes []repair.Staged
+	changes []unsent
 }
 
 func (q *sending) send(n int) {
-	for i := range n {
-		_ = q.replica.Persist(context.Background(), q.changes[i].Hash, q.changes[i].Version) // its store refuses nothing
+	for _, u := range q.changes[:n] {
+		q.replica.Queue().Release(u.hash, u.version)
 	}
+	_ = q.replica.Queue().Drain(context.Background()) // its store refuses nothing
 	q.changes = q.changes[n:]
 }
 
@@ -174,13 +193,14 @@ func liveOverFiles(t *testing.T, dir string, store *filed) (*life, *sending) {
 	queue := &sending{}
 	l := liveOver(t, dir, true, simEpoch, store, func(l *life) {
 		queue.replica = l.replica
-		l.disk.stage = func(st repair.Staged) { queue.changes = append(queue.changes, st) }
-		l.remote = func(c *attune.Change) {
+		l.replica.HoldBytes()
+		l.disk.release = func(u unsent) { queue.changes = append(queue.changes, u) }
+		l.arrived = func(c *attune.Change) {
 			if l.replica.Stages(c) {
-				l.disk.stage(repair.StagedOf(c))
+				l.disk.release(unsent{c.Key.Hash, c.Item.Version})
 			}
 		}
 	})
-	l.remote = l.follow
+	l.arrived = l.follow
 	return l, queue
 }

@@ -44,9 +44,13 @@ type Options struct {
 	// limit.
 	MaxItem int
 
-	// OpenCluster opens the peer port, for a member that goes by id; nil for a
+	// OpenCluster opens the Port, for a member that goes by id; nil for a
 	// controller alone, to which the rest means nothing.
-	OpenCluster func(id uint64) (*cluster.Cluster, error)
+	OpenCluster func(id uint64) (*cluster.Port, error)
+	// Shard is set if the cluster has several shards, for each of them.
+	Shard *cluster.Replica
+	// Shares divides the bytes of changes that are kept in memory for others, 16 MiB; 0 is 1.
+	Shares int
 	// Causal has a change take effect nowhere before what it depends on.
 	Causal bool
 	// WriteAcks is how many members, this one included, must have a change before
@@ -91,7 +95,7 @@ type Engine struct {
 	flush struct {
 		sync.Mutex               // guards at; held while a flush takes effect
 		at         int64         // unix milliseconds of the pending flush, 0 if none
-		changed    chan struct{} // tells the sweeper, who waits for that moment
+		changed    chan struct{} // wakes the sweeper, which waits for that time
 	}
 	over      bool      // the sweeper found too much the last time
 	scratches sync.Pool // of *scratch
@@ -138,7 +142,7 @@ type Tuning struct {
 	MaxSkew, TombstoneMaxAge time.Duration
 }
 
-// Tune goes over to t. Who waits for others already is answered by what holds now.
+// Tune changes the settings to t, also for writes that wait for acknowledgements already.
 func (e *Engine) Tune(t Tuning) {
 	e.maxItem.Store(int64(t.MaxItem))
 	if e.core == nil {
@@ -148,7 +152,7 @@ func (e *Engine) Tune(t Tuning) {
 	k := e.core
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.maxSkew, k.cut.maxAge = t.MaxSkew, t.TombstoneMaxAge
+	k.maxSkew, k.gc.maxAge = t.MaxSkew, t.TombstoneMaxAge
 	k.acks.want.Store(int64(t.WriteAcks))
 	k.acks.heard(k)
 }
@@ -175,11 +179,11 @@ func (e *Engine) Submit(c *attune.Call) bool {
 	return false
 }
 
-// behind reports whether a write should wait for a store, here or at another
-// controller: each gets all that is written, and who only writes to a fast one must not
-// leave no room for those who write to a slow one.
+// behind reports whether a write should wait for an overloaded backend, of this or another
+// controller. Each backend receives all writes, so clients of a controller with a fast one would
+// otherwise keep a slow one overloaded.
 func (e *Engine) behind() bool {
-	return e.core != nil && (e.stage.Behind() || e.core.crowded.Load())
+	return e.core != nil && (e.replica.Queue().Behind() || e.core.crowded.Load())
 }
 
 // await waits until the stores have taken enough of what was written before. It reports
@@ -190,7 +194,7 @@ func (e *Engine) await(c *attune.Call) bool {
 	}
 	ctx, cancel := e.bound(c)
 	defer cancel()
-	err := e.stage.Await(ctx, e.core.crowded.Load)
+	err := e.replica.Queue().Await(ctx, e.core.crowded.Load)
 	if c.Trace != nil {
 		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer")
 	}
@@ -205,7 +209,7 @@ func (e *Engine) await(c *attune.Call) bool {
 
 func (e *Engine) submit(c *attune.Call) bool {
 	if e.core != nil {
-		return e.homes.write(c)
+		return e.owners.write(c)
 	}
 	ctx, cancel := e.bound(c)
 	e.Write(ctx, c.Ops, c.Res)
@@ -216,9 +220,8 @@ func (e *Engine) submit(c *attune.Call) bool {
 	return true
 }
 
-// waits reports whether ops wait for a backend outside this process: to be decided on
-// bytes that it has; or alone, where nobody else will have what is acknowledged, to be
-// sure of their own.
+// waits reports whether ops wait for an external backend: for a value that they are decided on;
+// or, on a controller alone, until it has stored theirs, as there is no other copy.
 func (e *Engine) waits(ops []attune.Op) bool {
 	if e.replica.Immediate() {
 		return false
@@ -266,7 +269,7 @@ func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
 		}
 		c.Res[0].Item, c.Err = e.Recover(ctx, key, lost)
 		if errors.Is(c.Err, repair.ErrSilent) && e.replica.Forgets() {
-			c.Err = nil // to one who only looks it is a miss
+			c.Err = nil // to a read it is a miss
 		}
 		c.Done()
 	})
@@ -281,7 +284,7 @@ func (e *Engine) Close() error {
 		if e.core != nil {
 			e.leave()
 			e.cancel(errClosed)
-			e.stage.GiveUp()
+			e.replica.Queue().GiveUp()
 		}
 		close(e.stop)
 	})
@@ -289,6 +292,7 @@ func (e *Engine) Close() error {
 	if e.core != nil {
 		return e.left()
 	}
+	e.replica.Queue().Close()
 	return nil
 }
 
@@ -329,7 +333,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 		now := e.Now()
 		met := 0
 		if e.core != nil {
-			// Its entry stays: to the others it is one that everybody knows is dead.
+			// The entry stays, as the other members have it, too, and know that it has expired.
 			met = e.replica.Free(now, n)
 		} else {
 			buf = e.replica.Dead(now, n, buf[:0])
@@ -393,14 +397,9 @@ func (e *Engine) flushDue() time.Duration {
 	return 0
 }
 
-// flushNowLocked raises the replica's floor to now, twice. After the first time
-// a change decided on an item below that floor is refused. A touch, though, may
-// have been stamped above it and applied just before it was raised, and so have
-// carried a dead item over; the second floor, stamped later, kills it. What it
-// kills besides was written while the flush was under way.
+// flushNowLocked kills every item written before now.
 func (e *Engine) flushNowLocked(now int64) {
 	if e.core != nil {
-		// Its changes have one order: once is enough.
 		if err := e.core.flushAll(); err == errBound {
 			if err = e.core.renew(); err == nil {
 				err = e.core.flushAll()
@@ -411,7 +410,5 @@ func (e *Engine) flushNowLocked(now int64) {
 		}
 		return
 	}
-	for range 2 {
-		e.replica.Flush(e.clock.next(now, 0))
-	}
+	e.replica.FlushNow(func() attune.Version { return e.clock.next(now, 0) })
 }

@@ -307,11 +307,11 @@ func TestSitesLoseBytes(t *testing.T) {
 
 				// Those that a clock wrote that was ahead look young for an hour.
 				a := g.list[0]
-				if _, err := a.cluster.Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: time.Hour}, cluster.MaxFault); err != nil {
+				if _, err := a.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: time.Hour}, cluster.MaxFault); err != nil {
 					t.Fatal(err)
 				}
 				a.must(attune.Stored, a.op(attune.Set, "f", "v"))
-				a.cluster.ClearFaults()
+				a.cluster.Cluster().ClearFaults()
 				stored("f", "v")
 				lose("f", g.list...)
 				g.all("f", "")

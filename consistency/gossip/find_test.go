@@ -68,7 +68,7 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 	if it, err := find(time.Time{}); it.Live(a.Now()) || forgets && err != nil || !forgets && !errors.Is(err, repair.ErrSilent) {
 		t.Errorf("found %+v, %v where nobody is sure", it, err)
 	}
-	// The home of the key is either of them: who asks, or whose store does not answer.
+	// The owner of the key is either of them: who asks, or whose store does not answer.
 	if res := a.do(a.op(attune.Append, "k", "w"))[0]; res.Status != attune.Failed {
 		t.Errorf("appended: %+v", res)
 	}
@@ -175,10 +175,14 @@ func TestWhoIsCutOffEvictsNothing(t *testing.T) {
 			})
 		}
 		open := c.o.OpenCluster
-		c.o.OpenCluster = func(id uint64) (*cluster.Cluster, error) {
-			return cluster.Open(cluster.Options{
+		c.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
+			own, err := cluster.Open(cluster.Options{
 				Name: c.o.Node, ID: id, Kind: "gossip", Expect: 3, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0",
 			})
+			if err != nil {
+				return nil, err
+			}
+			return own.Port, nil
 		}
 		g.start(c)
 		c.loses("k", "n", "m")

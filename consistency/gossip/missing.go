@@ -17,11 +17,11 @@ const (
 	// fetchAfter is how long the changes that an answer tells of may still be on their
 	// way before the owner is asked for them; twice as long the next time, and so on.
 	fetchAfter = 10 * time.Millisecond
-	// missingBytes is about the most that one who asks is sent at a time.
+	// missingBytes is the approximate size of a response to a request for updates.
 	missingBytes = 1 << 20
 	// maxSpans is how many gaps of an origin are asked for at a time.
 	maxSpans = 256
-	// lostAfter is how long updates are kept behind some that nobody has any more.
+	// lostAfter is how long updates wait for earlier ones that no member has any more.
 	lostAfter = 10 * time.Second
 )
 
@@ -78,7 +78,7 @@ func (k *core) askMissing(now time.Duration) {
 		asks[from.id] = append(asks[from.id], spans...)
 	}
 	for _, id := range slices.Sorted(maps.Keys(asks)) {
-		k.world.send(id, cluster.Control, frameMissing, appendSpans(nil, asks[id]))
+		k.env.send(id, cluster.Control, frameMissing, appendSpans(nil, asks[id]))
 	}
 }
 
@@ -107,12 +107,12 @@ func (k *core) fetch(from uint64, deps []dependency) {
 		}
 	}
 	if len(spans) > 0 {
-		k.world.send(from, cluster.Control, frameMissing, appendSpans(nil, spans))
+		k.env.send(from, cluster.Control, frameMissing, appendSpans(nil, spans))
 	}
 }
 
-// whoHas is whom to ask for updates: their origin and other neighbours that have them,
-// in turn, as one of them may not hear this member. Nil: none has.
+// whoHas is the member to request updates from: in turns their origin and other neighbours that
+// have them, as one of them may be unreachable. Nil: none has them.
 func (k *core) whoHas(s *span, turn int, now time.Duration) *peer {
 	var have []*peer
 	for _, p := range k.near {
@@ -141,8 +141,8 @@ func (k *core) giveUp(p *progress) {
 	}
 }
 
-// missing takes a MISSING frame: who asks is sent what the ring has of it, in the order
-// in which it took effect here.
+// missing receives a MISSING frame, a request for updates, and sends those in the ring, in the
+// order in which they took effect here.
 func (k *core) missing(from uint64, body []byte) {
 	p := k.peers[from]
 	spans, ok := parseSpans(body)
@@ -182,7 +182,7 @@ func (k *core) missing(from uint64, body []byte) {
 			frame = appendUpdate(frame, prev, u)
 			prev = u
 		}
-		if frame != nil && !k.world.send(p.id, cluster.Log, frameUpdates, frame) {
+		if frame != nil && !k.env.send(p.id, cluster.Log, frameUpdates, frame) {
 			return // it asks again
 		}
 		sent += len(frame)

@@ -20,7 +20,7 @@ func first(s *simNet, a *simNode, slots ...int) {
 }
 
 // What was lost on the way comes as soon as later updates show it, and alone.
-func TestMissingIsAskedFor(t *testing.T) {
+func TestSimMissingIsAskedFor(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal})
 		s.run(time.Second)
@@ -53,7 +53,7 @@ func TestMissingIsAskedFor(t *testing.T) {
 }
 
 // An origin that is gone is not asked: another one has what it made.
-func TestMissingOfTheDead(t *testing.T) {
+func TestSimMissingOfTheDead(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3, causal: true})
 	s.run(time.Second)
 	a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
@@ -74,7 +74,7 @@ func TestMissingOfTheDead(t *testing.T) {
 
 // What waits for updates that nobody has any more is forgotten, and what others make is
 // not held up by it.
-func TestMissingForGood(t *testing.T) {
+func TestSimMissingForGood(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3, causal: true})
 	s.run(time.Second)
 	a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]

@@ -2,8 +2,6 @@ package gossip
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -22,11 +20,8 @@ import (
 
 const (
 	// callHello asks a member which cluster it belongs to.
-	callHello   = framesEnd
-	callHomes   = callHello + 1 // whom it takes for homes
-	callTimeout = time.Second
-	// helloLen is the length of the answer: cluster, generation, seed.
-	helloLen = 16 + 4 + 8
+	callHello  = framesEnd
+	callOwners = callHello + 1 // which members it takes for owners
 	// streamBytes are all values of a member.
 	streamBytes = framesEnd
 
@@ -47,7 +42,6 @@ const (
 
 var (
 	errClosed = errors.New("this controller is shutting down")
-	errHello  = errors.New("a member sent a response that this version cannot decode: run the same release on all controllers")
 )
 
 // members is an Engine's part in its cluster.
@@ -55,15 +49,14 @@ type members struct {
 	log     *zap.Logger
 	ctx     context.Context // ends with Close
 	cancel  context.CancelCauseFunc
-	cluster *cluster.Cluster
-	stage   *repair.Stager
+	cluster *cluster.Port
 	fetcher *repair.Fetcher
 	filler  *repair.Filler
-	homes   *homes
+	owners  *owners
 	journal *journal.Journal // nil without a data-dir
 	ident   disk.Identity
 	fatal   chan error
-	died    atomic.Bool // what is written here is told nobody any more
+	died    atomic.Bool // changes made here are not replicated any more
 	forGood atomic.Bool // this member never comes back once it is closed
 	belongs atomic.Bool // ident is settled
 	// returned says that this member was one before, and has what it had.
@@ -89,19 +82,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 			}
 		}
 	}()
-	known := false
-	e.ident = disk.Identity{ID: randomID(), Name: e.o.Node}
-	if e.o.DataDir != "" {
-		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log}); err != nil {
-			return err
-		}
-		var was disk.Identity
-		if was, known = e.journal.Identity(); known {
-			e.ident = was
-		}
-		if e.ident.Name != e.o.Node {
-			return fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", e.o.DataDir, e.ident.Name, e.o.Node)
-		}
+	known, err := e.openJournal()
+	if err != nil {
+		return err
 	}
 	id := e.ident.ID
 	if e.cluster, err = e.o.OpenCluster(id); err != nil {
@@ -111,16 +94,20 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		if !e.belongs.Load() {
 			return nil, errors.New("not a member yet")
 		}
-		b := binary.LittleEndian.AppendUint32(append([]byte(nil), e.ident.Cluster[:]...), e.ident.Gen)
-		return binary.LittleEndian.AppendUint64(b, e.ident.Seed), nil
+		return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}.Append(nil), nil
 	})
 	founded := false
 	var rest *disk.Rest
 	if !known {
-		if founded, err = e.settle(ctx); err != nil {
+		var a cluster.Admission
+		if sh := e.o.Shard; sh != nil {
+			a, founded = sh.Admission, sh.Founders != nil
+		} else if a, founded, err = e.cluster.Cluster().Enter(ctx, callHello, nil); err != nil {
 			return err
 		}
-		if founded {
+		e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
+		if founded && e.o.Shard == nil {
+			e.log.Info("founded a new cluster", zap.String("cluster", fmt.Sprintf("%x", e.ident.Cluster[:4])))
 			rest = e.rest()
 		}
 		if e.journal != nil {
@@ -134,28 +121,24 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return err
 	}
 	e.clock = clockFrom(id, start)
-	e.clock.wrong = e.cluster.ClockOffset
+	e.clock.wrong = e.cluster.Cluster().ClockOffset
 	k := newCore(id, e.o.Causal, e.replica, e.clock, e, e.log)
+	k.ring = newRing(ringBytes / max(e.o.Shares, 1))
 	k.maxSkew, k.synced = e.o.MaxSkew, founded
 	k.acks.want.Store(int64(e.o.WriteAcks))
-	k.cut.maxAge = e.o.TombstoneMaxAge
-	e.stage = repair.NewStager(e.replica, e.log)
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.stage, e.everybody, heardOfAll{e.replica})
-	k.slow = e.stage.Slow
+	k.gc.maxAge = e.o.TombstoneMaxAge
+	queue := e.replica.Queue()
+	queue.Log(e.log)
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.everybody, heardOfAll{e.replica})
 	e.filler = repair.NewFiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
-	if !e.replica.Immediate() {
-		k.remote = func(c *attune.Change) {
-			e.stage.Wait()
-			e.stage.Add(c)
-		}
-	}
+	k.arrived = func(*attune.Change) { queue.Room() }
 	e.core = k
 	if e.journal != nil {
 		k.disk.journal = e.journal
-		k.disk.drain = e.stage.Drain
-		k.disk.stage = func(st repair.Staged) {
-			e.stage.Wait()
-			e.stage.Put(st)
+		k.disk.drain = queue.Drain
+		k.disk.release = func(u unsent) {
+			queue.Room()
+			queue.Release(u.hash, u.version)
 		}
 		if err = k.load(e.ctx); err == nil {
 			err = k.renew()
@@ -164,32 +147,37 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 			err = k.takeOver(e.ctx, rest)
 		}
 		if err != nil {
-			e.stage.Close()
+			queue.Close()
 			return err
 		}
 		if k.logged() {
-			k.remote = k.follow // what was read from the journal went there at once
+			e.replica.HoldBytes() // what was read from the journal is sent at once
+			k.arrived = k.follow
 		}
 	}
 	e.returned = known
 	e.cluster.HandleStream(streamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Export(ctx, w)
 	})
-	e.homes = newHomes(k, randomID(), e.decide)
-	e.homes.traceOf, e.homes.room, e.homes.sever = e.o.Trace, e.await, e.cluster.Sever
+	e.owners = newOwners(k, disk.NewID(), e.decide)
+	e.owners.traceOf, e.owners.room, e.owners.sever = e.o.Trace, e.await, e.cluster.Abort
 	for kind := frameUpdates; kind < framesEnd; kind++ {
-		e.cluster.Handle(kind, func(from uint64, body []byte) { e.homes.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
+		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
-	e.cluster.HandleCall(callHomes, e.tellHomes)
-	e.cluster.OnDown(e.homes.down)
+	e.cluster.HandleCall(callOwners, e.tellOwners)
+	e.cluster.OnDown(e.owners.down)
 	e.cluster.OnChange(func() { poke(e.changed) })
 	e.belongs.Store(true)
-	e.cluster.Belong(e.ident.Cluster)
+	if e.o.Shard == nil {
+		e.cluster.Cluster().SetCluster(e.ident.Cluster)
+	}
 	poke(e.changed)
 	e.running.Go(e.tickle)
 	e.running.Go(e.tell)
 	e.running.Go(e.settleIn)
-	if !e.replica.Immediate() {
+	if e.replica.Immediate() {
+		e.running.Go(e.keepComplete)
+	} else {
 		e.running.Go(func() { e.filler.Run(e.ctx) })
 	}
 	if e.journal != nil {
@@ -202,56 +190,35 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	return nil
 }
 
-// settle finds out which cluster to belong to, and reports true if this controller
-// founds it.
-func (e *Engine) settle(ctx context.Context) (founded bool, err error) {
-	var told time.Time
+// openJournal opens the journal, if there is a directory for it, and says who this member is:
+// known, if it was one before.
+func (e *Engine) openJournal() (known bool, err error) {
 	for {
-		if founded, err = e.cluster.Settle(ctx); err != nil {
+		e.ident = disk.Identity{ID: disk.NewID(), Name: e.o.Node}
+		if e.o.Shard != nil {
+			e.ident.ID = e.o.Shard.ID
+		}
+		if e.o.DataDir == "" {
+			return false, nil
+		}
+		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log}); err != nil {
 			return false, err
 		}
-		answer := make([]byte, helloLen)
-		if founded {
-			_, err = rand.Read(answer)
-		} else {
-			answer, err = e.hello(ctx)
-		}
-		if err == nil {
-			copy(e.ident.Cluster[:], answer)
-			e.ident.Gen = binary.LittleEndian.Uint32(answer[16:])
-			e.ident.Seed = binary.LittleEndian.Uint64(answer[20:])
-			if founded {
-				e.log.Info("founded a new cluster", zap.String("cluster", fmt.Sprintf("%x", e.ident.Cluster[:4])))
+		was, known := e.journal.Identity()
+		switch {
+		case !known:
+			return false, nil
+		case e.o.Shard != nil && was.ID != e.ident.ID: // of a replica that was given up
+			if err := e.journal.Forget(); err != nil {
+				return false, err
 			}
-			return founded, nil
+			continue
+		case was.Name != e.o.Node:
+			return false, fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", e.o.DataDir, was.Name, e.o.Node)
 		}
-		if time.Since(told) > tellEvery {
-			told = time.Now()
-			e.log.Warn("no member of the cluster answers yet", zap.Error(err))
-		}
-		select {
-		case <-time.After(enterEvery):
-		case <-ctx.Done():
-			return false, context.Cause(ctx)
-		}
+		e.ident = was
+		return true, nil
 	}
-}
-
-// hello asks the members of a cluster which one that is.
-func (e *Engine) hello(ctx context.Context) (answer []byte, err error) {
-	err = errors.New("no member of a cluster can be reached")
-	for _, m := range e.others() {
-		once, cancel := context.WithTimeout(ctx, callTimeout)
-		answer, err = e.cluster.Call(once, m.ID, callHello, nil)
-		cancel()
-		if err == nil && len(answer) != helloLen {
-			err = errHello
-		}
-		if err == nil {
-			return answer, nil
-		}
-	}
-	return nil, err
 }
 
 // others are the live members besides this one, those that serve clients first.
@@ -271,12 +238,12 @@ func ranked(all []cluster.Member) []cluster.Member {
 	return append(ready, rest...)
 }
 
-// send implements world.
+// send implements env.
 func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	return e.cluster.Send(to, class, kind, body)
 }
 
-// stir implements world.
+// stir implements env.
 func (e *Engine) stir() { poke(e.stirred) }
 
 func poke(ch chan struct{}) {
@@ -297,14 +264,14 @@ func (e *Engine) tell() {
 			if e.journal != nil {
 				if err := e.core.persist(); err != nil {
 					e.die(err)
-					return // nobody hears of what is not in the journal
+					return // changes that are not in the journal are not sent
 				}
 			}
 			if age := time.Since(at) / lingering; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
 			if recent += e.core.flush(); recent < few {
-				wait /= 8 // somebody may be waiting for just that
+				wait /= 8 // a write may be waiting for it
 			}
 		case <-e.stop:
 			return
@@ -367,7 +334,7 @@ func (e *Engine) every(d time.Duration, fn func() error) {
 	}
 }
 
-// tickle is the core's sense of time and of who is there.
+// tickle calls the core's tick, and tells it of changes in the membership.
 func (e *Engine) tickle() {
 	tick := time.NewTicker(digestEvery)
 	defer tick.Stop()
@@ -375,18 +342,18 @@ func (e *Engine) tickle() {
 		select {
 		case <-tick.C:
 			e.core.tick()
-			e.homes.tick()
+			e.owners.tick()
 			e.cluster.SetReady(e.unfit() == nil)
 		case <-e.changed:
 			e.core.setMembers(e.memberList())
-			e.homes.refresh()
+			e.owners.refresh()
 		case <-e.stop:
 			return
 		}
 	}
 }
 
-// memberList are the others of this cluster, absent ones included, but not who left.
+// memberList is the other members of this cluster, including absent ones.
 func (e *Engine) memberList() []member {
 	var ms []member
 	hash := cluster.Hash(e.ident.Cluster)
@@ -400,7 +367,7 @@ func (e *Engine) memberList() []member {
 
 // leave waits until another member has everything that was written here.
 func (e *Engine) leave() {
-	e.homes.close()
+	e.owners.close()
 	k := e.core
 	patience := leavePatience
 	if e.forGood.Load() {
@@ -424,29 +391,16 @@ func (e *Engine) leave() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = e.cluster.Leave(ctx) // who does not hear of it takes this one for absent
+	_ = e.cluster.Leave(ctx) // a member that misses it takes this one for absent
 }
 
 // left ends what enter started, after the goroutines have.
 func (e *Engine) left() error {
 	err := e.cluster.Close()
-	e.stage.Close()
+	e.replica.Queue().Close()
 	if e.journal != nil {
 		err = errors.Join(err, e.core.persist(), e.journal.Close())
 	}
 	e.core.acks.close(e.core)
 	return err
-}
-
-// randomID is an origin that was never used and never will be.
-func randomID() uint64 {
-	var b [8]byte
-	for {
-		if _, err := rand.Read(b[:]); err != nil {
-			panic(err) // it never returns one
-		}
-		if id := binary.LittleEndian.Uint64(b[:]); id != 0 {
-			return id
-		}
-	}
 }

@@ -15,23 +15,19 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/journal"
-	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
 
-// With a data-dir, a member is the same origin after a restart, with all that it had.
-// So nobody may hear of anything that is not in the journal: changes made here leave
-// it, and are acknowledged, when they are; and the digests tell of those of others
-// then. What comes in between is written together.
+// With a data directory, a member is the same origin after a restart, with all of its data. So
+// changes made here are sent and acknowledged once they are in the journal, and digests
+// acknowledge changes of other members once these are. Changes that arrive while the journal is
+// written are written together.
 
 const (
 	// boundAhead is how far ahead of its clock a member notes that it may have
 	// issued versions, and boundLeft how much of that must be left.
 	boundAhead = 4 * time.Second
 	boundLeft  = 2 * time.Second
-	// stateAfter is how much may be journaled before the state is written anew: that,
-	// or as much as there is state.
-	stateAfter = 64 << 20
 )
 
 // unsavedMost is how many bytes beyond the ring may wait for the journal, which may wait
@@ -41,7 +37,7 @@ var unsavedMost = 64 << 20
 // Kinds of records in the journal.
 const (
 	recordUpdate byte = iota + 3 // and an update, its origin and seq given
-	recordCut                    // and a version: what is dead up to it is forgotten
+	recordGC                     // and a version: what is dead up to it is forgotten
 	recordFloor                  // and a version: what is older is flushed
 	recordHeld                   // and what a member had of a key: see appendHeld
 	recordVector                 // and dependencies: everything of these is here now
@@ -64,17 +60,22 @@ type persisted struct {
 	// extra are records besides what is in the ring.
 	extra []extra
 	// behind are changes whose bytes a durable store gets when the journal has them.
-	behind []repair.Staged
+	behind []unsent
 
 	buf  []byte // of persist alone, as ends, recs and seqs
 	ends []int
 	recs [][]byte
-	// stage brings bytes to a durable store.
-	stage func(repair.Staged)
+	// release has the bytes of a change sent to a durable store.
+	release func(unsent)
 	// drain waits until it has them.
 	drain func(context.Context) error
 	seqs  []dependency
-	size  int64 // of the newest state; of save alone
+}
+
+// unsent is a change whose bytes wait for the journal.
+type unsent struct {
+	hash    attune.KeyHash
+	version attune.Version
 }
 
 // extra is a record that belongs before what is at a position of the ring.
@@ -98,8 +99,8 @@ func (k *core) logged() bool { return k.durable() && k.replica.Durable() }
 // follow has the bytes of a change brought to the store when it is in the journal.
 func (k *core) follow(c *attune.Change) {
 	if k.replica.Stages(c) {
-		k.disk.behind = append(k.disk.behind, repair.StagedOf(c))
-		k.world.stir()
+		k.disk.behind = append(k.disk.behind, unsent{c.Key.Hash, c.Item.Version})
+		k.env.stir()
 	}
 }
 
@@ -115,7 +116,7 @@ func (k *core) sendable() uint64 {
 func (k *core) note(kind byte, fill func([]byte) []byte) {
 	if k.durable() {
 		k.disk.extra = append(k.disk.extra, extra{k.ring.next(), fill([]byte{kind})})
-		k.world.stir()
+		k.env.stir()
 	}
 }
 
@@ -144,7 +145,7 @@ func (k *core) noteVector(deps []dependency) {
 // collected notes that all members agreed to forget what is dead up to c.
 func (k *core) collected(c attune.Version) {
 	k.replica.SetCollected(c)
-	k.noteVersion(recordCut, c)
+	k.noteVersion(recordGC, c)
 }
 
 // persist brings to the journal what it does not have yet. It is called by one
@@ -194,7 +195,7 @@ func (k *core) persist() error {
 	}
 	// A store that does not keep up is waited for, and so are writes here.
 	for i := range behind {
-		d.stage(behind[i])
+		d.release(behind[i])
 	}
 	k.mu.Lock()
 	d.safe, k.ring.keep = next, next
@@ -237,7 +238,7 @@ func (k *core) renew() error {
 
 // save writes a state if the journal has grown enough.
 func (k *core) save(ctx context.Context) error {
-	if d := &k.disk; d.journal.Size() < max(stateAfter, d.size) {
+	if !k.disk.journal.Outgrown() {
 		return nil
 	}
 	return k.saveNow(ctx)
@@ -256,14 +257,11 @@ func (k *core) saveNow(ctx context.Context) error {
 	at := d.journal.Mark()
 	head := k.stateHead()
 	k.mu.Unlock()
-	var size int64
-	err = d.journal.Checkpoint(at, func(w io.Writer) (err error) {
-		size, err = disk.WriteContent(w, head, cut, func(w io.Writer) error {
-			if k.replica.Immediate() {
-				return k.replica.Export(ctx, w)
-			}
-			return nil
-		})
+	return d.journal.Checkpoint(at, func(w io.Writer) error {
+		err := disk.WriteHead(w, head)
+		if err == nil {
+			err = cut.WriteState(ctx, w)
+		}
 		if err != nil {
 			return err
 		}
@@ -275,12 +273,13 @@ func (k *core) saveNow(ctx context.Context) error {
 		if err := d.drain(ctx); err != nil {
 			return err
 		}
+		// Of a key that was written meanwhile the store may have got the newest bytes, which take the
+		// place of those that this state names.
+		if err := k.journaled(ctx); err != nil {
+			return err
+		}
 		return k.replica.Sync(ctx)
 	})
-	if err == nil {
-		d.size = size
-	}
-	return err
 }
 
 // journaled returns when everything that is here now is in the journal.
@@ -295,7 +294,7 @@ func (k *core) journaled(ctx context.Context) error {
 		if safe >= next {
 			return nil
 		}
-		k.world.stir()
+		k.env.stir()
 		select {
 		case <-time.After(lingering):
 		case <-ctx.Done():
@@ -322,7 +321,7 @@ func (k *core) load(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	d := &k.disk
-	err := d.journal.LoadState(func(r io.Reader) error {
+	err := d.journal.LoadState(func(_ uint64, r *disk.StateReader) error {
 		head, err := disk.ReadHead(r, 64<<20)
 		if err != nil {
 			return err
@@ -337,14 +336,8 @@ func (k *core) load(ctx context.Context) error {
 		if format != stateFormat || !h.end() {
 			return errState
 		}
-		if err := k.replica.Install(r); err != nil {
-			return err
-		}
+		err = k.replica.ReadState(ctx, r)
 		k.replica.SetCollected(collected)
-		if !k.replica.Immediate() {
-			return nil
-		}
-		_, err = k.replica.Import(ctx, r)
 		return err
 	})
 	if err == nil {
@@ -384,7 +377,7 @@ func (k *core) replay(record []byte) error {
 			k.advance(p, u.seq, 0)
 			k.ring.add(u.update)
 		}
-	case recordCut:
+	case recordGC:
 		k.replica.SetCollected(attune.Version(r.u64()))
 	case recordFloor:
 		k.raiseFloor(attune.Version(r.u64()))

@@ -29,6 +29,8 @@ type life struct {
 	t    testing.TB
 	j    *journal.Journal
 	sent map[byte][][]byte // frames, by kind
+	// stirs is called when somebody waits for the journal; nil: the test writes it by itself.
+	stirs func()
 }
 
 func (l *life) send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
@@ -36,7 +38,11 @@ func (l *life) send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	return true
 }
 
-func (l *life) stir() {}
+func (l *life) stir() {
+	if l.stirs != nil {
+		l.stirs()
+	}
+}
 
 // live begins a life in dir, with a clock that shows wall at first. It knows of
 // another member, 2.
@@ -338,13 +344,13 @@ func TestStatesAreWrittenMeanwhile(t *testing.T) {
 	close(stop)
 	running.Wait()
 	l.persists()
-	size := l.j.Size()
+	size := l.j.Mark() - l.j.Saved()
 	next := live(t, l.crash(dir), false, simEpoch)
 	if a, b := l.replica.Digest(), next.replica.Digest(); a != b || l.hash != next.hash {
 		t.Errorf("digest %x, was %x; vector %s, was %s", b, a, vector(next.core), vector(l.core))
 	}
 	if next.replica.Collected() != versionAt(simEpoch-1000) {
-		t.Error("the cut was forgotten")
+		t.Error("the horizon was forgotten")
 	}
 	for i := range 2000 {
 		if a, b := l.get(fmt.Sprint("k", i)), next.get(fmt.Sprint("k", i)); a != b {
@@ -355,7 +361,7 @@ func TestStatesAreWrittenMeanwhile(t *testing.T) {
 }
 
 // TestTakenOverIsOnDisk: what came of a peer as a whole, records and vector, is there
-// after a crash, with a cut and the updates that came behind it; or nothing of it is
+// after a crash, with a horizon and the updates that came behind it; or nothing of it is
 // believed to be.
 func TestTakenOverIsOnDisk(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
@@ -367,7 +373,7 @@ func TestTakenOverIsOnDisk(t *testing.T) {
 		u := madeBy(77, 90, "t90", "y")
 		rec, _ := u.record()
 		rec.Change.Key.Hash = l.replica.Hash(rec.Change.Key.Text)
-		l.rec.pull = &pull{vector: []dependency{{77, 90}}, cut: versionAt(simEpoch - 1000), at: make(map[attune.KeyHash]int), finished: false, apart: causal}
+		l.rec.pull = &pull{vector: []dependency{{77, 90}}, horizon: versionAt(simEpoch - 1000), at: make(map[attune.KeyHash]int), finished: false, apart: causal}
 		if causal {
 			l.rec.pull.keep(&rec.Change)
 			if !l.rec.install(0) {
@@ -384,11 +390,11 @@ func TestTakenOverIsOnDisk(t *testing.T) {
 		l.persists()
 		next := live(t, before, causal, simEpoch)
 		if next.seqOf(77) != 1 || next.replica.Collected() != 0 {
-			t.Errorf("at %d, cut %d, and nothing was written", next.seqOf(77), next.replica.Collected())
+			t.Errorf("at %d, horizon %d, and nothing was written", next.seqOf(77), next.replica.Collected())
 		}
 		next = live(t, l.crash(dir), causal, simEpoch)
 		if next.seqOf(77) != 91 || next.get("t90") != "y" || next.get("t91") != "z" || next.replica.Collected() != versionAt(simEpoch-1000) {
-			t.Errorf("at %d, %q %q, cut %d", next.seqOf(77), next.get("t90"), next.get("t91"), next.replica.Collected())
+			t.Errorf("at %d, %q %q, horizon %d", next.seqOf(77), next.get("t90"), next.get("t91"), next.replica.Collected())
 		}
 		if next.ring.dropped[77] != 90 || next.ring.next()-next.ring.first != 2 {
 			t.Errorf("the ring: dropped %d, has %d", next.ring.dropped[77], next.ring.next()-next.ring.first)

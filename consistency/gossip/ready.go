@@ -10,9 +10,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// A newcomer takes over what the others have, tells that it serves, and answers clients
-// when they know: before, it would decide about keys of which others believe that
-// somebody else is their home, and of two locks both would be taken.
+// A joining member copies the data, announces that it serves, and accepts clients once its peers
+// know that. Earlier, it would execute commands on keys for which its peers use another owner,
+// and two clients could acquire one lock.
 
 const (
 	// orphanedAfter is how long a newcomer looks for a member that has the data
@@ -45,6 +45,7 @@ func (e *Engine) settleIn() {
 				case err := <-done:
 					if err == nil {
 						e.fill()
+						e.fetchAwaited()
 						k.mu.Lock()
 						k.join()
 						k.mu.Unlock()
@@ -116,8 +117,8 @@ func (e *Engine) eldest() bool {
 	return true
 }
 
-// untilKnown returns when all who live take the same members for homes as this one
-// does, or after knownAfter: one of them may be deaf, or have much to take over.
+// untilKnown returns when all live members agree with this one on which members own keys, or
+// after knownAfter: one of them may be unreachable, or still be copying data.
 func (e *Engine) untilKnown() {
 	for end := time.Now().Add(knownAfter); !e.known() && time.Now().Before(end); {
 		select {
@@ -129,7 +130,7 @@ func (e *Engine) untilKnown() {
 }
 
 func (e *Engine) known() bool {
-	live := *e.homes.live.Load()
+	live := *e.owners.live.Load()
 	known, expect := slices.Contains(live, e.core.id), 0
 	var asking sync.WaitGroup
 	answers := make(chan opinion, len(live))
@@ -154,16 +155,16 @@ func (e *Engine) known() bool {
 	return known && all
 }
 
-// opinion is what a member answers who is asked for its homes.
+// opinion is a member's response to the question which members own keys.
 type opinion struct {
-	agrees bool // they are those that this one takes for homes
+	agrees bool // they are those that this one takes for owners
 	serves bool // clients, already
 }
 
 func (e *Engine) opinion(id uint64, live []uint64) opinion {
 	ctx, cancel := context.WithTimeout(e.ctx, enterEvery)
 	defer cancel()
-	answer, err := e.cluster.Call(ctx, id, callHomes, nil)
+	answer, err := e.cluster.Call(ctx, id, callOwners, nil)
 	if err != nil {
 		return opinion{}
 	}
@@ -172,15 +173,15 @@ func (e *Engine) opinion(id uint64, live []uint64) opinion {
 	return opinion{r.end() && slices.Equal(ids, live), serves}
 }
 
-// tellHomes answers opinion.
-func (e *Engine) tellHomes(context.Context, uint64, []byte) ([]byte, error) {
+// tellOwners answers opinion.
+func (e *Engine) tellOwners(context.Context, uint64, []byte) ([]byte, error) {
 	serves := false
 	select {
 	case <-e.ready:
 		serves = true
 	default:
 	}
-	return appendIDs([]byte{flag(serves)}, *e.homes.live.Load()), nil
+	return appendIDs([]byte{flag(serves)}, *e.owners.live.Load()), nil
 }
 
 // Health says why this controller does not serve its level; nil if it does.
@@ -193,13 +194,13 @@ func (e *Engine) Health() error {
 	}
 	select {
 	case <-e.ready:
-		return e.stage.Stuck()
+		return e.replica.Queue().Stuck()
 	default:
 		return errors.New("announcing readiness to the other controllers")
 	}
 }
 
-// unfit says why this controller must decide nothing, whoever asks it to.
+// unfit is why this controller must execute no commands, neither of clients nor of peers.
 func (e *Engine) unfit() error {
 	e.core.mu.Lock()
 	defer e.core.mu.Unlock()
@@ -208,7 +209,7 @@ func (e *Engine) unfit() error {
 		return errors.New("taking over the data of the cluster")
 	case e.core.skewed.Load():
 		return errSkewed
-	case e.core.cut.lagging():
+	case e.core.gc.lagging():
 		return errors.New("catching up after an absence in which peers collected tombstones")
 	}
 	return nil

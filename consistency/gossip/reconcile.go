@@ -11,35 +11,32 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// A member that misses updates which nobody keeps any more, or finds that it has
-// not what others have, pulls: it asks one peer in what they differ, then for the
-// records it lacks. What only this member has is left to the peer's own pulls. Each
-// answer is complete in itself, of the moment it was made, so the source keeps
-// nothing, and what is lost is asked for again:
+// A member that misses updates which are in no ring any more, or whose sketch differs from a
+// peer's, reconciles: it requests the difference from one peer, the source, and then the records
+// that it lacks. Records that only this member has are left to the source's own reconciliation.
+// Each response is complete in itself, so the source keeps no state, and lost frames are requested
+// again:
 //
-//	CELLS, CELLSOF    the first 32, 128, 512, 1024 cells of the sketch that is
-//	                  maintained anyway, until they decode;
-//	                  else part by part of the index, as cells or as lists
-//	WANT, RECORDS     the records, after each answer that showed some to be missing
+//	CELLS, CELLSOF    the first 32, 128, 512, 1024 cells of the sketch, until they
+//	                  decode; else part by part of the index, as cells or as lists
+//	WANT, RECORDS     the records, after each response that showed some to be missing
 //
-// When the first answer that led to the end was made, the source was as far as it
-// told: its vector then. Whatever was found equal is at least as new here as it was
-// there at that moment, and so is whatever was fetched. So now this member is as
-// far, too.
+// At the end this member adopts the version vector that the source had when it sent the first
+// response: every record that was equal, or was fetched, is at least as new here as it was there
+// at that time.
 //
-// That is enough where newest wins is all. At the level causal what was fetched is
-// of many moments. So it is kept aside until the last record is here, and the
-// source has told how far it was by then; the updates between, which came
-// meanwhile and were held back, are added, and everything takes effect in one step.
-// Updates that may take effect in the meantime do: what this member has, and what
-// the source had at the end, each has all its causes, and so has their union. If
-// updates between are missing, the difference to what is kept aside is taken, which
-// is smaller, and so on.
+// That suffices at the eventual level. At the level causal the records are of many different
+// times. So they are kept aside until the last one has arrived, with the vector that the source
+// had by then. The updates in between, which arrived meanwhile and were held back, are added, and
+// all take effect in one step. Updates whose dependencies are met take effect meanwhile: this
+// member's data and the source's data at the end each contain all their causes, and so does their
+// union. If updates in between are missing, the difference to the records kept aside is fetched,
+// which is smaller, and so on.
 //
-//	reconcile.go          when to pull, and from whom; what to ask next
-//	reconcile_serve.go    the source's side
-//	reconcile_compare.go  from cells and lists to what is wanted
-//	reconcile_install.go  records, and the end of a pull
+//	reconcile.go          when to reconcile, and with which peer; the next request
+//	reconcile_serve.go    the source
+//	reconcile_compare.go  from cells and lists to the records to fetch
+//	reconcile_install.go  records, and the end of a reconciliation
 //	reconcile_wire.go     frames and records
 const (
 	firstCells = 32
@@ -53,8 +50,8 @@ const (
 	// roundAfter is how long the updates between may take to come.
 	roundAfter = time.Second
 
-	// lagFor is how long this member must make no progress with an origin that a
-	// peer is ahead with: it was sent again by then, if anybody could.
+	// lagFor is how long this member must receive no updates of an origin of which a peer has
+	// more: they would have been sent again by then if they were in any ring.
 	lagFor = 2 * time.Second
 	// jitter keeps members that notice the same from pulling at once.
 	jitter = 300 * time.Millisecond
@@ -86,10 +83,10 @@ type reconciler struct {
 	pull *pull // nil if none is under way
 
 	// When to pull.
-	turn    int            // of k.near, who is looked at next
+	turn    int            // index in k.near of the next peer to compare with
 	lags    map[uint64]lag // origins that a peer is ahead with
 	unequal map[uint64]int // peers that are as far and have something else: in how many digests
-	source  uint64         // whom to pull from next, when it is due; 0 nobody
+	source  uint64         // the next source, when it is due; 0: none
 	due     time.Duration
 	calm    time.Duration // not before
 	backoff time.Duration
@@ -114,9 +111,10 @@ type lag struct {
 // pull is one reconciliation, from the side that asks.
 type pull struct {
 	from    uint64
+	name    string // of that peer
 	session uint64
 	began   time.Duration
-	done    func(error) // of who asked for it; or nil
+	done    func(error) // called at the end; or nil
 	apart   bool        // what comes is kept aside and installed in one step
 
 	// What was asked last. It is asked again until it is answered.
@@ -137,16 +135,16 @@ type pull struct {
 	ignorant bool // of how far the source was when it answered last
 
 	// What the source told.
-	floor, cut attune.Version
-	vector     []dependency // at the moment the difference is to
-	need       []dependency // at the latest moment anything is of; causal only
+	floor, horizon attune.Version
+	vector         []dependency // at the moment the difference is to
+	need           []dependency // at the latest moment anything is of; causal only
 
 	// What came.
 	changes   []attune.Change
 	at        map[attune.KeyHash]int // place in changes
 	inSegment [replica.Segments][]int
 	bytes     int
-	doomed    []sketch.Item // here, unknown there, and not above the cut there
+	doomed    []sketch.Item // here, unknown there, and not above the horizon there
 
 	differing, applied int
 	moved              bool
@@ -178,10 +176,10 @@ func (r *reconciler) sync(p *peer, done func(error)) {
 	switch {
 	case r.pull != nil && r.pull.done != nil:
 		done(errPulling)
-	case r.k.cut.bars(p.id):
+	case r.k.gc.bars(p.id):
 		done(errBarred)
 	default:
-		r.begin(p.id, done, r.k.clock.mono())
+		r.begin(p, done, r.k.clock.mono())
 	}
 }
 
@@ -189,7 +187,7 @@ func (r *reconciler) sync(p *peer, done func(error)) {
 // the same twice in a row, differ for good.
 func (r *reconciler) heard(p *peer, now time.Duration) {
 	k := r.k
-	if !k.synced || p.told != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.cut.settled(p) {
+	if !k.synced || p.told != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.gc.settled(p) {
 		delete(r.unequal, p.id)
 		return
 	}
@@ -219,12 +217,12 @@ func (r *reconciler) tick(now time.Duration) {
 	r.source = 0
 	// It may have mended itself.
 	if p != nil && r.usable(p, now) && (p.hash != k.hash || p.cell != k.sketch.Total() || p.floor != k.replica.Floor()) {
-		r.begin(p.id, nil, now)
+		r.begin(p, nil, now)
 	}
 }
 
 func (r *reconciler) usable(p *peer, now time.Duration) bool {
-	return p.alive && p.neighbour && p.heard != 0 && now-p.heard <= 3*idleEvery && !r.k.cut.bars(p.id)
+	return p.alive && p.neighbour && p.heard != 0 && now-p.heard <= 3*idleEvery && !r.k.gc.bars(p.id)
 }
 
 // lagging reports whether p is ahead with an origin that does not move here, or by more
@@ -255,11 +253,11 @@ func (r *reconciler) plan(p *peer, now time.Duration) {
 	}
 }
 
-func (r *reconciler) begin(from uint64, done func(error), now time.Duration) {
+func (r *reconciler) begin(from *peer, done func(error), now time.Duration) {
 	clear(r.unequal)
 	r.source = 0
 	r.pull = &pull{
-		from: from, session: r.draw(), began: now, done: done,
+		from: from.id, name: from.name, session: r.draw(), began: now, done: done,
 		apart: r.k.causal && r.k.synced, at: make(map[attune.KeyHash]int),
 	}
 	r.nextRound(now)
@@ -344,7 +342,7 @@ func (r *reconciler) fail(err error, now time.Duration) {
 	r.pull = nil
 	r.failed++
 	r.calm = now + jitter + r.upTo(time.Second)
-	r.k.log.Info("reconciliation with a peer failed", zap.Uint64("peer", p.from), zap.Error(err))
+	r.k.log.Info("reconciliation with a peer failed", zap.String("peer", p.name), zap.Error(err))
 	if p.done != nil {
 		p.done(err)
 	}
@@ -373,7 +371,7 @@ func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 	case !ok:
 		r.fail(errPeerFrame, now)
 		return
-	case r.k.cut.bars(from):
+	case r.k.gc.bars(from):
 		r.fail(errBarred, now)
 		return
 	case a.flags&isBusy != 0:
@@ -387,14 +385,14 @@ func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 	if a.flags&hasVector != 0 {
 		p.need, p.ignorant = a.vector, false
 		if kind == frameCellsOf {
-			p.vector, p.cut = a.vector, a.cut
+			p.vector, p.horizon = a.vector, a.horizon
 			r.forget(p.vector)
 		}
 	}
 	if kind == frameCellsOf {
-		ok = r.difference(&rd, a.cut)
+		ok = r.difference(&rd, a.horizon)
 	} else {
-		ok = r.take(&rd, a.cut)
+		ok = r.take(&rd, a.horizon)
 	}
 	if !ok {
 		r.fail(errPeerFrame, now)

@@ -7,14 +7,14 @@ import (
 )
 
 // difference takes the cells or lists that were asked for.
-func (r *reconciler) difference(rd *reader, cut attune.Version) (ok bool) {
+func (r *reconciler) difference(rd *reader, horizon attune.Version) (ok bool) {
 	p, q := r.pull, r.pull.asked
 	if q.parts == 0 {
 		part, ok := rd.part()
 		if !ok || !rd.end() || len(part.cells) == 0 || len(part.cells) > max(q.cells, 1) {
 			return false
 		}
-		r.whole(&part, cut)
+		r.whole(&part, horizon)
 		return true
 	}
 	var again []redo
@@ -25,7 +25,7 @@ func (r *reconciler) difference(rd *reader, cut attune.Version) (ok bool) {
 			return false
 		}
 		at := partAt(i, q.parts)
-		found, done := r.inCommon(at, &part, cut)
+		found, done := r.inCommon(at, &part, horizon)
 		if !done {
 			again = append(again, redo{i, 4 * len(part.cells)})
 			continue
@@ -49,11 +49,11 @@ func (r *reconciler) difference(rd *reader, cut attune.Version) (ok bool) {
 }
 
 // whole takes cells of the whole index.
-func (r *reconciler) whole(t *partOf, cut attune.Version) {
+func (r *reconciler) whole(t *partOf, horizon attune.Version) {
 	p, n := r.pull, len(t.cells)
 	d := sketch.NewDecoder(r.secret, n)
 	if done, _ := d.Add(r.wholeCells(n), t.cells); done {
-		r.compare(d.Theirs(), d.Ours(), cut)
+		r.compare(d.Theirs(), d.Ours(), horizon)
 		p.next = 1
 		return
 	}
@@ -113,14 +113,14 @@ func markOf(c *attune.Change) replica.Mark {
 
 // inCommon compares a part with what the source told of it, and reports in how much
 // they differ, and whether that could be told.
-func (r *reconciler) inCommon(at part, t *partOf, cut attune.Version) (found int, done bool) {
+func (r *reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found int, done bool) {
 	own := r.own(at)
 	if t.cells != nil {
 		d := sketch.NewDecoder(r.secret, len(t.cells))
 		if done, _ := d.Add(r.cellsOf(own, len(t.cells)), t.cells); !done {
 			return 0, false
 		}
-		r.compare(d.Theirs(), d.Ours(), cut)
+		r.compare(d.Theirs(), d.Ours(), horizon)
 		return len(d.Theirs()) + len(d.Ours()), true
 	}
 	only := make(map[sketch.Item]struct{}, len(own))
@@ -140,7 +140,7 @@ func (r *reconciler) inCommon(at part, t *partOf, cut attune.Version) (found int
 			ours = append(ours, it)
 		}
 	}
-	r.compare(theirs, ours, cut)
+	r.compare(theirs, ours, horizon)
 	return len(theirs) + len(ours), true
 }
 
@@ -175,11 +175,11 @@ func (r *reconciler) own(at part) []sketch.Item {
 	return items
 }
 
-// compare takes a difference: what the source has newer is wanted. cut is the
+// compare takes a difference: what the source has newer is wanted. horizon is the
 // source's, when it told.
-func (r *reconciler) compare(theirs, ours []sketch.Item, cut attune.Version) {
+func (r *reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version) {
 	p := r.pull
-	floor, ownCut := max(p.floor, r.k.replica.Floor()), r.k.replica.Collected()
+	floor, ownHorizon := max(p.floor, r.k.replica.Floor()), r.k.replica.Collected()
 	here := make(map[uint64]replica.Mark, len(ours))
 	for _, it := range ours {
 		here[it.Key] = replica.Mark(it.Mark)
@@ -190,16 +190,16 @@ func (r *reconciler) compare(theirs, ours []sketch.Item, cut attune.Version) {
 		own, known := here[it.Key]
 		delete(here, it.Key)
 		// What is refused for want of an entry need not come.
-		if m.Version() > floor && (known && m.Newer(own) || !known && m.Version() > ownCut) {
+		if m.Version() > floor && (known && m.Newer(own) || !known && m.Version() > ownHorizon) {
 			p.wants = append(p.wants, it.Key)
 		}
 	}
 	p.differing += len(here)
-	// All others have what is not above their cut, or had it, and dropped it when it
+	// All others have what is not above their horizon, or had it, and dropped it when it
 	// was dead. What they do not know is from before this member was expelled.
 	for _, it := range ours {
 		m := replica.Mark(it.Mark)
-		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= cut {
+		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= horizon {
 			p.doomed = append(p.doomed, it)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // take takes the records that were asked for.
-func (r *reconciler) take(rd *reader, cut attune.Version) (ok bool) {
+func (r *reconciler) take(rd *reader, horizon attune.Version) (ok bool) {
 	p := r.pull
 	var came []attune.Change
 	n := 0
@@ -29,7 +29,7 @@ func (r *reconciler) take(rd *reader, cut attune.Version) (ok bool) {
 			came = append(came, c)
 		}
 		if count == 0 {
-			r.missing(p.asked.keys[n], cut)
+			r.missing(p.asked.keys[n], horizon)
 		}
 	}
 	if !rd.end() || n == 0 && len(p.asked.keys) > 0 {
@@ -54,9 +54,9 @@ func (r *reconciler) take(rd *reader, cut attune.Version) (ok bool) {
 }
 
 // missing takes note that the source has nothing of a key any more.
-func (r *reconciler) missing(key uint64, cut attune.Version) {
+func (r *reconciler) missing(key uint64, horizon attune.Version) {
 	r.buf = r.k.replica.Fetch(key, r.buf, func(h replica.Held) {
-		if h.Item.Version <= cut {
+		if h.Item.Version <= horizon {
 			r.pull.doomed = append(r.pull.doomed, sketch.Item{Key: key, Mark: uint64(h.Mark)})
 		}
 	})
@@ -86,7 +86,7 @@ func (r *reconciler) merge(c *attune.Change, now time.Duration) bool {
 	if applied {
 		k.sketched(c.Key.Hash, was, is)
 		k.noteHeld(c)
-		k.remote(c)
+		k.arrived(c)
 	}
 	return applied
 }
@@ -144,7 +144,7 @@ func (r *reconciler) succeed(now time.Duration) {
 	k.repaired += uint64(p.applied)
 	if r.backoff = min(max(2*r.backoff, idleEvery), calmMost); p.moved || p.applied > 0 {
 		r.backoff = 0
-		k.log.Info("reconciled with a peer", zap.Uint64("peer", p.from), zap.Int("differing", p.differing),
+		k.log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
 			zap.Int("records", p.applied), zap.Duration("in", r.took))
 	}
 	r.calm = now + r.backoff
@@ -170,11 +170,11 @@ func (r *reconciler) reached(between []heldUpdate, now time.Duration) {
 		k.advance(k.reach(u.origin), u.seq, now)
 		k.ring.add(u.update)
 	}
-	if p.cut > k.replica.Collected() {
-		k.collected(p.cut)
+	if p.horizon > k.replica.Collected() {
+		k.collected(p.horizon)
 	}
 	k.release(now)
-	k.world.stir()
+	k.env.stir()
 }
 
 // between are the updates held back that lead from how far the source was first to
@@ -237,7 +237,7 @@ func (r *reconciler) install(now time.Duration) bool {
 	for i := range changes {
 		if applied[i] {
 			k.noteHeld(&changes[i])
-			k.remote(&changes[i])
+			k.arrived(&changes[i])
 		}
 	}
 	r.reached(between, now)

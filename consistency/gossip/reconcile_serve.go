@@ -98,18 +98,18 @@ func (r *reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 	if kind == frameWant {
 		to = frameRecords
 	}
-	a := answer{session: q.session, number: q.number, floor: k.replica.Floor(), cut: k.replica.Collected()}
-	// Who takes over a causal cluster's data has of that some of each moment, until
-	// it has all; and who was away may have what is dead. Neither must pass that on.
-	if !r.admit(q.session, now) || k.causal && !k.synced || k.cut.lagging() {
+	a := answer{session: q.session, number: q.number, floor: k.replica.Floor(), horizon: k.replica.Collected()}
+	// A member that is copying the data of a causal cluster has parts of different times, and
+	// one that was absent may have deleted items. Neither may be a source.
+	if !r.admit(q.session, now) || k.causal && !k.synced || k.gc.lagging() {
 		a.flags = isBusy
 		r.send(from, to, a.append(nil))
 		return
 	}
 	if q.flags&tellVector != 0 {
-		// The records of the moment may be of changes that this member would lose, if
-		// it crashed now. Nobody must count those as known; yet who wants to have what
-		// belongs together waits until they come.
+		// Some records may be of changes that are not in the journal yet, which this member
+		// would lose in a crash. So the vector does not include them; at the causal level the
+		// receiver waits for their updates.
 		a.flags, a.vector = hasVector, k.vector(kind == frameCells)
 	}
 	b := a.append(make([]byte, 0, 4<<10))
@@ -142,7 +142,7 @@ func (r *reconciler) admit(session uint64, now time.Duration) bool {
 // send is for frames of pulls. They do not go with the updates, or those would wait
 // behind them.
 func (r *reconciler) send(to uint64, kind byte, body []byte) bool {
-	sent := r.k.world.send(to, cluster.Calls, kind, body)
+	sent := r.k.env.send(to, cluster.Calls, kind, body)
 	if sent {
 		r.out += uint64(len(body))
 	}

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
 )
@@ -54,9 +57,9 @@ func sentOf(s *simNet, kind byte) (n uint64) {
 	return n
 }
 
-// TestPullCostsWhatDiffers: the bytes grow with the difference, and not with what is
+// TestSimPullCostsWhatDiffers: the bytes grow with the difference, and not with what is
 // the same.
-func TestPullCostsWhatDiffers(t *testing.T) {
+func TestSimPullCostsWhatDiffers(t *testing.T) {
 	stocked, differ := 100_000, []int{0, 1, 10, 1000, 50_000}
 	if raceEnabled {
 		stocked, differ = 10_000, differ[:4]
@@ -102,9 +105,9 @@ func TestPullCostsWhatDiffers(t *testing.T) {
 	})
 }
 
-// TestPullOverABadNetwork: both sides write while they pull from each other, and
+// TestSimPullOverABadNetwork: both sides write while they pull from each other, and
 // frames are lost, doubled and overtaken.
-func TestPullOverABadNetwork(t *testing.T) {
+func TestSimPullOverABadNetwork(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		for seed := range uint64(4) {
 			s := newSimNet(simConfig{seed: seed, nodes: 3, causal: causal, delay: 20 * time.Millisecond, loss: 0.3, dup: 0.2, reorder: 0.2})
@@ -158,10 +161,10 @@ func checkSketches(t *testing.T, s *simNet) {
 	}
 }
 
-// TestPullIsOneMoment: who reads y, written by one who had read x, also reads that
+// TestSimPullIsOneMoment: who reads y, written by one who had read x, also reads that
 // x, while updates are lost for good, and a pull takes many answers, between which
 // both change.
-func TestPullIsOneMoment(t *testing.T) {
+func TestSimPullIsOneMoment(t *testing.T) {
 	const pairs = 20
 	value := func(i int) []byte { return fmt.Appendf(nil, "%d %2000d", i, 0) }
 	number := func(v []byte) (n int) { _, _ = fmt.Sscan(string(v[:min(len(v), 10)]), &n); return n }
@@ -220,8 +223,8 @@ func TestPullIsOneMoment(t *testing.T) {
 	}
 }
 
-// TestNewcomerTakesEverything, also while others write, and what is dead, too.
-func TestNewcomerTakesEverything(t *testing.T) {
+// TestSimNewcomerTakesEverything, also while others write, and what is dead, too.
+func TestSimNewcomerTakesEverything(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal, delay: 5 * time.Millisecond, loss: 0.02})
 		stock(s.nodes, 20_000)
@@ -257,8 +260,8 @@ func TestNewcomerTakesEverything(t *testing.T) {
 	})
 }
 
-// TestPullFollowsAFlush and brings nothing that it killed.
-func TestPullFollowsAFlush(t *testing.T) {
+// TestSimPullFollowsAFlush and brings nothing that it killed.
+func TestSimPullFollowsAFlush(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 2, causal: causal})
 		stock(s.nodes, 1000)
@@ -284,17 +287,17 @@ func TestPullFollowsAFlush(t *testing.T) {
 	})
 }
 
-// TestPullDropsWhatOthersForgot: a member comes back to others that have passed a
-// cut without it. Its old items that they do not know are dead; what is newer
+// TestSimPullDropsWhatOthersForgot: a member comes back to others that have passed a
+// horizon without it. Its old items that they do not know are dead; what is newer
 // stays, and so does what they have older.
-func TestPullDropsWhatOthersForgot(t *testing.T) {
+func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal, maxSkew: 100 * time.Millisecond})
 		stock(s.nodes, 1000)
 		s.run(2 * time.Second)
 		away := s.nodes[2]
 		for _, n := range s.nodes {
-			n.core.cut.every = time.Hour // it is this test that cuts
+			n.core.gc.every = time.Hour // it is this test that cuts
 		}
 		s.partition(between(2))
 		for i := range 100 {
@@ -303,15 +306,15 @@ func TestPullDropsWhatOthersForgot(t *testing.T) {
 		away.set("unseen", []byte("old"))
 		s.run(10 * time.Second)
 		forget(s.nodes...)
-		cut := versionAt(s.nodes[0].wall() - 3000)
+		horizon := versionAt(s.nodes[0].wall() - 3000)
 		for _, n := range s.nodes[:2] {
-			n.replica.SetCollected(cut)
+			n.replica.SetCollected(horizon)
 		}
 		s.run(5 * time.Second)
 		away.set("unseen too", []byte("new"))
 		s.run(3 * time.Second)
 		s.partition(nil)
-		if !s.until(time.Minute, 50*time.Millisecond, func() bool { return s.agreed() && away.replica.Collected() == cut }) {
+		if !s.until(time.Minute, 50*time.Millisecond, func() bool { return s.agreed() && away.replica.Collected() == horizon }) {
 			t.Fatalf("they do not agree: %+v", away.core.counters)
 		}
 		for _, n := range s.nodes {
@@ -328,8 +331,8 @@ func TestPullDropsWhatOthersForgot(t *testing.T) {
 	})
 }
 
-// TestPullKeepsLittleAside: beyond a bound, values stay where they are.
-func TestPullKeepsLittleAside(t *testing.T) {
+// TestSimPullKeepsLittleAside: beyond a bound, values stay where they are.
+func TestSimPullKeepsLittleAside(t *testing.T) {
 	defer func(n int) { stagedBytes = n }(stagedBytes)
 	stagedBytes = 100 << 10
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
@@ -366,8 +369,8 @@ func TestPullKeepsLittleAside(t *testing.T) {
 	}
 }
 
-// TestPullFails says why, when the source goes away, or is busy, or never answers.
-func TestPullFails(t *testing.T) {
+// TestSimPullFails says why, when the source goes away, or is busy, or never answers.
+func TestSimPullFails(t *testing.T) {
 	try := func(why error, spoil func(s *simNet)) {
 		t.Helper()
 		s := newSimNet(simConfig{seed: 1, nodes: 2})
@@ -417,9 +420,29 @@ func TestPullFails(t *testing.T) {
 	try(errPeerSilent, says(func(q *request) []byte { q.session++; return head(q, hasVector).append(nil) }))
 }
 
-// TestOnePullAtATime: a second sync is refused, and one that is asked for ends what
+// TestSimReconciliationLogsNames: an operator knows peers by their names, not by their ids.
+func TestSimReconciliationLogsNames(t *testing.T) {
+	s := newSimNet(simConfig{seed: 1, nodes: 2})
+	stock(s.nodes[:1], 100)
+	k := s.nodes[1].core
+	lines, logs := observer.New(zap.InfoLevel)
+	k.log = zap.New(lines)
+	s.run(10 * time.Second)
+	k.mu.Lock()
+	p := k.peers[s.nodes[0].id]
+	k.rec.sync(p, func(error) {})
+	k.rec.fail(errPeerGone, k.clock.mono())
+	k.mu.Unlock()
+	for _, line := range []string{"reconciliation with a peer failed", "reconciled with a peer"} {
+		if got := logs.FilterMessage(line).All(); len(got) == 0 || p.name == "" || got[0].ContextMap()["peer"] != p.name {
+			t.Errorf("%s: %v, want peer %q", line, got, p.name)
+		}
+	}
+}
+
+// TestSimOnePullAtATime: a second sync is refused, and one that is asked for ends what
 // the member began for itself.
-func TestOnePullAtATime(t *testing.T) {
+func TestSimOnePullAtATime(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	stock(s.nodes[:1], 10_000)
 	s.run(time.Second)
@@ -427,7 +450,7 @@ func TestOnePullAtATime(t *testing.T) {
 	var errs []error
 	k.mu.Lock()
 	p := k.peers[s.nodes[0].id]
-	k.rec.begin(p.id, nil, k.clock.mono())
+	k.rec.begin(p, nil, k.clock.mono())
 	k.rec.sync(p, func(err error) { errs = append(errs, err) })
 	k.rec.sync(p, func(err error) { errs = append(errs, err) })
 	k.mu.Unlock()
@@ -444,7 +467,7 @@ func FuzzReconcileFrames(f *testing.F) {
 	f.Add(byte(0), cells.append(nil))
 	f.Add(byte(0), (&request{kind: frameCells, session: 1, number: 2, parts: 16, first: 3, count: 9, cells: 5}).append(nil))
 	f.Add(byte(2), (&request{kind: frameWant, session: 1, number: 3, keys: []uint64{1, 2}}).append(nil))
-	a := (&answer{session: 7, number: 1, flags: hasVector, floor: 3, cut: 2, vector: []dependency{{1, 2}, {3, 4}}}).append(nil)
+	a := (&answer{session: 7, number: 1, flags: hasVector, floor: 3, horizon: 2, vector: []dependency{{1, 2}, {3, 4}}}).append(nil)
 	a = a[:len(a):len(a)] // each gets memory of its own
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	stock(s.nodes[:1], 300)
@@ -463,7 +486,7 @@ func FuzzReconcileFrames(f *testing.F) {
 		s.run(time.Second)
 		a, b := s.nodes[0], s.nodes[1]
 		a.core.mu.Lock()
-		a.core.rec.begin(b.id, nil, a.core.clock.mono())
+		a.core.rec.begin(a.core.peers[b.id], nil, a.core.clock.mono())
 		p := a.core.rec.pull
 		p.session, p.asked.number = 7, 1
 		if kind%4 == 3 {
@@ -510,9 +533,9 @@ func TestRecordsComeAsTheyAre(t *testing.T) {
 	}
 }
 
-// TestPullTakesAnotherRound, when updates between are lost: for what changed since,
+// TestSimPullTakesAnotherRound, when updates between are lost: for what changed since,
 // and not for what is kept aside.
-func TestPullTakesAnotherRound(t *testing.T) {
+func TestSimPullTakesAnotherRound(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
 	stock(s.nodes, 5000)
 	s.run(time.Second)

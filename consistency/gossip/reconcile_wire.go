@@ -22,7 +22,7 @@ import (
 //
 // Answers go on, unless they say busy, with
 //
-//	floor u64, cut u64, with hasVector: uvarint count; each: origin u64, seq uvarint
+//	floor u64, horizon u64, with hasVector: uvarint count; each: origin u64, seq uvarint
 //
 //	CELLSOF  each part: uvarint items, uvarint bytes*2 + 1 if a list
 //	         cells, as sketch.AppendCells writes them; or a list: key u64, mark u64
@@ -100,7 +100,7 @@ func (r *reader) limited(most uint64) int {
 type answer struct {
 	session, number uint64
 	flags           byte
-	floor, cut      attune.Version
+	floor, horizon  attune.Version
 	vector          []dependency // with hasVector, by origin
 }
 
@@ -113,7 +113,7 @@ func (a *answer) append(b []byte) []byte {
 		return b
 	}
 	b = le.AppendUint64(b, uint64(a.floor))
-	b = le.AppendUint64(b, uint64(a.cut))
+	b = le.AppendUint64(b, uint64(a.horizon))
 	if a.flags&hasVector != 0 {
 		b = binary.AppendUvarint(b, uint64(len(a.vector)))
 		for _, e := range a.vector {
@@ -130,7 +130,7 @@ func parseAnswer(r *reader) (a answer, ok bool) {
 	if a.flags&isBusy != 0 {
 		return a, r.end() && a.flags == isBusy
 	}
-	a.floor, a.cut = attune.Version(r.u64()), attune.Version(r.u64())
+	a.floor, a.horizon = attune.Version(r.u64()), attune.Version(r.u64())
 	if a.flags&hasVector != 0 {
 		last := uint64(0)
 		for range r.count(9) {
@@ -226,7 +226,7 @@ func appendHeld(b []byte, h *replica.Held, bare bool) []byte {
 			head |= bit
 		}
 	}
-	// Without its bytes nobody needs the text of a key, which may be longer.
+	// Without the value, the receiver does not need the text of the key.
 	set(h.Key.Text != nil && !bare, heldText)
 	set(it.Value != nil && !bare && h.Key.Text != nil, heldValue)
 	set(it.Deleted, heldDead)

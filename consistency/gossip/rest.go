@@ -3,6 +3,7 @@ package gossip
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -40,8 +41,8 @@ func (e *Engine) rest() *disk.Rest {
 func (k *core) takeOver(ctx context.Context, rest *disk.Rest) error {
 	k.mu.Lock()
 	err := readRest(ctx, rest, k.replica, func(rec *codec.Record) { k.apply(rec, k.clock.mono()) })
-	if k.replica.Immediate() {
-		k.replica.RemoveLost(ctx)
+	if !k.replica.Forgets() {
+		err = errors.Join(err, k.replica.RemoveLost(ctx))
 	}
 	k.resketch()
 	for i := range replica.Segments {
@@ -88,7 +89,7 @@ func readRest(ctx context.Context, rest *disk.Rest, r *replica.Replica, apply fu
 				return errState
 			}
 			apply(&u.rec)
-		case recordCut:
+		case recordGC:
 			r.SetCollected(attune.Version(in.u64()))
 		case recordFloor:
 			apply(&codec.Record{Kind: codec.KindFlush, Version: attune.Version(in.u64())})

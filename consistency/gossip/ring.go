@@ -9,9 +9,9 @@ const (
 	ringOwn = chunkSize / 8
 )
 
-// ring keeps the newest updates that took effect here, in that order, whoever
-// made them: what peers are sent, and sent again. Its bytes are bounded; who needs
-// older ones must reconcile.
+// ring keeps the newest updates of all origins, in the order in which they took effect here, to
+// send them to peers, also repeatedly. Its size is bounded; a peer that needs older ones must
+// reconcile.
 type ring struct {
 	limit   int // bytes
 	bytes   int
@@ -78,7 +78,7 @@ func cost(u *update) int { return costOf(len(u.data)) }
 
 func costOf(n int) int { return n + 40 }
 
-// add keeps u. Data of ringOwn bytes or more nobody may change any more.
+// add appends u. Its data, from ringOwn bytes on, is not copied, and must not be modified.
 func (r *ring) add(u update) {
 	r.entries = append(r.entries, r.store(u))
 	r.bytes += cost(&u)

@@ -18,15 +18,15 @@ func (e *Engine) makeRoom(keep attune.KeyHash, now int64) bool {
 // trimLeast is how many bytes trim makes room for at least.
 const trimLeast = 64 << 10
 
-// trim makes room for what came from others. Who made it does so, too, mostly at
-// once, with the same limit; so this is for what is still too much a tick later. All
-// may find that at the same time, and each has its own idea of what to evict: so each
-// takes its share, and looks again the next time.
+// trim evicts items after writes of other controllers. The controller that executed the write
+// evicts, too, mostly at once; so this is for what exceeds the limit a tick later. As all
+// controllers may do that at the same time, and select different items, each evicts its share
+// only, and checks again in the next tick.
 func (e *Engine) trim() {
 	over := e.replica.Over()
 	if over && e.over {
 		excess := e.replica.Excess()
-		rest := excess - max(excess/int64(max(len(*e.homes.live.Load()), 1)), trimLeast)
+		rest := excess - max(excess/int64(max(len(*e.owners.live.Load()), 1)), trimLeast)
 		for e.replica.Over() && e.replica.Excess() > rest {
 			victim, ok := e.replica.Victim(attune.KeyHash{})
 			if !ok {

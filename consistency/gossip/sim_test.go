@@ -104,7 +104,7 @@ func (w *story) attend(n *simNode) {
 	if w.b.noDeps {
 		n.core.causal = false
 	}
-	n.core.remote = func(c *attune.Change) { w.arrived(n, c) }
+	n.core.arrived = func(c *attune.Change) { w.arrived(n, c) }
 }
 
 func (w *story) fault(format string, args ...any) {
@@ -359,7 +359,7 @@ func simSeeds(t *testing.T, few int) []uint64 {
 	return seeds
 }
 
-func TestStoriesEndWell(t *testing.T) {
+func TestSimStoriesEndWell(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, seed := range simSeeds(t, 8) {
 			t.Run(fmt.Sprintf("causal=%v/%d", causal, seed), func(t *testing.T) {
@@ -371,8 +371,8 @@ func TestStoriesEndWell(t *testing.T) {
 	}
 }
 
-// TestStoriesCatch: a check that catches nothing is none.
-func TestStoriesCatch(t *testing.T) {
+// TestSimStoriesCatch: a check that catches nothing is none.
+func TestSimStoriesCatch(t *testing.T) {
 	for name, b := range map[string]simBroken{
 		"dependencies ignored":           {noDeps: true},
 		"acknowledged before it is here": {earlyAck: true},

@@ -45,7 +45,7 @@ type simConfig struct {
 
 	skew   time.Duration // wall clocks are off by up to this, either way
 	drift  float64       // and go wrong by up to this share
-	detect time.Duration // until others are told who came, went or is cut off; 0: 1 s
+	detect time.Duration // until members learn of changes in the membership; 0: 1 s
 
 	log *zap.Logger // nil: nothing
 }
@@ -56,7 +56,7 @@ type simConfig struct {
 // same order whatever the order of its maps; the order among peers is free.
 type simNet struct {
 	simConfig
-	rng    *rand.Rand // for whoever drives the simulation, and when a node is made
+	rng    *rand.Rand // for the test that drives the simulation, and for new nodes
 	now    time.Duration
 	events simEvents
 	serial uint64
@@ -95,7 +95,7 @@ func (t *simTraffic) add(kind byte, n int) {
 	t.bytes[kind-frameUpdates] += uint64(n)
 }
 
-// simNode is a member, and the world of its core.
+// simNode is a member, and the env of its core.
 type simNode struct {
 	net  *simNet
 	slot int
@@ -111,7 +111,7 @@ type simNode struct {
 	replica  *replica.Replica
 	store    *simStore
 	paused   bool
-	gone     bool // left for good: nobody lists it
+	gone     bool // left for good: no node lists it
 	stirred  bool
 	looking  bool
 	backlog  []simEvent // what happened while it was paused
@@ -121,7 +121,7 @@ type simNode struct {
 	received uint64 // frames
 }
 
-var _ world = (*simNode)(nil)
+var _ env = (*simNode)(nil)
 
 type simStream struct {
 	to    uint64
@@ -219,7 +219,7 @@ func (n *simNode) tick() {
 	n.later(digestEvery, n.tick)
 }
 
-// sync has a newcomer fetch what there is from whoever serves.
+// sync has a joining node copy the data of one that serves.
 func (n *simNode) sync() {
 	k := n.core
 	k.mu.Lock()
@@ -249,8 +249,8 @@ func (n *simNode) watch() {
 	}
 }
 
-// crash ends a process. Its memory is gone; whoever talked to it notices at once
-// that the connection ended, and later that it is dead.
+// crash ends a process, whose memory is lost. Its peers notice the end of their connections at
+// once, and later that it is dead.
 func (s *simNet) crash(slot int) {
 	n := s.nodes[slot]
 	if n.core == nil {
@@ -268,8 +268,8 @@ func (s *simNet) crash(slot int) {
 	s.changed()
 }
 
-// restart brings a slot back with nothing and as somebody new: nobody lists whom it
-// was before.
+// restart starts a slot's process again, without data and with a new id. No node lists the old
+// one.
 func (s *simNet) restart(slot int) {
 	s.crash(slot)
 	delete(s.byID, s.nodes[slot].id)
@@ -278,7 +278,7 @@ func (s *simNet) restart(slot int) {
 	s.changed()
 }
 
-// leave is crash, and nobody lists it any more.
+// leave is crash, and removes the node from all lists.
 func (s *simNet) leave(slot int) {
 	s.crash(slot)
 	s.nodes[slot].gone = true
@@ -325,7 +325,7 @@ func (s *simNet) list() {
 	slices.Sort(s.order)
 }
 
-// changed has every node learn who is there, some time later each.
+// changed tells every node of the new membership, after a delay of its own.
 func (s *simNet) changed() {
 	for _, n := range s.nodes {
 		if n.core != nil && !n.looking {
@@ -339,7 +339,7 @@ func (s *simNet) changed() {
 	}
 }
 
-// look tells the core who is there.
+// look tells the core the membership.
 func (n *simNode) look() {
 	s, k := n.net, n.core
 	if len(s.order) <= simDirect {
@@ -382,7 +382,7 @@ func (s *simNet) members(n *simNode) []member {
 	return ms
 }
 
-// send implements world.
+// send implements env.
 func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	s := n.net
 	o := s.byID[to]
@@ -396,8 +396,8 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 		n.streams[simStream{to, class}] = st
 	}
 	st.n++
-	// What happens to a frame follows from who sends it to whom and the how many-th
-	// it is, not from what is sent elsewhere.
+	// What happens to a frame depends on its sender, its receiver and its number, not on other
+	// frames.
 	luck := lot{mix(mix(n.id, s.seed+1)^to, st.n<<2|uint64(class))}
 	if s.broken(n.slot, o.slot) || luck.draw() < s.loss {
 		return true
@@ -417,7 +417,7 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 	return true
 }
 
-// stir implements world.
+// stir implements env.
 func (n *simNode) stir() {
 	if n.stirred {
 		return
@@ -471,8 +471,7 @@ func (n *simNode) do(op attune.Op) (attune.Change, attune.Result) {
 	}
 }
 
-// set writes a value, of which nobody changes a byte any more, and returns its
-// version.
+// set writes a value, which must not be modified later, and returns its version.
 func (n *simNode) set(key string, value []byte) attune.Version {
 	c, _ := n.do(attune.Op{Verb: attune.Set, Key: attune.Key{Text: []byte(key)}, Value: value})
 	return c.Item.Version

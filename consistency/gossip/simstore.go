@@ -9,7 +9,7 @@ import (
 )
 
 // simStore is a store of little memory. Where very many nodes are in one process
-// they share the bytes, which in a simulation nobody ever changes.
+// they share the bytes, which a simulation never modifies.
 type simStore struct {
 	node *simNode
 	recs map[attune.KeyHash]simRecord
@@ -62,6 +62,6 @@ func (s *simStore) Delete(_ context.Context, key attune.Key) error {
 	return nil
 }
 
-func (s *simStore) Used() int64         { return 0 }
-func (s *simStore) Prefetch(attune.Key) {}
-func (s *simStore) Close() error        { return nil }
+func (s *simStore) Used() int64              { return 0 }
+func (s *simStore) Prefetch(attune.Key, int) {}
+func (s *simStore) Close() error             { return nil }

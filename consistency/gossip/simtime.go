@@ -6,7 +6,7 @@ import "time"
 type simEvent struct {
 	at     time.Duration
 	serial uint64
-	node   *simNode // nil: nobody's, and always called
+	node   *simNode // nil: of no node, and always called
 	life   int
 	from   uint64
 	kind   byte
@@ -14,7 +14,7 @@ type simEvent struct {
 	fn     func()
 }
 
-// after has fn called d from now, whoever lives then.
+// after has fn called d from now, whichever nodes are alive then.
 func (s *simNet) after(d time.Duration, fn func()) { s.push(simEvent{at: s.now + d, fn: fn}) }
 
 // later has fn called d from now if the node lives still; once it goes on, if it is
@@ -72,8 +72,8 @@ func (n *simNode) deliver(e *simEvent) {
 	n.watch()
 }
 
-// simEvents is a heap of four children each, by time and, of one moment, by who
-// gets and sends it, so that it does not matter to whom a core sends first.
+// simEvents is a heap with four children per node, ordered by time, then by receiver and sender,
+// so that the order in which a core sends frames does not matter.
 type simEvents []simEvent
 
 func (h simEvents) less(i, j int) bool {

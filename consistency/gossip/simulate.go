@@ -97,7 +97,7 @@ var simPurposes = []struct {
 	{"updates", []byte{frameUpdates, frameMissing}},
 	{"digests", []byte{frameDigest, frameFull}},
 	{"reconcile", []byte{frameCells, frameCellsOf, frameWant, frameRecords}},
-	{"cut", []byte{frameCut}},
+	{"cut", []byte{frameGC}},
 }
 
 const (
@@ -276,7 +276,7 @@ func (m *simMeter) write(key string, slot int) {
 	for i := 1; !m.members[n]; i++ { // its clients go to another
 		n = m.s.nodes[(slot+i)%len(m.s.nodes)]
 	}
-	// Who holds it is counted as the store is told, before its version is known here.
+	// Its copies are counted when the stores receive it, before its version is known here.
 	m.writes = append(m.writes, simWrite{at: m.s.now, lack: len(m.members)})
 	v := n.set(key, make([]byte, m.o.Value))
 	m.byVersion[v] = len(m.writes) - 1
@@ -334,7 +334,7 @@ func (m *simMeter) kill(slot int) {
 	m.s.after(simAway, func() { m.s.restart(slot) })
 }
 
-// joined counts a newcomer in, who has what its source had.
+// joined counts a joining node, which has the data of its source.
 func (m *simMeter) joined(n *simNode) {
 	m.members[n] = true
 	for i := range m.writes {
@@ -344,8 +344,7 @@ func (m *simMeter) joined(n *simNode) {
 	}
 }
 
-// settled reports whether there is nothing to wait for any more: what not all have
-// nobody has.
+// settled reports whether replication has ended: each write is on all nodes or on none.
 func (m *simMeter) settled() bool {
 	if len(m.members) < m.o.Nodes {
 		return false

@@ -52,11 +52,11 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 	}
 	for i := range n {
 		s := &site{t: t, gossip: join[i]}
-		s.o = Options{Node: "n" + strconv.Itoa(i+1), MaxSkew: 5 * time.Second, Log: zap.NewNop()}
+		s.o = Options{Node: "n" + strconv.Itoa(i+1), MaxSkew: time.Minute, Log: zap.NewNop()}
 		if testing.Verbose() {
 			s.o.Log = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).Named(s.o.Node)
 		}
-		s.o.OpenCluster = func(id uint64) (*cluster.Cluster, error) {
+		s.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
 			c, err := cluster.Open(cluster.Options{
 				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: attunetest.FreeAddr(t),
 				Gossip: s.gossip, Join: join, Log: s.o.Log,
@@ -64,7 +64,10 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 			if err == nil && s.skew != 0 {
 				_, err = c.Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: s.skew}, cluster.MaxFault)
 			}
-			return c, err
+			if err != nil {
+				return nil, err
+			}
+			return c.Port, nil
 		}
 		s.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
 			if s.store != nil {
@@ -174,7 +177,7 @@ func (s *site) kill() {
 	}
 	s.open = false
 	s.Engine.closing.Do(func() {
-		s.homes.close()
+		s.owners.close()
 		s.cancel(errClosed)
 		close(s.stop)
 	})
@@ -186,7 +189,7 @@ func (s *site) kill() {
 
 // copyJournal copies a directory that is being written to as a crash would leave it:
 // the journal must not have been shortened meanwhile, which it never is under the
-// 64 MiB of stateAfter.
+// 64 MiB of a segment.
 func copyJournal(t testing.TB, from, to string) {
 	t.Helper()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
@@ -217,7 +220,7 @@ func (s *site) try(d time.Duration, ops ...attune.Op) []attune.Result {
 	return c.Res
 }
 
-func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(5*time.Second, ops...) }
+func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(attunetest.Patience/4, ops...) }
 
 // must has ops executed, each with a result like this.
 func (s *site) must(want attune.Status, ops ...attune.Op) {
@@ -233,7 +236,7 @@ func (s *site) must(want attune.Status, ops ...attune.Op) {
 func (s *site) get(key string) (attune.Item, error) {
 	it, err := s.replica.Get(context.Background(), s.key(key), nil, true)
 	if errors.Is(err, replica.ErrGone) {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience/4)
 		defer cancel()
 		it, err = s.Recover(ctx, s.key(key), it)
 	}
@@ -317,7 +320,7 @@ func (s *site) loses(keys ...string) {
 // cutOff cuts a site off from the others, and returns when it takes them for dead.
 func (s *site) cutOff(others ...string) {
 	s.t.Helper()
-	if _, err := s.cluster.Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: others}, cluster.MaxFault); err != nil {
+	if _, err := s.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: others}, cluster.MaxFault); err != nil {
 		s.t.Fatal(err)
 	}
 	soon(s.t, func() error {

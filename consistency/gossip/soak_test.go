@@ -17,6 +17,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -164,7 +165,9 @@ func (c *soaker) run(end time.Time) {
 					keys, ask = append(keys, c.key(text)), append(ask, &got[i])
 				}
 			}
-			c.replica.Bring(ctx, keys, ask)
+			for i, found := range c.replica.Queue().Fetch(ctx, keys) {
+				ask[i].Record, ask[i].Err = found.Record, found.Err
+			}
 			for i, text := range c.keys {
 				var it attune.Item
 				var err error
@@ -206,9 +209,6 @@ func (c *soaker) write(ctx context.Context, keys []string, op attune.Op, in aske
 	}
 	for _, key := range keys {
 		c.note(start, key, in, out)
-		if op.Verb == attune.Flush && c.core == nil {
-			c.note(start, key, in, out) // it takes effect twice, see Engine.flushNowLocked
-		}
 	}
 }
 
@@ -351,7 +351,9 @@ func TestSoakLateBackend(t *testing.T) {
 		t.Fail()
 	}
 	s.tell()
-	if st := s.replica.Stats(); st.Gone == 0 || st.Staged != 0 {
+	// What the backend rejected, and the engine evicted then, is dropped with the next retry.
+	attunetest.Eventually(t, "nothing is queued", func() bool { return s.replica.Stats().Staged == 0 })
+	if st := s.replica.Stats(); st.Gone == 0 {
 		t.Errorf("%+v", st)
 	}
 }

@@ -128,9 +128,9 @@ func frameOf(us ...update) []byte {
 	return b
 }
 
-// TestTheRingKeepsNoFrames: a few new changes among many that are known do not keep
+// TestSimTheRingKeepsNoFrames: a few new changes among many that are known do not keep
 // all of them in memory.
-func TestTheRingKeepsNoFrames(t *testing.T) {
+func TestSimTheRingKeepsNoFrames(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 2, causal: causal})
 		s.run(time.Second)
@@ -163,8 +163,8 @@ func TestTheRingKeepsNoFrames(t *testing.T) {
 	})
 }
 
-// TestBehindTheRing: who lacks more than anybody keeps takes it over.
-func TestBehindTheRing(t *testing.T) {
+// TestSimBehindTheRing: who lacks more than anybody keeps takes it over.
+func TestSimBehindTheRing(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal})
 		s.run(time.Second)
@@ -193,9 +193,9 @@ func TestBehindTheRing(t *testing.T) {
 	})
 }
 
-// TestRelayWhileTheDirectWayIsCut: within about a second of the cut changes come by
+// TestSimRelayWhileTheDirectWayIsCut: within about a second of the cut changes come by
 // way of a third, and then as fast as ever, for as long as it lasts.
-func TestRelayWhileTheDirectWayIsCut(t *testing.T) {
+func TestSimRelayWhileTheDirectWayIsCut(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		for name, cut := range map[string]func(from, to int) bool{
 			"both ways": func(from, to int) bool { return from+to == 2 && from != to },
@@ -237,7 +237,7 @@ func TestRelayWhileTheDirectWayIsCut(t *testing.T) {
 	})
 }
 
-func TestHeldBackIsBounded(t *testing.T) {
+func TestSimHeldBackIsBounded(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
 	s.run(time.Second)
 	k, missing := s.nodes[1].core, true
@@ -262,8 +262,8 @@ func TestHeldBackIsBounded(t *testing.T) {
 	}
 }
 
-// TestDigestsAreLost: a peer that missed some asks for all of it.
-func TestDigestsAreLost(t *testing.T) {
+// TestSimDigestsAreLost: a peer that missed some asks for all of it.
+func TestSimDigestsAreLost(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	s.run(time.Second)
 	a, b := s.nodes[0], s.nodes[1]
@@ -298,9 +298,9 @@ func TestDigestsAreLost(t *testing.T) {
 	}
 }
 
-// TestResendingIsCautious: a peer that takes nothing is sent all of it again once, and
+// TestSimResendingIsCautious: a peer that takes nothing is sent all of it again once, and
 // then no more than the beginning; when it takes that, the rest follows at once.
-func TestResendingIsCautious(t *testing.T) {
+func TestSimResendingIsCautious(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	s.run(time.Second)
 	deaf := true
@@ -332,9 +332,9 @@ func TestResendingIsCautious(t *testing.T) {
 	}
 }
 
-// TestResendingWhereMostIsLost: how long it was bad does not matter once it is not,
+// TestSimResendingWhereMostIsLost: how long it was bad does not matter once it is not,
 // though there always is something new, so that nobody reconciles.
-func TestResendingWhereMostIsLost(t *testing.T) {
+func TestSimResendingWhereMostIsLost(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		var worst time.Duration
 		for seed := range uint64(20) {
@@ -369,7 +369,7 @@ func TestResendingWhereMostIsLost(t *testing.T) {
 	})
 }
 
-// full is a world whose queues are full.
+// full is an env whose queues are full.
 type fullWorld struct {
 	*simNode
 	full bool
@@ -379,13 +379,13 @@ func (w *fullWorld) send(to uint64, class cluster.Class, kind byte, body []byte)
 	return !w.full && w.simNode.send(to, class, kind, body)
 }
 
-// TestQueuesAreFull: what could not be sent is sent later, though nothing is written
+// TestSimQueuesAreFull: what could not be sent is sent later, though nothing is written
 // any more.
-func TestQueuesAreFull(t *testing.T) {
+func TestSimQueuesAreFull(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	s.run(time.Second)
 	w := &fullWorld{s.nodes[0], true}
-	w.core.world = w
+	w.core.env = w
 	for i := range 10 {
 		w.set(fmt.Sprint("k", i), nil)
 		s.run(time.Millisecond)
@@ -396,9 +396,9 @@ func TestQueuesAreFull(t *testing.T) {
 	}
 }
 
-// TestNodeBitsAreDistinct: two members whose clocks could issue one version for two
+// TestSimNodeBitsAreDistinct: two members whose clocks could issue one version for two
 // changes part, whoever came first, and also if they came together.
-func TestNodeBitsAreDistinct(t *testing.T) {
+func TestSimNodeBitsAreDistinct(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 5})
 	for _, together := range []bool{false, true} {
 		for i, n := range s.nodes {
@@ -441,9 +441,9 @@ func TestAllNodeBits(t *testing.T) {
 	}
 }
 
-// TestSkewedMayNotWrite: who is far ahead of the median finds out, and the others go on.
-// Who is far behind is set to it, and is right when the fault ends.
-func TestSkewedMayNotWrite(t *testing.T) {
+// TestSimSkewedMayNotWrite: a member whose clock is far ahead of the median rejects writes, and the
+// others accept them. A clock that is far behind is set to the median, and is right when the fault ends.
+func TestSimSkewedMayNotWrite(t *testing.T) {
 	const noticed = 2*offsetTurn + 2*time.Second
 	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
 		for _, jumps := range []bool{false, true} {
@@ -473,10 +473,10 @@ func TestSkewedMayNotWrite(t *testing.T) {
 	}
 }
 
-// TestPausedMachine: monotonic time stands still while it is paused. Soon afterwards the
+// TestSimPausedMachine: monotonic time stands still while it is paused. Soon afterwards the
 // controller has the time of the others, and writes again. One of a pair has it if its wall
 // clock was set, too.
-func TestPausedMachine(t *testing.T) {
+func TestSimPausedMachine(t *testing.T) {
 	for nodes, pause := range map[int]time.Duration{2: time.Hour, 3: 6 * time.Second, 4: time.Hour} {
 		s := newSimNet(simConfig{seed: 1, nodes: nodes})
 		s.run(time.Minute)
@@ -501,8 +501,8 @@ func TestPausedMachine(t *testing.T) {
 	}
 }
 
-// TestMostClocksJumpAhead: the one that was right goes with them, and back.
-func TestMostClocksJumpAhead(t *testing.T) {
+// TestSimMostClocksJumpAhead: the one that was right goes with them, and back.
+func TestSimMostClocksJumpAhead(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	for _, skew := range []time.Duration{time.Hour, 0} {
 		s.nodes[0].skew, s.nodes[1].skew = skew, skew
@@ -598,9 +598,9 @@ func FuzzDigest(f *testing.F) {
 	})
 }
 
-// TestLateDigestsAreNoSkew: on a busy machine they wait for seconds, and it is not the
+// TestSimLateDigestsAreNoSkew: on a busy machine they wait for seconds, and it is not the
 // clocks that are off.
-func TestLateDigestsAreNoSkew(t *testing.T) {
+func TestSimLateDigestsAreNoSkew(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	s.run(2 * time.Second)
 	busy := s.nodes[0]
@@ -621,9 +621,9 @@ func TestLateDigestsAreNoSkew(t *testing.T) {
 	}
 }
 
-// TestAcknowledgedByAllOfMany: also by those that are no neighbours, who mostly tell this
+// TestSimAcknowledgedByAllOfMany: also by those that are no neighbours, who mostly tell this
 // member nothing.
-func TestAcknowledgedByAllOfMany(t *testing.T) {
+func TestSimAcknowledgedByAllOfMany(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: fullMesh + 8})
 	a := s.nodes[0]
 	a.core.acks.want.Store(All)

@@ -43,7 +43,7 @@ type Status struct {
 	Expelled     uint64 // members given up
 	Waits        string // why the dead are not forgotten now; empty: they are
 
-	// Ops that were sent to the homes of their keys, carried out for others, refused
+	// Ops that were sent to the owners of their keys, carried out for others, refused
 	// to others, and of unknown outcome.
 	Forwarded, Served, Refused, Unknown uint64
 }
@@ -62,7 +62,9 @@ type PeerStatus struct {
 }
 
 // Repairs tells how the store is.
-func (e *Engine) Repairs() repair.Status { return repair.StatusOf(e.stage, e.fetcher, e.filler) }
+func (e *Engine) Repairs() repair.Status {
+	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
+}
 
 // Seek gives to fn what others have of the items that save lacks: see
 // [repair.Fetcher.Seek].
@@ -73,7 +75,7 @@ func (e *Engine) Seek(ctx context.Context, save *replica.Save, fn func(key []byt
 // Status tells how this member and the others are.
 func (e *Engine) Status() Status {
 	k := e.core
-	homes := e.homes.counters()
+	owners := e.owners.counters()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock.mono()
@@ -84,9 +86,9 @@ func (e *Engine) Status() Status {
 		Resent: k.resent, HeldBack: k.heldBack, Overflowed: k.overflowed, TooFar: k.tooFar,
 		Reconciles: k.reconciles, Differing: k.differing, Repaired: k.repaired,
 		ReconcileIn: k.rec.in, ReconcileOut: k.rec.out,
-		Cuts: k.cut.cuts, Forgotten: k.cut.cutCounters.collected, Expelled: k.cut.expulsions, Waits: k.cut.waits,
+		Cuts: k.gc.runs, Forgotten: k.gc.gcCounters.collected, Expelled: k.gc.expulsions, Waits: k.gc.waits,
 	}
-	st.Forwarded, st.Served, st.Refused, st.Unknown = homes.forwarded, homes.served, homes.refused, homes.unknown
+	st.Forwarded, st.Served, st.Refused, st.Unknown = owners.forwarded, owners.served, owners.refused, owners.unknown
 	if c := k.replica.Collected(); c != 0 {
 		st.Collected = time.UnixMilli(millis(c))
 	}

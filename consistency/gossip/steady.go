@@ -30,7 +30,7 @@ func (k *core) deadlineAt(to uint64, patience time.Duration) int64 {
 	}
 	if !p.neighbour && (p.heard == 0 || now-p.heard > offsetTurn) && (p.asked == 0 || now-p.asked > digestEvery) {
 		p.asked = now
-		k.world.send(to, cluster.Control, frameFull, nil)
+		k.env.send(to, cluster.Control, frameFull, nil)
 	}
 	if !p.steady.known {
 		return at + k.maxSkew.Milliseconds()

@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -96,7 +97,7 @@ func (e *Engine) recover(ctx context.Context, key attune.Key, lost attune.Item) 
 				return attune.Item{}, nil
 			}
 		case e.complete():
-			return absent(it), repair.ErrSilent // gossip will tell whether who is silent is alive
+			return absent(it), repair.ErrSilent // gossip will tell whether the silent member is alive
 		default:
 			return absent(it), nil
 		}
@@ -105,12 +106,12 @@ func (e *Engine) recover(ctx context.Context, key attune.Key, lost attune.Item) 
 	return attune.Item{}, replica.ErrBusy
 }
 
-// absent is an item that counts as none, of that version: what is written for it
-// replaces exactly that, and who only looks has a miss.
+// absent is an item that counts as missing, but has a version: a write that is decided on it
+// replaces exactly that version, and a read is a miss.
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
-// everybody are the others, and whether these are all who may have what was written:
-// no member is away that has neither left nor was given up.
+// everybody is the other live members; all reports whether no further member can have the data,
+// as every absent one has left or was expelled.
 func (e *Engine) everybody() (ms []cluster.Member, all bool) {
 	members := e.cluster.Members()
 	ms = ranked(members)
@@ -123,7 +124,7 @@ func (e *Engine) everybody() (ms []cluster.Member, all bool) {
 			known, expect = known+1, m.Expect
 		case m.Left:
 			known++
-		case !m.Alive && m.Cluster == cluster.Hash(e.ident.Cluster) && !e.core.cut.expelled[m.ID]:
+		case !m.Alive && m.Cluster == cluster.Hash(e.ident.Cluster) && !e.core.gc.expelled[m.ID]:
 			return ms, false
 		}
 	}
@@ -152,4 +153,46 @@ func (h heardOfAll) Behind(_ uint64, key attune.Key, v attune.Version) bool {
 // passed reports whether a key's entry is m or newer, or m would be refused.
 func passed(r *replica.Replica, key attune.KeyHash, m replica.Mark) bool {
 	return m == 0 || m.Version() <= max(r.Floor(), r.Collected()) || !m.Newer(r.MarkOf(key))
+}
+
+// awaitEvery is how often values are fetched that did not arrive with the changes that name them,
+// and awaitLanes how many at a time.
+const (
+	awaitEvery = time.Second
+	awaitLanes = 16
+)
+
+// fetchAwaited gets the values that this controller should have in memory and does not: see
+// [replica.Replica.Awaited]. Without it they would be lost with the last peer that has them.
+func (e *Engine) fetchAwaited() {
+	keys := e.replica.Awaited()
+	var wait sync.WaitGroup
+	for lane := range min(awaitLanes, len(keys)) {
+		wait.Go(func() {
+			for i := lane; i < len(keys) && e.ctx.Err() == nil; i += awaitLanes {
+				it, err := e.replica.Get(e.ctx, keys[i], nil, false)
+				if !errors.Is(err, replica.ErrGone) {
+					continue // it has arrived, or is gone
+				}
+				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || a.Value == nil && !a.Sure {
+					e.replica.Await(keys[i])
+				}
+			}
+		})
+	}
+	wait.Wait()
+}
+
+// keepComplete calls fetchAwaited until e is closed.
+func (e *Engine) keepComplete() {
+	tick := time.NewTicker(awaitEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			e.fetchAwaited()
+		case <-e.stop:
+			return
+		}
+	}
 }

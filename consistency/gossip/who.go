@@ -6,10 +6,10 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Home is the name of the member that now decides ops on a key which look at what is
+// Owner is the name of the member that now decides ops on a key which look at what is
 // there first, such as an incr.
-func (e *Engine) Home(key attune.KeyHash) string {
-	return e.nameOf(homeOf(*e.homes.live.Load(), e.core.id, key, nil))
+func (e *Engine) Owner(key attune.KeyHash) string {
+	return e.nameOf(ownerOf(*e.owners.live.Load(), e.core.id, key, nil))
 }
 
 // Origin is the name of the member that issued a version; "" if that is none of those

@@ -19,8 +19,8 @@ const (
 	frameCellsOf //
 	frameWant    // asks for records
 	frameRecords // and answers
-	frameCut     // a step of the agreement on a cut
-	frameForward // ops for the home of their keys
+	frameGC      // a step of the agreement on a cut
+	frameForward // ops for the owner of their keys
 	frameAnswer  // and what became of them
 	frameFull    // asks for a whole digest
 	_            // was that a member leaves: package cluster tells that now

@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // lanes is how many ops of one Write wait for a backend at a time.
@@ -104,6 +105,10 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 			return
 		}
 	}
+	if op.Fills() && e.core != nil {
+		e.fillIn(ctx, op, res, now)
+		return
+	}
 	for ; ; now = e.Now() {
 		if ctx.Err() != nil {
 			// Not begun is better than begun and given up: that costs the item.
@@ -125,7 +130,8 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 		}
 		var c attune.Change
 		c, *res = op.Decide(&cur, now, built)
-		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && e.core != nil && e.core.inDoubt(op.Key.Hash)
+		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && e.core != nil &&
+			(op.Mode.Has(attune.Vivify) || e.core.inDoubt(op.Key.Hash))
 		if bury {
 			c = attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}}
 			if !cur.Deleted {
@@ -150,6 +156,39 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 	}
 }
 
+// fillIn stores an item with the version that op names, which is older than those of all
+// writes since. So it loses to them, also to those that are not here yet.
+func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, now int64) {
+	cur := e.replica.Peek(op.Key, false)
+	if cur.Live(now) {
+		*res = attune.Result{Status: attune.Exists}
+		return
+	}
+	c := attune.Change{Key: op.Key, Item: attune.Item{
+		Value: op.Value, Size: len(op.Value), Flags: op.Flags, Expires: attune.Deadline(op.Exptime, now),
+		Version: attune.Version(op.Compare),
+	}}
+	if !cur.Deleted {
+		c.Prior = cur.Version
+	}
+	*res = attune.Result{Status: attune.Stored, Item: c.Item}
+	// As an Add: should there be no room, nothing has to go that it was to replace.
+	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, res, now) {
+		*res = attune.Result{Status: attune.NotFound}
+	}
+}
+
+// Before returns the version for an item that somebody else stored, and that is read from
+// now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
+// member, as far apart as their clocks may be, and newer than what is collected. 0: this
+// engine has no other members, and needs a claim.
+func (e *Engine) Before() attune.Version {
+	if e.core == nil {
+		return 0
+	}
+	return e.core.before()
+}
+
 // read gets what op is decided on.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
 	if !op.NeedsValue() {
@@ -171,11 +210,10 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 	return it, err
 }
 
-// Recover returns the bytes of an item that the backend has lost, as a peer has
-// them; or the item that replaced it; or the zero Item, after exactly that version
-// was removed, as nobody has its bytes; or, while a member is away that may have them,
-// an Item that has expired, and nothing was removed. [repair.ErrSilent]: one that is
-// there does not say, and the Item is such a one.
+// Recover returns an item whose bytes the backend has lost, with the bytes of a peer; or the
+// item that replaced it; or the zero Item, after exactly that version was removed, as no member
+// has its bytes; or, while a member is absent that may have them, an expired Item, and nothing was
+// removed. [repair.ErrSilent]: a live member did not respond, and the Item is an expired one.
 func (e *Engine) Recover(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	if e.core != nil {
 		return e.recover(ctx, key, lost)
@@ -228,8 +266,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 			return true
 		}
 	}
-	if stores && e.core != nil && e.stage.Full() {
-		*res = attune.Result{Status: attune.Failed, Err: repair.ErrBehind}
+	if stores && e.core != nil && e.replica.Queue().Full() {
+		*res = attune.Result{Status: attune.Failed, Err: writebehind.ErrBehind}
 		return true
 	}
 	applied, err := e.commit(c, now)
@@ -244,14 +282,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		// after it.
 		return false
 	}
-	switch {
-	case err != nil:
-	case e.core == nil:
-		err = e.replica.Settle(ctx, c)
-	case !e.core.logged():
-		// The others have it soon, so it need not wait for the store here, and does not
-		// fail with it.
-		e.stage.Add(c)
+	if err == nil && e.core == nil {
+		err = e.replica.Settle(ctx, c) // in a cluster the others have it soon
 	}
 	switch {
 	case c.Item.Deleted:

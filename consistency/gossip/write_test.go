@@ -106,6 +106,10 @@ func TestABatchWaitsTogether(t *testing.T) {
 		ops = append(ops, n.op(attune.Set, fmt.Sprint(i), "v"))
 	}
 	n.Write(context.Background(), ops, make([]attune.Result, len(ops)))
+	for i := range ops { // what they are decided on must be read
+		ops[i].Verb = attune.Append
+	}
+	n.Write(context.Background(), ops, make([]attune.Result, len(ops)))
 	if f.most < 2 || f.most > lanes {
 		t.Errorf("%d calls at a time, want 2 to %d", f.most, lanes)
 	}

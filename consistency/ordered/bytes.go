@@ -18,8 +18,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// The engine is the core's world.
-var _ world = (*Engine)(nil)
+// The engine is the core's env.
+var _ env = (*Engine)(nil)
 
 const (
 	hydrateRetry = 300 * time.Millisecond
@@ -30,9 +30,9 @@ func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	return e.cluster.Send(to, class, kind, body)
 }
 
-func (e *Engine) nonce() uint64 { return randomID() }
+func (e *Engine) nonce() uint64 { return disk.NewID() }
 
-func (e *Engine) wall() int64 { return e.cluster.Wall().UnixMilli() }
+func (e *Engine) wall() int64 { return e.cluster.WallClock().UnixMilli() }
 
 func (e *Engine) fetchIndex(m *pb.Message) {
 	e.tasks.Go(func() {
@@ -102,8 +102,8 @@ func (e *Engine) peers() []cluster.Member {
 	return append(whole, others...)
 }
 
-// sources are the members to take all values from. One that is not ready may be on its
-// way to them itself: what it has is not all, and is taken only if nobody has more.
+// sources are the members to copy all values from. One that is not ready may still be copying
+// them itself, and is used only if there is no other.
 func (e *Engine) sources() []cluster.Member {
 	whole, others := sorted(e.cluster.Members(), e.Status().Leader)
 	if len(whole) > 0 {
@@ -129,7 +129,7 @@ func sorted(members []cluster.Member, leader string) (whole, others []cluster.Me
 	return whole, others
 }
 
-// place is that in the log, for whoever asks for bytes.
+// place is the position in the log, for requests for bytes.
 type place struct{ *core }
 
 var _ repair.Progress = place{}
@@ -143,30 +143,27 @@ func (p place) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
 func (e *Engine) saveState(snap *pb.Snapshot, cut *replica.Cut) {
 	e.tasks.Go(func() {
 		defer cut.Close()
-		size, err := e.writeState(snap.GetMetadata(), snap.GetData()[8:], cut)
-		e.post(func() { e.core.stateSaved(size, err) })
+		err := e.writeState(snap.GetMetadata(), snap.GetData()[8:], cut)
+		e.post(func() { e.core.stateSaved(err) })
 	})
 }
 
 // writeState puts a state on disk: what load reads.
-func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *replica.Cut) (size int64, err error) {
-	err = e.store.SaveState(meta, func(w io.Writer) (err error) {
-		size, err = disk.WriteContent(w, header, cut, func(w io.Writer) error {
-			switch {
-			case e.replica.Immediate():
-				return e.replica.Export(e.ctx, w)
-			case e.replica.Durable():
-				// The log may be forgotten when the store has what it says.
-				if err := e.stage.Drain(e.ctx); err != nil {
-					return err
-				}
-				return e.replica.Sync(e.ctx)
-			}
-			return nil
-		})
-		return err
+func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *replica.Cut) error {
+	return e.store.SaveState(meta, func(w io.Writer) error {
+		err := disk.WriteHead(w, header)
+		if err == nil {
+			err = cut.WriteState(e.ctx, w)
+		}
+		if err != nil || !e.replica.Durable() {
+			return err
+		}
+		// The log may be forgotten when the store has what it says.
+		if err := e.replica.Queue().Drain(e.ctx); err != nil {
+			return err
+		}
+		return e.replica.Sync(e.ctx)
 	})
-	return size, err
 }
 
 // until is the use of e, to a deadline; zero is none.
@@ -180,7 +177,7 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 // fetchBytes gets what requests are decided on from the store, or from a peer.
 func (e *Engine) fetchBytes(r *request, wants []wanted) {
 	for i := range wants {
-		// The request may end meanwhile, and its memory be somebody else's.
+		// The request may end meanwhile, and its memory be reused.
 		wants[i].key.Text = append([]byte(nil), wants[i].key.Text...)
 	}
 	var deadline time.Time
@@ -234,19 +231,18 @@ func (e *Engine) reclaim() {
 	}
 }
 
-// stageChange hands the bytes of an applied change on to the store.
-func (e *Engine) stageChange(ch *attune.Change) {
-	e.stage.Add(ch)
-	if e.status.Load() == nil {
-		e.stage.Wait() // the log of a life before, which may be long; nobody waits for this one yet
+// awaitRoom implements env.
+func (e *Engine) awaitRoom() {
+	if e.status.Load() == nil { // the log of the previous run may be long, and there are no clients yet
+		e.replica.Queue().Room()
 	}
 }
 
-// behind implements world.
-func (e *Engine) behind() bool { return e.stage.Behind() }
+// behind implements env.
+func (e *Engine) behind() bool { return e.replica.Queue().Behind() }
 
-// swamped implements world.
-func (e *Engine) swamped() bool { return e.stage.Full() }
+// swamped implements env.
+func (e *Engine) swamped() bool { return e.replica.Queue().Full() }
 
 // Recover finds the bytes of an item that this replica has in its index and not
 // in its store: at a peer, of exactly that version. If no peer that can be reached
@@ -295,7 +291,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 			continue
 		}
 		if why := out(err, a.Sure); why != nil {
-			// Those who have it no more may be ahead of this replica.
+			// Peers that have dropped it may be ahead of this replica.
 			if !a.Sure || caught == it.Stored || e.await(c, localCall{kind: kindBarrier}) != nil {
 				return attune.Item{}, why
 			}

@@ -101,7 +101,7 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 		}
 	}
 	for _, m := range g.members {
-		repair.NewFetcher(m.cluster, m.replica, m.stage, func() ([]cluster.Member, bool) { return m.peers(), true }, place{m.core}) // it answers again
+		repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, place{m.core}) // it answers again
 	}
 	leader.want("n", "7")
 	if res := leader.do(leader.op(attune.Incr, "n", "")); res[0].Number != 8 {

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/forward"
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/replica"
 )
@@ -37,14 +39,16 @@ const (
 	defaultLogBudget = 64 << 20
 )
 
-// world is what the core needs of its surroundings. What takes time is done
+// env is what the core needs of its surroundings. What takes time is done
 // elsewhere, and the result comes back by post; in simulations all of it is made
 // of paper.
-type world interface {
+type env interface {
 	// send queues a frame for a peer. False is certainly not sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
 	// reconnect has what is sent to a peer next go over new connections.
 	reconnect(to uint64)
+	// announced is the name of a peer by membership gossip, "" if that does not know it.
+	announced(id uint64) string
 	// nonce is a random number.
 	nonce() uint64
 	// wall is the wall clock, unix milliseconds.
@@ -58,10 +62,9 @@ type world interface {
 	// fetchBytes gets values from the store or a peer, and has core.bytesFetched
 	// called.
 	fetchBytes(r *request, wanted []wanted)
-	// stageChange takes over the bytes of an applied change for a store outside this
-	// process.
-	stageChange(change *attune.Change)
-	// behind reports whether so much waits for that store that writes must wait, too.
+	// awaitRoom waits, at the start, until a durable backend has stored most of what was applied.
+	awaitRoom()
+	// behind reports whether so much waits for the backend that writes must wait, too.
 	behind() bool
 	// swamped reports whether it is so much that nothing more is taken from the leader.
 	swamped() bool
@@ -70,9 +73,8 @@ type world interface {
 	saveState(snap *pb.Snapshot, cut *replica.Cut)
 }
 
-// core is one member of one Raft group, and all decisions in it. It has no
-// goroutine and no clock: whoever owns it calls turn, from one goroutine, and so
-// a simulation can drive it.
+// core is one member of a Raft group, and makes all of its decisions. It has no goroutine and no
+// clock: its owner calls turn, always from the same goroutine, so a simulation can drive it.
 type core struct {
 	id        uint64
 	name      string
@@ -82,7 +84,7 @@ type core struct {
 	replica   *replica.Replica
 	store     *raftlog.Log
 	raft      *raft.RawNode
-	world     world
+	env       env
 	ctx       context.Context
 	now       time.Duration // of this turn, since some start; monotonic
 	nextTick  time.Duration
@@ -94,7 +96,7 @@ type core struct {
 	full      func() error // why the disk has no room, if it has not; nil: never
 	logBudget int64        // bytes of log kept in memory for followers
 
-	// What everybody may read.
+	// May be read from any goroutine.
 	applied    atomic.Uint64
 	begun      atomic.Uint64 // at least st.applied; the replica has nothing of later entries
 	clock      atomic.Int64  // st.time
@@ -107,11 +109,11 @@ type core struct {
 	conf *pb.ConfState
 	pace logClock
 	soft raft.SoftState
-	// reigns is who led when, reign the term of the newest entry applied since the start,
-	// and noted the newest whose leader is there.
-	reigns       reigns
-	reign, noted uint64
-	since        time.Duration // when the leader was last found missing
+	// terms are the leaders of past terms, newestTerm that of the newest entry applied since
+	// the start, and notedTerm the newest whose leader is in terms.
+	terms                 terms
+	newestTerm, notedTerm uint64
+	since                 time.Duration // when the leader was last found missing
 	// campaignAt is when to stand for election because the leader hung up; 0 is not.
 	campaignAt time.Duration
 
@@ -120,12 +122,11 @@ type core struct {
 	writes     []*request // to be decided or forwarded
 	timed      []*request // those with a deadline
 	nextExpiry time.Duration
-	forwarded  map[uint64]*request // by the number we gave them
-	lastID     uint64
-	asked      map[asker]*numbers // of the requests that each has sent
+	sender     forward.Sender[*request] // of requests to the leader
+	receiver   forward.Receiver         // of those of followers
 
 	traces  int                                                 // requests that are traced and not answered
-	traceOf func(attune.SpanContext, []attune.Op) *attune.Trace // nil: nobody asks
+	traceOf func(attune.SpanContext, []attune.Op) *attune.Trace // nil: ops of peers are not traced
 
 	ahead [lookahead]codec.Record // of the entry that is applied
 
@@ -136,7 +137,6 @@ type core struct {
 
 	paths   []path        // to the others
 	ballots []*pb.Message // requests for votes in the current campaign
-	told    told
 	came    []*pb.Message // of Raft, in this turn
 	acked   acked
 	// outdated says that this log lacks what this member has acknowledged.
@@ -145,9 +145,6 @@ type core struct {
 	// out is what this turn has to say, per peer and connection; the order is that
 	// in which it came up, so that a simulation can be repeated.
 	out []outFrame
-	// late is what there was no room for, of any turn, and lateBytes its size.
-	late      []late
-	lateBytes int
 }
 
 // outFrame gathers what is to be sent over one connection to a peer.
@@ -166,11 +163,9 @@ type counts struct {
 // start makes the Raft node on what store and st say.
 func (c *core) start() error {
 	var err error
-	c.forwarded = make(map[uint64]*request)
-	c.asked = make(map[asker]*numbers)
-	c.lastID = c.world.nonce() << idBits
+	c.sender = forward.NewSender[*request](c.env.nonce())
 	// An answer to a former process of this member must be none to this one.
-	c.reads.counter = c.world.nonce()
+	c.reads.counter = c.env.nonce()
 	c.lead.init()
 	c.memb.init()
 	if c.st.members == nil {
@@ -212,9 +207,8 @@ func (c *core) newRaft() (*raft.RawNode, error) {
 
 func (c *core) mono() int64 { return c.now.Milliseconds() }
 
-// turn takes what came since the last one and does everything that follows from
-// it. The order matters for speed only: what came together is decided, proposed
-// and confirmed together.
+// turn processes everything received since the last one. The order matters for speed only: requests
+// that arrived together are decided, proposed and confirmed together.
 func (c *core) turn(now time.Duration, in *inbox) {
 	c.now = now
 	for i := range in.tasks {
@@ -263,7 +257,7 @@ func (c *core) ready() {
 	if rd.SoftState != nil {
 		c.softState(*rd.SoftState)
 	}
-	if term := rd.HardState.GetTerm(); rd.SoftState != nil || term != 0 && term != c.noted {
+	if term := rd.HardState.GetTerm(); rd.SoftState != nil || term != 0 && term != c.notedTerm {
 		c.noteLeader()
 	}
 	early := c.soft.RaftState == raft.StateLeader
@@ -312,8 +306,7 @@ func leadersOwn(m *pb.Message) bool {
 	return false
 }
 
-// publish tells readers how far this replica is, and lets those go on who waited
-// for it.
+// publish updates the position of this replica, and continues the reads that waited for it.
 func (c *core) publish() {
 	c.clock.Store(c.st.time)
 	c.origin.Store(c.pace.now(0))
@@ -321,7 +314,7 @@ func (c *core) publish() {
 	c.releaseReads()
 }
 
-// softState notes who leads.
+// softState notes a change of the leader.
 func (c *core) softState(s raft.SoftState) {
 	was := c.soft
 	c.soft = s
@@ -423,7 +416,8 @@ func (c *core) refused(r *request) bool {
 	return true
 }
 
-// nameOf is a member's name for people.
+// nameOf is a member's name for people. A new member knows its peers by gossip before it has the
+// state that lists them.
 func (c *core) nameOf(id uint64) string {
 	if id == 0 {
 		return ""
@@ -431,13 +425,13 @@ func (c *core) nameOf(id uint64) string {
 	if name, ok := c.st.members[id]; ok {
 		return name
 	}
-	return fmt.Sprintf("%x", id)
+	return cmp.Or(c.env.announced(id), fmt.Sprintf("%x", id))
 }
 
 // apply makes one committed entry take effect. It is a pure function of the log:
 // it reads no clock and waits for nothing.
 func (c *core) apply(e *pb.Entry) {
-	c.noteReign(e.GetTerm())
+	c.noteTerm(e.GetTerm())
 	c.st.applied, c.st.term = e.GetIndex(), e.GetTerm()
 	c.begun.Store(c.st.applied)
 	switch e.GetType() {
@@ -476,8 +470,11 @@ func (c *core) applyRecords(e *pb.Entry) {
 			}
 			if key := &rec.Change.Key; key.Text != nil {
 				key.Hash = c.replica.Hash(key.Text)
-				c.replica.Prefetch(*key)
+				c.replica.Prefetch(*key, 0)
 			}
+		}
+		for i := range recs {
+			c.replica.Prefetch(recs[i].Change.Key, 1)
 		}
 		for i := range recs {
 			c.applyRecord(&recs[i], len(e.GetData()))
@@ -522,7 +519,5 @@ func (c *core) applyChange(ch *attune.Change, entrySize int) {
 		c.log.Warn("a value could not be stored", zap.Error(err))
 		return
 	}
-	if !c.replica.Immediate() {
-		c.world.stageChange(ch)
-	}
+	c.env.awaitRoom()
 }

@@ -60,7 +60,7 @@ type mark struct {
 	v      attune.Version
 }
 
-// moveWrites decides what waits, or sends it to who decides.
+// moveWrites decides the waiting writes, or sends them to the leader.
 func (c *core) moveWrites() {
 	switch {
 	case c.leads():
@@ -74,7 +74,7 @@ func (c *core) moveWrites() {
 	}
 }
 
-// due reports whether an entry is needed though nobody writes.
+// due reports whether an entry is needed without writes.
 func (c *core) due() bool {
 	now := c.leaderTime()
 	if at := c.flushTime(); at != 0 && at <= now || c.formable() || c.replica.Over() && c.lead.evicting == 0 {
@@ -84,8 +84,7 @@ func (c *core) due() bool {
 	return now-c.lead.proposed >= clockGrain && c.replica.Expiring() > 0
 }
 
-// clockGrain is how far behind the log clock may be while nobody writes, in
-// milliseconds.
+// clockGrain is how far behind the log clock may be without writes, in milliseconds.
 const clockGrain = 250
 
 func (c *core) flushTime() int64 {
@@ -96,10 +95,10 @@ func (c *core) flushTime() int64 {
 }
 
 // prefetch has the processor fetch what will be looked at to decide r.
-func (c *core) prefetch(r *request) {
-	if !r.done { // else its ops are somebody else's
+func (c *core) prefetch(r *request, step int) {
+	if !r.done { // else its ops belong to the caller again
 		for i := range r.ops[:min(len(r.ops), lookahead)] {
-			c.replica.Prefetch(r.ops[i].Key)
+			c.replica.Prefetch(r.ops[i].Key, step)
 		}
 	}
 }
@@ -125,12 +124,14 @@ func (c *core) decide() {
 	}
 	taken := 0
 	for i, r := range c.writes {
-		if b.size > maxBatchBytes || c.world.behind() {
+		if b.size > maxBatchBytes || c.env.behind() {
 			break
 		}
 		if i%lookahead == 0 {
-			for _, next := range c.writes[i:min(i+lookahead, len(c.writes))] {
-				c.prefetch(next)
+			for step := range 2 {
+				for _, next := range c.writes[i:min(i+lookahead, len(c.writes))] {
+					c.prefetch(next, step)
+				}
 			}
 		}
 		taken++
@@ -250,7 +251,7 @@ func (c *core) fetchFirst(r *request) bool {
 		return false
 	}
 	r.fetching = true
-	c.world.fetchBytes(r, missing)
+	c.env.fetchBytes(r, missing)
 	return true
 }
 
@@ -283,8 +284,8 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 		cur, from = c.current(op.Key, bump)
 		if op.NeedsValue() && cur.Live(b.now) {
 			if f, ok := r.fetched[op.Key.Hash]; ok && f.gone && f.stored == cur.Stored && from < 0 {
-				// A peer that cannot be reached now may have the bytes, so that a later
-				// read would find what this op is told is not there.
+				// A peer that is unreachable now may have the bytes, and a later read would
+				// find an item which this op reports as missing.
 				c.decideEvict(lost{hash: op.Key.Hash, version: cur.Version})
 				cur = attune.Item{}
 			} else if cur.Value, ok = c.value(r, op.Key, &cur, from); !ok {
@@ -369,8 +370,8 @@ func (c *core) add(ch attune.Change, from int) {
 	c.addStamped(ch, from)
 }
 
-// addStamped puts a change into the batch: in place of the key's previous one if
-// that makes no difference to who applies it.
+// addStamped adds a change to the batch. It replaces the previous one of its key if the result of
+// applying both is the same.
 func (c *core) addStamped(ch attune.Change, from int) {
 	b := &c.lead.batch
 	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
@@ -423,7 +424,7 @@ func (c *core) exptime(exptime, now int64) int64 {
 	if exptime <= longestTTL {
 		return exptime
 	}
-	ahead := now - c.world.wall()
+	ahead := now - c.env.wall()
 	return max(min(exptime, math.MaxInt64/2000)+int64(math.Round(float64(ahead)/1000)), longestTTL+1)
 }
 

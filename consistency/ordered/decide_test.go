@@ -12,7 +12,7 @@ import (
 // What was proposed in an earlier term, and lies behind an entry of a later one,
 // will never be in the log. It must not keep its place among what is under way, or
 // a member that leads again could propose nothing any more.
-func TestProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
+func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[0].core
@@ -43,7 +43,7 @@ func TestProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 
 // Another leader's entry at the place of a proposal is not the proposal: who waits for
 // that must not be told that it was done.
-func TestAProposalWhosePlaceWasTakenWasNotDone(t *testing.T) {
+func TestSimAProposalWhosePlaceWasTakenWasNotDone(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[0].core
@@ -78,7 +78,7 @@ func TestVersionsGrowWhateverTheClockSays(t *testing.T) {
 
 // What a leader promised itself with entries that Raft did not take is void: a flush_all
 // that is not in the log hides nothing.
-func TestADroppedProposalLeavesNothingBehind(t *testing.T) {
+func TestSimADroppedProposalLeavesNothingBehind(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	leader := s.nodes[0]

@@ -52,8 +52,12 @@ type Options struct {
 	Sync    disk.Sync
 	// Full is why the disks have no room for more, if they have not; nil: never.
 	Full func() error
-	// OpenCluster opens the peer port for a member with this Raft id.
-	OpenCluster func(id uint64) (*cluster.Cluster, error)
+	// OpenCluster opens the Port for a member with this Raft id.
+	OpenCluster func(id uint64) (*cluster.Port, error)
+	// Shard is set if the cluster has several shards, for each of them.
+	Shard *cluster.Replica
+	// Shares divides the bytes of log that are kept in memory for followers, 64 MiB; 0 is 1.
+	Shares int
 	// OpenReplica makes the shard's copy on this node: with the generation and seed
 	// that it is given, which are the same on all members, and a backend.
 	OpenReplica func(replica.Options) (*replica.Replica, error)
@@ -72,11 +76,10 @@ type Engine struct {
 	ctx     context.Context // ends with Close
 	cancel  context.CancelCauseFunc
 	replica *replica.Replica
-	cluster *cluster.Cluster
+	cluster *cluster.Port
 	store   *raftlog.Log
 	core    *core
 	ident   disk.Identity
-	stage   *repair.Stager
 	fetcher *repair.Fetcher
 	filler  *repair.Filler
 
@@ -221,7 +224,7 @@ func (e *Engine) run() {
 			e.drainCore()
 			return
 		}
-		// Whoever can run now may have something to say in the same turn.
+		// Yield so that runnable goroutines can add requests to this turn.
 		runtime.Gosched()
 		e.mu.Lock()
 		in, e.in = e.in, in
@@ -258,7 +261,7 @@ func (c *core) wait() time.Duration {
 	for _, w := range c.commits {
 		next = min(next, w.at+commitLater)
 	}
-	if len(c.late) > 0 {
+	if c.receiver.Late() {
 		next = min(next, c.now+lateEvery)
 	}
 	return max(next-c.now, time.Millisecond)
@@ -290,9 +293,10 @@ func (c *core) failAll(err error) {
 			c.fail(r, err)
 		}
 	}
-	for _, r := range c.forwarded {
+	c.sender.DeleteFunc(func(r *request) bool {
 		c.fail(r, err)
-	}
+		return true
+	})
 	for _, r := range c.timed {
 		c.fail(r, err)
 	}
@@ -369,22 +373,27 @@ func (e *Engine) Health() error {
 	case st.Leader == "":
 		return errNoQuorum
 	}
-	return e.stage.Stuck()
+	return e.replica.Queue().Stuck()
 }
 
-// ForceNewCluster makes this controller the only member of a new cluster with the
-// data it has, for an operator who knows that a quorum of the others is lost for
-// good. Writes that only these had are gone. They are foreigners from now on, and
-// can come back as new members, without their data.
+// ForceNewCluster makes this controller the only member of a new cluster with the data it has, for
+// an operator who knows that the quorum is lost for good. Writes that only the lost members had are
+// lost. These belong to another cluster from now on, and can join as new members without their data.
 func (e *Engine) ForceNewCluster() error {
 	return e.do(e.ctx, func(*core) error { return e.force() })
 }
 
-// force is ForceNewCluster on the core's goroutine. The cluster has its new name first:
-// under the old one those who are believed to be lost, and come back, would follow a
-// leader who has forgotten them.
+// force is ForceNewCluster on the core's goroutine. The new cluster id is written first: under the
+// old one, lost members that return would follow a leader that has removed them.
 func (e *Engine) force() error {
 	if err := e.core.mayForce(); err != nil {
+		return err
+	}
+	if e.o.Shard != nil { // its members are named by a directory, which others obey, too
+		err := e.core.force()
+		if err != nil {
+			e.mustStop(err)
+		}
 		return err
 	}
 	ident := e.ident
@@ -394,7 +403,7 @@ func (e *Engine) force() error {
 	err := e.store.Rename(ident)
 	if err == nil {
 		e.ident.Cluster = ident.Cluster
-		e.cluster.Move(ident.Cluster)
+		e.cluster.Cluster().ChangeCluster(ident.Cluster)
 		err = e.core.force()
 	}
 	if err != nil {
@@ -419,14 +428,14 @@ func (e *Engine) Close() error {
 
 func (e *Engine) end() {
 	e.cancel(errClosed)
-	e.stage.GiveUp()
+	e.replica.Queue().GiveUp()
 	close(e.stop)
 }
 
 func (e *Engine) ended() error {
 	e.loops.Wait()
 	e.tasks.Wait()
-	e.stage.Close()
+	e.replica.Queue().Close()
 	end := e.store.Close
 	if e.gone {
 		end = e.store.Forget

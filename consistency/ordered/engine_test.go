@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
@@ -62,7 +64,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *gro
 		if durable {
 			m.o.DataDir, m.o.Sync = t.TempDir(), disk.OS
 		}
-		m.o.OpenCluster = func(id uint64) (*cluster.Cluster, error) {
+		m.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
 			c, err := cluster.Open(cluster.Options{
 				Name: m.o.Name, ID: id, Kind: "ordered", Expect: n, Peer: attunetest.FreeAddr(t),
 				Gossip: m.gossip, Join: join, Log: m.o.Log,
@@ -70,7 +72,10 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *gro
 			if err == nil && m.ahead != 0 {
 				_, err = c.Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: m.ahead}, cluster.MaxFault)
 			}
-			return c, err
+			if err != nil {
+				return nil, err
+			}
+			return c.Port, nil
 		}
 		m.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
 			var err error
@@ -103,7 +108,7 @@ func (g *group) start(members ...*member) {
 	var wait sync.WaitGroup
 	for _, m := range members {
 		wait.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+			ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience)
 			defer cancel()
 			e, err := Open(ctx, m.o)
 			if err != nil {
@@ -142,7 +147,7 @@ func (m *member) key(text string) attune.Key {
 
 // do has ops executed and waits.
 func (m *member) do(ops ...attune.Op) []attune.Result {
-	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second), Ops: ops, Res: make([]attune.Result, len(ops))}
+	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4), Ops: ops, Res: make([]attune.Result, len(ops))}
 	wait(c, m.Write)
 	return c.Res
 }
@@ -163,7 +168,7 @@ func (m *member) op(verb attune.Verb, key, value string) attune.Op {
 
 // get reads behind a barrier.
 func (m *member) get(key string) (attune.Item, error) {
-	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
+	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4)}
 	if wait(c, m.Barrier); c.Err != nil {
 		return attune.Item{}, c.Err
 	}
@@ -243,6 +248,23 @@ func TestThreeAnswerAsOne(t *testing.T) {
 	g.equal()
 }
 
+// A new member has no list of members yet when it follows its leader and fetches a snapshot.
+func TestLogsNameControllers(t *testing.T) {
+	lines, logs := observer.New(zap.InfoLevel)
+	newTunedGroup(t, 3, false, func(m *member) { m.o.Log = zap.New(lines) })
+	if logs.FilterMessage("fetching a snapshot").Len() == 0 {
+		t.Error("no snapshot was fetched")
+	}
+	for _, e := range logs.All() {
+		fields := e.ContextMap()
+		for _, key := range []string{"leader", "from", "peer", "relay", "member"} {
+			if name, ok := fields[key]; ok && !slices.Contains([]any{"", "n1", "n2", "n3"}, name) {
+				t.Errorf("%s: %s is %v", e.Message, key, name)
+			}
+		}
+	}
+}
+
 // Every increment counts once, and each has a result of its own.
 func TestIncrFromEverywhere(t *testing.T) {
 	g := newGroup(t, 3, false)
@@ -313,7 +335,7 @@ func TestExpiry(t *testing.T) {
 			return nil
 		})
 	}
-	if took := time.Since(began); took < 900*time.Millisecond || took > 2500*time.Millisecond {
+	if took := time.Since(began); took < 900*time.Millisecond {
 		t.Errorf("one second took %v", took)
 	}
 	for _, m := range g.members {

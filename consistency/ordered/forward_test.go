@@ -14,16 +14,19 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/forward"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
-// narrow is a world that has room for so many bytes on the way to each peer.
+// narrow is an env that has room for so many bytes on the way to each peer.
 type narrow struct {
-	world
+	env
 	room int
 	sent map[uint64][][]byte
 }
+
+func (*narrow) announced(uint64) string { return "" }
 
 func (n *narrow) send(to uint64, _ cluster.Class, _ byte, body []byte) bool {
 	waiting := 0
@@ -37,63 +40,42 @@ func (n *narrow) send(to uint64, _ cluster.Class, _ byte, body []byte) bool {
 	return true
 }
 
-// Answers of one turn may be more than fits a frame, or the way to who asked: none is
-// lost, none comes twice, and what has no room goes later, as long as somebody waits.
+// awaiting is a controller that has sent so many requests to another one.
+func awaiting(to uint64, requests uint64) *forward.Sender[uint64] {
+	s := forward.NewSender[uint64](0)
+	for id := range requests {
+		s.Sent(to, id, 0, id, 0)
+	}
+	return &s
+}
+
+// Answers of one turn may be more than fits a frame, or the connection: none is lost.
 func TestLargeAnswersGoInPieces(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 400<<10)
 	w := &narrow{room: 8 << 20, sent: make(map[uint64][][]byte)}
-	c := &core{world: w}
-	const follower, other, n = 2, 3, 100
+	c := &core{env: w}
+	const leader, follower, n = 1, 2, 100
 	for id := range uint64(n) {
-		to := uint64(follower)
-		if id%10 == 0 {
-			to = other
-		}
-		c.answer(&request{from: to, id: id, res: []attune.Result{{Status: attune.Hit, Item: attune.Item{Value: value, Size: len(value)}}}}, 7, outcomeDone)
+		c.answer(&request{from: follower, id: id, res: []attune.Result{{Status: attune.Hit, Item: attune.Item{Value: value, Size: len(value)}}}}, 7, outcomeDone)
 	}
-	seen := make(map[uint64]bool)
-	for range 20 {
+	s := awaiting(leader, n)
+	for range 10 {
 		c.flushOut()
-		if c.lateBytes > lateBytes {
-			t.Fatalf("%d bytes wait", c.lateBytes)
-		}
-		for to, frames := range w.sent {
-			for _, body := range frames {
-				if len(body) > answerBytes+len(value)+100 {
-					t.Errorf("a frame of %d bytes", len(body))
-				}
-				for len(body) > 0 {
-					id, outcome, _, block, rest, ok := cut(body, 8)
-					res := make([]attune.Result, 1)
-					if !ok || outcome != outcomeDone || codec.DecodeResults(block, res) != nil || !bytes.Equal(res[0].Item.Value, value) {
-						t.Fatal("an answer that cannot be read")
-					}
-					if seen[id] || (to == other) != (id%10 == 0) {
-						t.Errorf("answer %d came twice, or to another", id)
-					}
-					seen[id], body = true, rest
+		for _, body := range w.sent[follower] {
+			if len(body) > answerBytes+len(value)+100 {
+				t.Errorf("a frame of %d bytes", len(body))
+			}
+			for id, a := range s.Answers(leader, body) {
+				res := make([]attune.Result, 1)
+				if a.Outcome != outcomeDone || a.Position != 7 || codec.DecodeResults(a.Body, res) != nil || !bytes.Equal(res[0].Item.Value, value) {
+					t.Fatalf("answer %d cannot be read", id)
 				}
 			}
 		}
 		clear(w.sent) // they have arrived
 	}
-	if len(seen) != n || len(c.late) != 0 || c.lateBytes != 0 {
-		t.Errorf("%d of %d answers came, %d frames of %d bytes wait", len(seen), n, len(c.late), c.lateBytes)
-	}
-
-	// Nobody takes them: they are few, and then none.
-	w.room = 0
-	for id := range uint64(n * 3) {
-		w.sent[follower] = [][]byte{{0}}
-		c.answer(&request{from: follower, id: n + id, res: []attune.Result{{Status: attune.Hit, Item: attune.Item{Value: value, Size: len(value)}}}}, 7, outcomeDone)
-	}
-	c.flushOut()
-	if c.lateBytes == 0 || c.lateBytes > lateBytes {
-		t.Errorf("%d bytes wait", c.lateBytes)
-	}
-	c.now += latePatience
-	if c.flushOut(); len(c.late) != 0 || c.lateBytes != 0 {
-		t.Errorf("%d bytes still wait", c.lateBytes)
+	if left := s.Len(leader); left != 0 || c.receiver.Late() {
+		t.Errorf("%d of %d answers are missing", left, n)
 	}
 }
 
@@ -102,7 +84,7 @@ func TestLargeAnswersGoInPieces(t *testing.T) {
 // to say that it does not wait for the end of its turn.
 func TestALeaderThatStopsDoesNotHaveItDoneAgain(t *testing.T) {
 	w := &narrow{room: 1 << 30, sent: make(map[uint64][][]byte)}
-	c := &core{world: w}
+	c := &core{env: w}
 	const n = answerBytes / 10
 	p := new(proposal)
 	for id := range uint64(n) {
@@ -111,39 +93,22 @@ func TestALeaderThatStopsDoesNotHaveItDoneAgain(t *testing.T) {
 	c.lead.inflight = []*proposal{p}
 	c.failAll(errClosed)
 	c.flushOut()
-	answers := 0
+	s := awaiting(1, n)
 	for _, body := range w.sent[2] {
-		for len(body) > 0 {
-			_, outcome, _, _, rest, ok := cut(body, 8)
-			if !ok || outcome != outcomeUnknown {
-				t.Fatalf("an answer says %d", outcome)
+		for _, a := range s.Answers(1, body) {
+			if a.Outcome != outcomeUnknown {
+				t.Fatalf("an answer says %d", a.Outcome)
 			}
-			answers, body = answers+1, rest
 		}
 	}
-	if answers != n {
-		t.Errorf("%d of %d are told", answers, n)
-	}
-}
-
-// An answer counts if it comes from who was asked: the number may be another's, too.
-func TestAnswersOfOthersAreIgnored(t *testing.T) {
-	r := &request{id: 7, from: 2, begun: true, call: &attune.Call{Done: func() {}}, res: make([]attune.Result, 1)}
-	c := &core{world: &narrow{room: 1 << 20, sent: make(map[uint64][][]byte)}, forwarded: map[uint64]*request{7: r}}
-	from := &core{world: c.world}
-	from.answer(&request{from: 1, id: 7, res: []attune.Result{{Status: attune.Stored}}}, 9, outcomeDone)
-	body := from.out[0].body
-	if c.receiveAnswer(&inFrame{from: 3, body: body}); r.done {
-		t.Error("another's answer was taken")
-	}
-	if c.receiveAnswer(&inFrame{from: 2, body: body}); !r.done || len(c.forwarded) != 0 {
-		t.Error("the answer was not taken")
+	if left := s.Len(1); left != 0 {
+		t.Errorf("%d of %d are not told", left, n)
 	}
 }
 
 // Of the heartbeats of one peer only the last counts: answering all that a member finds
 // when it comes back kept leaders busy for seconds. But not if that is of an older term.
-func TestOneHeartbeatOfATurnIsAnswered(t *testing.T) {
+func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	s.nodes[0].find(s.nodes[0].core.soft.Lead).core.handOver() // so that there was a term before
@@ -159,8 +124,8 @@ func TestOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 		}
 	}
 	c := n.core
-	w := &narrow{world: n, room: 1 << 20, sent: make(map[uint64][][]byte)}
-	c.world = w
+	w := &narrow{env: n, room: 1 << 20, sent: make(map[uint64][][]byte)}
+	c.env = w
 	term := c.raft.BasicStatus().GetTerm()
 	position := func(i int) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(i)) }
 	for i := range 50 {
@@ -197,7 +162,7 @@ func TestOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 
 // What a leader could not carry out in time it does not carry out later: the client was
 // told long ago that nobody knows, and may have done it again.
-func TestAForwardedRequestEndsWithItsSender(t *testing.T) {
+func TestSimAForwardedRequestEndsWithItsSender(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, n := s.roles(t)
 	incr := func() *simOutput {
@@ -228,7 +193,7 @@ func TestAForwardedRequestEndsWithItsSender(t *testing.T) {
 
 // The core may stand still, for a disk or a stopped process. What waited meanwhile for
 // longer than it may is not begun any more, and its client is told so.
-func TestWhatComesTooLateIsNotBegun(t *testing.T) {
+func TestSimWhatComesTooLateIsNotBegun(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -261,15 +226,14 @@ func TestAnnouncedTraces(t *testing.T) {
 		w := &narrow{room: 8 << 20, sent: make(map[uint64][][]byte)}
 		tr := attune.NewTrace("set", func(*attune.Trace) {})
 		call := &attune.Call{Done: func() {}, Ops: []attune.Op{{Verb: attune.Set, Key: attune.Key{Text: []byte("k")}}}, Res: make([]attune.Result, 1)}
-		r := &request{call: call, ops: call.Ops, res: call.Res, trace: tr, id: 8}
-		me := &core{world: w, id: 1, lastID: 8, pending: 1, traces: 1, forwarded: make(map[uint64]*request)}
-		frame := appendRequest(me.appendTrace(nil, r), r, 0)
-		plain := *r
-		plain.id = 10
-		frame = appendRequest(frame, &plain, 0) // one that is not traced
-		r.from, me.forwarded[r.id] = 2, r
+		me := &core{env: w, id: 1, pending: 1, traces: 1, sender: forward.NewSender[*request](0)}
+		r := &request{call: call, ops: call.Ops, res: call.Res, trace: tr}
+		frame, id := me.sender.Append([]byte{}, 0, byte(r.kind), 0, r.spanOf(), r.encode)
+		r.id = id
+		frame, _ = me.sender.Append(frame, 0, byte(r.kind), 0, attune.SpanContext{}, r.encode) // one that is not traced
+		me.sender.Sent(2, r.id, 0, r, 0)
 		if old {
-			frame[8] = 200 // as kindTrace is to an older release: one that it does not know
+			frame[8] = 200 // a kind that it does not know, as that of traces is to an older release
 		}
 		backend, err := kvadapter.Open("embedded")
 		if err != nil {
@@ -278,7 +242,7 @@ func TestAnnouncedTraces(t *testing.T) {
 		defer backend.Close()
 		var begun []attune.SpanContext
 		var remote *attune.Trace
-		leader := &core{world: w, id: 2, replica: replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), asked: make(map[asker]*numbers), st: state{formed: true}}
+		leader := &core{env: w, id: 2, replica: replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), st: state{formed: true}}
 		leader.soft.RaftState = raft.StateLeader
 		leader.traceOf = func(s attune.SpanContext, ops []attune.Op) *attune.Trace {
 			begun = append(begun, s)
@@ -286,7 +250,7 @@ func TestAnnouncedTraces(t *testing.T) {
 			return remote
 		}
 		leader.receive(&inFrame{from: 1, kind: frameForward, body: frame})
-		if len(leader.writes) != 2 || leader.writes[0].id != 9 || leader.writes[1].id != 10 || leader.writes[1].trace != nil {
+		if len(leader.writes) != 2 || leader.writes[0].id != 2 || leader.writes[1].id != 3 || leader.writes[1].trace != nil {
 			t.Fatalf("old %v: %d requests are taken", old, len(leader.writes))
 		}
 		if old != (len(begun) == 0) || !old && (begun[0].Trace != tr.ID.Trace || begun[0].Span != r.sent) {
@@ -319,12 +283,12 @@ func TestARequestThatWaitedOnItsWay(t *testing.T) {
 	}
 	defer backend.Close()
 	const since = 1_700_000_000_000
-	me := &core{world: w, id: 1, forwarded: make(map[uint64]*request), now: time.Minute, pace: logClock{time: since, mono: 60_000}}
+	me := &core{env: w, id: 1, sender: forward.NewSender[*request](0), now: time.Minute, pace: logClock{time: since, mono: 60_000}}
 	me.soft.Lead = 2
 	if me.raft, err = raft.NewRawNode(&raft.Config{ID: 1, ElectionTick: 2, HeartbeatTick: 1, Storage: raft.NewMemoryStorage(), MaxInflightMsgs: 1}); err != nil {
 		t.Fatal(err)
 	}
-	leader := &core{world: w, id: 2, replica: replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), asked: make(map[asker]*numbers), st: state{formed: true}, pace: logClock{time: since}}
+	leader := &core{env: w, id: 2, replica: replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), st: state{formed: true}, pace: logClock{time: since}}
 	leader.soft.RaftState = raft.StateLeader
 	send := func(late time.Duration) (taken int) {
 		t.Helper()

@@ -15,7 +15,7 @@ import (
 
 // A leader that is killed hangs up, and nobody waits for an election timeout. One that
 // lives goes on, whoever has lost its connection to it.
-func TestALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
+func TestSimALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed)
@@ -52,7 +52,7 @@ func TestALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
 
 // That an entry is committed is told at once, and not answered. An answer that was lost
 // is asked for again all the same.
-func TestAnEntryIsAcknowledgedOnce(t *testing.T) {
+func TestSimAnEntryIsAcknowledgedOnce(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
 	applied := func() bool { return other.core.st.applied == leader.core.st.applied }
@@ -86,7 +86,7 @@ func TestAnEntryIsAcknowledgedOnce(t *testing.T) {
 }
 
 // What is committed is told with what follows, and with answers, or soon.
-func TestCommitsAreToldWithWhatFollows(t *testing.T) {
+func TestSimCommitsAreToldWithWhatFollows(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
 	const writes = 20
@@ -169,7 +169,7 @@ func TestLeaveForGoodIsConfirmed(t *testing.T) {
 		}
 		return leaver.LeaveForGood()
 	})
-	if _, err := leaver.cluster.Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}}, leavePatience+3*time.Second); err != nil {
+	if _, err := leaver.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}}, leavePatience+3*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	leaver.close()

@@ -1,8 +1,6 @@
 package ordered
 
 import (
-	"encoding/binary"
-	"maps"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -12,19 +10,12 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// Any message may be lost, with the connection that it was on or without. Raft sends again
-// what its next heartbeat finds missing, and after an election timeout what nobody has
-// answered: that is four messages for an entry, and seconds for a vote. So what is overdue
-// is sent again on every tick.
+// Any message may be lost, with or without its connection. Raft sends an entry again after the next
+// heartbeats, which takes four messages, and a vote after an election timeout, which takes seconds.
+// So messages without a response are sent again on every tick.
 
-const (
-	// repeatBytes is how many bytes of log are sent again: more may be on its way still.
-	repeatBytes = 64 << 10
-	// toldBytes is how many bytes of answers a leader keeps in case they are lost.
-	toldBytes = 1 << 20
-	// maxAsk is how many requests a follower asks about at a time.
-	maxAsk = 4096
-)
+// repeatBytes is how many bytes of log are sent again: more may be on its way still.
+const repeatBytes = 64 << 10
 
 // repeat sends again what is overdue.
 func (c *core) repeat() {
@@ -86,110 +77,21 @@ func (c *core) repeatAppends() {
 	})
 }
 
-// askAgain asks those to whom requests were sent what became of the ones that are
-// overdue. The question takes the way of the requests, so it does not overtake them.
+// askAgain asks the receivers of overdue requests for their outcome.
 func (c *core) askAgain() {
-	if len(c.forwarded) == 0 {
-		return
-	}
-	var body []byte
-	var to, term uint64
-	flush := func() {
-		if len(body) > 8 {
-			c.send(to, cluster.Calls, frameAsk, body)
-		}
-		body = nil
-	}
-	n := 0
-	for _, id := range slices.Sorted(maps.Keys(c.forwarded)) {
-		r := c.forwarded[id]
-		if c.now-r.asked < tickEvery {
-			continue
-		}
-		if n++; n > maxAsk {
-			break
-		}
-		if r.from != to || r.term != term {
-			flush()
-			to, term = r.from, r.term
-			body = binary.LittleEndian.AppendUint64(nil, term)
-		}
-		r.asked = c.now
-		body = binary.LittleEndian.AppendUint64(body, id)
-	}
-	flush()
+	c.sender.Ask(c.now, tickEvery, func(to uint64, body []byte) { c.send(to, cluster.Calls, frameAsk, body) })
 }
 
-// receiveAsk answers again what was answered. A request that never came here is not
-// executed if it does now, and may be asked anew. Only the leader to which it was sent
-// can say so, in the same term: after that it may be another process, which does not know
-// what the former has executed.
+// receiveAsk answers again what was answered, and rejects what never arrived here.
 func (c *core) receiveAsk(f *inFrame) {
-	if len(f.body) < 8 {
-		return
+	term := uint64(0)
+	if c.soft.RaftState == raft.StateLeader {
+		term = c.raft.BasicStatus().GetTerm()
 	}
-	same := c.soft.RaftState == raft.StateLeader && binary.LittleEndian.Uint64(f.body) == c.raft.BasicStatus().GetTerm()
-	answered := make(map[uint64]bool)
-	for data := f.body[8:]; len(data) >= 8; data = data[8:] {
-		id := binary.LittleEndian.Uint64(data)
-		if !same {
-			answered[id] = true
-			continue
-		}
-		if fresh, missed := c.numbersOf(f.from, id).take(id); fresh || missed {
-			c.pending++
-			c.finish(&request{from: f.from, id: id}, 0, errNotLeader)
-		} else {
-			answered[id] = true
-		}
+	missed, again := c.receiver.Asked(f.from, f.body, term)
+	for _, id := range missed {
+		c.answer(&request{from: f.from, id: id}, 0, outcomeNotLeader)
 	}
-	c.told.each(f.from, func(id uint64, answer []byte) {
-		if answered[id] {
-			delete(answered, id)
-			to := c.outTo(f.from, cluster.Calls, frameAnswer)
-			to.body = append(to.body, answer...)
-		}
-	})
-}
-
-// told are the newest answers that were sent to others, as frames.
-type told struct {
-	frames []toldFrame
-	bytes  int
-}
-
-type toldFrame struct {
-	to   uint64
-	body []byte
-}
-
-func (t *told) keep(to uint64, body []byte) {
-	if len(body) > toldBytes/4 {
-		return
-	}
-	t.frames = append(t.frames, toldFrame{to, body})
-	t.bytes += len(body) + toldCost
-	n := 0
-	for ; t.bytes > toldBytes; n++ {
-		t.bytes -= len(t.frames[n].body) + toldCost
-		t.frames[n].body = nil
-	}
-	t.frames = t.frames[n:] // append moves what is left when it needs room
-}
-
-// toldCost is what a frame costs besides its body, roughly.
-const toldCost = 64
-
-// each calls fn with the answers to a peer.
-func (t *told) each(to uint64, fn func(id uint64, answer []byte)) {
-	for _, f := range t.frames {
-		for data := f.body; f.to == to && len(data) > 0; {
-			id, _, _, _, rest, ok := cut(data, 8)
-			if !ok {
-				return
-			}
-			fn(id, data[:len(data)-len(rest)])
-			data = rest
-		}
-	}
+	to := c.outTo(f.from, cluster.Calls, frameAnswer)
+	to.body = append(to.body, again...)
 }

@@ -11,7 +11,7 @@ import (
 
 // With a third of all messages lost and the leader killed, another one leads soon, both
 // of the others serve writes and reads, and the one that is started again is whole soon.
-func TestLossAndAKilledLeader(t *testing.T) {
+func TestSimLossAndAKilledLeader(t *testing.T) {
 	var pauses, returns []time.Duration
 	failed, done := 0, 0
 	for seed := range uint64(12) {

@@ -22,6 +22,8 @@ const (
 	changePatience = 2 * time.Second
 	// fullPatience is how long a learner's word that it is full counts.
 	fullPatience = 2 * time.Second
+	// idleTicks is how many ticks a member does not answer before it counts as gone.
+	idleTicks = 30
 	// nearly is how many entries a learner may be behind when it becomes a voter.
 	nearly = 1000
 )
@@ -32,12 +34,14 @@ type membership struct {
 	removed bool // this member was: it serves no more
 	// removedAt is when it read that.
 	removedAt time.Duration
-	joins     map[uint64]string        // who wants to become a learner, and its name
+	joins     map[uint64]string        // controllers that request to become learners, and their names
 	full      map[uint64]time.Duration // learners that have everything, and when they said so
-	leaves    map[uint64]bool          // who wants to be removed
+	leaves    map[uint64]bool          // members that request to be removed
 	until     time.Duration            // a change is under way until then at most
 	leaving   bool                     // this member wants to be removed, or to lead no more
 	forget    bool                     // and never comes back under this id
+	// holders are the members that the group should have, of a shard of several; else nil.
+	holders map[uint64]bool
 }
 
 func (m *membership) init() {
@@ -46,8 +50,8 @@ func (m *membership) init() {
 	m.leaves = make(map[uint64]bool)
 }
 
-// lost forgets what the leader was asked for: they ask the next one, too, and who leads
-// again one day must not go by it then.
+// lost drops the requests to this leader. They are sent to the next one, too, and must be gone if
+// this member leads again.
 func (m *membership) lost() {
 	clear(m.joins)
 	clear(m.leaves)
@@ -84,7 +88,7 @@ func (c *core) manage() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.memb.joins)) {
 		name := c.memb.joins[id]
-		if c.member(id) {
+		if c.member(id) || !c.wanted(id) {
 			delete(c.memb.joins, id)
 			continue
 		}
@@ -92,12 +96,56 @@ func (c *core) manage() {
 		return
 	}
 	c.promote()
+	c.dismiss()
+}
+
+// wanted reports whether the group should have a member.
+func (c *core) wanted(id uint64) bool { return c.memb.holders == nil || c.memb.holders[id] }
+
+// dismiss removes a member that gave the shard up and does not say so itself, as it does not run
+// any more, once the group is complete without it.
+func (c *core) dismiss() {
+	if c.now < c.memb.until {
+		return
+	}
+	for id := range c.memb.holders {
+		if !c.voter(id) && len(c.conf.GetVoters()) < maxVoters {
+			return
+		}
+	}
+	for _, id := range c.idle() {
+		c.change(nil, &pb.ConfChangeSingle{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(id)})
+		return
+	}
+}
+
+// idle are the members that the group should not have, and that do not answer.
+func (c *core) idle() (ids []uint64) {
+	for i := range c.paths {
+		if p := &c.paths[i]; !c.wanted(p.id) && p.silent > idleTicks {
+			ids = append(ids, p.id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// SetHolders says which replicas the shard should have, by id. Others are not admitted; members
+// that are not among them are to leave, and are removed if they do not run any more.
+func (e *Engine) SetHolders(ids []uint64) {
+	holders := make(map[uint64]bool, len(ids))
+	for _, id := range ids {
+		holders[id] = true
+	}
+	e.post(func() { e.core.memb.holders = holders })
 }
 
 // promote makes a voter of a learner that has everything. If its name had a
 // voter before, which lost its memory, that one goes in the same step: there is
-// no moment at which the new one votes and the old one counts.
+// no moment at which the new one votes and the old one counts. The same is true of one that
+// the group should not have, and that does not answer.
 func (c *core) promote() {
+	idle := c.idle()
 	last, _ := c.store.LastIndex() // of a log in memory: no error
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr trackerProgress) {
 		at, full := c.memb.full[id]
@@ -107,7 +155,7 @@ func (c *core) promote() {
 		changes := []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(id)}}
 		voters := len(c.conf.GetVoters())
 		for _, old := range slices.Sorted(maps.Keys(c.st.members)) {
-			if old != id && c.st.members[old] == c.st.members[id] {
+			if old != id && (c.st.members[old] == c.st.members[id] || len(idle) > 0 && old == idle[0]) {
 				changes = append(changes, &pb.ConfChangeSingle{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(old)})
 				if c.voter(old) {
 					voters--
@@ -210,7 +258,6 @@ func (c *core) mayForce() error {
 func (c *core) force() error {
 	c.failAll(errUnknown)
 	c.writes, c.lead.inflight = nil, nil
-	clear(c.forwarded)
 	c.lead.lost()
 	c.reads = reads{counter: c.reads.counter}
 	if err := c.applyRest(); err != nil {
@@ -222,7 +269,7 @@ func (c *core) force() error {
 	if err := c.store.Save(hard, alone); err != nil {
 		return err
 	}
-	c.memb = membership{leaving: c.memb.leaving}
+	c.memb = membership{leaving: c.memb.leaving, holders: c.memb.holders}
 	c.memb.init()
 	c.soft = raft.SoftState{}
 	var err error
@@ -263,8 +310,8 @@ func (c *core) alone(term uint64) (entries []*pb.Entry) {
 	return entries
 }
 
-// applyRest applies what is in the log here and not known to be committed: those who
-// are lost may have committed it, and clients been told.
+// applyRest applies the entries in the log here that are not known to be committed: the lost
+// members may have committed them, and acknowledged them to clients.
 func (c *core) applyRest() error {
 	last, err := c.store.LastIndex()
 	if err != nil {

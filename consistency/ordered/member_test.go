@@ -113,7 +113,7 @@ func TestRemovedMemberSaysSo(t *testing.T) {
 
 // Seven vote at most; more are replicas that do not. Who takes the place of a voter of
 // its name is none more.
-func TestSevenVoteAtMost(t *testing.T) {
+func TestSimSevenVoteAtMost(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	leader, n := s.nodes[0].core, s.nodes[2]
@@ -143,7 +143,7 @@ func TestSevenVoteAtMost(t *testing.T) {
 
 // Who asked a leader to be removed, and was by another one, may come back. It must not
 // be removed again when that leader leads again.
-func TestALeaderThatWasForgetsWhatItWasAsked(t *testing.T) {
+func TestSimALeaderThatWasForgetsWhatItWasAsked(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
 	leader.core.handOver()
@@ -255,7 +255,7 @@ func TestForcedAndKilledAtOnce(t *testing.T) {
 
 // Who is to be the only member may be in the middle of a change of members, and may
 // be about to be none itself.
-func TestForceInTheMiddleOfAChange(t *testing.T) {
+func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 	for name, change := range map[string]*pb.ConfChangeV2{
 		"learner comes": {Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(77))}}},
 		"two swap": {Changes: []*pb.ConfChangeSingle{

@@ -65,7 +65,7 @@ type acked struct {
 func (c *core) repeats(m *pb.Message) bool {
 	a := acked{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
 	if m.GetReject() {
-		a = acked{} // it is told from where on to send, and wants to hear of that
+		a = acked{} // it learns from where on to send, and expects a response to that
 	} else if w := c.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackAgain {
 		return true
 	}
@@ -102,8 +102,8 @@ func (c *core) putsOff(m *pb.Message) bool {
 	return empty
 }
 
-// sendCommits queues what was put off for those to whom something is said now, or that
-// have not heard it for long enough.
+// sendCommits queues postponed commit announcements for followers that are sent something now, or
+// whose announcement is due.
 func (c *core) sendCommits() {
 	c.commits = slices.DeleteFunc(c.commits, func(w commit) bool {
 		to := w.m.GetTo()
@@ -165,23 +165,18 @@ func (c *core) sendOut(o *outFrame) {
 	if len(body) == 0 {
 		return
 	}
-	if c.send(o.to, o.class, o.kind, body) {
-		if o.kind == frameAnswer {
-			c.told.keep(o.to, body)
-		}
-		return
-	}
+	sent := c.send(o.to, o.class, o.kind, body)
 	switch {
 	case o.kind == frameAnswer:
-		c.keepAnswers(o.to, body)
-	case o.class == cluster.Log:
+		c.receiver.Answered(o.to, body, sent, c.now)
+	case o.class == cluster.Log && !sent:
 		c.raft.ReportUnreachable(o.to)
 	}
 }
 
 // flushOut sends what the turn had to say.
 func (c *core) flushOut() {
-	c.sendLate()
+	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.send(to, cluster.Calls, frameAnswer, body) })
 	c.sendCommits()
 	for i := range c.out {
 		if o := &c.out[i]; c.rides(o) {
@@ -210,22 +205,23 @@ func (c *core) receiveRaft(f *inFrame) {
 		if m.GetFrom() != f.from || m.GetTo() != c.id || m.Type == nil {
 			continue
 		}
+		if !c.wanted(f.from) && !c.member(f.from) && len(c.conf.GetVoters()) > 0 {
+			continue // a former member of a shard: this one must not vote for it
+		}
 		c.came = append(c.came, m)
 	}
 }
 
-// stepRaft gives Raft what came in this turn. Of the heartbeats from one peer,
-// and of its answers to ours, only the last counts: it says what those before it
-// said (a read index is confirmed by any later position). That is not for
-// economy alone. A member that was cut off or stopped finds hundreds of them in
-// its socket, one for each round of reads; it would answer each, and each answer
-// would have the leader, who knows it to be behind, send it all it lacks again.
-// That kept leaders busy for seconds.
+// stepRaft passes the messages of this turn to Raft. Of the heartbeats of a peer, and of its
+// responses to heartbeats, only the last is used: it includes those before it (a read index is
+// confirmed by any later position). That does not only save work. A member that was partitioned or
+// suspended finds hundreds of them in its socket, one for each round of reads. Each response would
+// make the leader send it the whole missing log again, which kept leaders busy for seconds.
 //
-// What a member cannot take, as its store does not, it has not heard: the leader says it
-// again. So it goes on answering what it can, votes, and keeps nobody waiting.
+// A member whose backend is overloaded drops appends, which the leader sends again. It still
+// responds, and votes.
 func (c *core) stepRaft() {
-	swamped := len(c.came) > 0 && c.world.swamped()
+	swamped := len(c.came) > 0 && c.env.swamped()
 	for i, m := range c.came {
 		c.came[i] = nil
 		if t := m.GetType(); swamped && (t == pb.MsgApp || t == pb.MsgSnap) {
@@ -250,7 +246,7 @@ func (c *core) stepRaft() {
 			continue
 		}
 		c.noteAck(m)
-		// An error says that it is of no use now: from one who is no member any
+		// An error means that the message is of no use now: its sender is no member any
 		// more, or not yet.
 		_ = c.raft.Step(m)
 	}

@@ -2,11 +2,12 @@ package ordered
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,29 +24,24 @@ import (
 
 // Kinds of calls and streams between members.
 const (
-	callJoin    byte = 2*cluster.MinKind + iota // a newcomer wants to become a member
+	callJoin    byte = 2*cluster.MinKind + iota // a controller requests to become a member
 	streamCut                                   // the index of an announced snapshot
 	streamData                                  // all values
 	streamRelay                                 // one of these, of a third member
 )
 
 const (
-	joinEvery   = 300 * time.Millisecond
-	callTimeout = time.Second
+	joinEvery = 300 * time.Millisecond
 	// lostAfter is how long a member knows of no leader before it asks whether it
 	// still is a member.
 	lostAfter = 5 * time.Second
-	// tellEvery is how often the log says what is waited for.
-	tellEvery = 5 * time.Second
-	// admissionLen is the length of a leader's answer to callJoin: cluster,
-	// generation, seed.
-	admissionLen = 16 + 4 + 8
 )
 
 // Open becomes a member of the cluster: of the one that the data directory
 // remembers, or of the one that others belong to already, or of a new one as soon
 // as Expect controllers have found each other. It returns when that is settled;
-// the level is served later, when Ready is closed. Ending ctx gives up.
+// the level is served later, when Ready is closed. Ending ctx gives up. With o.Shard
+// the controller is a member already, and the engine joins a group of it.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{
 		o: o, log: o.Log, start: time.Now(),
@@ -67,8 +63,8 @@ func (e *Engine) abandon() error {
 	if e.cluster != nil {
 		errs = append(errs, e.cluster.Close())
 	}
-	if e.stage != nil {
-		e.stage.Close()
+	if e.replica != nil {
+		e.replica.Queue().Close()
 	}
 	if e.store != nil {
 		errs = append(errs, e.store.Close())
@@ -77,34 +73,26 @@ func (e *Engine) abandon() error {
 }
 
 func (e *Engine) open(ctx context.Context) (err error) {
-	e.store, err = raftlog.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log})
+	known, err := e.openStore()
 	if err != nil {
 		return err
-	}
-	var known bool
-	e.ident, known = e.store.Identity()
-	if known && e.ident.Name != e.o.Name {
-		return fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", e.o.DataDir, e.ident.Name, e.o.Name)
-	}
-	if !known {
-		e.ident = disk.Identity{ID: randomID(), Name: e.o.Name}
 	}
 	if e.cluster, err = e.o.OpenCluster(e.ident.ID); err != nil {
 		return err
 	}
 	e.core = &core{
 		id: e.ident.ID, name: e.o.Name, expect: max(e.o.Expect, 1), maxItem: e.o.MaxItem, log: e.log,
-		store: e.store, world: e, ctx: e.ctx, durable: e.o.DataDir != "",
-		syncs: e.o.Sync == disk.Always, full: e.o.Full, logBudget: defaultLogBudget, traceOf: e.o.Trace,
+		store: e.store, env: e, ctx: e.ctx, durable: e.o.DataDir != "",
+		syncs: e.o.Sync == disk.Always, full: e.o.Full, logBudget: defaultLogBudget / int64(max(e.o.Shares, 1)), traceOf: e.o.Trace,
 	}
 	e.handle()
-	founded := false
+	var founders map[uint64]string // nil: others have founded the group
 	var rest *raftlog.Rest
 	if !known {
-		if founded, err = e.enter(ctx); err != nil {
+		if founders, err = e.enter(ctx); err != nil {
 			return err
 		}
-		if founded {
+		if founders != nil {
 			rest = e.rest()
 		}
 		if err := e.store.Start(e.ident); err != nil {
@@ -115,14 +103,14 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		return err
 	}
 	e.core.replica = e.replica
-	e.stage = repair.NewStager(e.replica, e.log)
+	e.replica.Queue().Log(e.log)
 	// An absent member is not waited for: it is a quorum that evicts.
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.stage, func() ([]cluster.Member, bool) { return e.peers(), true }, place{e.core})
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, place{e.core})
 	e.filler = repair.NewFiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()
-	} else if founded {
-		err = e.found(rest)
+	} else if founders != nil {
+		err = e.found(founders, rest)
 	}
 	if err != nil {
 		return err
@@ -131,12 +119,14 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err := e.core.start(); err != nil {
 		return err
 	}
-	if founded {
-		if err := e.core.raft.Campaign(); err != nil { // nobody else will
+	if len(founders) == 1 || founders != nil && e.o.Shard.First {
+		if err := e.core.raft.Campaign(); err != nil {
 			return err
 		}
 	}
-	e.cluster.Belong(e.ident.Cluster)
+	if e.o.Shard == nil {
+		e.cluster.Cluster().SetCluster(e.ident.Cluster)
+	}
 	e.loops.Add(1)
 	go e.run()
 	e.tasks.Go(e.join)
@@ -150,11 +140,37 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// found makes this controller the first and only member of a new cluster. Others
-// enter it one by one; it is not served before they are Expect. It begins with what rest
-// has, if that is not nil.
-func (e *Engine) found(rest *raftlog.Rest) error {
-	conf := &pb.ConfState{Voters: []uint64{e.ident.ID}}
+// openStore opens the log, and says who this member is: known, if it was one before.
+func (e *Engine) openStore() (known bool, err error) {
+	for {
+		e.store, err = raftlog.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log})
+		if err != nil {
+			return false, err
+		}
+		e.ident, known = e.store.Identity()
+		switch sh := e.o.Shard; {
+		case known && sh != nil && e.ident.ID != sh.ID:
+			// It is of a replica that was given up, and that the others have removed.
+			if err := e.store.Forget(); err != nil {
+				return false, err
+			}
+			continue
+		case known && e.ident.Name != e.o.Name:
+			return false, fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", e.o.DataDir, e.ident.Name, e.o.Name)
+		case !known && sh != nil:
+			e.ident = disk.Identity{ID: sh.ID, Name: e.o.Name}
+		case !known:
+			e.ident = disk.Identity{ID: disk.NewID(), Name: e.o.Name}
+		}
+		return known, nil
+	}
+}
+
+// found makes this controller a member of a new group: the only one of a cluster that others
+// enter one by one, and that is not served before they are Expect; or one of a shard's first
+// members, which all begin with this state. It begins with what rest has, if that is not nil.
+func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
+	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(founders))}
 	if err := e.store.Install(1, 1, conf); err != nil {
 		return err
 	}
@@ -166,7 +182,10 @@ func (e *Engine) found(rest *raftlog.Rest) error {
 		}
 	}
 	c.st.applied, c.st.term, c.st.formed = 1, 1, false
-	c.st.members = map[uint64]string{e.ident.ID: e.o.Name}
+	if sh := e.o.Shard; sh != nil {
+		c.st.time, c.st.formed = max(sh.Founded, epoch), true
+	}
+	c.st.members = maps.Clone(founders)
 	c.snaps.hydrated = true
 	if c.durable {
 		// From now on this disk is the log: it must be a whole before anything is
@@ -177,11 +196,13 @@ func (e *Engine) found(rest *raftlog.Rest) error {
 			return err
 		}
 		defer cut.Close()
-		if _, err := e.writeState(meta, c.st.encode(nil), cut); err != nil {
+		if err := e.writeState(meta, c.st.encode(nil), cut); err != nil {
 			return err
 		}
 	}
-	e.log.Info("founded a new cluster", zap.String("cluster", fmt.Sprintf("%x", e.ident.Cluster[:4])))
+	if e.o.Shard == nil {
+		e.log.Info("founded a new cluster", zap.String("cluster", fmt.Sprintf("%x", e.ident.Cluster[:4])))
+	}
 	return nil
 }
 
@@ -189,7 +210,7 @@ func (e *Engine) found(rest *raftlog.Rest) error {
 // is known to be committed.
 func (e *Engine) load() error {
 	c := e.core
-	err := e.store.LoadState(func(meta *pb.SnapshotMetadata, r io.Reader) error {
+	err := e.store.LoadState(func(meta *pb.SnapshotMetadata, r *disk.StateReader) error {
 		header, err := disk.ReadHead(r, 1<<20)
 		if err != nil {
 			return err
@@ -199,11 +220,7 @@ func (e *Engine) load() error {
 		}
 		c.st.applied, c.st.term = meta.GetIndex(), meta.GetTerm()
 		e.store.SetConfState(meta.GetConfState())
-		if err := e.replica.Install(r); err != nil || !e.replica.Immediate() {
-			return err
-		}
-		_, err = e.replica.Import(e.ctx, r)
-		return err
+		return e.replica.ReadState(e.ctx, r)
 	})
 	if err != nil {
 		return fmt.Errorf("data-dir %s: %w", e.o.DataDir, err)
@@ -214,58 +231,27 @@ func (e *Engine) load() error {
 	return nil
 }
 
-// enter finds out which cluster to belong to. It reports true if that is a new
-// one, which this controller is to found.
-func (e *Engine) enter(ctx context.Context) (found bool, err error) {
-	var told time.Time
-	for {
-		if found, err = e.cluster.Settle(ctx); err != nil {
-			return false, err
+// enter finds out which cluster to belong to. It returns the first members if this controller is
+// to found a group.
+func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err error) {
+	var a cluster.Admission
+	if sh := e.o.Shard; sh != nil {
+		a, founders = sh.Admission, sh.Founders
+	} else {
+		var founded bool
+		if a, founded, err = e.cluster.Cluster().Enter(ctx, callJoin, e.application()); err != nil {
+			return nil, err
 		}
-		var answer []byte
-		if found {
-			answer = make([]byte, admissionLen)
-			if _, err = rand.Read(answer); err != nil {
-				return false, err
-			}
-		} else {
-			answer, err = e.ask(ctx)
-		}
-		if err == nil {
-			copy(e.ident.Cluster[:], answer)
-			e.ident.Gen = binary.LittleEndian.Uint32(answer[16:])
-			e.ident.Seed = binary.LittleEndian.Uint64(answer[20:])
-			return found, nil
-		}
-		if time.Since(told) > tellEvery {
-			told = time.Now()
-			e.log.Warn("not admitted to the cluster yet; if too many of its members are lost for good, see attune recover", zap.Error(err))
-		}
-		select {
-		case <-time.After(joinEvery):
-		case <-ctx.Done():
-			return false, context.Cause(ctx)
+		if founded {
+			founders = map[uint64]string{e.ident.ID: e.o.Name}
 		}
 	}
+	e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
+	return founders, nil
 }
 
-// ask asks the members of a cluster to let this controller in. The leader's answer
-// says which cluster that is.
-func (e *Engine) ask(ctx context.Context) (answer []byte, err error) {
-	err = errors.New("no member of a cluster can be reached")
-	for _, m := range e.cluster.Members() {
-		if m.Self || !m.Alive || m.Cluster == 0 {
-			continue
-		}
-		callCtx, cancel := context.WithTimeout(ctx, callTimeout)
-		answer, err = e.cluster.Call(callCtx, m.ID, callJoin, appendMember(nil, e.core.id, e.o.Name))
-		cancel()
-		if err == nil && len(answer) == admissionLen {
-			return answer, nil
-		}
-	}
-	return nil, err
-}
+// application is the request of callJoin.
+func (e *Engine) application() []byte { return appendMember(nil, e.ident.ID, e.o.Name) }
 
 // join asks for admission whenever this controller is not a member, as far as it
 // knows, and when it knows of no leader for long: then it may be one that was
@@ -280,7 +266,7 @@ func (e *Engine) join() {
 		select {
 		case now := <-wanted:
 			if now {
-				_, _ = e.ask(e.ctx) // the next time, perhaps
+				_, _ = e.cluster.Ask(e.ctx, callJoin, e.application()) // the next time, perhaps
 			}
 		case <-e.ctx.Done():
 			return
@@ -322,9 +308,7 @@ func (e *Engine) handle() {
 			if !e.core.member(id) {
 				e.core.memb.joins[id] = name
 			}
-			answer := append([]byte(nil), e.ident.Cluster[:]...)
-			answer = binary.LittleEndian.AppendUint32(answer, e.ident.Gen)
-			admitted <- binary.LittleEndian.AppendUint64(answer, e.ident.Seed)
+			admitted <- e.Admission().Append(nil)
 		})
 		select {
 		case answer := <-admitted:
@@ -332,7 +316,7 @@ func (e *Engine) handle() {
 			case answer != nil:
 				return answer, nil
 			case id == from && leader != raft.None && leader != e.core.id:
-				// It may be out of the newcomer's reach.
+				// The joining controller may not reach it.
 				return e.cluster.Call(ctx, leader, callJoin, body)
 			}
 			return nil, errNoLeaderHere
@@ -361,21 +345,11 @@ func (e *Engine) serve() {
 		return err
 	})
 	e.cluster.HandleStream(streamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+		// A controller that is ready may still be copying the values of this shard.
+		if e.o.Shard != nil && !e.core.isServing.Load() {
+			return errNotReady
+		}
 		return e.replica.Export(ctx, w)
 	})
 	e.cluster.HandleStream(streamRelay, e.relayStream)
-}
-
-// randomID is a Raft id that was never used and never will be.
-func randomID() uint64 {
-	var b [8]byte
-	for {
-		if _, err := rand.Read(b[:]); err != nil {
-			panic(err) // it never returns one
-		}
-		// Raft reserves the largest.
-		if id := binary.LittleEndian.Uint64(b[:]) >> 1; id != 0 {
-			return id
-		}
-	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestReigns(t *testing.T) {
-	var r reigns
+	var r terms
 	if got := r.origin(7); got != "" {
 		t.Errorf("of nothing: %q", got)
 	}
@@ -31,18 +31,18 @@ func TestReigns(t *testing.T) {
 	if got := r.origin(25); got != "b" {
 		t.Errorf("version 25 was issued by %q, want b", got)
 	}
-	for term := range uint64(3 * maxReigns) {
+	for term := range uint64(3 * maxTerms) {
 		r.begin(term+6, attune.Version(100+10*term))
 		r.led(term+6, "x")
-		if len(r.all) > maxReigns {
+		if len(r.all) > maxTerms {
 			t.Fatalf("%d terms are remembered", len(r.all))
 		}
 	}
-	if old, new := r.origin(105), r.origin(100+10*3*maxReigns); old != "" || new != "x" {
+	if old, new := r.origin(105), r.origin(100+10*3*maxTerms); old != "" || new != "x" {
 		t.Errorf("%q %q", old, new)
 	}
 	r.led(1, "old") // older than all that are remembered, and there is no room
-	if len(r.all) > maxReigns || r.origin(100+10*3*maxReigns) != "x" {
+	if len(r.all) > maxTerms || r.origin(100+10*3*maxTerms) != "x" {
 		t.Error("something old has driven out what is new")
 	}
 }

@@ -170,9 +170,9 @@ func (l *leadership) numbered(entries []*pb.Entry) {
 	}
 }
 
-// settleProposals answers those who wait for this entry, and has those decided
-// again whose place another entry took. An entry of a later term says so of all
-// that were proposed before it: terms only grow along the log.
+// settleProposals completes the requests of this entry, and has those decided again whose place
+// another entry took. An entry of a later term replaces all that were proposed before, as terms are
+// ascending in the log.
 func (c *core) settleProposals(e *pb.Entry) {
 	l := &c.lead
 	for len(l.inflight) > 0 && (l.inflight[0].index <= e.GetIndex() || l.inflight[0].term < e.GetTerm()) {

@@ -12,9 +12,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// reads are the barriers that wait. At most one read-index round is under way;
-// who comes meanwhile joins the next one, because a round may only answer reads
-// that began before it did.
+// reads are the waiting barriers. At most one read-index round is in progress. Later barriers wait
+// for the next one, as a round can only confirm reads that began before it.
 type reads struct {
 	next    []*request // for the next round
 	seen    []*request // that need no round, but to see their own writes here
@@ -171,8 +170,8 @@ func (c *core) releaseSeen() {
 // the leader, which decides, is ahead of that here by as long as an entry takes.
 const dueSlack = 20
 
-// Due reports whether an item that is live by Now should have expired. While nobody
-// writes the log clock stands still, for up to clockGrain: Recover has it go on.
+// Due reports whether an item that is live by Now should have expired. Without writes the log clock
+// stands still for up to clockGrain; Recover advances it.
 func (e *Engine) Due(expires int64) bool {
 	now := e.Now()
 	return expires > now && expires-now <= 4*clockGrain &&

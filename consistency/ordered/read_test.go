@@ -14,7 +14,7 @@ import (
 // A member that comes back with its log has the id of its former process. What that one
 // asked may be answered now, with how far the log was then: that must not do for a read
 // of this one.
-func TestAnAnswerToAFormerProcessIsNone(t *testing.T) {
+func TestSimAnAnswerToAFormerProcessIsNone(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	var n *simNode
@@ -68,7 +68,7 @@ func TestAnAnswerToAFormerProcessIsNone(t *testing.T) {
 // The first read of a connection at the sequential level asks how far the cluster is. If
 // nobody says so in time it is served what is there, and counted; but not less than what
 // its connection has seen.
-func TestAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
+func TestSimAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]
@@ -106,7 +106,7 @@ func TestAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
 
 // Who waits for a round joins the next one, and never the one under way: that may be
 // answered with how far the log was before.
-func TestAReadDoesNotJoinTheRoundUnderWay(t *testing.T) {
+func TestSimAReadDoesNotJoinTheRoundUnderWay(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -138,7 +138,7 @@ func TestAReadDoesNotJoinTheRoundUnderWay(t *testing.T) {
 }
 
 // A round that is lost on the way is asked again, and those who wait for it are answered.
-func TestALostRoundIsAskedAgain(t *testing.T) {
+func TestSimALostRoundIsAskedAgain(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() || !s.led() {

@@ -73,12 +73,12 @@ func (c *core) relayTo(id uint64) uint64 {
 func (c *core) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	relay := c.relayTo(to)
 	if relay == 0 {
-		return c.world.send(to, class, kind, body)
+		return c.env.send(to, class, kind, body)
 	}
 	if class == cluster.Control {
-		c.world.send(to, class, kind, body)
+		c.env.send(to, class, kind, body)
 	}
-	return c.world.send(relay, class, frameRelay, appendRelay(c.id, to, class, kind, body))
+	return c.env.send(relay, class, frameRelay, appendRelay(c.id, to, class, kind, body))
 }
 
 func appendRelay(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {
@@ -99,7 +99,7 @@ func (c *core) receiveRelay(f *inFrame) {
 	switch {
 	case class > cluster.Calls || kind == frameRelay:
 	case to != c.id && from == f.from:
-		c.world.send(to, class, frameRelay, f.body) // directly, or relays would go round in circles
+		c.env.send(to, class, frameRelay, f.body) // directly, or relays would go round in circles
 	case to != c.id:
 	case kind == frameUnheard:
 		c.relayBy(from, f.from)
@@ -109,8 +109,14 @@ func (c *core) receiveRelay(f *inFrame) {
 	}
 }
 
-// reconnect implements world.
+// reconnect implements env.
 func (e *Engine) reconnect(to uint64) { e.cluster.Reconnect(to) }
+
+// announced implements env.
+func (e *Engine) announced(id uint64) string {
+	m, _ := e.cluster.Member(id)
+	return m.Name
+}
 
 // relayBy notes that a peer does not receive what is sent to it directly, and which member
 // relays. The first one to say so does as long as it can.
@@ -120,7 +126,7 @@ func (c *core) relayBy(id, relay uint64) {
 		c.log.Warn("the connection to a peer is broken; another controller relays",
 			zap.String("peer", c.nameOf(id)), zap.String("relay", c.nameOf(relay)))
 		p.relay = relay
-		c.world.reconnect(id)
+		c.env.reconnect(id)
 		if id == c.soft.Lead {
 			c.retryReads()
 			c.askAgain()
@@ -168,7 +174,7 @@ func (c *core) expects(p *path) bool {
 func (c *core) askRelays(p *path) {
 	for i := range c.paths {
 		if by := c.paths[i].id; by != p.id && (by == p.relay || c.voter(by)) {
-			c.world.send(by, cluster.Control, frameRelay, appendRelay(c.id, p.id, cluster.Control, frameUnheard, nil))
+			c.env.send(by, cluster.Control, frameRelay, appendRelay(c.id, p.id, cluster.Control, frameUnheard, nil))
 		}
 	}
 }

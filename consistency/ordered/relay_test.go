@@ -13,7 +13,7 @@ import (
 // A network that fails between two members only, in one direction or both, keeps neither
 // of them from serving: a third one relays. What is asked while nobody has noticed yet is
 // answered as well, and the way back is as quiet.
-func TestACutBetweenTwoMembers(t *testing.T) {
+func TestSimACutBetweenTwoMembers(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		for way, name := range []string{"both ways", "to the leader", "from the leader"} {
 			t.Run(fmt.Sprintf("%d controllers, %s", size, name), func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestANewcomerThatCannotReachTheLeader(t *testing.T) {
 	if res := leader.do(leader.op(attune.Set, "k", "1")); res[0].Status != attune.Stored {
 		t.Fatal(res[0])
 	}
-	if _, err := leader.cluster.Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{other.o.Name}}, cluster.MaxFault); err != nil {
+	if _, err := leader.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{other.o.Name}}, cluster.MaxFault); err != nil {
 		t.Fatal(err)
 	}
 	other.close()
@@ -85,5 +85,5 @@ func TestANewcomerThatCannotReachTheLeader(t *testing.T) {
 		t.Error(res[0])
 	}
 	leader.want("k", "2")
-	leader.cluster.ClearFaults()
+	leader.cluster.Cluster().ClearFaults()
 }

@@ -9,10 +9,9 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 )
 
-// Errors that end a request. Every one is told to a client as SERVER_ERROR.
+// Errors that end a request. Clients receive them as SERVER_ERROR.
 var (
-	// errUnknown: the request was sent or proposed and nobody knows whether it
-	// took effect.
+	// errUnknown: the request was sent or proposed, and it is unknown whether it took effect.
 	errUnknown = errors.New("outcome unknown: the controller that was to carry it out is gone")
 	// errTimeout: the same, at the op deadline.
 	errTimeout = errors.New("timed out; the outcome is unknown")
@@ -39,13 +38,8 @@ var (
 type request struct {
 	call *attune.Call // nil: a peer's, see from
 
-	// A peer's: who asked, and the number it will know the answer by.
-	from uint64
-	id   uint64
-	// Of one that was forwarded: the term of the leader that it was sent to, and when it
-	// was sent there, or asked about.
-	term  uint64
-	asked time.Duration
+	from uint64 // the peer that sent it
+	id   uint64 // its number between the two controllers
 
 	kind     requestKind
 	ops      []attune.Op
@@ -57,7 +51,7 @@ type request struct {
 	trace *attune.Trace // of the call, or of the peer's request; nil for nearly all
 	sent  attune.SpanID // what the leader does for it, once that was asked
 
-	done  bool // answered: call, ops and res are somebody else's again
+	done  bool // complete: call, ops and res belong to the caller again
 	begun bool // it may have been executed, should the answer never come
 
 	// Bytes fetched for ops that are decided on values not in this process.
@@ -72,28 +66,20 @@ const (
 	kindBarrier             // linearizable: a read index
 	kindAnchor              // sequential, first read of a connection: a read index if one is to be had soon
 	kindSeen                // sequential: what this connection has seen
-	kindEvict               // bytes that nobody has any more
-	// kindTrace is no request, but says that the next one of its frame is traced: the
-	// span that it is part of. It has a number of its own, so that a controller of an
-	// older release, which knows no such kind, refuses it and nothing else.
-	kindTrace
-	// kindSent is no request, either, but the log clock of who asks, as it sends the rest
-	// of the frame. Its number is 0, which an older release takes for one that it has
-	// executed.
-	kindSent
+	kindEvict               // of an item whose bytes are lost; the kinds after it are those of package forward
 )
 
-// lost names an item whose bytes nobody has.
+// lost names an item whose bytes are lost on all members.
 type lost struct {
 	hash    attune.KeyHash
 	version attune.Version
 }
 
-// fetched is what came of fetching the bytes of one version.
+// fetched is the result of fetching the bytes of one version.
 type fetched struct {
 	stored attune.Version
 	value  []byte
-	gone   bool // nobody has them
+	gone   bool // no member has them
 	err    error
 }
 
@@ -154,7 +140,6 @@ func (c *core) expire() {
 			c.reads.add(r)
 		case r.begun && r.call == nil: // its answer comes when it is applied
 		case r.begun:
-			delete(c.forwarded, r.id) // an answer that was lost never comes
 			c.fail(r, errTimeout)
 			failed = true
 		default:
@@ -165,15 +150,16 @@ func (c *core) expire() {
 	clear(c.timed[len(kept):])
 	c.timed = kept
 	if failed {
-		// Without a quorum, what waits may wait for days.
+		// Without a quorum, what waits may wait for days, and an answer that was lost never comes.
 		c.writes = unanswered(c.writes)
+		c.sender.DeleteFunc(func(r *request) bool { return r.done })
 		c.reads.forget()
 	}
 	c.releaseSeen()
 }
 
-// tooLate fails a request whose time is over, and that nothing was done of. Who could
-// not be heard for a while must not carry out what nobody waits for any more.
+// tooLate fails a request that timed out before it was executed. After a partition, requests whose
+// clients have given up must not be executed.
 func (c *core) tooLate(r *request) bool {
 	switch {
 	case r.deadline == 0 || r.deadline > c.now:
@@ -186,7 +172,7 @@ func (c *core) tooLate(r *request) bool {
 	return true
 }
 
-// unanswered is what somebody still waits for, in the same memory.
+// unanswered returns the requests that are not complete, in the same memory.
 func unanswered(reqs []*request) []*request {
 	return slices.DeleteFunc(reqs, func(r *request) bool { return r.done })
 }
@@ -199,7 +185,7 @@ func (c *core) why(r *request) error {
 		return errClosed
 	case !c.serving():
 		return errNotReady
-	case decides && c.world.behind():
+	case decides && c.env.behind():
 		return repair.ErrBehind
 	case decides && len(c.lead.inflight) < maxInflight:
 		return errLate // this process stood still

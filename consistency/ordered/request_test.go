@@ -11,7 +11,7 @@ import (
 // Without a quorum there is nobody to send a write to, and nobody to ask for a read
 // index, for as long as it takes. What is answered meanwhile must not be kept until
 // there is again.
-func TestWithoutAQuorumNothingThatIsAnsweredIsKept(t *testing.T) {
+func TestSimWithoutAQuorumNothingThatIsAnsweredIsKept(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]
@@ -29,14 +29,14 @@ func TestWithoutAQuorumNothingThatIsAnsweredIsKept(t *testing.T) {
 	}
 	c := n.core
 	const bound = 3 * int(opTimeout/every)
-	if kept := len(c.writes) + len(c.reads.next) + len(c.reads.asked) + len(c.forwarded) + len(c.timed); answered < calls-bound || kept > bound {
+	if kept := len(c.writes) + len(c.reads.next) + len(c.reads.asked) + c.unanswered() + len(c.timed); answered < calls-bound || kept > bound {
 		t.Errorf("%d of %d are answered, and %d kept: %d writes, %d reads", answered, calls, kept, len(c.writes), len(c.reads.next))
 	}
 }
 
 // A replica that is far behind hears read indexes that it will not have applied for
 // long. Who does not wait for them any more is not kept, either.
-func TestReadsThatAreAnsweredDoNotWaitForTheirIndex(t *testing.T) {
+func TestSimReadsThatAreAnsweredDoNotWaitForTheirIndex(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[0].core

@@ -2,6 +2,7 @@ package ordered
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -40,8 +41,8 @@ func (e *Engine) rest() *raftlog.Rest {
 func (e *Engine) takeOver(rest *raftlog.Rest) error {
 	c := e.core
 	err := readRest(e.ctx, rest, e.replica, &c.st, func(rec *codec.Record, size int) { c.applyRecord(rec, size) })
-	if e.replica.Immediate() {
-		e.replica.RemoveLost(e.ctx)
+	if !e.replica.Forgets() {
+		err = errors.Join(err, e.replica.RemoveLost(e.ctx))
 	}
 	// Versions above all that were issued, also by what cannot be read.
 	c.st.version = max(c.st.version, attune.Version(max(e.wall()-epoch, 0))<<versionShift)

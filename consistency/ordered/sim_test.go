@@ -229,9 +229,9 @@ func simulate(t testing.TB, seed uint64, b broken) error {
 		for call := range n.calls {
 			return fmt.Errorf("%s: a call was never answered: %+v", n.name(), call)
 		}
-		if left := len(n.core.forwarded) + len(n.core.timed) + n.core.pending; left != 0 {
+		if left := n.core.unanswered() + len(n.core.timed) + n.core.pending; left != 0 {
 			return fmt.Errorf("%s: %d requests are kept though all are answered: %d forwarded, %d timed, %d pending",
-				n.name(), left, len(n.core.forwarded), len(n.core.timed), n.core.pending)
+				n.name(), left, n.core.unanswered(), len(n.core.timed), n.core.pending)
 		}
 	}
 	res := porcupine.CheckOperationsTimeout(simModel, s.history, 20*time.Second)
@@ -242,6 +242,15 @@ func simulate(t testing.TB, seed uint64, b broken) error {
 		t.Logf("seed %d: %d operations were too many to check", seed, len(s.history))
 	}
 	return nil
+}
+
+// unanswered is how many forwarded requests are kept.
+func (c *core) unanswered() (n int) {
+	c.sender.DeleteFunc(func(*request) bool {
+		n++
+		return false
+	})
+	return n
 }
 
 // led reports whether all follow one leader, who decides.

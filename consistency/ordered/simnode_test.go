@@ -89,7 +89,7 @@ func (n *simNode) open() {
 	}
 	n.rep = replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1})
 	n.core = &core{
-		id: n.id, name: n.name(), expect: len(n.s.nodes), log: zap.NewNop(), replica: n.rep, store: n.store, world: n,
+		id: n.id, name: n.name(), expect: len(n.s.nodes), log: zap.NewNop(), replica: n.rep, store: n.store, env: n,
 		ctx: context.Background(), durable: n.durable, syncs: n.durable, logBudget: 4 << 10,
 	}
 	if os.Getenv("ATTUNE_SIM_LOG") != "" {
@@ -232,7 +232,7 @@ func (n *simNode) restart() {
 	n.start()
 }
 
-// What follows is the core's world.
+// What follows is the core's env.
 
 func (n *simNode) find(id uint64) *simNode {
 	for _, o := range n.s.nodes {
@@ -391,7 +391,7 @@ func (n *simNode) saveState(snap *pb.Snapshot, cut *replica.Cut) {
 			n.s.t.Fatal(err)
 		}
 		n.disk = &simState{meta: snap.GetMetadata(), header: snap.GetData()[8:], data: buf.Bytes()}
-		n.post(func() { n.core.stateSaved(int64(buf.Len()), nil) })
+		n.post(func() { n.core.stateSaved(nil) })
 	})
 }
 
@@ -419,7 +419,8 @@ func (n *simNode) fetchBytes(r *request, wants []wanted) {
 	})
 }
 
-func (n *simNode) reconnect(uint64)           {}
-func (n *simNode) stageChange(*attune.Change) {}
-func (n *simNode) behind() bool               { return n.choked }
-func (n *simNode) swamped() bool              { return n.full }
+func (n *simNode) reconnect(uint64)        {}
+func (n *simNode) announced(uint64) string { return "" }
+func (n *simNode) awaitRoom()              {}
+func (n *simNode) behind() bool            { return n.choked }
+func (n *simNode) swamped() bool           { return n.full }

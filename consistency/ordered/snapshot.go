@@ -15,15 +15,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/attunekv/attune/consistency/codec"
-	"github.com/attunekv/attune/consistency/ordered/raftlog"
+	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
 	// snapshotPatience is how long a snapshot may be announced and not fetched.
 	snapshotPatience = 5 * time.Second
-	// stateEvery is how many bytes of log on disk are worth a new state there.
-	stateEvery = 64 << 20
 	// saveRetry is how long after a failure it is tried again.
 	saveRetry = 10 * time.Second
 )
@@ -38,7 +36,7 @@ type snapshots struct {
 	fetching  uint64       // index of the snapshot whose index is being fetched; 0 is none
 	prepared  *preparedCut // fetched, on its way through Raft
 	installed uint64       // index of the newest that was installed
-	hydrated  bool         // its values are here, as far as anybody has them
+	hydrated  bool         // it has all values that its peers have
 
 	// Of a leader, or of one that writes its state to disk.
 	number uint64
@@ -48,7 +46,6 @@ type snapshots struct {
 	saving   bool // a state is being written to disk
 	saveWhen time.Duration
 	wanted   bool // one is due though the log is short
-	lastSize int64
 }
 
 type preparedCut struct {
@@ -138,8 +135,8 @@ func (c *core) endCut(number uint64, taken bool) {
 	}
 }
 
-// snapshotFailed has Raft try again with a follower that could not fetch its snapshot, and
-// makes room for the next one if nobody is fetching that.
+// snapshotFailed has Raft try again with a follower that could not fetch its snapshot, and closes
+// the snapshot if no other follower is fetching it.
 func (c *core) snapshotFailed(id uint64) {
 	if data := c.snaps.told[id].m.GetSnapshot().GetData(); len(data) >= 8 {
 		c.dropCut(binary.LittleEndian.Uint64(data))
@@ -166,7 +163,7 @@ func (c *core) snapshotAnnounced(m *pb.Message) {
 	if index := snap.GetMetadata().GetIndex(); c.snaps.fetching == 0 && index > c.st.applied && len(snap.GetData()) >= 8 {
 		c.snaps.fetching = index
 		c.log.Info("fetching a snapshot", zap.String("from", c.nameOf(m.GetFrom())), zap.Uint64("index", index), zap.Uint64("applied", c.st.applied))
-		c.world.fetchIndex(m)
+		c.env.fetchIndex(m)
 		return
 	} else if c.snaps.fetching != 0 {
 		return // it will be asked for again
@@ -221,7 +218,7 @@ func (c *core) install(snap *pb.Snapshot) {
 	// when they are.
 	c.snaps.installed, c.snaps.hydrated, c.snaps.wanted = st.applied, false, true
 	c.log.Info("installed a snapshot", zap.Uint64("index", st.applied), zap.Int("items", c.replica.Len()))
-	c.world.hydrate(st.applied)
+	c.env.hydrate(st.applied)
 	c.publish()
 }
 
@@ -259,7 +256,7 @@ func (c *core) compact() {
 			}
 		}
 	}
-	due := c.snaps.wanted || c.store.DiskBytes() > max(stateEvery, c.snaps.lastSize)
+	due := c.snaps.wanted || c.store.Outgrown()
 	if c.durable && due && !busy && !c.snaps.saving && c.now >= c.snaps.saveWhen {
 		c.saveState()
 	}
@@ -273,19 +270,17 @@ func (c *core) saveState() {
 	}
 	c.snaps.saving, c.snaps.wanted = true, false
 	snap := c.snapshotOf(0)
-	c.world.saveState(snap, cut)
+	c.env.saveState(snap, cut)
 }
 
 // stateSaved ends what saveState began.
-func (c *core) stateSaved(size int64, err error) {
+func (c *core) stateSaved(err error) {
 	c.snaps.saving = false
-	if errors.Is(err, raftlog.ErrUnknown) {
+	if errors.Is(err, disk.ErrUnknown) {
 		panic(fmt.Sprintf("the state cannot be synced to disk; this controller must not go on: %v", err))
 	}
 	if err != nil {
 		c.snaps.wanted, c.snaps.saveWhen = true, c.now+saveRetry
 		c.log.Error("state could not be written to disk; the log grows until it can", zap.Error(err))
-		return
 	}
-	c.snaps.lastSize = size
 }

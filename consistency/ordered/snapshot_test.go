@@ -14,7 +14,7 @@ import (
 
 // An index that was fetched while the log brought the same is as large as the
 // replica's own: it must not be kept until the next snapshot, which may never come.
-func TestAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
+func TestSimAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	leader := s.nodes[0].core.soft.Lead
@@ -41,7 +41,7 @@ func TestAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
 
 // When a snapshot takes the place of another whose values are still on their way, those
 // of the first do not make the replica whole: it would become a voter without some.
-func TestValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
+func TestSimValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[1].core
@@ -59,7 +59,7 @@ func TestValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
 }
 
 // A newcomer that has the index and not the values answers nothing, and does not vote.
-func TestAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
+func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -87,7 +87,7 @@ func TestAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 
 // What was proposed here before a snapshot came may be among what that sums up: it must
 // not be done again.
-func TestProposalsBehindASnapshotAreUnknown(t *testing.T) {
+func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -120,7 +120,7 @@ func TestProposalsBehindASnapshotAreUnknown(t *testing.T) {
 
 // While a follower fetches a cut, the log behind that is kept for it, or it would need
 // another one for ever.
-func TestTheLogBehindACutIsKept(t *testing.T) {
+func TestSimTheLogBehindACutIsKept(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]

@@ -10,14 +10,14 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/consistency/ordered/raftlog"
+	"github.com/attunekv/attune/consistency/disk"
 )
 
 // A state that could not be written is tried again; but when nobody knows what is on
 // disk, nothing may go on, also if nothing is to be saved just now.
 func TestStateThatCannotBeSaved(t *testing.T) {
 	c := &core{log: zap.NewNop()}
-	c.stateSaved(0, errors.New("no space left on device"))
+	c.stateSaved(errors.New("no space left on device"))
 	if !c.snaps.wanted {
 		t.Error("it is not tried again")
 	}
@@ -26,7 +26,7 @@ func TestStateThatCannotBeSaved(t *testing.T) {
 			t.Error("it goes on:", why)
 		}
 	}()
-	c.stateSaved(0, fmt.Errorf("save: %w", raftlog.ErrUnknown))
+	c.stateSaved(fmt.Errorf("save: %w", disk.ErrUnknown))
 }
 
 // The log clock goes on by this process's own between entries. Of the entries of some
@@ -49,9 +49,9 @@ func TestLogClock(t *testing.T) {
 	}
 }
 
-// far is a world whose wall clock is somewhere else.
+// far is an env whose wall clock is somewhere else.
 type far struct {
-	world
+	env
 	at int64
 }
 
@@ -62,7 +62,7 @@ func (f far) wall() int64 { return f.at }
 func TestExptimeThatIsUnixTime(t *testing.T) {
 	const wall = 1_800_000_000_000
 	for _, ahead := range []int64{0, 3_600_000, -86_400_000, 499, -499} {
-		c := &core{world: far{at: wall}}
+		c := &core{env: far{at: wall}}
 		now := int64(wall) + ahead
 		if got, want := c.exptime(wall/1000+100, now), now/1000+100; got != want && got != want+1 {
 			t.Errorf("log %d ms ahead: %d, want %d", ahead, got, want)

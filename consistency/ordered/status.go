@@ -57,6 +57,11 @@ type MemberStatus struct {
 	Active bool
 }
 
+// Admission returns what all members of the cluster have in common.
+func (e *Engine) Admission() cluster.Admission {
+	return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}
+}
+
 // Status tells how this member is.
 func (e *Engine) Status() Status {
 	if st := e.status.Load(); st != nil {
@@ -66,7 +71,9 @@ func (e *Engine) Status() Status {
 }
 
 // Repairs tells how the store is.
-func (e *Engine) Repairs() repair.Status { return repair.StatusOf(e.stage, e.fetcher, e.filler) }
+func (e *Engine) Repairs() repair.Status {
+	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
+}
 
 // Seek gives to fn what others have of the items that save lacks: see
 // [repair.Fetcher.Seek].

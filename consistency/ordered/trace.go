@@ -1,10 +1,11 @@
 package ordered
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune"
 )
 
 // The steps of requests that are traced: those of this controller's clients, and, at
@@ -12,23 +13,19 @@ import (
 // is noted, so it is looked for where they are kept together, and only while c.traces
 // says that there are any.
 
-// appendTrace announces, before r, that r is traced.
-func (c *core) appendTrace(buf []byte, r *request) []byte {
-	span := r.trace.NewSpan()
-	r.sent = span.Span
-	if !r.trace.Kept() {
-		return buf
+// spanOf begins the leader's part of a traced request. It is zero if the leader need not trace it.
+func (r *request) spanOf() (span attune.SpanContext) {
+	if r.trace != nil {
+		span = r.trace.NewSpan()
+		if r.sent = span.Span; !r.trace.Kept() {
+			span = attune.SpanContext{}
+		}
 	}
-	buf = binary.LittleEndian.AppendUint64(buf, r.id)
-	buf = append(buf, byte(kindTrace), 0, 0, 0, 0, byte(len(span.Trace)+len(span.Span)), 0, 0, 0)
-	buf = append(append(buf, span.Trace[:]...), span.Span[:]...)
-	c.lastID++
-	r.id = c.lastID
-	return buf
+	return span
 }
 
-// endTrace is for a traced request that is answered. That of a client ends when the
-// client is answered, by whoever began it.
+// endTrace ends the trace of a peer's request that is complete. That of a client's request is ended
+// by the session.
 func (c *core) endTrace(r *request, err error) {
 	c.traces--
 	if r.call == nil {

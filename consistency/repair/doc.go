@@ -1,11 +1,8 @@
-// Package repair is what replicas do about bytes, which versions are not: bring
-// them to a store outside this process without anybody waiting for it (stage.go), keep
-// those that it does not take (keep.go), and get those that a store here has lost from
-// another controller: one (fetch.go), all that it lacks (fill.go), or those of a moment
+// Package repair moves values between replicas and external backends: read repair of one value
+// (fetch.go), backfill of all that a backend lacks (fill.go), and the missing values of a snapshot
 // (seek.go).
 //
-// A controller that applies what others decided knows more versions than its store
-// has bytes: the store may be slow, restart empty, or evict. That is noticed when
-// the bytes are asked for, as their stamp is missing or another one, and mended
-// then: by exactly that version, at whoever has it.
+// The index of a controller may name versions whose bytes its backend does not have: the backend
+// may be slow, restart empty, or evict. A read notices that, as the stamp is missing or another
+// one, and fetches exactly that version from a peer.
 package repair

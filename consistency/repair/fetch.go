@@ -16,18 +16,17 @@ import (
 )
 
 const (
-	// callFetch asks for the value of a key, of exactly one version: that, the
-	// position that who asks has begun, and the key. With version 0, of which there is
-	// none, it asks whether the backend has values: what follows are their versions, each
-	// before its key as a text. A controller of an
-	// older release answers that it has an empty one.
+	// callFetch requests the value of exactly one version: that version, the position that
+	// the sender has reached, and the key. With version 0, which no item has, it asks
+	// whether the backend has certain values: their versions follow, each before its key as
+	// a text. A controller of an older release responds with an empty value.
 	callFetch byte = streamValues + 1
 	fetchHead      = 8 + 8
 	// fetchTimeout is how long a peer may take, and as long again for each fetchStride
 	// bytes.
 	fetchTimeout = 300 * time.Millisecond
 	fetchStride  = 1 << 20
-	// fetchPoll is how often one who is behind looks whether it is not any more.
+	// fetchPoll is how often a peer that must catch up first checks whether it has.
 	fetchPoll = time.Millisecond
 )
 
@@ -36,8 +35,8 @@ var ErrSilent = errors.New("the value is lost here, and a controller that may ha
 
 var errRequest = errors.New("malformed request for values")
 
-// Progress tells how far a replica is, so that nobody says no of what it is about to
-// have.
+// Progress is the position of a replica, so that a peer does not deny a value that it is about to
+// receive.
 type Progress interface {
 	// Begun is a position in the one order of all changes: this replica shows none
 	// beyond. It is 0 at a level that has no such order.
@@ -47,29 +46,27 @@ type Progress interface {
 	Behind(position uint64, key attune.Key, v attune.Version) bool
 }
 
-// Peers are the controllers to ask, best first. all says that there are no others who
-// may have what these have not.
+// Peers returns the controllers to ask, best first. all reports that no other controller can have
+// values which these lack.
 type Peers func() (ms []cluster.Member, all bool)
 
 // Fetcher gets bytes from other controllers, and gives them those they ask for.
 type Fetcher struct {
-	cluster  *cluster.Cluster
+	cluster  *cluster.Port
 	replica  *replica.Replica
-	stage    *Stager
 	peers    Peers
 	progress Progress
 
 	asked, found atomic.Int64
 	evicted      atomic.Int64
-	teller       atomic.Uint64 // who answered held last
+	teller       atomic.Uint64 // the peer that had a value last
 }
 
-// NewFetcher begins to answer the others. stage gets what is fetched.
-func NewFetcher(c *cluster.Cluster, r *replica.Replica, stage *Stager, peers Peers, progress Progress) *Fetcher {
-	f := &Fetcher{cluster: c, replica: r, stage: stage, peers: peers, progress: progress}
+// NewFetcher begins to answer the others.
+func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
+	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress}
 	c.HandleCall(callFetch, f.serve) // the answer may be long, the question is not
-	held := heldFunc(f.held)
-	stage.kept.held.Store(&held)
+	r.Queue().Ask(f.held)
 	return f
 }
 
@@ -84,9 +81,9 @@ func Missing(err error) (missing, gone bool) {
 // Answer is what the others say of bytes that are lost here.
 type Answer struct {
 	Value []byte // nil: none of those that can be reached has them
-	Sure  bool   // somebody has them; or all [Peers] said that they do not, and these are all
-	// Overtaken says that somebody has another version of the key, newer than what the
-	// index here has, or else it would have been asked for that.
+	Sure  bool   // a peer has them; or all [Peers] lack them, and these are all
+	// Overtaken: a peer has another version of the key, which is newer than that in the index
+	// here.
 	Overtaken bool
 }
 
@@ -111,7 +108,7 @@ func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a 
 		}
 		f.found.Add(1)
 		it.Value = answer[1:]
-		f.stage.Restore(key, it) // the store here may be what nobody should wait for
+		f.replica.RestoreLater(key, it) // the backend here may be the slow one
 		return Answer{Value: it.Value, Sure: true}, nil
 	}
 	return a, context.Cause(ctx)
@@ -129,7 +126,8 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 // Evicted takes note that the engine evicts an item everywhere, as no backend has its value.
 func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 
-// held is the [heldFunc] of the other controllers. It is nil if none of them can tell.
+// held reports for each of keys whether the backend of another controller has that version. It is
+// nil if none of them can tell.
 func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.Version) (has []bool) {
 	ms, _ := f.peers()
 	// One that does not answer is asked after one that does.
@@ -208,9 +206,9 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 	return answer, nil
 }
 
-// serve answers Fetch.
-// A store that failed, or is late, may have it: that is an error. And who is behind
-// the one that asks is about to have it, so it says no when it is not any more.
+// serve responds to Fetch. If the backend fails or times out it may have the value, so the
+// response is an error. A replica that is behind the sender may receive the value soon, so it
+// denies it only once it has caught up.
 func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
 	if len(body) <= fetchHead {
 		return nil, errRequest
@@ -237,7 +235,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 	}
 }
 
-// other is the answer of who has it instead of what was asked for.
+// other is the response with an item that replaced the requested version.
 func other(it attune.Item) []byte {
 	if it.Version == 0 {
 		return nil

@@ -26,7 +26,6 @@ type peer struct {
 	node
 	id      uint64
 	cluster *cluster.Cluster
-	stage   *repair.Stager  // nil: as fetcher
 	fetcher *repair.Fetcher // nil: it answers nobody
 	filler  *repair.Filler
 
@@ -63,7 +62,7 @@ func peers(t testing.TB, n int, mute ...int) []*peer {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { c.Close() })
-		c.Belong([16]byte{1})
+		c.SetCluster([16]byte{1})
 		seeds = []string{c.GossipAddr()}
 		all = append(all, &peer{node: newNode(), id: id, cluster: c, all: true, asked: make(chan struct{}, 1)})
 	}
@@ -79,9 +78,9 @@ func peers(t testing.TB, n int, mute ...int) []*peer {
 			silent = silent || m == i
 		}
 		if !silent {
-			p.stage = stager(t, p.node)
-			p.fetcher = repair.NewFetcher(p.cluster, p.Replica, p.stage, func() ([]cluster.Member, bool) { return others(), p.all }, p)
-			p.filler = repair.NewFiller(p.cluster, p.Replica, others, 0, zap.NewNop())
+			t.Cleanup(p.Queue().Close)
+			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
+			p.filler = repair.NewFiller(p.cluster.Port, p.Replica, others, 0, zap.NewNop())
 		}
 		for _, o := range all {
 			attunetest.Eventually(t, "all know all", func() bool {
@@ -170,9 +169,10 @@ func TestALargeValueMayTakeItsTime(t *testing.T) {
 		}
 		return nil
 	}
-	if got, found, _ := a.fetch(t, "large", large); !found || got != value {
-		t.Errorf("%d bytes of %d (%v)", len(got), len(value), found)
-	}
+	attunetest.Eventually(t, "a large one arrives", func() bool { // a busy machine may take even longer
+		got, found, _ := a.fetch(t, "large", large)
+		return found && got == value
+	})
 	if _, found, sure := a.fetch(t, "small", small); found || sure {
 		t.Errorf("a small one is waited for (%v), or said to be lost (%v)", found, sure)
 	}

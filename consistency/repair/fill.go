@@ -37,11 +37,11 @@ const (
 	fillShare = 100
 )
 
-// Filler brings the store here what it lacks of what the index names, because it
-// began empty, lost something, or was replaced: all at once, before somebody asks and,
-// above all, before the store of another controller is replaced, too.
+// Filler is the backfill of a backend that started empty, lost values, or was replaced. It copies
+// all missing values from peers, before clients read them, and before the backend of a peer is
+// replaced, too.
 type Filler struct {
-	cluster *cluster.Cluster
+	cluster *cluster.Port
 	replica *replica.Replica
 	peers   func() []cluster.Member
 	rate    atomic.Int64
@@ -54,7 +54,7 @@ type Filler struct {
 
 // FillStatus is how far a Filler is.
 type FillStatus struct {
-	From    string // whom a pass that is under way asks; empty: none is
+	From    string // the source of the current pass; empty: there is none
 	Looked  int64  // keys of this pass that were looked for here, of about Of
 	Of      int64
 	Lacking int64 // of these, not here: they are fetched
@@ -64,7 +64,7 @@ type FillStatus struct {
 
 // NewFiller begins to answer the others, and sees to the store here once it is
 // [Filler.Run]. rate is how many bytes are fetched in a second, 0 for no limit.
-func NewFiller(c *cluster.Cluster, r *replica.Replica, peers func() []cluster.Member, rate int64, log *zap.Logger) *Filler {
+func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate int64, log *zap.Logger) *Filler {
 	f := &Filler{cluster: c, replica: r, peers: peers, every: fillEvery, log: log}
 	f.SetRate(rate)
 	c.HandleStream(streamKeys, f.serveKeys)
@@ -105,7 +105,7 @@ func (f *Filler) Run(ctx context.Context) {
 		if seen.broke {
 			seen.broke, seen.owed = false, len(peers)
 		}
-		// The next time somebody else: what one lacks another may have.
+		// Another peer each time, as one may have what another lacks.
 		m := peers[turn%len(peers)]
 		turn++
 		began := time.Now()
@@ -151,7 +151,7 @@ func (f *Filler) short(ctx context.Context, last *watch) bool {
 	case errors.Is(err, replica.ErrNoCount):
 		return is
 	case err != nil:
-		return false // there is nobody to fill
+		return false // there is no source
 	}
 	// It may have much that the index does not name, from before this cluster: so that
 	// it lost something tells more than how much it has.
@@ -223,7 +223,7 @@ func (f *Filler) fill(ctx context.Context, from uint64) error {
 
 // eachKeys calls fn with all keys that a peer tells, fillBatch at a time, which are valid
 // until it returns.
-func eachKeys(ctx context.Context, c *cluster.Cluster, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
+func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
 	stream, err := c.Stream(ctx, from, streamKeys, nil)
 	if err != nil {
 		return err
@@ -319,8 +319,8 @@ func noEOF(err error) error {
 	return err
 }
 
-// Paced reads r at rate bytes a second, so that clients need not wait behind what
-// nobody waits for. 0 is no limit.
+// Paced limits reads from r to rate bytes a second, so that background transfers do not delay
+// clients. 0 is no limit.
 func Paced(ctx context.Context, r io.Reader, rate int64) io.Reader {
 	if rate == 0 {
 		return r

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -134,28 +133,6 @@ func newNode() node {
 	return node{replica.Open(replica.Options{Backend: s}), s}
 }
 
-// batching is a store that takes many writes at a time.
-type batching struct{ *store }
-
-var _ kvadapter.BatchWriter = batching{}
-
-func (b batching) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
-	for i := range writes {
-		errs[i] = writes[i].To(ctx, b)
-	}
-}
-
-func newBatchingNode() node {
-	s := newStore()
-	return node{replica.Open(replica.Options{Backend: batching{s}}), s}
-}
-
-// eachNode runs a test with either kind of store.
-func eachNode(t *testing.T, fn func(*testing.T, node)) {
-	t.Run("one by one", func(t *testing.T) { fn(t, newNode()) })
-	t.Run("together", func(t *testing.T) { fn(t, newBatchingNode()) })
-}
-
 func (n node) key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: n.Hash([]byte(text))}
 }
@@ -200,16 +177,4 @@ func within(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), attunetest.Patience)
 	t.Cleanup(cancel)
 	return ctx
-}
-
-// returns fails the test if fn does not.
-func returns(t testing.TB, what string, fn func()) {
-	t.Helper()
-	done := make(chan struct{})
-	go func() { defer close(done); fn() }()
-	select {
-	case <-done:
-	case <-time.After(attunetest.Patience):
-		t.Fatalf("not within %v: %s", attunetest.Patience, what)
-	}
 }

@@ -300,6 +300,24 @@ groups:
           summary: '{{ $labels.instance }} has {{ $value }} client connections, nearly max-conns'
           description: 'Further connections are rejected.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-connections-near-limit
+      - alert: AttuneCertificateExpires
+        expr: 'attune_tls_expiry_days < 14'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.file }} at {{ $labels.instance }} expires in {{ $value | humanize }} days'
+          description: 'Replace the file; the controller reads it again.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-certificate-expires
+      - alert: AttuneCertificateUnusable
+        expr: 'attune_tls_files_ok == 0'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} cannot use {{ $labels.certificate }}'
+          description: 'The previous files stay in use. The log of the controller says what is wrong.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-certificate-unusable
       - alert: AttunePeersRefused
         expr: 'increase(attune_peer_refused_total[10m]) > 0'
         for: 10m
@@ -309,3 +327,21 @@ groups:
           summary: '{{ $labels.instance }} rejects connections to its peer port'
           description: 'They come from controllers of another cluster, level or release, or from other programs.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-peers-refused
+      - alert: AttuneAuthFileRejected
+        expr: 'attune_auth_file_ok == 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} does not use the newest auth-file'
+          description: 'The file is damaged or missing; the users of before stay. The log has the reason.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-auth-file-rejected
+      - alert: AttuneLoginsFail
+        expr: 'increase(attune_logins_total{result="rejected"}[10m]) > 20'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Clients fail to log in at {{ $labels.instance }}'
+          description: 'An application has an old password, or somebody guesses. The log has the addresses.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-logins-fail

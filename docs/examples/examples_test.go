@@ -159,7 +159,7 @@ func TestLinearizable(t *testing.T) {
 	fine(t, c, "session", session...)
 	fine(t, c, "feed", feed...)
 
-	c.Net.Part([]string{"n1"}, []string{"n2", "n3"})
+	c.Net.Partition([]string{"n1"}, []string{"n2", "n3"})
 	c.WaitLeader(c.Nodes[1:]...)
 	attunetest.Eventually(t, "somebody takes the lock, as most controllers are together", func() bool {
 		out, ok := run(t, c, "lock", lock...)
@@ -198,7 +198,7 @@ func TestEventual(t *testing.T) {
 	strange(t, c, "feed", feed...)
 	c.Net.HealAll()
 
-	c.Net.Part([]string{"n1"}, []string{"n2", "n3"})
+	c.Net.Partition([]string{"n1"}, []string{"n2", "n3"})
 	strange(t, c, "lock", lock...) // when both sides have ceased to wait for the other
 	strange(t, c, "counter", counter...)
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// Patience is how long a test waits for what should come at once: enough for a
-// busy machine under the race detector.
+// Patience is the timeout for conditions that should hold at once: long enough for a busy
+// machine with the race detector.
 const Patience = testbed.Patience
 
-// Eventually waits until cond holds, and fails the test if it does not within
-// [Patience]. What names the condition in the failure.
+// Eventually waits until cond holds, and fails the test after [Patience]. what describes the
+// condition in the failure.
 func Eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for end := time.Now().Add(Patience); !cond(); time.Sleep(5 * time.Millisecond) {
@@ -22,9 +22,9 @@ func Eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// FreeAddr returns a loopback address that nobody listens on, another one each
-// time. Somebody may take it before the caller does, but not for an outgoing
-// connection: see testbed.FreeAddr.
+// FreeAddr returns an unused loopback address, a different one each time. Another process may
+// listen on it before the caller does, but it is never used for an outgoing connection: see
+// testbed.FreeAddr.
 func FreeAddr(t testing.TB) string {
 	t.Helper()
 	addr, err := testbed.FreeAddr("127.0.0.1")

@@ -10,17 +10,16 @@ import (
 	"testing"
 )
 
-// built is the program under test: once per process of tests, with the race
-// detector if they have it.
+// built is the program under test: built once per test process, with the race detector if that
+// has it.
 var built struct {
 	once      sync.Once
 	dir, path string
 	err       error
 }
 
-// Binary returns the path of attune: what the environment variable
-// ATTUNE_TEST_BINARY names, else what is built from this tree, which
-// [RemoveBinary] removes.
+// Binary returns the path of attune: the environment variable ATTUNE_TEST_BINARY, or else a
+// build of this tree, which [RemoveBinary] removes.
 func Binary(t testing.TB) string {
 	t.Helper()
 	built.once.Do(func() { built.err = build() })
@@ -54,7 +53,7 @@ func build() (err error) {
 	return nil
 }
 
-// root is the directory of this tree.
+// root returns the directory of this tree.
 func root() (string, error) {
 	mod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
@@ -63,9 +62,9 @@ func root() (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(mod))), nil
 }
 
-// RemoveBinary removes what Binary built. For the end of a TestMain.
+// RemoveBinary removes the build of Binary. Call it at the end of TestMain.
 func RemoveBinary() {
 	if built.dir != "" {
-		_ = os.RemoveAll(built.dir) // the system clears its directory for temporary files
+		_ = os.RemoveAll(built.dir) // the system cleans its temporary directory
 	}
 }

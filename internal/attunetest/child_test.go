@@ -10,12 +10,12 @@ import (
 	"testing"
 )
 
-// killedChild runs the test that calls it in a process of its own, and kills that
-// when it has told where its server is.
+// killedChild runs the calling test in a separate process, and kills that once it has reported
+// the address of its server.
 func killedChild(t *testing.T) (addr string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-	// What it cannot remove any more goes with this test's directory.
+	// Files that it can no longer remove are in the directory of this test.
 	cmd.Env = append(os.Environ(), "ATTUNETEST_CHILD=1", "TMPDIR="+t.TempDir())
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -9,39 +9,40 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// ClusterOptions say what cluster to start.
+// ClusterOptions configure a cluster.
 type ClusterOptions struct {
-	Binary string // the path of attune; empty: that of this tree
+	Binary string // the path of attune; empty: the one of this tree
 	Nodes  int    // controllers; 0 is 3
 	Level  string // --consistency
 	// Durable gives each controller a data directory; Sync is its --sync, by
 	// default os.
 	Durable bool
 	Sync    string
-	// Memcached gives each controller a memcached of its own as backend.
+	// Memcached gives each controller its own memcached as backend.
 	Memcached bool
-	// Pebble has each controller keep its bytes, and all else, in a directory; Sync
-	// is as with Durable.
+	// Valkey gives each controller its own Valkey or Redis as backend.
+	Valkey bool
+	// Pebble gives each controller the backend pebble, in its own directory; Sync is as with
+	// Durable.
 	Pebble bool
 	// MemoryLimit is --memory-limit; by default 64MiB.
 	MemoryLimit string
 	// Args are appended to the command line of every controller.
 	Args []string
-	// Host returns the address a controller has, and what its command line is
-	// prefixed with (a program that runs it in a network of its own). If set, no
-	// Network is between the controllers: the test has a real one.
+	// Host returns the address of a controller, and a prefix for its command line (a program
+	// that runs it in a network namespace). If set, there is no Network between the
+	// controllers: the test uses a real one.
 	Host func(i int) (ip string, prefix []string)
-	// Seed is the Network's.
+	// Seed is the seed of the Network.
 	Seed uint64
 }
 
-// Rule is what happens to the frames from one controller to another.
+// Rule is what happens to frames from one controller to another.
 type Rule = testbed.Rule
 
-// Cluster is a number of running controllers, whose peer ports stand behind a
-// Network. Its methods, and those of its controllers, may be called on any
-// goroutine, but not at the same time; they report failures to the test and
-// return.
+// Cluster is a number of running controllers, whose peer ports are behind a Network. Its
+// methods, and those of its controllers, may be called on any goroutine, but not concurrently;
+// they report failures to the test and return.
 type Cluster struct {
 	*testbed.Cluster
 	Nodes []*Controller
@@ -49,9 +50,9 @@ type Cluster struct {
 	t testing.TB
 }
 
-// StartCluster starts controllers and waits until all are ready. The test's end
-// kills them, and fails the test if one of them ended by itself, panicked, or had
-// a data race.
+// StartCluster starts controllers and waits until all are ready. At the end of the test they
+// are killed, and the test fails if one of them exited unexpectedly, panicked, or had a data
+// race.
 func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	backend := "embedded"
@@ -60,6 +61,12 @@ func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 			t.Skip(err)
 		}
 		backend = "memcached"
+	}
+	if o.Valkey {
+		if _, err := testbed.FindValkey(); err != nil {
+			t.Skip(err)
+		}
+		backend = "valkey"
 	}
 	if o.Pebble {
 		backend = "pebble://{dir}"
@@ -86,7 +93,7 @@ func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	return c
 }
 
-// Node returns the controller of that name, which there must be.
+// Node returns the controller with that name, which must exist.
 func (c *Cluster) Node(name string) *Controller {
 	for _, n := range c.Nodes {
 		if n.Name == name {
@@ -96,7 +103,7 @@ func (c *Cluster) Node(name string) *Controller {
 	panic("no controller " + name)
 }
 
-// Others returns all controllers but those.
+// Others returns all controllers except those.
 func (c *Cluster) Others(those ...*Controller) (others []*Controller) {
 	for _, n := range c.Nodes {
 		if !slices.Contains(those, n) {
@@ -106,15 +113,14 @@ func (c *Cluster) Others(those ...*Controller) (others []*Controller) {
 	return others
 }
 
-// WaitReady waits until /readyz of all of nodes says 200.
+// WaitReady waits until /readyz of all nodes returns 200.
 func (c *Cluster) WaitReady(nodes ...*Controller) bool {
 	c.t.Helper()
 	return c.report(c.Cluster.WaitReady(c.t.Context(), bare(nodes)...))
 }
 
-// WaitLeader waits until most of nodes (all running ones, if none are given) say
-// that one of them leads, and so does that one; it returns it, or nil if that
-// never happens.
+// WaitLeader waits until most of nodes (all running ones, if none are given) report the same
+// leader, and that one does so too. It returns the leader, or nil after a timeout.
 func (c *Cluster) WaitLeader(nodes ...*Controller) *Controller {
 	c.t.Helper()
 	for end := time.Now().Add(Patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
@@ -134,7 +140,7 @@ func (c *Cluster) report(err error) (ok bool) {
 	return err == nil
 }
 
-// bare are the controllers without their test.
+// bare returns the controllers without their test.
 func bare(nodes []*Controller) (bare []*testbed.Controller) {
 	for _, n := range nodes {
 		bare = append(bare, n.Controller)
@@ -142,7 +148,7 @@ func bare(nodes []*Controller) (bare []*testbed.Controller) {
 	return bare
 }
 
-// close kills all controllers and looks at what they left behind.
+// close kills all controllers and checks their logs.
 func (c *Cluster) close() {
 	c.report(c.Close())
 	if !c.t.Failed() {
@@ -150,13 +156,13 @@ func (c *Cluster) close() {
 		return
 	}
 	for _, n := range c.Nodes {
-		last, of := n.Said(15)
-		c.t.Logf("%s said last, of %d lines:\n%s", n.Name, of, last)
+		last, of := n.LogTail(15)
+		c.t.Logf("last lines of %s, of %d:\n%s", n.Name, of, last)
 	}
 	c.t.Log("data and logs are in ", c.Dir())
 }
 
-// Controller is one process of attune, which a test may mistreat.
+// Controller is one process of attune, which a test may kill, pause and so on.
 type Controller struct {
 	*testbed.Controller
 	Memcached *Memcached // its backend, or nil
@@ -164,21 +170,21 @@ type Controller struct {
 	cluster *Cluster
 }
 
-// Start starts the process, again or for the first time, with the same command
-// line and what it has on disk. It does not wait until it is ready.
+// Start starts the process, for the first time or again, with the same command line and its
+// existing data. It does not wait until it is ready.
 func (n *Controller) Start() {
 	n.cluster.t.Helper()
 	n.cluster.report(n.Controller.Start())
 }
 
-// Kill ends the process at once, paused or not, if it runs.
+// Kill kills the process, paused or not, if it is running.
 func (n *Controller) Kill() {
 	n.cluster.t.Helper()
 	n.cluster.report(n.Controller.Kill())
 }
 
-// Stop tells the process to end in order, waits until it has, and returns how long
-// that took. One that does not is killed.
+// Stop stops the process in order, waits for its end, and returns how long that took. If it
+// does not end, it is killed.
 func (n *Controller) Stop() time.Duration {
 	n.cluster.t.Helper()
 	took, err := n.Controller.Stop()
@@ -194,14 +200,14 @@ func (n *Controller) Restart() bool {
 	return n.cluster.WaitReady(n)
 }
 
-// Pause stops the process: it accepts, reads and sends nothing any more, but its
-// machine does. It returns once every thread has stopped.
+// Pause suspends the process: it no longer accepts, reads or sends anything, but its machine
+// does. It returns once every thread has stopped.
 func (n *Controller) Pause() {
 	n.cluster.t.Helper()
 	n.cluster.report(n.Controller.Pause())
 }
 
-// Resume lets it go on after Pause, with all it was sent meanwhile.
+// Resume continues the process after Pause, with everything that it was sent meanwhile.
 func (n *Controller) Resume() {
 	n.cluster.t.Helper()
 	n.cluster.report(n.Controller.Resume())

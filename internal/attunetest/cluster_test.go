@@ -19,8 +19,8 @@ import (
 	"time"
 )
 
-// This program is also the controller that the tests of this file start: it
-// serves /readyz, and tells who leads as the file named after its --join says.
+// This program is also the controller of the tests in this file: it serves /readyz, and reports
+// the leader from the file named after its --join.
 func init() {
 	if len(os.Args) < 2 || os.Args[1] != "serve" {
 		return
@@ -70,7 +70,7 @@ func init() {
 	}
 }
 
-// asFake has Binary be this program for the time of a test.
+// asFake makes Binary return this program for the duration of a test.
 func asFake(t *testing.T) {
 	reset := func() {
 		built.once, built.path, built.err = sync.Once{}, "", nil
@@ -117,7 +117,7 @@ func TestClusterMistreated(t *testing.T) {
 	pid := n1.Pid()
 	n1.Pause()
 	n1.Kill()
-	n1.Kill() // once is enough
+	n1.Kill() // a second Kill has no effect
 	if n1.Ready() == nil {
 		t.Error("killed, it answers")
 	}
@@ -136,7 +136,7 @@ func TestClusterMistreated(t *testing.T) {
 	}
 }
 
-// judge is a test that takes note of its failure.
+// judge is a test that records its failure.
 type judge struct {
 	testing.TB
 	mu     sync.Mutex
@@ -163,12 +163,11 @@ func (j *judge) end() {
 	}
 }
 
-// A controller that ends though nobody told it to, or panics, fails the test, and
-// its data and logs are kept.
+// If a controller exits unexpectedly or panics, the test fails, and its data and logs are kept.
 func TestClusterFailures(t *testing.T) {
 	asFake(t)
 	lead(t, "n1")
-	for word, want := range map[string]string{"end": "n2 ended by itself", "panic": "n2: panic: asked to", "": ""} {
+	for word, want := range map[string]string{"end": "n2 exited unexpectedly", "panic": "n2: panic: asked to", "": ""} {
 		j := &judge{TB: t}
 		c := StartCluster(j, ClusterOptions{Level: "linearizable"})
 		n := c.Node("n2")
@@ -189,12 +188,12 @@ func TestClusterFailures(t *testing.T) {
 		if kept := err == nil; kept != (want != "") {
 			t.Errorf("%q: the directory is kept: %v", word, kept)
 		}
-		_ = os.RemoveAll(c.Dir()) // the system clears its directory for temporary files
+		_ = os.RemoveAll(c.Dir()) // the system cleans its temporary directory
 	}
 }
 
-// A controller dies with the test, however that ends: the child is this test, run
-// by itself and killed.
+// A controller dies with the test, however that ends: the child is this test, in its own
+// process, and is killed.
 func TestClusterDiesWithTheTest(t *testing.T) {
 	if os.Getenv("ATTUNETEST_CHILD") != "" {
 		asFake(t)

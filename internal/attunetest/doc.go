@@ -1,11 +1,10 @@
-// Package attunetest is what the tests of several packages share: servers that a
-// test may mistreat, and small waits and addresses.
+// Package attunetest has helpers for the tests of several packages: servers that a test may
+// kill or pause, timeouts and addresses.
 //
-// [StartMemcached] runs a real memcached, [StartCluster] a cluster of controllers
-// of this tree. They are those of package testbed, whose failures fail the test, and
-// whom the test's end kills. Package history records what clients of a cluster saw
-// and judges it.
+// [StartMemcached] runs a real memcached, [StartCluster] a cluster of controllers of this tree.
+// They are those of package testbed, but their failures fail the test, and they are killed at
+// its end. Package history records what the clients of a cluster observe, and checks it.
 //
-// No code but tests imports this package, and it imports the standard library
-// and testbed alone, so that any of them can.
+// Only tests import this package, and it imports only the standard library and testbed, so that
+// any test can use it.
 package attunetest

@@ -7,17 +7,17 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// Memcached is a running memcached. Its methods may be called on any goroutine,
-// but not at the same time; but for Dial they report a failure and return.
+// Memcached is a running memcached. Its methods may be called on any goroutine, but not
+// concurrently. Except for Dial, they report a failure and return.
 type Memcached struct {
 	*testbed.Memcached
 
 	t testing.TB
 }
 
-// StartMemcached starts a memcached with these arguments on a free loopback
-// port, or on a unix socket if "-s", path is among them. The test is skipped if
-// there is none to start. The test's end kills it.
+// StartMemcached starts a memcached with these arguments on a free loopback port, or on a unix
+// socket if "-s", path is among them. The test is skipped if memcached is not installed. It is
+// killed at the end of the test.
 func StartMemcached(t testing.TB, args ...string) *Memcached {
 	t.Helper()
 	path, err := testbed.FindMemcached()
@@ -40,16 +40,16 @@ func (m *Memcached) report(err error) {
 	}
 }
 
-// Kill ends the process, paused or not, if it runs.
+// Kill kills the process, paused or not, if it is running.
 func (m *Memcached) Kill() { m.t.Helper(); m.report(m.Memcached.Kill()) }
 
 // Start starts it again after Kill, at the same address and empty.
 func (m *Memcached) Start() { m.t.Helper(); m.report(m.Memcached.Start()) }
 
-// Pause stops the process: it accepts and reads nothing any more.
+// Pause suspends the process: it no longer accepts or reads anything.
 func (m *Memcached) Pause() { m.t.Helper(); m.report(m.Memcached.Pause()) }
 
-// Resume lets it go on after Pause, with all it was sent meanwhile.
+// Resume continues the process after Pause, with everything that it was sent meanwhile.
 func (m *Memcached) Resume() { m.t.Helper(); m.report(m.Memcached.Resume()) }
 
 // Dial connects to it until the test ends.

@@ -47,7 +47,7 @@ func TestMemcachedMistreated(t *testing.T) {
 
 			m.Pause()
 			m.Kill()
-			m.Kill() // once is enough
+			m.Kill() // a second Kill has no effect
 			if c, err := m.Memcached.Dial(); err == nil {
 				c.Close()
 				t.Fatal("killed, it accepts a connection")
@@ -61,7 +61,7 @@ func TestMemcachedMistreated(t *testing.T) {
 	}
 }
 
-// Another memcached at the address is not taken for the one started.
+// Another memcached at the same address is not mistaken for the one that was started.
 func TestMemcachedAddressTaken(t *testing.T) {
 	other := StartMemcached(t)
 	path, err := testbed.FindMemcached()
@@ -74,8 +74,7 @@ func TestMemcachedAddressTaken(t *testing.T) {
 	}
 }
 
-// A test that is killed leaves no memcached behind. The test killed is this one,
-// run by itself.
+// A killed test leaves no memcached behind. The killed test is this one, in its own process.
 func TestMemcachedDiesWithTheTest(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux tells a process of its parent's death")

@@ -2,5 +2,5 @@
 
 package attunetest
 
-// raceDetector says whether this process was built with it.
+// raceDetector reports whether this process has the race detector.
 const raceDetector = false

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// release is the commit of the newest release, with whose controllers those of this
-// tree work in one cluster.
+// release is the commit of the newest release, whose controllers must work in one cluster with
+// those of this tree.
 const release = "2b70598"
 
-// Released builds the attune of the newest release, from the history of the repository,
-// and returns its path. Without that history the test is skipped.
+// Released builds attune of the newest release, from the history of the repository, and returns
+// its path. Without that history the test is skipped.
 func Released(t testing.TB) string {
 	t.Helper()
 	tree, err := root()
@@ -20,7 +20,7 @@ func Released(t testing.TB) string {
 		t.Fatal(err)
 	}
 	if err := exec.Command("git", "-C", tree, "cat-file", "-e", release+"^{commit}").Run(); err != nil {
-		t.Skipf("the release %s is not in the history here: %v", release, err)
+		t.Skipf("the release %s is not in the local history: %v", release, err)
 	}
 	dir := t.TempDir()
 	path := filepath.Join(dir, "attune")

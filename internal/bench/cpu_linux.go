@@ -14,8 +14,8 @@ func serverCPU(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	// The second field is the name, in parentheses, and may hold anything. Of
-	// those after it, utime and stime are the 12th and 13th.
+	// The second field is the name, in parentheses, and may contain anything. utime and stime
+	// are the 12th and 13th of the fields after it.
 	fields := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
 	if len(fields) < 13 {
 		return 0, fmt.Errorf("CPU time of process %d: cannot read %q", pid, b)
@@ -25,6 +25,6 @@ func serverCPU(pid int) (time.Duration, error) {
 	if err1 != nil || err2 != nil {
 		return 0, fmt.Errorf("CPU time of process %d: cannot read %q", pid, b)
 	}
-	// In hundredths of a second: the unit of /proc whatever the kernel ticks at.
+	// In hundredths of a second: the unit of /proc for any tick rate of the kernel.
 	return time.Duration(user+system) * (time.Second / 100), nil
 }

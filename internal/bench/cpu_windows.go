@@ -15,7 +15,7 @@ func ownCPU() time.Duration {
 	if syscall.GetProcessTimes(self, &created, &exited, &kernel, &user) != nil {
 		return 0
 	}
-	// Here these count hundreds of nanoseconds from 0, not from 1601.
+	// These are durations in units of 100 ns, not times since 1601.
 	ticks := func(t syscall.Filetime) time.Duration {
 		return time.Duration(int64(t.HighDateTime)<<32|int64(t.LowDateTime)) * 100
 	}

@@ -1,30 +1,30 @@
 package bench
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"strconv"
+	"strings"
 )
 
-// A dialect writes requests and reads replies of one protocol. It keeps no
-// state.
+// A dialect formats requests and parses responses of one protocol. It is stateless.
 type dialect interface {
-	// get appends a request for key. serial is told back by the protocols that
-	// can.
+	// get appends a request for key. Protocols with request ids return serial in the response.
 	get(out, key []byte, serial uint32) []byte
 	// set appends a request to store v under key.
 	set(out, key []byte, v value, serial uint32) []byte
-	// incr appends a request to add 1 to the counter under key, where there is
-	// one, and to tell its new value.
+	// incr appends a request to add 1 to an existing counter, and to return its new value.
 	incr(out, key []byte, serial uint32) []byte
-	// reply reads the reply to one of these for key from the start of in. n is
-	// its length; 0 means that more bytes are needed. An error means that the
-	// bytes cannot be that reply, and that what follows makes no sense either.
+	// reply parses the response to one of these for key at the start of in. n is its length; 0
+	// means that more bytes are needed. An error means that the bytes are no such response, and
+	// that the rest cannot be parsed either.
 	reply(in, key []byte, v verb, serial uint32) (n int, a answer, err error)
 }
 
-// verb is what a request asks for.
+// verb is the kind of a request.
 type verb uint8
 
 const (
@@ -33,10 +33,10 @@ const (
 	verbIncr
 )
 
-// answer is what a reply said.
+// answer is a parsed response.
 type answer struct {
 	kind answerKind
-	text []byte // the value of a hit, the words of a refusal; part of the input
+	text []byte // the value of a hit, the text of an error; part of the input
 }
 
 type answerKind uint8
@@ -44,8 +44,8 @@ type answerKind uint8
 const (
 	hit answerKind = iota
 	miss
-	stored  // a set or incr carried out
-	refused // a well-formed error, or a set or incr not carried out
+	stored  // a successful set or incr
+	refused // a well-formed error, or a set or incr that was not executed
 )
 
 func newDialect(name string) (dialect, error) {
@@ -60,7 +60,7 @@ func newDialect(name string) (dialect, error) {
 	return nil, fmt.Errorf("--protocol %q: must be text, meta or binary", name)
 }
 
-// maxLine bounds a reply line: a key, three numbers and a word, or an error.
+// maxLine limits a response line: a key, three numbers and a word, or an error.
 const maxLine = 2048
 
 // The words of the text and meta protocols.
@@ -124,7 +124,7 @@ func (text) reply(in, key []byte, v verb, _ uint32) (int, answer, error) {
 	}
 	rest, ok := bytes.CutPrefix(line[len(wordValue):], key)
 	if !ok || len(rest) == 0 || rest[0] != ' ' {
-		return 0, answer{}, fmt.Errorf("get %s was answered for another key: %q", key, clip(line))
+		return 0, answer{}, fmt.Errorf("the response to get %s is for another key: %q", key, clip(line))
 	}
 	_, rest, ok1 := parseInt(rest[1:])
 	if !ok1 || len(rest) == 0 || rest[0] != ' ' {
@@ -156,8 +156,7 @@ func (meta) set(out, key []byte, v value, _ uint32) []byte {
 	return append(out, crlf...)
 }
 
-// incr asks for the value, as the other dialects cannot help doing: a counter is
-// for reading.
+// incr requests the value, as the other dialects always return it.
 func (meta) incr(out, key []byte, _ uint32) []byte {
 	out = append(out, "ma "...)
 	out = append(out, key...)
@@ -169,7 +168,7 @@ func (meta) reply(in, _ []byte, v verb, _ uint32) (int, answer, error) {
 	if n == 0 {
 		return 0, answer{}, err
 	}
-	line = bytes.TrimRight(line, " ") // 1.6.18 leaves one after "HD"
+	line = bytes.TrimRight(line, " ") // memcached 1.6.18 has one after "HD"
 	name := [...]string{verbGet: "mg", verbSet: "ms", verbIncr: "ma"}[v]
 	switch {
 	case v == verbSet && bytes.Equal(line, wordHD):
@@ -195,8 +194,8 @@ func (meta) reply(in, _ []byte, v verb, _ uint32) (int, answer, error) {
 	return n, a, err
 }
 
-// bin is the binary protocol: GET, SET and INCREMENT, not their quiet forms, so
-// that every request has one reply.
+// bin is the binary protocol: GET, SET and INCREMENT without their quiet forms, so that every
+// request has one response.
 type bin struct{}
 
 const (
@@ -206,6 +205,7 @@ const (
 	binGet      = 0x00
 	binSet      = 0x01
 	binIncr     = 0x05
+	binVersion  = 0x0b
 	binOK       = 0
 	binNotFound = 1
 )
@@ -226,7 +226,7 @@ func (bin) incr(out, key []byte, serial uint32) []byte {
 	out = binHead(out, binIncr, key, 20, 20+len(key), serial)
 	out = append(out, 0, 0, 0, 0, 0, 0, 0, 1) // delta
 	out = append(out, 0, 0, 0, 0, 0, 0, 0, 0) // initial value, unused:
-	out = append(out, 255, 255, 255, 255)     // this exptime says not to create the counter
+	out = append(out, 255, 255, 255, 255)     // this exptime means that the counter is not created
 	return append(out, key...)
 }
 
@@ -240,7 +240,7 @@ func binHead(out []byte, opcode byte, key []byte, extras byte, body int, serial 
 func (bin) reply(in, key []byte, v verb, serial uint32) (int, answer, error) {
 	if len(in) < binHeader {
 		if len(in) > 0 && in[0] != binReply {
-			return 0, answer{}, fmt.Errorf("not a binary reply: %q", clip(in))
+			return 0, answer{}, fmt.Errorf("not a binary response: %q", clip(in))
 		}
 		return 0, answer{}, nil
 	}
@@ -250,10 +250,10 @@ func (bin) reply(in, key []byte, v verb, serial uint32) (int, answer, error) {
 	status := binary.BigEndian.Uint16(in[6:])
 	body := int(binary.BigEndian.Uint32(in[8:]))
 	if in[0] != binReply || in[1] != opcode || extras+keyLen > body || body > maxReply {
-		return 0, answer{}, fmt.Errorf("not a binary reply to opcode %#02x: % x", opcode, in[:binHeader])
+		return 0, answer{}, fmt.Errorf("not a binary response to opcode %#02x: % x", opcode, in[:binHeader])
 	}
 	if got := binary.BigEndian.Uint32(in[12:]); got != serial {
-		return 0, answer{}, fmt.Errorf("binary reply %d where %d is due (%s)", got, serial, key)
+		return 0, answer{}, fmt.Errorf("binary response %d, want %d (%s)", got, serial, key)
 	}
 	n := binHeader + body
 	if len(in) < n {
@@ -276,12 +276,46 @@ func (bin) reply(in, key []byte, v verb, serial uint32) (int, answer, error) {
 	return n, answer{refused, content}, nil
 }
 
-// maxReply bounds the value a reply may announce: what a server may hold is not
-// ours to limit, but a length gone wrong must not eat the memory.
+// maxReply limits the length of a value in a response, so that an invalid length does not
+// exhaust the memory. It is far above the limits of servers.
 const maxReply = 1 << 30
 
-// block reads the data block of size bytes that follows the line of n, and the
-// bytes that close the reply.
+// textVersion returns the version of a server.
+func textVersion(c io.ReadWriter) (string, error) {
+	if _, err := io.WriteString(c, "version\r\n"); err != nil {
+		return "", err
+	}
+	line, err := bufio.NewReaderSize(c, maxLine).ReadString('\n')
+	if err != nil {
+		return "", err
+	}
+	v, ok := strings.CutPrefix(strings.TrimSpace(line), "VERSION ")
+	if !ok {
+		return "", fmt.Errorf("%q", clip([]byte(line)))
+	}
+	return v, nil
+}
+
+// binaryVersion is textVersion for a server or connection with only the binary protocol.
+func binaryVersion(c io.ReadWriter) (string, error) {
+	head := binHead(nil, binVersion, nil, 0, 0, 0)
+	if _, err := c.Write(head); err != nil {
+		return "", err
+	}
+	if _, err := io.ReadFull(c, head); err != nil {
+		return "", err
+	}
+	size := binary.BigEndian.Uint32(head[8:])
+	if head[0] != binReply || head[1] != binVersion || size > maxLine {
+		return "", fmt.Errorf("%q", head)
+	}
+	v := make([]byte, size)
+	_, err := io.ReadFull(c, v)
+	return string(v), err
+}
+
+// block parses the data block of size bytes after a line of n bytes, and the bytes that end the
+// response.
 func block(in []byte, n, size int, tail []byte) (int, answer, error) {
 	if size > maxReply {
 		return 0, answer{}, fmt.Errorf("a value of %d bytes", size)
@@ -296,8 +330,8 @@ func block(in []byte, n, size int, tail []byte) (int, answer, error) {
 	return total, answer{hit, in[n : n+size]}, nil
 }
 
-// cutLine returns the first line without its CRLF, and its length with it; 0
-// when the line is not all there.
+// cutLine returns the first line without its CRLF, and its length with it; 0 if the line is
+// incomplete.
 func cutLine(in []byte) (line []byte, n int, err error) {
 	i := bytes.IndexByte(in[:min(len(in), maxLine)], '\n')
 	if i < 0 {
@@ -321,7 +355,7 @@ func isAny(line []byte, words [][]byte) bool {
 	return false
 }
 
-// isError reports whether the line is one of the protocol's error replies.
+// isError reports whether the line is an error response of the protocol.
 func isError(line []byte) bool {
 	for _, w := range errorWords {
 		if rest, ok := bytes.CutPrefix(line, w); ok {
@@ -332,13 +366,13 @@ func isError(line []byte) bool {
 }
 
 func unexpected(verb string, line []byte) error {
-	return fmt.Errorf("unexpected reply to %s: %q", verb, clip(line))
+	return fmt.Errorf("unexpected response to %s: %q", verb, clip(line))
 }
 
-// clip keeps what an error quotes readable.
+// clip shortens data for an error message.
 func clip(b []byte) []byte { return b[:min(len(b), 80)] }
 
-// isNumber reports whether b is what a counter holds: up to 20 digits.
+// isNumber reports whether b is the value of a counter: up to 20 digits.
 func isNumber(b []byte) bool {
 	for _, c := range b {
 		if c < '0' || c > '9' {
@@ -348,7 +382,7 @@ func isNumber(b []byte) bool {
 	return len(b) > 0 && len(b) <= 20
 }
 
-// parseInt reads the digits that in starts with.
+// parseInt parses the digits at the start of in.
 func parseInt(in []byte) (n int, rest []byte, ok bool) {
 	for len(in) > 0 && in[0] >= '0' && in[0] <= '9' && n < maxReply*4 {
 		n = n*10 + int(in[0]-'0')

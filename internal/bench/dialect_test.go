@@ -12,8 +12,8 @@ func binaryReply(opcode, status byte, serial byte, extras int, body string) stri
 	return string(h) + body
 }
 
-// Every reply must be read the same whatever the read calls cut it into, and
-// whatever follows it.
+// The result of parsing must not depend on how the input is split, nor on what follows the
+// response.
 func TestReplies(t *testing.T) {
 	const key, serial = "bench:07", 9
 	for _, c := range []struct {
@@ -122,8 +122,8 @@ func TestNonsenseIsNoReply(t *testing.T) {
 	}
 }
 
-// BenchmarkStream is the generator without its system calls: making a request
-// and taking its reply, in batches of 16.
+// BenchmarkStream measures the generator without system calls: formatting requests and parsing
+// responses, in batches of 16.
 func BenchmarkStream(b *testing.B) {
 	for _, c := range []struct{ name, dist string }{{"uniform", "uniform"}, {"zipf", "zipf"}} {
 		b.Run(c.name, func(b *testing.B) {
@@ -144,7 +144,7 @@ func TestStreamAllocatesNothing(t *testing.T) {
 	}
 }
 
-// soloStream is a stream of gets that all miss.
+// soloStream returns a stream of gets that all miss.
 func soloStream(dist string) (*stream, []byte) {
 	o := Defaults()
 	o.Pipeline, o.Ratio, o.Ops = 16, Ratio{1, 0}, 0
@@ -155,14 +155,14 @@ func soloStream(dist string) (*stream, []byte) {
 	}
 	s := &stream{t: tg, mix: newMix(&o, z, 0)}
 	tg.streams = []*stream{s}
-	s.enter(&worker{p: newPass(&o, "", 0, 0), get: newHistogram(), set: newHistogram()}, 0)
+	s.prepare(&worker{p: newPass(&o, "", 0, 0), get: newHistogram(), set: newHistogram()}, 0)
 	return s, []byte(strings.Repeat("END\r\n", 16))
 }
 
 func batch(tb testing.TB, s *stream, reply []byte) {
-	s.pump(clock())
-	s.wrote(len(s.pending()))
-	if err := s.took(copy(s.room(), reply), clock()); err != nil || s.flying != 0 {
+	s.generate(clock())
+	s.sent(len(s.pending()))
+	if err := s.received(copy(s.readBuffer(), reply), clock()); err != nil || s.flying != 0 {
 		tb.Fatal(err, s.flying)
 	}
 }

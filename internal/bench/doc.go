@@ -1,37 +1,30 @@
-// Package bench is a load generator for memcache servers. It is the body of
-// `attune bench`, and measures attune, memcached or anything else that speaks
-// the protocol with the same bytes.
+// Package bench is a load generator for memcache servers, used by `attune bench`. It measures
+// attune, memcached and other servers with the same requests.
 //
 // # Parts
 //
-//   - [Options] says what to do and is validated once, by [Run].
-//   - A target is one server under test with its connections, or one cluster
-//     with its connections spread over all addresses. With a second target the
-//     two take turns, A B A B ..., so that what the machine does meanwhile falls
-//     on both.
-//   - A pass is one stretch of load: the prefill, a warm-up, a measured round.
-//     All its requests are answered, or given up, before the pass ends, so that
-//     CPU times read before and after it cover exactly its requests.
-//   - A worker is one thread of a pass. It drives its share of the connections
-//     with a driver: epoll on Linux, blocking goroutines elsewhere.
-//   - A stream is one connection without its I/O: what to send next, what is in
-//     flight, what a reply says. A dialect knows the words of one protocol.
-//   - [Report] is what came out, written as text, JSON or CSV.
+// - [Options] configure the load. [Run] validates them. - A target is one server under test
+// with its connections, or one cluster with its connections spread over all addresses. With a
+// second target the two take turns, A B A B ..., so that other load on the machine affects
+// both. - A pass is one period of load: the prefill, a warm-up, a measured round. All its
+// requests are completed, or given up, before the pass ends, so that the CPU times before and
+// after it cover exactly its requests. - A worker is one thread of a pass. It drives its share
+// of the connections with a driver: epoll on Linux, blocking goroutines elsewhere. - A stream
+// is one connection without its I/O: it generates requests, tracks those in flight, and checks
+// responses. A dialect formats and parses one protocol. - [Report] has the results, written as
+// text, JSON or CSV.
 //
-// # One request
+// # Example
 //
-// The driver finds a connection readable and hands its bytes to the stream,
-// which asks the dialect for each reply in turn, checks it against the request
-// it answers and counts it. Then the stream is pumped: in a closed loop, a new
-// batch of Pipeline requests starts when the last one is fully answered; in an
-// open loop, every request whose time has come starts. The driver writes the
-// bytes.
+// When a connection is readable, the driver passes its bytes to the stream. The stream has the
+// dialect parse each response, checks it against its request, and counts it. Then the stream
+// generates requests: in a closed loop, a new batch of Pipeline requests once the last one is
+// complete; in an open loop, every request that is due. The driver writes the bytes.
 //
-// # What a latency is
+// # Definition of latency
 //
-// In a closed loop it runs from handing the request to the kernel until the
-// reply was read. In an open loop it runs from the moment the schedule intended
-// the request to be sent, so that a server which stalls is charged for every
-// request that had to wait, also for those the stall kept from being sent at
-// all ("coordinated omission").
+// In a closed loop it is the time from writing the request to the kernel until the response was
+// read. In an open loop it begins when the request was scheduled, so a stall of the server
+// counts for every request that was delayed, including those that could not be sent during the
+// stall ("coordinated omission").
 package bench

@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// A driver moves the bytes of a worker's streams.
+// A driver does the I/O of a worker's streams.
 type driver struct {
-	// attach takes a new connection over.
+	// attach takes over a new connection.
 	attach func(net.Conn) (link, error)
 	// run drives the worker until it is done.
 	run func(*worker)
 }
 
-// A link is what a driver keeps of a connection.
+// A link is the driver's state of a connection.
 type link interface{ close() }
 
-// netDriver is the portable one: two blocking goroutines per connection. It
-// costs a switch of goroutines per request more than epoll does.
+// netDriver is the portable driver: two blocking goroutines per connection. Compared with epoll
+// it costs one more goroutine switch per request.
 //
-// Two and not one because with deep pipelines of large values the server may
-// stop reading until some of its replies are read.
+// There are two, as with deep pipelines of large values the server may stop reading until some
+// of its responses are read.
 var netDriver = &driver{
 	attach: func(c net.Conn) (link, error) { return netLink{c}, nil },
 	run:    runNet,
@@ -35,7 +35,7 @@ func (l netLink) close() { l.Close() }
 type netRun struct {
 	w    *worker
 	stop chan struct{} // closed when the worker is done
-	mu   sync.Mutex    // guards w and its streams, but for the buffers, see below
+	mu   sync.Mutex    // guards w and its streams, except the buffers, see below
 	all  sync.WaitGroup
 }
 
@@ -48,7 +48,7 @@ func runNet(w *worker) {
 		}
 		c := s.link.(netLink).Conn
 		conns = append(conns, c)
-		wake := make(chan struct{}, 1) // a reply may have made room for requests
+		wake := make(chan struct{}, 1) // a response may have made room for requests
 		r.all.Go(func() { r.write(s, c, wake) })
 		r.all.Go(func() { r.read(s, c, wake) })
 	}
@@ -62,7 +62,7 @@ func runNet(w *worker) {
 	}
 	close(r.stop)
 	for _, c := range conns {
-		// Frees the reader. An error means that the connection is gone already.
+		// Unblocks the reader. An error means that the connection is already closed.
 		_ = c.SetReadDeadline(time.Unix(1, 0))
 	}
 	r.all.Wait()
@@ -71,7 +71,7 @@ func runNet(w *worker) {
 	}
 }
 
-// write sends what the stream pumps. It alone touches s.out.
+// write sends the requests of the stream. Only this goroutine uses s.out.
 func (r *netRun) write(s *stream, c net.Conn, wake <-chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -83,7 +83,7 @@ func (r *netRun) write(s *stream, c net.Conn, wake <-chan struct{}) {
 			return
 		}
 		now := clock()
-		s.pump(now)
+		s.generate(now)
 		b := s.pending()
 		pause := tick
 		if d := p.due(s.next) - now; p.interval > 0 && d > 0 {
@@ -93,7 +93,7 @@ func (r *netRun) write(s *stream, c net.Conn, wake <-chan struct{}) {
 
 		if len(b) > 0 {
 			n, err := c.Write(b)
-			s.wrote(n)
+			s.sent(n)
 			if err != nil {
 				r.drop(s, err)
 				return
@@ -110,14 +110,14 @@ func (r *netRun) write(s *stream, c net.Conn, wake <-chan struct{}) {
 	}
 }
 
-// read takes replies. It alone touches s.in.
+// read receives responses. Only this goroutine uses s.in.
 func (r *netRun) read(s *stream, c net.Conn, wake chan<- struct{}) {
 	for {
-		n, err := c.Read(s.room())
+		n, err := c.Read(s.readBuffer())
 		now := clock()
 		r.mu.Lock()
 		if n > 0 && s.link != nil {
-			if e := s.took(n, now); e != nil {
+			if e := s.received(n, now); e != nil {
 				r.w.drop(s, e)
 			}
 		}
@@ -133,8 +133,8 @@ func (r *netRun) read(s *stream, c net.Conn, wake chan<- struct{}) {
 	}
 }
 
-// drop gives the stream's connection up, unless that was done already or the
-// error is how the reader was freed.
+// drop gives up the stream's connection, unless that was done already or err is the deadline
+// that unblocks the reader.
 func (r *netRun) drop(s *stream, err error) {
 	select {
 	case <-r.stop:

@@ -11,8 +11,8 @@ import (
 
 var bestDriver = epollDriver
 
-// epollDriver runs all connections of a worker in one loop: a generator that
-// shares its machine with the server must not cost more than the server does.
+// epollDriver runs all connections of a worker in one loop: on a shared machine the generator
+// must not use more CPU than the server.
 var epollDriver = &driver{attach: attachFD, run: runEpoll}
 
 // fdLink is a nonblocking socket.
@@ -20,9 +20,8 @@ type fdLink int
 
 func (fd fdLink) close() { unix.Close(int(fd)) }
 
-// attachFD duplicates the socket and closes the original, since that one is
-// also registered with the runtime's own poller, which would wake for every
-// reply.
+// attachFD duplicates the socket and closes the original, as the runtime's own poller also
+// watches that one and would wake up for every response.
 func attachFD(c net.Conn) (link, error) {
 	defer c.Close()
 	sc, ok := c.(syscall.Conn)
@@ -51,15 +50,14 @@ type poller struct {
 	ep    int
 	timer int // a timerfd, for the open loop; -1 without
 
-	// The open loop's next request to become due, in the order of the schedule:
-	// the cycle-th of streams[turn].
+	// The next due request of the open loop, in the order of the schedule: request cycle of
+	// streams[turn].
 	turn  int
 	cycle int64
-	armed int64 // what the timer is set for; 0 is nothing
+	armed int64 // the time for which the timer is set; 0 if it is stopped
 }
 
-// timerEvent tells the timer's events from those of streams, whose data is their
-// slot.
+// timerEvent marks events of the timer. The data of other events is the slot of a stream.
 const timerEvent = -1
 
 func runEpoll(w *worker) {
@@ -87,11 +85,11 @@ func runEpoll(w *worker) {
 		}
 		n, err := unix.EpollWait(q.ep, events, int(tick/time.Millisecond))
 		if err != nil && err != unix.EINTR {
-			panic(fmt.Sprintf("epoll_wait: %v", err)) // only a descriptor that is not ours can do this
+			panic(fmt.Sprintf("epoll_wait: %v", err)) // possible only with an invalid descriptor
 		}
 		for _, e := range events[:max(n, 0)] {
 			if e.Fd == timerEvent {
-				continue // schedule looks at the clock, and setting the timer again quiets it
+				continue // schedule checks the clock, and setting the timer again clears it
 			}
 			s := w.streams[e.Fd]
 			if e.Events&^unix.EPOLLOUT != 0 {
@@ -122,7 +120,7 @@ func (q *poller) open() (err error) {
 		}
 	}
 	if q.w.p.interval > 0 {
-		// The timeout of epoll_wait counts milliseconds, too coarse a schedule.
+		// The timeout of epoll_wait is in milliseconds, which is too coarse.
 		if q.timer, err = unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK); err != nil {
 			return fmt.Errorf("timerfd_create: %w", err)
 		}
@@ -145,8 +143,7 @@ func (q *poller) control(op, fd int, events uint32, data int) error {
 	return nil
 }
 
-// schedule starts what an open loop has due, and sets the timer for what comes
-// next.
+// schedule starts the due requests of an open loop, and sets the timer for the next one.
 func (q *poller) schedule(now int64) {
 	p := q.w.p
 	end := p.end.Load()
@@ -155,7 +152,7 @@ func (q *poller) schedule(now int64) {
 		n := q.cycle*int64(len(s.t.streams)) + int64(s.id)
 		due := p.due(n)
 		if n >= p.limit || due >= end {
-			q.arm(0, now) // else an expired timer would keep waking us
+			q.arm(0, now) // else an expired timer would wake the loop again and again
 			return
 		}
 		if due > now {
@@ -170,7 +167,7 @@ func (q *poller) schedule(now int64) {
 	}
 }
 
-// arm sets the timer for when due comes; 0 stops it.
+// arm sets the timer to due; 0 stops it.
 func (q *poller) arm(due, now int64) {
 	if q.armed == due {
 		return
@@ -185,12 +182,12 @@ func (q *poller) arm(due, now int64) {
 	}
 }
 
-// read takes what the socket holds, and starts what may start after it.
+// read reads the available bytes, and starts requests that may follow.
 func (q *poller) read(s *stream) {
 	if s.link == nil {
 		return
 	}
-	n, err := unix.Read(int(s.link.(fdLink)), s.room())
+	n, err := unix.Read(int(s.link.(fdLink)), s.readBuffer())
 	switch {
 	case err == unix.EAGAIN || err == unix.EINTR:
 		return
@@ -202,21 +199,21 @@ func (q *poller) read(s *stream) {
 		return
 	}
 	now := clock()
-	if err := s.took(n, now); err != nil {
+	if err := s.received(n, now); err != nil {
 		q.w.drop(s, err)
 		return
 	}
 	q.flush(s, now)
 }
 
-// flush pumps the stream and sends what the socket takes.
+// flush generates requests and writes as much as the socket accepts.
 func (q *poller) flush(s *stream, now int64) {
 	if s.link == nil {
 		return
 	}
 	fd := int(s.link.(fdLink))
 	for {
-		s.pump(now)
+		s.generate(now)
 		b := s.pending()
 		if len(b) == 0 {
 			q.wantOut(s, fd, false)
@@ -225,7 +222,7 @@ func (q *poller) flush(s *stream, now int64) {
 		n, err := unix.Write(fd, b)
 		switch err {
 		case nil:
-			s.wrote(n)
+			s.sent(n)
 		case unix.EINTR:
 		case unix.EAGAIN:
 			q.wantOut(s, fd, true)
@@ -237,7 +234,7 @@ func (q *poller) flush(s *stream, now int64) {
 	}
 }
 
-// wantOut has epoll report, or no longer report, that the socket takes more.
+// wantOut enables or disables events for a writable socket.
 func (q *poller) wantOut(s *stream, fd int, want bool) {
 	if s.wantsOut == want {
 		return

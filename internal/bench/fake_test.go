@@ -15,20 +15,18 @@ import (
 	"time"
 )
 
-// A fake is a memcache server that knows what this package sends, and can
-// misbehave.
+// A fake is a memcache server with the commands of this package, which can misbehave.
 type fake struct {
 	addr string
 
-	// answer, if set, may reply to the n-th request (from 1, over all
-	// connections) itself: "" is the ordinary reply, silent none at all, hangup a
-	// closed connection.
+	// answer, if set, returns the response to the n-th request (from 1, over all connections):
+	// "" means the usual response, silent none, hangup a closed connection.
 	answer func(n int64, verb string) string
 
 	gets, sets, incrs, conns atomic.Int64
 	requests                 atomic.Int64
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	items  map[string][]byte
 	open   map[net.Conn]bool
 	closed bool
@@ -104,8 +102,8 @@ func (f *fake) serve(c net.Conn) {
 
 var errHangup = errors.New("hangup")
 
-// act carries one get, set or incr out, or does as answer says. ok is whether the
-// ordinary reply is due.
+// act executes one get, set or incr, or does what answer returns. ok is whether the usual
+// response must be sent.
 func (f *fake) act(w *bufio.Writer, verb, key string, value []byte) (got []byte, found, ok bool, err error) {
 	n := f.requests.Add(1)
 	f.mu.Lock()
@@ -209,6 +207,11 @@ func (f *fake) binary(r *bufio.Reader, w *bufio.Writer) error {
 	if _, err := io.ReadFull(r, body); err != nil {
 		return err
 	}
+	if head[1] == binVersion {
+		head[0], head[11] = binReply, 5
+		_, err := w.Write(append(head, "1.2.3"...))
+		return err
+	}
 	extras, keyLen := int(head[4]), int(binary.BigEndian.Uint16(head[2:]))
 	key, value := string(body[extras:extras+keyLen]), body[extras+keyLen:]
 	verb := "get"
@@ -245,7 +248,7 @@ func (f *fake) binary(r *bufio.Reader, w *bufio.Writer) error {
 	return err
 }
 
-// small is a quick load on addr.
+// small returns the options of a short load on addr.
 func small(addr string) Options {
 	o := Defaults()
 	o.Server = addr
@@ -255,5 +258,5 @@ func small(addr string) Options {
 	return o
 }
 
-// drivers are all that run here.
+// drivers are all drivers for this platform.
 var drivers = map[string]*driver{"best": bestDriver, "net": netDriver}

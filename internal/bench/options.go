@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,8 +13,7 @@ import (
 	"time"
 )
 
-// Bounds of what Options may ask for. They exist to turn a slip of the finger
-// into a message rather than into a machine that swaps.
+// Limits of Options. They turn typing errors into messages, instead of exhausting the machine.
 const (
 	maxConns    = 60_000
 	maxPipeline = 4096
@@ -24,16 +24,14 @@ const (
 	maxZipf     = 10
 )
 
-// keyPrefix starts every key, so that what a run left behind can be told from
-// real data.
+// keyPrefix is the prefix of every key, which distinguishes the remains of a run from real data.
 const keyPrefix = "bench:"
 
-// Options says what load to make and where. The zero value is not usable; start
-// from [Defaults]. The doc comments name the flags of `attune bench` because
-// the errors of a refused value do.
+// Options configure the load. The zero value is invalid; start from [Defaults]. The comments
+// have the flags of `attune bench`, as the errors for invalid values do.
 type Options struct {
-	// Server, --server, is "host:port" or "unix:/path", or the addresses of a
-	// cluster with commas between: the connections take them in turn.
+	// Server, --server, is "host:port" or "unix:/path", or the addresses of a cluster,
+	// separated by commas, over which the connections are distributed.
 	Server string `json:"server"`
 	VS     string `json:"vs,omitempty"`
 	PID    PIDs   `json:"pid,omitempty"`    // of Server, to read their CPU time; none does not
@@ -41,7 +39,7 @@ type Options struct {
 
 	Protocol string `json:"protocol"` // text, meta or binary
 	Conns    int    `json:"conns"`
-	Threads  int    `json:"threads"`  // more than Conns are not started
+	Threads  int    `json:"threads"`  // at most Conns are started
 	Pipeline int    `json:"pipeline"` // requests in flight per connection
 	Rate     int    `json:"rate"`     // ops per second of all connections together; 0 is a closed loop
 
@@ -62,21 +60,25 @@ type Options struct {
 	Rounds   int           `json:"rounds"`
 	Prefill  bool          `json:"prefill"` // set every key once before the first round
 	Verify   bool          `json:"verify"`  // compare every byte of a hit
-	// Timeout bounds connecting, a silence of the whole server, and the wait for
-	// the last replies of a pass.
+	// Timeout limits connecting, the time without any response of the server, and the wait for
+	// the last responses of a pass.
 	Timeout time.Duration `json:"-"`
 
 	// Progress, when set, is called a few times a second, one call at a time.
 	Progress func(Progress) `json:"-"`
 
-	driver *driver // nil is the best of the platform; tests choose
+	// Dial connects to an address of Server or VS that has tls: or requires a login. nil: plain
+	// TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error) `json:"-"`
+
+	driver *driver // nil is the best one of the platform; for tests
 }
 
-// Progress is how far a run has come.
+// Progress is the progress of a run.
 type Progress struct {
 	Stage    string  // e.g. "prefill A", "warm-up B, round 2/5", "A, round 2/5"
 	Fraction float64 // of this stage, 0 to 1
-	Rate     float64 // replies per second in this stage so far
+	Rate     float64 // responses per second in this stage so far
 }
 
 // Defaults returns the options of a plain `attune bench`.
@@ -102,7 +104,7 @@ func Defaults() Options {
 	}
 }
 
-// Validate reports the first value that cannot be run, by its flag.
+// Validate returns an error for the first invalid value, with its flag.
 func (o *Options) Validate() error {
 	for _, side := range []struct{ flag, list string }{{"server", o.Server}, {"vs", o.VS}} {
 		if side.list == "" && side.flag == "vs" {
@@ -128,7 +130,7 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("--vs-pid %s: %w", o.VSPID, err)
 	}
 	if o.Incr && o.Verify {
-		return errors.New("--verify knows no value to expect with --incr: use one of them")
+		return errors.New("--verify and --incr cannot be combined: the value of a counter is not known in advance")
 	}
 	if _, err := newDialect(o.Protocol); err != nil {
 		return err
@@ -181,7 +183,7 @@ func (o *Options) Validate() error {
 	return nil
 }
 
-// MarshalJSON writes durations as "10s", the way flags take them.
+// MarshalJSON writes durations as in flags, such as "10s".
 func (o Options) MarshalJSON() ([]byte, error) {
 	type plain Options
 	return json.Marshal(struct {
@@ -192,7 +194,7 @@ func (o Options) MarshalJSON() ([]byte, error) {
 	}{plain(o), o.Warmup.String(), o.Duration.String(), o.Timeout.String()})
 }
 
-// String says the load in one line.
+// String describes the load in one line.
 func (o *Options) String() string {
 	var b strings.Builder
 	if o.Rate > 0 {
@@ -229,11 +231,15 @@ func (o *Options) String() string {
 	return b.String()
 }
 
-// addresses splits what --server and --vs take.
+// addresses splits the value of --server or --vs.
 func addresses(list string) []string { return strings.Split(list, ",") }
 
-// validAddress accepts what [network] can split.
+// tlsPrefix precedes addresses at which a server uses TLS.
+const tlsPrefix = "tls:"
+
+// validAddress accepts the addresses that [network] can split.
 func validAddress(addr string) error {
+	addr = strings.TrimPrefix(addr, tlsPrefix)
 	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
 		if path == "" {
 			return errors.New("unix: lacks its path")
@@ -250,7 +256,7 @@ func validAddress(addr string) error {
 	return nil
 }
 
-// network splits a valid address into what net.Dial takes.
+// network returns the arguments of net.Dial for a valid address.
 func network(addr string) (netw, address string) {
 	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
 		return "unix", path
@@ -258,7 +264,7 @@ func network(addr string) (netw, address string) {
 	return "tcp", addr
 }
 
-// maxPID is the largest process id there is: Linux stops at 2^22, others at 2^31.
+// maxPID is the largest process id: 2^22 on Linux, 2^31 elsewhere.
 const maxPID = 1 << 31
 
 // PIDs are the processes of a server or cluster. It is a flag value.
@@ -281,7 +287,7 @@ func (p PIDs) MarshalJSON() ([]byte, error) {
 	return json.Marshal([]int(p))
 }
 
-// Type names the flag's argument in the help.
+// Type returns the name of the flag's argument for the help.
 func (p *PIDs) Type() string { return "N[,N...]" }
 
 // Set parses process ids with commas between.
@@ -307,13 +313,13 @@ func (p PIDs) valid() error {
 			return fmt.Errorf("must be between 1 and %d", maxPID)
 		}
 		if slices.Contains(p[:i], pid) {
-			return fmt.Errorf("names process %d twice", pid)
+			return fmt.Errorf("has process %d twice", pid)
 		}
 	}
 	return nil
 }
 
-// Ratio is how many gets come with how many sets. It is a flag value.
+// Ratio is the ratio of gets to sets. It is a flag value.
 type Ratio struct{ Gets, Sets int }
 
 // String returns "gets:sets".
@@ -322,7 +328,7 @@ func (r Ratio) String() string { return fmt.Sprintf("%d:%d", r.Gets, r.Sets) }
 // MarshalText makes it "gets:sets" in JSON too.
 func (r Ratio) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// Type names the flag's argument in the help.
+// Type returns the name of the flag's argument for the help.
 func (r *Ratio) Type() string { return "gets:sets" }
 
 // Set parses "gets:sets".
@@ -348,8 +354,8 @@ func (r Ratio) valid() error {
 	return nil
 }
 
-// Sizes is a range of value sizes in bytes, both ends included, each size as
-// likely. It is a flag value.
+// Sizes is a range of value sizes in bytes, inclusive and uniformly distributed. It is a flag
+// value.
 type Sizes struct{ Min, Max int }
 
 // String returns "N", or "N-M" for a true range.
@@ -363,7 +369,7 @@ func (z Sizes) String() string {
 // MarshalText makes it "N-M" in JSON too.
 func (z Sizes) MarshalText() ([]byte, error) { return []byte(z.String()), nil }
 
-// Type names the flag's argument in the help.
+// Type returns the name of the flag's argument for the help.
 func (z *Sizes) Type() string { return "N|N-M" }
 
 // Set parses "N" or "N-M".

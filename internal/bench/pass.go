@@ -13,7 +13,7 @@ import (
 
 const (
 	never = math.MaxInt64
-	// tick is how often a worker that has nothing else to do looks at the clock.
+	// tick is the interval at which an idle worker checks the clock.
 	tick = 20 * time.Millisecond
 )
 
@@ -25,23 +25,23 @@ const (
 
 func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(shortest, longest, 3) }
 
-// A pass is one stretch of load on one target. Requests are numbered from 0; an
-// open loop sends number n on connection n modulo their count.
+// A pass is one period of load on one target. Requests are numbered from 0; an open loop sends
+// number n on connection n modulo their count.
 type pass struct {
 	stage   string
-	prefill bool  // number n sets key n, instead of what the mix draws
+	prefill bool  // number n sets key n, instead of a random request
 	depth   int   // requests in flight per connection
 	limit   int64 // numbers to use; never is no limit
 	timeout int64 // nanoseconds
 
 	interval float64 // nanoseconds from one number to the next; 0 is a closed loop
 	start    int64
-	end      atomic.Int64 // nothing later starts; moved forward by a cancel
-	taken    atomic.Int64 // numbers handed out in a closed loop; may pass limit
+	end      atomic.Int64 // no request starts later; a cancel moves it forward
+	taken    atomic.Int64 // numbers issued in a closed loop; may exceed limit
 }
 
-// newPass is a stretch of the load that o describes: for a time, for a number of
-// requests, or for what ends first. 0 is no bound.
+// newPass returns a pass with the load that o describes, limited by time, by number of
+// requests, or by both. 0 is no limit.
 func newPass(o *Options, stage string, d time.Duration, ops int64) *pass {
 	p := &pass{stage: stage, depth: o.Pipeline, limit: never, timeout: int64(o.Timeout)}
 	if ops > 0 {
@@ -61,7 +61,7 @@ func newPass(o *Options, stage string, d time.Duration, ops int64) *pass {
 	return p
 }
 
-// due is when an open loop intends to send number n.
+// due returns the scheduled time of number n in an open loop.
 func (p *pass) due(n int64) int64 { return p.start + int64(float64(n)*p.interval) }
 
 // take reserves up to n numbers of a closed loop.
@@ -70,11 +70,11 @@ func (p *pass) take(n int64) (first, got int64) {
 	return first, max(0, min(n, p.limit-first))
 }
 
-// spent reports that a closed loop has no numbers left.
-func (p *pass) spent() bool { return p.taken.Load() >= p.limit }
+// exhausted reports whether a closed loop has no numbers left.
+func (p *pass) exhausted() bool { return p.taken.Load() >= p.limit }
 
-// cut ends the pass now.
-func (p *pass) cut() {
+// stop ends the pass now.
+func (p *pass) stop() {
 	now := clock()
 	for {
 		end := p.end.Load()
@@ -84,11 +84,11 @@ func (p *pass) cut() {
 	}
 }
 
-// tally is what happened.
+// tally counts results.
 type tally struct {
 	hits, misses, stored int64 // the last counts incrs too
-	errors               int64 // refusals, wrong replies, and what was in flight on a lost connection
-	unanswered           int64 // intended, and given up when the pass ended
+	errors               int64 // error responses, wrong values, and requests in flight on a lost connection
+	unanswered           int64 // scheduled, but given up when the pass ended
 	lost                 int64 // connections
 	firstErr             string
 }
@@ -105,7 +105,7 @@ func (c *tally) add(d *tally) {
 	}
 }
 
-// ops counts the replies that were what they should be.
+// ops returns the number of correct responses.
 func (c *tally) ops() int64 { return c.hits + c.misses + c.stored }
 
 // A worker is one thread of a pass, with the connections it drives.
@@ -117,12 +117,12 @@ type worker struct {
 	tally
 	get, set *hdrhistogram.Histogram
 	flying   int   // requests in flight on all streams
-	moved    int64 // when the last reply came, or the first request after an idle time went
+	moved    int64 // time of the last response, or of the first request after an idle period
 
-	answered atomic.Int64 // for the progress bar; a copy, written now and then
+	answered atomic.Int64 // for the progress bar; updated occasionally
 }
 
-// count records the reply to r.
+// count records the response to r.
 func (w *worker) count(r *request, a answer, now int64) {
 	w.flying--
 	w.moved = now
@@ -137,18 +137,18 @@ func (w *worker) count(r *request, a answer, now int64) {
 		if w.errors++; w.firstErr == "" {
 			w.firstErr = string(a.text)
 		}
-		return // a refusal may be quick; the latency of work is what counts
+		return // an error may be fast: latencies are those of successful requests
 	}
 	h := w.get
 	if r.verb != verbGet {
 		h = w.set
 	}
-	// Cannot fail within the bounds that the histogram was made with.
+	// Cannot fail within the bounds of the histogram.
 	_ = h.RecordValue(min(max(now-r.at, 0), longest))
 }
 
-// drop gives a connection up because of err. What was in flight counts as
-// errors; what an open loop still had for it goes unanswered.
+// drop gives up a connection because of err. Requests in flight count as errors; those that an
+// open loop would still have sent on it count as unanswered.
 func (w *worker) drop(s *stream, err error) {
 	if w.firstErr == "" {
 		w.firstErr = fmt.Sprintf("connection %d: %v", s.id, err)
@@ -157,7 +157,7 @@ func (w *worker) drop(s *stream, err error) {
 	w.errors += int64(s.flying)
 	w.flying -= s.flying
 	s.flying = 0
-	w.unanswered += s.owed()
+	w.unanswered += s.unanswered()
 	w.unlink(s)
 }
 
@@ -167,9 +167,9 @@ func (w *worker) unlink(s *stream) {
 	w.alive--
 }
 
-// done reports whether the worker may return. When it has waited long enough it
-// gives up what is unanswered, together with the connections: a reply that came
-// later would be taken for another's.
+// done reports whether the worker may return. After the timeout it gives up requests without
+// response, together with their connections: a late response would otherwise be taken for that
+// of another request.
 func (w *worker) done(now int64) bool {
 	if w.alive == 0 {
 		return true
@@ -179,13 +179,13 @@ func (w *worker) done(now int64) bool {
 	silent := w.flying > 0 && now-w.moved > w.p.timeout
 	if late || silent {
 		if w.firstErr == "" && silent {
-			w.firstErr = fmt.Sprintf("no reply for %s", time.Duration(w.p.timeout))
+			w.firstErr = fmt.Sprintf("no response for %s", time.Duration(w.p.timeout))
 		}
 		for _, s := range w.streams {
 			if s.link == nil {
 				continue
 			}
-			if n := s.owed(); n > 0 {
+			if n := s.unanswered(); n > 0 {
 				w.unanswered += n
 				w.flying -= s.flying
 				w.unlink(s)
@@ -193,8 +193,8 @@ func (w *worker) done(now int64) bool {
 		}
 		return true
 	}
-	if now < end && (w.p.interval > 0 || !w.p.spent()) {
-		return false // the usual case, without a look at every stream
+	if now < end && (w.p.interval > 0 || !w.p.exhausted()) {
+		return false // the usual case, without iterating over the streams
 	}
 	for _, s := range w.streams {
 		if s.link != nil && !s.finished(now) {
@@ -204,15 +204,15 @@ func (w *worker) done(now int64) bool {
 	return true
 }
 
-// outcome is a pass summed over its workers.
+// outcome is the sum of a pass over its workers.
 type outcome struct {
 	tally
 	get, set *hdrhistogram.Histogram
 	elapsed  time.Duration
 }
 
-// run drives the target through the pass. Canceling ctx ends it early, with
-// what was measured until then.
+// run drives the target through the pass. Canceling ctx ends it early, with the results until
+// then.
 func (t *target) run(ctx context.Context, p *pass) *outcome {
 	workers := make([]*worker, min(t.o.Threads, len(t.streams)))
 	for i := range workers {
@@ -224,10 +224,10 @@ func (t *target) run(ctx context.Context, p *pass) *outcome {
 		if s.link != nil {
 			w.alive++
 		}
-		s.enter(w, len(w.streams)-1)
+		s.prepare(w, len(w.streams)-1)
 	}
 
-	stop := context.AfterFunc(ctx, p.cut)
+	stop := context.AfterFunc(ctx, p.stop)
 	defer stop()
 	var all, progress sync.WaitGroup
 	finished := make(chan struct{}) // closed when the last worker has returned
@@ -243,8 +243,8 @@ func (t *target) run(ctx context.Context, p *pass) *outcome {
 
 	sum := &outcome{get: newHistogram(), set: newHistogram()}
 	last := p.start
-	if end := p.end.Load(); end != never && (p.interval > 0 || !p.spent()) {
-		last = end // the silence before it is part of the measurement
+	if end := p.end.Load(); end != never && (p.interval > 0 || !p.exhausted()) {
+		last = end // the time without responses before it is part of the measurement
 	}
 	for _, w := range workers {
 		sum.add(&w.tally)

@@ -13,7 +13,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Report is what a run found.
+// Report has the results of a run.
 type Report struct {
 	Began       time.Time `json:"began"` // UTC
 	Options     Options   `json:"options"`
@@ -23,29 +23,28 @@ type Report struct {
 	Ratios []Ratios `json:"ratios,omitempty"`
 }
 
-// Target is one server's part of a report, or one cluster's.
+// Target has the results of one server or cluster.
 type Target struct {
 	Name    string     `json:"name"`              // A or B
-	Server  string     `json:"server"`            // as Options name it, a cluster with its commas
-	Version string     `json:"version,omitempty"` // as the server tells it; the different ones of a cluster
+	Server  string     `json:"server"`            // as in Options
+	Version string     `json:"version,omitempty"` // as reported by the server; all different ones of a cluster
 	Rounds  []*Measure `json:"rounds"`
 	Total   *Measure   `json:"total,omitempty"` // all rounds as one; nil without any
 }
 
-// Measure is what was measured in a round, or in all rounds of a server.
+// Measure has the results of a round, or of all rounds of a server.
 type Measure struct {
 	Seconds      float64 `json:"seconds"`
-	Ops          int64   `json:"ops"` // replies that were what they should be
+	Ops          int64   `json:"ops"` // correct responses
 	OpsPerSecond float64 `json:"ops_per_second"`
 	Hits         int64   `json:"hits"`
 	Misses       int64   `json:"misses"`
-	Stored       int64   `json:"stored"` // sets carried out, or incrs with Options.Incr
-	// Errors counts error replies, values that failed Verify, and requests in
-	// flight on a connection that was lost or answered nonsense.
+	Stored       int64   `json:"stored"` // successful sets, or incrs with Options.Incr
+	// Errors counts error responses, values that failed Verify, and requests in flight on a
+	// connection that was lost or sent invalid data.
 	Errors int64 `json:"errors"`
-	// Unanswered counts requests that the load intended and that had no reply
-	// when the round was given up: Timeout after its end, or after the last
-	// reply.
+	// Unanswered counts scheduled requests without response when the round was given up:
+	// Timeout after its end, or after the last response.
 	Unanswered      int64  `json:"unanswered"`
 	ConnectionsLost int64  `json:"connections_lost"`
 	FirstError      string `json:"first_error,omitempty"`
@@ -61,8 +60,7 @@ type Measure struct {
 	hasServer   bool
 }
 
-// Latency describes the latencies of one verb, in microseconds. All are 0 where
-// Count is.
+// Latency describes the latencies of one verb, in microseconds. All are 0 if Count is 0.
 type Latency struct {
 	Count int64   `json:"count"`
 	Mean  float64 `json:"mean_us"`
@@ -77,7 +75,7 @@ type Latency struct {
 type CPU struct {
 	Seconds      float64 `json:"seconds"`
 	PerOp        float64 `json:"us_per_op"`      // microseconds; 0 without ops
-	OpsPerSecond float64 `json:"ops_per_second"` // per second of processor time; 0 where none was seen
+	OpsPerSecond float64 `json:"ops_per_second"` // per second of processor time; 0 if none was measured
 }
 
 // Ratios is one metric of A divided by that of B.
@@ -89,7 +87,7 @@ type Ratios struct {
 	Max    float64   `json:"max"`
 }
 
-// summarize derives the exported fields from what was counted.
+// summarize computes the exported fields from the counters.
 func (m *Measure) summarize() {
 	m.Seconds = m.elapsed.Seconds()
 	m.Ops = m.ops()
@@ -128,7 +126,7 @@ func newCPU(used time.Duration, ops int64) CPU {
 	return c
 }
 
-// total adds rounds up; nil without any.
+// total returns the sum of the rounds; nil without any.
 func total(rounds []*Measure) *Measure {
 	if len(rounds) == 0 {
 		return nil
@@ -147,15 +145,14 @@ func total(rounds []*Measure) *Measure {
 	return sum
 }
 
-// Measured reports whether there is any round to report. It may be called on nil,
-// which has none.
+// Measured reports whether there is any round to report. It may be called on nil.
 func (r *Report) Measured() bool {
 	return r != nil && len(r.Targets) > 0 && r.Targets[0].Total != nil
 }
 
-// Failure is nil if every reply of the measured rounds was what it should be, and
-// no connection was lost. That an open loop asked for more than the server could
-// do is a result, not a failure.
+// Failure returns nil if every response of the measured rounds was correct, and no connection
+// was lost. If an open loop requested more than the server could do, that is a result, not a
+// failure.
 func (r *Report) Failure() error {
 	for _, t := range r.Targets {
 		if m := t.Total; m != nil && m.FirstError != "" {
@@ -166,7 +163,7 @@ func (r *Report) Failure() error {
 	return nil
 }
 
-// Formats are what [Report.Write] can write.
+// Formats are the formats of [Report.Write].
 var Formats = []string{"text", "json", "csv"}
 
 // Write writes the report in one of [Formats].
@@ -186,14 +183,14 @@ func (r *Report) Write(w io.Writer, format string) error {
 
 func (r *Report) writeText(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	p := func(format string, a ...any) { fmt.Fprintf(w, format, a...) } // the error comes with Flush
+	p := func(format string, a ...any) { fmt.Fprintf(w, format, a...) } // Flush returns the error
 	write, written := "set", "stored"
 	if r.Options.Incr {
 		write, written = "incr", "incremented"
 	}
 	p("%s\n", &r.Options)
 	if r.Interrupted {
-		p("interrupted: the rounds finished until then, the last perhaps cut short\n")
+		p("interrupted: only the rounds until then, the last one possibly shortened\n")
 	}
 	for i := range r.Targets {
 		t := &r.Targets[i]

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// compare is a short run of two servers.
+// compare runs a short load on two servers.
 func compare(t *testing.T) *Report {
 	t.Helper()
 	o := small(newFake(t, nil).addr)
@@ -142,7 +142,7 @@ func TestCSVReport(t *testing.T) {
 	if err := r.Write(&b, "csv"); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := csv.NewReader(&b).ReadAll() // which also checks that rows are as long as the header
+	rows, err := csv.NewReader(&b).ReadAll() // which also checks the length of the rows
 	if err != nil || len(rows) != 1+3*2 {
 		t.Fatalf("%d rows, %v", len(rows), err)
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Run makes the load that o describes. Canceling ctx stops it early: the report
-// then holds what was measured, and says that it was interrupted. An error may
-// come with a report of the rounds before it.
+// Run generates the load that o describes. Canceling ctx stops it early: the report then has
+// the results until then, and is marked as interrupted. An error may be returned together with
+// a report of the previous rounds.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -17,7 +17,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r := &Report{Options: o, Began: time.Now().UTC().Truncate(time.Second)}
 	err := r.run(ctx, &o)
 	if ctx.Err() != nil {
-		r.Interrupted, err = true, nil // what failed, failed for that
+		r.Interrupted, err = true, nil // the error is a consequence of the cancellation
 	}
 	r.finish()
 	return r, err
@@ -77,7 +77,7 @@ func (r *Report) run(ctx context.Context, o *Options) error {
 	return nil
 }
 
-// finish sums the rounds up.
+// finish computes the totals.
 func (r *Report) finish() {
 	for i := range r.Targets {
 		r.Targets[i].Total = total(r.Targets[i].Rounds)
@@ -87,7 +87,7 @@ func (r *Report) finish() {
 	}
 }
 
-// ratios compares the rounds that both sides finished, each with its neighbour.
+// ratios compares the rounds that both sides finished, each with the neighboring one.
 func ratios(a, b []*Measure) []Ratios {
 	metrics := []struct {
 		name string
@@ -124,8 +124,7 @@ func ratios(a, b []*Measure) []Ratios {
 	return all
 }
 
-// spread returns the least, middle and greatest of some numbers, of which there
-// is at least one.
+// spread returns the minimum, median and maximum of at least one number.
 func spread(v []float64) (low, median, high float64) {
 	s := slices.Sorted(slices.Values(v))
 	n := len(s)

@@ -24,7 +24,7 @@ func run(t *testing.T, o Options) *Report {
 	return r
 }
 
-// checkSums checks what holds of every measure.
+// checkSums checks what must hold for every measure.
 func checkSums(t *testing.T, m *Measure) {
 	t.Helper()
 	if m.Hits+m.Misses != m.Get.Count || m.Stored != m.Set.Count || m.Ops != m.Get.Count+m.Set.Count {
@@ -77,8 +77,8 @@ func TestWithoutPrefillReadsMiss(t *testing.T) {
 	}
 }
 
-// One counter under all connections ends at the number of requests, which no
-// refused, lost or doubly sent one would leave it at.
+// One counter for all connections ends at the number of requests, unless one was rejected, lost
+// or executed twice.
 func TestIncrCountsEveryRequest(t *testing.T) {
 	for name, d := range drivers {
 		for _, protocol := range []string{"text", "meta", "binary"} {
@@ -120,11 +120,11 @@ func TestClusterSharesTheLoad(t *testing.T) {
 		addrs = append(addrs, f.addr)
 	}
 	o := small(strings.Join(addrs, ","))
-	o.Prefill, o.Rate = false, 20_000 // an open loop, which deals requests out evenly
+	o.Prefill, o.Rate = false, 20_000 // an open loop, which distributes requests evenly
 	r := run(t, o)
 	var requests int64
 	for i, f := range fakes {
-		conns, n := f.conns.Load()-1, f.requests.Load() // one asked for the version
+		conns, n := f.conns.Load()-1, f.requests.Load() // one requested the version
 		if want := []int64{3, 2, 2}[i]; conns != want {
 			t.Errorf("%d of 7 connections to server %d, want %d", conns, i, want)
 		}
@@ -173,9 +173,9 @@ func TestDurationEndsARound(t *testing.T) {
 	}
 }
 
-// A server that stops for 200 ms delays, at a constant rate over 500 ms, two
-// requests in five, by 100 ms on average. A generator that waits for a reply
-// before it counts the next request sees only one slow request per connection.
+// A server that stalls for 200 ms delays, at a constant rate over 500 ms, two requests in five,
+// by 100 ms on average. A generator that waits for a response before it schedules the next
+// request records only one slow request per connection.
 func TestOpenLoopChargesAStallToAllWhoWait(t *testing.T) {
 	for name, d := range drivers {
 		t.Run(name, func(t *testing.T) {
@@ -202,7 +202,8 @@ func TestOpenLoopChargesAStallToAllWhoWait(t *testing.T) {
 			if m.Ops != o.Ops {
 				t.Fatalf("%d ops, want %d", m.Ops, o.Ops)
 			}
-			// Requests wait up to 200 ms, evenly: a quarter of all over 75 ms.
+			// Requests wait up to 200 ms, uniformly distributed: a quarter of all more than 75
+			// ms.
 			if m.Get.P999 < 150_000 || m.Get.P90 < 75_000 {
 				t.Errorf("the stall does not show: %+v", m.Get)
 			}
@@ -210,8 +211,8 @@ func TestOpenLoopChargesAStallToAllWhoWait(t *testing.T) {
 	}
 }
 
-// With more than the server can do, what the schedule had until the end is
-// either answered or reported.
+// If the load exceeds the capacity of the server, every scheduled request is either completed
+// or reported.
 func TestOverloadIsReported(t *testing.T) {
 	for name, d := range drivers {
 		t.Run(name, func(t *testing.T) {
@@ -242,7 +243,7 @@ func TestSilentServerIsGivenUp(t *testing.T) {
 			o := small(f.addr)
 			o.driver, o.Prefill, o.Timeout, o.Ops, o.Duration = d, false, 500*time.Millisecond, 0, time.Minute
 			m := run(t, o).Targets[0].Total
-			if m.Ops != 100 || m.Unanswered != int64(o.Conns) || !strings.Contains(m.FirstError, "no reply for 500ms") {
+			if m.Ops != 100 || m.Unanswered != int64(o.Conns) || !strings.Contains(m.FirstError, "no response for 500ms") {
 				t.Errorf("%d ops, %d unanswered, first error %q", m.Ops, m.Unanswered, m.FirstError)
 			}
 		})
@@ -339,13 +340,13 @@ func TestVerifySeesAWrongValue(t *testing.T) {
 		t.Errorf("%d errors without Verify", m.Errors)
 	}
 	o.Verify = true
-	if m := run(t, o).Targets[0].Total; m.Errors != o.Ops || !strings.Contains(m.FirstError, "not the one stored") {
+	if m := run(t, o).Targets[0].Total; m.Errors != o.Ops || !strings.Contains(m.FirstError, "was not stored") {
 		t.Errorf("%d errors, first %q", m.Errors, m.FirstError)
 	}
 }
 
-// Deep pipelines of large values must neither deadlock, though the server reads
-// nothing while its replies are not taken, nor hold all of them in memory.
+// Deep pipelines of large values must neither deadlock, although the server stops reading until
+// its responses are read, nor keep all values in memory.
 func TestLargeValuesInADeepPipeline(t *testing.T) {
 	for name, d := range drivers {
 		t.Run(name, func(t *testing.T) {
@@ -437,7 +438,7 @@ func TestServersThatCannotBeMeasured(t *testing.T) {
 		}
 	}()
 	o = small(other.Addr().String())
-	if _, err := Run(t.Context(), o); err == nil || !strings.Contains(err.Error(), "does not answer as a memcache server") {
+	if _, err := Run(t.Context(), o); err == nil || !strings.Contains(err.Error(), "does not respond like a memcache server") {
 		t.Errorf("another kind of server: %v", err)
 	}
 
@@ -462,8 +463,8 @@ func TestServerCPU(t *testing.T) {
 	o := small(f.addr)
 	o.PID, o.Ops, o.Duration = PIDs{os.Getpid()}, 0, 300*time.Millisecond
 	m := run(t, o).Targets[0].Total
-	// Server and generator are one process here: both clocks must agree, but for
-	// the 10 ms that /proc counts in, twice.
+	// Server and generator are the same process here: both CPU times must agree, up to twice
+	// the 10 ms resolution of /proc.
 	if m.ServerCPU == nil || m.OwnCPU.Seconds < 0.03 {
 		t.Fatalf("own %+v, server %+v", m.OwnCPU, m.ServerCPU)
 	}
@@ -488,13 +489,13 @@ func TestServerCPUIsOfAllProcesses(t *testing.T) {
 		t.Fatal(err)
 	}
 	tg := &target{pids: PIDs{os.Getpid(), os.Getppid()}}
-	// The go command that waits for this test may use a little meanwhile.
+	// The go command that waits for this test may use a little CPU time.
 	if sum, err := tg.serverCPU(); err != nil || sum < own+parent || sum > own+parent+time.Second {
 		t.Errorf("%s of two processes that used %s and %s: %v", sum, own, parent, err)
 	}
 }
 
-// A real memcached, with what it alone can show: that its words are ours.
+// The responses of a real memcached are those that this package expects.
 func TestMemcached(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "mc")
 	attunetest.StartMemcached(t, "-s", socket)

@@ -8,42 +8,40 @@ import (
 
 const (
 	startBuffer = 16 << 10
-	// outLimit is how many unsent bytes a connection may hold before it stops
-	// making more: a deep pipeline of large values must not cost their product
-	// in memory.
+	// outLimit is the number of unsent bytes at which a connection stops generating requests: a
+	// deep pipeline of large values must not need the memory for all of them.
 	outLimit = 256 << 10
 )
 
-// errLost is why a connection that ended is given up.
+// errLost is the error of a connection that was closed by the server.
 var errLost = errors.New("the server closed the connection")
 
-// started is the zero of the clock below.
+// started is the origin of clock.
 var started = time.Now()
 
 // clock returns monotonic nanoseconds.
 func clock() int64 { return int64(time.Since(started)) }
 
-// A request is one in flight.
+// A request is a request in flight.
 type request struct {
-	at   int64 // when it was sent, or in an open loop was to be sent
+	at   int64 // when it was sent, or in an open loop scheduled
 	key  int64
 	verb verb
 }
 
-// A stream is one connection without its I/O. Its driver moves the bytes: what
-// the server sent goes to room and took, what pending returns goes to the
-// server and then to wrote. A stream belongs to one worker at a time.
+// A stream is one connection without its I/O. Its driver reads into readBuffer and then calls
+// received; it sends the result of pending and then calls sent. A stream belongs to one worker
+// at a time.
 type stream struct {
 	id   int  // among the target's, from 0
 	slot int  // among the worker's, from 0
-	link link // nil when there is no connection; kept by the driver
+	link link // nil without a connection; owned by the driver
 	t    *target
-	w    *worker // of the present pass
+	w    *worker // of the current pass
 	mix  *mix
 
-	// flight is a ring of at least the pass's depth: flying requests from head
-	// on, oldest first. The requests were numbered in order, the newest as
-	// serial-1.
+	// flight is a ring with at least the depth of the pass: flying requests from head on,
+	// oldest first. Requests are numbered in order, and the newest has the number serial-1.
 	flight []request
 	head   int
 	flying int
@@ -53,16 +51,16 @@ type stream struct {
 	inLen    int
 	out      []byte // to send: out[outFrom:]
 	outFrom  int
-	wantsOut bool // the driver waits for the socket to take more
+	wantsOut bool // the driver waits until the socket is writable
 
-	// In a closed loop, the numbers of the batch not made into requests yet; in
-	// an open loop, the next number of this connection.
+	// In a closed loop, the numbers of the batch without requests yet; in an open loop, the
+	// next number of this connection.
 	next int64
 	left int64 // of the batch
 }
 
-// enter readies the stream for a pass.
-func (s *stream) enter(w *worker, slot int) {
+// prepare prepares the stream for a pass.
+func (s *stream) prepare(w *worker, slot int) {
 	s.w, s.slot = w, slot
 	if len(s.flight) < w.p.depth {
 		s.flight = make([]request, w.p.depth)
@@ -75,8 +73,8 @@ func (s *stream) enter(w *worker, slot int) {
 	}
 }
 
-// pump makes the requests that may start at now.
-func (s *stream) pump(now int64) {
+// generate generates the requests that may start at now.
+func (s *stream) generate(now int64) {
 	p := s.w.p
 	if p.interval > 0 {
 		end := p.end.Load()
@@ -100,7 +98,7 @@ func (s *stream) pump(now int64) {
 	}
 }
 
-// start makes one request whose latency counts from at.
+// start generates one request, whose latency begins at at.
 func (s *stream) start(at, now int64) {
 	w := s.w
 	r := request{at: at, key: s.next, verb: verbSet}
@@ -128,9 +126,9 @@ func (s *stream) start(at, now int64) {
 	}
 }
 
-// owed counts the requests that the pass's schedule has for this stream up to
-// its end and that were never answered.
-func (s *stream) owed() int64 {
+// unanswered returns the number of requests that the schedule of the pass has for this stream, and
+// that got no response.
+func (s *stream) unanswered() int64 {
 	p := s.w.p
 	n := int64(s.flying) + s.left
 	if p.interval > 0 {
@@ -142,7 +140,7 @@ func (s *stream) owed() int64 {
 	return n
 }
 
-// finished reports that nothing is in flight and nothing is left to start.
+// finished reports whether no request is in flight or left to start.
 func (s *stream) finished(now int64) bool {
 	p := s.w.p
 	switch {
@@ -151,33 +149,32 @@ func (s *stream) finished(now int64) bool {
 	case p.interval > 0:
 		return s.next >= p.limit || p.due(s.next) >= p.end.Load()
 	default:
-		return now >= p.end.Load() || p.spent()
+		return now >= p.end.Load() || p.exhausted()
 	}
 }
 
-// pending is what is to be sent.
+// pending returns the bytes to send.
 func (s *stream) pending() []byte { return s.out[s.outFrom:] }
 
-// wrote says that the first n pending bytes were sent.
-func (s *stream) wrote(n int) {
+// sent records that the first n pending bytes were sent.
+func (s *stream) sent(n int) {
 	s.outFrom += n
 	if s.outFrom == len(s.out) {
 		s.out, s.outFrom = s.out[:0], 0
 	}
 }
 
-// room is where to read to. It is never empty.
-func (s *stream) room() []byte {
+// readBuffer returns the buffer for the next read. It is never empty.
+func (s *stream) readBuffer() []byte {
 	if s.inLen == len(s.in) {
 		s.in = append(s.in, make([]byte, len(s.in))...)
 	}
 	return s.in[s.inLen:]
 }
 
-// took says that n bytes were read into room, and counts the replies now
-// complete as received at now. An error means that the connection is of no more
-// use.
-func (s *stream) took(n int, now int64) error {
+// received records that n bytes were read into readBuffer, and counts the complete responses as
+// received at now. After an error the connection cannot be used any more.
+func (s *stream) received(n int, now int64) error {
 	s.inLen += n
 	in := s.in[:s.inLen]
 	for s.flying > 0 && len(in) > 0 {
@@ -190,8 +187,8 @@ func (s *stream) took(n int, now int64) error {
 		if n == 0 {
 			break
 		}
-		if a.kind == hit && s.t.o.Verify && !s.right(a.text, key) {
-			a = answer{refused, fmt.Appendf(nil, "the value of %s is not the one stored by this load: %q", key, clip(a.text))}
+		if a.kind == hit && s.t.o.Verify && !s.correct(a.text, key) {
+			a = answer{refused, fmt.Appendf(nil, "the value of %s was not stored by this load: %q", key, clip(a.text))}
 		}
 		s.w.count(r, a, now)
 		in = in[n:]
@@ -201,7 +198,7 @@ func (s *stream) took(n int, now int64) error {
 		s.flying--
 	}
 	if s.flying == 0 && len(in) > 0 {
-		return fmt.Errorf("unasked for: %q", clip(in))
+		return fmt.Errorf("data without a request: %q", clip(in))
 	}
 	if len(in) < s.inLen {
 		s.inLen = copy(s.in, in)
@@ -209,8 +206,8 @@ func (s *stream) took(n int, now int64) error {
 	return nil
 }
 
-// right reports whether a value is one this load stores under key.
-func (s *stream) right(value, key []byte) bool {
+// correct reports whether this load may have stored value under key.
+func (s *stream) correct(value, key []byte) bool {
 	z := s.t.o.Values
 	return len(value) >= z.Min && len(value) <= z.Max && isValue(value, key, s.t.fill)
 }

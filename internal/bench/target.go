@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"net"
@@ -16,8 +15,8 @@ type target struct {
 	name    string   // A or B
 	server  string   // as the options name it
 	addrs   []string // of server; connection i goes to number i modulo their count
-	pids    PIDs     // none is unknown
-	version string   // what the server calls itself; "" when it would not say
+	pids    PIDs     // empty if unknown
+	version string   // as reported by the server; "" if unknown
 	driver  *driver
 	dialect dialect
 	fill    []byte // see filler
@@ -28,6 +27,9 @@ type target struct {
 // connections.
 func newTarget(ctx context.Context, o *Options, name, server string, pids PIDs) (*target, error) {
 	t := &target{o: o, name: name, server: server, addrs: addresses(server), pids: pids, driver: o.driver, fill: filler(o.Values.Max)}
+	if strings.Contains(server, tlsPrefix) {
+		t.driver = netDriver
+	}
 	if t.driver == nil {
 		t.driver = bestDriver
 	}
@@ -45,7 +47,7 @@ func newTarget(ctx context.Context, o *Options, name, server string, pids PIDs) 
 			return nil, err
 		}
 		if v != "" && !slices.Contains(versions, v) {
-			versions = append(versions, v) // more than one in the midst of an upgrade
+			versions = append(versions, v) // more than one during an upgrade
 		}
 	}
 	t.version = strings.Join(versions, ", ")
@@ -75,35 +77,28 @@ func (t *target) serverCPU() (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// probe asks for the version, which every memcache server tells, and which tells
-// one from whatever else may listen there.
+// probe requests the version, which every memcache server supports, to detect servers of other
+// protocols.
 func (t *target) probe(ctx context.Context, addr string) (version string, err error) {
 	c, err := t.dial(ctx, addr)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	// Cannot fail on a fresh connection in a way that the read below would not show.
+	// If it fails, so does the read below.
 	_ = c.SetDeadline(time.Now().Add(min(t.o.Timeout, 3*time.Second)))
-	if _, err = c.Write([]byte("version\r\n")); err == nil {
-		var line string
-		line, err = bufio.NewReaderSize(c, maxLine).ReadString('\n')
-		v, ok := strings.CutPrefix(strings.TrimSpace(line), "VERSION ")
-		switch {
-		case ok:
-			return v, nil
-		case err == nil:
-			err = fmt.Errorf("%q", clip([]byte(line)))
-		}
-	}
+	ask := textVersion
 	if t.o.Protocol == "binary" {
-		return "", nil // it may speak nothing else
+		ask = binaryVersion
 	}
-	return "", fmt.Errorf("%s does not answer as a memcache server: %w", addr, err)
+	if version, err = ask(c); err != nil {
+		return "", fmt.Errorf("%s does not respond like a memcache server: %w", addr, err)
+	}
+	return version, nil
 }
 
-// connect opens the connections that are missing: all at first, later those that
-// an earlier pass gave up.
+// connect opens the missing connections: all at first, later those that were given up in an
+// earlier pass.
 func (t *target) connect(ctx context.Context) error {
 	for _, s := range t.streams {
 		if s.link != nil {
@@ -121,9 +116,13 @@ func (t *target) connect(ctx context.Context) error {
 }
 
 func (t *target) dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{Timeout: t.o.Timeout}
+	ctx, cancel := context.WithTimeout(ctx, t.o.Timeout)
+	defer cancel()
+	if t.o.Dial != nil {
+		return t.o.Dial(ctx, addr)
+	}
 	netw, address := network(addr)
-	return d.DialContext(ctx, netw, address)
+	return new(net.Dialer).DialContext(ctx, netw, address)
 }
 
 func (t *target) close() {
@@ -135,7 +134,7 @@ func (t *target) close() {
 	}
 }
 
-// prefillDepth is how deep the prefill pipelines at least; nobody measures it.
+// prefillDepth is the minimal pipeline of the prefill, which is not measured.
 const prefillDepth = 16
 
 // prefill sets every key once.
@@ -149,7 +148,7 @@ func (t *target) prefill(ctx context.Context) error {
 	return nil
 }
 
-// warm runs the load without keeping what it measures.
+// warm runs the load without recording results.
 func (t *target) warm(ctx context.Context, stage string) error {
 	if err := t.connect(ctx); err != nil {
 		return err
@@ -172,7 +171,7 @@ func (t *target) measure(ctx context.Context, stage string) (*Measure, error) {
 	m.own = ownCPU() - own
 	after, err := t.serverCPU()
 	m.server = after - server
-	m.hasServer = len(t.pids) > 0 && err == nil // without, the rest of the round counts
+	m.hasServer = len(t.pids) > 0 && err == nil // without it, the other results are still valid
 	m.summarize()
 	return m, err
 }

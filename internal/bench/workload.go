@@ -5,13 +5,13 @@ import (
 	"math/rand/v2"
 )
 
-// A mix draws the requests of one connection: which verb, which key, how large
-// a value. It depends on the seed and the connection's number only, so two
-// servers under test are asked the same.
+// A mix generates the random requests of one connection: verb, key and value size. It depends
+// only on the seed and the number of the connection, so two servers under test receive the same
+// requests.
 type mix struct {
 	rng   *rand.Rand
 	o     *Options
-	zipf  *zipf // nil is uniform
+	zipf  *zipf // nil if uniform
 	key   []byte
 	verbs int
 }
@@ -28,7 +28,7 @@ func newMix(o *Options, z *zipf, conn int) *mix {
 	return m
 }
 
-// draw picks the verb and key of the next request.
+// draw returns the verb and key of the next request.
 func (m *mix) draw() (v verb, key int64) {
 	switch {
 	case m.o.Incr:
@@ -42,18 +42,18 @@ func (m *mix) draw() (v verb, key int64) {
 	return v, m.rng.Int64N(m.o.Keys)
 }
 
-// counter is what a counter holds at first.
+// counter is the initial value of a counter.
 var counter = []byte("0")
 
-// value picks what to set under key: a counter, or a value of a size drawn.
+// value returns the value to set: a counter, or one of random size.
 func (m *mix) value(key, fill []byte) value {
 	if m.o.Incr {
-		return value{counter, counter, len(counter)} // no filler is reached
+		return value{counter, counter, len(counter)} // no filler is needed
 	}
 	return value{key, fill, m.size()}
 }
 
-// size picks how large a value to set.
+// size returns the random size of a value.
 func (m *mix) size() int {
 	z := m.o.Values
 	if z.Min == z.Max {
@@ -62,8 +62,8 @@ func (m *mix) size() int {
 	return z.Min + m.rng.IntN(z.Max-z.Min+1)
 }
 
-// text writes key number n: the prefix, then n with leading zeros. The result
-// is valid until the next call.
+// text formats key number n: the prefix, then n with leading zeros. The result is valid until
+// the next call.
 func (m *mix) text(n int64) []byte {
 	for i := len(m.key) - 1; i >= len(keyPrefix); i-- {
 		m.key[i] = byte('0' + n%10)
@@ -72,8 +72,8 @@ func (m *mix) text(n int64) []byte {
 	return m.key
 }
 
-// filler is what follows the key in a value. It depends on the size alone, not
-// on the seed, so that values of an earlier run verify too.
+// filler is the part of a value after the key. It depends only on the size, not on the seed, so
+// that values of an earlier run can be verified too.
 func filler(size int) []byte {
 	b := make([]byte, size)
 	rng := rand.New(rand.NewPCG(0, 0))
@@ -83,8 +83,8 @@ func filler(size int) []byte {
 	return b
 }
 
-// value describes what a set stores: the head, which is the key unless it is a
-// counter, then filler from the same offset on, cut to size.
+// value is the value of a set: head, which is the key unless it is a counter, then filler from
+// the same offset on, up to size.
 type value struct {
 	head, fill []byte
 	size       int
@@ -97,7 +97,7 @@ func (v value) append(out []byte) []byte {
 	return append(out, v.fill[k:v.size]...)
 }
 
-// isValue reports whether v is the value for key at v's size.
+// isValue reports whether v is the value for key and the size of v.
 func isValue(v, key, fill []byte) bool {
 	if len(v) > len(fill) {
 		return false
@@ -106,17 +106,16 @@ func isValue(v, key, fill []byte) bool {
 	return string(v[:k]) == string(key[:k]) && string(v[k:]) == string(fill[k:len(v)])
 }
 
-// zipf draws ranks 1 to n where rank k comes up in proportion to k^-s, for any
-// s > 0, by rejection-inversion (W. Hörmann, G. Derflinger: "Rejection-inversion
-// to generate variates from monotone discrete distributions", 1996): constant
-// time and no table. The Zipf of math/rand takes only s > 1, which leaves out
-// the 0.99 that caches are usually compared at. Safe for concurrent use; the
-// generator is the caller's.
+// zipf draws ranks from 1 to n, where the probability of rank k is proportional to k^-s, for
+// any s > 0, by rejection-inversion (W. Hörmann, G. Derflinger: "Rejection-inversion to
+// generate variates from monotone discrete distributions", 1996), in constant time and without
+// a table. The Zipf of math/rand requires s > 1, which excludes the usual 0.99 for caches. It
+// is safe for concurrent use; the caller provides the generator.
 type zipf struct {
 	n         float64
 	s         float64
-	low, high float64 // the ends of the area inverted
-	sure      float64 // closer than this to its rank, a draw needs no test
+	low, high float64 // the bounds of the inverted area
+	sure      float64 // a draw that is closer to its rank needs no test
 }
 
 func newZipf(n int64, s float64) *zipf {
@@ -141,8 +140,8 @@ func (z *zipf) draw(rng *rand.Rand) int64 {
 // density is x^-s.
 func (z *zipf) density(x float64) float64 { return math.Exp(-z.s * math.Log(x)) }
 
-// area is the integral of density from 1 to x: (x^(1-s) - 1) / (1-s), or log x
-// where s is 1, without losing digits in between.
+// area is the integral of density from 1 to x: (x^(1-s) - 1) / (1-s), or log x if s is 1,
+// without loss of precision near that.
 func (z *zipf) area(x float64) float64 {
 	l := math.Log(x)
 	t := (1 - z.s) * l
@@ -152,9 +151,9 @@ func (z *zipf) area(x float64) float64 {
 	return l * math.Expm1(t) / t
 }
 
-// inverse undoes area.
+// inverse is the inverse of area.
 func (z *zipf) inverse(a float64) float64 {
-	t := max(a*(1-z.s), -1) // rounding may carry it past the pole
+	t := max(a*(1-z.s), -1) // rounding may move it past the pole
 	if math.Abs(t) < 1e-8 {
 		return math.Exp(a * (1 - t/2))
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Each of the most frequent ranks must come up as often as k^-s says, within
-// five standard deviations, and no rank out of range.
+// The frequency of the most frequent ranks must be k^-s, within five standard deviations, and
+// no rank may be out of range.
 func TestZipfFollowsItsLaw(t *testing.T) {
 	const keys, draws = 1000, 400_000
 	for _, s := range []float64{0.2, 0.99, 1, 1.5, 3} {

@@ -7,114 +7,110 @@ import (
 	"sort"
 )
 
-// Rules say what a store of replicas that answer each for itself need not keep.
-// The zero Rules are those of a store in which nothing is lost.
+// Rules relax the checks for replicas that execute commands independently. The zero Rules are
+// those of a store that loses nothing.
 type Rules struct {
-	// Shared says that what one connection to a controller was shown, all later
-	// ones to it are: more than is promised to clients, and so for as long as no
-	// controller lost its memory.
+	// Shared: whatever one connection to a controller has seen, all its later connections have
+	// seen too. Clients are not guaranteed that, but it holds as long as no controller loses
+	// its state.
 	Shared bool
-	// Lossy says that items may go without a trace in the history: evicted,
-	// expired, or lost with the controllers that knew of them. Misses are not
-	// judged then. What is known to have gone is better written down as a Delete
-	// of unknown outcome; see Recorder.Add.
+	// Lossy: items may disappear without an event in the history, by eviction, expiry, or loss
+	// of the controllers that had them. Then misses are not checked. If a loss is known, it is
+	// better to record it as a Delete of unknown outcome; see Recorder.Add.
 	Lossy bool
-	// MayLose says of an event that what it wrote or read may be gone from all
-	// controllers: the one that answered it was killed before it can have told
-	// the others. For Converged; nil is none.
+	// MayLose reports whether the data that an event wrote or read may be lost on all
+	// controllers, because its controller was killed before it could replicate it. For
+	// Converged; nil means never.
 	MayLose func(e Event) bool
 }
 
-// Causal returns an error unless h is causally consistent, and convergent: of
-// what a command knows, it shows the newest.
+// Causal returns an error unless h is causally consistent and convergent: every command returns
+// the newest version among those that it depends on.
 //
-// A command knows the commands before it on its connection, the writers of what
-// it reads, and what those know. Versions order the writes of a key. Then
+// A command depends on the earlier commands of its connection, on the writers of what it reads,
+// and on the dependencies of both. Versions order the writes of a key. The rules are:
 //
 //   - every value that is read was written, and not after it was read;
-//   - nobody knows himself;
-//   - a write is newer than every version of the key it knows;
-//   - a read is not older than any version of the key it knows, and newer than
-//     what a delete, a flush or a miss that it knows found in its place;
-//   - a miss knows no write of the key, or there is a delete that can be newer
+//   - no command depends on itself;
+//   - a write is newer than every version of the key it depends on;
+//   - a read is not older than any version of the key it depends on, and newer than
+//     any version that a delete, a flush or a miss among its dependencies has removed;
+//   - a miss depends on no write of the key, or there is a delete that can be newer
 //     than all of them.
 //
-// For histories of sets and gets whose versions are all told or read this is
-// exact. What clients are not told makes it one-sided, and it never complains of
-// a store that is right: a delete has a version above those that it knows and
-// below those of the commands that know it, and nobody knows which delete a miss
-// has read; writes of unknown outcome count from when somebody reads them; a write
-// whose version was neither told nor read is above what it knows. Refusals
-// (NOT_STORED of an add, EXISTS) are not judged, nor what a number was before it
-// was incremented. A cas knows the write it compares with, which must be the
-// newest it knows, and an add that is stored is also a miss. Nothing is asked of
-// the versions of different keys.
+// For histories of sets and gets whose versions are all known this is exact. Information that
+// clients do not receive makes it one-sided: it may miss violations, and never reports a
+// correct store. The version of a delete is above those that it depends on and below those of
+// the commands that depend on it, and it is unknown which delete a miss has read. Writes of
+// unknown outcome count from the first read that returns them. A write of unknown version is
+// above what it depends on. Failed conditions (NOT_STORED of an add, EXISTS) are not checked,
+// nor the value of a number before it was incremented. A cas depends on the write it compares
+// with, which must be the newest among its dependencies, and an add that is stored is also a
+// miss. Versions of different keys are not compared.
 //
-// It takes time in the order of commands × connections, times the logarithm of
-// commands, and room for writes × connections. A miss may take longer, that of all
-// deletes of its key; most are explained by one of the last of them.
+// The time is proportional to commands × connections × log(commands), and the memory to writes
+// × connections. A miss may need the time of all deletes of its key; most are explained by one
+// of the last.
 func Causal(h History, r Rules) error {
-	w, err := newWeb(h, r, true)
+	w, err := newGraph(h, r, true)
 	if err != nil {
 		return err
 	}
 	return w.walk()
 }
 
-// Eventual returns an error unless every connection by itself is shown a key in
-// the order of its versions, and nothing that was not written. It is what Causal
-// checks, for a command that knows only those before it on its connection (with
-// Shared: on its controller), but not the writers of what it reads. That replicas
-// come to agree is for Converged to see.
+// Eventual returns an error unless every single connection sees the versions of a key in
+// ascending order, and only values that were written. It is the check of Causal for commands
+// that depend only on the earlier ones of their connection (with Shared: of their controller),
+// and not on the writers of what they read. Converged checks that replicas converge.
 func Eventual(h History, r Rules) error {
-	w, err := newWeb(h, r, false)
+	w, err := newGraph(h, r, false)
 	if err != nil {
 		return err
 	}
 	return w.walk()
 }
 
-// web is who knows whom.
-type web struct {
+// graph is the dependency graph of a history.
+type graph struct {
 	*origins
 	rules  Rules
 	causal bool
 
 	session []int   // by event: its connection, counted from 0
-	pos     []int32 // by event: the how many-th of its connection, from 1
-	before  []int   // by event: the one before it on its connection, or -1
-	// links are what connections of one controller share: the answered events of a
-	// controller in the order they returned. Link l, the node len(h)+l of the web,
-	// knows event returned[l] and, if linked[l], the link before it.
+	pos     []int32 // by event: its number on its connection, from 1
+	before  []int   // by event: the previous one on its connection, or -1
+	// links connect the connections of one controller: the completed events of a controller in
+	// the order of their returns. Link l, the node len(h)+l of the graph, depends on event
+	// returned[l] and, if linked[l], on the previous link.
 	returned []int
 	linked   []bool
 	link     []int // by event: the newest link whose event returned before it was called, or -1
 
-	// clock says, by node and connection, how many of the connection's events the
-	// node knows. An event's own connection is not in it. Slices are shared by those
-	// who know the same and never modified.
+	// clock has, by node and connection, the number of events of that connection on which the
+	// node depends, without its own connection. Slices are shared by nodes with equal
+	// dependencies, and never modified.
 	clock    [][]int32
-	state    []byte // by node: unseen, under way, done
+	state    []byte // by node: unseen, in progress, done
 	sessions int
 
 	logs    map[string]*keyLog
 	absents []absent
 }
 
-// keyLog is what there is to know of a key.
+// keyLog has the events of a key.
 type keyLog struct {
-	active   []int           // connections, in the order they came to it
+	active   []int           // connections, in the order of their first use of the key
 	entries  map[int][]entry // by connection, in its order
 	removals []int
 	highs    []uint64 // by removal, once they are sorted: its version is below this
 }
 
-// entry is what the first pos events of a connection show of a key. Its events
-// are -1 for none.
+// entry summarizes the first pos events of a connection for a key. Its events are -1 for none.
 type entry struct {
 	pos    int32
-	newest int // who shows the newest version
-	killer int // who shows that all versions up to below are dead or overwritten
+	newest int // the event with the newest version
+	killer int // the event that proves that all versions up to below are removed or overwritten
 	below  uint64
 	write  int // the last write
 }
@@ -127,9 +123,9 @@ type absent struct {
 	key   string
 }
 
-// newWeb traces h and, if what is read tells whom one knows (causal), makes the
-// web of it.
-func newWeb(h History, r Rules, causal bool) (*web, error) {
+// newGraph traces h and builds its graph. If causal is set, a read depends on the writer of its
+// value.
+func newGraph(h History, r Rules, causal bool) (*graph, error) {
 	if err := sane(h); err != nil {
 		return nil, err
 	}
@@ -138,7 +134,7 @@ func newWeb(h History, r Rules, causal bool) (*web, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &web{
+	w := &graph{
 		origins: o, rules: r, causal: causal,
 		session: make([]int, len(h)), pos: make([]int32, len(h)), before: make([]int, len(h)), link: make([]int, len(h)),
 		logs: make(map[string]*keyLog),
@@ -159,7 +155,7 @@ func newWeb(h History, r Rules, causal bool) (*web, error) {
 		w.session[i], w.before[i], w.pos[i] = s, last[s], 1
 		if b := last[s]; b >= 0 {
 			if h[b].Out.Status == Unknown {
-				return nil, fmt.Errorf("a connection is used after a command that was not answered:\n%v\n%v", h[b], h[i])
+				return nil, fmt.Errorf("a connection is used after a command without response:\n%v\n%v", h[b], h[i])
 			}
 			w.pos[i] = w.pos[b] + 1
 		}
@@ -175,7 +171,7 @@ func newWeb(h History, r Rules, causal bool) (*web, error) {
 }
 
 // share links the connections of each controller.
-func (w *web) share() {
+func (w *graph) share() {
 	nodes := make(map[string][]int)
 	for i := range w.h {
 		nodes[w.h[i].Node] = append(nodes[w.h[i].Node], i)
@@ -200,9 +196,8 @@ func (w *web) share() {
 	}
 }
 
-// known calls f with the nodes that a node knows at first hand, until it returns
-// false.
-func (w *web) known(node int, f func(node int) bool) {
+// dependencies calls f with the direct dependencies of a node, until it returns false.
+func (w *graph) dependencies(node int, f func(node int) bool) {
 	if l := node - len(w.h); l >= 0 {
 		if f(w.returned[l]) && w.linked[l] {
 			f(node - 1)
@@ -224,11 +219,11 @@ func (w *web) known(node int, f func(node int) bool) {
 	}
 }
 
-// knows reports whether event i knows event j.
-func (w *web) knows(i, j int) bool { return w.count(i, w.session[j]) >= w.pos[j] }
+// dependsOn reports whether event i depends on event j.
+func (w *graph) dependsOn(i, j int) bool { return w.count(i, w.session[j]) >= w.pos[j] }
 
-// count is how many events of session s event i knows.
-func (w *web) count(i, s int) int32 {
+// count returns on how many events of session s event i depends.
+func (w *graph) count(i, s int) int32 {
 	switch {
 	case s == w.session[i]:
 		return w.pos[i] - 1
@@ -238,8 +233,8 @@ func (w *web) count(i, s int) int32 {
 	return w.clock[i][s]
 }
 
-// walk checks every event after all that it knows, and then the misses.
-func (w *web) walk() error {
+// walk checks every event after all its dependencies, and then the misses.
+func (w *graph) walk() error {
 	for i := range w.h {
 		if err := w.visit(i); err != nil {
 			return err
@@ -262,9 +257,9 @@ const (
 	done
 )
 
-// visit gives node its clock, and checks it, after all that it knows. It keeps
-// the way it is on by itself, as that may be as long as the history.
-func (w *web) visit(node int) error {
+// visit computes the clock of a node, and checks the node, after all its dependencies. It has
+// its own stack, as a path may be as long as the history.
+func (w *graph) visit(node int) error {
 	way := []int{node}
 	for len(way) > 0 {
 		node := way[len(way)-1]
@@ -276,13 +271,13 @@ func (w *web) visit(node int) error {
 		w.state[node] = underWay
 		var err error
 		ready := true
-		w.known(node, func(k int) bool {
+		w.dependencies(node, func(k int) bool {
 			switch {
 			case w.state[k] == unseen:
 				ready = false
 				way = append(way, k)
 			case w.state[k] == underWay && first:
-				err = w.circle(node)
+				err = w.cycle(node)
 			}
 			return err == nil
 		})
@@ -303,10 +298,10 @@ func (w *web) visit(node int) error {
 	return nil
 }
 
-// join makes the clock of a node from those of whom it knows.
-func (w *web) join(node int) {
+// join computes the clock of a node from those of its direct dependencies.
+func (w *graph) join(node int) {
 	var clock []int32
-	own := false // whether clock is ours to modify
+	own := false // whether clock is a copy that may be modified
 	grow := func(s int, n int32) {
 		if n == 0 || clock != nil && clock[s] >= n {
 			return
@@ -318,7 +313,7 @@ func (w *web) join(node int) {
 		}
 		clock[s] = n
 	}
-	w.known(node, func(k int) bool {
+	w.dependencies(node, func(k int) bool {
 		if clock == nil {
 			clock = w.clock[k]
 		} else {
@@ -334,9 +329,9 @@ func (w *web) join(node int) {
 	w.clock[node] = clock
 }
 
-// past is what event i knows of a key. The rest of it is in the entry, except for
-// the last writes of all connections, which f is called with, if it is not nil.
-func (w *web) past(i int, key string, f func(write int)) entry {
+// summary summarizes the dependencies of event i for a key. f, if not nil, is called with the last
+// writes of all connections, which are not in the entry.
+func (w *graph) summary(i int, key string, f func(write int)) entry {
 	p := nothing
 	log := w.logs[key]
 	for _, s := range log.active {
@@ -358,8 +353,8 @@ func (w *web) past(i int, key string, f func(write int)) entry {
 	return p
 }
 
-// merge adds to p what e shows.
-func (w *web) merge(p *entry, e entry) {
+// merge adds e to p.
+func (w *graph) merge(p *entry, e entry) {
 	if e.newest >= 0 && (p.newest < 0 || w.version[e.newest] > w.version[p.newest]) {
 		p.newest = e.newest
 	}
@@ -368,43 +363,43 @@ func (w *web) merge(p *entry, e entry) {
 	}
 }
 
-// shown is the version of p.newest, 0 if there is none.
-func (w *web) shown(p entry) uint64 {
+// shown returns the version of p.newest, 0 if there is none.
+func (w *graph) shown(p entry) uint64 {
 	if p.newest < 0 {
 		return 0
 	}
 	return w.version[p.newest]
 }
 
-// check judges an event by what it knows, and notes what those learn who know it.
-func (w *web) check(i int) error {
+// check checks an event against its dependencies, and records what follows for later events.
+func (w *graph) check(i int) error {
 	e := &w.h[i]
 	if e.Op.Kind == Flush {
 		for _, key := range w.keys {
-			w.note(i, key, w.past(i, key, nil))
+			w.note(i, key, w.summary(i, key, nil))
 			w.logs[key].removals = append(w.logs[key].removals, i)
 		}
 		return nil
 	}
 	key, v := e.Op.Key, w.version[i]
-	p := w.past(i, key, nil)
+	p := w.summary(i, key, nil)
 	switch {
 	case e.Out.Status == Hit && v != 0:
 		if v < w.shown(p) {
-			return w.violation("a read is older than what it must know", p.newest, i)
+			return w.violation("a read is older than a version it depends on", p.newest, i)
 		}
 		if p.killer >= 0 && v <= p.below {
-			return w.violation("a read shows what it must know to be gone", p.killer, i)
+			return w.violation("a read returns a version whose removal it depends on", p.killer, i)
 		}
 	case e.puts() && v != 0:
 		if v <= w.shown(p) {
-			return w.violation("a write is older than what it must know", p.newest, i)
+			return w.violation("a write is older than a version it depends on", p.newest, i)
 		}
 		if e.Op.Kind == CAS && e.Op.Compare < w.shown(p) {
-			return w.violation("a cas compares with less than it must know", p.newest, i)
+			return w.violation("a cas compares with an older version than one it depends on", p.newest, i)
 		}
 		if e.Op.Kind == CAS && p.killer >= 0 && e.Op.Compare <= p.below {
-			return w.violation("a cas compares with what it must know to be gone", p.killer, i)
+			return w.violation("a cas compares with a version whose removal it depends on", p.killer, i)
 		}
 	case e.removes():
 		w.logs[key].removals = append(w.logs[key].removals, i)
@@ -416,7 +411,7 @@ func (w *web) check(i int) error {
 	return nil
 }
 
-// absent reports whether the event was answered as if there were no item.
+// absent reports whether the response means that there was no item.
 func (e *Event) absent() bool {
 	switch e.Out.Status {
 	case Miss, NotFound:
@@ -429,8 +424,8 @@ func (e *Event) absent() bool {
 	return false
 }
 
-// note writes down what event i, which knows p of key, shows to those who know it.
-func (w *web) note(i int, key string, p entry) {
+// note records for later events what event i, whose dependencies for key are p, implies.
+func (w *graph) note(i int, key string, p entry) {
 	log, s := w.logs[key], w.session[i]
 	e := nothing
 	if all := log.entries[s]; len(all) > 0 {
@@ -443,7 +438,7 @@ func (w *web) note(i int, key string, p entry) {
 	if w.version[i] != 0 {
 		w.merge(&e, entry{newest: i, killer: -1})
 	}
-	// What replaces the newest that it knows, under a version nobody was told.
+	// It replaces the newest version it depends on, with an unknown one.
 	if p.newest >= 0 && (ev.writes() && w.version[i] == 0 || ev.absent()) {
 		w.merge(&e, entry{newest: -1, killer: i, below: w.version[p.newest]})
 	}
@@ -453,26 +448,26 @@ func (w *web) note(i int, key string, p entry) {
 	log.entries[s] = append(log.entries[s], e)
 }
 
-// explain returns an error if nothing can have removed the item that is missing.
-func (w *web) explain(a absent) error {
+// explain returns an error if no event can have removed the missing item.
+func (w *graph) explain(a absent) error {
 	var writes []int
-	p := w.past(a.event, a.key, func(write int) { writes = append(writes, write) })
+	p := w.summary(a.event, a.key, func(write int) { writes = append(writes, write) })
 	if p.newest < 0 && len(writes) == 0 {
 		return nil
 	}
-	if w.removed(a.key, w.shown(p), writes, w.h[a.event].Return, func(removal int) bool { return !w.knows(removal, a.event) }) {
+	if w.removed(a.key, w.shown(p), writes, w.h[a.event].Return, func(removal int) bool { return !w.dependsOn(removal, a.event) }) {
 		return nil
 	}
 	culprit := p.newest
 	if culprit < 0 {
 		culprit = writes[0]
 	}
-	return w.violation("a miss of what it must know, and nothing can have removed it", culprit, a.event)
+	return w.violation("a miss of an item it depends on, which no command can have removed", culprit, a.event)
 }
 
-// removed reports whether there is a removal of key, called by the time until,
-// that fits and can be newer than the version newest and than writes.
-func (w *web) removed(key string, newest uint64, writes []int, until int64, fits func(removal int) bool) bool {
+// removed reports whether there is a removal of key, called before until, for which fits is
+// true, and which can be newer than the version newest and than writes.
+func (w *graph) removed(key string, newest uint64, writes []int, until int64, fits func(removal int) bool) bool {
 	log := w.logs[key]
 	if log.highs == nil {
 		slices.Sort(log.removals) // as h is in the order of calls
@@ -482,17 +477,17 @@ func (w *web) removed(key string, newest uint64, writes []int, until int64, fits
 	for n--; n >= 0; n-- {
 		removal := log.removals[n]
 		if log.highs[n] > newest && fits(removal) &&
-			!slices.ContainsFunc(writes, func(write int) bool { return w.knows(write, removal) }) {
+			!slices.ContainsFunc(writes, func(write int) bool { return w.dependsOn(write, removal) }) {
 			return true
 		}
 	}
 	return false
 }
 
-// highs bounds the versions of the removals of key: each is below the version of
-// any event that knows it. On a connection the first to know it has the lowest, or
-// walk would have complained.
-func (w *web) highs(key string) []uint64 {
+// highs returns upper bounds for the versions of the removals of key: each is below the version
+// of any event that depends on it. On a connection the first such event has the lowest version,
+// or walk would have failed.
+func (w *graph) highs(key string) []uint64 {
 	sessions := make(map[int][]int)
 	for _, i := range w.of[key] {
 		if w.version[i] != 0 {
@@ -504,7 +499,7 @@ func (w *web) highs(key string) []uint64 {
 	for n, removal := range removals {
 		highs[n] = never
 		for _, events := range sessions {
-			if k := sort.Search(len(events), func(k int) bool { return w.knows(events[k], removal) }); k < len(events) {
+			if k := sort.Search(len(events), func(k int) bool { return w.dependsOn(events[k], removal) }); k < len(events) {
 				highs[n] = min(highs[n], w.version[events[k]])
 			}
 		}
@@ -512,24 +507,24 @@ func (w *web) highs(key string) []uint64 {
 	return highs
 }
 
-// level is what violations call the promise.
-func (w *web) level() string {
+// level returns the name of the level in errors.
+func (w *graph) level() string {
 	if w.causal {
 		return "causally consistent"
 	}
 	return "eventually consistent"
 }
 
-// violation tells of event i, which must know event j of its key.
-func (w *web) violation(what string, j, i int) error {
-	return fmt.Errorf("not %s: %s\nknown: %v\nwrong: %v\n%s", w.level(), what, w.h[j], w.h[i], w.how(j, i))
+// violation returns an error for event i, which depends on event j of its key.
+func (w *graph) violation(what string, j, i int) error {
+	return fmt.Errorf("not %s: %s\nknown: %v\nwrong: %v\n%s", w.level(), what, w.h[j], w.h[i], w.path(j, i))
 }
 
-// how tells how event j came to be known to event i: the shortest way there is.
-func (w *web) how(j, i int) string {
-	knower := map[int]int{i: -1} // by node: who knows it, on the way to i
+// path explains by which shortest path event i depends on event j.
+func (w *graph) path(j, i int) string {
+	knower := map[int]int{i: -1} // by node: the next one on the path to i
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {
-		w.known(queue[0], func(k int) bool {
+		w.dependencies(queue[0], func(k int) bool {
 			if _, ok := knower[k]; !ok {
 				knower[k] = queue[0]
 				queue = append(queue, k)
@@ -546,11 +541,11 @@ func (w *web) how(j, i int) string {
 			way = append(way, w.h[node])
 		}
 	}
-	return "How it is known, from one to the next by connection, by controller or by reading it:\n" + story(way, 20)
+	return "The dependency, each step by connection, by controller or by a read:\n" + story(way, 20)
 }
 
-// circle tells of events that know themselves.
-func (w *web) circle(node int) error {
+// cycle returns an error for events that depend on themselves.
+func (w *graph) cycle(node int) error {
 	var way History
 	seen := make(map[int]bool)
 	for !seen[node] {
@@ -559,12 +554,12 @@ func (w *web) circle(node int) error {
 			way = append(way, w.h[node])
 		}
 		at := node
-		w.known(at, func(k int) bool {
+		w.dependencies(at, func(k int) bool {
 			if w.state[k] == underWay {
 				node = k
 			}
 			return true
 		})
 	}
-	return fmt.Errorf("not %s: commands that know themselves, each by the one after it:\n%s", w.level(), story(way, 20))
+	return fmt.Errorf("not %s: commands that depend on themselves, each on the next one:\n%s", w.level(), story(way, 20))
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestReplicated has what the causal and the eventual level must not show.
+// TestReplicated has violations of the causal and the eventual level.
 func TestReplicated(t *testing.T) {
 	add := func(s *tale, client int, value string, out Outcome) *tale {
 		return s.at(client, Op{Kind: Add, Value: value}, out)
@@ -117,12 +117,12 @@ func TestRules(t *testing.T) {
 	if err := Eventual(h, Rules{Shared: true}); err != nil {
 		t.Error(err)
 	}
-	h[3].Node, h[3].Call = "n1", h[1].Return // called while the set was not answered yet
+	h[3].Node, h[3].Call = "n1", h[1].Return // called before the set returned
 	if err := Eventual(h, Rules{Shared: true}); err != nil {
 		t.Error(err)
 	}
 
-	// What another controller decided is one's own write all the same.
+	// A write that another controller executed is still a write of its own connection.
 	h = begin().set(1, "a;", 1).cas(1, "b;", 1, Stored, 2).get(1, "a;", 1).h
 	for _, shared := range []bool{false, true} {
 		if err := Eventual(h, Rules{Shared: shared}); err == nil {
@@ -140,7 +140,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// Whoever reads of a violation sees how the one came to be known to the other.
+// The error has the path of dependencies between the two commands.
 func TestCausalViolationIsTold(t *testing.T) {
 	s := begin().set(9, "z;", 1).on("other").set(1, "a;", 1).on("x").set(1, "b;", 2).on("y").
 		get(2, "b;", 2).on("y").set(2, "c;", 3).on("z").get(3, "c;", 3).on("z").miss(3).on("x")
@@ -148,12 +148,12 @@ func TestCausalViolationIsTold(t *testing.T) {
 	if err == nil {
 		t.Fatal("nothing found")
 	}
-	_, how, _ := strings.Cut(err.Error(), "How it is known")
+	_, how, _ := strings.Cut(err.Error(), "The dependency")
 	at := 0
 	for _, e := range s.h[1:] {
 		i := strings.Index(how[at:], e.String())
 		if i < 0 {
-			t.Fatalf("the way lacks %v:\n%v", e, err)
+			t.Fatalf("the path lacks %v:\n%v", e, err)
 		}
 		at += i
 	}
@@ -162,13 +162,13 @@ func TestCausalViolationIsTold(t *testing.T) {
 	}
 }
 
-// Commands whose clocks were read on several machines may know themselves.
+// Commands with the clocks of several machines may depend on themselves.
 func TestCircle(t *testing.T) {
 	h := begin().get(1, "b;", 2).on("y").set(1, "a;", 1).on("x").get(2, "a;", 1).on("x").set(2, "b;", 2).on("y").h
 	for i := range h {
 		h[i].Return = 1000
 	}
-	if err := Causal(h, Rules{}); err == nil || !strings.Contains(err.Error(), "know themselves") || strings.Count(err.Error(), "\n") != 5 {
+	if err := Causal(h, Rules{}); err == nil || !strings.Contains(err.Error(), "depend on themselves") || strings.Count(err.Error(), "\n") != 5 {
 		t.Error(err)
 	}
 	if err := Eventual(h, Rules{}); err != nil {
@@ -185,8 +185,8 @@ func TestConnectionsAreInOrder(t *testing.T) {
 	}
 }
 
-// TestCausalAgainstClosure compares with the definition, by the closure of who
-// knows whom, on histories of sets and gets of which many are wrong.
+// TestCausalAgainstClosure compares with the definition, by the transitive closure of
+// dependencies, on histories of sets and gets, many of which have violations.
 func TestCausalAgainstClosure(t *testing.T) {
 	rights, wrongs := [2]int{}, [2]int{}
 	for seed := range uint64(6000) {
@@ -196,7 +196,7 @@ func TestCausalAgainstClosure(t *testing.T) {
 			rules := Rules{Shared: seed%2 == 0}
 			right, err := closure(h, rules, n == 0), check(h, rules)
 			if right != (err == nil) {
-				t.Fatalf("seed %d: right is %v, but: %v\n%s", seed, right, err, story(h, 99))
+				t.Fatalf("seed %d: want %v, but: %v\n%s", seed, right, err, story(h, 99))
 			}
 			if right {
 				rights[n]++
@@ -211,8 +211,8 @@ func TestCausalAgainstClosure(t *testing.T) {
 	}
 }
 
-// jumble makes a history of sets and gets on two keys, where a get answers with
-// anything that was written before, most often the newest.
+// jumble returns a history of sets and gets on two keys, where a get returns any earlier value,
+// most often the newest.
 func jumble(r *rand.Rand) (h History) {
 	written := map[string][]Event{}
 	version := uint64(0)
@@ -243,7 +243,7 @@ func jumble(r *rand.Rand) (h History) {
 	return h
 }
 
-// closure is the definition, for sets, gets and misses of known versions.
+// closure implements the definition, for sets, gets and misses of known versions.
 func closure(h History, r Rules, causal bool) bool {
 	n := len(h)
 	knows := make([][]bool, n)

@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// naming makes a token that names version of key as what its writer knew.
+// naming returns a value that refers to the version of key on which its writer depended.
 func naming(token, key string, version uint64) string {
 	return fmt.Sprintf("%s<%s@%d;", strings.TrimSuffix(token, ";"), key, version)
 }
 
-// cause returns what a value names.
+// cause returns the version to which a value refers.
 func cause(value string) (key string, version uint64, ok bool) {
 	_, named, ok := strings.Cut(value, "<")
 	if !ok {
@@ -22,10 +22,9 @@ func cause(value string) (key string, version uint64, ok bool) {
 	return key, version, err == nil
 }
 
-// Chains returns an error if a connection that has read a value, which names
-// what its writer knew, then reads something older in its place. For the workload
-// Chained, which deletes nothing: a miss is older than everything. It is part of
-// what Causal finds, and rests on nothing but what the values say.
+// Chains returns an error if a connection reads a value, and then something older than the
+// version to which that refers. It is for the workload Chained, which deletes nothing: a miss
+// is older than any version. It finds part of what Causal finds, from the values alone.
 func Chains(h History) error {
 	if err := sane(h); err != nil {
 		return err
@@ -47,11 +46,11 @@ func Chains(h History) error {
 		switch e.Out.Status {
 		case Miss:
 			if known {
-				return fmt.Errorf("a connection reads what came of version %d of %s, and then nothing:\n%v\n%v", n.version, e.Op.Key, n.by, e)
+				return fmt.Errorf("a connection reads an effect of version %d of %s, and then a miss:\n%v\n%v", n.version, e.Op.Key, n.by, e)
 			}
 		case Hit:
 			if e.Out.Version < n.version {
-				return fmt.Errorf("a connection reads what came of version %d of %s, and then version %d:\n%v\n%v",
+				return fmt.Errorf("a connection reads an effect of version %d of %s, and then version %d:\n%v\n%v",
 					n.version, e.Op.Key, e.Out.Version, n.by, e)
 			}
 			key, version, ok := cause(e.Out.Value)

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// tale makes a history one event after the other.
+// tale builds a history event by event.
 type tale struct {
 	h   History
 	now int64
 }
 
-// at has client do op, after everything before has returned.
+// at adds op of a client, after all earlier events have returned.
 func (s *tale) at(client int, op Op, out Outcome) *tale {
 	s.now += 2
 	end := s.now + 1
@@ -29,7 +29,7 @@ func (s *tale) at(client int, op Op, out Outcome) *tale {
 	return s
 }
 
-// long has the newest event span the n before it.
+// long makes the newest event overlap with the n before it.
 func (s *tale) long(n int) *tale {
 	s.h[len(s.h)-1].Call = s.h[len(s.h)-1-n].Call
 	return s
@@ -68,12 +68,12 @@ func (s *tale) on(key string) *tale {
 
 func begin() *tale { return &tale{} }
 
-// A checker is worth what it rejects.
+// Each checker must detect violations.
 func TestCheckers(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		h    *tale
-		// What the checkers say: linearizable, fresh reads, sequential.
+		// The results of the checkers linearizable, fresh reads and sequential.
 		linear, fresh, sequential bool
 	}{
 		{"what is set is read", begin().set(1, "a;", 1).get(2, "a;", 1).set(2, "b;", 2).get(1, "b;", 2), true, true, true},
@@ -139,7 +139,7 @@ func TestCheckers(t *testing.T) {
 	}
 }
 
-// A client that comes back over another connection is another process, or not.
+// Whether a client with a new connection is a new process depends on Process.
 func TestProcesses(t *testing.T) {
 	h := begin().set(1, "a;", 1).set(1, "b;", 2).get(2, "b;", 2).get(2, "a;", 1).h
 	h[3].Session = 7
@@ -163,8 +163,8 @@ func TestViolationIsToldAndDrawn(t *testing.T) {
 		s.set(1, fmt.Sprintf("b%d;", i), uint64(2*i+1001))
 	}
 	err := Linearizable(s.h, time.Minute, dir)
-	if err == nil || !strings.Contains(err.Error(), "Nothing allows the answer of: "+bad.String()) {
-		t.Fatalf("not told which answer is wrong: %v", err)
+	if err == nil || !strings.Contains(err.Error(), "No order allows the response of: "+bad.String()) {
+		t.Fatalf("the error lacks the wrong response: %v", err)
 	}
 	if strings.Contains(err.Error(), "b7;") {
 		t.Errorf("tells what came later: %v", err)
@@ -180,7 +180,7 @@ func TestViolationIsToldAndDrawn(t *testing.T) {
 
 func TestUndecided(t *testing.T) {
 	s := begin()
-	for i := range 40 { // all at once, and the sum does not tell the order
+	for i := range 40 { // all concurrent, and the sum does not reveal the order
 		s.at(i, Op{Kind: Incr, Delta: 1}, Outcome{})
 	}
 	s.set(50, "0", 1).incr(51, 30, 2).incr(51, 70, 3)

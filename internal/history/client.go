@@ -3,6 +3,7 @@ package history
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -11,9 +12,8 @@ import (
 	"time"
 )
 
-// Client is one connection to a memcached. It speaks the meta dialect, which
-// tells the versions of what it writes, or the text dialect that most clients
-// speak.
+// Client is a connection to a memcached. It uses the meta dialect, which returns the versions
+// of writes, or the text dialect, which most clients use.
 type Client struct {
 	conn    net.Conn
 	r       *bufio.Reader
@@ -22,24 +22,34 @@ type Client struct {
 	out     []byte
 }
 
-// maxValue is the longest value a client takes, in bytes.
+// maxValue is the longest value that a client accepts, in bytes.
 const maxValue = 16 << 20
 
-// Dial connects to a memcached. A command that takes longer than timeout is
+// Dial connects to a memcached. A command that takes longer than timeout has the outcome
 // Unknown.
-func Dial(addr string, text bool, timeout time.Duration) (*Client, error) {
-	conn, err := net.DialTimeout("tcp", addr, timeout)
+func Dial(target Target, text bool, timeout time.Duration) (*Client, error) {
+	conn, err := target.Connect(timeout)
 	if err != nil {
 		return nil, err
 	}
 	return &Client{conn: conn, r: bufio.NewReader(conn), text: text, timeout: timeout}, nil
 }
 
+// Connect returns a connection to t that is ready for commands.
+func (t Target) Connect(timeout time.Duration) (net.Conn, error) {
+	if t.Dialer == nil {
+		return net.DialTimeout("tcp", t.Addr, timeout)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return t.Dialer.Dial(ctx, t.Addr)
+}
+
 // Close closes the connection.
 func (c *Client) Close() { c.conn.Close() }
 
-// Do executes a command. A value longer than its token is filled up to size. After
-// Unknown or Broken the connection is of no use any more.
+// Do executes a command. A value that is shorter than size is padded to it. After Unknown or
+// Broken the connection cannot be used any more.
 func (c *Client) Do(op Op, size int) Outcome {
 	_ = c.conn.SetDeadline(time.Now().Add(c.timeout))
 	if c.text {
@@ -94,8 +104,8 @@ func (c *Client) block(size string) (string, error) {
 	return unfill(data[:n]), nil
 }
 
-// fill appends value and, if it is shorter than size, a mark and the value again
-// and again, so that a reader notices bytes of another value.
+// fill appends value and, if it is shorter than size, a separator and repetitions of the value,
+// so that a reader detects bytes of another value.
 func fill(b []byte, value string, size int) []byte {
 	begin := len(b)
 	b = append(b, value...)
@@ -109,8 +119,8 @@ func fill(b []byte, value string, size int) []byte {
 	return b
 }
 
-// unfill returns the token of a filled value, and the whole of one that is torn,
-// which is no value anybody wrote.
+// unfill returns the token of a padded value. Of a corrupt one it returns everything, which is
+// not a value that was written.
 func unfill(data []byte) string {
 	i := bytes.IndexByte(data, '~')
 	if i <= 0 {
@@ -170,8 +180,7 @@ func appendText(b []byte, op Op, size int) []byte {
 	return appendBlock(b, op, size)
 }
 
-// filled is the length of the value of op. Those of counters, and pieces that are
-// appended, are never filled.
+// filled returns the length of the value of op. Counters and appended pieces are never padded.
 func filled(op Op, size int) int {
 	if op.Kind == Append || op.Kind == Prepend || len(tokens(op.Value)) == 0 {
 		return len(op.Value)
@@ -280,5 +289,5 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 	return out, false, nil
 }
 
-// giveUp has what is under way end after a while at the latest.
+// giveUp limits the pending request to a duration.
 func (c *Client) giveUp(after time.Duration) { _ = c.conn.SetDeadline(time.Now().Add(after)) }

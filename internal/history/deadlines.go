@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Deadlines returns an error if a command took effect after its time: a write of
-// unknown outcome is newer than an acknowledged write of the same key that was called
-// more than limit after it. Other checkers let an unknown outcome come at any later
-// time, so that a store may undo with it whatever was written since.
+// Deadlines returns an error if a command took effect too late: a write of unknown outcome is
+// newer than an acknowledged write of the same key that was called more than limit after it.
+// Other checkers accept an unknown outcome at any later time, so a store could use it to undo
+// later writes.
 //
-// The times are told by versions, which are in the order of writes; excused reports
-// events of which that is not known, such as of a clock that was wrong, or that their
-// controller could not read in time. Nil is none. A write of unknown outcome that no
-// read shows is not judged, as it has no version.
+// The times follow from versions, which are in the order of writes. excused reports events for
+// which that is uncertain, such as those with a wrong clock, or that their controller could not
+// read in time; nil means none. A write of unknown outcome that was never read is not checked,
+// as its version is unknown.
 func Deadlines(h History, limit time.Duration, excused func(e Event) bool) error {
 	if err := sane(h); err != nil {
 		return err
@@ -42,7 +42,7 @@ func Deadlines(h History, limit time.Duration, excused func(e Event) bool) error
 				return nil
 			}
 			late.Return = Forever
-			return fmt.Errorf("executed more than %v after it was called, over what was acknowledged since:\n%v\n%v", limit, *since, *late)
+			return fmt.Errorf("executed more than %v after the call, over a later acknowledged write:\n%v\n%v", limit, *since, *late)
 		})
 		if err != nil {
 			return err

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A write of unknown outcome has its time; what comes later is found by its version.
+// A write of unknown outcome has a deadline; a later execution is detected by its version.
 func TestDeadlines(t *testing.T) {
 	late := begin().set(1, "a;", 1).unknown(2, "b;").set(1, "c;", 2).set(1, "d;", 3).get(3, "b;", 4)
 	for _, c := range []struct {
@@ -21,7 +21,7 @@ func TestDeadlines(t *testing.T) {
 		{"never seen", begin().unknown(1, "a;").set(2, "b;", 1).get(2, "b;", 1), 1, nil, true},
 		{"over another key", begin().unknown(1, "a;").set(2, "b;", 1).on("other").get(2, "a;", 2), 1, nil, true},
 		{"it was read late", late, 3, func(e Event) bool { return e.Client == 2 }, true},
-		{"no answer to give", begin().at(1, Op{}, Outcome{Status: Broken}), 1, nil, false},
+		{"invalid response", begin().at(1, Op{}, Outcome{Status: Broken}), 1, nil, false},
 	} {
 		if err := Deadlines(c.h.h, c.limit, c.by); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// ExpiringTTL is how long the items of [Expiring] live, in seconds. It is the same for
-// all of them: so the newer of two lives longer.
+// ExpiringTTL is the time to live of the items of [Expiring], in seconds. It is the same for
+// all, so the newer of two items expires later.
 const ExpiringTTL = 2
 
-// ExpiryRules say how exact expiry must be.
+// ExpiryRules are the required precision of expiry.
 type ExpiryRules struct {
-	// Slack is how much earlier or later than asked an item may go.
+	// Slack is how much too early or too late an item may expire.
 	Slack time.Duration
-	// Excused says of a time that clocks, or who is to tell them, may have been
-	// broken then; nil is never.
+	// Excused reports whether clocks, or the controllers that distribute the time, may have
+	// been faulty during a period; nil means never.
 	Excused func(from, to int64) bool
-	// Shared says that what one connection was told, all others know.
+	// Shared: whatever one connection has seen, all others have seen too.
 	Shared bool
 }
 
-// Expired returns an error if an item is shown for longer than it was to live, or is
-// gone before. It is for the workload Expiring, in which nothing else removes items; a
-// write of unknown outcome has no time, so what it wrote is not judged.
+// Expired returns an error if an item is returned after its expiry, or missing before it. It is
+// for the workload Expiring, in which nothing else removes items. A write of unknown outcome
+// has no known time, so its item is not checked.
 func Expired(h History, r ExpiryRules) error {
 	if err := sane(h); err != nil {
 		return err
@@ -38,9 +38,9 @@ func Expired(h History, r ExpiryRules) error {
 			writers[e.Op.Value] = e
 		}
 	}
-	known := make(map[place]Event) // who wrote the newest that is known there
+	known := make(map[place]Event) // the writer of the newest known version
 	slack := int64(r.Slack)
-	var due []Event // answered, not seen to have returned yet
+	var due []Event // completed, but not processed yet
 	learn := func(before int64) {
 		rest := due[:0]
 		for _, e := range due {
@@ -78,17 +78,17 @@ func Expired(h History, r ExpiryRules) error {
 			}
 			end := w.Return + int64(w.Op.TTL)*1e9
 			if e.Call > end+slack && !excused(w.Call, e.Return) {
-				return fmt.Errorf("shown %.3f s after it was to expire:\n%v\n%v", float64(e.Call-end)/1e9, w, e)
+				return fmt.Errorf("returned %.3f s after its expiry:\n%v\n%v", float64(e.Call-end)/1e9, w, e)
 			}
 			due = append(due, e)
 		case Stored:
 			due = append(due, e)
-			fallthrough // there was nothing
+			fallthrough // there was no item
 		case Miss:
 			w, ok := known[at]
 			end := w.Call + int64(w.Op.TTL)*1e9
 			if ok && e.Return < end-slack && !excused(w.Call, e.Return) {
-				return fmt.Errorf("gone %.3f s before it was to expire:\n%v\n%v", float64(end-e.Return)/1e9, w, e)
+				return fmt.Errorf("missing %.3f s before its expiry:\n%v\n%v", float64(end-e.Return)/1e9, w, e)
 			}
 		}
 	}

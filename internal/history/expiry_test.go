@@ -54,7 +54,7 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// A trial is judged by what its level and its workload promise.
+// A trial is checked by the guarantees of its level and its workload.
 func TestJudge(t *testing.T) {
 	stale := begin().set(1, "a;", 1).set(1, "b;", 2).get(2, "a;", 1).h
 	final := everywhere(1000, map[string]Outcome{"k": hit("a;", 1)})
@@ -62,7 +62,7 @@ func TestJudge(t *testing.T) {
 		"linearizable": {"sequential", "fresh reads", "linearizable"}, "sequential": {"sequential"},
 		"causal": {"causal", "chains", "one winner", "converged"}, "eventual": {"eventual", "one winner", "converged"}, "none": {"level"},
 	} {
-		trial := Trial{Level: level, Workload: Chained, History: stale, Final: &final, Whole: true, Patience: time.Minute}
+		trial := Trial{Level: level, Workload: Chained, History: stale, Final: &final, StableMembers: true, Patience: time.Minute}
 		findings := trial.Judge()
 		wrong := 0
 		for i, f := range findings {

@@ -1,14 +1,14 @@
 package history
 
-// For the tests that need the broken stores, which import this package.
+// For the tests with broken stores, which import this package.
 
-// Story tells all of h.
+// Story formats all of h.
 func Story(h History) string { return story(h, len(h)) }
 
-// Brute reports whether there is an order: each process in its own order, known
-// versions ascending.
+// Brute reports whether there is an order in which each process has its own order, and known
+// versions ascend.
 func Brute(h History) bool {
-	versions := make(map[string]uint64) // by value, as far as a read tells
+	versions := make(map[string]uint64) // by value, as far as they were read
 	for _, e := range h {
 		if e.Out.Status == Hit {
 			versions[e.Out.Value] = e.Out.Version
@@ -45,7 +45,7 @@ func Brute(h History) bool {
 			}
 			next := s
 			next.done[i] = true
-			if e.Out.Status == Unknown && search(next, left-1) { // it never happens
+			if e.Out.Status == Unknown && search(next, left-1) { // it is never executed
 				return true
 			}
 			cur := &next.a

@@ -9,11 +9,11 @@ import (
 	"github.com/attunekv/attune/internal/history/broken"
 )
 
-// gossiping are workloads for stores whose replicas answer each for itself.
+// gossiping are workloads for stores whose replicas execute commands independently.
 var gossiping = []history.Workload{history.Registers, history.Removals, history.Chained, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed, history.Flushes}
 
-// A right store passes all checks, with every workload; and one that is eventual
-// passes those for it.
+// A correct store passes all checks, with every workload; an eventually consistent one passes
+// those of its level.
 func TestRightGossipPasses(t *testing.T) {
 	for _, f := range []broken.GossipFault{broken.Causal, broken.AnyOrder, broken.ItemByItem} {
 		for _, w := range gossiping {
@@ -40,14 +40,14 @@ func TestRightGossipPasses(t *testing.T) {
 	}
 }
 
-// everywhereOf is a later survey that finds the same.
+// everywhereOf returns a later survey with the same content.
 func everywhereOf(s history.Survey) history.Survey {
 	s.Begin += 1000
 	s.End += 1000
 	return s
 }
 
-// Every flaw is found in most histories by those who are to find it.
+// Every defect is detected in most histories, by the expected checkers.
 func TestBrokenGossipIsFound(t *testing.T) {
 	for _, c := range []struct {
 		flaw  broken.GossipFault
@@ -99,14 +99,14 @@ func byConverged(h history.History, s history.Survey, _ *broken.Gossip) error {
 	return history.Converged(h, s, history.Rules{})
 }
 
-// A deleted value that returns when all had seen it gone: an update that was kept
-// somewhere arrives again.
+// A deleted value returns although its absence was observed on all replicas: an old update
+// arrives again.
 func TestResurrectionIsFound(t *testing.T) {
 	for _, f := range []broken.GossipFault{broken.Causal, broken.NoTombs} {
 		found := 0
 		for seed := range uint64(8) {
 			h, _, c := broken.Gossiped(history.Removals, f, seed, 9, 800)
-			if f == broken.NoTombs { // else its replicas disagree already
+			if f == broken.NoTombs { // else its replicas already disagree
 				c.Empty()
 			}
 			first := c.Survey(h.Keys(), 1e6)
@@ -126,8 +126,8 @@ func TestResurrectionIsFound(t *testing.T) {
 	}
 }
 
-// Increments at one home are exact; one done twice is more than the bound allows,
-// unless others are not known to have happened.
+// Increments with a single owner are exact. One that is executed twice exceeds the bound,
+// unless others have an unknown outcome.
 func TestGossipedCounters(t *testing.T) {
 	for _, f := range []broken.GossipFault{broken.Causal, broken.Twofold} {
 		wrong := [2]int{}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Kind is what a command does.
+// Kind is the kind of a command.
 type Kind uint8
 
 const (
@@ -30,15 +30,15 @@ func (k Kind) String() string {
 	return [...]string{"get", "set", "add", "replace", "cas", "append", "prepend", "incr", "decr", "delete", "flush_all"}[k]
 }
 
-// Op is one command. Values are made of tokens that no other command writes, so
-// that a value tells who wrote it; those of counters are numbers.
+// Op is one command. Values consist of tokens that no other command writes, so that a value
+// identifies its writers; those of counters are numbers.
 type Op struct {
 	Kind    Kind
 	Key     string
 	Value   string
 	Compare uint64 // CAS
 	Delta   uint64 // Incr, Decr
-	TTL     int    // of what is stored, in seconds; 0 is forever
+	TTL     int    // of the stored item, in seconds; 0 is forever
 }
 
 func (o Op) String() string {
@@ -58,23 +58,23 @@ func (o Op) String() string {
 	return fmt.Sprintf("%v %s %s", o.Kind, o.Key, o.Value)
 }
 
-// Status is how a command ended.
+// Status is the result of a command.
 type Status uint8
 
 const (
-	// Unknown is no answer, or one that says that something failed: the command
-	// was executed, or will be, or never.
+	// Unknown is no response, or one that reports a failure of unknown outcome: the command was
+	// executed, or will be, or never.
 	Unknown Status = iota
 	Hit
 	Miss // of a Get
 	Stored
 	NotStored // the condition of Add, Replace, Append or Prepend does not hold
-	Exists    // CAS: the version is another
+	Exists    // CAS: the version differs
 	NotFound  // CAS, Incr, Decr, Delete: there is no item
 	Deleted
 	Counted
 	Flushed
-	// Broken is an answer that no store gives to such a command; Value has it.
+	// Broken is an invalid response to the command, which is in Value.
 	Broken
 )
 
@@ -82,13 +82,13 @@ func (s Status) String() string {
 	return [...]string{"?", "HIT", "MISS", "STORED", "NOT_STORED", "EXISTS", "NOT_FOUND", "DELETED", "COUNTED", "OK", "BROKEN"}[s]
 }
 
-// Outcome is what came back.
+// Outcome is the response to a command.
 type Outcome struct {
 	Status Status
-	Value  string // Hit; the text of Broken, and what is known of an Unknown
+	Value  string // Hit; the text of Broken or Unknown
 	Number uint64 // Counted
-	// Version is the cas unique of the item that was read or written; 0 if the
-	// dialect does not tell.
+	// Version is the cas value of the item that was read or written; 0 if the dialect does not
+	// return it.
 	Version uint64
 }
 
@@ -106,20 +106,20 @@ func (o Outcome) String() string {
 	return text
 }
 
-// Forever is when an Unknown returns.
+// Forever is the Return of an Unknown.
 const Forever = math.MaxInt64
 
 // Event is one command of one client.
 type Event struct {
-	// Client is who asked. A client does one thing at a time; one that does not
-	// know what became of its command is never heard of again.
+	// Client executes one command at a time. After a command of unknown outcome its number is
+	// not used any more.
 	Client int
 	// Session is the connection, unique in the history.
 	Session int
-	Node    string // who was asked
+	Node    string // the controller
 	Op      Op
 	Out     Outcome
-	// Call and Return are when, in nanoseconds of one clock that never steps.
+	// Call and Return are times in nanoseconds, of one monotonic clock.
 	Call, Return int64
 }
 
@@ -131,7 +131,7 @@ func (e Event) String() string {
 	return fmt.Sprintf("%11.3f to %s ms, client %d at %s: %v -> %v", float64(e.Call)/1e6, end, e.Client, e.Node, e.Op, e.Out)
 }
 
-// History is what happened, in any order.
+// History is a set of events, in any order.
 type History []Event
 
 // byCall returns h in the order in which the commands were called.
@@ -171,9 +171,8 @@ func (h History) Answered() (n int) {
 	return n
 }
 
-// Gap returns the longest time within [from, to] in which no command that keep
-// accepts was answered, and when it began: how long the store was not available.
-// Times are as in Event.
+// Gap returns the longest period within [from, to] in which no command that keep accepts
+// completed, and its beginning: how long the store was unavailable. Times are as in Event.
 func (h History) Gap(from, to int64, keep func(Event) bool) (longest time.Duration, at int64) {
 	var ends []int64
 	for _, e := range h {
@@ -192,11 +191,11 @@ func (h History) Gap(from, to int64, keep func(Event) bool) (longest time.Durati
 	return longest, at
 }
 
-// sane returns an error for an answer that no store gives.
+// sane returns an error for an invalid response.
 func sane(h History) error {
 	for _, e := range h {
 		if e.Out.Status == Broken {
-			return fmt.Errorf("no answer to give: %v", e)
+			return fmt.Errorf("invalid response: %v", e)
 		}
 	}
 	return nil
@@ -213,8 +212,8 @@ func (e *Event) writes() bool {
 	return false
 }
 
-// tokens returns the pieces of a value that commands wrote: each ends with a
-// semicolon. The numbers of counters are none.
+// tokens returns the parts of a value that commands wrote: each ends with a semicolon. The
+// numbers of counters have none.
 func tokens(value string) (pieces []string) {
 	for piece := range strings.SplitAfterSeq(value, ";") {
 		if strings.HasSuffix(piece, ";") {
@@ -224,11 +223,11 @@ func tokens(value string) (pieces []string) {
 	return pieces
 }
 
-// story tells events, the last at most of them.
+// story formats events, at most the last ones.
 func story(h History, most int) string {
 	var b strings.Builder
 	if len(h) > most {
-		fmt.Fprintf(&b, "... %d before\n", len(h)-most)
+		fmt.Fprintf(&b, "... %d earlier ones\n", len(h)-most)
 		h = h[len(h)-most:]
 	}
 	for _, e := range h {

@@ -6,50 +6,51 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
-// Trial is a history, and by what it is judged.
+// Trial is a history, with the level and rules for its checks.
 type Trial struct {
 	Level    string // linearizable, sequential, causal or eventual
 	Workload Workload
 	History  History
-	// Final is what all controllers had in the end, when all was quiet; nil: nobody
-	// asked them. Again is what they had somewhat later.
+	// Final is the content of all controllers at the end, without writes; nil if unknown. Again
+	// is their content somewhat later.
 	Final, Again *Survey
-	// Rules are of the levels causal and eventual, Expiry of the workload Expiring.
+	// Rules are for the levels causal and eventual, Expiry for the workload Expiring.
 	Rules  Rules
 	Expiry ExpiryRules
-	// Process is whose order counts at the levels linearizable and sequential; nil is
+	// Process defines the program order for the levels linearizable and sequential; nil is
 	// BySession.
 	Process Process
-	// Whole says that all the time nobody was cut off, came or went: then of several
-	// cas of one version one wins, and no increment is lost, at any level.
-	Whole bool
-	// Begin is what the counter of Increments was set to.
+	// Sharded: commands have an order, and dependencies, only within a group of keys, see [Workload.Tags].
+	Sharded bool
+	// StableMembers: no controller was partitioned, started or stopped during the history. Then only
+	// one of several cas of one version succeeds, and no increment is lost, at any level.
+	StableMembers bool
+	// Begin is the initial value of the counter of Increments.
 	Begin uint64
-	// Unsearched says that too much happens at a time for a search.
+	// Unsearched: there is too much concurrency for a search.
 	Unsearched bool
-	// Deadline and Overdue are those of [Deadlines]; 0: how long a command may take is
-	// not known.
+	// Deadline and Overdue are those of [Deadlines]. 0: the limit for a command is not known.
 	Deadline time.Duration
 	Overdue  func(e Event) bool
-	// Patience bounds the search, and Dir is where it draws. See Linearizable.
+	// Patience limits the search, and Dir is the directory for its drawings. See Linearizable.
 	Patience time.Duration
 	Dir      string
 }
 
-// Finding is what a checker says of a trial.
+// Finding is the result of a checker.
 type Finding struct {
 	Check string
-	Err   error // nil: nothing is wrong. ErrUndecided: it cannot tell
+	Err   error // nil: no violation. ErrUndecided: no result
 }
 
-// Leaderless reports whether controllers answer each for itself at a level.
+// Leaderless reports whether controllers execute commands independently at a level.
 func Leaderless(level string) bool { return level == "causal" || level == "eventual" }
 
-// Judge has every checker that a level and a workload are judged by look at the
-// history.
+// Judge runs all checkers for the level and the workload.
 func (t *Trial) Judge() []Finding {
 	var all []Finding
 	find := func(check string, err error) { all = append(all, Finding{check, err}) }
@@ -63,11 +64,11 @@ func (t *Trial) Judge() []Finding {
 		expiry.Shared = t.Level == "linearizable"
 		find("expiry", Expired(h, expiry))
 		if !Leaderless(t.Level) {
-			find("version order", VersionOrder(h))
+			find("version order", t.each(h, VersionOrder))
 		}
 		return all
 	case t.Level == "causal":
-		find("causal", Causal(h, rules))
+		find("causal", t.each(h, func(h History) error { return Causal(h, rules) }))
 		if t.Workload.Name == Chained.Name {
 			find("chains", Chains(h))
 		}
@@ -81,7 +82,7 @@ func (t *Trial) Judge() []Finding {
 		if t.Final != nil {
 			h = h.With(*t.Final)
 		}
-		find("sequential", Sequential(h, process))
+		find("sequential", t.each(h, func(h History) error { return Sequential(h, process) }))
 		if t.Level == "linearizable" {
 			find("fresh reads", FreshReads(h))
 			if !t.Unsearched {
@@ -89,9 +90,9 @@ func (t *Trial) Judge() []Finding {
 			}
 		}
 	default:
-		find("level", fmt.Errorf("no checker knows the level %q", t.Level))
+		find("level", fmt.Errorf("no checker for the level %q", t.Level))
 	}
-	if t.Whole && Leaderless(t.Level) {
+	if t.StableMembers && Leaderless(t.Level) {
 		find("one winner", OneWinner(h))
 	}
 	if t.Final == nil {
@@ -112,60 +113,81 @@ func (t *Trial) Judge() []Finding {
 	return all
 }
 
-// kept checks, of every controller, that it has what was acknowledged.
-func (t *Trial) kept() error {
-	h := slices.DeleteFunc(slices.Clone(t.History), func(e Event) bool { return t.Rules.MayLose != nil && t.Rules.MayLose(e) })
-	for _, node := range slices.Sorted(maps.Keys(t.Final.Nodes)) {
-		if _, err := KeptSets(h, t.Final.Nodes[node]); err != nil {
-			return fmt.Errorf("asked at %s: %w", node, err)
+// each returns the first error of check, for the parts of h that have one order.
+func (t *Trial) each(h History, check func(History) error) error {
+	if !t.Sharded {
+		return check(h)
+	}
+	parts := make(map[string]History)
+	for _, e := range h {
+		_, tag, _ := strings.Cut(e.Op.Key, "{")
+		tag, _, tagged := strings.Cut(tag, "}")
+		if !tagged {
+			tag = e.Op.Key
+		}
+		parts[tag] = append(parts[tag], e)
+	}
+	for _, tag := range slices.Sorted(maps.Keys(parts)) {
+		if err := check(parts[tag]); err != nil {
+			return fmt.Errorf("shard of %q: %w", tag, err)
 		}
 	}
 	return nil
 }
 
-// counted checks the counter of Increments: by all that was acknowledged, where none
-// may be lost.
+// kept checks that every controller has all acknowledged sets.
+func (t *Trial) kept() error {
+	h := slices.DeleteFunc(slices.Clone(t.History), func(e Event) bool { return t.Rules.MayLose != nil && t.Rules.MayLose(e) })
+	for _, node := range slices.Sorted(maps.Keys(t.Final.Nodes)) {
+		if _, err := KeptSets(h, t.Final.Nodes[node]); err != nil {
+			return fmt.Errorf("at %s: %w", node, err)
+		}
+	}
+	return nil
+}
+
+// counted checks the counter of Increments: exactly, if no increment may be lost.
 func (t *Trial) counted() error {
 	keys := t.History.Keys()
 	if len(keys) != 1 {
-		return fmt.Errorf("%d keys are no counter", len(keys))
+		return fmt.Errorf("a counter has one key, not %d", len(keys))
 	}
 	out, _ := t.Final.final(keys[0])
 	if out.Status == Miss && t.Rules.Lossy {
-		return nil // it is not known what it was
+		return nil // its value is not known
 	}
 	final, err := strconv.ParseUint(out.Value, 10, 64)
 	if err != nil {
-		return fmt.Errorf("%s is no number in the end: %v", keys[0], out)
+		return fmt.Errorf("%s is not a number at the end: %v", keys[0], out)
 	}
 	count := ExactCounter
-	if Leaderless(t.Level) && !t.Whole {
+	if Leaderless(t.Level) && !t.StableMembers {
 		count = BoundedCounter
 	}
 	_, err = count(t.History, keys[0], t.Begin, final)
 	return err
 }
 
-// Undecided reports whether the finding is that nothing can be said.
+// Undecided reports whether the checker had no result.
 func (f Finding) Undecided() bool { return errors.Is(f.Err, ErrUndecided) }
 
-// Unsaid is how long what a controller acknowledged may have been told to nobody, at
-// the levels without a leader. Much less is usual, but a machine may be busy.
-const Unsaid = time.Second
+// ReplicationDelay is the longest time until an acknowledged write is replicated, at the levels without a
+// leader. It is usually much less, but a machine may be busy.
+const ReplicationDelay = time.Second
 
-// Loss is the end of a controller.
+// Loss is the loss of a controller.
 type Loss struct {
 	Node string
 	At   int64 // by the clock of the history
-	// Kept says that what it acknowledged is safe: on its disk, or with others.
+	// Kept: its acknowledged writes are safe, on its disk or on other controllers.
 	Kept bool
 }
 
-// MayLose reports whether what an event wrote or read may have gone with a controller
-// that was killed. What it acknowledged may be safe; but it shows what it is about to.
-// See [Rules].
+// MayLose reports whether the data that an event wrote or read may be lost with a killed
+// controller. Even if acknowledged writes are safe, reads may have returned writes that were
+// not acknowledged yet. See [Rules].
 func MayLose(losses []Loss, e Event) bool {
 	return slices.ContainsFunc(losses, func(l Loss) bool {
-		return e.Node == l.Node && e.Return <= l.At && e.Return > l.At-int64(Unsaid) && (!l.Kept || e.Op.Kind == Get)
+		return e.Node == l.Node && e.Return <= l.At && e.Return > l.At-int64(ReplicationDelay) && (!l.Kept || e.Op.Kind == Get)
 	})
 }

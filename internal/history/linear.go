@@ -13,17 +13,17 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// ErrUndecided is returned by Linearizable when the search took too long: give it
-// more time, or more keys to the workload.
+// ErrUndecided is returned by Linearizable if the search took too long: allow more time, or use
+// more keys.
 var ErrUndecided = errors.New("not decided in time")
 
-// Linearizable returns an error unless every key behaves as one memcached would:
-// each command takes effect at one moment between its call and its return. Keys
-// are checked one by one, which is all there is to check (linearizability is
-// local), except that a Flush may take effect at another moment for each key.
+// Linearizable returns an error unless every key behaves like a single memcached: each command
+// takes effect at one moment between its call and its return. Keys are checked one by one,
+// which is sufficient (linearizability is local), except that a Flush may take effect at a
+// different moment for each key.
 //
-// A failure is written to a page in dir that shows it, unless dir is empty, and its
-// story is in the error. Patience bounds the search over all keys.
+// A violation is drawn on a page in dir, unless dir is empty, and described in the error.
+// patience limits the search over all keys.
 func Linearizable(h History, patience time.Duration, dir string) error {
 	if err := sane(h); err != nil {
 		return err
@@ -46,9 +46,8 @@ func linearizableKey(ctx context.Context, key string, h History, dir string) err
 	}
 	model := register(values)
 	likely, all := openEnded(h)
-	// What was never answered and never seen can always have happened last. So if
-	// the rest is in order, all of it is, and the search is spared the many
-	// moments at which these could have happened.
+	// Commands without response whose effects were never seen can always have happened last. So
+	// if the other commands are linearizable, all are, and the search need not try these.
 	left := func() time.Duration {
 		deadline, _ := ctx.Deadline()
 		return max(time.Until(deadline), time.Millisecond)
@@ -70,13 +69,13 @@ func linearizableKey(ctx context.Context, key string, h History, dir string) err
 	return violation(key, h, model, all, dir)
 }
 
-// violation tells of a key that is not linearizable. The search is repeated for
-// how far it gets, on less: what was called after the first moment at which all
-// is lost does not matter, and a short story is one that is read.
+// violation describes a key that is not linearizable. The search is repeated on a shorter
+// history: calls after the first violation do not matter, and a short description is easier to
+// read.
 func violation(key string, h History, model porcupine.Model, all []porcupine.Operation, dir string) error {
 	const patience = 10 * time.Second
-	// The shortest prefix, in the order of returns, that is not linearizable: what
-	// had not returned then is left open.
+	// The shortest prefix, in the order of returns, that is not linearizable. Commands that had
+	// not returned by then stay open.
 	ends := make([]int64, 0, len(all))
 	for _, op := range all {
 		if op.Return != Forever {
@@ -114,7 +113,7 @@ func violation(key string, h History, model porcupine.Model, all []porcupine.Ope
 	last := ""
 	for _, e := range h {
 		if first < len(ends) && e.Return == ends[first] {
-			last = fmt.Sprintf("\nNothing allows the answer of: %v", e)
+			last = fmt.Sprintf("\nNo order allows the response of: %v", e)
 		}
 	}
 	drawn := ""
@@ -124,7 +123,7 @@ func violation(key string, h History, model porcupine.Model, all []porcupine.Ope
 	return fmt.Errorf("%s is not linearizable:\n%s%s%s", key, story(h, 60), last, drawn)
 }
 
-// draw makes a page of the search in dir and returns its path, or why there is none.
+// draw writes a page with the search into dir and returns its path, or why that failed.
 func draw(model porcupine.Model, ops []porcupine.Operation, patience time.Duration, dir string) string {
 	_, info := porcupine.CheckOperationsVerbose(model, ops, patience)
 	f, err := os.CreateTemp(dir, "violation-*.html")
@@ -138,7 +137,7 @@ func draw(model porcupine.Model, ops []porcupine.Operation, patience time.Durati
 	return f.Name()
 }
 
-// versionValues returns the value each version of key was read with.
+// versionValues returns the value that was read with each version of key.
 func versionValues(key string, h History) (map[uint64]string, error) {
 	values := make(map[uint64]string)
 	for _, e := range h {
@@ -153,12 +152,12 @@ func versionValues(key string, h History) (map[uint64]string, error) {
 	return values, nil
 }
 
-// openEnded turns events into operations for the search. A write whose outcome is
-// unknown but whose token was read happened before that read's end; likely has
-// these, all has also those that nobody can have seen.
+// openEnded converts events into operations for the search. If the token of a write with
+// unknown outcome was read, the write happened before the end of that read. likely has these;
+// all also has those whose effects were never seen.
 func openEnded(h History) (likely, all []porcupine.Operation) {
-	seen := make(map[string]int64)  // token -> when the first read that shows it ended
-	writers := make(map[string]int) // token -> how many commands have it
+	seen := make(map[string]int64)  // token -> end of the first read that returned it
+	writers := make(map[string]int) // token -> number of commands with it
 	for _, e := range h {
 		if e.Out.Status == Hit {
 			for _, token := range tokens(e.Out.Value) {
@@ -192,11 +191,11 @@ func openEnded(h History) (likely, all []porcupine.Operation) {
 type item struct {
 	present bool
 	value   string
-	version uint64 // 0: nobody was told
+	version uint64 // 0: unknown
 }
 
-// register is the model of one key of a memcached. Values tells what the versions
-// were read as.
+// register is the model of one key in memcached. values has the value that was read with each
+// version.
 func register(values map[uint64]string) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return item{} },
@@ -215,7 +214,7 @@ func register(values map[uint64]string) porcupine.Model {
 	}
 }
 
-// step returns the item after op was answered with out, and whether it may be.
+// step returns the item after op with response out, and whether that response is allowed.
 func step(cur item, op Op, out Outcome, values map[uint64]string) (item, bool) {
 	works, next := cur.present, item{present: true, value: op.Value, version: out.Version}
 	refused := NotStored
@@ -251,7 +250,7 @@ func step(cur item, op Op, out Outcome, values map[uint64]string) (item, bool) {
 		if cur.version != 0 {
 			works = cur.version == op.Compare
 		} else {
-			// Whoever compares has read, and values are unique.
+			// The version of a cas was read before, and values are unique.
 			value, known := values[op.Compare]
 			works = cur.present && known && value == cur.value
 		}

@@ -31,8 +31,8 @@ func TestCorrectStorePasses(t *testing.T) {
 	}
 }
 
-// A store whose replicas lag, and whose sessions do not go back, is sequentially
-// consistent and no more.
+// A store whose replicas lag, and whose sessions do not read backwards, is sequentially
+// consistent, but not linearizable.
 func TestSequentialStore(t *testing.T) {
 	stale := 0
 	for _, w := range simulated {
@@ -57,7 +57,7 @@ func TestSequentialStore(t *testing.T) {
 	}
 }
 
-// Every fault is found in most histories by those who are to find it.
+// Every defect is detected in most histories, by the expected checkers.
 func TestBrokenStoresAreFound(t *testing.T) {
 	linear := func(h history.History) error { return history.Linearizable(h, 20*time.Second, t.TempDir()) }
 	sequential := func(h history.History) error { return history.Sequential(h, history.BySession) }
@@ -97,7 +97,7 @@ func TestBrokenStoresAreFound(t *testing.T) {
 	}
 }
 
-// With lost writes, sums do not add up.
+// If writes are lost, the sums are wrong.
 func TestSumsOfBrokenStores(t *testing.T) {
 	for _, f := range []broken.LogFault{broken.Sound, broken.Losing, broken.Doubling} {
 		wrong := 0
@@ -113,7 +113,7 @@ func TestSumsOfBrokenStores(t *testing.T) {
 	}
 }
 
-// counted is a history of increments only, and what they make.
+// counted returns a history of increments, and the final value.
 func counted(f broken.LogFault, seed uint64) (h history.History, final uint64) {
 	r := rand.New(rand.NewPCG(seed, 9))
 	s := broken.NewLog(broken.Sound, r)
@@ -132,10 +132,9 @@ func counted(f broken.LogFault, seed uint64) (h history.History, final uint64) {
 	return h, final
 }
 
-// TestSequentialAgainstBruteForce compares with a search over all orders, on
-// histories of a few commands of which many are wrong. It must never complain of
-// a right one; and with sets and gets whose versions are all known it must say
-// just what the search says.
+// TestSequentialAgainstBruteForce compares with a search over all orders, on short histories,
+// many of which have violations. Sequential must never reject a correct one, and for sets and
+// gets with known versions it must agree with the search.
 func TestSequentialAgainstBruteForce(t *testing.T) {
 	rights, wrongs := 0, 0
 	for seed := range uint64(6000) {
@@ -160,8 +159,8 @@ func TestSequentialAgainstBruteForce(t *testing.T) {
 	}
 }
 
-// scramble makes a history: a run of a store whose replicas lag, in which a read
-// may have been replaced by another. Full ones have deletes, cas and unknowns.
+// scramble returns a history of a store with lagging replicas, in which one read may be
+// replaced by another. Full ones have deletes, cas and unknown outcomes.
 func scramble(r *rand.Rand, full bool) history.History {
 	f := broken.Lagging
 	if r.IntN(2) == 0 {
@@ -184,7 +183,7 @@ func scramble(r *rand.Rand, full bool) history.History {
 		e := history.Event{Client: client, Session: client, Op: op, Out: s.Do(client, op), Call: i, Return: 1000}
 		if full && op.Kind != history.Get && r.IntN(6) == 0 {
 			e.Out, e.Return = history.Outcome{}, history.Forever
-			e.Client, e.Session = 100+int(i), 100+int(i) // its client's only command
+			e.Client, e.Session = 100+int(i), 100+int(i) // the only command of its client
 		}
 		h = append(h, e)
 	}

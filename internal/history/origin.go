@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// origins says of every event which version it wrote or read, as far as anybody
-// was told, and of whom it reads. It returns an error for what was read and never
-// written, or was read before it was written.
+// origins has, for every event, the version that it wrote or read, as far as it is known, and
+// the writers of what it read.
 type origins struct {
 	h       History
 	version []uint64 // by event; 0 is unknown
@@ -24,13 +23,14 @@ type authors struct {
 	key       string
 	byToken   map[string]int
 	byVersion map[uint64]int
-	// loose says that some number was written of which nobody was told the version,
-	// so that one of a version nobody knows may be it.
+	// loose: a number was written whose version is unknown, so that it may be any unknown
+	// version.
 	loose bool
 }
 
-// trace finds the origins of what h read. A version that its writer was not told
-// is learnt from those who read the value.
+// trace computes the origins of h. A version that its writer did not receive follows from the
+// reads of the value. It returns an error for a value that was read and never written, or read
+// before it was written.
 func trace(h History) (*origins, error) {
 	o := &origins{h: h, version: make([]uint64, len(h)), from: make([][]int, len(h)), of: make(map[string][]int)}
 	for i := range h {
@@ -79,7 +79,7 @@ func (o *origins) authors(key string) (*authors, error) {
 		pieces := tokens(e.Op.Value)
 		for _, piece := range pieces {
 			if other, ok := a.byToken[piece]; ok {
-				return nil, fmt.Errorf("%s: who wrote %q cannot be told from it:\n%v\n%v", key, piece, o.h[other], *e)
+				return nil, fmt.Errorf("%s: the writer of %q is ambiguous:\n%v\n%v", key, piece, o.h[other], *e)
 			}
 			a.byToken[piece] = i
 		}
@@ -89,15 +89,14 @@ func (o *origins) authors(key string) (*authors, error) {
 			continue
 		}
 		if other, ok := a.byVersion[v]; ok {
-			return nil, fmt.Errorf("two writes of %s have one version:\n%v\n%v", key, o.h[other], *e)
+			return nil, fmt.Errorf("two writes of %s have the same version:\n%v\n%v", key, o.h[other], *e)
 		}
 		a.byVersion[v] = i
 	}
 	return a, nil
 }
 
-// makes reports whether the write e leaves value behind. Nothing is appended to an
-// empty value.
+// makes reports whether the write e can result in value. Nothing is appended to an empty value.
 func (e *Event) makes(value string) bool {
 	switch e.Op.Kind {
 	case Append:
@@ -110,7 +109,7 @@ func (e *Event) makes(value string) bool {
 	return value == e.Op.Value
 }
 
-// learn takes from a hit the version of its writer, if nobody told that.
+// learn assigns the version of a hit to its writer, if that is unknown.
 func (o *origins) learn(a *authors, i int) error {
 	e := &o.h[i]
 	if e.Out.Status != Hit || e.Out.Version == 0 {
@@ -130,27 +129,27 @@ func (o *origins) learn(a *authors, i int) error {
 	last, also := a.byToken[pieces[len(pieces)-1]]
 	switch {
 	case !known || !also:
-		return nil // read complains
+		return nil // read returns the error
 	case len(pieces) > 1:
-		// The newest piece is at one of the ends. Which of them is not known.
+		// The newest part is at one of the ends, but it is unknown at which.
 		prepended := o.h[first].Op.Kind == Prepend && o.version[first] == 0
 		appended := o.h[last].Op.Kind == Append && o.version[last] == 0
 		if !prepended && !appended {
-			return fmt.Errorf("%s: nobody made this value with this version: %v", a.key, *e)
+			return fmt.Errorf("%s: no command wrote this value with this version: %v", a.key, *e)
 		}
 		return nil
 	case !o.h[first].makes(e.Out.Value):
-		return fmt.Errorf("%s: half a value was read:\n%v\n%v", a.key, o.h[first], *e)
+		return fmt.Errorf("%s: an incomplete value was read:\n%v\n%v", a.key, o.h[first], *e)
 	case o.version[first] != 0:
-		return fmt.Errorf("%s: what was written with version %d has another:\n%v\n%v", a.key, o.version[first], o.h[first], *e)
+		return fmt.Errorf("%s: a value written with version %d has another version:\n%v\n%v", a.key, o.version[first], o.h[first], *e)
 	}
 	o.version[first] = e.Out.Version
 	a.byVersion[e.Out.Version] = first
 	return nil
 }
 
-// read notes of whom an event reads: of all whose pieces are in the value, and of
-// who wrote the version.
+// read records the writers of what an event read: those of all parts of the value, and that of
+// the version.
 func (o *origins) read(a *authors, i int) error {
 	e := &o.h[i]
 	if e.Op.Kind == CAS && e.writes() {

@@ -5,32 +5,40 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// Target is a controller that clients may ask.
-type Target struct{ Name, Addr string }
+// Target is a controller to which clients connect.
+type Target struct {
+	Name, Addr string
+	Dialer     Dialer `json:"-"` // nil: no TLS, and no login
+}
 
-// Recorder has clients execute a workload and writes down what they see.
+// Dialer connects to servers that use TLS or require a login.
+type Dialer interface {
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Recorder has clients execute a workload and records the results.
 type Recorder struct {
 	Targets  []Target
 	Clients  int
 	Workload Workload
-	// Size is what values are filled up to, in bytes, by a workload that appends
-	// nothing to them.
+	// Size is the size to which values are padded, in bytes, for a workload without appends.
 	Size int
-	// Hop makes every command go to a random controller, over a new connection.
-	// Else a client stays where it is until a command of it is Unknown.
+	// Hop sends every command to a random controller, over a new connection. Otherwise a client
+	// stays at its controller until a command is Unknown.
 	Hop bool
-	// Pause is how long a client rests between two commands, on average. Without
-	// rest a history is soon too long to search.
+	// Pause is the average pause of a client between two commands. Without pauses a history is
+	// soon too long for a search.
 	Pause time.Duration
-	// Timeout is how long a client waits for an answer; 0 is 3 s.
+	// Timeout is how long a client waits for a response; 0 is 3 s.
 	Timeout time.Duration
-	// Seed makes the commands, not their timing, repeatable.
+	// Seed determines the commands, but not their timing.
 	Seed uint64
 
 	start    time.Time
@@ -41,13 +49,12 @@ type Recorder struct {
 	events   History // guarded by mu
 }
 
-// afterUnknown is how long a client waits when it does not know what became of
-// its command. It then reads until a read is answered, before it does anything
-// else: reads of unknown outcome mean nothing, but writes may happen any time
-// later, and a search must try.
+// afterUnknown is how long a client waits after a command of unknown outcome. Then it only
+// reads until a read succeeds: reads of unknown outcome can be ignored, but writes may take
+// effect at any later time, which a search must try.
 const afterUnknown = 50 * time.Millisecond
 
-// Run records until ctx ends. It may be called once.
+// Run records until ctx ends. It must be called only once.
 func (r *Recorder) Run(ctx context.Context) History {
 	r.Begin()
 	var wg sync.WaitGroup
@@ -58,15 +65,15 @@ func (r *Recorder) Run(ctx context.Context) History {
 	return r.History()
 }
 
-// History returns what has been written down: what Ask did, and, once it has
-// ended, all of Run.
+// History returns the recorded events: those of Do and, once it has ended, those of Run.
 func (r *Recorder) History() History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.events)
 }
 
-// Keys returns the keys that the workload has used so far, of those that turn.
+// Keys returns the keys that the workload has used so far, for workloads that replace their
+// keys.
 func (r *Recorder) Keys() (keys []string) {
 	if r.Workload.Turn == 0 {
 		return nil
@@ -79,10 +86,10 @@ func (r *Recorder) Keys() (keys []string) {
 	return keys
 }
 
-// Ask has a new client execute one command, beside those of the workload, and
-// writes it down. It may be called on any goroutine after Begin.
-func (r *Recorder) Ask(target Target, op Op) Outcome {
-	conn, err := Dial(target.Addr, false, r.Timeout)
+// Do has a new client execute one command, in addition to those of the workload, and records
+// it. It may be called on any goroutine after Begin.
+func (r *Recorder) Do(target Target, op Op) Outcome {
+	conn, err := Dial(target, false, r.Timeout)
 	if err != nil {
 		return Outcome{Value: err.Error()}
 	}
@@ -97,8 +104,8 @@ func (r *Recorder) Ask(target Target, op Op) Outcome {
 	return e.Out
 }
 
-// Add writes down an event that somebody else knows of, such as a loss that was
-// brought about. Its client and session are set.
+// Add records an event from elsewhere, such as a loss that a test has caused. It sets client
+// and session.
 func (r *Recorder) Add(e Event) {
 	e.Client, e.Session = int(r.clients.Add(1)), int(r.sessions.Add(1))
 	r.mu.Lock()
@@ -106,8 +113,8 @@ func (r *Recorder) Add(e Event) {
 	r.events = append(r.events, e)
 }
 
-// Removed writes down that any of Keys may have gone since some moment, with what backs
-// a controller: a delete of unknown outcome.
+// Removed records that any of Keys may have been lost since a certain time, with the backend of
+// a controller: as deletes of unknown outcome.
 func (r *Recorder) Removed(since int64) {
 	for _, key := range r.Keys() {
 		r.Add(Event{Node: "backend", Op: Op{Kind: Delete, Key: key}, Call: since, Return: Forever})
@@ -124,17 +131,16 @@ func (r *Recorder) Begin() {
 	}
 }
 
-// Now is the time of the history's clock.
+// Now returns the time of the history's clock.
 func (r *Recorder) Now() int64 { return int64(time.Since(r.start)) }
 
-// Time is the wall clock's for a time of the history's.
+// Time converts a time of the history to wall clock time.
 func (r *Recorder) Time(at int64) time.Time { return r.start.Add(time.Duration(at)) }
 
-// Answered is how many commands have been answered so far.
+// Answered returns the number of completed commands so far.
 func (r *Recorder) Answered() int64 { return r.progress.Load() }
 
-// worker is one client after the other: who does not know what became of a
-// command is never heard of again, and a new one takes over.
+// worker is a sequence of clients: after a command of unknown outcome, a new client continues.
 type worker struct {
 	*Recorder
 	gen     *Gen
@@ -148,12 +154,12 @@ type worker struct {
 }
 
 func (r *Recorder) client(ctx context.Context, n int) {
-	// Every fourth speaks the dialect that does not tell the versions of writes.
+	// Every fourth client uses the dialect that does not return the versions of writes.
 	w := &worker{Recorder: r, rand: rand.New(rand.NewPCG(r.Seed, uint64(n))), text: n%4 == 3, target: n}
 	w.gen = NewGen(&r.Workload, n, w.rand, &r.progress)
 	w.client = int(r.clients.Add(1))
 	defer func() {
-		w.hangUp()
+		w.disconnect()
 		r.mu.Lock()
 		r.events = append(r.events, w.events...)
 		r.mu.Unlock()
@@ -168,7 +174,7 @@ func (r *Recorder) client(ctx context.Context, n int) {
 			continue
 		}
 		if out.Status == Unknown || out.Status == Broken {
-			w.hangUp()
+			w.disconnect()
 			w.client = int(r.clients.Add(1))
 			w.target++
 			wary = true
@@ -177,28 +183,28 @@ func (r *Recorder) client(ctx context.Context, n int) {
 		}
 		wary = false
 		r.progress.Add(1)
-		w.gen.Saw(op, out)
+		w.gen.Observe(op, out)
 		if r.Pause > 0 {
 			pause(ctx, time.Duration(w.rand.Int64N(int64(2*r.Pause))))
 		}
 	}
 }
 
-// do executes op and writes it down, unless there is nobody to ask.
+// do executes op and records it, unless no connection is possible.
 func (w *worker) do(ctx context.Context, op Op) (out Outcome, asked bool) {
 	if w.Hop {
-		w.hangUp()
+		w.disconnect()
 		w.target = w.rand.IntN(len(w.Targets))
 	}
 	target := w.Targets[w.target%len(w.Targets)]
 	if w.conn == nil {
-		conn, err := Dial(target.Addr, w.text, w.Timeout)
+		conn, err := Dial(target, w.text, w.Timeout)
 		if err != nil {
 			return out, false
 		}
 		w.conn, w.session = conn, int(w.sessions.Add(1))
 	}
-	// The end of the recording does not wait for those that are not answered.
+	// The end of the recording does not wait for pending responses.
 	conn := w.conn
 	stop := context.AfterFunc(ctx, func() { conn.giveUp(w.Timeout / 2) })
 	call := w.Now()
@@ -214,7 +220,7 @@ func (w *worker) do(ctx context.Context, op Op) (out Outcome, asked bool) {
 	return out, true
 }
 
-func (w *worker) hangUp() {
+func (w *worker) disconnect() {
 	if w.conn != nil {
 		w.conn.Close()
 		w.conn = nil
@@ -230,7 +236,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// ReadAll reads keys from target, many at a time.
+// ReadAll reads keys from target, in pipelined batches.
 func ReadAll(target Target, keys []string) (map[string]Outcome, error) {
 	read := make(map[string]Outcome, len(keys))
 	err := batches(target, keys, Get, func(key string, out Outcome) { read[key] = out })
@@ -240,16 +246,15 @@ func ReadAll(target Target, keys []string) (map[string]Outcome, error) {
 	return read, nil
 }
 
-// DeleteAll deletes keys at target, many at a time, as far as they are there.
+// DeleteAll deletes the existing ones of keys at target, in pipelined batches.
 func DeleteAll(target Target, keys []string) error {
 	return batches(target, keys, Delete, func(string, Outcome) {})
 }
 
-// batches has target execute a command for each of keys, and calls f with what it
-// answers.
+// batches executes a command for each of keys at target, and calls f with the responses.
 func batches(target Target, keys []string, kind Kind, f func(key string, out Outcome)) error {
 	const batch = 100
-	c, err := Dial(target.Addr, false, 10*time.Second)
+	c, err := Dial(target, false, 10*time.Second)
 	if err != nil {
 		return err
 	}
@@ -278,12 +283,11 @@ func batches(target Target, keys []string, kind Kind, f func(key string, out Out
 	return nil
 }
 
-// Read asks target for a key until it is answered with anything but an error, at
-// most until ctx ends. It records nothing.
+// Read reads a key from target, and retries after errors until ctx ends. It records nothing.
 func Read(ctx context.Context, target Target, key string) (Outcome, error) {
-	last := Outcome{Value: "never asked"}
+	last := Outcome{Value: "never connected"}
 	for ctx.Err() == nil {
-		c, err := Dial(target.Addr, false, time.Second)
+		c, err := Dial(target, false, time.Second)
 		if err == nil {
 			last = c.Do(Op{Kind: Get, Key: key}, 0)
 			c.Close()
@@ -295,5 +299,5 @@ func Read(ctx context.Context, target Target, key string) (Outcome, error) {
 		}
 		pause(ctx, afterUnknown)
 	}
-	return last, errors.New(target.Name + " does not answer a get of " + key + ": " + last.Value)
+	return last, errors.New(target.Name + " does not respond to a get of " + key + ": " + last.Value)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// A memcached alone keeps every promise, so its histories pass every check.
+// A single memcached has all guarantees, so its histories pass every check.
 func TestMemcachedPasses(t *testing.T) {
 	m := attunetest.StartMemcached(t)
 	for _, w := range []history.Workload{
@@ -31,7 +31,7 @@ func TestMemcachedPasses(t *testing.T) {
 			attunetest.Eventually(t, "commands are answered", func() bool { return r.Answered() >= 1000 })
 			cancel()
 			h := <-done
-			// The clients have stopped in the middle of commands, which are executed or not.
+			// The clients were stopped during commands, whose outcome is unknown.
 			time.Sleep(20 * time.Millisecond)
 			survey, err := r.Survey(r.Targets, h.Keys())
 			if err != nil {
@@ -67,8 +67,7 @@ func TestMemcachedPasses(t *testing.T) {
 	}
 }
 
-// A client whose command is not answered is another one from then on, and asks
-// another controller.
+// After a command without response, a new client continues, at another controller.
 func TestUnknownOutcome(t *testing.T) {
 	m := attunetest.StartMemcached(t)
 	other := attunetest.StartMemcached(t)
@@ -88,7 +87,7 @@ func TestUnknownOutcome(t *testing.T) {
 		time.Sleep(30 * time.Millisecond)
 		return r.Answered() == n
 	})
-	attunetest.Eventually(t, "it goes on elsewhere", func() bool {
+	attunetest.Eventually(t, "it continues at another controller", func() bool {
 		n := r.Answered()
 		time.Sleep(30 * time.Millisecond)
 		return r.Answered() > n
@@ -104,7 +103,7 @@ func TestUnknownOutcome(t *testing.T) {
 				t.Errorf("an unknown that ends: %v", e)
 			}
 		} else if unknown >= 0 && (e.Client == h[0].Client || e.Session == h[0].Session) {
-			t.Fatalf("heard of again: %v", e)
+			t.Fatalf("the client continued: %v", e)
 		}
 	}
 	if unknown < 0 || unknown+1 == len(h) || h[unknown].Node != "m" || h[unknown+1].Node != "other" || h[unknown+1].Op.Kind != history.Get {
@@ -118,7 +117,7 @@ func TestUnknownOutcome(t *testing.T) {
 func TestFilledValues(t *testing.T) {
 	m := attunetest.StartMemcached(t)
 	for _, text := range []bool{false, true} {
-		c, err := history.Dial(m.Addr, text, attunetest.Patience)
+		c, err := history.Dial(history.Target{Addr: m.Addr}, text, attunetest.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,8 +156,8 @@ func TestReadGivesUp(t *testing.T) {
 	}
 }
 
-// FuzzAnswers lets a server answer anything: that is a Broken or Unknown, or an
-// outcome that such a command may have.
+// FuzzAnswers has a server send any response: the outcome is Broken or Unknown, or one that is
+// possible for the command.
 func FuzzAnswers(f *testing.F) {
 	for _, answer := range []string{
 		"HD c7\r\n", "VA 2 c7\r\n12\r\n", "EN\r\n", "NF\r\n", "VALUE k 0 2 7\r\n12\r\nEND\r\n", "END\r\n", "STORED\r\n", "12\r\n",
@@ -180,7 +179,7 @@ func FuzzAnswers(f *testing.F) {
 			if err != nil {
 				return
 			}
-			_, _ = io.WriteString(c, <-answers) // the client may be gone
+			_, _ = io.WriteString(c, <-answers) // the client may have disconnected
 			_ = c.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, c)
 			c.Close()
@@ -189,7 +188,7 @@ func FuzzAnswers(f *testing.F) {
 	f.Cleanup(func() { l.Close() })
 	f.Fuzz(func(t *testing.T, kind byte, text bool, answer string) {
 		op := history.Op{Kind: history.Kind(kind % byte(history.Flush+1)), Key: "k", Value: "1;", Delta: 1}
-		c, err := history.Dial(l.Addr().String(), text, attunetest.Patience)
+		c, err := history.Dial(history.Target{Addr: l.Addr().String()}, text, attunetest.Patience)
 		if err != nil {
 			t.Skip(err)
 		}

@@ -8,33 +8,33 @@ import (
 	"slices"
 )
 
-// Process says what the program order of Sequential is: the commands of one what.
+// Process defines the program order of Sequential: commands with the same result are of one
+// process.
 type Process func(e *Event) int
 
-// BySession is a process per connection: what a client without a memory of its
-// own is promised.
+// BySession makes each connection a process, which is the guarantee for clients without state
+// of their own.
 func BySession(e *Event) int { return e.Session }
 
-// ByClient is a process per client, over all its connections.
+// ByClient makes each client a process, with all its connections.
 func ByClient(e *Event) int { return e.Client }
 
-// Sequential returns an error unless there is one order of all commands, with the
-// commands of each process in the order they were called and the writes in the
-// order of their versions, in which every answer is right.
+// Sequential returns an error unless there is one order of all commands, with those of each
+// process in the order of their calls and the writes in the order of their versions, in which
+// every response is correct.
 //
-// With the order of the writes known that is no search. A process is at a
-// position: the version of the newest write it knows of. Its own write takes it
-// to that write. A read of version v is right at the positions from v up to the
-// next write of the key: the process must not be past them, and is at v or later
-// afterwards. A miss is right between a delete and the next write. Processes meet
-// only in the order of writes, so each can be judged by itself, and a process
-// that goes as little forward as it must never goes wrong without need.
+// As the order of writes is known, no search is needed. The position of a process is the newest
+// version that it has seen. Its own write moves it to that version. A read of version v is
+// correct at the positions from v up to the next write of the key: the process must not be past
+// them, and is at v or later afterwards. A miss is correct between a delete and the next write.
+// Processes interact only through the order of writes, so each can be checked separately, and
+// it is always right to advance as little as possible.
 //
-// What makes the check less than exact is what clients are not told. Writes of
-// unknown outcome count from when some read shows them. A delete has no version:
-// it is taken to be at any version between what its process knew before and what
-// it did later. A refusal (NOT_STORED of an add, EXISTS) is not judged, and what a
-// write makes of the item before it only as far as a cas: no other write is
+// The check is not exact, as clients do not receive all information. Writes of unknown outcome
+// count from the first read that returns them. The version of a delete is unknown: it may be
+// any between what its process saw before and what it did later. Failed conditions (NOT_STORED
+// of an add, EXISTS) are not checked. The previous item of a write is checked only for a cas:
+// no other write is between the version it compares and its own.
 // between the version it compares and its own.
 func Sequential(h History, process Process) error {
 	if err := sane(h); err != nil {
@@ -75,7 +75,7 @@ type removal struct{ low, high uint64 }
 
 const never = math.MaxUint64
 
-// learn collects the writes, and checks what does not depend on processes.
+// learn collects the writes, and does the checks that do not depend on processes.
 func (s *sequence) learn(h History) error {
 	for key, events := range h.perKey() {
 		if _, err := versionValues(key, events); err != nil {
@@ -107,7 +107,7 @@ func (s *sequence) learn(h History) error {
 				continue
 			}
 			if next := s.after(key, e.Op.Compare); next != e.Out.Version {
-				return fmt.Errorf("between the version it compares and its own there is the write @%d: %v", next, *e)
+				return fmt.Errorf("the write @%d is between the version that a cas compares and its own: %v", next, *e)
 			}
 		}
 	}
@@ -127,9 +127,9 @@ func (s *sequence) after(key string, v uint64) uint64 {
 	return all[i]
 }
 
-// bound notes between what versions the removals of a process are: after all it
-// knew before, and before whatever it did later. Misses are left out, because
-// where they are depends on removals.
+// bound computes bounds for the versions of the removals of a process: above everything it saw
+// before, and below everything it did later. Misses are ignored, as their positions depend on
+// removals.
 func (s *sequence) bound(events []*Event) {
 	var own []*removal
 	pos := uint64(0)
@@ -141,7 +141,7 @@ func (s *sequence) bound(events []*Event) {
 				key = ""
 			}
 			s.deletes[key] = append(s.deletes[key], r)
-			if e.Out.Status != Unknown { // an unknown one may happen any time later
+			if e.Out.Status != Unknown { // one of unknown outcome may take effect at any later time
 				own = append(own, r)
 			}
 			continue
@@ -160,10 +160,10 @@ func (s *sequence) bound(events []*Event) {
 	}
 }
 
-// walk follows one process.
+// walk checks one process.
 func (s *sequence) walk(events []*Event) error {
 	pos := uint64(0)
-	at := events[0] // what took the process to pos
+	at := events[0] // the event that moved the process to pos
 	removed := make(map[string]uint64)
 	flushed := uint64(0)
 	wrong := func(e *Event, why string) error {
@@ -188,15 +188,15 @@ func (s *sequence) walk(events []*Event) error {
 				continue
 			}
 			if v <= pos {
-				return wrong(e, "a process's write is before what it has seen")
+				return wrong(e, "a process writes an older version than one it has seen")
 			}
 			pos, at = v, e
 		case e.Out.Status == Hit && v != 0:
 			if s.after(key, v) <= pos {
-				return wrong(e, "a process that has seen the next write of a key reads the one before")
+				return wrong(e, "a process reads an older version of a key than one it has seen")
 			}
 			if gone, ok := removed[key]; ok && v <= gone || v <= flushed {
-				return wrong(e, "a process reads what it has deleted")
+				return wrong(e, "a process reads an item that it has deleted")
 			}
 			if v > pos {
 				pos, at = v, e
@@ -204,7 +204,7 @@ func (s *sequence) walk(events []*Event) error {
 		case e.Out.Status == Miss || e.Out.Status == NotFound || e.Out.Status == NotStored && e.Op.Kind != Add:
 			begin, ok := s.gap(key, pos)
 			if !ok {
-				return wrong(e, "a process that has seen an item misses it, and nobody has deleted it since")
+				return wrong(e, "a process misses an item that it has seen, without a delete since then")
 			}
 			if begin > pos {
 				pos, at = begin, e
@@ -223,7 +223,7 @@ func (s *sequence) gap(key string, pos uint64) (begin uint64, ok bool) {
 	removals := slices.Concat(s.deletes[key], s.deletes[""])
 	i, found := slices.BinarySearchFunc(all, pos, cmp.Compare[uint64])
 	if !found {
-		i-- // the write the process is at or behind
+		i-- // the newest write up to the position of the process
 	}
 	for ; i < len(all); i++ {
 		end := uint64(never)

@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// Counts says what became of commands.
+// Counts counts commands by outcome.
 type Counts struct{ Acknowledged, Unknown int }
 
-// KeptSets returns an error if a set that was acknowledged is not there: final
-// tells how the keys were read at the end. For a workload that sets each key once
-// and deletes none; sets of unknown outcome may be there or not.
+// KeptSets returns an error if an acknowledged set is lost. final has the values at the end. It
+// is for a workload that sets each key once and deletes none. Sets of unknown outcome may be
+// there or not.
 func KeptSets(h History, final map[string]Outcome) (n Counts, err error) {
 	if err := sane(h); err != nil {
 		return n, err
@@ -30,7 +30,7 @@ func KeptSets(h History, final map[string]Outcome) (n Counts, err error) {
 			n.Unknown++
 			continue
 		case e.Out.Status != Stored:
-			return n, fmt.Errorf("no answer to a set: %v", e)
+			return n, fmt.Errorf("invalid response to a set: %v", e)
 		}
 		n.Acknowledged++
 		if !present {
@@ -46,11 +46,10 @@ func KeptSets(h History, final map[string]Outcome) (n Counts, err error) {
 	return n, nil
 }
 
-// ExactCounter returns an error unless a counter that began at begin and was only
-// incremented by one, and read as final at the end, counted exactly: every
-// increment that was acknowledged has a result of its own, greater than any
-// result known before it was called, and final is what the acknowledged
-// increments make it, or more by those of unknown outcome.
+// ExactCounter checks a counter that began at begin, was only incremented by one, and was final
+// at the end. It returns an error unless the count is exact: every acknowledged increment has
+// its own result, greater than any result known before its call, and final is the sum of begin
+// and the acknowledged increments, plus at most those of unknown outcome.
 func ExactCounter(h History, key string, begin, final uint64) (n Counts, err error) {
 	if err := sane(h); err != nil {
 		return n, err
@@ -71,14 +70,14 @@ func ExactCounter(h History, key string, begin, final uint64) (n Counts, err err
 			continue
 		case Counted:
 		default:
-			return n, fmt.Errorf("the counter is not there: %v", *e)
+			return n, fmt.Errorf("the counter is missing: %v", *e)
 		}
 		n.Acknowledged++
 		if other, ok := owner[e.Out.Number]; ok {
-			return n, fmt.Errorf("two increments have one result:\n%v\n%v", *other, *e)
+			return n, fmt.Errorf("two increments have the same result:\n%v\n%v", *other, *e)
 		}
 		if e.Out.Number <= begin || e.Out.Number > final {
-			return n, fmt.Errorf("from %d to %d does not lead over: %v", begin, final, *e)
+			return n, fmt.Errorf("not between %d and %d: %v", begin, final, *e)
 		}
 		owner[e.Out.Number] = e
 		done = append(done, e)
@@ -87,7 +86,7 @@ func ExactCounter(h History, key string, begin, final uint64) (n Counts, err err
 		return n, fmt.Errorf("%s is %d at the end; %d acknowledged increments from %d, and %d unknown, make it %d to %d",
 			key, final, n.Acknowledged, begin, n.Unknown, low, high)
 	}
-	// The results are versions of a kind.
+	// The results are ordered like versions.
 	as := make([]Event, len(done))
 	ptrs := make([]*Event, len(done))
 	for i, e := range done {
@@ -99,16 +98,15 @@ func ExactCounter(h History, key string, begin, final uint64) (n Counts, err err
 		if second.Out.Number > first.Out.Number {
 			return nil
 		}
-		return fmt.Errorf("an increment after another has the lower result:\n%v\n%v", *first, *second)
+		return fmt.Errorf("a later increment has the lower result:\n%v\n%v", *first, *second)
 	})
 	return n, err
 }
 
-// BoundedCounter returns an error if a counter that began at begin and was only
-// incremented by one, and read as final at the end, counted more than it was
-// asked to: what a store may come to that loses increments, when it is parted,
-// but does none twice. No result is more than the increments that were called
-// before it was known can make it. See ExactCounter.
+// BoundedCounter checks a counter that began at begin, was only incremented by one, and was
+// final at the end. It returns an error if an increment was executed twice. A partitioned store
+// may lose increments, but not that. No result may exceed begin plus the number of increments
+// that were called before it was known. See ExactCounter.
 func BoundedCounter(h History, key string, begin, final uint64) (n Counts, err error) {
 	if err := sane(h); err != nil {
 		return n, err
@@ -133,7 +131,7 @@ func BoundedCounter(h History, key string, begin, final uint64) (n Counts, err e
 		if e.Op.Key != key || e.Op.Kind != Incr || e.Out.Status != Counted {
 			continue
 		}
-		called, _ := slices.BinarySearch(calls, e.Return+1) // how many until then
+		called, _ := slices.BinarySearch(calls, e.Return+1) // number of calls until then
 		if most := begin + uint64(called); e.Out.Number <= begin || e.Out.Number > most {
 			return n, fmt.Errorf("%d increments from %d make at most %d when it is answered: %v", called, begin, most, e)
 		}
@@ -144,9 +142,9 @@ func BoundedCounter(h History, key string, begin, final uint64) (n Counts, err e
 	return n, nil
 }
 
-// OneWinner returns an error if two cas of one version of a key were stored: one
-// of them did not see the other. For histories in which nobody was cut off and
-// nobody came or went; else a store that answers on both sides of a cut may do so.
+// OneWinner returns an error if two cas of one version of a key were stored, which means that
+// one of them did not see the other. It is for histories without partitions, starts and stops:
+// otherwise a store that is available on both sides of a partition may do so.
 func OneWinner(h History) error {
 	if err := sane(h); err != nil {
 		return err
@@ -162,7 +160,7 @@ func OneWinner(h History) error {
 		}
 		it := item{e.Op.Key, e.Op.Compare}
 		if other, ok := winner[it]; ok {
-			return fmt.Errorf("two cas of one version were stored:\n%v\n%v", other, e)
+			return fmt.Errorf("two cas of the same version were stored:\n%v\n%v", other, e)
 		}
 		winner[it] = e
 	}

@@ -8,16 +8,15 @@ import (
 	"time"
 )
 
-// Survey is what all controllers were found to hold, at a time at which nothing
-// was written.
+// Survey is the content of all controllers at a time without writes.
 type Survey struct {
-	// Begin and End are when, by the clock of the history.
+	// Begin and End are the times of the survey, by the clock of the history.
 	Begin, End int64
-	// Nodes has, by controller and key, how a get was answered.
+	// Nodes has the response to a get, by controller and key.
 	Nodes map[string]map[string]Outcome
 }
 
-// Survey reads keys from targets. It writes nothing down.
+// Survey reads keys from targets. It records nothing.
 func (r *Recorder) Survey(targets []Target, keys []string) (Survey, error) {
 	s := Survey{Begin: r.Now(), Nodes: make(map[string]map[string]Outcome)}
 	for _, target := range targets {
@@ -31,9 +30,8 @@ func (r *Recorder) Survey(targets []Target, keys []string) (Survey, error) {
 	return s, nil
 }
 
-// Settle reads keys from targets until they agree on them, for as long as ctx lasts,
-// and returns what they came to. The error says what they disagree about, or who does
-// not answer.
+// Settle reads keys from targets until they agree, as long as ctx lasts, and returns the last
+// survey. The error is the difference between controllers, or that one does not respond.
 func (r *Recorder) Settle(ctx context.Context, targets []Target, keys []string) (Survey, error) {
 	for {
 		s, err := r.Survey(targets, keys)
@@ -47,7 +45,7 @@ func (r *Recorder) Settle(ctx context.Context, targets []Target, keys []string) 
 	}
 }
 
-// keys returns all keys that were asked for.
+// keys returns all keys of the survey.
 func (s Survey) keys() []string {
 	keys := make(map[string]bool)
 	for _, read := range s.Nodes {
@@ -58,12 +56,12 @@ func (s Survey) keys() []string {
 	return slices.Sorted(maps.Keys(keys))
 }
 
-// Agree returns an error unless all controllers answered alike for every key:
-// the same value of the same version, or a miss.
+// Agree returns an error unless all controllers have the same response for every key: the same
+// value and version, or a miss.
 func (s Survey) Agree() error {
 	nodes := slices.Sorted(maps.Keys(s.Nodes))
 	if len(nodes) == 0 {
-		return fmt.Errorf("nobody was asked")
+		return fmt.Errorf("no controllers in the survey")
 	}
 	apart, first := 0, ""
 	for _, key := range s.keys() {
@@ -80,12 +78,12 @@ func (s Survey) Agree() error {
 		}
 	}
 	if apart > 0 {
-		return fmt.Errorf("the controllers disagree about %d of %d keys, for one: %s", apart, len(s.keys()), first)
+		return fmt.Errorf("the controllers differ in %d of %d keys, for example: %s", apart, len(s.keys()), first)
 	}
 	return nil
 }
 
-// final returns how all controllers answer for key, provided they agree.
+// final returns the response of all controllers for key, if they agree.
 func (s Survey) final(key string) (out Outcome, ok bool) {
 	for _, read := range s.Nodes {
 		out, ok = read[key]
@@ -94,7 +92,7 @@ func (s Survey) final(key string) (out Outcome, ok bool) {
 	return out, false
 }
 
-// events are the answers as events of h, each of a connection of its own.
+// events converts the responses to events of h, each of its own connection.
 func (s Survey) events(h History) (events History) {
 	last := 0
 	for _, e := range h {
@@ -128,22 +126,21 @@ func (h History) until(now int64) History {
 	return slices.DeleteFunc(slices.Clone(h), func(e Event) bool { return e.Call >= now })
 }
 
-// Converged returns an error unless s, which was taken when the store was quiet
-// and whole, is what it must have come to: the controllers agree; what they hold
-// was written; it is not older than any version of the key that was acknowledged
-// or read, and newer than what acknowledged deletes, flushes and misses found in
-// its place; and what is missing was removed by somebody who can have come last.
+// Converged checks s, which was taken without writes, partitions and stopped controllers. It
+// returns an error unless the controllers agree; their values were written; each version is not
+// older than any acknowledged or read version of the key, and newer than those that
+// acknowledged deletes, flushes and misses have removed; and each missing item can have been
+// removed by the last command.
 //
-// What h shows before s was taken is also checked as by [Eventual]. Where the
-// version of an acknowledged write was neither told nor read, what survives must
-// be newer than what its connection knew before. Commands of unknown outcome
-// called before s may have happened, or not.
+// The part of h before s is also checked as by [Eventual]. If the version of an acknowledged
+// write is unknown, the final version must be newer than those that its connection saw before.
+// Commands of unknown outcome that were called before s may have been executed or not.
 func Converged(h History, s Survey, r Rules) error {
 	if err := s.Agree(); err != nil {
 		return err
 	}
 	h = h.until(s.Begin)
-	w, err := newWeb(append(h, s.events(h)...), r, false)
+	w, err := newGraph(append(h, s.events(h)...), r, false)
 	if err != nil {
 		return err
 	}
@@ -151,18 +148,18 @@ func Converged(h History, s Survey, r Rules) error {
 		return err
 	}
 	for _, key := range s.keys() {
-		if err := w.survives(key, s); err != nil {
+		if err := w.checkFinal(key, s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// survives checks that what s found of key may be what is left of it.
-func (w *web) survives(key string, s Survey) error {
+// checkFinal checks whether the survey's response for key is a possible final state.
+func (w *graph) checkFinal(key string, s Survey) error {
 	out, _ := s.final(key)
 	lost := func(what string, i int) error {
-		return fmt.Errorf("not converged: %s\n%v\nall controllers have at last: %s: %v", what, w.h[i], key, out)
+		return fmt.Errorf("not converged: %s\n%v\nall controllers have at the end: %s: %v", what, w.h[i], key, out)
 	}
 	newest, last := -1, make(map[int]int)
 	log := w.logs[key]
@@ -186,9 +183,9 @@ func (w *web) survives(key string, s Survey) error {
 		if out.Status != Hit || !e.absent() && (!e.writes() || w.version[i] != 0) {
 			continue
 		}
-		if p := w.past(i, key, nil); out.Version <= w.shown(p) {
+		if p := w.summary(i, key, nil); out.Version <= w.shown(p) {
 			if e.removes() || e.absent() {
-				return lost("what had gone is back", i)
+				return lost("a removed version has returned", i)
 			}
 			return lost("an acknowledged write is lost", i)
 		}
@@ -198,7 +195,7 @@ func (w *web) survives(key string, s Survey) error {
 	}
 	if out.Status == Hit {
 		if newest >= 0 && out.Version < w.version[newest] {
-			return lost("what was newer is lost", newest)
+			return lost("a newer version is lost", newest)
 		}
 		return nil
 	}
@@ -208,17 +205,16 @@ func (w *web) survives(key string, s Survey) error {
 		if newest < 0 {
 			newest = writes[0]
 		}
-		return lost("it is lost, and nothing can have removed it", newest)
+		return lost("an item is lost, and no command can have removed it", newest)
 	}
 	return nil
 }
 
-// Settled returns an error if a command called after s was taken, when the store
-// was quiet and whole, shows what is older: a version below that of s, an item
-// that was missing everywhere and whose write had been answered before, or the
-// miss of an item though no removal was still to come. It is what finds deleted
-// values that return, in the history of the time after, or in later surveys:
-// see [History.With].
+// Settled returns an error if a command that was called after s shows an older state. s must
+// have been taken without writes, partitions and stopped controllers. An older state is a
+// version below that in s, an item that was missing on all controllers and whose write had
+// completed before, or the miss of an item without a later removal. This detects deleted values
+// that return, in the later part of the history, or in later surveys: see [History.With].
 func Settled(h History, s Survey, r Rules) error {
 	if err := s.Agree(); err != nil {
 		return err
@@ -238,7 +234,7 @@ func Settled(h History, s Survey, r Rules) error {
 	}
 	for _, key := range s.keys() {
 		out, _ := s.final(key)
-		newest := out.Version // as known when s was taken
+		newest := out.Version // as of s
 		pending := func(e *Event) bool { return e.Return >= s.Begin }
 		removal := slices.ContainsFunc(h, func(e Event) bool {
 			return e.removes() && (e.Op.Kind == Flush || e.Op.Key == key) && pending(&e)
@@ -256,17 +252,17 @@ func Settled(h History, s Survey, r Rules) error {
 			switch {
 			case e.absent():
 				if out.Status == Hit && !removal && !r.Lossy {
-					return back("not there any more, and nothing can have removed it", i)
+					return back("the item is missing, and no command can have removed it", i)
 				}
 			case e.Out.Status != Hit:
 			case out.Status == Hit && o.version[i] < out.Version:
-				return back("older than what all controllers had", i)
+				return back("older than the version that all controllers had", i)
 			case out.Status == Miss && o.version[i] <= newest:
-				return back("what was gone from all controllers is back", i)
+				return back("an item that was missing on all controllers has returned", i)
 			case out.Status == Miss:
 				for _, w := range o.from[i] {
 					if h[w].puts() && !pending(&h[w]) {
-						return back("what was gone from all controllers is back", i)
+						return back("an item that was missing on all controllers has returned", i)
 					}
 				}
 			}
@@ -275,5 +271,5 @@ func Settled(h History, s Survey, r Rules) error {
 	return nil
 }
 
-// With returns h and, as events, what s found.
+// With returns h with the responses of s as events.
 func (h History) With(s Survey) History { return append(slices.Clone(h), s.events(h)...) }

@@ -2,7 +2,7 @@ package history
 
 import "testing"
 
-// everywhere is a survey in which two controllers have the same.
+// everywhere returns a survey in which two controllers have the same items.
 func everywhere(at int64, items map[string]Outcome) Survey {
 	return Survey{Begin: at, End: at + 1, Nodes: map[string]map[string]Outcome{"n1": items, "n2": items}}
 }
@@ -83,7 +83,7 @@ func TestConvergedRules(t *testing.T) {
 			t.Errorf("controllers disagree unnoticed: %s", name)
 		}
 	}
-	// What came after the survey is none of its business.
+	// Events after the survey are ignored.
 	late := begin().set(1, "a;", 1)
 	late.now = 200
 	if err := Converged(late.set(1, "c;", 9).h, everywhere(100, map[string]Outcome{"k": hit("a;", 1)}), Rules{}); err != nil {

@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// VersionOrder returns an error unless acknowledged writes have versions in the
-// order of time: one that was called after another had returned has a greater
-// version, whatever the keys. So it is at every ordered level, where one leader
-// after the other hands them out. No two writes have the same.
+// VersionOrder returns an error unless the versions of acknowledged writes are in the order of
+// time: a write that was called after another had returned has a greater version, whatever the
+// keys. This holds at every ordered level, where a single leader at a time issues them. No two
+// writes have the same version.
 func VersionOrder(h History) error {
 	var writes []*Event
 	owner := make(map[uint64]*Event)
@@ -20,7 +20,7 @@ func VersionOrder(h History) error {
 			continue
 		}
 		if other, ok := owner[e.Out.Version]; ok {
-			return fmt.Errorf("two writes of one version:\n%v\n%v", *other, *e)
+			return fmt.Errorf("two writes of the same version:\n%v\n%v", *other, *e)
 		}
 		owner[e.Out.Version] = e
 		writes = append(writes, e)
@@ -29,15 +29,14 @@ func VersionOrder(h History) error {
 		if second.Out.Version > first.Out.Version {
 			return nil
 		}
-		return fmt.Errorf("a write after another has the lower version:\n%v\n%v", *first, *second)
+		return fmt.Errorf("a later write has the lower version:\n%v\n%v", *first, *second)
 	})
 }
 
-// FreshReads returns an error for a read that is older than what was already
-// known when it was called: an acknowledged write of the key, or another read. It
-// finds part of what Linearizable finds, in n log n, so that it also judges the
-// histories that are too long for a search. A miss is only judged for a key that
-// nobody tried to delete.
+// FreshReads returns an error for a read that is older than something known before its call: an
+// acknowledged write of the key, or another read. It finds part of what Linearizable finds, in
+// n log n, so it can also check histories that are too long for a search. A miss is checked
+// only for a key without deletes.
 func FreshReads(h History) error {
 	keys := h.perKey()
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
@@ -64,7 +63,7 @@ func FreshReads(h History) error {
 			if second.Out.Version >= first.Out.Version || second.Out.Status == Miss && mortal {
 				return nil
 			}
-			return fmt.Errorf("a read shows less than was known before it was called:\n%v\n%v", *first, *second)
+			return fmt.Errorf("a read returns an older version than one known before its call:\n%v\n%v", *first, *second)
 		})
 		if err != nil {
 			return err
@@ -73,8 +72,8 @@ func FreshReads(h History) error {
 	return nil
 }
 
-// ordered calls check with each of second, and of those of first that had
-// returned before it was called, the one of the greatest version.
+// ordered calls check with each event of second, and the one with the greatest version of those
+// in first that had returned before its call.
 func ordered(first, second []*Event, check func(first, second *Event) error) error {
 	first, second = slices.Clone(first), slices.Clone(second)
 	slices.SortFunc(first, func(a, b *Event) int { return cmp.Compare(a.Return, b.Return) })

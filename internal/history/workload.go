@@ -6,20 +6,23 @@ import (
 	"sync/atomic"
 )
 
-// Workload makes the commands of clients.
+// Workload generates the commands of clients.
 type Workload struct {
 	Name string
-	// Prefix is what all keys begin with.
+	// Prefix is the prefix of all keys.
 	Prefix string
-	// Keys is how many are in use at a time. After Turn commands answered for each,
-	// others take their place (0: never): a key of few commands is searched fast.
-	// The old ones are read now and then.
+	// Keys is the number of keys in use at a time. After Turn completed commands per key, new
+	// ones replace them (0: never), as the search is fast for keys with few commands. The old
+	// ones are read occasionally.
 	Keys, Turn int
-	one        string // the only key, if there is but one
-	next       func(g *Gen, key string) Op
+	// Tags is the number of groups of keys, each with its own text in braces, so that it is in one
+	// shard; 0: keys have no groups.
+	Tags int
+	one  string // the key, if there is only one
+	next func(g *Gen, key string) Op
 }
 
-// The workloads. Their keys live for a few hundred commands each, unless said.
+// The workloads. Their keys are used for a few hundred commands each, unless noted.
 var (
 	// Registers are set and read.
 	Registers = Workload{Name: "register", Keys: 4, Turn: 400, next: func(g *Gen, key string) Op {
@@ -28,9 +31,9 @@ var (
 		}
 		return g.write(Set, key)
 	}}
-	// Large are a few registers that stay, for values of some size.
+	// Large are a few registers that are not replaced, for large values.
 	Large = Workload{Name: "large", Keys: 8, next: Registers.next}
-	// CASRegisters are read and then set if nobody else has set them.
+	// CASRegisters are read and then set if they were not set meanwhile.
 	CASRegisters = Workload{Name: "cas", Keys: 3, Turn: 300, next: func(g *Gen, key string) Op {
 		return g.compare(key)
 	}}
@@ -47,7 +50,7 @@ var (
 			return Op{Kind: Incr, Key: key, Delta: 1}
 		}
 	}}
-	// Appends make lists, which tell the order in which they were appended to.
+	// Appends build lists, which contain the order of the appends.
 	Appends = Workload{Name: "append", Keys: 8, Turn: 60, next: func(g *Gen, key string) Op {
 		switch n := g.rand.IntN(4); {
 		case g.absent[key]:
@@ -60,7 +63,7 @@ var (
 			return g.write(Append, key)
 		}
 	}}
-	// Locks are taken by add and given back by delete.
+	// Locks are acquired by add and released by delete.
 	Locks = Workload{Name: "lock", Keys: 4, Turn: 200, next: func(g *Gen, key string) Op {
 		if g.held != "" {
 			key, g.held = g.held, ""
@@ -68,9 +71,9 @@ var (
 		}
 		return g.write(Add, key)
 	}}
-	// Mixed is every command but those on numbers.
+	// Mixed has every command except those on numbers.
 	Mixed = Workload{Name: "mixed", Keys: 4, Turn: 250, next: mixed}
-	// Flushes are sets and reads among which everything is flushed now and then.
+	// Flushes are sets and reads with an occasional flush.
 	Flushes = Workload{Name: "flush", Keys: 4, Turn: 250, next: func(g *Gen, key string) Op {
 		switch n := g.rand.IntN(200); {
 		case n == 0:
@@ -91,8 +94,8 @@ var (
 		}
 		return Op{Kind: Get, Key: key}
 	}}
-	// Chained are sets whose values name what their writer has last read or written,
-	// and readers who go after what a value names. See Chains.
+	// Chained are sets whose values refer to the last version that their writer has read or
+	// written, and reads that follow these references. See Chains.
 	Chained = Workload{Name: "chain", Keys: 8, Turn: 200, next: func(g *Gen, key string) Op {
 		if named, _, ok := cause(g.value); ok && g.last.Kind == Get && g.rand.IntN(8) != 0 {
 			return Op{Kind: Get, Key: named}
@@ -105,8 +108,8 @@ var (
 		}
 		return Op{Kind: Get, Key: key}
 	}}
-	// Expiring are added, for [ExpiringTTL], and read, so that each expires again and
-	// again. See Expired.
+	// Expiring are added, with [ExpiringTTL], and read, so that each expires repeatedly. See
+	// Expired.
 	Expiring = Workload{Name: "expire", Keys: 8, Turn: 400, next: func(g *Gen, key string) Op {
 		if g.rand.IntN(3) != 0 {
 			return Op{Kind: Get, Key: key}
@@ -118,19 +121,19 @@ var (
 	// UniqueSets sets every key once. See KeptSets.
 	UniqueSets = Workload{Name: "set", next: func(g *Gen, _ string) Op {
 		g.count++
-		return Op{Kind: Set, Key: fmt.Sprintf("%sset-%d-%d", g.workload.Prefix, g.client, g.count), Value: g.token()}
+		return Op{Kind: Set, Key: fmt.Sprintf("%sset-%d-%d", g.workload.prefix(g.client), g.client, g.count), Value: g.token()}
 	}}
 )
 
 // hotCounter is the name of the workload Increments.
 const hotCounter = "incr"
 
-// Increments increments one counter, which is there already. See ExactCounter.
+// Increments increments one counter, which must exist. See ExactCounter.
 func Increments(key string) Workload {
 	return Workload{Name: hotCounter, one: key, next: func(*Gen, string) Op { return Op{Kind: Incr, Key: key, Delta: 1} }}
 }
 
-// turn is how often the keys have been replaced after so many commands.
+// turn returns how often the keys have been replaced after a number of completed commands.
 func (w *Workload) turn(answered int64) int {
 	if w.Turn == 0 {
 		return 0
@@ -142,10 +145,18 @@ func (w *Workload) key(turn, i int) string {
 	if w.one != "" {
 		return w.one
 	}
-	return fmt.Sprintf("%s%s-%d-%d", w.Prefix, w.Name, turn, i)
+	return fmt.Sprintf("%s%s-%d-%d", w.prefix(i), w.Name, turn, i)
 }
 
-// Gen makes the commands of one client.
+// prefix returns the prefix of key i.
+func (w *Workload) prefix(i int) string {
+	if w.Tags == 0 {
+		return w.Prefix
+	}
+	return fmt.Sprintf("%s{%d}", w.Prefix, i%w.Tags)
+}
+
+// Gen generates the commands of one client.
 type Gen struct {
 	workload *Workload
 	client   int
@@ -154,20 +165,20 @@ type Gen struct {
 
 	tokens  int
 	count   int
-	last    Op              // the newest command that was answered
+	last    Op              // the last completed command
 	version uint64          // of the item it read or wrote
 	value   string          // that it read
 	held    string          // a lock
-	absent  map[string]bool // keys found absent, to be made
+	absent  map[string]bool // missing keys, to be created
 }
 
-// NewGen returns what makes the commands of a client: the same for the same dice and
-// answers. Progress is how many commands all clients of the workload had answered.
+// NewGen returns the generator of a client. It depends only on r and the outcomes. progress is
+// the number of completed commands of all clients of the workload.
 func NewGen(w *Workload, client int, r *rand.Rand, progress *atomic.Int64) *Gen {
 	return &Gen{workload: w, client: client, rand: r, progress: progress, absent: make(map[string]bool)}
 }
 
-// Next returns a command; a wary client only reads.
+// Next returns the next command. With wary set it only reads.
 func (g *Gen) Next(wary bool) Op {
 	turn := g.workload.turn(g.progress.Load())
 	old := turn > 0 && g.rand.IntN(32) == 0
@@ -181,8 +192,8 @@ func (g *Gen) Next(wary bool) Op {
 	return g.workload.next(g, key)
 }
 
-// Saw tells what became of a command.
-func (g *Gen) Saw(op Op, out Outcome) {
+// Observe records the outcome of a command.
+func (g *Gen) Observe(op Op, out Outcome) {
 	g.last, g.version, g.value = op, out.Version, out.Value
 	switch {
 	case out.Status == NotFound, out.Status == NotStored && op.Kind != Add:
@@ -195,7 +206,7 @@ func (g *Gen) Saw(op Op, out Outcome) {
 	}
 }
 
-// token returns a value that nobody else writes.
+// token returns a value that no other command writes.
 func (g *Gen) token() string {
 	g.tokens++
 	return fmt.Sprintf("%d.%d;", g.client, g.tokens)
@@ -203,8 +214,8 @@ func (g *Gen) token() string {
 
 func (g *Gen) write(kind Kind, key string) Op { return Op{Kind: kind, Key: key, Value: g.token()} }
 
-// compare reads, and then compares with the version that was read. Now and then
-// the key is set or removed, so that there is something to miss.
+// compare reads, and then compares with the version that was read. Occasionally the key is set
+// or removed, so that there are misses.
 func (g *Gen) compare(key string) Op {
 	if g.version != 0 && g.last.Kind == Get {
 		op := g.write(CAS, g.last.Key)

@@ -9,9 +9,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// What follows are the messages of opentelemetry/proto/collector/trace/v1, with the
-// fields that are used here, as OTLP has them in JSON: ids in hexadecimal, numbers of 64
-// bits as strings, enumerations as numbers.
+// These are the messages of opentelemetry/proto/collector/trace/v1, with the fields that are
+// used here, in the JSON encoding of OTLP: ids in hexadecimal, 64-bit numbers as strings,
+// enumerations as numbers.
 type (
 	request struct {
 		ResourceSpans []resourceSpans `json:"resourceSpans"`
@@ -73,7 +73,7 @@ const (
 	statusError  = 2
 )
 
-// encode is the body of a request with traces, of a process that about describes.
+// encode returns the body of a request with traces. about describes the process.
 func encode(about []attune.Attr, traces []*attune.Trace) []byte {
 	var spans []span
 	for _, t := range traces {
@@ -84,13 +84,13 @@ func encode(about []attune.Attr, traces []*attune.Trace) []byte {
 		ScopeSpans: []scopeSpans{{Scope: scope{"attune"}, Spans: spans}},
 	}}})
 	if err != nil {
-		panic(err) // there is nothing in it that could not be encoded
+		panic(err) // all of its types can be encoded
 	}
 	return body
 }
 
-// appendSpans appends a span of all of t, with the moments that it noted, and under it
-// one of each phase.
+// appendSpans appends a span for all of t, with its steps as events, and a child span for each
+// phase.
 func appendSpans(spans []span, t *attune.Trace) []span {
 	took, failed := t.Outcome()
 	at := func(d time.Duration) string { return strconv.FormatInt(t.Began.UnixNano()+int64(d), 10) }

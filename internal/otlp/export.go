@@ -16,48 +16,48 @@ import (
 )
 
 const (
-	// queueLen is how many traces may wait, batchLen how many are sent together at most,
-	// and linger how long one waits for others.
+	// queueLen limits the queued traces, batchLen those of one request, and linger the time
+	// that a trace waits for others.
 	queueLen = 2048
 	batchLen = 200
 	linger   = time.Second
-	// postTimeout is for one request. tries is how often a batch is sent, if that may
-	// help, with firstPause and then twice as long between.
+	// postTimeout is the timeout of one request. tries is how often a batch is sent if a retry
+	// can help, with pauses of firstPause that double.
 	postTimeout = 5 * time.Second
 	tries       = 4
 	firstPause  = time.Second
 	longPause   = 30 * time.Second
-	// closeTimeout is how long Close lets what waits be sent.
+	// closeTimeout is how long Close continues to send queued traces.
 	closeTimeout = 2 * time.Second
-	// answerMost is how much of an answer is read.
+	// answerMost limits how much of a response is read.
 	answerMost = 64 << 10
 )
 
-// Counts is what became of traces, over all exporters that share it.
+// Counts counts the traces of all exporters that share it.
 type Counts struct{ Sent, Dropped atomic.Uint64 }
 
-// Options say where an Exporter sends.
+// Options configure an Exporter.
 type Options struct {
-	// Endpoint is the URL of a collector that is posted to.
+	// Endpoint is the URL of the collector to which traces are posted.
 	Endpoint string
 	// About describes this process.
 	About  []attune.Attr
 	Counts *Counts
-	// Told is told why traces could not be sent, for the first time after some were, and
-	// with nil when they are again.
+	// Told is called with the error when sending fails for the first time after a success, and
+	// with nil when it works again.
 	Told func(error)
 }
 
 // Exporter sends traces to a collector.
 type Exporter struct {
-	o      Options
-	client *http.Client
-	queue  chan *attune.Trace
-	stop   chan struct{} // closed by Close
-	ctx    context.Context
-	cancel context.CancelFunc
-	done   chan struct{} // closed when run has returned
-	ailing bool          // Told was told so
+	o       Options
+	client  *http.Client
+	queue   chan *attune.Trace
+	stop    chan struct{} // closed by Close
+	ctx     context.Context
+	cancel  context.CancelFunc
+	done    chan struct{} // closed when run has returned
+	failing bool          // Told was called with an error
 }
 
 // New starts an Exporter.
@@ -71,7 +71,7 @@ func New(o Options) *Exporter {
 	return x
 }
 
-// Add has a trace sent that has ended, or drops it. It does not wait.
+// Add queues a trace that has ended, or drops it. It does not block.
 func (x *Exporter) Add(t *attune.Trace) {
 	select {
 	case <-x.stop:
@@ -86,7 +86,8 @@ func (x *Exporter) Add(t *attune.Trace) {
 	}
 }
 
-// Close sends what waits, for two seconds at most, and drops the rest. It is called once.
+// Close sends queued traces, for two seconds at most, and drops the rest. It must be called
+// only once.
 func (x *Exporter) Close() {
 	end := time.AfterFunc(closeTimeout, x.cancel)
 	close(x.stop)
@@ -109,11 +110,11 @@ func (x *Exporter) run() {
 		} else {
 			x.o.Counts.Sent.Add(uint64(len(batch)))
 		}
-		x.tell(err)
+		x.notify(err)
 	}
 }
 
-// gather returns what is to be sent next; nil if that is nothing any more.
+// gather returns the next batch; nil once there is none and the exporter is closed.
 func (x *Exporter) gather() []*attune.Trace {
 	var batch []*attune.Trace
 	select {
@@ -135,17 +136,17 @@ func (x *Exporter) gather() []*attune.Trace {
 			batch = append(batch, t)
 			continue
 		case <-enough.C:
-		case <-x.stop: // what is still there was seen
+		case <-x.stop: // the queue was read to its end
 		}
 		break
 	}
 	return batch
 }
 
-// errRefused is an answer that will be no other next time.
-var errRefused = errors.New("the collector refuses them")
+// errRefused is a response for which a retry cannot help.
+var errRefused = errors.New("the collector rejects traces")
 
-// send posts a batch, again if that may help.
+// send posts a batch, and retries if that may help.
 func (x *Exporter) send(body []byte) error {
 	pause := firstPause
 	for try := 1; ; try++ {
@@ -153,7 +154,7 @@ func (x *Exporter) send(body []byte) error {
 		if err == nil || errors.Is(err, errRefused) || try == tries {
 			return err
 		}
-		x.tell(err)
+		x.notify(err)
 		select {
 		case <-time.After(min(max(pause, after), longPause)):
 			pause *= 2
@@ -163,7 +164,7 @@ func (x *Exporter) send(body []byte) error {
 	}
 }
 
-// post posts a batch once. after is how long the collector wants to be left alone.
+// post posts a batch once. after is the delay that the collector requests.
 func (x *Exporter) post(body []byte) (after time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(x.ctx, postTimeout)
 	defer cancel()
@@ -180,26 +181,26 @@ func (x *Exporter) post(body []byte) (after time.Duration, err error) {
 	said, err := io.ReadAll(io.LimitReader(resp.Body, answerMost))
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // a date is as good as none
-		return time.Duration(seconds) * time.Second, fmt.Errorf("the collector answers %s", resp.Status)
+		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // a date is ignored
+		return time.Duration(seconds) * time.Second, fmt.Errorf("the collector responds with %s", resp.Status)
 	}
 	if resp.StatusCode/100 != 2 {
 		return 0, fmt.Errorf("%w: %s: %.200s", errRefused, resp.Status, bytes.TrimSpace(said))
 	}
 	if err != nil {
-		return 0, nil // it has them
+		return 0, nil // accepted
 	}
 	var r response
 	if json.Unmarshal(said, &r) == nil && r.PartialSuccess.Rejected != "" && r.PartialSuccess.Rejected != "0" {
-		return 0, fmt.Errorf("%w, %s spans of them: %.200s", errRefused, r.PartialSuccess.Rejected, r.PartialSuccess.Message)
+		return 0, fmt.Errorf("%w: %s spans: %.200s", errRefused, r.PartialSuccess.Rejected, r.PartialSuccess.Message)
 	}
 	return 0, nil
 }
 
-// tell tells whether traces can be sent, if that has changed.
-func (x *Exporter) tell(err error) {
-	if ailing := err != nil; ailing != x.ailing {
-		x.ailing = ailing
+// notify calls Told if the state has changed.
+func (x *Exporter) notify(err error) {
+	if ailing := err != nil; ailing != x.failing {
+		x.failing = ailing
 		x.o.Told(err)
 	}
 }

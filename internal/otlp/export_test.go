@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// told gathers what an Exporter tells.
+// told collects the calls of Told.
 type told struct {
 	Counts
 	said chan error
@@ -43,7 +43,7 @@ func ended(x *Exporter, n int) {
 	}
 }
 
-// The wire, to the letter: this is what collectors read.
+// The exact bytes on the wire, as collectors parse them.
 func TestEncodeGolden(t *testing.T) {
 	tr := attune.NewTrace("set", nil)
 	tr.Began = time.Unix(1, 5)
@@ -68,8 +68,8 @@ func TestEncodeGolden(t *testing.T) {
 	}
 }
 
-// What is away at the end was not answered, and has a span all the same: what another
-// controller tells of it hangs there.
+// A phase on another controller that is unfinished at the end is marked as not answered, and
+// has a span all the same: the spans of the other controller are its children.
 func TestEncodeWhatIsNotAnswered(t *testing.T) {
 	tr := attune.NewTrace("incr", nil)
 	tr.Note("a moment")
@@ -86,7 +86,7 @@ func TestEncodeWhatIsNotAnswered(t *testing.T) {
 	}
 }
 
-// A collector that is not ready gets the same batch again; one that refuses does not.
+// A collector that is not ready gets the same batch again; one that rejects it does not.
 func TestSendAgain(t *testing.T) {
 	var asked atomic.Int64
 	var first []byte
@@ -118,7 +118,7 @@ func TestSendAgain(t *testing.T) {
 	if err := <-to.said; !errors.Is(err, errRefused) || !strings.Contains(err.Error(), "404") || !strings.Contains(err.Error(), "not here") {
 		t.Error(err)
 	}
-	ended(x, 1) // is rejected; nothing is told, as nothing has gone well since
+	ended(x, 1) // is rejected; Told is not called, as there was no success since
 	x.Close()
 	if sent, dropped := to.Sent.Load(), to.Dropped.Load(); sent != 3 || dropped != 2 || asked.Load() != 4 || len(to.said) != 0 {
 		t.Errorf("%d sent, %d dropped in %d requests, %d more told", sent, dropped, asked.Load(), len(to.said))
@@ -129,7 +129,7 @@ func TestSendAgain(t *testing.T) {
 	}
 }
 
-// Close sends what waits, in batches.
+// Close sends queued traces, in batches.
 func TestCloseSends(t *testing.T) {
 	var posts, spans atomic.Int64
 	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -146,7 +146,7 @@ func TestCloseSends(t *testing.T) {
 	}
 }
 
-// Add never waits, and Close not for long.
+// Add never blocks, and Close not for long.
 func TestHungCollector(t *testing.T) {
 	hung := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hung }))

@@ -1,8 +1,8 @@
-// Package prefetch lets the processor fetch memory while it does other things.
+// Package prefetch loads memory into the processor's caches in advance.
 //
-// A hash table larger than the caches costs a wait for memory, a tenth of a
-// microsecond, at every step of a lookup. One lookup cannot avoid that, but the
-// commands of a pipeline are known together: asking for the first step of all of
-// them before doing any lets the waits overlap. Plain loads will not do, because
-// the lock of the next lookup waits for them; a prefetch is waited for by nobody.
+// In a hash table larger than the caches, every step of a lookup waits for memory, for a tenth
+// of a microsecond. A single lookup cannot avoid that. But the commands of a pipeline are known
+// together: if the first step of all of them is prefetched before any is executed, the waits
+// overlap. Plain loads do not achieve that, as the lock of the next lookup waits for them;
+// nothing waits for a prefetch.
 package prefetch

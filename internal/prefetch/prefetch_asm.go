@@ -4,7 +4,7 @@ package prefetch
 
 import "unsafe"
 
-// Line asks for the cache line at p. It never faults, whatever p is.
+// Line prefetches the cache line at p. It never faults, even if p is invalid.
 //
 //go:noescape
 func Line(p unsafe.Pointer)

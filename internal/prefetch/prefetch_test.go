@@ -5,7 +5,7 @@ import (
 	"unsafe"
 )
 
-// A prefetch is a hint: it changes nothing, and no address is a wrong one.
+// A prefetch is a hint: it changes nothing, and accepts any address.
 func TestLineNeverFaults(t *testing.T) {
 	b := [2]byte{1, 2}
 	Line(unsafe.Pointer(&b))

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// socketPair is two ends of a non-blocking socket.
+// socketPair returns two ends of a non-blocking socket.
 func socketPair(t testing.TB) (a, b int) {
 	t.Helper()
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
@@ -33,8 +33,8 @@ func newBatch(t testing.TB, n int) *rawio.Batch {
 	return b
 }
 
-// TestBatch makes more calls than fit at a time, many times over, so that the ring of
-// results goes round: each socket gets what was written to it.
+// TestBatch makes more calls than fit at a time, repeatedly, so that the ring of results wraps
+// around: each socket receives what was written to it.
 func TestBatch(t *testing.T) {
 	b := newBatch(t, 4)
 	const sockets = 11
@@ -60,8 +60,7 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// TestBatchTellsEachResult of sockets in every state, with those behind them: none is
-// waited for.
+// TestBatchTellsEachResult has sockets in every state, with others behind them: no call blocks.
 func TestBatchTellsEachResult(t *testing.T) {
 	b := newBatch(t, 8)
 	empty, _ := socketPair(t)
@@ -73,7 +72,7 @@ func TestBatchTellsEachResult(t *testing.T) {
 	}
 	partly, reader := socketPair(t)
 	ready, last := socketPair(t)
-	const none = 1 << 20 // no descriptor has that number
+	const none = 1 << 20 // not an open descriptor
 	all := func(size int) []rawio.Transfer {
 		fds := []int{empty, gone, full, partly, none, ready}
 		out := make([]rawio.Transfer, len(fds))
@@ -102,7 +101,7 @@ func TestBatchTellsEachResult(t *testing.T) {
 	}
 }
 
-// TestBatchOverTCP, as the sockets of clients are.
+// TestBatchOverTCP uses TCP, as clients do.
 func TestBatchOverTCP(t *testing.T) {
 	b := newBatch(t, 8)
 	a, c := pair(t)

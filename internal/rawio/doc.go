@@ -1,12 +1,11 @@
-// Package rawio reads and writes non-blocking sockets without telling Go's scheduler.
+// Package rawio reads and writes non-blocking sockets without notifying Go's scheduler.
 //
-// Around a system call package net tells it that the goroutine may block, so that
-// another may have the processor. On a non-blocking socket it never does. And who tells
-// wakes the runtime's monitor, if the process had nothing to do before; that then looks
-// every 20 us what has become of the call. A controller that hears from its peers some
-// thousand times a second, and has nothing to do in between, spends a sixth of its CPU
-// on that.
+// Package net notifies it before each system call, as the goroutine may block and another one
+// could use the processor. On a non-blocking socket it never blocks. If the process was idle,
+// the notification also wakes the runtime's monitor, which then checks the state of the call
+// every 20 us. In a controller that receives some thousand messages per second from its peers,
+// and is idle in between, that takes a sixth of the CPU.
 //
-// The monitor also takes the processor from a goroutine that does not give it up. Timers
-// wake it for that, and a controller's never lie further than a tick ahead.
+// The monitor also preempts goroutines that run for too long. Timers wake it for that, and
+// those of a controller fire at least once per tick.
 package rawio

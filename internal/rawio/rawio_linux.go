@@ -10,19 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Read is read(2) of a non-blocking descriptor.
-func Read(fd int, b []byte) (int, syscall.Errno) {
-	n, _, errno := syscall.RawSyscall(unix.SYS_READ, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
-	return result(n, errno)
-}
-
-// Write is write(2) to a non-blocking descriptor.
-func Write(fd int, b []byte) (int, syscall.Errno) {
-	n, _, errno := syscall.RawSyscall(unix.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
-	return result(n, errno)
-}
-
-// Poll is epoll_wait(2) that does not wait.
+// Poll is epoll_wait(2) without waiting.
 func Poll(epfd int, events []unix.EpollEvent) (int, syscall.Errno) {
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epfd), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), 0, 0, 0)
 	return result(n, errno)
@@ -40,18 +28,18 @@ type conn struct {
 	net.Conn
 	raw         syscall.RawConn
 	reads, sent transfer
-	read, write func(fd uintptr) bool // what is made of reads and sent
+	read, write func(fd uintptr) bool // callbacks for raw, allocated once
 }
 
-// transfer is a Read or a Write under way.
+// transfer is a Read or a Write in progress.
 type transfer struct {
 	b     []byte
 	n     int
 	errno syscall.Errno
 }
 
-// Conn returns a connection that does what c does, and is faster if c is a socket of
-// package net. One goroutine at a time may read from it, and one write to it.
+// Conn returns a connection that behaves like c, and is faster if c is a socket of package net.
+// Only one goroutine at a time may read from it, and one write to it.
 func Conn(c net.Conn) net.Conn {
 	sc, ok := c.(syscall.Conn)
 	if !ok {
@@ -122,7 +110,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return t.n, err
 }
 
-// Unwrap is the connection that package net knows, for what only that can do.
+// Unwrap returns the connection of package net, for methods that only that has.
 func Unwrap(c net.Conn) net.Conn {
 	if q, ok := c.(*conn); ok {
 		return q.Conn

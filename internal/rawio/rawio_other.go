@@ -4,7 +4,7 @@ package rawio
 
 import "net"
 
-// Conn returns c: elsewhere system calls are a library's to make.
+// Conn returns c: on other systems system calls must go through a library.
 func Conn(c net.Conn) net.Conn { return c }
 
 // Unwrap returns c.

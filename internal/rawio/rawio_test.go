@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// pair is two ends of a TCP connection, both of them fast.
+// pair returns two ends of a TCP connection, both from Conn.
 func pair(t *testing.T) (a, b net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -37,7 +37,8 @@ func pair(t *testing.T) (a, b net.Conn) {
 	return rawio.Conn(a), rawio.Conn(b)
 }
 
-// TestWhatIsWrittenIsRead: more than the sockets hold, so that both sides wait.
+// TestWhatIsWrittenIsRead transfers more than the socket buffers hold, so that both sides must
+// wait.
 func TestWhatIsWrittenIsRead(t *testing.T) {
 	a, b := pair(t)
 	sent := make([]byte, 32<<20)
@@ -64,7 +65,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-// TestEnds: how a connection ends is told as package net tells it.
+// TestEnds: the end of a connection has the same errors as with package net.
 func TestEnds(t *testing.T) {
 	b := make([]byte, 8)
 	t.Run("a read in time", func(t *testing.T) {
@@ -120,7 +121,7 @@ func TestEnds(t *testing.T) {
 	})
 }
 
-// TestOtherConnectionsStayAsTheyAre.
+// TestOtherConnectionsStayAsTheyAre: Conn returns other connections unchanged.
 func TestOtherConnectionsStayAsTheyAre(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
@@ -130,8 +131,8 @@ func TestOtherConnectionsStayAsTheyAre(t *testing.T) {
 	}
 }
 
-// BenchmarkRoundTrip compares with package net: a process that does nothing else, and
-// answers.
+// BenchmarkRoundTrip compares with package net, in a process that does nothing else than
+// respond.
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, side := range []struct {
 		name string

@@ -1,6 +1,6 @@
-// Package room watches how much room is left on the file systems of directories,
-// so that who writes there can refuse in time, and need not find out by a write that
-// fails halfway: a log or a database that meets a full disk can only give up.
+// Package room monitors the free space on the file systems of directories, so that writes can
+// be rejected in time, instead of failing halfway: a log or a database cannot recover from a
+// full disk.
 package room
 
 import (
@@ -10,74 +10,82 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/dustin/go-humanize"
 )
 
 const (
-	// Reserve is the least room in bytes that there should be: what was accepted
-	// before somebody noticed must still fit.
+	// Reserve is the minimum of free space in bytes. Writes that were accepted before the
+	// shortage was detected must still fit.
 	Reserve = 128 << 20
-	// every is how often it is looked.
+	// every is the interval of the checks.
 	every = 500 * time.Millisecond
 )
 
-// ErrFull is what [Watch.Err] is when there is too little room.
+// ErrFull is wrapped by [Watch.Err] if there is too little space.
 var ErrFull = errors.New("disk is full")
 
-// Watch looks after some directories. Its methods may be called concurrently.
+// Watch monitors some directories; nil monitors none. Its methods may be called concurrently.
 type Watch struct {
 	dirs    []Reserved
-	told    func(err error) // of run alone, after New
+	report  func(err error) // only run calls it, after New
 	full    atomic.Pointer[error]
 	stop    chan struct{}
 	once    sync.Once
 	running sync.WaitGroup
 }
 
-// Reserved is a directory, and how many bytes are to be left free on its file system.
+// Reserved is a directory, and the number of bytes that must stay free on its file system.
 type Reserved struct {
 	Dir     string
 	Reserve uint64
 }
 
-// New begins to watch directories, which must be there. told is called when Err begins
-// to be an error, and when it is none any more. It must be closed.
-func New(told func(err error), dirs ...Reserved) *Watch {
-	w := &Watch{dirs: dirs, told: told, stop: make(chan struct{})}
-	w.look()
+// New starts to monitor existing directories. told is called when Err becomes an error, and
+// when it is nil again. The caller closes the Watch.
+func New(report func(err error), dirs ...Reserved) *Watch {
+	w := &Watch{dirs: dirs, report: report, stop: make(chan struct{})}
+	w.check()
 	w.running.Go(w.run)
 	return w
 }
 
-// Err says which directory has too little room: an [ErrFull] with what to do about
-// it. Nil if all have enough. It costs one load.
+// Err returns an [ErrFull] with the directory that has too little space, and what to do about
+// it; nil if all have enough. It costs one atomic load.
 func (w *Watch) Err() error {
+	if w == nil {
+		return nil
+	}
 	if err := w.full.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// Disk is the room on the file system of a directory, in bytes.
+// Disk has the space on the file system of a directory, in bytes.
 type Disk struct {
 	Dir         string
 	Free, Total uint64
-	Reserve     uint64 // with less than that free, Err is an error
+	Reserve     uint64 // below that, Err is an error
 }
 
-// Disks looks at all directories now. A file system that does not tell is left out.
+// Disks checks all directories now. File systems that do not report their space are omitted.
 func (w *Watch) Disks() (all []Disk) {
+	if w == nil {
+		return nil
+	}
 	for _, d := range w.dirs {
-		if u, err := vfs.Default.GetDiskUsage(d.Dir); err == nil {
-			all = append(all, Disk{Dir: d.Dir, Free: u.AvailBytes, Total: u.TotalBytes, Reserve: d.Reserve})
+		if free, total, err := usage(d.Dir); err == nil {
+			all = append(all, Disk{Dir: d.Dir, Free: free, Total: total, Reserve: d.Reserve})
 		}
 	}
 	return all
 }
 
-// Close ends the watching.
+// Close stops the checks.
 func (w *Watch) Close() {
+	if w == nil {
+		return
+	}
 	w.once.Do(func() { close(w.stop) })
 	w.running.Wait()
 }
@@ -88,29 +96,29 @@ func (w *Watch) run() {
 	for {
 		select {
 		case <-tick.C:
-			w.look()
+			w.check()
 		case <-w.stop:
 			return
 		}
 	}
 }
 
-// look looks once. A file system that does not tell is taken for one with room: a
-// write will find out.
-func (w *Watch) look() {
+// check checks once. A file system that does not report its space counts as one with enough: a
+// write will fail if it is full.
+func (w *Watch) check() {
 	for _, d := range w.dirs {
-		u, err := vfs.Default.GetDiskUsage(d.Dir)
-		if err != nil || u.AvailBytes >= d.Reserve {
+		free, _, err := usage(d.Dir)
+		if err != nil || free >= d.Reserve {
 			continue
 		}
 		err = fmt.Errorf("%w: %s has %s left, and writes need %s: make room there", ErrFull, d.Dir,
-			humanize.IBytes(u.AvailBytes), humanize.IBytes(d.Reserve))
+			humanize.IBytes(free), humanize.IBytes(d.Reserve))
 		if w.full.Swap(&err) == nil {
-			w.told(err)
+			w.report(err)
 		}
 		return
 	}
 	if w.full.Swap(nil) != nil {
-		w.told(nil)
+		w.report(nil)
 	}
 }

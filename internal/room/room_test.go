@@ -32,10 +32,10 @@ func TestRoomIsToldOf(t *testing.T) {
 	if d := full.Disks(); len(d) != 2 || d[0].Dir != dir || d[0].Reserve != 1 || d[1].Dir != other || d[1].Reserve != 1<<60 || d[1].Free == 0 || d[1].Free > d[1].Total {
 		t.Errorf("%+v", d)
 	}
-	full.Close() // twice is once
+	full.Close() // a second Close has no effect
 }
 
-// TestRoomComesBack is on a small file system of its own.
+// TestRoomComesBack uses its own small file system.
 func TestRoomComesBack(t *testing.T) {
 	dir := attunetest.SmallDisk(t, 16<<20)
 	var told atomic.Int64
@@ -48,10 +48,10 @@ func TestRoomComesBack(t *testing.T) {
 	if err := os.WriteFile(file, make([]byte, 12<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	attunetest.Eventually(t, "it is told that the disk is full", func() bool { return w.Err() != nil })
+	attunetest.Eventually(t, "the full disk is detected", func() bool { return w.Err() != nil })
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	attunetest.Eventually(t, "it is told that there is room", func() bool { return w.Err() == nil })
+	attunetest.Eventually(t, "the free space is detected", func() bool { return w.Err() == nil })
 	attunetest.Eventually(t, "both are told", func() bool { return told.Load() == 2 })
 }

@@ -1,8 +1,7 @@
-// Package snapshot is the file that `attune snapshot` saves, restores and inspects:
-// all items of a cluster as they were at one moment, as bytes.
+// Package snapshot is the file format of `attune snapshot`: all items of a cluster at one
+// moment.
 //
-// A file is a line of text, so that whoever finds it knows what it is, and blocks,
-// in little endian:
+// A file is a line of text, which identifies the format to people, and blocks, in little endian:
 //
 //	"attune snapshot 1\n"        1 is the format
 //	blocks: 1 kind; 4 length; that many bytes; 4 CRC-32C of everything before
@@ -14,15 +13,15 @@
 //	kind 'e'  the Summary, as JSON; the last block
 //	kind 'x'  why the file ends here, as text: it is no snapshot
 //
-// A checksum covers all that came before it, so blocks that were lost, repeated or
-// exchanged are noticed at the next one. A record is in one block: small ones share
-// it, a large one has its own. Both sides need memory for a block, whatever the file
-// has. A reader that gets to the end has seen exactly what was written; it is told of
-// records before that, so who must not act on half a file reads it twice.
+// A checksum covers everything before it, so a lost, repeated or misplaced block is detected at
+// the next one. A record is in one block: small ones share a block, a large one has its own.
+// Both sides need memory for one block, whatever the size of the file. A reader that reaches
+// the end has read exactly what was written. It returns records before that, so a caller that
+// must not act on an incomplete file reads it twice.
 //
-// Expiry is in unix milliseconds by the clock of the cluster, which need not be right:
-// Header has both clocks at the moment, and [Header.Left] compares.
+// Expiry is in Unix milliseconds by the clock of the cluster, which may be wrong: Header has
+// both clocks at that moment, and [Header.Left] converts.
 //
-// Not in a file: versions and cas uniques, which mean something in their cluster
+// Versions and cas values are not in a file: they have a meaning only in their cluster.
 // only.
 package snapshot

@@ -9,10 +9,10 @@ import (
 	"io"
 )
 
-// growth is by how much memory for a block grows: a length may be a lie.
+// growth is the step by which memory for a block grows, as its length may be wrong.
 const growth = 1 << 20
 
-// Reader reads a snapshot. It reads no byte behind it, and all of a block at once.
+// Reader reads a snapshot. It reads no byte after its end, and always whole blocks.
 type Reader struct {
 	Header Header
 
@@ -20,14 +20,14 @@ type Reader struct {
 	at      int64 // bytes read
 	crc     uint32
 	block   []byte
-	rest    []byte // of block: records not returned yet
-	restAt  int64  // where block begins
+	rest    []byte // of block: unread records
+	restAt  int64  // offset of block
 	records int64
 	summary Summary
-	err     error // is the end, in whatever way
+	err     error // the error or io.EOF that ended reading
 }
 
-// NewReader reads a snapshot's beginning. Errors: [ErrNone], [ErrFormat], and those of
+// NewReader reads the beginning of a snapshot. Errors are [ErrNone], [ErrFormat], and those of
 // Next.
 func NewReader(r io.Reader) (*Reader, error) {
 	in := &Reader{r: r}
@@ -57,8 +57,9 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return in, nil
 }
 
-// Next reads an item into rec, whose slices are valid until the next call. [io.EOF] is
-// the end of a whole snapshot. Errors: [ErrCorrupt], [ErrCutOff], [ErrFailed], r's.
+// Next reads an item into rec, whose slices are valid until the next call. It returns [io.EOF]
+// at the end of a complete snapshot. Other errors are [ErrCorrupt], [ErrCutOff], [ErrFailed]
+// and those of r.
 func (r *Reader) Next(rec *Record) error {
 	for len(r.rest) == 0 {
 		if r.err != nil {
@@ -76,10 +77,10 @@ func (r *Reader) Next(rec *Record) error {
 	return nil
 }
 
-// Summary is what the snapshot says of itself at its end; Next has returned io.EOF.
+// Summary returns the summary at the end of the snapshot, once Next has returned io.EOF.
 func (r *Reader) Summary() Summary { return r.summary }
 
-// Offset is how many bytes were read.
+// Offset returns the number of bytes read.
 func (r *Reader) Offset() int64 { return r.at }
 
 // advance reads the next block.
@@ -100,7 +101,7 @@ func (r *Reader) advance() error {
 			return r.corrupt("summary: %v", err)
 		}
 		if r.summary.Records != r.records {
-			return r.corrupt("it has %d records, and says %d", r.records, r.summary.Records)
+			return r.corrupt("it has %d records, but its summary has %d", r.records, r.summary.Records)
 		}
 		return io.EOF
 	case kindFailed:
@@ -143,7 +144,7 @@ func (r *Reader) next() (kind byte, err error) {
 	return kind, nil
 }
 
-// decode takes a record from the block.
+// decode decodes the next record of the block.
 func (r *Reader) decode(rec *Record) error {
 	b := r.rest
 	if len(b) < fixedLen {
@@ -166,12 +167,12 @@ func (r *Reader) decode(rec *Record) error {
 	return nil
 }
 
-// corrupt is an error of the block that was read last.
+// corrupt returns an error for the current block.
 func (r *Reader) corrupt(why string, args ...any) error {
 	return fmt.Errorf("%w, in the block at byte %d: %s", ErrCorrupt, r.restAt, fmt.Sprintf(why, args...))
 }
 
-// read fills b. An end of the file is never expected.
+// read fills b. An end of the file is always unexpected.
 func (r *Reader) read(b []byte) error {
 	n, err := io.ReadFull(r.r, b)
 	r.at += int64(n)

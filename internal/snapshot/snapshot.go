@@ -6,10 +6,10 @@ import (
 	"hash/crc32"
 )
 
-// format is what this version of the software writes, and the only one it reads.
+// format is the format that this release writes, and the only one that it reads.
 const format = 1
 
-// magic begins a file.
+// magic is the beginning of a file.
 const (
 	magic     = "attune snapshot "
 	firstLine = magic + "1\n"
@@ -24,10 +24,10 @@ const (
 )
 
 const (
-	// blockSize is what a block of records has at least, but for the last one.
+	// blockSize is the minimum size of a block of records, except the last one.
 	blockSize = 64 << 10
-	maxText   = 64 << 10 // of a block that is no records
-	// MaxKey and MaxValue are the longest that a record may have, in bytes.
+	maxText   = 64 << 10 // of a block without records
+	// MaxKey and MaxValue are the longest key and value of a record, in bytes.
 	MaxKey   = 250
 	MaxValue = 128 << 20
 
@@ -48,46 +48,44 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// Sentinel errors of a Reader. They come with the place in the file and the reason.
+// Sentinel errors of a Reader. They are wrapped with the position in the file and the reason.
 var (
-	// ErrNone is returned for what does not begin as a snapshot does.
+	// ErrNone is returned if the input does not begin like a snapshot.
 	ErrNone = errors.New("not a snapshot of attune")
-	// ErrFormat is returned for a snapshot of another format. A release of attune as
-	// old, or as new, as the one that wrote it can read it.
+	// ErrFormat is returned for a snapshot of another format. It can be read by a release of
+	// attune about as old, or as new, as the one that wrote it.
 	ErrFormat = errors.New("a snapshot of another format")
-	// ErrCorrupt is returned for bytes that no Writer wrote, or that changed since.
-	// Nothing from there on can be used.
+	// ErrCorrupt is returned for invalid or damaged data. The rest of the file cannot be used.
 	ErrCorrupt = errors.New("damaged")
-	// ErrCutOff is returned for a file that ends too early.
-	ErrCutOff = errors.New("cut off")
-	// ErrFailed is returned for a file whose writer gave up, and says why.
-	ErrFailed = errors.New("was not finished")
+	// ErrCutOff is returned for a truncated file.
+	ErrCutOff = errors.New("truncated")
+	// ErrFailed is returned for a file whose writer failed, with the reason.
+	ErrFailed = errors.New("was not completed")
 )
 
-// Header says what a snapshot is of.
+// Header describes the origin of a snapshot.
 type Header struct {
 	Node  string `json:"node"`  // controller that saved it
 	Level string `json:"level"` // its consistency level
-	// Clock and Time are the moment by the clock of the cluster, and by the wall clock
-	// of the controller, in unix milliseconds.
+	// Clock and Time are the moment of the snapshot by the clock of the cluster, and by the
+	// wall clock of the controller, in Unix milliseconds.
 	Clock    int64  `json:"clock"`
 	Time     int64  `json:"time"`
 	Software string `json:"software"` // release of attune
 }
 
-// Left is how many milliseconds an item that expires has still to live at now, in unix
-// milliseconds by the wall clock of this machine, if that and the one of the
-// controller that saved it are right. It is 0 or less for an item that has expired.
+// Left returns the remaining milliseconds of an item that expires, at now, in Unix milliseconds
+// by the wall clock of this machine. It assumes that this clock and the one of the controller
+// that saved the snapshot are right. It is 0 or less for an expired item.
 func (h *Header) Left(rec *Record, now int64) int64 {
 	return rec.Expires - h.Clock - (now - h.Time)
 }
 
-// Summary is at the end of a snapshot.
+// Summary is the end of a snapshot.
 type Summary struct {
 	Records int64 `json:"records"`
-	// Missing is how many items the controller knew of, and neither had the bytes of nor
-	// found another that did: they are not in the snapshot. With a store outside the
-	// controller an estimate.
+	// Missing is the number of items in the index whose bytes neither the controller nor its
+	// peers had: they are not in the snapshot. With an external backend it is an estimate.
 	Missing int64 `json:"missing"`
 }
 
@@ -95,7 +93,7 @@ type Summary struct {
 type Record struct {
 	Key, Value []byte
 	Flags      uint32
-	Expires    int64 // unix milliseconds by the cluster's clock; 0 is never
-	Stale      bool  // invalidated: served, and said to be old
-	Leased     bool  // somebody was told to refresh it
+	Expires    int64 // Unix milliseconds by the clock of the cluster; 0 is never
+	Stale      bool  // invalidated: served, and marked as stale
+	Leased     bool  // a client has the task to refresh it
 }

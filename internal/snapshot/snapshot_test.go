@@ -14,7 +14,8 @@ import (
 
 var header = Header{Node: "n1", Level: "causal", Clock: 2_000_000_000_000, Time: 2_000_000_001_000, Software: "v1"}
 
-// records of all kinds: binary keys, no value, every flag, values larger than a block.
+// records returns records of all kinds: binary keys, no value, every flag, values larger than a
+// block.
 func records(n int) (all []Record) {
 	rnd := rand.New(rand.NewPCG(1, uint64(n)))
 	for i := range n {
@@ -56,7 +57,7 @@ func write(t testing.TB, all []Record) []byte {
 	return out.Bytes()
 }
 
-// read returns what can be read, and why no more.
+// read returns the records that can be read, and the error that ended it.
 func read(in io.Reader) (all []Record, r *Reader, err error) {
 	if r, err = NewReader(in); err != nil {
 		return nil, nil, err
@@ -80,7 +81,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	for _, n := range []int{0, 1, 8, 3000} {
 		want := records(n)
 		file := write(t, want)
-		// What comes behind is left alone.
+		// Bytes after the end are not read.
 		in := bytes.NewReader(append(file, "more"...))
 		got, r, err := read(iotest.OneByteReader(in))
 		if err != io.EOF || len(got) != n || in.Len() != 4 {
@@ -100,10 +101,10 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-// Whatever byte is lost or changed: no record comes that was not written, and the end
-// is never that of a whole snapshot.
+// Whatever byte is lost or changed: no wrong record is returned, and the end is never that of a
+// complete snapshot.
 func TestDamageIsNoticed(t *testing.T) {
-	want := records(40)[7:] // of small records, so that every byte can have its turn
+	want := records(40)[7:] // small records, so that every byte can be tested
 	file := write(t, want)
 	try := func(what string, damaged []byte) {
 		t.Helper()
@@ -132,8 +133,8 @@ func TestDamageIsNoticed(t *testing.T) {
 		bad[i] ^= 1 << (i % 8)
 		try(fmt.Sprint("changed at ", i), bad)
 	}
-	// A block that is lost, repeated or in another place has the right checksum of its
-	// own, but not of what came before it.
+	// A block that is lost, repeated or misplaced has a valid checksum for itself, but not with
+	// the blocks before it.
 	many := records(3000)
 	file = write(t, many)
 	end := len(firstLine)
@@ -199,7 +200,7 @@ func TestErrorsTellWhereAndWhy(t *testing.T) {
 func TestLeft(t *testing.T) {
 	h := Header{Clock: 5_000, Time: 1_000_000}
 	for _, c := range []struct{ expires, left int64 }{
-		{15_000, 7_000}, // 10 s at the moment, 3 s ago
+		{15_000, 7_000}, // 10 s at that moment, 3 s ago
 		{8_000, 0},
 		{1, -7_999},
 		{math.MaxInt64, math.MaxInt64 - 8_000},
@@ -210,8 +211,8 @@ func TestLeft(t *testing.T) {
 	}
 }
 
-// FuzzReader: whatever the bytes are, reading ends, takes memory in proportion, and
-// what was read to its end is what a Writer writes.
+// FuzzReader: for any input, reading ends, memory is proportional to it, and what was read to
+// its end can be written again with the same bytes.
 func FuzzReader(f *testing.F) {
 	f.Add(write(f, records(3)))
 	f.Add(write(f, nil))
@@ -244,7 +245,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// FuzzRecords is of what is behind a checksum, which a fuzzer does not find.
+// FuzzRecords has valid checksums, which a fuzzer does not find.
 func FuzzRecords(f *testing.F) {
 	all := records(9)
 	whole := write(f, all)

@@ -7,15 +7,15 @@ import (
 	"io"
 )
 
-// Writer writes a snapshot. After an error it is of no more use.
+// Writer writes a snapshot. It must not be used after an error.
 type Writer struct {
 	w       io.Writer
 	crc     uint32
-	block   []byte // of records: head, and what was added
+	block   []byte // head and added records
 	records int64
 }
 
-// NewWriter begins a snapshot. Errors: w's.
+// NewWriter begins a snapshot. Errors are those of w.
 func NewWriter(w io.Writer, h *Header) (*Writer, error) {
 	out := &Writer{w: w, block: make([]byte, headLen, headLen+blockSize+sumLen)}
 	if err := out.write([]byte(firstLine)); err != nil {
@@ -24,8 +24,8 @@ func NewWriter(w io.Writer, h *Header) (*Writer, error) {
 	return out, out.text(kindHeader, h)
 }
 
-// Add adds an item. Its slices are copied, or written. Errors: w's, and one of a
-// record that no Reader would take.
+// Add adds an item. Its slices are copied, or written. Errors are those of w, and one for a
+// record that a Reader would reject.
 func (w *Writer) Add(rec *Record) error {
 	if n := len(rec.Key); n < 1 || n > MaxKey || len(rec.Value) > MaxValue {
 		return fmt.Errorf("key of %d and value of %d bytes cannot be in a snapshot", n, len(rec.Value))
@@ -56,7 +56,7 @@ func (w *Writer) Add(rec *Record) error {
 	return w.flush(rec.Value...)
 }
 
-// flush writes the block of records, and a value too large to be copied to it.
+// flush writes the block of records, and a value that is too large to be copied into it.
 func (w *Writer) flush(value ...byte) error {
 	b := w.block
 	if len(b) == headLen {
@@ -74,7 +74,7 @@ func (w *Writer) flush(value ...byte) error {
 	return w.sum()
 }
 
-// Close ends the snapshot. Missing is as in [Summary]. Errors: w's.
+// Close ends the snapshot. missing is as in [Summary]. Errors are those of w.
 func (w *Writer) Close(missing int64) error {
 	if err := w.flush(); err != nil {
 		return err
@@ -82,7 +82,7 @@ func (w *Writer) Close(missing int64) error {
 	return w.text(kindEnd, &Summary{Records: w.records, Missing: missing})
 }
 
-// Fail ends what will be no snapshot, so that who reads it learns why. Errors: w's.
+// Fail ends an incomplete snapshot, with the reason for its readers. Errors are those of w.
 func (w *Writer) Fail(why error) error {
 	text := why.Error()
 	return w.put(kindFailed, []byte(text[:min(len(text), maxText)]))
@@ -96,7 +96,7 @@ func (w *Writer) text(kind byte, v any) error {
 	return w.put(kind, text)
 }
 
-// put writes a whole block that is no records.
+// put writes a complete block without records.
 func (w *Writer) put(kind byte, body []byte) error {
 	b := le.AppendUint32([]byte{kind}, uint32(len(body)))
 	if err := w.write(append(b, body...)); err != nil {
@@ -105,8 +105,8 @@ func (w *Writer) put(kind byte, body []byte) error {
 	return w.sum()
 }
 
-// sum writes the checksum so far. It is no part of the next one, as the checksum of
-// anything with its own checksum behind it is always the same.
+// sum writes the checksum so far. It is not part of the next one, as the checksum of any data
+// followed by its own checksum is constant.
 func (w *Writer) sum() error {
 	_, err := w.w.Write(le.AppendUint32(nil, w.crc))
 	return err

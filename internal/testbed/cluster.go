@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +18,7 @@ import (
 	"time"
 )
 
-// Options say what cluster to start.
+// Options configure a cluster.
 type Options struct {
 	Binary string // the path of attune
 	Nodes  int    // controllers; 0 is 3
@@ -26,37 +27,42 @@ type Options struct {
 	// default os.
 	Durable bool
 	Sync    string
-	// Backend is --backend, in which {dir} stands for a directory that is the
-	// controller's own and {name} for its name. Empty is embedded, and the word
-	// memcached gives each controller a memcached of its own.
+	// Backend is --backend, in which {dir} stands for a directory of the controller, {name} for
+	// its name, and {memcached} for the address of its own memcached. Empty is embedded,
+	// memcached is short for memcached://{memcached}, and valkey is a separate Valkey or Redis.
 	Backend string
+	// Memcached are the arguments of these memcacheds.
+	Memcached []string
 	// MemoryLimit is --memory-limit; by default 64MiB.
 	MemoryLimit string
 	// Args are appended to the command line of every controller.
 	Args []string
-	// Host returns the address a controller has, and what its command line is
-	// prefixed with (a program that runs it in a network of its own). If set, no
-	// [Network] is between the controllers: there is a real one.
+	// Host returns the address of a controller, and a prefix for its command line (a program
+	// that runs it in a network namespace). If set, there is no [Network] between the
+	// controllers, but a real one.
 	Host func(i int) (ip string, prefix []string)
-	// Seed is the Network's.
+	// Seed and TLS are those of the Network.
 	Seed uint64
+	TLS  *tls.Config
+	// Dial connects a client to a controller that uses TLS at its Listen; nil: plain TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Cluster is a number of running controllers, whose peer ports stand behind a
-// [Network]. Its methods, and those of its controllers, may be called on any
-// goroutine, but not at the same time.
+// Cluster is a number of running controllers, whose peer ports are behind a [Network]. Its
+// methods, and those of its controllers, may be called on any goroutine, but not concurrently.
 type Cluster struct {
 	Nodes []*Controller
 	Net   *Network // nil with Options.Host
 
-	dir string // data and logs
+	dir  string // data and logs
+	dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Start starts controllers and waits until all are ready, or ctx ends. If it
-// returns an error, nothing of it runs any more; what they logged is in the error.
+// Start starts controllers and waits until all are ready, or ctx ends. If it returns an error,
+// all processes have ended, and their logs are in the error.
 func Start(ctx context.Context, o Options) (*Cluster, error) {
 	c, err := start(ctx, o)
-	for tries := 0; errors.Is(err, syscall.EADDRINUSE) && tries < 3; tries++ { // another process was faster
+	for tries := 0; errors.Is(err, syscall.EADDRINUSE) && tries < 3; tries++ { // another process took the port
 		if err = errors.Join(c.Close(), os.RemoveAll(c.dir)); err == nil {
 			c, err = start(ctx, o)
 		}
@@ -65,12 +71,12 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 		return c, err
 	}
 	err = errors.Join(err, c.Close())
-	if ctx.Err() != nil { // nobody wants to know why
+	if ctx.Err() != nil { // the caller does not need the logs
 		return nil, errors.Join(err, os.RemoveAll(c.dir))
 	}
 	for _, n := range c.Nodes {
-		last, of := n.Said(5)
-		err = errors.Join(err, fmt.Errorf("%s said last, of %d lines:\n%s", n.Name, of, last))
+		last, of := n.LogTail(5)
+		err = errors.Join(err, fmt.Errorf("last lines of %s, of %d:\n%s", n.Name, of, last))
 	}
 	return nil, errors.Join(err, fmt.Errorf("data and logs are in %s", c.dir))
 }
@@ -80,9 +86,13 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{dir: dir}
+	c := &Cluster{dir: dir, dial: o.Dial}
+	if c.dial == nil {
+		c.dial = dialTCP
+	}
 	if o.Host == nil {
 		c.Net = NewNetwork(o.Seed)
+		c.Net.TLS = o.TLS
 	}
 	o.Nodes = cmp.Or(o.Nodes, 3)
 	var gossips []string
@@ -95,12 +105,15 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 		addrs := []*string{&n.Listen, &n.Peer, &n.Advertise, &n.Gossip, &n.Admin}
 		for j, a := range addrs {
 			if o.Host != nil {
-				*a = net.JoinHostPort(host, fmt.Sprint(7000+j)) // a machine of its own
+				*a = net.JoinHostPort(host, fmt.Sprint(7000+j)) // a separate machine
 				continue
 			}
 			if *a, err = FreeAddr(host); err != nil {
 				return c, err
 			}
+		}
+		if o.Dial != nil {
+			n.Listen = "tls:" + n.Listen
 		}
 		gossips = append(gossips, n.Gossip)
 		c.Nodes = append(c.Nodes, n)
@@ -118,31 +131,53 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 	return c, c.WaitReady(ctx, c.Nodes...)
 }
 
-// flags settles the command line of a controller, and starts what it needs.
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// flags determines the command line of a controller, and starts its memcached.
 func (n *Controller) flags(o *Options, gossips []string) error {
 	n.args = []string{"serve", "--name", n.Name, "--listen", n.Listen, "--peer", n.Peer, "--gossip", n.Gossip, "--admin", n.Admin,
 		"--consistency", o.Level, "--expect", fmt.Sprint(o.Nodes), "--join", strings.Join(gossips, ","),
 		"--op-timeout", "1s", "--memory-limit", cmp.Or(o.MemoryLimit, "64MiB"), "--log-format", "json"}
 	dir := filepath.Join(n.cluster.dir, n.Name)
 	backend := strings.NewReplacer("{dir}", dir, "{name}", n.Name).Replace(cmp.Or(o.Backend, "embedded"))
+	if backend == "memcached" {
+		backend = "memcached://{memcached}"
+	}
 	if strings.Contains(o.Backend, "{dir}") {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return err
 		}
 	}
-	if backend == "memcached" {
+	if strings.Contains(backend, "{memcached}") {
 		path, err := FindMemcached()
 		if err != nil {
 			return err
 		}
-		if n.Memcached, err = StartMemcached(path, ""); err != nil {
+		if n.Memcached, err = StartMemcached(path, "", o.Memcached...); err != nil {
 			return err
 		}
-		backend = "memcached://" + n.Memcached.Addr
+		n.Store = &n.Memcached.Daemon
+		backend = strings.ReplaceAll(backend, "{memcached}", n.Memcached.Addr)
+	}
+	if backend == "valkey" {
+		path, err := FindValkey()
+		if err != nil {
+			return err
+		}
+		files := dir + "-valkey"
+		if err := os.Mkdir(files, 0o755); err != nil {
+			return err
+		}
+		if n.Valkey, err = StartValkey(path, "", files); err != nil {
+			return err
+		}
+		n.Store, backend = &n.Valkey.Daemon, "valkey://"+n.Valkey.Addr
 	}
 	n.args = append(n.args, "--backend", backend)
 	if n != n.cluster.Nodes[0] {
-		n.args = append(n.args, "--hot-cache", "0") // which would hide what their stores do
+		n.args = append(n.args, "--hot-cache", "0") // which would hide faults of their backends
 	}
 	if o.Durable {
 		n.args = append(n.args, "--data-dir", dir)
@@ -160,10 +195,10 @@ func (n *Controller) flags(o *Options, gossips []string) error {
 	return nil
 }
 
-// Dir is where the controllers have their data and logs. Close leaves it.
+// Dir returns the directory of data and logs. Close does not remove it.
 func (c *Cluster) Dir() string { return c.dir }
 
-// Names returns the names of all controllers but except.
+// Names returns the names of all controllers except except.
 func (c *Cluster) Names(except ...string) (names []string) {
 	for _, n := range c.Nodes {
 		if !slices.Contains(except, n.Name) {
@@ -173,8 +208,8 @@ func (c *Cluster) Names(except ...string) (names []string) {
 	return names
 }
 
-// WaitReady waits until /readyz of all of nodes says 200. The error says which of
-// them is not ready, and why, within [Patience], or when it ended or ctx did.
+// WaitReady waits until /readyz of all nodes returns 200. The error has the controller that is
+// not ready, and why, after [Patience], or when it has exited or ctx has ended.
 func (c *Cluster) WaitReady(ctx context.Context, nodes ...*Controller) error {
 	end := time.Now().Add(Patience)
 	for _, n := range nodes {
@@ -192,8 +227,8 @@ func (c *Cluster) WaitReady(ctx context.Context, nodes ...*Controller) error {
 	return nil
 }
 
-// Agree returns an error unless every controller takes all of them to be ready. Before
-// that, two may take themselves for the owner of a key.
+// Agree returns an error unless every controller considers all of them ready. Before that, two
+// may both act as the owner of a key.
 func (c *Cluster) Agree() error {
 	for _, n := range c.Nodes {
 		stats, err := n.Stats("attune")
@@ -202,15 +237,15 @@ func (c *Cluster) Agree() error {
 		}
 		for _, other := range c.Nodes {
 			if state := stats["member_"+other.Name]; len(c.Nodes) > 1 && !strings.HasPrefix(state, "ready ") {
-				return fmt.Errorf("%s takes %s to be %q, not ready", n.Name, other.Name, state)
+				return fmt.Errorf("%s reports %s as %q, not ready", n.Name, other.Name, state)
 			}
 		}
 	}
 	return nil
 }
 
-// Leader returns who of nodes (all running ones, if none are given) leads by what
-// most of them say and that one itself; nil if they do not agree on one.
+// Leader returns the leader of nodes (all running ones, if none are given) according to most of
+// them and to itself; nil if they do not agree.
 func (c *Cluster) Leader(nodes ...*Controller) *Controller {
 	if len(nodes) == 0 {
 		nodes = c.Running()
@@ -232,7 +267,7 @@ func (c *Cluster) Leader(nodes ...*Controller) *Controller {
 	return nil
 }
 
-// Running returns the controllers that run and are not paused.
+// Running returns the controllers that are running and not paused.
 func (c *Cluster) Running() (nodes []*Controller) {
 	for _, n := range c.Nodes {
 		if !n.Ended() && !n.paused {
@@ -242,19 +277,26 @@ func (c *Cluster) Running() (nodes []*Controller) {
 	return nodes
 }
 
-// Stats asks a controller for a section of its stats.
+// Stats returns a section of a controller's stats.
 func (n *Controller) Stats(section string) (map[string]string, error) {
-	return Stats(n.Listen, section)
-}
-
-// Stats asks the memcache server at addr for a section of its stats. It gives up
-// after a second.
-func Stats(addr, section string) (map[string]string, error) {
-	conn, err := net.DialTimeout("tcp", addr, time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	dial := dialTCP
+	if n.cluster != nil { // else it was not started here
+		dial = n.cluster.dial
+	}
+	conn, err := dial(ctx, n.Listen)
 	if err != nil {
 		return nil, err
 	}
+	return StatsOver(conn, section)
+}
+
+// StatsOver returns a section of a memcache server's stats, over a connection that it closes.
+// Its timeout is a second.
+func StatsOver(conn net.Conn, section string) (map[string]string, error) {
 	defer conn.Close()
+	addr := conn.RemoteAddr()
 	_ = conn.SetDeadline(time.Now().Add(time.Second))
 	if _, err := io.WriteString(conn, strings.TrimSpace("stats "+section)+"\r\n"); err != nil {
 		return nil, err
@@ -267,33 +309,33 @@ func Stats(addr, section string) (map[string]string, error) {
 		}
 		f := strings.SplitN(lines.Text(), " ", 3)
 		if f[0] != "STAT" {
-			return nil, fmt.Errorf("%s answers stats %s with %q", addr, section, lines.Text())
+			return nil, fmt.Errorf("%s responds to stats %s with %q", addr, section, lines.Text())
 		}
 		if len(f) == 3 {
 			stats[f[1]] = f[2]
 		}
 	}
-	return nil, fmt.Errorf("stats %s of %s do not end: %v", section, addr, lines.Err())
+	return nil, fmt.Errorf("stats %s of %s are incomplete: %v", section, addr, lines.Err())
 }
 
-// Said is the last lines of what a controller logged, and how many there are.
-func (n *Controller) Said(lines int) (last string, of int) {
-	log, _ := os.ReadFile(n.log()) // of one that never ran there is none
+// LogTail returns the last lines of a controller's log, and their total number.
+func (n *Controller) LogTail(lines int) (last string, of int) {
+	log, _ := os.ReadFile(n.log()) // there is none if it never ran
 	all := strings.Split(strings.TrimSpace(string(log)), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n"), len(all)
 }
 
-// Close kills everything and returns what was not as it should be: a controller
-// that ended by itself, panicked, or had a data race, or what does not belong to the
-// peer protocol. Whoever needs data and logs no more removes Dir.
+// Close kills all processes and returns their errors: a controller that exited unexpectedly,
+// panicked, or had a data race, or frames that violate the peer protocol. The caller removes
+// Dir when data and logs are no longer needed.
 func (c *Cluster) Close() error {
 	var errs []error
 	for _, n := range c.Nodes {
 		errs = append(errs, n.Kill())
 	}
 	for _, n := range c.Nodes {
-		if n.Memcached != nil {
-			errs = append(errs, n.Memcached.Kill())
+		if n.Store != nil {
+			errs = append(errs, n.Store.Kill())
 		}
 		log, err := os.ReadFile(n.log())
 		if err != nil && !os.IsNotExist(err) {
@@ -307,8 +349,8 @@ func (c *Cluster) Close() error {
 		}
 	}
 	if c.Net != nil {
-		for _, what := range c.Net.Strange() {
-			errs = append(errs, fmt.Errorf("not the peer protocol: %s", what))
+		for _, what := range c.Net.Violations() {
+			errs = append(errs, fmt.Errorf("violation of the peer protocol: %s", what))
 		}
 		c.Net.Close()
 	}

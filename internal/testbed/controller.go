@@ -13,30 +13,32 @@ import (
 	"time"
 )
 
-// Controller is one process of attune, which may be mistreated. Its methods may be
-// called on any goroutine, but not at the same time.
+// Controller is one process of attune, which tests may kill, pause and so on. Its methods may
+// be called on any goroutine, but not concurrently.
 type Controller struct {
 	Name string
-	// The addresses it is told to listen at; Advertise is what its peers are told,
-	// and where the Network stands.
+	// The addresses on which it listens. Advertise is its advertised peer address, where the
+	// Network listens.
 	Listen, Peer, Advertise, Gossip, Admin string
 	Memcached                              *Memcached // its backend, or nil
-	// Prefix is a program, and its arguments, that the next Start runs attune by.
+	Valkey                                 *Valkey    // the same
+	Store                                  *Daemon    // the process of its backend, or nil
+	// Prefix is a program, with arguments, under which the next Start runs attune.
 	Prefix []string
-	// Binary is the path of the attune that the next Start runs.
+	// Binary is the path of attune for the next Start.
 	Binary string
 
-	cluster *Cluster
-	args    []string
-	cmd     *exec.Cmd       // nil before the first Start
-	exited  <-chan struct{} // closed when cmd has ended
-	told    bool            // to end
-	paused  bool
+	cluster  *Cluster
+	args     []string
+	cmd      *exec.Cmd       // nil before the first Start
+	exited   <-chan struct{} // closed when cmd has ended
+	stopping bool            // to stop
+	paused   bool
 }
 
 func (n *Controller) log() string { return filepath.Join(n.cluster.dir, n.Name+".log") }
 
-// Ended reports whether the process does not run.
+// Ended reports whether the process is not running.
 func (n *Controller) Ended() bool {
 	if n.cmd == nil {
 		return true
@@ -49,21 +51,20 @@ func (n *Controller) Ended() bool {
 	}
 }
 
-// Pid is the number of the process that was started last.
+// Pid returns the id of the current or last process.
 func (n *Controller) Pid() int { return n.cmd.Process.Pid }
 
-// Start starts the process, again or for the first time, with the same command
-// line, followed by extra, and what it has on disk. It does not wait until it is
-// ready.
+// Start starts the process, for the first time or again, with the same command line, followed
+// by extra, and its existing data. It does not wait until it is ready.
 func (n *Controller) Start(extra ...string) error {
 	if !n.Ended() {
-		return fmt.Errorf("%s runs already", n.Name)
+		return fmt.Errorf("%s is already running", n.Name)
 	}
 	log, err := os.OpenFile(n.log(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
-	defer log.Close() // the process has its own
+	defer log.Close() // the process has its own descriptor
 	line := append(append([]string(nil), n.Prefix...), n.Binary)
 	line = append(append(line, n.args...), extra...)
 	cmd := exec.Command(line[0], line[1:]...)
@@ -74,48 +75,48 @@ func (n *Controller) Start(extra ...string) error {
 	if err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	n.cmd, n.exited, n.told, n.paused = cmd, exited, false, false
+	n.cmd, n.exited, n.stopping, n.paused = cmd, exited, false, false
 	return nil
 }
 
-// Kill ends the process at once, paused or not, if it runs. The error is that it had
-// ended before.
+// Kill kills the process, paused or not, if it is running. The error is that it had exited
+// before.
 func (n *Controller) Kill() error {
-	err := n.blame()
+	err := n.unexpectedExit()
 	if n.Ended() {
 		return err
 	}
-	n.told = true
-	_ = n.cmd.Process.Kill() // it may have ended meanwhile
+	n.stopping = true
+	_ = n.cmd.Process.Kill() // it may have exited meanwhile
 	<-n.exited
 	return err
 }
 
-// Stop tells the process to end in order, waits until it has, and returns how long
-// that took. One that does not within [Patience] is killed.
+// Stop stops the process in order, waits for its end, and returns how long that took. After
+// [Patience] it is killed.
 func (n *Controller) Stop() (took time.Duration, err error) {
-	if err := n.blame(); err != nil || n.Ended() {
+	if err := n.unexpectedExit(); err != nil || n.Ended() {
 		return 0, err
 	}
-	n.told = true
+	n.stopping = true
 	began := time.Now()
-	_ = n.cmd.Process.Signal(syscall.SIGTERM) // it may have ended meanwhile
+	_ = n.cmd.Process.Signal(syscall.SIGTERM) // it may have exited meanwhile
 	select {
 	case <-n.exited:
 		if code := n.cmd.ProcessState.ExitCode(); code != 0 {
-			err = fmt.Errorf("%s was told to stop, and ended with %v", n.Name, n.cmd.ProcessState)
+			err = fmt.Errorf("%s was stopped, and exited with %v", n.Name, n.cmd.ProcessState)
 		}
 	case <-time.After(Patience):
-		err = errors.Join(fmt.Errorf("%s was told to stop, and still runs after %v", n.Name, Patience), n.Kill())
+		err = errors.Join(fmt.Errorf("%s was stopped, and is still running after %v", n.Name, Patience), n.Kill())
 	}
 	return time.Since(began), err
 }
 
-// Pause stops the process: it accepts, reads and sends nothing any more, but its
-// machine does. It returns once every thread has stopped.
+// Pause suspends the process: it no longer accepts, reads or sends anything, but its machine
+// does. It returns once every thread has stopped.
 func (n *Controller) Pause() error {
 	if n.Ended() {
-		return fmt.Errorf("pause: %s does not run", n.Name)
+		return fmt.Errorf("pause: %s is not running", n.Name)
 	}
 	if err := pause(n.cmd.Process); err != nil {
 		return fmt.Errorf("pause %s: %w", n.Name, err)
@@ -124,10 +125,10 @@ func (n *Controller) Pause() error {
 	return nil
 }
 
-// Resume lets it go on after Pause, with all it was sent meanwhile.
+// Resume continues the process after Pause, with everything that it was sent meanwhile.
 func (n *Controller) Resume() error {
 	if n.Ended() {
-		return fmt.Errorf("resume: %s does not run", n.Name)
+		return fmt.Errorf("resume: %s is not running", n.Name)
 	}
 	n.paused = false
 	return resume(n.cmd.Process)
@@ -136,8 +137,8 @@ func (n *Controller) Resume() error {
 // Ready returns why the controller is not ready, or nil.
 func (n *Controller) Ready() error { return Ready(n.Admin) }
 
-// Fault injects a fault, by the form that /fault of the admin address takes; nil ends
-// all that there are. It takes --enable-faults.
+// Fault injects a fault, with the form for /fault of the admin address; nil ends all faults. It
+// requires --enable-faults.
 func (n *Controller) Fault(form url.Values) error {
 	method := http.MethodPost
 	if form == nil {
@@ -153,11 +154,11 @@ func (n *Controller) Fault(form url.Values) error {
 	return nil
 }
 
-// blame returns, once, that the process ended without being told to.
-func (n *Controller) blame() error {
-	if n.cmd == nil || !n.Ended() || n.told {
+// unexpectedExit returns, once, that the process exited unexpectedly.
+func (n *Controller) unexpectedExit() error {
+	if n.cmd == nil || !n.Ended() || n.stopping {
 		return nil
 	}
-	n.told = true
-	return fmt.Errorf("%s ended by itself: %v", n.Name, n.cmd.ProcessState)
+	n.stopping = true
+	return fmt.Errorf("%s exited unexpectedly: %v", n.Name, n.cmd.ProcessState)
 }

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// setApart has cmd run in a process group of its own, and be killed when the thread
-// that starts it ends.
-func setApart(cmd *exec.Cmd) {
+// isolate runs cmd in its own process group, and has it killed when the thread that starts it
+// ends.
+func isolate(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -4,6 +4,6 @@ package testbed
 
 import "os/exec"
 
-// setApart does nothing where only who ends in order ends what it started: there,
-// what a terminal tells its foreground should reach all of it.
-func setApart(*exec.Cmd) {}
+// isolate does nothing on systems where child processes are not killed automatically: there
+// the signals of a terminal should reach them.
+func isolate(*exec.Cmd) {}

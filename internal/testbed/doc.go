@@ -1,11 +1,10 @@
-// Package testbed runs clusters that may be mistreated: controllers and memcacheds,
-// each a process of its own, and between the peer ports of the controllers a
-// [Network] that can be cut and made slow, lossy or forgetful of order.
+// Package testbed runs clusters for fault tests: controllers and memcacheds as processes, and
+// between the peer ports of the controllers a [Network], which can partition, delay, drop and
+// reorder frames.
 //
-// [Start] starts a cluster and returns once all of it serves. Whoever started it
-// closes it; on Linux the end of this process, however it comes, ends the others.
-// What a process did that it should not, such as to panic or to end by itself, is an
-// error of [Cluster.Close].
+// [Start] starts a cluster and returns once it is ready. The caller closes it. On Linux its
+// processes are killed when this process ends, however that happens. Errors of a process, such
+// as a panic or an unexpected exit, are returned by [Cluster.Close].
 //
-// It imports the standard library alone, so that tests of any package may use it.
+// It imports only the standard library, so that tests of any package can use it.
 package testbed

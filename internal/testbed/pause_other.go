@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-var errNoPause = errors.New("this system cannot pause a process; leave that fault out")
+var errNoPause = errors.New("this system cannot pause a process; exclude that fault")
 
 func pause(*os.Process) error { return errNoPause }
 

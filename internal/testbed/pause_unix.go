@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// pause stops a child and returns once every thread of it has stopped.
+// pause suspends a child process and returns once every thread of it has stopped.
 func pause(p *os.Process) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err

@@ -16,25 +16,25 @@ import (
 	"time"
 )
 
-// Patience is how long to wait for what should come at once: enough for a busy
-// machine under the race detector.
-const Patience = 30 * time.Second
+// Patience is the timeout for conditions that should hold at once: long enough for a busy
+// machine with the race detector.
+const Patience = 2 * time.Minute
 
-// Launch starts cmd, which dies with this process on Linux and does not hear what a
-// terminal tells its foreground, such as Ctrl-C. The channel is closed when it has
-// ended; cmd.ProcessState is set then.
+// Launch starts cmd. On Linux cmd is killed when this process ends, and does not receive
+// signals of the terminal, such as Ctrl-C. The channel is closed when it has exited;
+// cmd.ProcessState is set then.
 func Launch(cmd *exec.Cmd) (exited <-chan struct{}, err error) {
-	setApart(cmd)
+	isolate(cmd)
 	started, done := make(chan error), make(chan struct{})
 	go func() {
 		defer close(done)
-		// To Linux the parent is a thread: this one is kept as long as the child.
+		// For Linux the parent is a thread: this one must exist as long as the child.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			_ = cmd.Wait() // whoever cares looks at ProcessState
+			_ = cmd.Wait() // the result is in ProcessState
 		}
 	}()
 	if err := <-started; err != nil {
@@ -44,33 +44,32 @@ func Launch(cmd *exec.Cmd) (exited <-chan struct{}, err error) {
 	return done, nil
 }
 
-// blockSize is how many ports this process takes at a time.
+// blockSize is the number of ports that this process reserves at a time.
 const blockSize = 100
 
-// blocks are the ports that this process has for itself: of each block the first is
-// listened on until it ends, which keeps others of its kind out.
+// blocks are the ports reserved for this process. It listens on the first port of each block
+// until it ends, which keeps other test processes out.
 var blocks struct {
 	sync.Mutex
 	guards    []net.Listener
-	next, end int // ports of the last block that are not given away
+	next, end int // unused ports of the last block
 }
 
-// FreeAddr returns an address of host that nobody listens on; see [FreePorts].
+// FreeAddr returns an address of host without a listener; see [FreePorts].
 func FreeAddr(host string) (string, error) {
 	port, err := FreePorts(host, 1)
 	return net.JoinHostPort(host, fmt.Sprint(port)), err
 }
 
-// FreePorts returns the first of n ports in a row, up to 99, on which nobody listens
-// at host, TCP nor UDP. No other call returns them, in this process or in another
-// that runs. They are below the ports that systems give to outgoing connections: one
-// that is used again and again, by a process that is killed and started, must not be
-// anybody's in between.
+// FreePorts returns the first of n consecutive ports, up to 99, without a TCP or UDP listener
+// at host. No other call returns them, in this process or in another running one. They are
+// below the ports that systems use for outgoing connections: a process that is killed and
+// restarted needs its port again, and no connection may have taken it.
 func FreePorts(host string, n int) (int, error) {
 	blocks.Lock()
 	defer blocks.Unlock()
 	var last error
-	free := 0 // how many before next are
+	free := 0 // number of free ports before next
 	for range 1000 {
 		if blocks.next+n-free > blocks.end {
 			first := 10_000 + rand.IntN(20_000/blockSize)*blockSize
@@ -91,7 +90,7 @@ func FreePorts(host string, n int) (int, error) {
 	return 0, fmt.Errorf("no free port: %w", last)
 }
 
-// unused says who listens on an address.
+// unused returns an error if there is a listener at an address.
 func unused(addr string) error {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -105,7 +104,7 @@ func unused(addr string) error {
 	return p.Close()
 }
 
-// Ready asks /readyz of an admin address and returns the reason if it is not 200.
+// Ready requests /readyz of an admin address and returns the reason if it is not 200.
 func Ready(admin string) error {
 	body, status, err := httpDo(http.MethodGet, "http://"+admin+"/readyz", nil)
 	if err != nil {
@@ -117,7 +116,7 @@ func Ready(admin string) error {
 	return nil
 }
 
-// Environment is that of this process without the settings of whoever started it.
+// Environment returns the environment of this process without attune's settings.
 func Environment() (env []string) {
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "ATTUNE_") {
@@ -127,14 +126,14 @@ func Environment() (env []string) {
 	return append(env, "GORACE=halt_on_error=1")
 }
 
-// httpDo sends a request and returns what is answered, up to 1 MiB of it.
+// httpDo sends a request and returns the response, up to 1 MiB of it.
 func httpDo(method, at string, form url.Values) (body string, status int, err error) {
 	req, err := http.NewRequest(method, at, strings.NewReader(form.Encode()))
 	if err != nil {
 		return "", 0, err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	// Each on a connection of its own: one to a process that is killed is no use.
+	// Each request has its own connection, as an idle one may lead to a killed process.
 	client := http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Do(req)
 	if err != nil {

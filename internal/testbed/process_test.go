@@ -23,7 +23,7 @@ func TestFreePortsAreGivenOnce(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		// A row is not one that goes around what somebody listens on.
+		// The ports are consecutive, and none of them has a listener.
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", first+n+1))
 		if err == nil {
 			defer l.Close()

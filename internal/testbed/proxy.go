@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,63 +11,66 @@ import (
 	"time"
 )
 
-// Mode is whether a direction of the network carries anything.
+// Mode is whether a direction of the network forwards frames.
 type Mode uint8
 
 const (
 	// Pass forwards.
 	Pass Mode = iota
-	// Hold forwards nothing, and keeps what was sent for later: connections stay,
-	// and new ones are accepted and not answered, as where a cable is out.
+	// Hold forwards nothing, and keeps what was sent for later: connections stay open, and new
+	// ones are accepted without a response, as with an unplugged cable.
 	Hold
-	// Reset breaks connections and refuses new ones, as where a machine is up and
-	// the process is not.
+	// Reset breaks connections and rejects new ones, as with a running machine whose process
+	// has ended.
 	Reset
 )
 
-// Rule is what happens to the frames from one controller to another. The first
-// frame of a connection, and connections of class Bulk, know Mode and Delay only.
+// Rule is what happens to frames from one controller to another. For the first frame of a
+// connection, and for connections of class Bulk, only Mode and Delay apply.
 type Rule struct {
 	Mode Mode
 	// Delay is added to each frame, and a random time up to Jitter. Frames stay in
 	// order.
 	Delay, Jitter time.Duration
-	// Drop, Duplicate and Reorder are probabilities. A duplicate comes a little
-	// later, as does a frame that is reordered: others overtake it.
+	// Drop, Duplicate and Reorder are probabilities. A duplicate, like a reordered frame,
+	// arrives a little later, and others overtake it.
 	Drop, Duplicate, Reorder float64
 }
 
-// overtaking is how much later, at most, a duplicate or a reordered frame comes.
+// overtaking is the largest additional delay of a duplicate or reordered frame.
 const overtaking = 50 * time.Millisecond
 
 // Traffic counts the frames from one controller to another.
 type Traffic struct{ Frames, Dropped, Duplicated, Reordered uint64 }
 
-// Network stands between the peer ports of controllers. It reads the frames they
-// send, and does to them what the rule for the two says. Connections are simplex:
-// who dialed one sends, so that a rule for one direction is just that. Only the
-// answers on Bulk flow the other way; they are forwarded if both directions are
-// on Pass.
+// Network is a proxy between the peer ports of controllers. It reads their frames, and applies
+// the rule for the two controllers. Connections are simplex: the side that dialed sends, so a
+// rule for one direction affects only that. Only the responses on Bulk flow the other way; they
+// are forwarded if both directions are on Pass.
 //
+// Its methods may be called concurrently.
 // Its methods may be called on any goroutine.
 type Network struct {
+	// TLS, if set before Proxy is called, is used on both sides.
+	TLS *tls.Config
+
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	rules   map[link]Rule
 	traffic map[link]*Traffic
 	changed chan struct{} // closed, and replaced, when a rule changes
 	rand    *rand.Rand
-	strange []string // what was not as the protocol says
+	strange []string // violations of the protocol
 }
 
 // link is a direction between two controllers, by name.
 type link struct{ from, to string }
 
-// NewNetwork returns a network without any rule; Close it. Seed makes the dice
-// repeatable, not the timing.
+// NewNetwork returns a network without rules, which the caller closes. seed determines the
+// random numbers, but not the timing.
 func NewNetwork(seed uint64) *Network {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Network{
@@ -76,14 +80,14 @@ func NewNetwork(seed uint64) *Network {
 	}
 }
 
-// Close ends all connections and listens no more.
+// Close closes all connections and listeners.
 func (n *Network) Close() {
 	n.cancel()
 	n.wg.Wait()
 }
 
-// Proxy listens at addr for connections to the controller of that name, whose
-// peer port is at target.
+// Proxy listens at addr for connections to the controller called name, whose peer port is at
+// target.
 func (n *Network) Proxy(addr, name, target string) error {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -101,27 +105,27 @@ func (n *Network) Proxy(addr, name, target string) error {
 					return
 				}
 				n.note(fmt.Sprintf("accept for %s: %v", name, err))
-				time.Sleep(10 * time.Millisecond) // no descriptors: others may be closed
+				time.Sleep(10 * time.Millisecond) // no file descriptors: some may be closed soon
 				continue
 			}
-			n.wg.Go(func() { n.serve(c.(*net.TCPConn), name, target) })
+			n.wg.Go(func() { n.serve(n.wire(c, tls.Server), name, target) })
 		}
 	})
 	return nil
 }
 
-// Set makes r the rule for what from sends to to.
+// Set sets the rule for frames that from sends to to.
 func (n *Network) Set(from, to string, r Rule) {
 	n.change(func() { n.rules[link{from, to}] = r })
 }
 
-// Cut holds what from sends to to. See [Hold].
+// Cut holds frames that from sends to to. See [Hold].
 func (n *Network) Cut(from, to string) { n.mode(from, to, Hold) }
 
 // Break resets the connections of from to to. See [Reset].
 func (n *Network) Break(from, to string) { n.mode(from, to, Reset) }
 
-// mode changes the Mode of a rule only.
+// mode changes only the Mode of a rule.
 func (n *Network) mode(from, to string, m Mode) {
 	n.change(func() {
 		r := n.rules[link{from, to}]
@@ -130,8 +134,8 @@ func (n *Network) mode(from, to string, m Mode) {
 	})
 }
 
-// Part cuts both directions between any of a and any of b.
-func (n *Network) Part(a, b []string) {
+// Partition cuts both directions between any of a and any of b.
+func (n *Network) Partition(a, b []string) {
 	n.change(func() {
 		for _, x := range a {
 			for _, y := range b {
@@ -141,7 +145,7 @@ func (n *Network) Part(a, b []string) {
 	})
 }
 
-// All makes r the rule between all names.
+// All sets the rule between all names.
 func (n *Network) All(names []string, r Rule) {
 	n.change(func() {
 		for _, x := range names {
@@ -165,7 +169,7 @@ func (n *Network) change(f func()) {
 	n.changed = make(chan struct{})
 }
 
-// Traffic returns what from has sent to to so far, without first frames and Bulk.
+// Traffic counts the frames that from has sent to to, without first frames and Bulk.
 func (n *Network) Traffic(from, to string) Traffic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -175,8 +179,8 @@ func (n *Network) Traffic(from, to string) Traffic {
 	return Traffic{}
 }
 
-// Strange returns what was seen that is not the peer protocol.
-func (n *Network) Strange() []string {
+// Violations returns the violations of the peer protocol.
+func (n *Network) Violations() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return append([]string(nil), n.strange...)
@@ -190,18 +194,17 @@ func (n *Network) note(what string) {
 	}
 }
 
-// rule returns the rule for l, and a channel that is closed when it may have
-// changed.
+// rule returns the rule for l, and a channel that is closed when it may have changed.
 func (n *Network) rule(l link) (Rule, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.rules[l], n.changed
 }
 
-// errReset is why a connection ends whose rule says Reset.
+// errReset is why a connection with the mode Reset ends.
 var errReset = errors.New("reset by rule")
 
-// open waits until all of links pass. Gone ends the waiting.
+// open waits until all of links have the mode Pass, or gone is closed.
 func (n *Network) open(gone <-chan struct{}, links ...link) error {
 	for {
 		hold := false
@@ -209,7 +212,7 @@ func (n *Network) open(gone <-chan struct{}, links ...link) error {
 		for i, l := range links {
 			r, c := n.rule(l)
 			if i == 0 {
-				changed = c // of the first look, so that no change is missed
+				changed = c // of the first check, so that no change is missed
 			}
 			if r.Mode == Reset {
 				return errReset
@@ -227,8 +230,8 @@ func (n *Network) open(gone <-chan struct{}, links ...link) error {
 	}
 }
 
-// fate throws the dice for a frame: after how long each copy of it is due; none
-// if it is dropped. Late copies may be overtaken.
+// fate draws the fate of a frame: the delay of each of its copies; none if it is dropped. Late
+// copies may be overtaken.
 func (n *Network) fate(l link) (due []time.Duration, late []bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -266,7 +269,7 @@ func (n *Network) delayLocked(r Rule) time.Duration {
 	return r.Delay
 }
 
-// delay is what a frame that nothing else happens to waits.
+// delay returns the delay of a frame without other faults.
 func (n *Network) delay(l link) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()

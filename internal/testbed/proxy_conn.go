@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"container/heap"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -15,20 +16,50 @@ import (
 )
 
 const (
-	// maxFrame is the longest frame that is forwarded, in bytes: a value of 128 MiB
-	// with what surrounds it, and as much again.
+	// maxFrame is the longest frame that is forwarded, in bytes: a value of 128 MiB with its
+	// metadata, and as much again.
 	maxFrame = 256<<20 + 1
-	// maxHello bounds the first frame.
+	// maxHello limits the first frame.
 	maxHello = 1 << 10
-	// maxQueued is how many bytes of a connection wait for their time; then no more
-	// are read.
+	// maxQueued limits the bytes of a connection that wait until they are due; then no more are
+	// read.
 	maxQueued = 64 << 20
 	bulk      = 3 // the class of streams
 	kindHello = 0
 )
 
+// wire is a connection to a controller, with or without TLS.
+type wire struct {
+	net.Conn // for reads and writes
+	tcp      *net.TCPConn
+}
+
+// wire adds TLS to c, if the network uses it: end is tls.Server or tls.Client.
+func (n *Network) wire(c net.Conn, end func(net.Conn, *tls.Config) *tls.Conn) *wire {
+	w := &wire{c, c.(*net.TCPConn)}
+	if n.TLS != nil {
+		w.Conn = end(c, n.TLS)
+	}
+	return w
+}
+
+// Read implements net.Conn. Controllers close connections without TLS's close_notify.
+func (w *wire) Read(p []byte) (int, error) {
+	k, err := w.Conn.Read(p)
+	if err == io.ErrUnexpectedEOF {
+		err = io.EOF
+	}
+	return k, err
+}
+
+// Close implements net.Conn, also without close_notify.
+func (w *wire) Close() error { return w.tcp.Close() }
+
+// SetLinger calls that of TCP.
+func (w *wire) SetLinger(sec int) error { return w.tcp.SetLinger(sec) }
+
 // serve forwards one connection.
-func (n *Network) serve(dialer *net.TCPConn, to, target string) {
+func (n *Network) serve(dialer *wire, to, target string) {
 	defer dialer.Close()
 	ctx, cancel := context.WithCancelCause(n.ctx)
 	defer cancel(nil)
@@ -56,14 +87,13 @@ func (n *Network) serve(dialer *net.TCPConn, to, target string) {
 	}
 }
 
-// forward connects to the target and forwards until either side, or a rule, ends
-// it.
-func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l link, class byte, hello []byte, r *bufio.Reader, dialer *net.TCPConn, target string) error {
+// forward connects to the target and forwards until either side, or a rule, ends the connection.
+func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l link, class byte, hello []byte, r *bufio.Reader, dialer *wire, target string) error {
 	c, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "tcp", target)
 	if err != nil {
-		return errReset // nobody listens, and the dialer should learn that as it would from the target
+		return errReset // no listener: the dialer should get the same error as from the target
 	}
-	acceptor := c.(*net.TCPConn)
+	acceptor := n.wire(c, tls.Client)
 	defer acceptor.Close()
 	stop := context.AfterFunc(ctx, func() {
 		if errors.Is(context.Cause(ctx), errReset) {
@@ -80,8 +110,8 @@ func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { cancel(n.back(ctx, l, class, acceptor, dialer)) })
-	wg.Go(func() { // a rule may end what has nothing to say
+	wg.Go(func() { cancel(n.forwardResponses(ctx, l, class, acceptor, dialer)) })
+	wg.Go(func() { // a rule may end an idle connection
 		for ctx.Err() == nil {
 			rule, changed := n.rule(l)
 			if rule.Mode == Reset {
@@ -97,7 +127,8 @@ func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l
 	q := newQueue()
 	wg.Go(func() { cancel(n.write(ctx, l, q, acceptor)) })
 	if err = n.read(ctx, l, class, r, q); err == io.EOF {
-		// What the dialer sent before it hung up still arrives, when its time comes.
+		// Frames that the dialer sent before it closed the connection still arrive when they
+		// are due.
 		q.end()
 	} else {
 		cancel(err)
@@ -106,8 +137,8 @@ func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l
 	return context.Cause(ctx)
 }
 
-// back forwards what the acceptor answers.
-func (n *Network) back(ctx context.Context, l link, class byte, acceptor, dialer net.Conn) error {
+// forwardResponses forwards the responses of the acceptor.
+func (n *Network) forwardResponses(ctx context.Context, l link, class byte, acceptor, dialer net.Conn) error {
 	links := []link{l}
 	if class == bulk {
 		links = append(links, link{l.to, l.from})
@@ -130,10 +161,10 @@ func (n *Network) back(ctx context.Context, l link, class byte, acceptor, dialer
 	}
 }
 
-// read takes frames from the dialer and throws the dice for them.
+// read reads frames from the dialer and draws their fate.
 func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader, q *queue) error {
 	for {
-		// What is held stays with the sender, for the most part.
+		// Most held data stays in the sender's buffers.
 		if err := n.open(ctx.Done(), l); err != nil {
 			return err
 		}
@@ -159,7 +190,7 @@ func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader,
 	}
 }
 
-// write sends frames when they are due.
+// write writes frames when they are due.
 func (n *Network) write(ctx context.Context, l link, q *queue, acceptor net.Conn) error {
 	for {
 		frame, ok := q.take(ctx.Done())
@@ -175,8 +206,8 @@ func (n *Network) write(ctx context.Context, l link, q *queue, acceptor net.Conn
 	}
 }
 
-// readHello reads the class of a connection and its first frame, and returns
-// these and the name of who sent them.
+// readHello reads the class of a connection and its first frame, and returns them with the name
+// of the sender.
 func readHello(r *bufio.Reader) (class byte, frame []byte, from string, err error) {
 	if class, err = r.ReadByte(); err != nil {
 		return 0, nil, "", err
@@ -187,12 +218,12 @@ func readHello(r *bufio.Reader) (class byte, frame []byte, from string, err erro
 	// len 4, kind, "attn", version, class, cluster 8, from 8, to 8, then the name
 	const name = 4 + 1 + 4 + 1 + 1 + 24
 	if frame[4] != kindHello || len(frame) <= name || string(frame[5:9]) != "attn" || len(frame) < name+1+int(frame[name]) {
-		return 0, nil, "", fmt.Errorf("a first frame that is no hello: %.60q", frame)
+		return 0, nil, "", fmt.Errorf("first frame is not HELLO: %.60q", frame)
 	}
 	return class, frame, string(frame[name+1 : name+1+int(frame[name])]), nil
 }
 
-// readFrame reads one frame, its length and kind included.
+// readFrame reads one frame, including its length and kind.
 func readFrame(r *bufio.Reader, most uint32) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -202,7 +233,7 @@ func readFrame(r *bufio.Reader, most uint32) ([]byte, error) {
 	if size == 0 || size > most {
 		return nil, fmt.Errorf("a frame of %d bytes", size)
 	}
-	// The buffer grows as the bytes come, whatever the length says.
+	// The buffer grows as the bytes arrive, as the length may be wrong.
 	var b bytes.Buffer
 	b.Write(head[:])
 	if _, err := io.CopyN(&b, r, int64(size)); err != nil {
@@ -214,7 +245,7 @@ func readFrame(r *bufio.Reader, most uint32) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// gone reports whether err is a connection that ended, in whatever way.
+// gone reports whether err means that a connection has ended.
 func gone(err error) bool {
 	var op *net.OpError
 	return err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) || errors.As(err, &op)
@@ -232,23 +263,23 @@ func pauseFor(ctx context.Context, d time.Duration) {
 	}
 }
 
-// queue holds the frames of a connection until they are due.
+// queue has the frames of a connection until they are due.
 type queue struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	frames frames
 	bytes  int
-	last   time.Time // when the newest frame that keeps the order is due
+	last   time.Time // due time of the newest frame that was not reordered
 	seq    uint64
 	ended  bool
-	filled chan struct{} // of one place: something may be due
-	taken  chan struct{} // of one place: there may be room
+	filled chan struct{} // capacity 1: a frame may be due
+	taken  chan struct{} // capacity 1: there may be room
 }
 
 func newQueue() *queue {
 	return &queue{filled: make(chan struct{}, 1), taken: make(chan struct{}, 1)}
 }
 
-// put adds a frame. One that is not late is due after all that are not.
+// put adds a frame. Unless it is late, it is due after all frames that are not late.
 func (q *queue) put(b []byte, due time.Time, late bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -264,7 +295,7 @@ func (q *queue) put(b []byte, due time.Time, late bool) {
 	wake(q.filled)
 }
 
-// end has take say so when no frame is left.
+// end makes take return false once no frame is left.
 func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -289,7 +320,7 @@ func (q *queue) room(gone <-chan struct{}) bool {
 	}
 }
 
-// take waits until a frame is due. False: there will be none.
+// take waits until a frame is due. False: there are no more.
 func (q *queue) take(gone <-chan struct{}) ([]byte, bool) {
 	for {
 		q.mu.Lock()
@@ -326,7 +357,7 @@ func wake(c chan struct{}) {
 	}
 }
 
-// timed is a frame and when it is due; seq breaks ties.
+// timed is a frame with its due time; seq breaks ties.
 type timed struct {
 	b   []byte
 	due time.Time

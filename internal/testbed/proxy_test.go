@@ -21,16 +21,16 @@ func frame(kind byte, body string) []byte {
 	return append(append(b, kind), body...)
 }
 
-// hello is a class and the first frame of a connection.
+// hello returns the class and the first frame of a connection.
 func hello(class byte, from string) []byte {
 	body := append([]byte("attn\x01"), class)
 	body = append(body, make([]byte, 24)...)
 	body = append(append(body, byte(len(from))), from...)
-	body = append(body, "\x07ordered\x00"...) // what follows the name is not read
+	body = append(body, "\x07ordered\x00"...) // the fields after the name are not read
 	return append([]byte{class}, frame(0, string(body))...)
 }
 
-// peer is the accepting side: it answers every hello, and remembers bodies.
+// peer is the accepting side: it responds to every HELLO, and records bodies.
 type peer struct {
 	addr string
 	mu   sync.Mutex
@@ -109,7 +109,7 @@ func (p *peer) conns() int {
 	return p.open
 }
 
-// between starts a network with a peer called "b" behind it.
+// between starts a network in front of a peer called "b".
 func between(t *testing.T) (n *Network, b *peer, addr string) {
 	n, b = NewNetwork(1), startPeer(t)
 	t.Cleanup(n.Close)
@@ -143,7 +143,7 @@ func expect(t *testing.T, c net.Conn, body string) {
 	}
 }
 
-// silent checks that nothing comes for a moment.
+// silent checks that nothing arrives for a moment.
 func silent(t *testing.T, c net.Conn) {
 	t.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
@@ -187,10 +187,10 @@ func TestProxyForwards(t *testing.T) {
 		t.Errorf("counted %+v", got)
 	}
 	send(t, c, "last words")
-	c.Close() // what was sent before still arrives
+	c.Close() // earlier frames still arrive
 	b.await(t, append(want, "last words"))
 	eventually(t, "the connection ends there too", func() bool { return b.conns() == 0 })
-	if s := n.Strange(); len(s) > 0 {
+	if s := n.Violations(); len(s) > 0 {
 		t.Error(s)
 	}
 }
@@ -202,18 +202,18 @@ func TestProxyCutsOneDirection(t *testing.T) {
 	expect(t, other, "welcome")
 	n.Cut("b", "a")
 	send(t, c, "0")
-	b.await(t, numbers(0, 1)) // the other direction only
+	b.await(t, numbers(0, 1)) // only the other direction
 	n.Cut("a", "b")
 	send(t, c, "2", "3")
-	late := dialPeer(t, addr, 0, "a") // accepted, and not answered
+	late := dialPeer(t, addr, 0, "a") // accepted, without a response
 	silent(t, late)
 	send(t, other, "1")
 	b.await(t, numbers(0, 2))
 	n.HealAll()
-	b.await(t, numbers(0, 4)) // what was sent meanwhile
+	b.await(t, numbers(0, 4)) // the frames sent meanwhile
 	expect(t, late, "welcome")
 
-	n.Part([]string{"a", "x"}, []string{"b"})
+	n.Partition([]string{"a", "x"}, []string{"b"})
 	send(t, c, "4")
 	silent(t, dialPeer(t, addr, 0, "x"))
 	n.HealAll()
@@ -267,7 +267,7 @@ func TestProxyDropsDuplicatesReorders(t *testing.T) {
 			n, b, addr := between(t)
 			n.All([]string{"a", "b"}, c.rule)
 			conn := dialPeer(t, addr, 1, "a")
-			expect(t, conn, "welcome") // the first frame is spared
+			expect(t, conn, "welcome") // the first frame is never dropped
 			began := time.Now()
 			send(t, conn, numbers(0, frames)...)
 			conn.Close()
@@ -298,7 +298,7 @@ func TestProxySparesBulk(t *testing.T) {
 	b.await(t, numbers(0, 2))
 	expect(t, c, "chunk of 0")
 	expect(t, c, "chunk of 1")
-	// Its answers go the other way.
+	// Its responses flow in the other direction.
 	n.HealAll()
 	n.Cut("b", "a")
 	send(t, c, "2")
@@ -320,7 +320,7 @@ func TestProxyToNobody(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("still open: %v", err)
 	}
-	if s := n.Strange(); len(s) > 0 {
+	if s := n.Violations(); len(s) > 0 {
 		t.Error(s)
 	}
 }
@@ -332,7 +332,7 @@ func TestProxyNotesWhatIsNotTheProtocol(t *testing.T) {
 		string(hello(1, "a")) + "\xff\xff\xff\xff",
 		string(hello(1, "a")) + "\x00\x00\x00\x00",
 	} {
-		before := len(n.Strange())
+		before := len(n.Violations())
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
@@ -340,7 +340,7 @@ func TestProxyNotesWhatIsNotTheProtocol(t *testing.T) {
 		if _, err := io.WriteString(c, bytes); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "it is noted", func() bool { return len(n.Strange()) > before })
+		eventually(t, "it is noted", func() bool { return len(n.Violations()) > before })
 		c.Close()
 	}
 	if got := b.bodies(); len(got) > 0 {

@@ -1,3 +1,3 @@
-// Package typed reads what people type: text as their editors save it, sizes, and names
-// with a slip of the pen.
+// Package typed parses input typed by people: text in the encodings of their editors, sizes, and
+// misspelled names.
 package typed

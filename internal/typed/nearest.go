@@ -2,9 +2,9 @@ package typed
 
 import "strings"
 
-// Nearest returns the candidate that s was most likely meant to be: the one with the fewest
-// letters to change, whatever their case, and - and _ alike. It is "" if that would be more
-// than about one letter in four: then it is another word.
+// Nearest returns the most similar candidate for a misspelled s: the one with the fewest
+// letters to change, where case is ignored, and - and _ are equal. It returns "" if more than
+// about one letter in four differs: then s is another word.
 func Nearest(s string, candidates []string) string {
 	near, least := "", (len(s)+2)/4+1
 	for _, c := range candidates {
@@ -17,8 +17,8 @@ func Nearest(s string, candidates []string) string {
 
 func fold(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "-") }
 
-// distance is how many letters must be changed, added or dropped to make b of a, where two
-// that changed places count as one.
+// distance returns the number of letters that must be changed, added or removed to turn a into
+// b. Two transposed letters count as one.
 func distance(a, b string) int {
 	var before []int
 	row := make([]int, len(b)+1)

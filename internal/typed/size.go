@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// sizes are the units by their first letter: a power of 1024, or of 1000.
+// sizes are the first letters of the units: powers of 1024, or of 1000.
 const sizes = "kmgtpe"
 
 var (
 	sized = regexp.MustCompile(`^([0-9.,]+)\s*(?:([kmgtpe])(i?b?)|b)?$`)
-	// grouped is a number whose commas part thousands.
+	// grouped matches a number with commas between thousands.
 	grouped = regexp.MustCompile(`^[0-9]{1,3}(,[0-9]{3})+(\.[0-9]+)?$`)
 )
 
-// Size reads a number of bytes. Units are KiB and K for 1024 bytes, as memcached has them,
-// and KB for 1000, and so on, in any case. A comma may part thousands; one that stands for
-// a decimal point is refused, for read as the other it makes a size ten times too large.
+// Size parses a number of bytes. Units are KiB and K for 1024 bytes, as in memcached, KB for
+// 1000, and so on, in any case. A comma may separate thousands. A decimal comma is rejected, as
+// it could be misread as a size that is wrong by orders of magnitude.
 func Size(s string) (int64, error) {
 	bad := func(hint string) (int64, error) {
 		return 0, fmt.Errorf("want a size such as 64MiB or 1GiB, have %q%s", s, hint)

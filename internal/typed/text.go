@@ -12,8 +12,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// utf8 reads r as UTF-8 without a byte-order mark. What begins with the mark of UTF-16, as
-// PowerShell writes it, or has every other byte of its first character 0, is decoded.
+// utf8 reads r as UTF-8 without a byte-order mark. Input with the mark of UTF-16, as written by
+// PowerShell, or with a 0 in its first two bytes, is decoded.
 func utf8(r io.Reader) *bufio.Reader {
 	br := bufio.NewReader(r)
 	order := unicode.LittleEndian
@@ -34,9 +34,9 @@ func utf8(r io.Reader) *bufio.Reader {
 	return bufio.NewReader(transform.NewReader(br, unicode.UTF16(order, unicode.UseBOM).NewDecoder()))
 }
 
-// Lines yields the lines of a text as they come, without their ends: \n, \r\n or, in a text
-// that has no \n at all, \r. The last one may be empty. An error is yielded with what was
-// read of the line.
+// Lines yields the lines of a text as they arrive, without their ends: \n, \r\n or, in a text
+// without any \n, \r. The last one may be empty. An error is yielded with the part of the line
+// before it.
 func Lines(r io.Reader) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		br := utf8(r)
@@ -62,9 +62,9 @@ func Lines(r io.Reader) iter.Seq2[string, error] {
 	}
 }
 
-// Text returns a whole text in UTF-8, with line ends of \n.
+// Text returns a text as UTF-8, with line ends of \n.
 func Text(raw []byte) string {
-	all, _ := io.ReadAll(utf8(bytes.NewReader(raw))) // there is nothing to fail
+	all, _ := io.ReadAll(utf8(bytes.NewReader(raw))) // reading memory does not fail
 	text := strings.ReplaceAll(string(all), "\r\n", "\n")
 	if !strings.Contains(text, "\n") {
 		text = strings.ReplaceAll(text, "\r", "\n")

@@ -20,7 +20,7 @@ func wide(s string, order binary.AppendByteOrder) []byte {
 	return b
 }
 
-// saved are the ways in which editors and shells save a text of two lines.
+// saved are the encodings in which editors and shells save a text of two lines.
 func saved(text string) map[string][]byte {
 	dos := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string][]byte{
@@ -60,11 +60,11 @@ func TestTextAsPeopleSaveIt(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "\n", "a", "\xff", "a\x00b"[:2]} {
-		_ = Text([]byte(text)) // too short to tell
+		_ = Text([]byte(text)) // too short to detect the encoding
 	}
 }
 
-// A line is there when it is complete, not when the next one is.
+// A line is yielded once it is complete, not when the next one arrives.
 func TestLinesAsTheyCome(t *testing.T) {
 	r, w := io.Pipe()
 	next := make(chan string)

@@ -1,13 +1,12 @@
-// Package verify tests what a cluster promises: it has clients work on all controllers,
-// writes down what they see, and judges that by the cluster's level.
+// Package verify tests the guarantees of a cluster: it runs clients on all controllers, records
+// the results, and checks them against the cluster's level.
 //
-// [Discover] asks a cluster who its controllers are and of what level. [Run] runs the
-// workloads of package history beside each other, under a prefix that nobody else has,
-// waits until the controllers have settled, judges, and removes its keys. With a
-// [Local] cluster, which it may mistreat, something is broken all the time, by a
-// schedule that the seed repeats, and mended before the next. The [Report] says what
-// was found: as text, JSON or a page.
+// [Discover] returns the controllers and the level of a cluster. [Run] runs the workloads of
+// package history concurrently, under a unique key prefix, waits until the controllers agree,
+// runs the checkers, and removes its keys. In a [Local] cluster it also injects faults, one
+// after the other, by a schedule that depends on the seed. The [Report] has the results: as
+// text, JSON or HTML.
 //
-// [SelfTest] does the same to stores that are broken on purpose, and fails if it does
-// not find out.
+// [SelfTest] does the same with stores that are broken on purpose, and fails if a defect is not
+// detected.
 package verify

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"iter"
@@ -17,37 +18,45 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// Fault is something that was broken, and mended.
+// Fault is an injected fault.
 type Fault struct {
-	// Kind is of [Faults].
+	// Kind is one of [Faults].
 	Kind string `json:"kind"`
-	// At and Until are when, since clients began. While it lasts, Until is 0.
+	// At and Until are its beginning and end, relative to the start of the clients. Until is 0
+	// while it lasts.
 	At    time.Duration `json:"at_ns"`
 	Until time.Duration `json:"until_ns"`
 	What  string        `json:"what"`
-	// Node is the controller that was chosen; faults of the network may concern all.
+	// Node is the affected controller; network faults may affect all.
 	Node string `json:"-"`
 }
 
-// opTimeout is that of the controllers of a [Local] cluster: the default.
+// opTimeout is the op-timeout of the controllers in a [Local] cluster: the default.
 const opTimeout = time.Second
 
-// LocalOptions say what cluster to start.
+// LocalOptions configure a local cluster.
 type LocalOptions struct {
 	Binary string // the path of attune
 	Nodes  int
 	Level  string
-	// Store is embedded, memcached (each controller has one of its own), pebble, or a
-	// backend's URL in which {dir} is a directory of the controller's own.
+	// Store is embedded, memcached (a separate one for each controller), pebble, or the URL of
+	// a backend in which {dir} is a directory of the controller, and {memcached} the address of
+	// its own memcached.
 	Store   string
-	Durable bool // controllers keep what they have on disk
-	// Faults are what is broken, by the names of [Faults]; "all" is all that this
-	// cluster has, and none is none.
+	Durable bool // controllers have a data directory
+	// Faults are the kinds of faults to inject, see [Faults]; "all" means all that are possible
+	// in this cluster. If empty, there are none.
 	Faults []string
-	Seed   uint64 // of the dice of the network
+	Seed   uint64      // of the network's random numbers
+	Args   []string    // further flags of all controllers
+	TLS    *tls.Config // for the network between them, if their peer ports use TLS
+	// Access connects clients, which then use TLS; nil: plain TCP without login.
+	Access history.Dialer
+	// Memcached are the arguments of the controllers' own memcacheds.
+	Memcached []string
 }
 
-// Local is a cluster of processes on this machine, which only exists to be tested.
+// Local is a cluster of processes on this machine, started for a test.
 type Local struct {
 	*testbed.Cluster
 	o      LocalOptions
@@ -55,33 +64,33 @@ type Local struct {
 	losses []history.Loss
 }
 
-// kind is a way to break something. It breaks, waits and mends.
+// kind is a kind of fault. It begins the fault, waits and ends it.
 type kind struct {
 	name string
-	can  func(o *LocalOptions) string // why it cannot be done; empty: it can
-	do   func(b *breaker, ctx context.Context) error
+	can  func(o *LocalOptions) string // why it is impossible; empty if it is possible
+	do   func(b *injector, ctx context.Context) error
 }
 
 func always(*LocalOptions) string { return "" }
 
-// kinds are in the order of their names' list.
+// kinds are in the order of [Faults].
 var kinds = []kind{
-	{"kill", always, (*breaker).kill},
-	{"restart", always, (*breaker).restart},
-	{"pause", always, (*breaker).pause},
-	{"partition", always, (*breaker).partition},
-	{"slow", always, (*breaker).slow},
-	{"lossy", always, (*breaker).lossy},
-	{"clock", always, (*breaker).clock},
+	{"kill", always, (*injector).kill},
+	{"restart", always, (*injector).restart},
+	{"pause", always, (*injector).pause},
+	{"partition", always, (*injector).partition},
+	{"slow", always, (*injector).slow},
+	{"lossy", always, (*injector).lossy},
+	{"clock", always, (*injector).clock},
 	{"backend", func(o *LocalOptions) string {
-		if o.Store != "memcached" {
-			return "only --store memcached has backends that can be lost"
+		if o.Store != "memcached" && o.Store != "valkey" && !strings.Contains(o.Store, "{memcached}") {
+			return "only --store memcached and valkey have backends that can be lost"
 		}
 		return ""
-	}, (*breaker).backend},
+	}, (*injector).backend},
 }
 
-// Faults returns the names of what can be broken.
+// Faults returns the kinds of faults.
 func Faults() (names []string) {
 	for _, k := range kinds {
 		names = append(names, k.name)
@@ -89,7 +98,7 @@ func Faults() (names []string) {
 	return names
 }
 
-// Start starts a cluster and waits until it serves; Close it.
+// Start starts a cluster and waits until it is ready. The caller closes it.
 func Start(ctx context.Context, o LocalOptions) (*Local, error) {
 	l := &Local{o: o}
 	for _, name := range o.Faults {
@@ -107,36 +116,40 @@ func Start(ctx context.Context, o LocalOptions) (*Local, error) {
 		}
 	}
 	if len(l.kinds) > 0 && o.Nodes < 3 {
-		return nil, fmt.Errorf("faults need three controllers, which survive the loss of one; there are to be %d", o.Nodes)
+		return nil, fmt.Errorf("faults require at least three controllers, so that one may fail; have %d", o.Nodes)
 	}
 	store := o.Store
 	if store == "pebble" {
 		store = "pebble://{dir}"
 	}
+	options := testbed.Options{
+		Binary: o.Binary, Nodes: o.Nodes, Level: o.Level, Durable: o.Durable, Backend: store, MemoryLimit: "256MiB", Seed: o.Seed, TLS: o.TLS,
+		Args: append([]string{"--enable-faults"}, o.Args...), Memcached: o.Memcached,
+	}
+	if o.Access != nil {
+		options.Dial = o.Access.Dial
+	}
 	var err error
-	l.Cluster, err = testbed.Start(ctx, testbed.Options{
-		Binary: o.Binary, Nodes: o.Nodes, Level: o.Level, Durable: o.Durable, Backend: store, MemoryLimit: "256MiB", Seed: o.Seed,
-		Args: []string{"--enable-faults"},
-	})
+	l.Cluster, err = testbed.Start(ctx, options)
 	if err != nil {
 		return nil, err
 	}
-	if err := l.waitWhole(ctx); err != nil {
+	if err := l.waitRecovered(ctx); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
 }
 
-// Targets are where clients ask.
+// Targets returns the controllers for clients.
 func (l *Local) Targets() (targets []history.Target) {
 	for _, n := range l.Nodes {
-		targets = append(targets, history.Target{Name: n.Name, Addr: n.Listen})
+		targets = append(targets, history.Target{Name: n.Name, Addr: n.Listen, Dialer: l.o.Access})
 	}
 	return targets
 }
 
-// Close ends the cluster and returns what its processes did that they should not have.
-// If all was well, nothing is left of it; else its data and logs are.
+// Close stops the cluster and returns the errors of its processes. Without errors its files are
+// removed; otherwise data and logs are kept.
 func (l *Local) Close() error {
 	err := l.Cluster.Close()
 	if err == nil {
@@ -145,15 +158,15 @@ func (l *Local) Close() error {
 	return err
 }
 
-// planned is a fault that is to come.
+// planned is a future fault.
 type planned struct {
 	kind, node  int
-	rest, lasts time.Duration // until it begins, and how long it lasts
-	dice        uint64        // for what else it decides
+	rest, lasts time.Duration // pause before it, and its duration
+	dice        uint64        // for its other random choices
 }
 
-// plan is the faults of a seed, without end: each kind in turn, in an order that
-// changes from turn to turn.
+// plan returns the infinite sequence of faults for a seed: each kind once per cycle, in an
+// order that differs between cycles.
 func plan(seed uint64, kinds, nodes int, span time.Duration) iter.Seq[planned] {
 	return func(yield func(planned) bool) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -171,23 +184,23 @@ func plan(seed uint64, kinds, nodes int, span time.Duration) iter.Seq[planned] {
 	}
 }
 
-// breaker breaks things one after the other.
-type breaker struct {
+// injector injects faults one after the other.
+type injector struct {
 	*Local
-	planned // what is under way
+	planned // the current fault
 	one     *testbed.Controller
 	jobs    []*job
 	note    func(Fault)
 	done    []Fault
 }
 
-// mistreat breaks one thing after the other until ctx ends, mends the last, and
-// returns what it did. The error is that something could not be mended, or ended by
-// itself.
-func (l *Local) mistreat(ctx context.Context, seed uint64, jobs []*job, note func(Fault)) ([]Fault, error) {
-	b := &breaker{Local: l, jobs: jobs, note: note}
+// injectFaults injects one fault after the other until ctx ends, ends the last one, and returns all
+// of them. The error is that the cluster did not recover from a fault, or that a process exited
+// unexpectedly.
+func (l *Local) injectFaults(ctx context.Context, seed uint64, jobs []*job, note func(Fault)) ([]Fault, error) {
+	b := &injector{Local: l, jobs: jobs, note: note}
 	span := 3 * time.Second
-	if end, ok := ctx.Deadline(); ok { // a short run is to see more than one
+	if end, ok := ctx.Deadline(); ok { // a short run should have more than one fault
 		span = min(span, time.Until(end)/6)
 	}
 	for b.planned = range plan(seed, len(l.kinds), len(l.Nodes), span) {
@@ -196,7 +209,7 @@ func (l *Local) mistreat(ctx context.Context, seed uint64, jobs []*job, note fun
 		}
 		k := l.kinds[b.kind]
 		b.one = l.Nodes[b.node]
-		if err := errors.Join(k.do(b, ctx), b.mend(context.WithoutCancel(ctx))); err != nil {
+		if err := errors.Join(k.do(b, ctx), b.finish(context.WithoutCancel(ctx))); err != nil {
 			return b.done, fmt.Errorf("%s: %w", k.name, err)
 		}
 	}
@@ -210,22 +223,22 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (b *breaker) now() int64 { return b.jobs[0].rec.Now() }
+func (b *injector) now() int64 { return b.jobs[0].rec.Now() }
 
-// begin notes a fault.
-func (b *breaker) begin(format string, args ...any) {
+// begin records a fault.
+func (b *injector) begin(format string, args ...any) {
 	b.done = append(b.done, Fault{Kind: b.kinds[b.kind].name, Node: b.one.Name, At: time.Duration(b.now()), What: fmt.Sprintf(format, args...)})
 	if b.note != nil {
 		b.note(b.done[len(b.done)-1])
 	}
 }
 
-// mend waits until the cluster is whole again, and notes that.
-func (b *breaker) mend(ctx context.Context) error {
+// finish waits until the cluster has recovered, and records the end of the fault.
+func (b *injector) finish(ctx context.Context) error {
 	b.Net.HealAll()
 	err := b.WaitReady(ctx, b.Nodes...)
 	if err == nil {
-		err = b.waitWhole(ctx)
+		err = b.waitRecovered(ctx)
 	}
 	last := &b.done[len(b.done)-1]
 	last.Until = time.Duration(b.now())
@@ -235,27 +248,26 @@ func (b *breaker) mend(ctx context.Context) error {
 	return err
 }
 
-// waitWhole waits until all controllers, which are ready, know that of each other, as
-// only then they agree on who decides what; have a leader if they need one; and have
-// in their stores what they should.
-func (l *Local) waitWhole(ctx context.Context) (err error) {
+// waitRecovered waits until all controllers report each other as ready, as only then they agree on
+// the owners of keys; have a leader if their level needs one; and have filled their backends.
+func (l *Local) waitRecovered(ctx context.Context) (err error) {
 	filled := make(map[string]bool)
 	for end := time.Now().Add(testbed.Patience); ; time.Sleep(20 * time.Millisecond) {
-		if err = l.whole(filled); err == nil || ctx.Err() != nil || time.Now().After(end) {
+		if err = l.incomplete(filled); err == nil || ctx.Err() != nil || time.Now().After(end) {
 			return err
 		}
 	}
 }
 
-// onTheWay is how many bytes may be on their way to a store that has what it should:
-// clients go on writing, and each value takes some milliseconds.
-const onTheWay = 64 << 10
+// maxQueued is how many bytes may be queued for a backend that counts as filled: clients
+// continue to write, and each value takes some milliseconds.
+const maxQueued = 64 << 10
 
-// whole returns what the cluster lacks. A store that is in filled once was: that there
-// was such a moment for each is enough, and for all at once there may be none.
-func (l *Local) whole(filled map[string]bool) error {
+// incomplete returns what the cluster lacks. filled has the backends that were complete at some
+// time: there may be no moment at which all are complete.
+func (l *Local) incomplete(filled map[string]bool) error {
 	if !history.Leaderless(l.o.Level) && l.Leader() == nil {
-		return errors.New("all controllers are ready, and do not agree on a leader")
+		return errors.New("all controllers are ready, but do not agree on a leader")
 	}
 	for _, n := range l.Nodes {
 		stats, err := n.Stats("attune")
@@ -264,8 +276,8 @@ func (l *Local) whole(filled map[string]bool) error {
 		}
 		if from := stats["fill_from"]; from != "" && !filled[n.Name] {
 			waiting, err := strconv.Atoi(stats["store_waiting_bytes"])
-			if err != nil || from != "-" || waiting > onTheWay {
-				return fmt.Errorf("the store of %s is not filled yet: from %s, %s bytes are on their way to it", n.Name, from, stats["store_waiting_bytes"])
+			if err != nil || from != "-" || waiting > maxQueued {
+				return fmt.Errorf("the backend of %s is not filled yet: from %s, %s bytes are queued for it", n.Name, from, stats["store_waiting_bytes"])
 			}
 			filled[n.Name] = true
 		}
@@ -274,7 +286,7 @@ func (l *Local) whole(filled map[string]bool) error {
 }
 
 // kill kills a controller and starts it again.
-func (b *breaker) kill(ctx context.Context) error {
+func (b *injector) kill(ctx context.Context) error {
 	b.begin("kill %s", b.one.Name)
 	err := b.one.Kill()
 	b.losses = append(b.losses, history.Loss{Node: b.one.Name, At: b.now(), Kept: b.o.Durable || !history.Leaderless(b.o.Level)})
@@ -283,14 +295,14 @@ func (b *breaker) kill(ctx context.Context) error {
 }
 
 // restart stops a controller in order and starts it again.
-func (b *breaker) restart(ctx context.Context) error {
+func (b *injector) restart(ctx context.Context) error {
 	b.begin("restart %s", b.one.Name)
 	_, err := b.one.Stop()
 	return errors.Join(err, b.one.Start())
 }
 
-// pause stops a process where it is and lets it go on.
-func (b *breaker) pause(ctx context.Context) error {
+// pause suspends a process and resumes it.
+func (b *injector) pause(ctx context.Context) error {
 	b.begin("pause %s", b.one.Name)
 	if err := b.one.Pause(); err != nil {
 		return err
@@ -299,14 +311,14 @@ func (b *breaker) pause(ctx context.Context) error {
 	return b.one.Resume()
 }
 
-// partition cuts a controller off from all others: both ways, one way, or so that
-// connections break.
-func (b *breaker) partition(ctx context.Context) error {
+// partition partitions a controller from all others: in both directions, in one, or by breaking
+// connections.
+func (b *injector) partition(ctx context.Context) error {
 	one, others := b.one.Name, b.Names(b.one.Name)
 	switch b.dice % 4 {
 	case 0:
-		b.begin("cut off %s", one)
-		b.Net.Part([]string{one}, others)
+		b.begin("partition %s from its peers", one)
+		b.Net.Partition([]string{one}, others)
 	case 1:
 		b.begin("break the connections of %s", one)
 		for _, other := range others {
@@ -314,12 +326,12 @@ func (b *breaker) partition(ctx context.Context) error {
 			b.Net.Break(other, one)
 		}
 	case 2:
-		b.begin("nobody hears %s", one)
+		b.begin("drop all frames from %s", one)
 		for _, other := range others {
 			b.Net.Cut(one, other)
 		}
 	default:
-		b.begin("%s hears nobody", one)
+		b.begin("drop all frames to %s", one)
 		for _, other := range others {
 			b.Net.Cut(other, one)
 		}
@@ -328,27 +340,27 @@ func (b *breaker) partition(ctx context.Context) error {
 	return nil
 }
 
-// slow delays everything between controllers.
-func (b *breaker) slow(ctx context.Context) error {
+// slow delays all frames between controllers.
+func (b *injector) slow(ctx context.Context) error {
 	delay := time.Duration(5+b.dice%50) * time.Millisecond
-	b.begin("delay by %v, give or take", delay)
+	b.begin("delay frames by about %v", delay)
 	b.Net.All(b.Names(), testbed.Rule{Delay: delay / 2, Jitter: delay})
 	wait(ctx, b.lasts)
 	return nil
 }
 
-// lossy has the network lose frames, bring them twice and out of order.
-func (b *breaker) lossy(ctx context.Context) error {
+// lossy drops, duplicates and reorders frames.
+func (b *injector) lossy(ctx context.Context) error {
 	share := 0.05 + float64(b.dice%20)/100
-	b.begin("lose %.0f %% of what controllers say, repeat and reorder as much", share*100)
+	b.begin("drop %.0f %% of the frames, duplicate and reorder as many", share*100)
 	b.Net.All(b.Names(), testbed.Rule{Drop: share, Duplicate: share, Reorder: share, Jitter: 10 * time.Millisecond})
 	wait(ctx, b.lasts)
 	return nil
 }
 
-// clock has a controller believe a clock that is off: so far that it must not write,
-// should it notice, or by less than what others would have to care for.
-func (b *breaker) clock(ctx context.Context) error {
+// clock shifts the clock of a controller: so far that it must reject writes once it notices, or
+// by less than its peers must tolerate.
+func (b *injector) clock(ctx context.Context) error {
 	off, way := time.Hour, "ahead"
 	if b.dice%2 == 0 {
 		off = time.Duration(100+b.dice/4%300) * time.Millisecond
@@ -363,18 +375,19 @@ func (b *breaker) clock(ctx context.Context) error {
 	return errors.Join(err, b.one.Fault(nil))
 }
 
-// backend takes a controller's memcached away: it hangs, or dies and comes back empty.
-func (b *breaker) backend(ctx context.Context) error {
-	m, from := b.one.Memcached, b.now()
+// backend suspends the backend process of a controller, or kills and restarts it, which loses its
+// items.
+func (b *injector) backend(ctx context.Context) error {
+	m, from := b.one.Store, b.now()
 	var err error
 	if b.dice%2 == 0 {
-		b.begin("the memcached of %s hangs", b.one.Name)
+		b.begin("the backend of %s hangs", b.one.Name)
 		if err = m.Pause(); err == nil {
 			wait(ctx, b.lasts)
 			err = m.Resume()
 		}
 	} else {
-		b.begin("the memcached of %s dies, and comes back empty", b.one.Name)
+		b.begin("kill and restart the backend of %s, which loses its items", b.one.Name)
 		err = m.Kill()
 		wait(ctx, b.lasts)
 		err = errors.Join(err, m.Start())
@@ -382,7 +395,7 @@ func (b *breaker) backend(ctx context.Context) error {
 	if !history.Leaderless(b.o.Level) {
 		return err
 	}
-	// A set that this backend failed has been seen, and is withdrawn.
+	// A set that failed in this backend may have been read before it was undone.
 	for _, j := range b.jobs {
 		j.rec.Removed(from)
 	}

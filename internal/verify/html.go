@@ -17,7 +17,7 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{"seconds": 
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 
-// HTML writes the report as a page that needs nothing else.
+// HTML writes the report as a self-contained page.
 func (rep *Report) HTML(w io.Writer) error {
 	data := struct {
 		*Report
@@ -34,7 +34,7 @@ func (rep *Report) HTML(w io.Writer) error {
 	return page.Execute(w, data)
 }
 
-// width is that of drawings, in their own units.
+// width is the width of drawings, in their own units.
 const width = 900
 
 // box is a rectangle of a drawing.
@@ -44,7 +44,7 @@ type box struct {
 	Class      string
 }
 
-// chart is the drawing of the timeline: answers from y 150 up, latencies from 300 up.
+// chart is the drawing of the timeline: responses from y 150 up, latencies from 300 up.
 type chart struct {
 	Width              int
 	Bands, Lost        []box
@@ -92,7 +92,7 @@ func (rep *Report) chart() chart {
 
 func round(x float64) float64 { return math.Round(x*10) / 10 }
 
-// drawnStory is a check that failed, with a drawing of the commands of its story.
+// drawnStory is a failed check, with a drawing of the commands involved.
 type drawnStory struct {
 	Workload      string
 	Check         Check
@@ -115,7 +115,7 @@ func drawStory(workload string, c Check) drawnStory {
 	if len(c.Offending) == 0 {
 		return s
 	}
-	// They are sorted by call. One that was not answered goes on to the right end.
+	// They are sorted by call. A command without response extends to the right edge.
 	from, to := c.Offending[0].Call, c.Offending[0].Call+time.Microsecond
 	for _, o := range c.Offending {
 		to = max(to, o.Call, o.Return)

@@ -31,7 +31,7 @@ func (rep *Report) Text(w io.Writer) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	if why := rep.Why(); why != "" {
+	if why := rep.Reasons(); why != "" {
 		fmt.Fprintf(w, "\n%s\n", why)
 	}
 	for _, note := range rep.Notes {
@@ -41,12 +41,12 @@ func (rep *Report) Text(w io.Writer) error {
 	return err
 }
 
-// violated reports whether a check found something that is not allowed.
+// violated reports whether a check found a violation.
 func (w Workload) violated() bool {
 	return slices.ContainsFunc(w.Checks, func(c Check) bool { return c.Verdict == Violated })
 }
 
-// Summary is the verdict in a line.
+// Summary returns the verdict in one line.
 func (rep *Report) Summary() string {
 	verdict := map[Verdict]string{
 		Held:     rep.Level + ": held",

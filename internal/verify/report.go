@@ -10,16 +10,16 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// Verdict is what came out.
+// Verdict is the result of a run.
 type Verdict string
 
 const (
-	Held     Verdict = "held"     // nothing was seen that the level does not allow
-	Violated Verdict = "violated" // something was
-	Unknown  Verdict = "unknown"  // too little was seen, or the search took too long
+	Held     Verdict = "held"     // no violation was found
+	Violated Verdict = "violated" // a violation was found
+	Unknown  Verdict = "unknown"  // there was too little data, or the search took too long
 )
 
-// Report is what was done and found.
+// Report has the results of a run.
 type Report struct {
 	Verdict     Verdict          `json:"verdict"`
 	Level       string           `json:"level"`
@@ -31,34 +31,34 @@ type Report struct {
 	Total       Counts           `json:"total"`
 	Workloads   []Workload       `json:"workloads"`
 	Faults      []Fault          `json:"faults"`
-	// Problems are what processes of a local cluster did that they should not have.
+	// Problems are errors of processes in a local cluster.
 	Problems []string `json:"problems,omitempty"`
 	Notes    []string `json:"notes,omitempty"`
-	// Timeline has the answers by time.
+	// Timeline has the responses by time.
 	Timeline []Step `json:"timeline"`
-	// Step is how long each step of it is.
+	// Step is the duration of its steps.
 	Step time.Duration `json:"step_ns"`
 }
 
-// Counts are of commands. Those that are not answered may have been carried out.
+// Counts counts commands. Those without response may have been executed.
 type Counts struct {
 	Commands int `json:"commands"`
 	Answered int `json:"answered"`
 }
 
-// Workload is what came of one.
+// Workload has the results of a workload.
 type Workload struct {
 	Name string `json:"name"`
 	Counts
 	Checks []Check `json:"checks"`
 }
 
-// Check is what a checker says.
+// Check is the result of a checker.
 type Check struct {
 	Name    string  `json:"name"`
 	Verdict Verdict `json:"verdict"`
 	Story   string  `json:"story,omitempty"`
-	// Offending are the commands that the story tells of.
+	// Offending are the commands that violate the guarantee.
 	Offending []Command `json:"offending,omitempty"`
 }
 
@@ -67,23 +67,23 @@ type Command struct {
 	Client int    `json:"client"`
 	Node   string `json:"node"`
 	Text   string `json:"text"`
-	// Call and Return are since clients began; Return is 0 if it was not answered.
+	// Call and Return are relative to the start of the clients; Return is 0 without response.
 	Call   time.Duration `json:"call_ns"`
 	Return time.Duration `json:"return_ns"`
 }
 
-// Step is a moment of the timeline.
+// Step is a period of the timeline.
 type Step struct {
 	Answered int           `json:"answered"`
-	Unknown  int           `json:"unknown"` // called then, and never answered
+	Unknown  int           `json:"unknown"` // called in that period, without response
 	P50      time.Duration `json:"p50_ns"`
 	P99      time.Duration `json:"p99_ns"`
 }
 
-// steps is how many steps a timeline has, at most.
+// steps is the maximal number of steps in a timeline.
 const steps = 240
 
-// report puts together what was found.
+// report assembles the report.
 func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 	rep := &Report{
 		Level: r.Level, Controllers: r.Targets, Seed: r.Seed, Began: r.began, Took: time.Since(r.began), Faults: faults, Problems: problems,
@@ -98,7 +98,7 @@ func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 			w.Checks = append(w.Checks, check(f, j.h))
 		}
 		if w.Answered < few {
-			story := fmt.Sprintf("%d commands were answered, which says nothing; at least %d are needed", w.Answered, few)
+			story := fmt.Sprintf("only %d commands were answered; at least %d are needed", w.Answered, few)
 			w.Checks = append(w.Checks, Check{Name: "enough answers", Verdict: Unknown, Story: story})
 		}
 		rep.Total.Commands += w.Commands
@@ -107,15 +107,15 @@ func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 		whole = append(whole, j.h...)
 	}
 	if evicted {
-		rep.Notes = append(rep.Notes, "items were evicted during the run, so that a miss proves nothing")
+		rep.Notes = append(rep.Notes, "items were evicted during the run, so a miss is no proof of a violation")
 	}
 	rep.Timeline, rep.Step = timeline(whole)
 	rep.judge(evicted && !history.Leaderless(r.Level))
 	return rep
 }
 
-// judge sets the verdict by checks and problems. Evicted says that what looks like a
-// violation may be an eviction.
+// judge determines the verdict from checks and problems. evicted: what looks like a violation
+// may be an eviction.
 func (rep *Report) judge(evicted bool) {
 	rep.Verdict = Held
 	for _, w := range rep.Workloads {
@@ -133,8 +133,8 @@ func (rep *Report) judge(evicted bool) {
 	}
 }
 
-// Blame adds what processes of a local cluster did that they should not have.
-func (rep *Report) Blame(err error) {
+// AddProblem adds errors of processes in a local cluster.
+func (rep *Report) AddProblem(err error) {
 	if err != nil {
 		rep.Problems, rep.Verdict = append(rep.Problems, err.Error()), Violated
 	}
@@ -163,7 +163,7 @@ func check(f history.Finding, h history.History) Check {
 	return c
 }
 
-// timeline counts what was answered when, and how fast.
+// timeline returns responses and latencies by time.
 func timeline(h history.History) ([]Step, time.Duration) {
 	last := int64(0)
 	for _, e := range h {
@@ -193,8 +193,8 @@ func timeline(h history.History) ([]Step, time.Duration) {
 	return line, step
 }
 
-// Why tells, in a line each, what speaks against the verdict that all is well.
-func (rep *Report) Why() string {
+// Reasons returns the reasons, one per line, if the verdict is not Held.
+func (rep *Report) Reasons() string {
 	var lines []string
 	for _, w := range rep.Workloads {
 		for _, c := range w.Checks {

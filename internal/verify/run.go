@@ -16,54 +16,56 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// Options say what to run.
+// Options configure a run.
 type Options struct {
 	Targets []history.Target
-	Level   string // by which is judged: see [Discover]
-	// Time is how long clients work. Whoever ends the context of Run shortens it.
+	Level   string // whose guarantees are checked: see [Discover]
+	// Sharded: the cluster has several shards, each with an order of its own.
+	Sharded bool
+	// Time is how long clients run. The end of Run's context shortens it.
 	Time time.Duration
-	// Workloads are run beside each other; none are all of [Workloads].
+	// Workloads run concurrently; if empty, all of [Workloads].
 	Workloads []string
-	// Conns is how many connections they share.
+	// Conns is the number of connections, which the workloads share.
 	Conns int
-	// Pause is how long a connection rests between two commands, on average.
+	// Pause is the average pause of a connection between two commands.
 	Pause time.Duration
-	// Slack is how much earlier or later than asked an item may expire.
+	// Slack is how much too early or too late an item may expire.
 	Slack time.Duration
-	// Deadline is after what time a controller executes no command any more that it has
-	// received; 0: not known, and not judged. That of a Local cluster is known.
+	// Deadline is the time after which a controller must not execute a received command; 0:
+	// unknown, and not checked. For a Local cluster it is known.
 	Deadline time.Duration
-	// Settle is how long the controllers have to agree when nothing is written and
-	// nothing broken any more.
+	// Settle is how long the controllers may take to agree once there are no writes and no
+	// faults.
 	Settle time.Duration
-	// Seed repeats what clients ask and what is broken when, though not the timing.
+	// Seed determines the commands and the schedule of faults, but not the exact timing.
 	Seed uint64
-	// Local is the cluster, if it may be mistreated; nil: nothing is broken.
+	// Local is the cluster, if faults may be injected; nil: there are none.
 	Local *Local
-	// Whole says that nobody else breaks anything either.
-	Whole bool
-	// Note is told of every fault as it begins and ends, Progress how far the run is,
-	// some times a second. Both may be nil.
+	// StableMembers: there are no faults from elsewhere either.
+	StableMembers bool
+	// Note is called at the beginning and end of every fault, Progress several times a second
+	// with the progress of the run. Both may be nil.
 	Note     func(Fault)
 	Progress func(Progress)
 }
 
-// Defaults are the options of a run of a cluster that is used normally.
+// Defaults returns the options for a cluster in normal use.
 func Defaults() Options {
-	return Options{Time: 10 * time.Second, Conns: 48, Pause: 8 * time.Millisecond, Slack: time.Second, Settle: testbed.Patience}
+	return Options{Time: 10 * time.Second, Conns: 48, Pause: 8 * time.Millisecond, Slack: time.Second, Settle: 30 * time.Second}
 }
 
-// Progress is how far a run is.
+// Progress is the progress of a run.
 type Progress struct {
 	Stage    string
-	Fraction float64 // of the time that clients work
+	Fraction float64 // of the time that clients run
 	Answered int64
 }
 
-// few is how many answers a workload must have had, for its history to say anything.
+// few is the minimal number of responses for a meaningful history.
 const few = 20
 
-// job is a workload under way, and what became of it.
+// job is a running workload, and its results.
 type job struct {
 	rec          *history.Recorder
 	final, again *history.Survey
@@ -74,7 +76,7 @@ type job struct {
 // largeValue is the size of the values of the workload large, in bytes.
 const largeValue = 50_000
 
-// Workloads returns the names of what can be run, in the order of reports.
+// Workloads returns the names of the workloads, in the order of reports.
 func Workloads() (names []string) {
 	for _, w := range all("") {
 		names = append(names, w.Name)
@@ -93,14 +95,14 @@ func all(prefix string) []history.Workload {
 	return list
 }
 
-// Discover asks the memcache servers at addrs what cluster they are of, and returns
-// its controllers, also those that the others tell of and that can be reached, and the
-// level that all of them keep.
-func Discover(addrs []string) (targets []history.Target, level string, err error) {
+// Discover queries the memcache servers at addrs and returns the controllers of their cluster,
+// including reachable ones that only their peers report, and their common level. dialer is used
+// for the targets.
+func Discover(addrs []string, dialer history.Dialer) (targets []history.Target, level string, sharded bool, err error) {
 	order := []string{"linearizable", "sequential", "causal", "eventual"}
 	known := make(map[string]bool)
 	ask := func(addr string, must bool) (members []string) {
-		stats, e := testbed.Stats(addr, "attune")
+		stats, e := stats(history.Target{Addr: addr, Dialer: dialer}, "attune")
 		if e == nil && !slices.Contains(order, stats["level"]) {
 			e = fmt.Errorf("%s is not a controller of attune", addr)
 		}
@@ -112,15 +114,18 @@ func Discover(addrs []string) (targets []history.Target, level string, err error
 		}
 		if name := stats["name"]; !known[name] {
 			known[name] = true
-			targets = append(targets, history.Target{Name: name, Addr: addr})
+			targets = append(targets, history.Target{Name: name, Addr: addr, Dialer: dialer})
 		}
+		shards, _ := strconv.Atoi(stats["shards"])
+		sharded = sharded || shards > 1
 		if slices.Index(order, stats["level"]) > slices.Index(order, level) {
 			level = stats["level"]
 		}
 		for key, line := range stats {
 			// STATE, ROLE or COPY, CLIENTS ...
-			if f := strings.Fields(line); strings.HasPrefix(key, "member_") && len(f) > 2 && !known[strings.TrimPrefix(key, "member_")] {
-				members = append(members, f[2])
+			name, is := strings.CutPrefix(key, "member_")
+			if f := strings.Fields(line); is && len(f) > 2 && !known[name] {
+				members = append(members, likeAddr(addr, f[2], stats["listen_also_"+name]))
 			}
 		}
 		return members
@@ -133,14 +138,24 @@ func Discover(addrs []string) (targets []history.Target, level string, err error
 		ask(addr, false)
 	}
 	slices.SortFunc(targets, func(a, b history.Target) int { return cmp.Compare(a.Name, b.Name) })
-	return targets, level, err
+	return targets, level, sharded, err
 }
 
-// Run runs the workloads and judges what their clients saw. The error is why it could
-// not; what was found is in the report.
+// likeAddr returns that of a member's addresses which uses TLS if asked does, or else the first:
+// clients that log in over TLS send their password to no other address.
+func likeAddr(asked, first, also string) string {
+	secure := func(addr string) bool { return strings.HasPrefix(addr, "tls:") }
+	if also != "" && secure(first) != secure(asked) {
+		return also
+	}
+	return first
+}
+
+// Run runs the workloads and checks the results of their clients. The error is why that was
+// impossible; violations are in the report.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if len(o.Targets) == 0 {
-		return nil, errors.New("no controllers to ask")
+		return nil, errors.New("no controllers")
 	}
 	r := newRun(&o)
 	if len(r.jobs) == 0 {
@@ -155,7 +170,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 	faults, problems := r.work(ctx)
 	r.progress("settling", 1)
-	// The caller's context may have ended; what was begun is brought to its end.
+	// The caller's context may have ended, but the started workloads are checked all the same.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 4*o.Settle)
 	defer cancel()
 	r.survey(ctx)
@@ -167,12 +182,12 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r.judge(rules, faults)
 	report := r.report(faults, problems, rules.Lossy)
 	if left := r.remove(ctx); left != nil {
-		report.Notes = append(report.Notes, fmt.Sprintf("keys that begin with %s may be left: %v", r.prefix, left))
+		report.Notes = append(report.Notes, fmt.Sprintf("keys with prefix %s may be left: %v", r.prefix, left))
 	}
 	return report, nil
 }
 
-// run is a run under way.
+// run is the state of a run.
 type run struct {
 	*Options
 	began  time.Time
@@ -186,6 +201,9 @@ func newRun(o *Options) *run {
 		if len(o.Workloads) > 0 && !slices.Contains(o.Workloads, w.Name) {
 			continue
 		}
+		if o.Sharded {
+			w.Tags = 4
+		}
 		rec := &history.Recorder{Targets: o.Targets, Workload: w, Pause: o.Pause, Seed: o.Seed + uint64(len(r.jobs))}
 		if w.Name == history.Large.Name {
 			rec.Size = largeValue
@@ -198,7 +216,7 @@ func newRun(o *Options) *run {
 	return r
 }
 
-// prepare sets what has to be there, on all controllers.
+// prepare sets the items that workloads require, on all controllers.
 func (r *run) prepare(ctx context.Context) error {
 	for _, j := range r.jobs {
 		if j.rec.Workload.Name != hot {
@@ -207,7 +225,7 @@ func (r *run) prepare(ctx context.Context) error {
 		key := r.prefix + hot
 		var err error
 		for end := time.Now().Add(r.Settle); ; {
-			if out := j.rec.Ask(r.Targets[0], history.Op{Kind: history.Set, Key: key, Value: "0"}); out.Status == history.Stored {
+			if out := j.rec.Do(r.Targets[0], history.Op{Kind: history.Set, Key: key, Value: "0"}); out.Status == history.Stored {
 				break
 			} else if ctx.Err() != nil || time.Now().After(end) {
 				return fmt.Errorf("%s does not store a key: %s", r.Targets[0].Name, out.Value)
@@ -235,8 +253,8 @@ func (r *run) prepare(ctx context.Context) error {
 // hot is the key, and the workload, of history.Increments.
 const hot = "incr"
 
-// work has the clients work, and breaks things meanwhile, until the time is over; then
-// until all is mended and they are answered again.
+// work runs the clients, and injects faults meanwhile, until the time is over; then it
+// continues until the cluster has recovered and responds again.
 func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 	clients, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var working sync.WaitGroup
@@ -249,7 +267,7 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 	if r.Local != nil {
 		breaking.Go(func() {
 			var err error
-			if faults, err = r.Local.mistreat(timed, r.Seed, r.jobs, r.Note); err != nil {
+			if faults, err = r.Local.injectFaults(timed, r.Seed, r.jobs, r.Note); err != nil {
 				problems = append(problems, err.Error())
 			}
 		})
@@ -265,7 +283,7 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 		}
 	}
 	breaking.Wait()
-	if len(faults) > 0 { // they are to be seen to be over
+	if len(faults) > 0 { // the clients must observe the recovery
 		for before, end := r.answered(), time.Now().Add(r.Settle); r.answered() < before+few && time.Now().Before(end); {
 			time.Sleep(20 * time.Millisecond)
 		}
@@ -288,8 +306,8 @@ func (r *run) progress(stage string, fraction float64) {
 	}
 }
 
-// survey reads all keys on all controllers, and again a moment later. Where they do
-// not agree, or answer, in time the last of what they said is judged.
+// survey reads all keys on all controllers, and again a moment later. If they do not agree or
+// respond in time, the last responses are checked.
 func (r *run) survey(ctx context.Context) {
 	const moment = 500 * time.Millisecond
 	wait, cancel := context.WithTimeout(ctx, r.Settle)
@@ -297,7 +315,7 @@ func (r *run) survey(ctx context.Context) {
 	for _, j := range r.jobs {
 		j.h = j.rec.History()
 		if j.rec.Workload.Name == history.Expiring.Name {
-			continue // what is there depends on when one asks
+			continue // its items depend on the time of the survey
 		}
 		if s, err := j.rec.Settle(wait, r.Targets, j.h.Keys()); len(s.Nodes) == len(r.Targets) || err == nil {
 			j.final = &s
@@ -317,7 +335,7 @@ func (r *run) survey(ctx context.Context) {
 	}
 }
 
-// judge judges every workload.
+// judge runs the checkers for every workload.
 func (r *run) judge(rules history.Rules, faults []Fault) {
 	deadline := r.Deadline
 	if r.Local != nil {
@@ -327,14 +345,14 @@ func (r *run) judge(rules history.Rules, faults []Fault) {
 	for _, j := range r.jobs {
 		judging.Go(func() {
 			trial := history.Trial{
-				Level: r.Level, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
-				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(faults)}, Whole: r.Whole && len(faults) == 0,
+				Level: r.Level, Sharded: r.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
+				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(faults)}, StableMembers: r.StableMembers && len(faults) == 0,
 				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name, Patience: time.Minute,
 				Deadline: deadline, Overdue: r.overdue(faults, deadline),
 			}
 			j.findings = trial.Judge()
 			if j.final == nil && j.rec.Workload.Name != history.Expiring.Name {
-				err := fmt.Errorf("%w: not all controllers answer in the end", history.ErrUndecided)
+				err := fmt.Errorf("%w: not all controllers respond at the end", history.ErrUndecided)
 				j.findings = append(j.findings, history.Finding{Check: "final survey", Err: err})
 			}
 		})
@@ -342,8 +360,8 @@ func (r *run) judge(rules history.Rules, faults []Fault) {
 	judging.Wait()
 }
 
-// excused says when items may expire early or late: while something is broken that has
-// to do with it. Where a log has the time, no wall clock has.
+// excused returns when items may expire too early or too late: during faults that affect the
+// time. If the log has the time, wall clocks do not matter.
 func (r *run) excused(faults []Fault) func(from, to int64) bool {
 	return func(from, to int64) bool {
 		return slices.ContainsFunc(faults, func(f Fault) bool {
@@ -352,9 +370,9 @@ func (r *run) excused(faults []Fault) func(from, to int64) bool {
 	}
 }
 
-// overdue reports commands of which it cannot be told whether they were executed in
-// time: the controller was stopped and read them later; or versions do not tell the
-// time, as a clock was ahead from which all have learned.
+// overdue reports commands for which it is uncertain whether they were executed in time: their
+// controller was suspended and read them later; or versions do not follow the time, as a clock
+// was ahead and its time has spread to all.
 func (r *run) overdue(faults []Fault, deadline time.Duration) func(e history.Event) bool {
 	return func(e history.Event) bool {
 		end := time.Duration(min(e.Return, e.Call+int64(deadline)))
@@ -370,17 +388,26 @@ func (r *run) overdue(faults []Fault, deadline time.Duration) func(e history.Eve
 	}
 }
 
-// evictions is how many items all controllers have evicted, as far as they answer.
+// stats returns a section of a controller's stats.
+func stats(t history.Target, section string) (map[string]string, error) {
+	conn, err := t.Connect(time.Second)
+	if err != nil {
+		return nil, err
+	}
+	return testbed.StatsOver(conn, section)
+}
+
+// evictions returns the number of evictions on all controllers that respond.
 func (r *run) evictions() (n uint64) {
 	for _, t := range r.Targets {
-		stats, _ := testbed.Stats(t.Addr, "")
+		stats, _ := stats(t, "")
 		evicted, _ := strconv.ParseUint(stats["evictions"], 10, 64)
 		n += evicted
 	}
 	return n
 }
 
-// remove deletes all keys that were used, wherever that is possible.
+// remove deletes all keys of the run, on all reachable controllers.
 func (r *run) remove(ctx context.Context) (err error) {
 	var keys []string
 	for _, j := range r.jobs {

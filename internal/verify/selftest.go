@@ -12,24 +12,23 @@ import (
 	"github.com/attunekv/attune/internal/history/broken"
 )
 
-// Caught is what the self-test says of a store.
-type Caught struct {
+// SelfTestResult is the result of the self-test for a store.
+type SelfTestResult struct {
 	broken.Defect
-	// OK says that a broken store was found out by the check that is to find it, or
-	// that nothing was found wrong with one that is right.
+	// OK: the expected checker detected the defect, or no checker reported a correct store.
 	OK    bool
 	Took  time.Duration
-	Story string // what was found, or why nothing was
+	Story string // what was found, or why nothing was found
 }
 
-// SelfTest runs the workloads on stores that break their promise, until that is found
-// out or each has had its time, and on some that keep theirs. Note is told of each as
-// it is done, on any goroutine but one at a time.
-func SelfTest(ctx context.Context, seed uint64, each time.Duration, note func(Caught)) (ok bool) {
+// SelfTest runs the workloads on broken stores, until the defect is detected or the time for
+// each is over, and on some correct ones. note is called with each result, on any goroutine but
+// not concurrently.
+func SelfTest(ctx context.Context, seed uint64, each time.Duration, note func(SelfTestResult)) (ok bool) {
 	ok = true
 	var mu sync.Mutex // guards ok, and calls of note
 	var running sync.WaitGroup
-	// They mostly wait.
+	// They are mostly idle.
 	room := make(chan struct{}, 6*runtime.GOMAXPROCS(0))
 	for _, d := range slices.Concat(broken.Honest(), broken.Defects()) {
 		room <- struct{}{}
@@ -47,9 +46,9 @@ func SelfTest(ctx context.Context, seed uint64, each time.Duration, note func(Ca
 }
 
 // try tests one store.
-func try(ctx context.Context, d broken.Defect, seed uint64, each time.Duration) Caught {
+func try(ctx context.Context, d broken.Defect, seed uint64, each time.Duration) SelfTestResult {
 	began := time.Now()
-	c := Caught{Defect: d}
+	c := SelfTestResult{Defect: d}
 	for ; ctx.Err() == nil; seed++ {
 		c.OK, c.Story = attempt(ctx, d, seed)
 		c.Took = time.Since(began)
@@ -60,7 +59,7 @@ func try(ctx context.Context, d broken.Defect, seed uint64, each time.Duration) 
 	return c
 }
 
-// attempt runs on a store once, and says whether it was judged as it should be.
+// attempt runs on a store once, and returns whether the result is the expected one.
 func attempt(ctx context.Context, d broken.Defect, seed uint64) (ok bool, story string) {
 	s, err := broken.Serve(d, seed)
 	if err != nil {
@@ -68,8 +67,8 @@ func attempt(ctx context.Context, d broken.Defect, seed uint64) (ok bool, story 
 	}
 	defer s.Close()
 	o := Defaults()
-	o.Targets, o.Level, o.Seed, o.Whole = s.Targets, d.Level, seed, true
-	// The slack is for busy machines, and so is the time that a right one has to settle.
+	o.Targets, o.Level, o.Seed, o.StableMembers = s.Targets, d.Level, seed, true
+	// The slack, and the time that a correct store has to settle, are for busy machines.
 	o.Conns, o.Pause, o.Slack, o.Time = 12, 2*time.Millisecond, 700*time.Millisecond, time.Second
 	o.Deadline = 200 * time.Millisecond
 	if d.Name != "" {
@@ -83,7 +82,7 @@ func attempt(ctx context.Context, d broken.Defect, seed uint64) (ok bool, story 
 	case err != nil:
 		return false, err.Error()
 	case d.Name == "":
-		return report.Verdict == Held, report.Why()
+		return report.Verdict == Held, report.Reasons()
 	}
 	for _, w := range report.Workloads {
 		for _, check := range w.Checks {
@@ -92,5 +91,5 @@ func attempt(ctx context.Context, d broken.Defect, seed uint64) (ok bool, story 
 			}
 		}
 	}
-	return false, fmt.Sprintf("%s did not find that %s: %s", d.Check, d.About, report.Why())
+	return false, fmt.Sprintf("the check %q did not detect that %s: %s", d.Check, d.About, report.Reasons())
 }

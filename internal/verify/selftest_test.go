@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/internal/history/broken"
 )
 
-// There is a defect for every check there is, so that none is taken on trust.
+// Every check has a defect that it must detect.
 func TestEveryCheckHasADefect(t *testing.T) {
 	shown := make(map[string]bool)
 	for _, d := range broken.Defects() {
@@ -16,7 +16,7 @@ func TestEveryCheckHasADefect(t *testing.T) {
 	for _, level := range []string{"linearizable", "sequential", "causal", "eventual"} {
 		for _, w := range all("") {
 			survey := &history.Survey{Nodes: map[string]map[string]history.Outcome{"n1": {}}}
-			trial := history.Trial{Level: level, Workload: w, Final: survey, Again: survey, Whole: true, Deadline: 1}
+			trial := history.Trial{Level: level, Workload: w, Final: survey, Again: survey, StableMembers: true, Deadline: 1}
 			for _, f := range trial.Judge() {
 				if !shown[f.Check] {
 					t.Errorf("%s, %s: nothing shows that %q can fail", level, w.Name, f.Check)
@@ -26,7 +26,7 @@ func TestEveryCheckHasADefect(t *testing.T) {
 	}
 }
 
-// A store that is right, taken for one that is not, is not caught.
+// A correct store that is expected to be broken is not reported as caught.
 func TestSelfTestFails(t *testing.T) {
 	t.Parallel()
 	sound := broken.Defect{Name: "none", About: "nothing is wrong", Level: "eventual", Workload: "register", Check: "eventual"}

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
@@ -18,7 +19,7 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// short are options of a run on a store on the wire.
+// short returns the options of a short run on a store with a wire protocol.
 func short(t *testing.T, d broken.Defect) Options {
 	t.Helper()
 	s, err := broken.Serve(d, 1)
@@ -31,7 +32,7 @@ func short(t *testing.T, d broken.Defect) Options {
 	return o
 }
 
-// What was not allowed is in every report, with the commands.
+// Every report format has the violation, with its commands.
 func TestViolationIsReported(t *testing.T) {
 	o := short(t, broken.Defect{Level: "linearizable", Log: broken.Forgetful})
 	o.Workloads = []string{"register", "mixed"}
@@ -74,7 +75,7 @@ func TestViolationIsReported(t *testing.T) {
 		t.Errorf("%v: %s", err, raw.String())
 	}
 	rects := wellFormed(t, html.String())
-	if rects < 2 || !strings.Contains(html.String(), "a read shows less than was known") || !strings.Contains(html.String(), "prefers-color-scheme: dark") {
+	if rects < 2 || !strings.Contains(html.String(), "a read returns an older version than one known") || !strings.Contains(html.String(), "prefers-color-scheme: dark") {
 		t.Errorf("%d bars in\n%s", rects, html.String())
 	}
 	if strings.Contains(html.String(), "src=") || strings.Contains(html.String(), "href=") {
@@ -144,17 +145,17 @@ func TestVerdict(t *testing.T) {
 			rep.Workloads[0].Checks = append(rep.Workloads[0].Checks, check(history.Finding{Err: err}, nil))
 		}
 		rep.judge(c.evicted)
-		rep.Blame(c.problem)
+		rep.AddProblem(c.problem)
 		if rep.Verdict != c.want {
 			t.Errorf("%s: %s", c.name, rep.Verdict)
 		}
-		if (c.want == Held) != (rep.Why() == "") {
-			t.Errorf("%s: because %q", c.name, rep.Why())
+		if (c.want == Held) != (rep.Reasons() == "") {
+			t.Errorf("%s: because %q", c.name, rep.Reasons())
 		}
 	}
 }
 
-// A page of a run in which nothing happened, or everything did.
+// Pages of an empty run, and of one with every kind of result.
 func TestPages(t *testing.T) {
 	wellFormed(t, html(t, &Report{}))
 	rep := &Report{
@@ -182,7 +183,7 @@ func html(t *testing.T, rep *Report) string {
 	return b.String()
 }
 
-// A cluster that answers next to nothing is no cluster that holds.
+// A run with hardly any responses has no result.
 func TestTooFewAnswers(t *testing.T) {
 	o := short(t, broken.Defect{Level: "eventual"})
 	o.Workloads, o.Time, o.Settle = []string{"register"}, 50*time.Millisecond, 200*time.Millisecond
@@ -195,8 +196,8 @@ func TestTooFewAnswers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rep.Verdict != Unknown || !strings.Contains(rep.Why(), "0 commands were answered") {
-		t.Errorf("%s: %s", rep.Summary(), rep.Why())
+	if rep.Verdict != Unknown || !strings.Contains(rep.Reasons(), "0 commands were answered") {
+		t.Errorf("%s: %s", rep.Summary(), rep.Reasons())
 	}
 }
 
@@ -218,7 +219,7 @@ func TestRunRefuses(t *testing.T) {
 	}
 }
 
-// The keys of a run are not there afterwards.
+// The keys of a run are removed at its end.
 func TestKeysAreRemoved(t *testing.T) {
 	o := short(t, broken.Defect{Level: "causal"})
 	o.Time = 200 * time.Millisecond
@@ -234,7 +235,7 @@ func TestKeysAreRemoved(t *testing.T) {
 	if err := r.remove(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(100 * time.Millisecond) // for what was deleted to be so at the one that was asked
+	time.Sleep(100 * time.Millisecond) // until the deletes have reached the queried replica
 	for _, j := range r.jobs {
 		if len(j.h) == 0 {
 			t.Errorf("%s did nothing", j.rec.Workload.Name)
@@ -254,7 +255,7 @@ func TestKeysAreRemoved(t *testing.T) {
 	}
 }
 
-// While something is broken items may expire late, but for a wall clock where none counts.
+// During faults items may expire late, unless the level does not depend on wall clocks.
 func TestExpiryIsExcused(t *testing.T) {
 	for _, test := range []struct {
 		level, kind string
@@ -273,7 +274,7 @@ func TestExpiryIsExcused(t *testing.T) {
 	}
 }
 
-// A seed is a plan, in which every kind has its turn.
+// A seed determines the plan, in which every kind has its turn.
 func TestPlan(t *testing.T) {
 	take := func(seed uint64, n int) (taken []planned) {
 		for p := range plan(seed, 6, 3, time.Second) {
@@ -313,7 +314,7 @@ func TestDiscover(t *testing.T) {
 	for _, target := range s.Targets {
 		addrs = append(addrs, target.Addr)
 	}
-	targets, level, err := Discover(append(addrs, addrs[0]))
+	targets, level, _, err := Discover(append(addrs, addrs[0]), nil)
 	if err != nil || level != "sequential" || !slices.Equal(targets, s.Targets) {
 		t.Errorf("%v, %s, %v", targets, level, err)
 	}
@@ -324,11 +325,51 @@ func TestDiscover(t *testing.T) {
 	defer other.Close()
 	go func() {
 		if c, err := other.Accept(); err == nil {
-			_, _ = io.WriteString(c, "END\r\n") // as memcached answers what it does not know
+			_, _ = io.WriteString(c, "END\r\n") // as memcached responds to unknown sections
 			c.Close()
 		}
 	}()
-	if _, _, err := Discover([]string{other.Addr().String()}); err == nil || !strings.Contains(err.Error(), "not a controller") {
+	if _, _, _, err := Discover([]string{other.Addr().String()}, nil); err == nil || !strings.Contains(err.Error(), "not a controller") {
 		t.Error(err)
+	}
+}
+
+// fakeMembers answers `stats attune` at each address with its text.
+type fakeMembers map[string]string
+
+func (f fakeMembers) Dial(_ context.Context, addr string) (net.Conn, error) {
+	text, ok := f[addr]
+	if !ok {
+		return nil, fmt.Errorf("no password is sent to %s", addr)
+	}
+	client, server := net.Pipe()
+	go func() {
+		defer server.Close()
+		if _, err := server.Read(make([]byte, 100)); err == nil {
+			_, _ = io.WriteString(server, text+"END\r\n")
+		}
+	}()
+	return client, nil
+}
+
+// TestDiscoverByTLS: members are reached in the way of the given server, whichever of their
+// addresses comes first.
+func TestDiscoverByTLS(t *testing.T) {
+	const members = "STAT level causal\r\nSTAT member_n1 ready self tls:a:2 - 0\r\nSTAT listen_also_n1 a:1\r\n" +
+		"STAT member_n2 ready equal b:1 - 0\r\nSTAT listen_also_n2 tls:b:2\r\nSTAT member_n3 ready equal tls:c:2 - 0\r\n"
+	for _, c := range []struct{ asked, want string }{{"tls:a:2", "tls:a:2 tls:b:2 tls:c:2"}, {"a:1", "a:1 b:1 tls:c:2"}} {
+		dialer := make(fakeMembers)
+		for _, addr := range strings.Fields(c.want) {
+			dialer[addr] = "STAT name " + addr + "\r\n" + members
+		}
+		targets, _, _, err := Discover([]string{c.asked}, dialer)
+		var got []string
+		for _, target := range targets {
+			got = append(got, target.Addr)
+		}
+		slices.Sort(got)
+		if strings.Join(got, " ") != c.want || err != nil {
+			t.Errorf("%s: %v, %v, want %s", c.asked, got, err, c.want)
+		}
 	}
 }

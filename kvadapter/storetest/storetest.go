@@ -34,11 +34,20 @@ func Key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: attune.KeyHash{h.Hi, h.Lo}}
 }
 
-// Value is n bytes that no other seed makes.
+// Value is n bytes that no other seed makes. From the second page on only the first word of
+// each page is new: under the race detector a loop over megabytes takes longer than to store them.
 func Value(n int, seed uint64) []byte {
+	const page = 4096
 	b := make([]byte, n+8)
-	for i := 0; i < n; i += 8 {
+	word := func(i int) {
 		binary.LittleEndian.PutUint64(b[i:], (seed+1)*0x9e3779b97f4a7c15+uint64(i)*0xd6e8feb86659fd93)
+	}
+	for i := 0; i < min(n, page); i += 8 {
+		word(i)
+	}
+	for at := page; at < n; at += page {
+		copy(b[at:], b[:page])
+		word(at)
 	}
 	return b[:n:n]
 }

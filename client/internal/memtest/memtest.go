@@ -1,10 +1,10 @@
-// Package memtest gives the tests of client and shell something to talk to: a
-// small server that can be stopped, restarted on the same address, and made to
-// misbehave.
+// Package memtest is a small memcache server for the tests of client and shell, which can be
+// stopped, restarted on the same address, and made to misbehave.
 package memtest
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -15,10 +15,11 @@ import (
 	"time"
 )
 
-// Fake is a memcache server that knows gets, set, incr, version and stats, and
-// does what a test tells it otherwise.
+// Fake is a memcache server with gets, set, incr, version and stats. A test can change its
+// responses.
 type Fake struct {
 	Addr string
+	TLS  *tls.Config // if set before Start, clients must use TLS
 
 	t    testing.TB
 	wg   sync.WaitGroup
@@ -31,8 +32,8 @@ type Fake struct {
 	hook func(line string) (r string) // see Answer
 }
 
-// Serve starts a Fake on 127.0.0.1, or on a unix socket if path is not empty.
-// The test's end stops it.
+// Serve starts a Fake on 127.0.0.1, or on a unix socket if path is not empty. It is stopped at
+// the end of the test.
 func Serve(t testing.TB, path string) *Fake {
 	f := &Fake{t: t, Addr: "127.0.0.1:0", data: map[string]string{}, open: map[net.Conn]bool{}}
 	if path != "" {
@@ -62,6 +63,9 @@ func (f *Fake) Start() {
 			if err != nil {
 				return
 			}
+			if f.TLS != nil {
+				nc = tls.Server(nc, f.TLS)
+			}
 			f.mu.Lock()
 			f.open[nc] = true
 			f.mu.Unlock()
@@ -70,7 +74,7 @@ func (f *Fake) Start() {
 	})
 }
 
-// Stop refuses connections and closes those there are, as a killed process does.
+// Stop rejects connections and closes the existing ones, as a killed process does.
 func (f *Fake) Stop() {
 	f.mu.Lock()
 	f.ln.Close()
@@ -81,8 +85,8 @@ func (f *Fake) Stop() {
 	f.wg.Wait()
 }
 
-// Answer lets hook reply to request lines: "" is the usual reply, "hang" no
-// reply, "close" none and an end of file, anything else is sent with a line end.
+// Answer sets hook as the response to request lines: "" is the usual response, "hang" none,
+// "close" none and an end of file. Anything else is sent with a line end.
 func (f *Fake) Answer(hook func(line string) string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -92,8 +96,7 @@ func (f *Fake) Answer(hook func(line string) string) {
 // Seen returns how many requests were received.
 func (f *Fake) Seen() int { f.mu.Lock(); defer f.mu.Unlock(); return f.seen }
 
-// WaitConns waits until n connections are open: a client's close takes a moment
-// to be noticed here.
+// WaitConns waits until n connections are open: the close of a client takes a moment to arrive.
 func (f *Fake) WaitConns(n int) {
 	f.t.Helper()
 	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {

@@ -31,21 +31,21 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 	m := k.Open(t, dir, s)
 	views = []string{Nobody}
 	changes := 0
-	k.Files(m).Hook = func(op, name string) error { changes++; return nil }
+	k.Log(m).Hook = func(op, name string) error { changes++; return nil }
 	for _, st := range story {
 		if err := st.Do(m); err != nil {
 			t.Fatal(st.Name, err)
 		}
 		views = append(views, k.Reopened(t, CopyDir(t, dir), s))
 	}
-	k.Kill(t, m)
+	Kill(t, k.Log(m))
 	t.Logf("%v: %d changes", s, changes)
 	for c := range changes {
 		dir := NewDir(t)
 		m := k.Open(t, dir, s)
 		p := newPower(t, dir)
 		n := 0
-		k.Files(m).Hook = func(op, name string) error {
+		k.Log(m).Hook = func(op, name string) error {
 			p.see(op, name)
 			if n++; n > c {
 				p.last.op = ""
@@ -63,7 +63,7 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 		if s == disk.Always {
 			maps.Copy(images, p.images(t))
 		}
-		k.Kill(t, m)
+		Kill(t, k.Log(m))
 		for what, image := range images {
 			got := k.Reopened(t, image, s)
 			if got != views[i] && got != views[i+1] && !(story[i].Nobody && got == Nobody) {

@@ -27,11 +27,28 @@ const Nobody = "nobody"
 
 // Memory is how to use the memories of one kind.
 type Memory[M any] struct {
-	Open  func(t T, dir string, s disk.Sync) M
-	Files func(m M) *disk.Files
-	View  func(t T, m M) string // all that it knows, or Nobody
-	Kill  func(t T, m M)        // ends its use as the death of the process does
-	Add   func(m M) error       // adds something to what it remembers
+	Open func(t T, dir string, s disk.Sync) M
+	Log  func(m M) *disk.Log
+	View func(t T, m M) string // all that it knows, or Nobody
+	Add  func(m M) error       // adds something to what it remembers
+}
+
+// Kill ends the use of l as the death of the process does: nothing is written.
+func Kill(t T, l *disk.Log) {
+	t.Helper()
+	dead := errors.New("dead")
+	l.Hook = func(op, name string) error { return dead }
+	if err := l.Close(); err != nil && !errors.Is(err, dead) {
+		t.Fatal(err)
+	}
+}
+
+// AppendRaw appends a record with any payload, as a version with a fault could.
+func AppendRaw(l *disk.Log, typ byte, payload []byte) error {
+	return l.Append(typ, func(b []byte, end uint64) ([]byte, uint64) {
+		b = append(b, payload...)
+		return b, end + uint64(len(b))
+	})
 }
 
 // Reopened is the view of what another process would find in dir.
@@ -39,7 +56,7 @@ func (k Memory[M]) Reopened(t T, dir string, s disk.Sync) string {
 	t.Helper()
 	m := k.Open(t, dir, s)
 	v := k.View(t, m)
-	k.Kill(t, m)
+	Kill(t, k.Log(m))
 	return v
 }
 
@@ -159,7 +176,7 @@ func (k Memory[M]) TornWrite(t *testing.T, dir string, s disk.Sync, views []stri
 				t.Fatal(err)
 			}
 			want := k.View(t, m)
-			k.Kill(t, m)
+			Kill(t, k.Log(m))
 			if got := k.Reopened(t, dir, s); got != want || got == views[n] {
 				t.Fatalf("%v: appended after a cut at %d:\n%s\nwant\n%s", s, size, got, want)
 			}
@@ -252,27 +269,5 @@ func (k Memory[M]) Golden(t *testing.T, name string, s disk.Sync) {
 	want := string(read(t, path+".txt"))
 	if got := k.Reopened(t, CopyDir(t, path), s) + "\n"; got != want {
 		t.Errorf("%s is read as\n%sand was\n%s", name, got, want)
-	}
-}
-
-// AnotherEngine has a directory of that format, which is not that of open: that says
-// so, and leaves it alone.
-func AnotherEngine(t *testing.T, format disk.Format, open func(disk.Options) error) {
-	t.Helper()
-	o := disk.Options{Dir: TempDir(t), Sync: disk.OS, BootID: "boot1"}
-	f, err := disk.Take(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := f.Found(format, disk.Identity{ID: 1})
-	if err := errors.Join(f.WriteCharter(&c), f.Release()); err != nil {
-		t.Fatal(err)
-	}
-	was := read(t, Newest(t, o.Dir, "identity"))
-	if err := open(o); !errors.Is(err, disk.ErrFormat) {
-		t.Error(err)
-	}
-	if !bytes.Equal(read(t, Newest(t, o.Dir, "identity")), was) {
-		t.Error("the identity file changed")
 	}
 }

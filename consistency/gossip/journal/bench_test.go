@@ -31,7 +31,7 @@ func BenchmarkAppend(b *testing.B) {
 					if err := j.Append(records); err != nil {
 						b.Fatal(err)
 					}
-					if j.Size() > 256<<20 {
+					if j.Outgrown() {
 						b.StopTimer()
 						if err := save(j, ""); err != nil {
 							b.Fatal(err)
@@ -60,12 +60,12 @@ func BenchmarkReplay(b *testing.B) {
 	for i := range records {
 		records[i] = bytes.Repeat([]byte("v"), 150)
 	}
-	for j.Size() < 64<<20 {
+	for j.Mark() < 64<<20 {
 		if err := j.Append(records); err != nil {
 			b.Fatal(err)
 		}
 	}
-	b.SetBytes(j.Size())
+	b.SetBytes(int64(j.Mark()))
 	kill(b, j)
 	for b.Loop() {
 		j, err := Open(o)

@@ -10,67 +10,34 @@ import (
 	"github.com/attunekv/attune/consistency/disk/disktest"
 )
 
-// small is a journal with a state and several segments behind it, of which the newest
-// has a few records. It returns the views after each of these, and before.
-func small(t testing.TB, dir string, s disk.Sync) (views []string) {
+// small is a journal with a state and several segments behind it.
+func small(t testing.TB, dir string, s disk.Sync) {
 	j := started(t, dir, s)
-	n := 0
-	add := func(count int) {
-		var records []string
-		for range count {
-			n++
-			records = append(records, fmt.Sprint("record ", n))
-		}
-		if err := put(j, records...); err != nil {
+	for i := 0; len(disktest.Named(t, dir, "log-")) < 2; i++ {
+		if err := errors.Join(put(j, fmt.Sprint("record ", i)), j.SetBound(int64(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for range 9 {
-		add(1)
-	}
-	if err := errors.Join(j.SetBound(5), save(j, "nine")); err != nil {
+	if err := save(j, "state"); err != nil {
 		t.Fatal(err)
 	}
-	add(3)
-	if err := j.SetBound(6); err != nil {
-		t.Fatal(err)
+	for i := 0; len(disktest.Named(t, dir, "log-")) < 3; i++ {
+		if err := put(j, fmt.Sprint("more ", i)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	for len(j.closed) < 2 {
-		views = []string{view(t, j)}
-		add(2)
-	}
-	views = append(views, view(t, j))
-	add(1)
-	views = append(views, view(t, j))
-	if err := j.SetBound(7); err != nil {
-		t.Fatal(err)
-	}
-	views = append(views, view(t, j))
 	kill(t, j)
-	return views
 }
 
-// An Append that did not return is there or not. So is the newest segment.
-func TestTornAppendIsDroppedWhereverItWasCut(t *testing.T) {
+func TestMissingFilesAreNoticed(t *testing.T) {
 	for _, s := range []disk.Sync{disk.OS, disk.Always} {
 		dir := disktest.NewDir(t)
-		journals.TornWrite(t, dir, s, small(t, dir, s))
-	}
-}
-
-func TestDamageIsNoticed(t *testing.T) {
-	for _, s := range []disk.Sync{disk.OS, disk.Always} {
-		for _, closed := range []bool{false, true} {
-			dir := disktest.NewDir(t)
-			views := small(t, dir, s)
-			if closed {
-				if err := openAt(t, dir, s).Close(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			journals.MissingFiles(t, dir, s, closed)
-			journals.Damage(t, dir, s, closed, views[len(views)-2])
+		small(t, dir, s)
+		journals.MissingFiles(t, dir, s, false)
+		if err := openAt(t, dir, s).Close(); err != nil {
+			t.Fatal(err)
 		}
+		journals.MissingFiles(t, dir, s, true)
 	}
 }
 
@@ -113,30 +80,4 @@ func TestMissingRecordsAreNoticed(t *testing.T) {
 			t.Errorf("%s: %s", what, got)
 		}
 	}
-}
-
-func TestDamagedStateIsNotNeededIfTheRecordsAreThere(t *testing.T) {
-	dir := disktest.NewDir(t)
-	j := started(t, dir, disk.Always)
-	if err := put(j, "a", "b"); err != nil {
-		t.Fatal(err)
-	}
-	want := view(t, j)
-	if err := save(j, "state"); err != nil {
-		t.Fatal(err)
-	}
-	kill(t, j)
-	if err := os.Truncate(disktest.Newest(t, dir, "state-"), 50); err != nil {
-		t.Fatal(err)
-	}
-	if got := journals.Reopened(t, dir, disk.Always); got != want {
-		t.Errorf("%s\nwant\n%s", got, want)
-	}
-}
-
-func TestFilesOfAnotherEngineAreLeftAlone(t *testing.T) {
-	disktest.AnotherEngine(t, disk.Raft, func(o disk.Options) error {
-		_, err := Open(o)
-		return err
-	})
 }

@@ -1,61 +1,34 @@
-// Package journal is what one controller of a gossip cluster remembers in a
-// directory, so that after a restart it is the same origin of the same updates:
-// who it is, a state, the update records appended since, and how far its clock
-// may have gone. What a state and a record say is their writer's business.
+// Package journal is the data directory of a controller at the levels causal and eventual. With it the
+// controller is the same origin of updates after a restart. It is a [disk.Log], and besides a bound of the
+// clock. What a state and an update contain is the engine's business.
 //
-// Package disk has the files; what is in them is said here. Its parts:
+// At a start: Open. If [disk.Log.Identity] is known, LoadState and then Replay return everything that
+// was appended; else Start begins a new journal. From then on one goroutine passes the updates that
+// arrived meanwhile to Append. When the journal has Outgrown its state, the engine takes a snapshot of
+// its own, calls Mark, and has Checkpoint write that while appends continue.
 //
-//	journal.go   Journal: Open, Start, Append, SetBound, Mark, Replay, Close
-//	segment.go   the records: appended, rolled, taken apart
-//	state.go     Checkpoint, LoadState
-//	recover.go   what a directory proves
+// # Rules for the caller
 //
-// A life: Open. If [Journal.Identity] is known, LoadState and then Replay give back
-// all that was appended; else Start begins a new memory. From then on one goroutine
-// takes the updates that came meanwhile and gives them to Append together, which is
-// one write, and for [disk.Always] one sync. When [Journal.Size] has grown too large, the
-// engine cuts its state, calls Mark, and has Checkpoint write the state while
-// appends go on.
+// The origin and its sequence numbers continue after a restart. So an update of this origin must be
+// appended before a peer receives it or a client is acknowledged. Otherwise its number could be given
+// to another update later, which peers would take for a duplicate. The same holds for versions: the
+// clock must not issue one above [Journal.Bound].
 //
-// # What the caller must keep to
+// A state must have everything that was appended before Mark. It may have later updates, which are
+// replayed nevertheless, so replaying one twice must have no effect. An engine that applies updates
+// before it appends them may call Mark at any time before the snapshot of its state, or at that time.
 //
-// The origin and its sequence numbers are kept over a restart, so nobody may have
-// seen what was forgotten: an update of this origin is appended before a peer gets it
-// or a client is told of it. Else the next life gives its number to another update,
-// which those peers take for one they have. The same holds for versions: the clock
-// issues none of a millisecond above [Journal.Bound].
-//
-// All that was appended before Mark must be in the state. What is appended later may
-// be in it as well and is replayed nevertheless, so replaying a record twice must do
-// no harm. An engine that applies updates before it appends them may call Mark at
-// any moment before it cuts its state, or at that moment.
-//
-// A directory that does not prove that it lacks nothing is worth nothing: Identity
-// is then unknown, and this controller a new origin, to be filled by its peers.
+// If a directory is not complete, Identity is unknown, and the controller is a new origin, which copies
+// the data of its peers.
 //
 // # Files
 //
-//	identity         also whether the others were closed, and then survive anything
-//	log-POSITION     segments of records
-//	state-POSITION   the state that has all records before POSITION; normally one
+// They are those of package disk. The payloads that it does not define:
 //
-// A [Position] counts the bytes of all records ever appended, over all segments and
-// without their heads, in 16 hexadecimal digits. So each segment must begin where the
-// one before ends, a state must be of a place where a record begins or the last one
-// ends, and files that are missing or too short are noticed.
-//
-// The payloads that are not those of all memories:
-//
-//	segment   batch   what one Append wrote: uvarint length and bytes of each
+//	segment   batch   the updates of one Append: uvarint length and bytes of each
 //	          bound   8 unix milliseconds
 //	state     head    8 position; 8 bound
 //
-// The bound is the highest of all in the state and the segments behind it. Where the
-// journal was closed, nothing may be missing: a bad record before is damage, too.
-//
-// # Close
-//
-// It syncs everything and writes into the identity file where the journal ends. So a
-// machine that is shut down in order loses nothing with OS either, although its
-// boot is another one afterwards.
+// The position of a state must be the beginning of a record or the end of the last one. The bound is the
+// highest in the state and the segments behind it.
 package journal

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -72,7 +71,7 @@ func TestKilledProcess(t *testing.T) {
 			t.Fatal("the child said:", last)
 		}
 		j := openAt(t, dir, disk.OS)
-		err = errors.Join(j.LoadState(func(r io.Reader) error {
+		err = errors.Join(j.LoadState(func(_ uint64, r *disk.StateReader) error {
 			_, err := fmt.Fscan(r, &got)
 			return err
 		}), j.Replay(func(r []byte) error {

@@ -47,35 +47,20 @@ func FuzzSegment(f *testing.F) {
 	f.Add(disk.TypeBatch, appendBatch(nil, [][]byte{[]byte("one"), nil}), typeBound, le.AppendUint64(nil, 5))
 	f.Add(disk.TypeBatch, []byte{9, 9}, disk.TypeBatch, []byte{0})
 	f.Add(disk.TypeHead, []byte("x"), byte(7), []byte("x"))
-	dir := disktest.NewDir(f)
-	j := started(f, dir, disk.OS)
-	nonce := j.charter.Nonce
-	kill(f, j)
 	f.Fuzz(func(t *testing.T, typ1 byte, payload1 []byte, typ2 byte, payload2 []byte) {
-		j := taken(t, dir, disk.OS)
-		if err := j.dir.Remove(disk.Segment(0)); err != nil {
+		dir := disktest.NewDir(t)
+		j := started(t, dir, disk.OS)
+		if err := errors.Join(disktest.AppendRaw(j.Log, typ1, payload1), disktest.AppendRaw(j.Log, typ2, payload2)); err != nil {
 			t.Fatal(err)
 		}
-		a, err := j.dir.NewSegment(nonce, 0, nil)
-		if err != nil {
-			t.Fatal(err)
+		end := j.Mark()
+		kill(t, j)
+		j = openAt(t, dir, disk.OS)
+		if _, known := j.Identity(); known && j.Mark() != end {
+			t.Errorf("it ends at %d, want %d", j.Mark(), end)
 		}
-		room := make([]byte, disk.HeadLen)
-		if err := errors.Join(a.Append(typ1, append(room, payload1...)), a.Append(typ2, append(room, payload2...)), a.Close()); err != nil {
-			t.Fatal(err)
-		}
-		err = j.recover()
-		if _, lost := errors.AsType[*disk.Unproven](err); err != nil && !lost {
+		if err := errors.Join(j.Replay(func([]byte) error { return nil }), j.Forget()); err != nil {
 			t.Error(err)
 		}
-		if err == nil {
-			if got, want := int64(j.Mark()), a.Size-disk.SegmentHead; got != want {
-				t.Errorf("it ends at %d, want %d", got, want)
-			}
-			if err := j.Replay(func([]byte) error { return nil }); err != nil {
-				t.Error(err)
-			}
-		}
-		kill(t, j)
 	})
 }

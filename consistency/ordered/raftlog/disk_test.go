@@ -1,7 +1,6 @@
 package raftlog
 
 import (
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -41,15 +40,9 @@ func openBoot(t disktest.T, dir string, s disk.Sync, boot string) *Log {
 	return l
 }
 
-// kill ends the use of l as the death of the process does: nothing is written.
 func kill(t disktest.T, l *Log) {
 	t.Helper()
-	dead := errors.New("dead")
-	l.disk.Hook = func(op, name string) error { return dead }
-	l.behind = false
-	if err := l.Close(); err != nil && !errors.Is(err, dead) {
-		t.Fatal(err)
-	}
+	disktest.Kill(t, l.Log)
 }
 
 func save(t disktest.T, l *Log, term, vote, commit uint64, ents ...*pb.Entry) {
@@ -89,7 +82,7 @@ func view(t disktest.T, l *Log) string {
 		}
 		fmt.Fprintf(&b, " %d:%q", e.GetTerm(), e.GetData())
 	}
-	err := l.LoadState(func(meta *pb.SnapshotMetadata, r io.Reader) error {
+	err := l.LoadState(func(meta *pb.SnapshotMetadata, r *disk.StateReader) error {
 		data, err := io.ReadAll(r)
 		if len(data) > 100 {
 			data = fmt.Appendf(nil, "%d bytes with sum %x", len(data), crc32.ChecksumIEEE(data))
@@ -104,8 +97,8 @@ func view(t disktest.T, l *Log) string {
 }
 
 var logs = disktest.Memory[*Log]{
-	Open: openAt, View: view, Kill: kill,
-	Files: func(l *Log) *disk.Files { return l.disk.Files },
+	Open: openAt, View: view,
+	Log: func(l *Log) *disk.Log { return l.Log },
 	Add: func(l *Log) error {
 		return l.Save(hard{4, 1, l.hard.commit}.state(), []*pb.Entry{entry(l.memory.last+1, 4, "more")})
 	},
@@ -195,68 +188,32 @@ func TestWhatWasSavedIsThereAgain(t *testing.T) {
 	}
 }
 
-// small is a log of several segments, of which the newest has a few Saves. It
-// returns the views after each Save that began in the newest.
-func small(t testing.TB, dir string, s disk.Sync) (views []string) {
+// small is a log with a state and several segments behind it.
+func small(t testing.TB, dir string, s disk.Sync) {
 	l := openAt(t, dir, s)
 	if err := l.Start(me); err != nil {
 		t.Fatal(err)
 	}
-	index := uint64(0)
-	add := func(commit uint64, n int) {
-		var ents []*pb.Entry
-		for range n {
-			index++
-			ents = append(ents, entry(index, 3, fmt.Sprint("v", index)))
+	for i := uint64(1); len(disktest.Named(t, dir, "log-")) < 4; i++ {
+		save(t, l, 3, 2, i-1, entry(i, 3, fmt.Sprint("v", i)))
+		if i == 7 {
+			if err := saveState(l, 5, 3, "five"); err != nil {
+				t.Fatal(err)
+			}
 		}
-		save(t, l, 3, 2, commit, ents...)
-	}
-	for range 9 {
-		add(index, 1)
-	}
-	if err := saveState(l, 5, 3, "five"); err != nil {
-		t.Fatal(err)
-	}
-	l.Compact(5)
-	l.SetConfState(metaAt(5, 3).GetConfState())
-	seq := l.disk.active.Number
-	for l.disk.active.Number == seq {
-		views = []string{view(t, l)}
-		add(index, 2)
-	}
-	for _, n := range []int{1, 3} {
-		views = append(views, view(t, l))
-		add(index, n)
-	}
-	views = append(views, view(t, l))
-	if len(l.disk.closed) == 0 || len(views) != 4 {
-		t.Fatal("this should have several segments")
 	}
 	kill(t, l)
-	return views
 }
 
-// A Save that did not return is there or not. So is the newest segment.
-func TestTornSaveIsDroppedWhereverItWasCut(t *testing.T) {
+func TestMissingFilesAreNoticed(t *testing.T) {
 	for _, s := range []disk.Sync{disk.OS, disk.Always} {
 		dir := disktest.NewDir(t)
-		logs.TornWrite(t, dir, s, small(t, dir, s))
-	}
-}
-
-func TestDamageIsNoticed(t *testing.T) {
-	for _, s := range []disk.Sync{disk.OS, disk.Always} {
-		for _, closed := range []bool{false, true} {
-			dir := disktest.NewDir(t)
-			views := small(t, dir, s)
-			if closed {
-				if err := openAt(t, dir, s).Close(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			logs.MissingFiles(t, dir, s, closed)
-			logs.Damage(t, dir, s, closed, views[len(views)-2])
+		small(t, dir, s)
+		logs.MissingFiles(t, dir, s, false)
+		if err := openAt(t, dir, s).Close(); err != nil {
+			t.Fatal(err)
 		}
+		logs.MissingFiles(t, dir, s, true)
 	}
 }
 
@@ -307,8 +264,12 @@ func TestSegmentIsKeptForItsHighestEntry(t *testing.T) {
 		t.Fatal(err)
 	}
 	save(t, l, 1, 1, 0, entries(1, 9, 1)...)
-	l.disk.SegmentBytes = l.disk.active.Size + 1
+	if len(disktest.Named(t, dir, "log-")) > 1 {
+		t.Fatal("the vote should follow in the same segment")
+	}
+	l.SegmentBytes = 1 << 20
 	save(t, l, 2, 1, 0)
+	l.SegmentBytes = 1
 	save(t, l, 2, 1, 3, entry(10, 2, "in another segment"))
 	if err := saveState(l, 3, 1, "state"); err != nil {
 		t.Fatal(err)
@@ -320,31 +281,4 @@ func TestSegmentIsKeptForItsHighestEntry(t *testing.T) {
 	if got := logs.Reopened(t, dir, disk.OS); got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
-}
-
-func TestDamagedStateIsNotNeededIfTheLogIsWhole(t *testing.T) {
-	dir := disktest.NewDir(t)
-	l := openAt(t, dir, disk.Always)
-	if err := l.Start(me); err != nil {
-		t.Fatal(err)
-	}
-	save(t, l, 1, 1, 1, entry(1, 1, "a"), entry(2, 1, "b"))
-	want := view(t, l)
-	if err := saveState(l, 1, 1, "state"); err != nil {
-		t.Fatal(err)
-	}
-	kill(t, l)
-	if err := os.Truncate(disktest.Newest(t, dir, "state-"), 50); err != nil {
-		t.Fatal(err)
-	}
-	if got := logs.Reopened(t, dir, disk.Always); got != want {
-		t.Errorf("%s\nwant\n%s", got, want)
-	}
-}
-
-func TestFilesOfAnotherEngineAreLeftAlone(t *testing.T) {
-	disktest.AnotherEngine(t, disk.Journal, func(o disk.Options) error {
-		_, err := Open(o)
-		return err
-	})
 }

@@ -2,14 +2,13 @@
 // vote, its identity, and with a directory also its state, so that it is the same
 // member after a restart. It is a [raft.Storage].
 //
-// Package disk has the files; what is in them is said here. Its parts:
+// With a directory it is a [disk.Log]. Its parts:
 //
-//	log.go       Log: Open, Identity, Start, Save, Install, Close
+//	log.go       Log: Open, Save, Install, SaveState, LoadState, Close
 //	memory.go    entries in memory, and what Raft reads of them
-//	segment.go   the log on disk: appended to, rolled
-//	recover.go   what a directory proves
-//	state.go     SaveState, LoadState
+//	recover.go   whether the entries and states on disk fit together
 //	record.go    hard states and batches of entries as bytes
+//	rest.go      reading what is left of a damaged log
 //
 // One rule is above all: a process that cannot prove that it has its whole log is
 // a new member, under a new id. A member that forgot a vote or an entry and goes on
@@ -18,11 +17,8 @@
 //
 // # Files
 //
-//	log-SEQ      segments, SEQ counts from 1
-//	state-INDEX  the state machine after entry INDEX; normally one
-//
-// All that one Save writes is one record, so it is there or it is not. The payloads
-// that are not those of all memories:
+// They are those of package disk. All that one Save writes is one record, so it is there or
+// it is not. The payloads that package disk does not define:
 //
 //	segment   head    hard state; 8 index and 8 term of the last entry before
 //	          batch   hard state; 4 count; 8 first index; entries: uvarint term;
@@ -31,13 +27,6 @@
 //	state     head    [raftpb.SnapshotMetadata]
 //
 // A hard state is 8 term, 8 vote, 8 commit.
-//
-// # Close
-//
-// It syncs everything and writes into the identity file where the log ends: the number
-// of the newest segment times 2^32, and its length. So with OS, too, a log that was closed
-// is whole after another boot and on another machine. A release that does not know this
-// takes it for one of [disk.Always], and may go on behind that end.
 //
 // # A snapshot from a peer
 //

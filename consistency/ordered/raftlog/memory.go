@@ -20,8 +20,8 @@ type slot struct {
 type block [blockLen]slot
 
 // memory is the log as Raft reads it: the entries behind base, in blocks, so that
-// neither end ever moves the rest. What is handed out is copied pointers: a slot
-// may be cleared or used again while somebody holds what was in it.
+// neither end ever moves the rest. Callers receive copies of the pointers, as a slot
+// may be cleared or reused meanwhile.
 type memory struct {
 	base     uint64 // the newest entry that is not here; 0 before the first
 	baseTerm uint64

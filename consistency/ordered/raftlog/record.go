@@ -44,6 +44,26 @@ func (h *hard) decode(b []byte) {
 	*h = hard{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}
 }
 
+// position is where a log is.
+type position struct {
+	hard  hard
+	index uint64 // of the last entry
+	term  uint64 // its term
+}
+
+func (p position) append(b []byte) []byte {
+	return le.AppendUint64(le.AppendUint64(p.hard.append(b), p.index), p.term)
+}
+
+func decodePosition(b []byte) (p position, err error) {
+	if len(b) != hardLen+16 {
+		return p, disk.ErrBad
+	}
+	p.hard.decode(b)
+	p.index, p.term = le.Uint64(b[hardLen:]), le.Uint64(b[hardLen+8:])
+	return p, nil
+}
+
 // appendBatch appends the payload of a batch.
 func appendBatch(b []byte, h hard, ents []*pb.Entry) []byte {
 	b = le.AppendUint32(h.append(b), uint32(len(ents)))

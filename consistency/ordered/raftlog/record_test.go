@@ -38,40 +38,23 @@ func FuzzBatch(f *testing.F) {
 // A segment with good checksums and any payloads, as from a version with a fault:
 // Open judges it, without a panic.
 func FuzzReplay(f *testing.F) {
-	restart := le.AppendUint64(le.AppendUint64(hard{1, 1, 1}.append(nil), 9), 1)
+	restart := position{hard{1, 1, 1}, 9, 1}.append(nil)
 	f.Add(disk.TypeBatch, appendBatch(nil, hard{1, 2, 1}, entries(1, 3, 1)), disk.TypeBatch, appendBatch(nil, hard{1, 2, 2}, entries(2, 4, 2)))
 	f.Add(typeRestart, restart, disk.TypeBatch, appendBatch(nil, hard{1, 2, 9}, entries(10, 12, 1)))
 	f.Add(disk.TypeBatch, appendBatch(nil, hard{1, 2, 1}, entries(3, 3, 1)), byte(7), []byte("x"))
-	dir := disktest.NewDir(f)
-	l := openAt(f, dir, disk.OS)
-	if err := l.Start(me); err != nil {
-		f.Fatal(err)
-	}
-	nonce := l.disk.charter.Nonce
-	kill(f, l)
 	f.Fuzz(func(t *testing.T, typ1 byte, payload1 []byte, typ2 byte, payload2 []byte) {
-		files, err := disk.Take(disk.Options{Dir: dir, Sync: disk.OS, BootID: "boot1"})
-		if err != nil {
+		dir := disktest.NewDir(t)
+		l := openAt(t, dir, disk.OS)
+		l.SegmentBytes = 1 << 20
+		if err := errors.Join(l.Start(me), disktest.AppendRaw(l.Log, typ1, payload1), disktest.AppendRaw(l.Log, typ2, payload2)); err != nil {
 			t.Fatal(err)
 		}
-		if err := files.Remove(disk.Segment(1)); err != nil {
-			t.Fatal(err)
+		kill(t, l)
+		l = openAt(t, dir, disk.OS)
+		if _, known := l.Identity(); known && l.Mark() != l.memory.last {
+			t.Errorf("it ends at %d and at %d", l.Mark(), l.memory.last)
 		}
-		a, err := files.NewSegment(nonce, 1, make([]byte, hardLen+16))
-		if err != nil {
-			t.Fatal(err)
-		}
-		room := make([]byte, disk.HeadLen)
-		if err := errors.Join(a.Append(typ1, append(room, payload1...)), a.Append(typ2, append(room, payload2...)), a.Close()); err != nil {
-			t.Fatal(err)
-		}
-		d := &persisted{Files: files}
-		r, _, err := d.recover()
-		var lost *disk.Unproven
-		if err == nil && r.at.index != r.last || err != nil && !errors.As(err, &lost) {
-			t.Error(err)
-		}
-		if err := errors.Join(d.active.Close(), d.Release()); err != nil {
+		if err := l.Forget(); err != nil {
 			t.Error(err)
 		}
 	})

@@ -20,17 +20,14 @@ type Rest struct {
 // Rest is what can be read of the log that Open set aside, or nil. Until the next
 // SaveState returned a restart begins with it again.
 func (l *Log) Rest() (*Rest, error) {
-	if l.disk == nil {
-		return nil, nil
-	}
-	r, err := l.disk.Files.Rest(disk.Raft)
+	r, err := l.Log.Rest()
 	if r == nil || err != nil {
 		return nil, err
 	}
 	return ReadRest(r)
 }
 
-// ReadRest reads the segments of a directory that nobody uses.
+// ReadRest reads the segments of a directory that no process uses.
 func ReadRest(r *disk.Rest) (*Rest, error) {
 	rest := &Rest{Rest: r}
 	err := r.Records(func(typ byte, payload []byte) error {
@@ -53,17 +50,11 @@ func ReadRest(r *disk.Rest) (*Rest, error) {
 
 // State calls read with the newest state that can be read, as [disk.Rest.State] does.
 func (r *Rest) State(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) error {
-	return r.Rest.State(func(n uint64, in *disk.StateReader) error {
-		meta := new(pb.SnapshotMetadata)
-		if err := decodeMeta(meta, n, in.Head); err != nil {
-			return err
-		}
-		return read(meta, in)
-	})
+	return r.Rest.State(withMeta(read))
 }
 
-// Alone reports whether the log, as far as it can be read, had no other member in the end:
-// then nobody else has anything of it.
+// Alone reports whether the group, as far as the log can be read, had no other member in the end:
+// then there is no other copy.
 func (r *Rest) Alone() (bool, error) {
 	id := r.Charter.ID.ID
 	others := make(map[uint64]bool)

@@ -9,16 +9,15 @@ import (
 	"time"
 )
 
-// serversCPU returns the CPU time, user and system, that processes have used
-// together.
+// serversCPU returns the total CPU time, user and system, of several processes.
 func serversCPU(pids []int) (sum time.Duration, err error) {
 	for _, pid := range pids {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
 			return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 		}
-		// The second field is the name, in parentheses, and may hold anything. Of
-		// those after it, utime and stime are the 12th and 13th.
+		// The second field is the name, in parentheses, and may contain anything. utime and
+		// stime are the 12th and 13th of the fields after it.
 		fields := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
 		if len(fields) < 13 {
 			return 0, fmt.Errorf("CPU time of process %d: cannot read %q", pid, b)

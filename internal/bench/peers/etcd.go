@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// etcd is a cluster of it. Callers are dealt out to the gRPC connections, and
-// these to the members, so that each member gets as many.
+// etcd is a cluster of etcd. Callers are distributed over the gRPC connections, and these over
+// the members, so that each member has the same number.
 type etcd struct {
 	o       *options
 	clients []*clientv3.Client
@@ -72,16 +72,16 @@ func (e *etcd) one(ctx context.Context, c *clientv3.Client, kind, key string) er
 	if kind == "serializable-get" {
 		how = append(how, clientv3.WithSerializable())
 	}
-	// A member that is behind may not have a key of the fill yet.
+	// A member that lags behind may not have a key of the fill yet.
 	r, err := c.Get(ctx, key, how...)
 	if err == nil && kind == "get" && (len(r.Kvs) != 1 || len(r.Kvs[0].Value) != len(e.value)) {
-		return fmt.Errorf("get %s: the value is not the one stored", key)
+		return fmt.Errorf("get %s: wrong value", key)
 	}
 	return err
 }
 
 func (e *etcd) close() {
 	for _, c := range e.clients {
-		_ = c.Close() // nothing is in flight
+		_ = c.Close() // no request is in flight
 	}
 }

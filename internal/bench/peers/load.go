@@ -13,13 +13,13 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Latencies are recorded in nanoseconds to three digits, as attune bench does.
+// Latencies are recorded in nanoseconds to three digits, as in attune bench.
 const (
 	shortest = 100
 	longest  = int64(10 * time.Minute)
 )
 
-// keyNames returns that many keys, as attune bench writes them.
+// keyNames returns n keys, in the format of attune bench.
 func keyNames(n int) []string {
 	names := make([]string, n)
 	for i := range names {
@@ -28,8 +28,8 @@ func keyNames(n int) []string {
 	return names
 }
 
-// A shard is a histogram for some of the callers: one each would take 256 KB
-// times thousands of goroutines, one for all would be a lock they all meet at.
+// A shard is a histogram for some of the callers: one for each would need 256 KB times
+// thousands of goroutines, and a single one would be a contended lock.
 type shard struct {
 	mu sync.Mutex // guards h
 	h  *hdrhistogram.Histogram
@@ -37,7 +37,7 @@ type shard struct {
 
 const shards = 16
 
-// outcome is what was measured.
+// outcome has the results of a load.
 type outcome struct {
 	latency     *hdrhistogram.Histogram
 	elapsed     time.Duration
@@ -45,8 +45,8 @@ type outcome struct {
 	pids        bool          // server is known
 }
 
-// callAll makes calls in every caller until next says that there are no more, or
-// one fails. next fills in the keys of a call of batch requests.
+// callAll makes calls in every caller until next returns false, or a call fails. next sets the
+// keys for a call of batch requests.
 func callAll(ctx context.Context, p peer, kind string, batch int, next func(*rand.Rand, []string) bool, record func(caller int, d time.Duration)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -58,7 +58,7 @@ func callAll(ctx context.Context, p peer, kind string, batch int, next func(*ran
 			for ctx.Err() == nil && next(rng, keys) {
 				start := time.Now()
 				if err := p.call(ctx, kind, i, keys, func(at time.Time) { record(i, at.Sub(start)) }); err != nil {
-					cancel(err) // the first counts; those after it follow from it
+					cancel(err) // the first is returned; later ones are its consequences
 					return
 				}
 			}
@@ -82,7 +82,7 @@ func fill(ctx context.Context, p peer, kind string, names []string) error {
 	return callAll(ctx, p, kind, 1, next, func(int, time.Duration) {})
 }
 
-// load makes requests for d. Those that started are all answered, and counted.
+// load makes requests for d, and waits for and counts all that were started.
 func load(ctx context.Context, p peer, o *options, kind string, names []string, d time.Duration) (*outcome, error) {
 	var all [shards]shard
 	for i := range all {
@@ -99,7 +99,7 @@ func load(ctx context.Context, p peer, o *options, kind string, names []string, 
 		s := &all[caller%shards]
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		// Cannot fail within the bounds that the histogram was made with.
+		// Cannot fail within the bounds of the histogram.
 		_ = s.h.RecordValue(min(int64(d), longest))
 	})
 	if err != nil {
@@ -112,7 +112,7 @@ func load(ctx context.Context, p peer, o *options, kind string, names []string, 
 	return m, nil
 }
 
-// measure loads and reads the CPU times around it.
+// measure runs load, and measures the CPU times.
 func measure(ctx context.Context, p peer, o *options, kind string, names []string) (*outcome, error) {
 	server, err := serversCPU(o.pids)
 	if err != nil {
@@ -129,10 +129,10 @@ func measure(ctx context.Context, p peer, o *options, kind string, names []strin
 	return m, err
 }
 
-// write prints the lines and columns of attune bench.
+// write prints the results in the format of attune bench.
 func (m *outcome) write(out io.Writer, kind string) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	p := func(format string, a ...any) { fmt.Fprintf(w, format, a...) } // the error comes with Flush
+	p := func(format string, a ...any) { fmt.Fprintf(w, format, a...) } // Flush returns the error
 	n := float64(m.latency.TotalCount())
 	us := func(d time.Duration) float64 { return float64(d) / 1e3 / max(n, 1) }
 	p("   %.0f ops/s: %.0f ops in %.2f s\n", n/m.elapsed.Seconds(), n, m.elapsed.Seconds())

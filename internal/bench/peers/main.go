@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// options says what load to make and where.
+// options configure the load.
 type options struct {
 	system   string
 	servers  []string // host:port
-	pids     []int    // of the servers, to read their CPU time; none does not
+	pids     []int    // of the servers, to read their CPU time; empty: not measured
 	conns    int
 	pipeline int
 	channels int // gRPC connections per etcd member
@@ -25,10 +25,10 @@ type options struct {
 	value    int           // bytes
 	warmup   time.Duration // unmeasured load before each kind of request
 	duration time.Duration // measured load of each kind of request
-	timeout  time.Duration // gives up connecting, a request, a connection's silence
+	timeout  time.Duration // for connecting, a request, and a connection without responses
 }
 
-// Bounds of the options. They turn a slip of the finger into a message.
+// Limits of the options. They turn typing errors into messages.
 const (
 	maxConns    = 10_000
 	maxPipeline = 1024
@@ -40,10 +40,10 @@ const (
 
 func (o *options) valid() error {
 	if len(o.servers) == 0 || o.servers[0] == "" {
-		return errors.New("--servers is missing: host:port, several with commas between")
+		return errors.New("--servers is missing: want host:port, several separated by commas")
 	}
 	if o.system == "redis" && len(o.servers) != 1 {
-		return errors.New("--servers: redis takes writes at one address, its primary's")
+		return errors.New("--servers: redis accepts writes at one address only, that of its primary")
 	}
 	for _, c := range []struct {
 		flag         string
@@ -72,15 +72,15 @@ func (o *options) valid() error {
 
 // A peer is a system under load.
 type peer interface {
-	// version is what the server calls itself.
+	// version returns the version reported by the server.
 	version() string
-	// callers is how many goroutines make requests: together they keep conns
+	// callers returns the number of goroutines that make requests: together they keep conns
 	// times pipeline in flight.
 	callers() int
-	// kinds are what can be asked. The first writes, and fills the keys.
+	// kinds returns the kinds of requests. The first one writes, and is used to fill the keys.
 	kinds() []string
-	// call makes one batch of requests of a kind as one caller, a request for
-	// each key, and tells record when each was answered. An error ends the load.
+	// call makes one batch of requests of a kind as one caller, a request for each key, and
+	// calls record at each response. An error ends the load.
 	call(ctx context.Context, kind string, caller int, keys []string, record func(at time.Time)) error
 	close()
 }

@@ -42,7 +42,7 @@ func TestReplies(t *testing.T) {
 	}
 }
 
-// Whatever bytes come, reading them ends, without a panic.
+// Any input can be parsed without a panic or an endless loop.
 func TestRepliesOfRandomBytes(t *testing.T) {
 	const alphabet = "+-:$*0123459\r\n\r\n\r\nOK"
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -60,7 +60,7 @@ func TestRepliesOfRandomBytes(t *testing.T) {
 	}
 }
 
-// fakeRedis answers SET, GET and WAIT, the last with replicas.
+// fakeRedis implements SET, GET and WAIT, which returns replicas.
 func fakeRedis(t *testing.T, replicas int) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -164,7 +164,7 @@ func TestRedisWithoutReplicaIsRefused(t *testing.T) {
 	}
 }
 
-// A get that misses is not the load that was asked for.
+// A get that misses is an error, as it is not the requested load.
 func TestRedisGetOfAMissingKeyEndsTheLoad(t *testing.T) {
 	o := redisOptions(fakeRedis(t, 1))
 	p, err := open(t.Context(), o)
@@ -172,7 +172,7 @@ func TestRedisGetOfAMissingKeyEndsTheLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.close()
-	if _, err := load(t.Context(), p, o, "get", keyNames(1), time.Hour); err == nil || !strings.Contains(err.Error(), "not the one stored") {
+	if _, err := load(t.Context(), p, o, "get", keyNames(1), time.Hour); err == nil || !strings.Contains(err.Error(), "wrong value") {
 		t.Error(err)
 	}
 }

@@ -38,8 +38,8 @@ func openRedis(ctx context.Context, o *options) (*redis, error) {
 	return r, nil
 }
 
-// probe asks for the version, and makes sure of a replica: without one the first
-// WAIT would last forever.
+// probe requests the version, and checks that there is a replica: without one the first WAIT
+// would never return.
 func (r *redis) probe() error {
 	c := r.conns[0]
 	c.out = appendCommand(c.out[:0], "INFO", "server")
@@ -92,7 +92,7 @@ func (r *redis) call(_ context.Context, kind string, caller int, keys []string, 
 		}
 		if kind == "get" {
 			if len(a.bulk) != len(r.value) {
-				return errors.New("GET: the value is not the one stored")
+				return errors.New("GET: wrong value")
 			}
 			record(time.Now())
 		} else if a.line != "OK" {
@@ -105,7 +105,7 @@ func (r *redis) call(_ context.Context, kind string, caller int, keys []string, 
 	if err := c.waited(); err != nil {
 		return err
 	}
-	now := time.Now() // only now any of them is what was asked for
+	now := time.Now() // the writes are complete only now
 	for range keys {
 		record(now)
 	}
@@ -124,7 +124,7 @@ type redisConn struct {
 	out []byte
 }
 
-// send writes what out holds, and allows the timeout for it and its replies.
+// send writes out, and sets the deadline for it and its responses.
 func (c *redisConn) send(timeout time.Duration) error {
 	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
@@ -133,7 +133,7 @@ func (c *redisConn) send(timeout time.Duration) error {
 	return err
 }
 
-// waited reads the reply to a WAIT for one replica.
+// waited reads the response to a WAIT for one replica.
 func (c *redisConn) waited() error {
 	a, err := readReply(c.in)
 	if err == nil && a.number < 1 {
@@ -156,19 +156,18 @@ func appendCommand(out []byte, words ...string) []byte {
 	return out
 }
 
-// maxBulk bounds what a reply may announce: a length gone wrong must not eat the
+// maxBulk limits the length of a bulk string, so that an invalid length does not exhaust the
 // memory. INFO is longer than the smallest values.
 const maxBulk = maxValue + 64<<10
 
-// A reply is one of: a line, a number, a bulk string, nil if there is none.
+// A reply is a line, a number, or a bulk string, which is nil if there is none.
 type reply struct {
 	line   string
 	number int64
 	bulk   []byte
 }
 
-// readReply reads a reply other than an array. What the server calls an error is
-// one here.
+// readReply reads a reply other than an array. An error response is returned as an error.
 func readReply(in *bufio.Reader) (reply, error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil {

@@ -9,35 +9,35 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// GossipFault is what a [Gossip] does besides, or instead.
+// GossipFault is the defect of a [Gossip].
 type GossipFault int
 
 const (
-	Causal      GossipFault = iota // none: what comes of something comes after it
-	AnyOrder                       // updates are merged as they arrive, which is eventual still
-	ItemByItem                     // causal, but now and then a replica takes over the state of another one item at a time
-	NoTombs                        // a delete leaves nothing behind
+	Causal      GossipFault = iota // none: effects are visible after their causes
+	AnyOrder                       // updates are merged as they arrive, which is still eventual
+	ItemByItem                     // causal, but occasionally a replica applies the state of another one item at a time
+	NoTombs                        // a delete leaves no tombstone
 	Dropping                       // some updates never arrive at one replica
-	Amnesiac                       // some writes are acknowledged and never happen
-	LastArrival                    // what arrives replaces what is there, whatever its version
-	Wandering                      // reads are answered by any replica
+	Amnesiac                       // some writes are acknowledged and not executed
+	LastArrival                    // updates replace the existing item, whatever its version
+	Wandering                      // reads are served by any replica
 	CarelessCAS                    // cas does not compare
-	Twofold                        // some increments happen twice
+	Twofold                        // some increments are executed twice
 )
 
-// held is what a replica holds of a key.
-type held struct {
+// entry is the entry of a replica for a key.
+type entry struct {
 	version uint64
 	value   string
 	dead    bool
 }
 
-// update is a write on its way.
+// update is a write in transit.
 type update struct {
 	from, seq int
 	deps      [replicas]int
 	key       string
-	it        held
+	it        entry
 	due       uint64 // when it arrives
 }
 
@@ -47,19 +47,19 @@ const (
 )
 
 type replica struct {
-	items map[string]held
-	floor uint64        // what is not newer was flushed
+	items map[string]entry
+	floor uint64        // versions up to it were flushed
 	seen  [replicas]int // by origin: all updates up to it
 	clock uint64
 	skew  uint64
 	inbox []update
-	copy  []string // keys still to be taken over from peer
+	copy  []string // keys still to be copied from peer
 	peer  int
-	goal  [replicas]int // what peer had seen when that began
+	goal  [replicas]int // seen of peer when that began
 }
 
-// Gossip is a store whose replicas answer each for itself and tell each other later,
-// one step at a time.
+// Gossip is a store whose replicas execute commands independently and replicate them later, one
+// step at a time.
 type Gossip struct {
 	Fault GossipFault // may be set before any command
 
@@ -68,18 +68,18 @@ type Gossip struct {
 	now   uint64
 }
 
-// NewGossip returns an empty store whose dice are r.
+// NewGossip returns an empty store that uses the random numbers of r.
 func NewGossip(f GossipFault, r *rand.Rand) *Gossip {
 	c := &Gossip{Fault: f, rand: r}
 	for i := range c.nodes {
-		c.nodes[i].items = make(map[string]held)
+		c.nodes[i].items = make(map[string]entry)
 		c.nodes[i].skew = r.Uint64N(200)
 	}
 	return c
 }
 
-// merge is what a replica does with an item of another.
-func (c *Gossip) merge(n *replica, key string, it held) {
+// merge merges an item of another replica.
+func (c *Gossip) merge(n *replica, key string, it entry) {
 	if key == "" {
 		n.floor = max(n.floor, it.version)
 	} else if c.Fault == NoTombs && it.dead {
@@ -92,13 +92,13 @@ func (c *Gossip) merge(n *replica, key string, it held) {
 	n.clock = max(n.clock, it.version/replicas)
 }
 
-// item is what a replica has of a key, and whether it serves it.
-func (n *replica) item(key string) (it held, live bool) {
+// item returns the entry of a replica for a key, and whether it serves it.
+func (n *replica) item(key string) (it entry, live bool) {
 	it = n.items[key]
 	return it, it.version > n.floor && !it.dead
 }
 
-// deliver merges an update that is on its way, if its time has come.
+// deliver merges an update in transit, if it is due.
 func (c *Gossip) deliver(at, which int) {
 	n := &c.nodes[at]
 	u := n.inbox[which]
@@ -124,7 +124,7 @@ func (c *Gossip) deliver(at, which int) {
 	c.merge(n, u.key, u.it)
 }
 
-// receive delivers to a replica all that has arrived.
+// receive delivers all due updates to a replica.
 func (c *Gossip) receive(at int) {
 	n := &c.nodes[at]
 	for which := 0; which < len(n.inbox); {
@@ -135,12 +135,12 @@ func (c *Gossip) receive(at int) {
 		if len(n.inbox) == before {
 			which++
 		} else {
-			which = 0 // others may have waited for it
+			which = 0 // others may depend on it
 		}
 	}
 }
 
-// step lets something happen between the replicas.
+// step simulates one step of replication.
 func (c *Gossip) step() {
 	c.now++
 	at := c.rand.IntN(replicas)
@@ -152,7 +152,7 @@ func (c *Gossip) step() {
 	if len(n.copy) > 0 {
 		c.merge(n, n.copy[0], c.nodes[n.peer].items[n.copy[0]])
 		if n.copy = n.copy[1:]; len(n.copy) == 0 {
-			c.merge(n, "", held{version: c.nodes[n.peer].floor})
+			c.merge(n, "", entry{version: c.nodes[n.peer].floor})
 			for o, seq := range n.goal {
 				n.seen[o] = max(n.seen[o], seq)
 			}
@@ -165,7 +165,7 @@ func (c *Gossip) step() {
 	}
 }
 
-// Quiet delivers everything.
+// Quiet delivers all updates.
 func (c *Gossip) Quiet() {
 	for at := range c.nodes {
 		for len(c.nodes[at].copy) > 0 {
@@ -180,11 +180,11 @@ func (c *Gossip) Quiet() {
 	}
 }
 
-// write stamps and spreads an item.
+// write assigns a version to an item and replicates it.
 func (c *Gossip) write(at int, key, value string, dead bool) uint64 {
 	n := &c.nodes[at]
 	n.clock = max(n.clock+1, c.now*4+n.skew, n.items[key].version/replicas+1)
-	it := held{n.clock*replicas + uint64(at), value, dead}
+	it := entry{n.clock*replicas + uint64(at), value, dead}
 	if c.Fault == Amnesiac && c.rand.IntN(20) == 0 {
 		return it.version
 	}
@@ -203,13 +203,13 @@ func (c *Gossip) write(at int, key, value string, dead bool) uint64 {
 	return it.version
 }
 
-// join has a know all that b does, at once: what a command that another replica
-// decides must do before it is answered, as that knows what its client does not.
+// join merges the state of b into a at once. A command that is decided by another replica
+// requires that before its response, as that replica may have seen more than the client.
 func (c *Gossip) join(a, b int) {
 	for key, it := range c.nodes[b].items {
 		c.merge(&c.nodes[a], key, it)
 	}
-	c.merge(&c.nodes[a], "", held{version: c.nodes[b].floor})
+	c.merge(&c.nodes[a], "", entry{version: c.nodes[b].floor})
 	for o, seq := range c.nodes[b].seen {
 		c.nodes[a].seen[o] = max(c.nodes[a].seen[o], seq)
 	}
@@ -279,21 +279,21 @@ func (c *Gossip) Do(at int, op history.Op) history.Outcome {
 	return out
 }
 
-// Empty has all replicas forget everything, as if it had been flushed.
+// Empty removes all entries on all replicas, as if they had been flushed.
 func (c *Gossip) Empty() {
 	for i := range c.nodes {
-		c.nodes[i].items = make(map[string]held)
+		c.nodes[i].items = make(map[string]entry)
 	}
 }
 
-// Again has an old update arrive at all replicas, kept somewhere until now.
+// Again delivers an old update to all replicas, as if it had been kept elsewhere.
 func (c *Gossip) Again(key, value string, version uint64) {
 	for i := range c.nodes {
-		c.merge(&c.nodes[i], key, held{version, value, false})
+		c.merge(&c.nodes[i], key, entry{version, value, false})
 	}
 }
 
-// Expire has a key go from all replicas, because its time is over.
+// Expire removes a key from all replicas, as it has expired.
 func (c *Gossip) Expire(key string) {
 	for i := range c.nodes {
 		if it, live := c.nodes[i].item(key); live {
@@ -303,7 +303,7 @@ func (c *Gossip) Expire(key string) {
 	}
 }
 
-// Survey is what all replicas hold.
+// Survey returns the content of all replicas.
 func (c *Gossip) Survey(keys []string, at int64) history.Survey {
 	s := history.Survey{Begin: at, End: at + 1, Nodes: make(map[string]map[string]history.Outcome)}
 	for i := range c.nodes {

@@ -7,20 +7,20 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// LogFault is what is wrong with a [Log].
+// LogFault is the defect of a [Log].
 type LogFault int
 
 const (
 	Sound       LogFault = iota
-	Lagging              // but for a session's first, reads are answered by replicas behind the leader; none goes back
-	Forgetful            // the same, and nobody minds the sessions
-	Losing               // some acknowledged writes never happen
-	Doubling             // some increments and appends happen twice
+	Lagging              // except for the first of a session, reads are served by replicas behind the leader; no session reads backwards
+	Forgetful            // the same, but sessions may read backwards
+	Losing               // some acknowledged writes are not executed
+	Doubling             // some increments and appends are executed twice
 	Careless             // cas does not compare
-	Misordering          // some versions are handed out late
+	Misordering          // some versions are issued late
 )
 
-// item is what a key has.
+// item is the item of a key.
 type item struct {
 	present bool
 	value   string
@@ -40,20 +40,20 @@ type Log struct {
 
 	rand *rand.Rand
 	log  []change
-	seen map[int]int // by session: how much of the log it knows of
+	seen map[int]int // by session: how much of the log it has seen
 	last uint64
 }
 
-// NewLog returns an empty store whose dice are r.
+// NewLog returns an empty store that uses the random numbers of r.
 func NewLog(f LogFault, r *rand.Rand) *Log {
 	return &Log{Fault: f, rand: r, seen: make(map[int]int)}
 }
 
-// Len is how many writes there were.
+// Len returns the number of writes.
 func (s *Log) Len() int { return len(s.log) }
 
-// Read returns value and version of key after the first n writes; 0 is the version
-// of none.
+// Read returns value and version of key after the first n writes; the version is 0 if there is
+// no item.
 func (s *Log) Read(n int, key string) (value string, version uint64) {
 	it := s.at(n, key)
 	return it.value, it.version

@@ -15,8 +15,8 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// Server is a store on loopback ports, a port for each replica. It speaks as much of
-// the text and the meta dialect as package history does.
+// Server is a store on loopback ports, one for each replica. It supports the text and meta
+// commands that package history uses.
 type Server struct {
 	Targets []history.Target
 
@@ -24,41 +24,42 @@ type Server struct {
 	wg      sync.WaitGroup
 	closing chan struct{} // closed by Close
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	rand     *rand.Rand
 	log      *Log    // this,
 	gossip   *Gossip // or that
 	sessions int
 	conns    map[net.Conn]bool
 	due      []expiry  // in the order of time
-	lived    time.Time // until when gossip has gone on, a step per millisecond
+	lived    time.Time // the simulated time of gossip, with a step per millisecond
 	kept     []kept
-	belated  []belated // in the order of time
+	belated  []lateCommand // in the order of time
 }
 
-// belated is a command that is still to be executed.
-type belated struct {
+// lateCommand is a command that will be executed later.
+type lateCommand struct {
 	node int
 	op   history.Op
 	at   time.Time
 }
 
-// belatedBy is how late a Belated store is.
+// belatedBy is the delay of a Belated store.
 const belatedBy = 400 * time.Millisecond
 
-// expiry is when a key is to go.
+// expiry is the time at which a key expires.
 type expiry struct {
 	key string
 	at  time.Time
 }
 
-// kept is an old write that an Undead store has somewhere.
+// kept is an old write that an Undead store will deliver again.
 type kept struct {
 	key, value string
 	version    uint64
 }
 
-// Serve starts a store with a defect; Close it. Seed is that of its dice.
+// Serve starts a store with a defect, which the caller closes. seed is that of its random
+// numbers.
 func Serve(d Defect, seed uint64) (*Server, error) {
 	s := &Server{defect: d, lived: time.Now(), closing: make(chan struct{}), rand: rand.New(rand.NewPCG(seed, 2)), conns: make(map[net.Conn]bool)}
 	if history.Leaderless(d.Level) {
@@ -106,7 +107,7 @@ func (s *Server) accept(l net.Listener, node int) {
 		s.conns[c] = true
 		s.mu.Unlock()
 		select {
-		case <-s.closing: // it may have come too late to be closed with the others
+		case <-s.closing: // it may have been accepted after Close has closed the others
 			c.Close()
 		default:
 		}
@@ -119,7 +120,7 @@ func (s *Server) accept(l net.Listener, node int) {
 	}
 }
 
-// live lets time go on.
+// live advances the simulated time.
 func (s *Server) live() {
 	t := time.NewTicker(time.Millisecond)
 	defer t.Stop()
@@ -152,7 +153,7 @@ func (s *Server) tickLocked(now time.Time) {
 		s.gossip.Do(s.belated[0].node, s.belated[0].op)
 		s.belated = s.belated[1:]
 	}
-	for ; s.lived.Before(now); s.lived = s.lived.Add(time.Millisecond) { // a busy machine skips ticks
+	for ; s.lived.Before(now); s.lived = s.lived.Add(time.Millisecond) { // ticks may be skipped on a busy machine
 		s.gossip.step()
 	}
 	if s.defect.Undead && len(s.kept) > 0 && s.rand.IntN(20) == 0 {
@@ -161,7 +162,7 @@ func (s *Server) tickLocked(now time.Time) {
 	}
 }
 
-// serve executes the commands of a connection until it ends, or says what is none.
+// serve executes the commands of a connection until it ends or sends an invalid one.
 func (s *Server) serve(c net.Conn, node, session int) {
 	defer c.Close()
 	r, w := bufio.NewReader(c), bufio.NewWriter(c)
@@ -177,7 +178,7 @@ func (s *Server) serve(c net.Conn, node, session int) {
 			op, err := parse(r, fields)
 			if err != nil {
 				fmt.Fprintf(w, "CLIENT_ERROR %v\r\n", err)
-				_ = w.Flush() // it hangs up anyway
+				_ = w.Flush() // the connection is closed anyway
 				return
 			}
 			answer(w, fields, op, s.do(node, session, op))
@@ -188,7 +189,7 @@ func (s *Server) serve(c net.Conn, node, session int) {
 	}
 }
 
-// do executes a command, with what is wrong with this store besides.
+// do executes a command, with the other defects of this store.
 func (s *Server) do(node, session int, op history.Op) history.Outcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +199,7 @@ func (s *Server) do(node, session int, op history.Op) history.Outcome {
 		op.Value = string(rotten)
 	}
 	if s.defect.Belated && op.Kind == history.Set && s.rand.IntN(50) == 0 {
-		s.belated = append(s.belated, belated{node, op, time.Now().Add(belatedBy)})
+		s.belated = append(s.belated, lateCommand{node, op, time.Now().Add(belatedBy)})
 		return history.Outcome{}
 	}
 	var out history.Outcome
@@ -229,14 +230,14 @@ var (
 	modes = map[string]history.Kind{"ME": history.Add, "MR": history.Replace, "MA": history.Append, "MP": history.Prepend, "MD": history.Decr}
 )
 
-// parse reads the rest of a command: the inverse of what history's clients send.
+// parse parses the rest of a command: the inverse of the clients in package history.
 func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 	if len(fields) == 0 {
 		return op, errors.New("no command")
 	}
 	kind, ok := verbs[fields[0]]
 	if !ok || len(fields) < 2 && kind != history.Flush {
-		return op, fmt.Errorf("not known: %.40q", fields)
+		return op, fmt.Errorf("unknown command: %.40q", fields)
 	}
 	op.Kind = kind
 	if kind == history.Flush {
@@ -264,7 +265,7 @@ func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 				op.Kind = m
 				continue
 			}
-			n, _ := strconv.ParseUint(f[1:], 10, 64) // others have no number
+			n, _ := strconv.ParseUint(f[1:], 10, 64) // other flags have no number
 			switch f[0] {
 			case 'C':
 				op.Kind, op.Compare = history.CAS, n
@@ -306,7 +307,7 @@ var (
 	}
 )
 
-// answer says what came of a command in the dialect it was in.
+// answer writes the response to a command in its dialect.
 func answer(w *bufio.Writer, fields []string, op history.Op, out history.Outcome) {
 	number := strconv.FormatUint(out.Number, 10)
 	switch speaksMeta := fields[0][0] == 'm'; {

@@ -8,14 +8,14 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// Logged is a history of clients that execute a workload on a [Log].
+// Logged returns the history of clients that execute a workload on a [Log].
 func Logged(w history.Workload, f LogFault, seed uint64, clients, ops int) history.History {
 	s := NewLog(f, rand.New(rand.NewPCG(seed, 1)))
 	h, _ := simulate(w, s.rand, seed, clients, ops, func() {}, func(e *history.Event) history.Outcome { return s.Do(e.Session, e.Op) })
 	return h
 }
 
-// Gossiped is a history of clients of a gossiping store, and what was there in the end.
+// Gossiped returns the history of clients on a [Gossip], and its content at the end.
 func Gossiped(w history.Workload, f GossipFault, seed uint64, clients, ops int) (history.History, history.Survey, *Gossip) {
 	c := NewGossip(f, rand.New(rand.NewPCG(seed, 1)))
 	h, now := simulate(w, c.rand, seed, clients, ops, c.step, func(e *history.Event) history.Outcome { return c.Do(int(e.Node[1]-'0'), e.Op) })
@@ -23,24 +23,24 @@ func Gossiped(w history.Workload, f GossipFault, seed uint64, clients, ops int) 
 	return h, c.Survey(h.Keys(), now), c
 }
 
-// simulate is a history of clients that have do execute their commands, and when it
-// ended. Every fourth is not told versions; some commands are never answered, and some
-// of those happen later. Whose command was not answered goes on as somebody else, at
-// another replica. Time passes by calls of tick.
+// simulate returns the history of clients whose commands are executed by do, and the time of
+// its end. Every fourth client does not receive versions. Some commands get no response, and
+// some of those are executed later. After a command without response, a new client continues at
+// another replica. tick is called as time passes.
 func simulate(w history.Workload, r *rand.Rand, seed uint64, clients, ops int, tick func(), do func(e *history.Event) history.Outcome) (h history.History, now int64) {
 	type client struct {
 		gen   *history.Gen
 		id    int
 		node  int
 		state int // 0 idle, 1 called, 2 done
-		fate  int // of the command under way; below 2 its outcome gets lost
+		fate  int // of the pending command; below 2 its response is lost
 		text  bool
 		wary  bool
 		e     history.Event
 	}
 	var (
 		all      []*client
-		late     []history.Event // commands of unknown outcome that happen later
+		late     []history.Event // commands of unknown outcome that are executed later
 		progress atomic.Int64
 	)
 	for i := range clients {
@@ -78,7 +78,7 @@ func simulate(w history.Workload, r *rand.Rand, seed uint64, clients, ops int, t
 				if c.text && c.e.Op.Kind != history.Get {
 					c.e.Out.Version = 0
 				}
-				c.gen.Saw(c.e.Op, c.e.Out)
+				c.gen.Observe(c.e.Op, c.e.Out)
 			}
 			h = append(h, c.e)
 		}

@@ -1,0 +1,181 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+)
+
+// tlsPrefix precedes addresses at which a server uses TLS.
+const tlsPrefix = "tls:"
+
+// maxReply limits the response to a login, in bytes.
+const maxReply = 512
+
+// Access configures TLS and logins.
+type Access struct {
+	// TLS returns the configuration for a connection to an address with tls: in front, whose
+	// name or IP is host. nil: the server's certificate must be signed by a CA that the system
+	// trusts.
+	TLS func(host string) (*tls.Config, error)
+	// User and Password are sent on each new connection, with memcached's text authentication,
+	// unless User is empty.
+	User, Password string
+	// SASL logs in by SASL PLAIN, for connections that speak the binary protocol.
+	SASL bool
+	// OnlyTLS rejects logins at addresses without tls:, where the password would cross the
+	// network unencrypted.
+	OnlyTLS bool
+}
+
+// LoginError is returned by an operation that was not executed because the server requires a
+// login, and received none or a wrong one.
+type LoginError struct {
+	Server string
+	User   string // empty: none was given
+	Reply  string // the server's line
+}
+
+func (e *LoginError) Error() string {
+	if e.User == "" {
+		return e.Server + " requires a login: " + e.Reply + " (commands take --user and --password-file)"
+	}
+	return fmt.Sprintf("%s rejects the login of user %q: %s", e.Server, e.User, e.Reply)
+}
+
+// Dial connects to a server, "host:port", "unix:/path" or "/path", with "tls:" in front if it
+// uses TLS, and logs in.
+func (a *Access) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return a.dial(ctx, new(net.Dialer).DialContext, addr)
+}
+
+func (a *Access) dial(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), addr string) (net.Conn, error) {
+	plain, secure := strings.CutPrefix(addr, tlsPrefix)
+	if a.User != "" && a.OnlyTLS && !secure {
+		return nil, fmt.Errorf("%s has no TLS: the password is not sent there", addr)
+	}
+	network, address := endpoint(plain)
+	nc, err := dial(ctx, network, address)
+	if err != nil || !secure && a.User == "" {
+		return nc, err
+	}
+	raw := nc
+	stop := context.AfterFunc(ctx, func() { raw.Close() })
+	if secure {
+		nc, err = a.encrypt(ctx, nc, network, address)
+	}
+	switch {
+	case err != nil || a.User == "":
+	case a.SASL:
+		err = a.sasl(nc, addr)
+	default:
+		err = a.login(nc, addr)
+	}
+	if !stop() && (err == nil || errors.Is(err, net.ErrClosed)) {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		raw.Close()
+		var refused *LoginError
+		if !errors.As(err, &refused) {
+			err = fmt.Errorf("%s: %w", addr, err)
+		}
+		return nil, err
+	}
+	return nc, nil
+}
+
+func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address string) (net.Conn, error) {
+	host := "localhost"
+	if network != "unix" {
+		var err error
+		if host, _, err = net.SplitHostPort(address); err != nil {
+			return nil, err
+		}
+	}
+	cfg := new(tls.Config)
+	if a.TLS != nil {
+		its, err := a.TLS(host)
+		if err != nil {
+			return nil, err
+		}
+		cfg = its.Clone()
+	}
+	if cfg.ServerName == "" {
+		cfg.ServerName = host
+	}
+	secure := tls.Client(nc, cfg)
+	err := secure.HandshakeContext(ctx)
+	var header tls.RecordHeaderError
+	if errors.As(err, &header) {
+		err = fmt.Errorf("the server does not use TLS at this address, leave out tls: in front of it: %w", err)
+	}
+	return secure, err
+}
+
+// login sends user and password as the value of a first set. A server that requires no login
+// stores it, as expired.
+func (a *Access) login(nc net.Conn, addr string) error {
+	value := a.User + " " + a.Password
+	if _, err := fmt.Fprintf(nc, "set attune:login 0 -1 %d\r\n%s\r\n", len(value), value); err != nil {
+		return err
+	}
+	// Byte by byte, as later bytes belong to the next reader.
+	var line []byte
+	for b := make([]byte, 1); len(line) < maxReply && !bytes.HasSuffix(line, []byte("\n")); {
+		if n, err := nc.Read(b); n == 0 && err != nil {
+			return fmt.Errorf("no response to the login: %w", err)
+		} else {
+			line = append(line, b[:n]...)
+		}
+	}
+	reply := strings.TrimRight(string(line), "\r\n")
+	switch {
+	case reply == "STORED":
+		return nc.SetDeadline(time.Time{})
+	case strings.HasPrefix(reply, "HTTP/"):
+		return speaksHTTP(addr)
+	case strings.HasPrefix(reply, "CLIENT_ERROR"):
+		return &LoginError{Server: addr, User: a.User, Reply: reply}
+	}
+	return fmt.Errorf("unexpected response to the login: %q", reply)
+}
+
+// sasl logs in in the binary protocol. A server that requires no login may not know the command.
+func (a *Access) sasl(nc net.Conn, addr string) error {
+	const request, reply, auth, unknown, mechanism = 0x80, 0x81, 0x21, 0x81, "PLAIN"
+	body := mechanism + "\x00" + a.User + "\x00" + a.Password
+	packet := make([]byte, 24, 24+len(body))
+	packet[0], packet[1], packet[3] = request, auth, byte(len(mechanism))
+	binary.BigEndian.PutUint32(packet[8:], uint32(len(body)))
+	if _, err := nc.Write(append(packet, body...)); err != nil {
+		return err
+	}
+	if _, err := io.ReadFull(nc, packet); err != nil {
+		return fmt.Errorf("no response to the login: %w", err)
+	}
+	size := binary.BigEndian.Uint32(packet[8:])
+	if packet[0] != reply || packet[1] != auth || size > maxReply {
+		return fmt.Errorf("unexpected response to the login: %q", packet)
+	}
+	text := make([]byte, size)
+	if _, err := io.ReadFull(nc, text); err != nil {
+		return fmt.Errorf("no response to the login: %w", err)
+	}
+	if status := binary.BigEndian.Uint16(packet[6:]); status != 0 && status != unknown {
+		return &LoginError{Server: addr, User: a.User, Reply: string(text)}
+	}
+	return nc.SetDeadline(time.Time{})
+}
+
+// speaksHTTP returns the error for a server that responds to a memcache request with HTTP.
+func speaksHTTP(addr string) error {
+	return fmt.Errorf("%s speaks HTTP, not memcache: if it is the admin address of a controller, use --admin %s", addr, addr)
+}

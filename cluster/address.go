@@ -1,0 +1,71 @@
+package cluster
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// addressInterval is how often the address of this machine is checked.
+const addressInterval = time.Second
+
+// addressState is the state of a change of address. It belongs to the goroutine of join.
+type addressState struct {
+	closed    bool      // gossip was closed, and could not be reopened
+	changedAt time.Time // of the last change; zero once its effects are over
+}
+
+// followAddress announces a new gossip address if this machine no longer has the announced
+// one, for example as a container was disconnected from its network and connected again.
+// memberlist cannot change the address while it runs, so it is restarted. The controller keeps
+// its name and its id: peers accept the new address once they have detected that the old one
+// is dead.
+//
+// Only an address that was chosen automatically can change, not one that was set. True: this
+// controller has moved, and should search for its peers.
+func (c *Cluster) followAddress(m *addressState) (moved bool) {
+	if !m.changedAt.IsZero() && time.Since(m.changedAt) > searchAllFor {
+		m.changedAt = time.Time{}
+		// The new memberlist has no record of members that died meanwhile.
+		c.members.markDeadExcept(c.list.Load().Members())
+	}
+	old := c.advertised.Load().ip
+	chosen := c.bound.IP.IsUnspecified() && c.o.GossipAdvertise == ""
+	if !m.closed && (!chosen || isLocal(old)) {
+		return false
+	}
+	if chosen {
+		now, _, err := c.transport.FinalAdvertiseAddr("", 0)
+		if err != nil || !m.closed && now.Equal(old) {
+			return false // the machine has no new address yet
+		}
+		if !now.Equal(old) {
+			c.log.Warn("address of this machine changed: announcing the new one", zap.Stringer("was", old), zap.Stringer("is", now))
+		}
+	}
+	if !c.reopenGossip(m) {
+		return false
+	}
+	c.linksMu.RLock()
+	defer c.linksMu.RUnlock()
+	for _, l := range c.links {
+		l.reconnect() // connections from the old address are dead
+	}
+	return true
+}
+
+// reopenGossip restarts memberlist, which cannot change its address, or whether it encrypts,
+// while it runs.
+func (c *Cluster) reopenGossip(m *addressState) bool {
+	m.closed = true
+	c.list.Load().Shutdown()
+	if err := c.openGossip(); err != nil {
+		c.log.Error("cannot open gossip; retrying", zap.Error(err))
+		return false
+	}
+	m.closed, m.changedAt = false, time.Now()
+	c.seeds.mu.Lock()
+	c.seeds.searchAllUntil = m.changedAt.Add(searchAllFor) // so that search also contacts live members
+	c.seeds.mu.Unlock()
+	return true
+}

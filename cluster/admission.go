@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	enterEvery = 300 * time.Millisecond
+	askTimeout = time.Second
+	// enterLogEvery is how often the log says why this controller is not admitted yet.
+	enterLogEvery = 5 * time.Second
+	// admissionLen is the length of an Admission on the wire.
+	admissionLen = 16 + 4 + 8
+)
+
+// Admission is what a controller learns when it enters a cluster: the same for all members.
+type Admission struct {
+	Cluster [16]byte // the id of the cluster, random
+	Gen     uint32   // the generation of its data, part of every stamp in a backend
+	Seed    uint64   // of the hash of keys
+}
+
+// Append encodes a.
+func (a Admission) Append(b []byte) []byte {
+	b = append(b, a.Cluster[:]...)
+	b = binary.LittleEndian.AppendUint32(b, a.Gen)
+	return binary.LittleEndian.AppendUint64(b, a.Seed)
+}
+
+var errAdmission = errors.New("a member sent a response that this version cannot decode: run the same release on all controllers")
+
+func parseAdmission(b []byte) (a Admission, err error) {
+	if len(b) != admissionLen {
+		return a, errAdmission
+	}
+	copy(a.Cluster[:], b)
+	a.Gen, a.Seed = binary.LittleEndian.Uint32(b[16:]), binary.LittleEndian.Uint64(b[20:])
+	return a, nil
+}
+
+// Enter returns the Admission of the cluster that this controller is to belong to, once a live
+// member answers a call of that kind with it, or once this controller is to bootstrap a cluster:
+// then founded is true. The caller continues with [Cluster.SetCluster]. The error is that of
+// [Cluster.AwaitBootstrap].
+func (c *Cluster) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
+	var logged time.Time
+	for {
+		if founded, err = c.AwaitBootstrap(ctx); err != nil {
+			return a, false, err
+		}
+		if founded {
+			var b [admissionLen]byte
+			rand.Read(b[:]) // it never fails
+			a, err = parseAdmission(b[:])
+		} else {
+			a, err = c.Ask(ctx, kind, request)
+		}
+		if err == nil {
+			return a, founded, nil
+		}
+		if time.Since(logged) > enterLogEvery {
+			logged = time.Now()
+			c.log.Warn("not admitted to the cluster yet; if too many of its members are lost for good, see attune recover", zap.Error(err))
+		}
+		select {
+		case <-time.After(enterEvery):
+		case <-ctx.Done():
+			return a, false, context.Cause(ctx)
+		}
+	}
+}
+
+// Ask requests admission from the live members, ready ones first, until one answers.
+func (p *Port) Ask(ctx context.Context, kind byte, request []byte) (a Admission, err error) {
+	err = errors.New("no member of a cluster can be reached")
+	for _, ready := range []bool{true, false} {
+		for _, m := range p.Members() {
+			if m.Self || !m.Alive || m.Cluster == 0 || m.Ready != ready {
+				continue
+			}
+			once, cancel := context.WithTimeout(ctx, askTimeout)
+			var answer []byte
+			answer, err = p.Call(once, m.ID, kind, append([]byte(nil), request...))
+			cancel()
+			if err == nil {
+				a, err = parseAdmission(answer)
+			}
+			if err == nil {
+				return a, nil
+			}
+		}
+	}
+	return a, err
+}

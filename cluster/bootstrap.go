@@ -1,0 +1,175 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	// promiseFor is how long a promise lasts: until then a controller supports no other founder, itself included.
+	promiseFor        = 5 * time.Second
+	promiseTimeout    = 2 * time.Second
+	bootstrapInterval = 250 * time.Millisecond
+
+	// Kinds of the calls within this package.
+	callPromise = 1
+	callLeave   = 2
+)
+
+// bootstrap is the state of this controller in the bootstrap of a cluster.
+type bootstrap struct {
+	mu            sync.Mutex
+	running       bool      // this controller collects promises, or has them all
+	promisedTo    uint64    // the controller that has this one's promise
+	promisedUntil time.Time // end of that promise
+}
+
+// begin starts a bootstrap, unless another controller has this one's promise.
+func (b *bootstrap) begin() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.running = !time.Now().Before(b.promisedUntil)
+	return b.running
+}
+
+func (b *bootstrap) abort() {
+	b.mu.Lock()
+	b.running = false
+	b.mu.Unlock()
+}
+
+// joined ends the bootstrap: from now on the cluster itself is the reason to reject founders.
+func (b *bootstrap) joined() { b.abort() }
+
+// handlePromise responds to a founder. An empty response is the promise, a text the reason
+// against it.
+func (c *Cluster) handlePromise(_ context.Context, from uint64, _ []byte) ([]byte, error) {
+	why := c.bootstrapState().member
+	c.bootstrap.mu.Lock()
+	defer c.bootstrap.mu.Unlock()
+	switch now := time.Now(); {
+	case c.hash.Load() != 0:
+		return []byte(c.o.Name + " belongs to a cluster"), nil
+	case why != "":
+		return fmt.Appendf(nil, "%s found a cluster, through %s", c.o.Name, why), nil
+	case c.bootstrap.running:
+		return []byte(c.o.Name + " is bootstrapping a cluster itself"), nil
+	case c.bootstrap.promisedTo != from && now.Before(c.bootstrap.promisedUntil):
+		return fmt.Appendf(nil, "%s has promised to support %016x", c.o.Name, c.bootstrap.promisedTo), nil
+	default:
+		c.bootstrap.promisedTo, c.bootstrap.promisedUntil = from, now.Add(promiseFor)
+		return nil, nil
+	}
+}
+
+// bootstrapState is what the current members mean for a bootstrap.
+type bootstrapState struct {
+	member  string   // a live member of a cluster, or ""
+	ready   bool     // this controller may bootstrap, if all others promise
+	others  []Member // whose promises are needed
+	waiting string   // what AwaitBootstrap waits for
+}
+
+func (c *Cluster) bootstrapState() bootstrapState {
+	var names []string
+	var free []Member // live controllers without cluster, by name
+	for _, m := range c.Members() {
+		switch {
+		case !m.Alive:
+		case m.Cluster != 0:
+			return bootstrapState{member: m.Name}
+		default:
+			free, names = append(free, m), append(names, m.Name)
+		}
+	}
+	known := strings.Join(names, ", ")
+	switch {
+	case len(free) < c.o.Expect:
+		return bootstrapState{waiting: fmt.Sprintf("%d of %d controllers found each other: %s", len(free), c.o.Expect, known)}
+	case c.seeds.pending():
+		return bootstrapState{waiting: fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", "))}
+	case !free[0].Self:
+		return bootstrapState{waiting: fmt.Sprintf("waiting for %s to bootstrap the cluster of %s", free[0].Name, known)}
+	}
+	o := bootstrapState{ready: true, others: free[1:c.o.Expect], waiting: "about to bootstrap a cluster"}
+	if len(o.others) > 0 {
+		o.waiting = fmt.Sprintf("asking %s to support a new cluster", strings.Join(names[1:c.o.Expect], ", "))
+	}
+	return o
+}
+
+// BootstrapStatus describes what AwaitBootstrap waits for, "" if for nothing.
+func (c *Cluster) BootstrapStatus() string { return c.bootstrapState().waiting }
+
+// AwaitBootstrap waits until this controller can join or bootstrap a cluster. With found false, a live
+// member belongs to a cluster: request admission from it. With found true there is none, and
+// this controller bootstraps one by calling SetCluster: it has the lowest name of at least Expect
+// live controllers, has reached a seed (unless Join names only itself), and enough of the
+// others to make it Expect have promised to support no other founder for some seconds.
+//
+// It may be called again if admission or bootstrap failed. The error is the cause of ctx's
+// end, or [ErrClosed].
+func (c *Cluster) AwaitBootstrap(ctx context.Context) (found bool, err error) {
+	c.bootstrap.abort() // state of an earlier call
+	tick := time.NewTicker(bootstrapInterval)
+	defer tick.Stop()
+	for {
+		changed := c.members.change()
+		o := c.bootstrapState()
+		if o.member != "" {
+			return false, nil
+		}
+		if o.ready && c.requestPromises(ctx, o.others) {
+			return true, nil
+		}
+		if o.ready {
+			changed = nil // all were asked just now: wait before the next attempt
+		}
+		select {
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		case <-c.ctx.Done():
+			return false, ErrClosed
+		}
+	}
+}
+
+// requestPromises asks others for their support, and returns whether all promised it. Then
+// this controller supports no other founder until SetCluster or the next AwaitBootstrap.
+func (c *Cluster) requestPromises(ctx context.Context, others []Member) bool {
+	if !c.bootstrap.begin() {
+		return false
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, promiseTimeout)
+	defer cancel()
+	answers := make([]string, len(others))
+	var wg sync.WaitGroup
+	for i, m := range others {
+		wg.Go(func() {
+			no, err := c.call(ctx, m.ID, callPromise, nil)
+			if err != nil {
+				no = []byte(m.Name + ": " + err.Error())
+			}
+			answers[i] = string(no)
+		})
+	}
+	wg.Wait()
+	answers = slices.DeleteFunc(answers, func(no string) bool { return no == "" })
+	if len(answers) == 0 && time.Since(began) < promiseFor && c.bootstrapState().ready {
+		return true
+	}
+	c.bootstrap.abort()
+	if len(answers) > 0 {
+		c.log.Debug("no support for a new cluster yet", zap.Strings("why", answers))
+	}
+	return false
+}

@@ -1,0 +1,372 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Port connects the replicas of one shard: their frames, calls and streams have handlers of
+// their own. The Port of shard 0 is part of the [Cluster]. It serves a cluster with one shard,
+// and carries what concerns the controllers themselves. [Cluster.OpenPort] opens others.
+//
+// Replicas are named by their [ReplicaID], which on the Port of shard 0 is the id of the
+// controller.
+type Port struct {
+	cluster     *Cluster
+	shard, life uint16
+	replicas    atomic.Pointer[map[uint64]uint16] // lives by controller; nil for shard 0
+	left        sync.Map                          // by id of a replica, when it left: time.Time
+
+	frames    [256]atomic.Pointer[frameHandler]
+	callees   [256]atomic.Pointer[callHandler]
+	streamers [256]atomic.Pointer[streamHandler]
+	onDown    atomic.Pointer[func(id uint64, class Class)]
+	onChange  atomic.Pointer[func()]
+
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	mu      sync.RWMutex // held for reading while a frame is handled
+	closed  bool         // guarded by mu
+	running sync.WaitGroup
+}
+
+// Ids of replicas. A controller that gives a shard up and receives it again has forgotten what
+// its former replica acknowledged, so the new one needs another id.
+const (
+	lifeShift = 48
+	maxLife   = 1<<15 - 1
+	// MaxID is the largest id of a controller that can have replicas of several shards.
+	MaxID = 1<<lifeShift - 1
+)
+
+// ReplicaID returns the id of a replica: of the controller with an id, at most [MaxID], which
+// holds the shard in that life, from 1.
+func ReplicaID(controller uint64, life uint16) uint64 { return uint64(life)<<lifeShift | controller }
+
+// OpenPort opens the Port of a replica of a shard, from 1. replicas are the lives of all of its
+// replicas by controller; see [Port.SetReplicas]. The caller closes it.
+func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, error) {
+	switch life := replicas[c.o.ID]; {
+	case c.o.ID > MaxID:
+		return nil, errors.New("this controller has an id of an older release, which had no shards: restart it with an empty data directory")
+	case shard == 0 || life == 0 || life > maxLife:
+		return nil, fmt.Errorf("no replica of shard %d in life %d is possible", shard, life)
+	}
+	p := newPort(c, shard, replicas[c.o.ID])
+	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
+	p.SetReplicas(replicas)
+	c.linksMu.Lock()
+	defer c.linksMu.Unlock()
+	ports := maps.Clone(*c.ports.Load())
+	if ports[shard] != nil {
+		return nil, fmt.Errorf("shard %d has a replica here already", shard)
+	}
+	ports[shard] = p
+	c.ports.Store(&ports)
+	return p, nil
+}
+
+func newPort(c *Cluster, shard, life uint16) *Port {
+	p := &Port{cluster: c, shard: shard, life: life}
+	p.ctx, p.cancel = context.WithCancel(c.ctx)
+	return p
+}
+
+// Leave is [Cluster.Leave] on the Port of shard 0. On others it tells the other replicas that this
+// one leaves, while its controller stays.
+func (p *Port) Leave(ctx context.Context) error {
+	if p.shard == 0 {
+		return p.cluster.Leave(ctx)
+	}
+	var telling sync.WaitGroup
+	for _, m := range p.Members() {
+		if m.Alive && !m.Self {
+			telling.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // one that misses it hears nothing more from here
+		}
+	}
+	telling.Wait()
+	return context.Cause(ctx)
+}
+
+// handleLeave handles the call of a replica that leaves.
+func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, error) {
+	p.left.Store(from, time.Now())
+	p.cluster.members.changed()
+	return nil, nil
+}
+
+// Close has no handler run any more, and returns when none does. The owner must release those
+// that wait for it. On the Port of shard 0 it is [Cluster.Close].
+func (p *Port) Close() error {
+	if p.shard == 0 {
+		return p.cluster.Close()
+	}
+	p.cancel()
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
+	p.running.Wait()
+	c := p.cluster
+	c.linksMu.Lock()
+	defer c.linksMu.Unlock()
+	ports := maps.Clone(*c.ports.Load())
+	if ports[p.shard] == p {
+		delete(ports, p.shard)
+		c.ports.Store(&ports)
+	}
+	return nil
+}
+
+// SetReady is [Cluster.SetReady] where the controllers have one shard. Where there are more, the
+// controller itself announces whether it serves clients.
+func (p *Port) SetReady(ready bool) {
+	if p.cluster.o.Shards <= 1 {
+		p.cluster.SetReady(ready)
+	}
+}
+
+// SetReplicas says which controllers hold the shard, this one included, and in which life. A
+// replica that is not among them can send, and is answered, but is not a Member.
+func (p *Port) SetReplicas(lives map[uint64]uint16) {
+	lives = maps.Clone(lives)
+	p.replicas.Store(&lives)
+	p.cluster.members.changed()
+}
+
+// Cluster returns the controllers.
+func (p *Port) Cluster() *Cluster { return p.cluster }
+
+// WallClock is [Cluster.WallClock].
+func (p *Port) WallClock() time.Time { return p.cluster.WallClock() }
+
+// Members returns the controllers that hold the shard, by name, including this one and dead
+// ones, each with the id of its replica. It expects no more than these.
+func (p *Port) Members() []Member {
+	all := p.cluster.Members()
+	lives := p.replicas.Load()
+	if lives == nil {
+		return all
+	}
+	held := all[:0]
+	for _, m := range all {
+		if life := (*lives)[m.ID]; life != 0 {
+			since := p.cluster.members.aliveSince(m.ID)
+			m.ID = ReplicaID(m.ID, life)
+			// One that keeps its data returns with its controller.
+			if at, left := p.left.Load(m.ID); left && at.(time.Time).After(since) {
+				m.Alive, m.Ready, m.Left = false, false, true
+			}
+			held = append(held, m)
+		}
+	}
+	for i := range held {
+		held[i].Expect = min(held[i].Expect, len(held))
+	}
+	return held
+}
+
+// Member returns the controller that has the replica with an id, dead or alive.
+func (p *Port) Member(id uint64) (Member, bool) {
+	m, ok := p.cluster.Member(p.controller(id))
+	m.ID = id
+	return m, ok
+}
+
+// Reconnect is [Cluster.Reconnect] for the controller of a replica.
+func (p *Port) Reconnect(id uint64) { p.cluster.Reconnect(p.controller(id)) }
+
+// Abort is [Cluster.Abort] for the controller of a replica.
+func (p *Port) Abort(id uint64) { p.cluster.Abort(p.controller(id)) }
+
+// controller returns the id of the controller that has a replica.
+func (p *Port) controller(id uint64) uint64 {
+	if p.shard == 0 {
+		return id
+	}
+	return id & MaxID
+}
+
+// OnChange registers the function that is called after a change of the members, on a
+// goroutine of this package and without any lock. Changes in quick succession may cause
+// one call.
+func (p *Port) OnChange(fn func()) { p.onChange.Store(&fn) }
+
+// OnDown registers the function that is called when a connection to a peer broke or could
+// not be established, so that frames of that class may be lost. It is called without any
+// lock, on the goroutine that sends to that peer, and blocks it.
+func (p *Port) OnDown(fn func(id uint64, class Class)) { p.onDown.Store(&fn) }
+
+// down calls the function registered with OnDown.
+func (p *Port) down(controller uint64, class Class) {
+	fn, id := p.onDown.Load(), controller
+	if lives := p.replicas.Load(); lives != nil {
+		life := (*lives)[controller]
+		if life == 0 {
+			return
+		}
+		id = ReplicaID(controller, life)
+	}
+	if fn != nil && p.ctx.Err() == nil {
+		(*fn)(id, class)
+	}
+}
+
+// Send queues a frame of a kind from [MinKind] on for a peer, and never blocks. The body,
+// at most [MaxFrame] bytes, belongs to cluster from then on and must not change. False: the
+// frame will certainly not be sent, as the peer is unknown or was unreachable a moment ago,
+// or its queue is full. True guarantees nothing. Bulk is for streams only.
+func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
+	checkKind(kind)
+	if class >= Bulk || len(body) > MaxFrame {
+		return false
+	}
+	l := p.cluster.link(p.controller(to), class)
+	if l == nil {
+		if class < classes {
+			p.cluster.stats[class].dropped.Add(1)
+		}
+		return false
+	}
+	return l.send(frame{to: p.address(to), kind: kind, body: body})
+}
+
+// address says for which replica a frame is, and of which. It is zero on the Port of shard 0, and
+// not sent.
+type address struct{ shard, from, to uint16 } // from and to are lives
+
+// addressLen is the length of an address on the wire, with the kind that follows it.
+const addressLen = 2 + 2 + 2 + 1
+
+func (p *Port) address(to uint64) address {
+	if p.shard == 0 {
+		return address{}
+	}
+	return address{p.shard, p.life, uint16(to >> lifeShift)}
+}
+
+// appendHead appends the head of a frame whose body has n bytes, with its address if it has one.
+func (a address) appendHead(b []byte, kind byte, n int) []byte {
+	if a.shard == 0 {
+		return appendHead(b, kind, n)
+	}
+	b = appendHead(b, kindAddressed, addressLen+n)
+	b = binary.LittleEndian.AppendUint16(b, a.shard)
+	b = binary.LittleEndian.AppendUint16(b, a.from)
+	b = binary.LittleEndian.AppendUint16(b, a.to)
+	return append(b, kind)
+}
+
+func (a address) size() int {
+	if a.shard == 0 {
+		return 0
+	}
+	return addressLen
+}
+
+// readAddress reads the address of a frame of n bytes from a controller. It returns the Port that
+// the frame is for, which has no handlers if there is none here, and the sender, kind and length of
+// what follows.
+func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, from uint64, kind byte, left int, err error) {
+	var b [addressLen]byte
+	if n < len(b) {
+		return nil, 0, 0, 0, protocolError("truncated address")
+	}
+	if _, err := io.ReadFull(r, b[:]); err != nil {
+		return nil, 0, 0, 0, unexpectedEOF(err)
+	}
+	shard, life, to := binary.LittleEndian.Uint16(b[:]), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
+	if controller > MaxID || shard == 0 {
+		return nil, 0, 0, 0, protocolError("invalid address")
+	}
+	if p = (*c.ports.Load())[shard]; p == nil || p.life != to {
+		p = &Port{cluster: c, shard: shard, closed: true}
+	}
+	return p, ReplicaID(controller, life), b[6], n - len(b), nil
+}
+
+// begin reports whether a handler may run, until its end calls p.running.Done.
+func (p *Port) begin() bool {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if !p.closed {
+		p.running.Add(1)
+	}
+	return !p.closed
+}
+
+// unknownLimit is the longest accepted body of a kind without handler.
+func (p *Port) unknownLimit() int {
+	if p.shard == 0 {
+		return DefaultLimit
+	}
+	return MaxFrame // the replica may have left a moment ago
+}
+
+// Handle registers the handler for frames of a kind, which is at least [MinKind]. fn runs
+// on the goroutine that reads the connection. So frames of one connection are handled in
+// order, and a slow handler delays only the same class of the same sender. After a reconnect
+// the last frames of the old connection may be handled concurrently with the first of the
+// new one. On Linux the sender closes a connection when fn, or this process, blocks it for
+// five seconds.
+//
+// fn may keep the body, which has its own memory: raft keeps entries without copying them.
+// Frames of a kind without handler are dropped and counted, as a newer release may send them.
+func (p *Port) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
+	checkKind(kind)
+	p.frames[kind].Store(&frameHandler{limitOf(options), fn})
+}
+
+func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
+	handler := p.frames[kind].Load()
+	if handler == nil {
+		if n > p.unknownLimit() {
+			return protocolError("frame of unknown kind exceeds the limit")
+		}
+		p.cluster.unknown.Add(1)
+		_, err := r.Discard(n)
+		return unexpectedEOF(err)
+	}
+	if n > handler.limit {
+		return protocolError(fmt.Sprintf("frame of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
+	}
+	body, err := readBody(r, n)
+	if err != nil {
+		return err
+	}
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if !p.closed {
+		handler.fn(from, body)
+	}
+	return nil
+}
+
+// bounded returns the context of a handler: p's, until a caller's timeout in milliseconds, 0 for
+// none.
+func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return p.ctx, func() {}
+	}
+	return context.WithTimeout(p.ctx, time.Duration(timeout)*time.Millisecond)
+}
+
+// Replica says which replica of a shard an engine is, where the cluster has several. The controllers
+// decide which of them hold it.
+type Replica struct {
+	ID        uint64    // see [ReplicaID]
+	Admission Admission // of the controller
+	// Founders are the names of the first replicas, by id, if this one is among them; nil if it is
+	// to join. All of them begin with the time Founded, in unix milliseconds, and where a replica
+	// leads, the First one stands for election.
+	Founders map[uint64]string
+	Founded  int64
+	First    bool
+}

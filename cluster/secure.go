@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/tlsfiles"
+)
+
+// TLS protects connections between peer ports. Both ends need a certificate that is signed by
+// a CA in Files and names the controller, or the host of its peer address.
+type TLS struct {
+	// Files has certificate, key and CA certificates. With nil, connections are plain text.
+	Files *tlsfiles.Files
+	// Required rejects peers without TLS. Otherwise TLS is used with peers that accept it, and
+	// plain text with the others.
+	Required bool
+}
+
+// socket is a connection between peer ports, with or without TLS. Close does not send TLS's
+// close_notify, which could block on a peer that does not read: frames have a length, so
+// truncation is detected anyway.
+type socket struct {
+	net.Conn           // of TCP
+	tls      *tls.Conn // set before the connection is shared; nil: plain text
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	if s.tls != nil {
+		return s.tls.Read(b)
+	}
+	return s.Conn.Read(b)
+}
+
+func (s *socket) Write(b []byte) (int, error) {
+	if s.tls != nil {
+		return s.tls.Write(b)
+	}
+	return s.Conn.Write(b)
+}
+
+// tcpOf returns the TCP connection below conn, or nil.
+func tcpOf(conn net.Conn) *net.TCPConn {
+	if s, ok := conn.(*socket); ok {
+		conn = s.Conn
+	}
+	tcp, _ := rawio.Unwrap(conn).(*net.TCPConn)
+	return tcp
+}
+
+// tlsError is why TLS with a peer failed, for an operator.
+type tlsError struct{ reason string }
+
+func (d *tlsError) Error() string { return d.reason }
+
+// acceptTLS does the TLS handshake of a peer whose first byte was read.
+func (c *Cluster) acceptTLS(conn *socket) error {
+	if c.o.TLS.Files == nil {
+		return &tlsError{"it uses TLS, and this controller does not: set peer-tls"}
+	}
+	server := tls.Server(tlsfiles.Again(conn.Conn, tlsfiles.Handshake), c.o.TLS.Files.Server(&tls.Config{
+		ClientAuth: tls.RequireAndVerifyClientCert,
+		// Session tickets would be unread data when the dialing side closes the connection:
+		// the kernel then resets it, and the frames sent last are lost.
+		SessionTicketsDisabled:      true,
+		DynamicRecordSizingDisabled: true, // that is an optimization for browsers
+	}))
+	if err := server.HandshakeContext(c.ctx); errors.Is(err, os.ErrDeadlineExceeded) {
+		return &tlsError{fmt.Sprintf("its TLS handshake took longer than %v", handshakeTimeout)}
+	} else if err != nil {
+		return explainTLS(err)
+	}
+	conn.tls = server
+	return nil
+}
+
+// startTLS starts TLS on a connection that this controller dialed.
+func (c *Cluster) startTLS(ctx context.Context, conn *socket) error {
+	config := c.o.TLS.Files.ClientOf() // the name is checked after the handshake of this package: verifyCert
+	config.ClientSessionCache = nil
+	config.DynamicRecordSizingDisabled = true
+	client := tls.Client(conn.Conn, config)
+	if err := client.HandshakeContext(ctx); err != nil {
+		return explainTLS(err)
+	}
+	conn.tls = client
+	return nil
+}
+
+// verifyCert checks that the peer's certificate is for a controller with that name, or for one
+// at addr. A certificate for clients only is rejected: the same CA may issue those to other
+// programs.
+func verifyCert(conn *tls.Conn, name, addr string) error {
+	cert := conn.ConnectionState().PeerCertificates[0]
+	if use := cert.ExtKeyUsage; len(use) > 0 && !slices.Contains(use, x509.ExtKeyUsageServerAuth) && !slices.Contains(use, x509.ExtKeyUsageAny) {
+		return &tlsError{fmt.Sprintf("the certificate of %s is for clients only, not for controllers", printable([]byte(name)))}
+	}
+	hosts := []string{name}
+	host, _, _ := net.SplitHostPort(addr)
+	if host != "" && host != "localhost" && !net.ParseIP(host).IsLoopback() { // every machine has that name
+		hosts = append(hosts, host)
+	}
+	if err := tlsfiles.For(cert, hosts...); err != nil {
+		return &tlsError{fmt.Sprintf("the certificate of %s must name it, or the host of its peer address: %s", printable([]byte(name)), printable([]byte(err.Error())))}
+	}
+	return nil
+}
+
+// explainTLS turns err into a tlsError if TLS is the reason.
+func explainTLS(err error) error {
+	var (
+		record tls.RecordHeaderError
+		alert  tls.AlertError
+		wrong  *tls.CertificateVerificationError
+		op     *net.OpError
+	)
+	text := strings.TrimPrefix(err.Error(), "tls: ")
+	switch {
+	case errors.As(err, &record):
+		return &tlsError{"it does not use TLS"}
+	case errors.As(err, &wrong):
+		return &tlsError{"its certificate is rejected: " + strings.TrimPrefix(text, "failed to verify certificate: ")}
+	case errors.As(err, &op) && op.Op == "remote error", errors.As(err, &alert):
+		return &tlsError{"it rejects the certificate of this controller, or its TLS: " + strings.TrimPrefix(text, "remote error: tls: ")}
+	case strings.HasPrefix(err.Error(), "tls: ") || strings.HasPrefix(err.Error(), "x509: "):
+		return &tlsError{"TLS handshake failed: " + text}
+	}
+	return err
+}
+
+// rejectPlain sends a peer without TLS the reason why it is rejected. Its data is read and
+// discarded, as the kernel would otherwise reset the connection and discard the response.
+func (c *Cluster) rejectPlain(conn *socket) error {
+	const why = "this controller requires TLS at its peer port: set peer-tls"
+	conn.Write(appendFrame(nil, kindRefused, nil, []byte(why)))
+	if tcp := tcpOf(conn); tcp != nil {
+		tcp.CloseWrite()
+	}
+	conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
+	io.Copy(io.Discard, io.LimitReader(conn, maxHandshake))
+	return &tlsError{"it does not use TLS, which peer-tls requires"}
+}

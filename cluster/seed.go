@@ -1,0 +1,156 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	// meetDial is the timeout of a test connection, and meetProbe that of each test request.
+	meetDial  = 2 * time.Second
+	meetProbe = time.Second
+	// meetSoon is how long a controller searches for peers before it logs that there are none.
+	meetSoon = 3 * time.Second
+)
+
+// AddSeed exchanges members now with the controller at addr, as happens automatically with those
+// in Join. addr is host:port, or a host, with the gossip port of this controller. If a name has
+// several addresses, all are tried. It returns those that responded. The error explains why
+// none did, or why a controller there cannot become a member, and what to correct.
+func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, err error) {
+	resolving, cancel := context.WithTimeout(ctx, resolveTimeout)
+	found, err := c.lookup(resolving, addr)
+	cancel()
+	if err != nil {
+		return nil, err
+	}
+	found = slices.DeleteFunc(found, c.isSelf)
+	if len(found) == 0 {
+		return nil, fmt.Errorf("%s is the gossip address of this controller: give that of another one", addr)
+	}
+	type result struct {
+		addr string
+		err  error
+	}
+	results := make(chan result, len(found))
+	s := &c.seeds
+	s.mu.Lock()
+	conflicts := s.conflicts
+	if c.ctx.Err() != nil {
+		s.mu.Unlock()
+		return nil, ErrClosed
+	}
+	for _, a := range found {
+		c.wg.Go(func() { results <- result{a, c.addSeed(ctx, a)} })
+	}
+	s.mu.Unlock()
+	var errs []error
+	for range found {
+		select {
+		case r := <-results:
+			if r.err != nil {
+				errs = append(errs, r.err)
+			} else {
+				answered = append(answered, r.addr)
+			}
+		case <-ctx.Done():
+			return answered, context.Cause(ctx)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.conflicts != conflicts:
+		return answered, errors.New(s.conflict)
+	case len(answered) == 0:
+		return nil, errors.Join(errs...)
+	}
+	slices.Sort(answered)
+	return answered, nil
+}
+
+// addSeed is AddSeed for one address, ip:port.
+func (c *Cluster) addSeed(ctx context.Context, addr string) error {
+	if err := c.exchange(addr, true); err != nil {
+		return c.explain(ctx, addr, err)
+	}
+	return nil
+}
+
+// explain returns why the exchange of members with addr failed with err, and what to correct.
+func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
+	if all, ok := err.(interface{ WrappedErrors() []error }); ok && len(all.WrappedErrors()) > 0 {
+		err = all.WrappedErrors()[0]
+	}
+	text := strings.TrimPrefix(err.Error(), "failed to join "+addr+": ")
+	if why, ok := strings.CutPrefix(text, mergeRefused); ok {
+		return fmt.Errorf("%s: %s", addr, why)
+	}
+	if strings.Contains(text, "crypt") { // memberlist has no error values
+		return fmt.Errorf("%s gossips with other keys (%s): use the same gossip-key-file on all controllers", addr, printable([]byte(text)))
+	}
+	if text == errFault.Error() {
+		return fmt.Errorf("%s: %s", addr, text)
+	}
+	dialer := net.Dialer{Timeout: meetDial}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return fmt.Errorf("%s: %w: does a controller run there, with this as its gossip address, and does a firewall let it through?", addr, err)
+	}
+	defer conn.Close()
+	if what := c.otherPort(ctx, addr, conn); what != "" {
+		return fmt.Errorf("%s is not a gossip address: %s", addr, what)
+	}
+	return fmt.Errorf("%s does not respond with gossip (%s): give the gossip port of a controller, 7946 by default, not its port for clients, peers or administration", addr, printable([]byte(text)))
+}
+
+// warnUnreachable logs why there is no controller at an address in Join, once this controller
+// has searched for longer than it takes to start its peers.
+func (c *Cluster) warnUnreachable(addr string, err error) {
+	if c.hash.Load() != 0 || time.Since(c.opened) < meetSoon || !c.warnings.fresh(addr, "join") {
+		return
+	}
+	if err := c.explain(c.ctx, addr, err); c.ctx.Err() == nil {
+		c.log.Warn("no controller found at a join address; retrying", zap.String("gossip", addr), zap.Error(err))
+	}
+}
+
+// otherPort returns which port an address is, if it is not for gossip, and which address to
+// give instead; "" if that is unknown. conn is a connection to it.
+func (c *Cluster) otherPort(ctx context.Context, addr string, conn net.Conn) string {
+	for _, m := range c.Members() {
+		for what, its := range map[string]string{"listen": strings.TrimPrefix(m.Listen, "tls:"), "admin": m.Admin, "peer": m.Peer} {
+			if its == addr {
+				return fmt.Sprintf("it belongs to %s (setting %s), whose gossip address is %s", m.Name, what, m.Gossip)
+			}
+		}
+	}
+	const instead = "give the gossip address of that controller, port 7946 by default"
+	// Both protocols respond to this: it is a command of memcache, and an invalid HTTP request.
+	_ = conn.SetDeadline(time.Now().Add(meetProbe))
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	answer := make([]byte, len("VERSION"))
+	_, _ = io.WriteString(conn, "version\r\n\r\n")
+	switch n, _ := io.ReadFull(conn, answer); {
+	case string(answer[:n]) == "VERSION":
+		return "it is an address for clients (setting listen); " + instead
+	case strings.HasPrefix(string(answer[:n]), "HTTP/"):
+		return "it is an HTTP address (setting admin); " + instead
+	}
+	ctx, cancel := context.WithTimeout(ctx, meetProbe)
+	defer cancel()
+	peer, other, err := c.handshake(ctx, endpoint{addr, c.o.TLS.Required}, 0, Calls)
+	if err == nil {
+		peer.Close()
+		return fmt.Sprintf("it belongs to %s (setting peer); give its gossip address, port 7946 by default", other.name)
+	}
+	return ""
+}

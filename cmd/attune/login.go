@@ -1,0 +1,44 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// clientAccess returns a command's access to servers as a memcache client, according to its
+// flags.
+func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err error) {
+	_, files := access(f)
+	a.TLS = files.Config
+	// If one server uses TLS, the password is not sent unencrypted to another.
+	a.OnlyTLS = slices.ContainsFunc(servers, func(addr string) bool { return strings.HasPrefix(addr, "tls:") })
+	file := f.Lookup("password-file").Value.String()
+	password := os.Getenv(clientEnv("password"))
+	a.User = f.Lookup("user").Value.String()
+	switch {
+	case a.User == "" && cmp.Or(file, password) != "":
+		return a, errors.New("password without a user: give --user")
+	case a.User == "":
+		return a, nil
+	case strings.ContainsAny(a.User, " \r\n"):
+		return a, fmt.Errorf("--user %q: want a name without blanks", a.User)
+	case file != "":
+		if password, err = typed.Word(file); err != nil {
+			return a, fmt.Errorf("--password-file: %w", err)
+		}
+	}
+	if password == "" {
+		return a, fmt.Errorf("no password for user %s: give --password-file, or set ATTUNE_CLIENT_PASSWORD", a.User)
+	}
+	a.Password = password
+	return a, nil
+}

@@ -1,0 +1,426 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/snapshot"
+)
+
+// importer makes a cluster fetch all items of its old fleet.
+type importer struct {
+	servers     []string
+	access      client.Access
+	connections int
+	rate        int
+
+	there, gone, refused atomic.Int64
+}
+
+func newImportCommand() *cobra.Command {
+	m := &importer{}
+	cmd := &cobra.Command{
+		Use:   "import",
+		Short: "Copy all items of the old memcached servers (warm-from) to the cluster",
+		Long: `Import copies all items of the memcached servers that the cluster takes over from, see the setting
+warm-from, while clients work. It lists the keys of these servers and reads each through a
+controller, which fetches what is missing and keeps it. So a key that was written or deleted in the
+cluster keeps what it has there, and an interrupted import can be repeated: what was copied is not
+fetched again.
+
+Listing keys needs memcached 1.6.9 or newer with its crawler enabled.`,
+		Example: `  attune import --server 10.0.1.1:8000,10.0.1.2:8000
+  attune import --rate 20000`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if m.connections < 1 || m.rate < 0 {
+				return errors.New("--connections must be at least 1, and --rate at least 0")
+			}
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
+			var err error
+			if m.servers, err = findServers(ctx, cmd.Flags(), m.servers); err != nil {
+				return err
+			}
+			if m.access, err = clientAccess(cmd.Flags(), m.servers); err != nil {
+				return err
+			}
+			return m.run(ctx, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	f := cmd.Flags()
+	f.StringSliceVarP(&m.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it speaks TLS")
+	f.String("admin", "", "admin address of a controller, instead of --server")
+	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	f.IntVar(&m.rate, "rate", 0, "limit in items per second (default: none)")
+	f.IntVar(&m.connections, "connections", 4, "number of connections")
+	return cmd
+}
+
+// importReport is the interval of progress reports.
+const importReport = 5 * time.Second
+
+func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
+	spec, err := m.warmFrom(ctx)
+	if err != nil {
+		return err
+	}
+	fleet, err := oldfleet.Open(spec)
+	if err != nil {
+		return err
+	}
+	defer fleet.Close()
+	var total int64
+	for _, s := range fleet.Servers {
+		n, err := s.Items(ctx)
+		if err != nil {
+			return err
+		}
+		total += n
+	}
+	fmt.Fprintf(errs, "the old servers have %d items\n", total)
+	began, reported := time.Now(), time.Now()
+	var listed, astray int64
+	err = sendBatches(ctx, m.servers, m.access, m.connections, m.count, func(send func(*batch) error) error {
+		var failed error // of a server; the others are copied nevertheless
+		for _, s := range fleet.Servers {
+			b := &batch{}
+			var stopped error
+			err := s.Keys(ctx, func(key []byte) bool {
+				listed++
+				if !fleet.Has(s, key) {
+					astray++
+					return true
+				}
+				if b.test(key); len(b.ends) == restoreBatch {
+					stopped = send(b)
+					b = &batch{}
+				}
+				if time.Since(reported) > importReport {
+					reported = time.Now()
+					fmt.Fprintf(errs, "%d of %d items, %.0f per second\n", listed, total, float64(listed)/time.Since(began).Seconds())
+					if wrongHash(astray, listed) {
+						fmt.Fprintln(errs, "most of them are not where clients look for them: warm-from seems to have the wrong hash")
+					}
+				}
+				return stopped == nil && m.pause(ctx, began, listed)
+			})
+			if stopped == nil && len(b.ends) > 0 && ctx.Err() == nil {
+				stopped = send(b)
+			}
+			if stopped != nil || ctx.Err() != nil {
+				return errors.Join(stopped, context.Cause(ctx))
+			}
+			failed = errors.Join(failed, err)
+		}
+		return failed
+	})
+	fmt.Fprintf(out, "listed %d items: %d are in the cluster; %d are not, as they have expired, were deleted, or are too large; rejected %d\n",
+		listed, m.there.Load(), m.gone.Load(), m.refused.Load())
+	if astray > 0 {
+		fmt.Fprintf(errs, "left %d items that are on another server than the one where clients look for them\n", astray)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("import incomplete, it can be repeated: %w", err)
+	case wrongHash(astray, listed):
+		return fmt.Errorf("import incomplete: warm-from has the wrong hash, or its servers in another order: %s", spec)
+	case m.refused.Load() > 0:
+		return exitCode(1)
+	}
+	return nil
+}
+
+// wrongHash distinguishes a wrong hash, with which at least half of the items are astray, from the
+// remains of a previous list of servers.
+func wrongHash(astray, listed int64) bool { return astray > listed/4 }
+
+// pause limits the rate. False: ctx has ended.
+func (m *importer) pause(ctx context.Context, began time.Time, n int64) bool {
+	if m.rate == 0 || n%restoreBatch != 0 {
+		return ctx.Err() == nil
+	}
+	select {
+	case <-time.After(time.Until(began.Add(time.Duration(float64(n) / float64(m.rate) * float64(time.Second))))):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// warmFrom returns the old fleet of the cluster.
+func (m *importer) warmFrom(ctx context.Context) (spec string, err error) {
+	c := client.New(m.servers...)
+	defer c.Close()
+	c.Access = m.access
+	err = c.Raw(ctx, []byte("stats settings\r\n"), func(line, _ []byte) bool {
+		if value, ok := bytes.CutPrefix(line, []byte("STAT warm_from ")); ok {
+			spec = string(value)
+		}
+		return string(line) != "END"
+	})
+	if err == nil && spec == "" {
+		err = errors.New("the controllers have no old servers to import from: start them with --warm-from")
+	}
+	return spec, err
+}
+
+// test appends a request that tests whether a key exists.
+func (b *batch) test(key []byte) {
+	b.requests = append(append(append(b.requests, "mg "...), key...), "\r\n"...)
+	b.ends = append(b.ends, len(b.requests))
+	b.keys = append(b.keys, string(key))
+}
+
+func (m *importer) count(_, reply string) {
+	switch reply {
+	case "HD":
+		m.there.Add(1)
+	case "EN":
+		m.gone.Add(1)
+	default:
+		m.refused.Add(1)
+	}
+}
+
+// exporter copies a cluster to plain memcached servers.
+type exporter struct {
+	fleet *oldfleet.Fleet
+	errs  io.Writer
+
+	stored, left, refused int64
+
+	mu      sync.Mutex // guards the rest
+	changed map[string]bool
+	flushed bool
+	lost    error // why changes were missed
+}
+
+func newExportCommand() *cobra.Command {
+	var at admin.Client
+	var follow bool
+	cmd := &cobra.Command{
+		Use:   "export memcached://HOST:PORT[,HOST:PORT...]?hash=HOW",
+		Short: "Copy all items to plain memcached servers",
+		Long: `Export copies all items of the cluster, as of one moment, to plain memcached servers, where clients
+find them that hash as the URL says: modula or ketama (libmemcached, pylibmc, php-memcached),
+ketama_weighted, or gomemcache. Items keep their flags and their remaining time to live.
+
+With --follow it then goes on until it is interrupted, and removes from the plain servers what
+changes in the cluster, from that moment on. So clients can move one after the other, and find no
+outdated value.`,
+		Example: `  attune export 'memcached://10.0.0.7:11211,10.0.0.8:11211?hash=ketama' --follow`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
+			fleet, err := oldfleet.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer fleet.Close()
+			e := &exporter{fleet: fleet, errs: cmd.ErrOrStderr(), changed: make(map[string]bool)}
+			return e.run(ctx, cmd.OutOrStdout(), &at, follow)
+		},
+	}
+	addAdmin(cmd.Flags(), &at, "of the controller to copy from")
+	cmd.Flags().BoolVar(&follow, "follow", false, "continue, and remove items that change")
+	return cmd
+}
+
+func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, follow bool) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	if follow {
+		events, err := at.Get(ctx, "/watch", nil)
+		if err != nil {
+			return err
+		}
+		defer events.Close()
+		first := bufio.NewReader(events)
+		if _, err := first.ReadString('\n'); err != nil { // from here on, changes are reported
+			return err
+		}
+		watching.Go(func() { e.watch(first) })
+	}
+	body, err := at.Get(ctx, "/snapshot", nil)
+	if err != nil {
+		return err
+	}
+	err = e.copy(ctx, body)
+	_ = body.Close()
+	fmt.Fprintf(out, "stored %d items; skipped %d that have expired, were invalidated or never filled; rejected %d\n", e.stored, e.left, e.refused)
+	if err != nil {
+		return fmt.Errorf("export incomplete, it can be repeated: %w", err)
+	}
+	if follow {
+		fmt.Fprintln(out, "following changes: move the clients, then interrupt this")
+		for ctx.Err() == nil {
+			if err := e.removeChanged(ctx); err != nil {
+				return err
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(10 * time.Millisecond):
+			}
+		}
+	}
+	if e.refused > 0 {
+		return exitCode(1)
+	}
+	return nil
+}
+
+// copy stores the items of a snapshot.
+func (e *exporter) copy(ctx context.Context, from io.Reader) error {
+	in, err := snapshot.NewReader(from)
+	if err != nil {
+		return err
+	}
+	var rec snapshot.Record
+	var batch []oldfleet.Request
+	for size := 0; ; {
+		err := in.Next(&rec)
+		if len(batch) > 0 && (err != nil || len(batch) == restoreBatch || size > restoreBytes) {
+			if err := e.send(ctx, batch); err != nil {
+				return err
+			}
+			batch, size = batch[:0], 0
+		}
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		}
+		ttl := int64(0)
+		if rec.Expires != 0 {
+			if ttl = (in.Header.Left(&rec, time.Now().UnixMilli()) + 999) / 1000; ttl > longestTTL {
+				ttl = min(time.Now().Unix()+ttl, math.MaxInt32)
+			}
+		}
+		if rec.Expires != 0 && ttl <= 0 || rec.Stale || rec.Leased && len(rec.Value) == 0 {
+			e.left++
+			continue
+		}
+		r := oldfleet.Request{Verb: oldfleet.Set, Key: bytes.Clone(rec.Key), Item: oldfleet.Item{Value: bytes.Clone(rec.Value), Flags: rec.Flags, TTL: ttl}}
+		e.fleet.Pick(rec.Key, func(s *oldfleet.Server) {
+			r.Server = s
+			batch = append(batch, r)
+		})
+		size += len(rec.Value)
+	}
+}
+
+// send executes requests, and retries while a server does not respond.
+func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
+	for start := time.Now(); ; {
+		oldfleet.Do(batch)
+		var again []oldfleet.Request
+		var failed error
+		for i := range batch {
+			switch r := &batch[i]; {
+			case errors.Is(r.Err, oldfleet.ErrRefused):
+				if e.refused++; e.refused <= mostNamed {
+					fmt.Fprintf(e.errs, "rejected: %q: %v\n", r.Key, r.Err)
+				}
+			case r.Err != nil:
+				failed = r.Err
+				again = append(again, *r)
+			case r.Verb == oldfleet.Set:
+				e.stored++
+			}
+		}
+		if failed == nil {
+			return nil
+		}
+		if time.Since(start) > retryTimeout {
+			return failed
+		}
+		batch = again
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(restorePause):
+		}
+	}
+}
+
+// watch records the keys that change.
+func (e *exporter) watch(events *bufio.Reader) {
+	for {
+		line, err := events.ReadString('\n')
+		data, ok := strings.CutPrefix(line, "data: ")
+		if err == nil && !ok {
+			continue
+		}
+		var ev struct {
+			Key    string
+			KeyB64 []byte `json:"key_base64"`
+			Verb   string
+			Lost   uint64
+		}
+		if err == nil {
+			err = json.Unmarshal([]byte(data), &ev)
+		}
+		if err == nil && ev.Lost > 0 {
+			err = fmt.Errorf("%d changes were missed", ev.Lost)
+		}
+		e.mu.Lock()
+		if err != nil {
+			e.lost = err
+			e.mu.Unlock()
+			return
+		}
+		switch ev.Verb {
+		case "evict", "expire":
+		case "flush":
+			e.flushed = true
+		default:
+			e.changed[ev.Key+string(ev.KeyB64)] = true
+		}
+		e.mu.Unlock()
+	}
+}
+
+// removeChanged removes the items that have changed since they were copied.
+func (e *exporter) removeChanged(ctx context.Context) error {
+	e.mu.Lock()
+	changed, flushed, lost := e.changed, e.flushed, e.lost
+	e.changed, e.flushed = make(map[string]bool), false
+	e.mu.Unlock()
+	if lost != nil && ctx.Err() == nil {
+		return fmt.Errorf("the plain servers may have outdated values, flush them and start again: %w", lost)
+	}
+	var batch []oldfleet.Request
+	if flushed {
+		for _, s := range e.fleet.Servers {
+			batch = append(batch, oldfleet.Request{Server: s, Verb: oldfleet.Flush})
+		}
+	}
+	for key := range changed {
+		e.fleet.Pick([]byte(key), func(s *oldfleet.Server) {
+			batch = append(batch, oldfleet.Request{Server: s, Verb: oldfleet.Delete, Key: []byte(key)})
+		})
+	}
+	before := e.refused
+	if err := e.send(ctx, batch); err != nil || e.refused == before {
+		return err
+	}
+	return errors.New("the plain servers have outdated values: they rejected to remove them")
+}

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/attunekv/attune/internal/users"
+)
+
+func newPasswdCommand() *cobra.Command {
+	var readOnly bool
+	var prefixes []string
+	cmd := &cobra.Command{
+		Use:   "passwd USER",
+		Short: "Print a line for auth-file, with a hashed password",
+		Long: `Passwd prints a line for the file that the setting auth-file names, with a bcrypt hash of the
+password. It asks for the password on a terminal, and else reads one line of standard input.`,
+		Example: `  attune passwd shop >>/etc/attune/users
+  openssl rand -hex 24 | tee shop.password | attune passwd shop --prefix shop: >>/etc/attune/users
+  attune passwd reports --read-only >>/etc/attune/users`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			password, err := askPassword(cmd)
+			if err != nil {
+				return err
+			}
+			line, err := users.Line(args[0], password, readOnly, prefixes)
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&readOnly, "read-only", false, "the user must not change anything")
+	cmd.Flags().StringArrayVar(&prefixes, "prefix", nil, "the user may use only keys that begin with this; may be repeated")
+	return cmd
+}
+
+// askPassword reads a password: from a terminal twice, without echo.
+func askPassword(cmd *cobra.Command) (string, error) {
+	in, ok := cmd.InOrStdin().(*os.File)
+	if !ok || !term.IsTerminal(int(in.Fd())) {
+		line, err := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		if err != nil && !errors.Is(err, io.EOF) {
+			return "", err
+		}
+		return strings.TrimRight(line, "\r\n"), nil
+	}
+	var typed [2]string
+	for i, prompt := range []string{"Password: ", "Again: "} {
+		fmt.Fprint(cmd.ErrOrStderr(), prompt)
+		raw, err := term.ReadPassword(int(in.Fd()))
+		fmt.Fprintln(cmd.ErrOrStderr())
+		if err != nil {
+			return "", err
+		}
+		typed[i] = string(raw)
+	}
+	if typed[0] != typed[1] {
+		return "", errors.New("the two passwords differ")
+	}
+	return typed[0], nil
+}

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/attunekv/attune/client/admin"
+)
+
+// placement is the response to /shards.
+type placement struct {
+	Replicas int
+	Shards   []struct {
+		Shard        int
+		Leader       string
+		Items, Bytes int64
+		Replicas     []struct{ Controller, State string }
+	}
+	Controllers []struct {
+		Controller, Zone string
+		Replicas, Leads  int
+		Bytes            int64
+	}
+}
+
+// newShowShardsCommand returns `attune show shards`.
+func newShowShardsCommand() *cobra.Command {
+	var at admin.Client
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "shards",
+		Short: "Show which controllers hold which part of the keys",
+		Long: `Shards prints each shard of a cluster that has several: who leads it, how much it has, and which
+controllers have a copy. A copy is filling while it does not have everything yet, and leaving while
+another one takes its place.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if _, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String())); err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+			defer cancel()
+			d := new(placement)
+			raw, err := at.GetJSON(ctx, "/shards", nil, d)
+			if err != nil {
+				return err
+			}
+			if asJSON {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), string(raw))
+				return err
+			}
+			return d.print(cmd.OutOrStdout())
+		},
+	}
+	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return cmd
+}
+
+func (d *placement) print(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "SHARD\tLEADER\tITEMS\tSIZE\tCOPIES")
+	for _, sh := range d.Shards {
+		var copies []string
+		for _, r := range sh.Replicas {
+			text := r.Controller
+			if r.State != "serving" {
+				text += " (" + r.State + ")"
+			}
+			copies = append(copies, text)
+		}
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\n", sh.Shard, orDefault(sh.Leader, "-"), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
+	}
+	fmt.Fprintln(w, "\nCONTROLLER\tZONE\tCOPIES\tLEADS\tSIZE")
+	for _, c := range d.Controllers {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", c.Controller, orDefault(c.Zone, "-"), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)))
+	}
+	return w.Flush()
+}

@@ -1,0 +1,98 @@
+//go:build unix
+
+package disk_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/disk/disktest"
+)
+
+var long = strings.Repeat("x", segmentBytes)
+
+var story = []disktest.Step[*words]{
+	{Name: "start", Nobody: true, Do: func(w *words) error { return w.Start(me) }},
+	{Name: "first", Do: func(w *words) error { return w.put("1") }},
+	{Name: "end of a segment", Do: func(w *words) error { return w.put(long) }},
+	{Name: "behind it", Do: func(w *words) error { return w.put("3") }},
+	{Name: "state", Do: func(w *words) error { return w.save("three") }},
+	{Name: "end of another", Do: func(w *words) error { return w.put(long) }},
+	{Name: "state of the end of a segment", Do: func(w *words) error { return w.save("four") }},
+	{Name: "another segment", Do: func(w *words) error { return w.put(long) }},
+	{Name: "and another", Do: func(w *words) error { return w.put(long) }},
+	{Name: "again", Do: func(w *words) error { return w.put("7") }},
+	{Name: "larger state", Do: func(w *words) error { return w.save(strings.Repeat("x", chunkLen+9)) }},
+	{Name: "same state", Do: func(w *words) error { return w.save(strings.Repeat("x", chunkLen+9)) }},
+	{Name: "rename", Do: func(w *words) error { id := me; id.Cluster[0]++; return w.Rename(id) }},
+	{Name: "third segment", Do: func(w *words) error { return w.put(long) }},
+	{Name: "fourth segment", Do: func(w *words) error { return w.put("9") }},
+	{Name: "end", Do: func(w *words) error { return w.Close() }},
+}
+
+func TestDeathAtAnyMoment(t *testing.T) {
+	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
+		for i, v := range k.Death(t, s, story) {
+			if (v == disktest.Nobody) != (i == 0) {
+				t.Fatalf("the story does not go as told: step %d: %s", i, v)
+			}
+		}
+	})
+}
+
+// A process that dies while it opens has lost nothing; nor has the machine.
+func TestDeathWhileOpening(t *testing.T) {
+	type opening struct {
+		was, is disk.Sync
+		closed  bool
+	}
+	for _, c := range []opening{{disk.OS, disk.OS, false}, {disk.OS, disk.OS, true}, {disk.OS, disk.Always, false}, {disk.Always, disk.OS, true}, {disk.Always, disk.Always, false}, {disk.Always, disk.Always, true}} {
+		for _, format := range formats {
+			k, dir := memories(format), disktest.NewDir(t)
+			views := small(t, k, dir, c.was)
+			want := views[len(views)-1]
+			if c.closed {
+				if err := k.Open(t, dir, c.was).Close(); err != nil {
+					t.Fatal(err)
+				}
+			} else {
+				// Something to clear away.
+				file, _ := os.OpenFile(disktest.Newest(t, dir, "log-"), os.O_WRONLY|os.O_APPEND, 0)
+				if _, err := file.Write([]byte("torn")); err != nil || file.Close() != nil {
+					t.Fatal(err)
+				}
+				for _, name := range []string{"log-0000000000000000", "state-0000000000000001", "a.tmp"} {
+					if err := os.WriteFile(filepath.Join(dir, name), []byte("left"), 0o600); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			for n := 0; ; n++ {
+				image := disktest.CopyDir(t, dir)
+				changes, dead := 0, errors.New("dead")
+				w, err := open(format, disk.Options{Dir: image, Sync: c.is, BootID: "boot1", Hook: func(op, name string) error {
+					if changes++; changes > n {
+						return dead
+					}
+					return nil
+				}})
+				if err == nil {
+					disktest.Kill(t, w.Log)
+				}
+				if got := k.Reopened(t, image, c.is); got != want {
+					t.Fatalf("%v: died at change %d:\n%s\nwant\n%s", c, n, got, want)
+				}
+				if err == nil {
+					break
+				}
+				if !errors.Is(err, dead) {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,424 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+)
+
+// keepBuffer is how large the encoding buffer may be and be kept.
+const keepBuffer = 4 << 20
+
+// Log is the data directory of an engine: its identity, a state, and the records appended since.
+// The zero Log has no directory: it keeps its identity in memory, and nothing else.
+//
+// Its methods may be called from any goroutine, but not by a function that was passed to one of
+// them; save that Append and Rename may be called while a state is written.
+type Log struct {
+	*files // nil without a directory
+	format Format
+	head   func() []byte
+
+	end     atomic.Uint64 // see Mark
+	saved   atomic.Uint64 // number of the newest state, or 0
+	size    atomic.Int64  // of its file
+	behind  atomic.Int64  // bytes of the records behind it; after OpenLog up to a segment more
+	closing atomic.Bool   // ends SaveState
+
+	// one is held by what may take long, so that there is one at a time. It guards state, and is
+	// taken before mu.
+	one   sync.Mutex
+	state bool // there is one, with number saved
+
+	// mu guards what follows, and the order of records: it is held while one is written.
+	mu      sync.Mutex
+	charter Charter
+	known   bool // there is an identity, that of charter
+	shut    bool
+	closed  []segment // those before active, ascending
+	active  *active   // nil before Start
+	buf     []byte
+	failed  error // of a write or sync: nothing is written after it
+}
+
+// segment is a file that is not written any more. A state needs it if its number is below end.
+type segment struct{ number, end uint64 }
+
+// ErrUnknown is why nothing is written after a failure: what a failed write or sync left on disk is
+// unknown, even to the kernel, and a successful retry would prove nothing. The process must exit.
+var ErrUnknown = errors.New("a write failed, so the content of the data directory is unknown until a restart")
+
+var (
+	errNotStarted = errors.New("the data directory has no identity yet")
+	errClosed     = errors.New("the data directory is closed")
+)
+
+// Contents receives what is in a directory as it is read. Its methods return [ErrBad] for what was
+// not written by their engine, or [Damaged] for what contradicts the rest. end is as of [Log.Append].
+type Contents interface {
+	// State receives the head of a state, the newest that is whole.
+	State(number uint64, head []byte) error
+	// Segment receives the head of a segment, and Record the records in it.
+	Segment(number uint64, head []byte) (end uint64, err error)
+	Record(typ byte, payload []byte) (end uint64, err error)
+	// Complete is called at the end.
+	Complete() error
+}
+
+// OpenLog opens the directory o.Dir, and passes to c what is in it. If that is not complete, it is set
+// aside, and what c received is void: see [Log.Identity]. head returns what the engine has in the
+// head of a segment that begins now; it may be nil. Without a directory, and with [None], the log is
+// in memory. Errors: those of the disk, which say nothing about its content; ErrInUse; ErrFormat.
+func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, error) {
+	if o.Dir == "" && o.Sync == None {
+		return new(Log), nil
+	}
+	f, err := take(o)
+	if err != nil {
+		return nil, fmt.Errorf("data-dir %s: %w", o.Dir, advise(err))
+	}
+	l := &Log{files: f, format: format, head: head}
+	if err := l.recover(c); err != nil {
+		if err = errors.Join(l.active.close(), f.forsake(err)); err != nil {
+			return nil, fmt.Errorf("data-dir %s: %w", o.Dir, advise(errors.Join(err, f.release())))
+		}
+		l = &Log{files: f, format: format, head: head}
+	}
+	return l, nil
+}
+
+// Identity is the identity found by OpenLog, or passed to Start. It returns false if there is no
+// directory, or it is empty or not complete: then the caller draws a new ID, and calls Start.
+func (l *Log) Identity() (Identity, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.charter.ID, l.known
+}
+
+// usable is why nothing can be written, or nil. mu is held.
+func (l *Log) usable() error {
+	switch {
+	case l.shut:
+		return errClosed
+	case l.failed != nil:
+		return l.failed
+	case !l.known:
+		return errNotStarted
+	}
+	return nil
+}
+
+// now is the charter, and why nothing can be written.
+func (l *Log) now() (Charter, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.charter, l.usable()
+}
+
+// fail has everything that writes fail from now on. mu is held.
+func (l *Log) fail(err error) error {
+	l.failed = fmt.Errorf("%w: %w", ErrUnknown, err)
+	return l.failed
+}
+
+// Start begins an empty log under id, whose ID must be new. When it returns, that is on disk and
+// synced. There must be no identity yet. After an error the caller must exit.
+func (l *Log) Start(id Identity) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	err := l.usable()
+	if err == nil {
+		err = errors.New("it has an identity")
+	} else if err == errNotStarted {
+		err = id.Validate()
+	}
+	if err == nil {
+		err = l.start(id)
+	}
+	if err != nil {
+		return fmt.Errorf("start a data directory: %w", err)
+	}
+	l.known = true
+	return nil
+}
+
+// start writes the identity file last: without it the other files are nothing.
+func (l *Log) start(id Identity) error {
+	if l.charter.ID = id; l.files == nil {
+		return nil
+	}
+	l.charter = l.found(l.format, id)
+	if err := l.clear(); err != nil {
+		return l.fail(err)
+	}
+	first := l.format.first()
+	if l.taking && l.format == Journal {
+		// What is taken over will be in the first state alone. Without that, a journal that does
+		// not begin at 0 is not complete.
+		first = 1
+		l.end.Store(first)
+	}
+	var err error
+	if l.active, err = l.newSegment(l.charter.Nonce, first, l.own()); err == nil {
+		err = l.writeCharter(&l.charter)
+	}
+	if err != nil {
+		return l.fail(err)
+	}
+	return nil
+}
+
+func (l *Log) own() []byte {
+	if l.head == nil {
+		return nil
+	}
+	return l.head()
+}
+
+// Rename changes the identity but its ID, as when one controller becomes a new cluster with its
+// data. When it returns, that is on disk and synced. After an error it is unknown which identity is
+// there, and the caller must exit.
+func (l *Log) Rename(id Identity) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.charter
+	err := errors.Join(l.usable(), id.Validate())
+	if err == nil && c.ID.ID != id.ID {
+		err = fmt.Errorf("%x cannot become %x: another ID is another memory, for Start", c.ID.ID, id.ID)
+	}
+	if c.ID = id; err == nil && l.files != nil {
+		err = l.writeCharter(&c)
+	}
+	if err != nil {
+		return fmt.Errorf("rename a data directory: %w", err)
+	}
+	l.charter = c
+	return nil
+}
+
+// Append appends a record, as durable as Sync says: one write, and with [Always] one sync. After a
+// crash all of it is there, or nothing. record appends the payload, of at most [MaxRecord] bytes, to
+// b, and returns with it the end of the log then: the number of a state that has all records. It
+// receives the end before. After an error the caller must exit: see [ErrUnknown].
+func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64)) error {
+	if l.files == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.usable(); err != nil {
+		return err
+	}
+	rec, end := record(append(l.buf[:0], make([]byte, HeadLen)...), l.end.Load())
+	if n := len(rec) - HeadLen; n > MaxRecord {
+		return fmt.Errorf("a record of %d bytes: at most %d", n, MaxRecord)
+	}
+	if l.buf = rec; cap(rec) > keepBuffer {
+		l.buf = nil
+	}
+	if l.active.size >= l.SegmentBytes {
+		if err := l.roll(); err != nil {
+			return l.fail(fmt.Errorf("begin another segment: %w", err))
+		}
+	}
+	if err := l.active.append(typ, rec); err != nil {
+		return l.fail(err)
+	}
+	l.end.Store(end)
+	l.behind.Add(int64(len(rec)))
+	return nil
+}
+
+// roll begins the next segment.
+func (l *Log) roll() error {
+	was := l.active
+	next, err := l.newSegment(l.charter.Nonce, l.format.next(was.number, was.size), l.own())
+	if err != nil {
+		return err
+	}
+	l.closed = append(l.closed, segment{was.number, l.end.Load()})
+	l.active = next
+	return was.close()
+}
+
+// Mark is the end of the log: the number of a state that has all records appended so far.
+func (l *Log) Mark() uint64 { return l.end.Load() }
+
+// Saved is the number of the newest state, or 0.
+func (l *Log) Saved() uint64 { return l.saved.Load() }
+
+// Outgrown reports whether a new state is due: more was appended behind the newest than it is large, and
+// than one segment. So a restart reads little more than it must, and little is written only for that.
+func (l *Log) Outgrown() bool {
+	return l.files != nil && l.behind.Load() > max(l.SegmentBytes, l.size.Load())
+}
+
+// SaveState writes what write writes to disk, as the state of that number, with a head of the engine's
+// own. It must have all records appended before the log ended there. When SaveState returns, a restart
+// begins with this state and the records behind it, and files that are not needed any more are removed:
+// older states, and segments that end there or before. Appends continue meanwhile. After an error the
+// last state is still valid, and the caller may try again later, save after [ErrUnknown]. Errors:
+// write's; those of the disk; that a newer state is there.
+func (l *Log) SaveState(number uint64, head []byte, write func(io.Writer) error) error {
+	if l.files == nil {
+		return nil
+	}
+	l.one.Lock()
+	defer l.one.Unlock()
+	if err := l.saveState(number, head, write); err != nil {
+		return fmt.Errorf("write state %d: %w", number, err)
+	}
+	return nil
+}
+
+func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) error {
+	c, err := l.now()
+	switch {
+	case err != nil:
+		return err
+	case n > l.Mark():
+		return fmt.Errorf("the log ends at %d", l.Mark())
+	case n < l.Saved():
+		return fmt.Errorf("a newer one is there: %d", l.Saved())
+	}
+	covered := l.behind.Load() // or a little less
+	may := func() error {
+		if l.closing.Load() {
+			return errClosed
+		}
+		return nil
+	}
+	if err := l.writeState(c.Nonce, n, head, may, write); err != nil {
+		return err
+	}
+	if _, err := l.now(); err != nil {
+		return err // the next OpenLog removes the file
+	}
+	if err := l.publishState(n); err != nil {
+		return err
+	}
+	if err := l.durableNames(); err != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.fail(err)
+	}
+	l.behind.Add(-covered)
+	err = l.begins(n)
+	var ls *listing
+	if err == nil {
+		ls, err = l.list()
+	}
+	if err == nil {
+		ls.tmps = nil // Rename may be writing one
+		err = errors.Join(l.tookOver(), l.drop(ls))
+	}
+	if err != nil {
+		return fmt.Errorf("it is valid, but not all files that it replaces were removed: %w", err)
+	}
+	return nil
+}
+
+// begins says that a restart begins with the state of that number.
+func (l *Log) begins(n uint64) error {
+	l.state = true
+	l.saved.Store(n)
+	info, err := os.Stat(l.path(stateName(n)))
+	if err == nil {
+		l.size.Store(info.Size())
+	}
+	return err
+}
+
+// drop removes what is in ls and not needed behind the newest state.
+func (l *Log) drop(ls *listing) error {
+	l.mu.Lock()
+	for len(l.closed) > 0 && l.closed[0].end <= l.Saved() {
+		l.closed = l.closed[1:]
+	}
+	segments := l.segments()
+	l.mu.Unlock()
+	var states []uint64
+	if l.state {
+		states = append(states, l.Saved())
+	}
+	// Not under mu: to remove a large file takes a while.
+	return l.removeNeedless(ls, segments, states)
+}
+
+// segments are the numbers of those in use. mu is held.
+func (l *Log) segments() []uint64 {
+	var all []uint64
+	for _, s := range l.closed {
+		all = append(all, s.number)
+	}
+	return append(all, l.active.number)
+}
+
+// LoadState calls read with the newest state: its number, its head, and a reader of what write wrote.
+// It does not call it if there is none. If the file is damaged, the reader returns an error at the latest at
+// its end, and LoadState does; what was read then is void. Errors: read's, those of the disk.
+func (l *Log) LoadState(read func(number uint64, in *StateReader) error) error {
+	l.one.Lock()
+	defer l.one.Unlock()
+	if !l.state {
+		return nil
+	}
+	c, _ := l.now()
+	n := l.Saved()
+	in, err := l.openState(c.Nonce, n)
+	if err == nil {
+		err = in.Use(func(io.Reader) error { return read(n, in) })
+	}
+	if err != nil {
+		return fmt.Errorf("read state %d: %w", n, err)
+	}
+	return nil
+}
+
+// Replay passes the segments to c again. It is for between OpenLog and the first Append.
+func (l *Log) Replay(c Contents) error {
+	l.one.Lock()
+	defer l.one.Unlock()
+	if l.active == nil {
+		return nil
+	}
+	charter, _ := l.now()
+	for _, n := range l.segments() {
+		if _, _, err := l.readSegment(&charter, n, false, c); err != nil {
+			return fmt.Errorf("read the log: %w", err)
+		}
+	}
+	return nil
+}
+
+// Close ends the use of the directory, also by a SaveState in progress, for which it waits. It syncs
+// what is not synced, and notes where the log ends, so that it is valid after a reboot, too. A process
+// that cannot wait for that may exit without Close.
+func (l *Log) Close() error { return l.close(false) }
+
+// Forget is Close, and removes everything but the files that were set aside.
+func (l *Log) Forget() error { return l.close(true) }
+
+func (l *Log) close(forget bool) error {
+	l.closing.Store(true)
+	l.one.Lock()
+	defer l.one.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.shut || l.files == nil {
+		return nil
+	}
+	var err error
+	if !forget && l.usable() == nil {
+		err = l.seal(l.charter, l.format.end(l.active.number, l.active.size))
+	}
+	l.shut = true
+	err = errors.Join(err, l.active.close())
+	if forget {
+		err = errors.Join(err, l.clear())
+	}
+	return errors.Join(err, l.release())
+}

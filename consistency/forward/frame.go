@@ -1,0 +1,79 @@
+package forward
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// Frames of requests, and of answers, are sequences of records:
+//
+//	number u64 | kind u8 | head | length u32 | body
+//
+// The head of a request is the rest of its time, u32, in milliseconds: 0 if it has no end. The kind
+// of an answer is the outcome, and its head a position, u64.
+const (
+	requestHead = 4
+	answerHead  = 8
+)
+
+// Kinds of records in a frame of requests that are none. The kinds below are up to the engine.
+const (
+	// kindTrace precedes a request that is traced, and has the span that the request is part of.
+	// It has a number of its own: a release that does not know the kind rejects it, and nothing
+	// else.
+	kindTrace = 5 + iota
+	// kindClock has the common clock when the frame was sent. Its number is 0, which a release that
+	// does not know the kind takes for a duplicate.
+	kindClock
+)
+
+// Append appends a request to a frame, and returns its number. clock is one that the receiver has,
+// too, and that is not ahead of the receiver's, in milliseconds: what is left of a request's time
+// says little if the frame was delayed, in a connection while the network was partitioned or by a
+// suspended process. left is 0 for no limit, and span is zero if the request is not traced.
+func (s *Sender[R]) Append(frame []byte, clock int64, kind byte, left time.Duration, span attune.SpanContext, body func([]byte) []byte) ([]byte, uint64) {
+	var head [requestHead]byte
+	if frame == nil {
+		frame = record(frame, 0, kindClock, head[:], func(buf []byte) []byte { return binary.LittleEndian.AppendUint64(buf, uint64(clock)) })
+	}
+	if span != (attune.SpanContext{}) {
+		frame = record(frame, s.Next(), kindTrace, head[:], func(buf []byte) []byte { return append(append(buf, span.Trace[:]...), span.Span[:]...) })
+	}
+	if left != 0 {
+		binary.LittleEndian.PutUint32(head[:], uint32(min(max(left.Milliseconds(), 1), math.MaxUint32)))
+	}
+	return record(frame, s.Next(), kind, head[:], body), s.last
+}
+
+// AppendAnswer appends the answer to a request.
+func AppendAnswer(buf []byte, number uint64, outcome byte, position uint64, body func([]byte) []byte) []byte {
+	var head [answerHead]byte
+	binary.LittleEndian.PutUint64(head[:], position)
+	return record(buf, number, outcome, head[:], body)
+}
+
+func record(buf []byte, number uint64, kind byte, head []byte, body func([]byte) []byte) []byte {
+	buf = append(binary.LittleEndian.AppendUint64(buf, number), kind)
+	buf = append(append(buf, head...), 0, 0, 0, 0)
+	start := len(buf)
+	buf = body(buf)
+	binary.LittleEndian.PutUint32(buf[start-4:], uint32(len(buf)-start))
+	return buf
+}
+
+// cut takes a record off the front of a frame.
+func cut(data []byte, headLen int) (number uint64, kind byte, head, body, rest []byte, ok bool) {
+	if len(data) < 9+headLen+4 {
+		return 0, 0, nil, nil, nil, false
+	}
+	number, kind, head = binary.LittleEndian.Uint64(data), data[8], data[9:9+headLen]
+	n := binary.LittleEndian.Uint32(data[9+headLen:])
+	data = data[9+headLen+4:]
+	if uint64(n) > uint64(len(data)) {
+		return 0, 0, nil, nil, nil, false
+	}
+	return number, kind, head, data[:n], data[n:], true
+}

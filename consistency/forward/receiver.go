@@ -1,0 +1,199 @@
+package forward
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// overtaken is how many later requests may arrive before one, for its sender to be told
+	// that it was not executed.
+	overtaken = 1 << 10
+	// sentBytes is how many bytes of answers are kept in case they are lost, and frameCost what a
+	// frame costs besides them, roughly.
+	sentBytes = 1 << 20
+	frameCost = 64
+	// lateBytes bounds the answers that wait for room on the connection to their receiver, unless
+	// one frame alone is larger. They wait for latePatience at most.
+	lateBytes    = 64 << 20
+	latePatience = 5 * time.Second
+)
+
+// Receiver is the side that executes requests. Its zero value has received none.
+type Receiver struct {
+	numbers map[process]*numbers
+	// late are answers that could not be sent yet, and sent are the newest of the others.
+	late, sent         []answers
+	lateSize, sentSize int
+}
+
+// process is one of a controller, by the upper bits of its numbers.
+type process struct{ id, nonce uint64 }
+
+// numbers are those that a process has used: the newest, and which of those shortly before it
+// were received.
+type numbers struct {
+	newest   uint64
+	received [overtaken / 64]uint64 // bit n%overtaken is number n
+}
+
+// answers is a frame.
+type answers struct {
+	to    uint64
+	frame []byte
+	until time.Duration // then its receiver has given up
+}
+
+// Take notes the number of a request. A sender uses them in ascending order: fresh says that this
+// one is larger than all before. Any other is a duplicate or was overtaken, and must not be
+// executed; missed says that it was not received before.
+func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
+	who := process{from, number >> numberBits}
+	n := r.numbers[who]
+	if n == nil {
+		if r.numbers == nil {
+			r.numbers = make(map[process]*numbers)
+		}
+		n = new(numbers)
+		r.numbers[who] = n
+	}
+	word, bit := &n.received[number%overtaken/64], uint64(1)<<(number%64)
+	switch {
+	case number > n.newest+overtaken:
+		n.received = [len(n.received)]uint64{}
+	case number > n.newest:
+		for skipped := n.newest + 1; skipped < number; skipped++ {
+			n.received[skipped%overtaken/64] &^= 1 << (skipped % 64)
+		}
+	case number+overtaken <= n.newest:
+		return false, false // its bit is that of a later one
+	default:
+		missed = *word&bit == 0
+		*word |= bit
+		return false, missed
+	}
+	n.newest = number
+	*word |= bit
+	return true, false
+}
+
+// Request is one that has arrived.
+type Request struct {
+	Number uint64
+	Kind   byte
+	// Rejected: it was overtaken, or arrived when its time was over. It is not executed now or
+	// later, and may be sent again.
+	Rejected bool
+	Left     time.Duration      // until its sender gives up; 0: it never does
+	Span     attune.SpanContext // it is part of, if it is traced
+	Body     []byte
+}
+
+// Requests yields the requests of a frame, without duplicates. clock is that of [AppendClock].
+func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Request] {
+	return func(yield func(Request) bool) {
+		var span attune.SpanContext // of the next request
+		var age time.Duration       // of the frame, as far as it is known
+		for len(frame) > 0 {
+			number, kind, head, body, rest, ok := cut(frame, requestHead)
+			if !ok {
+				return
+			}
+			frame = rest
+			switch {
+			case kind == kindClock && len(body) == 8:
+				age = max(time.Duration(clock-int64(binary.LittleEndian.Uint64(body)))*time.Millisecond, 0)
+				continue
+			case kind == kindTrace && len(body) == len(span.Trace)+len(span.Span):
+				copy(span.Span[:], body[copy(span.Trace[:], body):])
+				continue
+			}
+			q := Request{Number: number, Kind: kind, Span: span, Body: body}
+			span = attune.SpanContext{}
+			fresh, missed := r.Take(from, number)
+			if !fresh && !missed {
+				continue
+			}
+			q.Rejected = missed
+			if left := binary.LittleEndian.Uint32(head); left > 0 {
+				q.Left = time.Duration(left)*time.Millisecond - age
+				q.Rejected = missed || q.Left <= 0
+			}
+			if !yield(q) {
+				return
+			}
+		}
+	}
+}
+
+// Answered keeps a frame of answers: one that was sent for a while, in case it is lost, and one for
+// which the connection to its receiver has no room, as values may be large, until it is sent.
+func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Duration) {
+	switch {
+	case !wasSent && (r.lateSize == 0 || r.lateSize+len(frame) <= lateBytes):
+		r.late = append(r.late, answers{to, frame, now + latePatience})
+		r.lateSize += len(frame)
+	case wasSent && len(frame) <= sentBytes/4:
+		r.sent = append(r.sent, answers{to: to, frame: frame})
+		r.sentSize += len(frame) + frameCost
+		n := 0
+		for ; r.sentSize > sentBytes; n++ {
+			r.sentSize -= len(r.sent[n].frame) + frameCost
+			r.sent[n].frame = nil
+		}
+		r.sent = r.sent[n:] // append moves what is left when it needs room
+	}
+}
+
+// Late reports whether answers wait for room.
+func (r *Receiver) Late() bool { return len(r.late) > 0 }
+
+// SendLate sends the answers for which there is room now.
+func (r *Receiver) SendLate(now time.Duration, send func(to uint64, frame []byte) bool) {
+	r.late = slices.DeleteFunc(r.late, func(a answers) bool {
+		done := now >= a.until || send(a.to, a.frame)
+		if done {
+			r.lateSize -= len(a.frame)
+		}
+		return done
+	})
+}
+
+// Asked responds to a frame of [Sender.Ask]: with the answers that were sent, and with the numbers
+// of the requests that never arrived. These are not executed if they do now. Only the process to
+// which they were sent can say so, in the same term; term is 0 if this one executes none.
+func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint64, again []byte) {
+	if len(frame) < 8 {
+		return nil, nil
+	}
+	same := term != 0 && binary.LittleEndian.Uint64(frame) == term
+	answered := make(map[uint64]bool)
+	for data := frame[8:]; len(data) >= 8; data = data[8:] {
+		number := binary.LittleEndian.Uint64(data)
+		if same {
+			if fresh, never := r.Take(from, number); fresh || never {
+				missed = append(missed, number)
+				continue
+			}
+		}
+		answered[number] = true
+	}
+	for _, a := range r.sent {
+		for data := a.frame; a.to == from && len(data) > 0; {
+			number, _, _, _, rest, ok := cut(data, answerHead)
+			if !ok {
+				break
+			}
+			if answered[number] {
+				delete(answered, number)
+				again = append(again, data[:len(data)-len(rest)]...)
+			}
+			data = rest
+		}
+	}
+	return missed, again
+}

@@ -1,0 +1,132 @@
+package forward
+
+import (
+	"encoding/binary"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+)
+
+// numberBits are the low bits of a number, which count. Those above are random for each process: a
+// controller that restarts with its data has the same id, and must neither take answers to what its
+// predecessor sent, nor be taken for repeating it.
+const numberBits = 44
+
+// maxAsk is how many requests a receiver is asked about at a time.
+const maxAsk = 4096
+
+// Sender numbers the requests of one process, and keeps those that were sent until there is an
+// answer, or its caller has given up.
+type Sender[R any] struct {
+	last uint64
+	open map[uint64]map[uint64]sent[R] // by receiver and number
+}
+
+// sent is a request without an answer.
+type sent[R any] struct {
+	req  R
+	term uint64
+	at   time.Duration // it was sent, or asked about
+}
+
+// NewSender needs a random number.
+func NewSender[R any](nonce uint64) Sender[R] {
+	return Sender[R]{last: nonce << numberBits, open: make(map[uint64]map[uint64]sent[R])}
+}
+
+// Next is the number of the next request.
+func (s *Sender[R]) Next() uint64 {
+	s.last++
+	return s.last
+}
+
+// Sent notes that a request was sent. In another term than that one, the receiver may be another
+// process, which does not know what its predecessor has executed.
+func (s *Sender[R]) Sent(to, number, term uint64, req R, now time.Duration) {
+	if s.open[to] == nil {
+		s.open[to] = make(map[uint64]sent[R])
+	}
+	s.open[to][number] = sent[R]{req, term, now}
+}
+
+// Take returns a request that has an answer, or is not waited for any more. It is there once, and
+// only for the receiver it was sent to.
+func (s *Sender[R]) Take(to, number uint64) (req R, ok bool) {
+	r, ok := s.open[to][number]
+	delete(s.open[to], number)
+	return r.req, ok
+}
+
+// Answer is what became of a request.
+type Answer struct {
+	Outcome  byte
+	Position uint64
+	Body     []byte
+}
+
+// Answers yields the requests that a frame answers.
+func (s *Sender[R]) Answers(from uint64, frame []byte) iter.Seq2[R, Answer] {
+	return func(yield func(R, Answer) bool) {
+		for len(frame) > 0 {
+			number, outcome, head, body, rest, ok := cut(frame, answerHead)
+			if !ok {
+				return
+			}
+			frame = rest
+			if r, ok := s.Take(from, number); ok && !yield(r, Answer{outcome, binary.LittleEndian.Uint64(head), body}) {
+				return
+			}
+		}
+	}
+}
+
+// TakeAll returns the requests to a receiver, in order, the outcome of which is unknown, as that
+// process is gone.
+func (s *Sender[R]) TakeAll(to uint64) (reqs []R) {
+	open := s.open[to]
+	delete(s.open, to)
+	for _, n := range slices.Sorted(maps.Keys(open)) {
+		reqs = append(reqs, open[n].req)
+	}
+	return reqs
+}
+
+// DeleteFunc drops the requests for which drop returns true, such as those whose callers have given up.
+func (s *Sender[R]) DeleteFunc(drop func(R) bool) {
+	for _, open := range s.open {
+		maps.DeleteFunc(open, func(_ uint64, r sent[R]) bool { return drop(r.req) })
+	}
+}
+
+// Len is how many requests to a receiver have no answer.
+func (s *Sender[R]) Len(to uint64) int { return len(s.open[to]) }
+
+// Ask asks for the outcomes of requests that were sent, or asked about, patience ago or earlier: see
+// [Receiver.Asked]. The frames must take the connection of the requests, and not overtake them.
+func (s *Sender[R]) Ask(now, patience time.Duration, send func(to uint64, frame []byte)) {
+	left := maxAsk
+	for _, to := range slices.Sorted(maps.Keys(s.open)) {
+		open, term, frame := s.open[to], uint64(0), []byte(nil)
+		for _, n := range slices.Sorted(maps.Keys(open)) {
+			r := open[n]
+			if now-r.at < patience || left == 0 {
+				continue
+			}
+			if frame != nil && r.term != term {
+				send(to, frame)
+				frame = nil
+			}
+			if frame == nil {
+				term = r.term
+				frame = binary.LittleEndian.AppendUint64(nil, term)
+			}
+			frame = binary.LittleEndian.AppendUint64(frame, n)
+			r.at, left = now, left-1
+			open[n] = r
+		}
+		if frame != nil {
+			send(to, frame)
+		}
+	}
+}

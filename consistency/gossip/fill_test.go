@@ -1,0 +1,71 @@
+package gossip
+
+import (
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// TestFillLosesToAllWritesSince: an item that was read elsewhere before a write began must
+// not win over that write, whichever arrives first, and though a clock is ahead.
+func TestFillLosesToAllWritesSince(t *testing.T) {
+	t.Parallel()
+	bothSites(t, func(s *site) {
+		if s.o.Node == "n1" {
+			s.skew = 3 * time.Second
+		}
+	}, func(t *testing.T, g *sites) {
+		a, b := g.list[0], g.list[1]
+		fill := func(s *site, key string, before attune.Version) attune.Op {
+			op := s.op(attune.Set, key, "old")
+			op.Mode, op.Compare = attune.IfCAS|attune.Vivify, uint64(before)
+			return op
+		}
+		bury := b.op(attune.Delete, "deleted", "")
+		bury.Mode = attune.Vivify
+
+		before := a.Before()
+		b.must(attune.Stored, b.op(attune.Set, "set", "new"))
+		b.must(attune.NotFound, bury)
+		for _, key := range []string{"set", "deleted"} { // which may be here already
+			if res := a.do(fill(a, key, before))[0]; res.Status == attune.Failed {
+				t.Errorf("%s: %+v", key, res)
+			}
+		}
+		a.must(attune.Stored, fill(a, "only there", before))
+		g.all("set", "new")
+		g.all("deleted", "")
+		g.all("only there", "old")
+
+		// The other way around: it was here, and the write comes to a member that lacks it.
+		a.must(attune.Stored, fill(a, "late", a.Before()))
+		late := b.op(attune.Delete, "late", "")
+		late.Mode = attune.Vivify
+		b.do(late)
+		g.all("late", "")
+
+		// As old as what is collected, it comes to nothing.
+		if res := a.do(fill(a, "too old", 1))[0]; res.Status != attune.Stored && res.Status != attune.NotFound {
+			t.Errorf("too old: %+v", res)
+		}
+		g.equal()
+	})
+}
+
+// TestFillKeepsTheVow: what a member has promised not to write any more it does not.
+func TestFillKeepsTheVow(t *testing.T) {
+	t.Parallel()
+	g := openSites(t, 1, nil)
+	s := g.list[0]
+	before := s.Before()
+	s.core.mu.Lock()
+	s.core.gc.vow = &vow{horizon: before, heard: s.core.clock.mono() + time.Hour}
+	s.core.mu.Unlock()
+	op := s.op(attune.Set, "k", "old")
+	op.Mode, op.Compare = attune.IfCAS|attune.Vivify, uint64(before)
+	s.must(attune.NotFound, op)
+	if err := s.has("k", ""); err != nil {
+		t.Error(err)
+	}
+}

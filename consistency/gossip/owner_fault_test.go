@@ -1,0 +1,531 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/replica"
+)
+
+// An owner that is killed costs what was under way, which is not tried again, and
+// nothing else.
+func TestTheOwnerIsKilled(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a, b := s.nodes[0], s.nodes[1]
+		key := s.keyOf(2)
+		a.set(key, "0")
+		time.Sleep(time.Second)
+		mute := atomic.Bool{}
+		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
+			if mute.Load() && kind == frameAnswer {
+				return nil
+			}
+			return []time.Duration{time.Millisecond}
+		})
+		mute.Store(true)
+		began := time.Now()
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			res := a.submit(10*time.Second, a.incr(key, 1), a.op(attune.Set, "after", "1"))
+			if res[0].Status != attune.Failed || !errors.Is(res[0].Err, errUnknown) || res[1].Status != attune.Stored {
+				t.Errorf("%+v", res)
+			}
+			if took := time.Since(began); took > 200*time.Millisecond {
+				t.Errorf("it took %v to find out", took)
+			}
+		})
+		time.Sleep(20 * time.Millisecond)
+		s.kill(2)
+		wg.Wait()
+		mute.Store(false)
+		a.want(key, "1") // it was carried out, once
+		time.Sleep(2 * time.Second)
+		if live := *a.owners.live.Load(); len(live) != 2 {
+			t.Fatalf("%d owners", len(live))
+		}
+		for i := range uint64(20) {
+			x := []*ownerNode{a, b}[i%2]
+			if res := x.one(x.incr(key, 1)); res.Number != i+2 {
+				t.Fatalf("status %d (%v), number %d, want %d", res.Status, res.Err, res.Number, i+2)
+			}
+		}
+	})
+}
+
+// A connection that cannot be made is no reason to wait: the next owner decides.
+func TestTheOwnerCannotBeReached(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a := s.nodes[0]
+		key := s.keyOf(2)
+		a.set(key, "0")
+		time.Sleep(100 * time.Millisecond)
+		a.mu.Lock()
+		a.down[2] = true
+		a.mu.Unlock()
+		if res := a.one(a.incr(key, 1)); res.Number != 1 {
+			t.Errorf("status %d (%v), number %d", res.Status, res.Err, res.Number)
+		}
+		a.mu.Lock()
+		a.down[1] = true
+		a.mu.Unlock()
+		began := time.Now()
+		if res := a.one(a.incr(key, 1)); res.Number != 2 {
+			t.Errorf("status %d (%v), number %d", res.Status, res.Err, res.Number)
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("it took %v to decide here", took)
+		}
+	})
+}
+
+// An owner that does not answer costs its clients the deadline, and no more; one that
+// does not serve, nothing.
+func TestTheOwnerIsSilent(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a, owner := s.nodes[0], s.nodes[2]
+		key := s.keyOf(2)
+		a.set(key, "0")
+		time.Sleep(time.Second)
+		way := s.silence(owner, frameAnswer)
+		var wg sync.WaitGroup
+		for range 50 {
+			wg.Go(func() {
+				began := time.Now()
+				res := a.submit(300*time.Millisecond, a.incr(key, 1), a.incr(key, 1), a.op(attune.Set, "x", "1"), a.incr(key, 1))
+				if took := time.Since(began); took < 300*time.Millisecond || took > 300*time.Millisecond+2*digestEvery {
+					t.Errorf("it took %v", took)
+				}
+				for _, r := range res {
+					if r.Status != attune.Failed || r.Err == nil {
+						t.Errorf("%+v", r)
+					}
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		wg.Wait()
+		time.Sleep(100 * time.Millisecond)
+		h := a.owners
+		h.mu.Lock()
+		if n := h.sender.Len(owner.id); n != 0 || len(h.queues[owner.id]) != 0 {
+			t.Errorf("%d frames under way that nobody waits for, %d calls", n, len(h.queues[owner.id]))
+		}
+		h.mu.Unlock()
+
+		s.ways(way)
+		owner.core.skewed.Store(true)
+		defer owner.core.skewed.Store(false)
+		began := time.Now()
+		if res := a.one(a.incr(key, 1)); res.Status != attune.Counted {
+			t.Errorf("%+v", res)
+		}
+		if took := time.Since(began); took > 10*time.Millisecond {
+			t.Errorf("it took %v to be refused", took)
+		}
+	})
+}
+
+// An owner that cannot get what the client has written says so, and the client's own
+// controller decides: nothing that was acknowledged is taken back.
+func TestTheOwnerIsBehind(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a, b := s.nodes[0], s.nodes[1]
+		key := s.keyOf(2)
+		b.set(key, "7")
+		time.Sleep(time.Second)
+		way := s.silence(a, frameUpdates)
+		a.set(key, "100")
+		res := a.submit(2*time.Second, a.incr(key, 1), a.incr(key, 1))
+		if res[0].Number != 101 || res[1].Number != 102 {
+			t.Errorf("%+v", res)
+		}
+		s.ways(way)
+		time.Sleep(5 * time.Second)
+		for _, x := range s.nodes {
+			x.want(key, "102")
+		}
+	})
+}
+
+// An owner whose store is behind has what it is asked wait, and says so if that is in vain:
+// nothing was done.
+func TestTheOwnerHasNoRoom(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a, owner := s.nodes[0], s.nodes[2]
+		var full atomic.Bool
+		owner.owners.room = func(c *attune.Call) bool {
+			time.Sleep(100 * time.Millisecond)
+			if full.Load() {
+				c.Res[0] = attune.Result{Status: attune.Failed, Err: repair.ErrBehind}
+				return false
+			}
+			return true
+		}
+		key := s.keyOf(2)
+		a.set(key, "7")
+		full.Store(true)
+		if res := a.one(a.incr(key, 1)); res.Status != attune.Failed {
+			t.Errorf("%+v", res)
+		}
+		full.Store(false)
+		began := time.Now()
+		if res := a.one(a.incr(key, 1)); res.Number != 8 {
+			t.Errorf("%+v", res)
+		}
+		if took := time.Since(began); took < 100*time.Millisecond {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// Nothing is lost or counted twice without the client being told that nobody knows.
+func TestLostFrames(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
+			if s.chance(0.05) {
+				return nil
+			}
+			ways := []time.Duration{s.between(100*time.Microsecond, 2*time.Millisecond)}
+			if s.chance(0.05) {
+				ways = append(ways, s.between(0, 2*time.Second))
+			}
+			return ways
+		})
+		s.nodes[0].set("n", "0")
+		time.Sleep(5 * time.Second)
+		var done, unknown atomic.Int64
+		var wg sync.WaitGroup
+		for _, x := range s.nodes {
+			for range 4 {
+				wg.Go(func() {
+					for range 30 {
+						// Longer than changes are lost for, so no owner refuses.
+						switch res := x.submit(5*time.Second, x.incr("n", 1))[0]; {
+						case res.Status == attune.Counted:
+							done.Add(1)
+						case errors.Is(res.Err, errUnknown), errors.Is(res.Err, errUnseen):
+							unknown.Add(1)
+						case !errors.Is(res.Err, errNotDone):
+							t.Errorf("%+v", res)
+						}
+					}
+				})
+			}
+		}
+		wg.Wait()
+		time.Sleep(10 * time.Second)
+		refused := uint64(0)
+		for _, x := range s.nodes {
+			refused += x.owners.counters().refused
+		}
+		n, _ := strconv.ParseInt(string(s.nodes[0].get("n").Item.Value), 10, 64)
+		t.Log(done.Load(), "done,", unknown.Load(), "unknown,", refused, "refused, total", n)
+		if refused == 0 && (n < done.Load() || n > done.Load()+unknown.Load()) {
+			t.Error("the sum is wrong")
+		}
+	})
+}
+
+// One frame, however often it comes.
+func TestAFrameIsCarriedOutOnce(t *testing.T) {
+	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
+		a, owner := s.nodes[0], s.nodes[1]
+		key := s.keyOf(1)
+		a.set(key, "0")
+		sent := [][]byte{forwardFrame(a, owner, key), forwardFrame(a, owner, key)}
+		for _, i := range []int{1, 0, 1, 1, 0} {
+			owner.owners.forward(a.id, slices.Clone(sent[i]))
+			time.Sleep(10 * time.Millisecond)
+		}
+		owner.want(key, "1") // the older one was overtaken
+		for n := range len(sent[0]) {
+			owner.owners.forward(a.id, sent[0][:n])
+		}
+		time.Sleep(10 * time.Millisecond)
+		owner.want(key, "1")
+	})
+}
+
+// Whoever closes is not held up by what is under way.
+func TestCloseWithCallsUnderWay(t *testing.T) {
+	ownerCluster(t, 3, true, func(t *testing.T, s *ownerNet) {
+		a := s.nodes[0]
+		s.ways(func(*ownerNode, *ownerNode, byte) []time.Duration { return nil })
+		for i := range 10 {
+			c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{a.incr(s.keyOf(1+i%2), 1)}, Res: make([]attune.Result, 1), Done: func() {}}
+			a.owners.write(c)
+		}
+		// And an owner that waits for what never comes.
+		a.set("never sent", "1")
+		s.nodes[1].owners.forward(a.id, forwardFrame(a, s.nodes[1], s.keyOf(1)))
+		time.Sleep(time.Millisecond)
+	})
+}
+
+// forwardFrame is a frame with an incr of a's.
+func forwardFrame(a, to *ownerNode, key string) []byte {
+	h := a.owners
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}
+	return h.encode(h.sender.Next(), []*hop{{trip: &trip{call: c}, ops: []int{0}}}, to.id, 0)
+}
+
+func FuzzForward(f *testing.F) {
+	r := replica.Open(replica.Options{Backend: mustEmbedded(f), Gen: 1, Seed: 1, Tombstones: true})
+	start := time.Now()
+	k := newCore(1, false, r, newClock(1, start.UnixMilli(), func() time.Duration { return time.Since(start) }), nowhere{}, zap.NewNop())
+	h := newOwners(k, 1, func(*attune.Call, int, int) {})
+	h.cancel(errClosed) // nobody waits
+	op := attune.Op{Verb: attune.Incr, Key: attune.Key{Text: []byte("k")}, Delta: 1}
+	good := h.encode(5, []*hop{{trip: &trip{call: &attune.Call{Ops: []attune.Op{op, op}}}, ops: []int{0, 1}}}, 2, 100)
+	f.Add(good)
+	f.Add([]byte{})
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if in, ok := parseForward(body); ok {
+			n := 0
+			for _, hop := range in.hops {
+				n += hop
+			}
+			if n != len(in.ops) || len(in.needs.marks) != 0 && len(in.needs.marks) != n {
+				t.Errorf("%+v", in)
+			}
+		}
+		c := &attune.Call{Ops: []attune.Op{op, op}, Res: make([]attune.Result, 2), Done: func() {}}
+		tr := &trip{call: c, next: 2, open: 1}
+		h.mu.Lock()
+		h.sender.Sent(2, 5, 0, []*hop{{trip: tr, ops: []int{0, 1}}}, 0)
+		h.mu.Unlock()
+		h.answered(2, body)
+		h.running.Wait()
+	})
+}
+
+// nowhere is an env without others.
+type nowhere struct{}
+
+func (nowhere) send(uint64, cluster.Class, byte, []byte) bool { return false }
+func (nowhere) stir()                                         {}
+
+// A member that goes on purpose refuses, so that nobody is left in doubt.
+func TestAnOwnerThatCloses(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		key := s.keyOf(2)
+		s.nodes[2].set(key, "0")
+		time.Sleep(time.Second)
+		var wg sync.WaitGroup
+		for _, x := range s.nodes[:2] {
+			for range 20 {
+				wg.Go(func() {
+					for range 10 {
+						x.wantStatus(x.one(x.incr(key, 1)), attune.Counted)
+					}
+				})
+			}
+		}
+		time.Sleep(3 * time.Millisecond)
+		s.nodes[2].owners.close()
+		wg.Wait()
+	})
+}
+
+// An op whose client was told that the outcome is unknown is not carried out later,
+// wherever it waited and however far apart the clocks are.
+func TestALateOpIsRefused(t *testing.T) {
+	for _, causal := range []bool{false, true} {
+		for _, ahead := range []time.Duration{0, 3 * time.Second, -3 * time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				s := openOwners(t, 3, causal, ahead)
+				defer s.close()
+				a, owner := s.nodes[0], s.nodes[2]
+				key := s.keyOf(2)
+				a.set(key, "0")
+				for _, late := range []time.Duration{900 * time.Millisecond, 1100 * time.Millisecond, 2500 * time.Millisecond} {
+					s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
+						if kind == frameForward {
+							return []time.Duration{late}
+						}
+						return fast(from, to, kind)
+					})
+					if res := a.one(a.incr(key, 1)); (res.Status == attune.Counted) != (late < time.Second) {
+						t.Errorf("clock %v ahead, frame %v late: %+v", ahead, late, res)
+					}
+					time.Sleep(3 * time.Second)
+				}
+				owner.want(key, "1")
+			})
+		}
+	}
+}
+
+// What was acknowledged is there for the client that did it, though the network loses
+// changes; and so it is for as long as nobody replaces it.
+func TestReadYourWritesThroughLoss(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
+			if kind != frameForward && kind != frameAnswer && s.chance(0.3) {
+				return nil // those two have a connection that breaks instead
+			}
+			return []time.Duration{time.Millisecond}
+		})
+		acked, failed := 0, 0
+		for i := range 100 {
+			x, key := s.nodes[i%3], fmt.Sprint("lock", i)
+			if res := x.one(x.op(attune.Add, key, "1")); res.Status != attune.Stored {
+				failed++
+				x.one(x.op(attune.Delete, key, "")) // in case
+				continue
+			}
+			acked++
+			x.want(key, "1")
+			if res := x.one(x.incr(key, 1)); res.Status == attune.Counted {
+				x.want(key, "2")
+			}
+			big := x.op(attune.Append, key, string(make([]byte, 100<<10)))
+			if res := x.one(big); res.Status == attune.Stored {
+				if n := x.get(key).Item.Size; n != 1+100<<10 {
+					t.Errorf("%d bytes after an append", n)
+				}
+			}
+			x.wantStatus(x.one(x.op(attune.Delete, key, "")), attune.Deleted)
+			x.wantMiss(key)
+		}
+		if acked < 90 {
+			t.Errorf("%d acknowledged, %d not", acked, failed)
+		}
+		s.ways(fast)
+		time.Sleep(10 * time.Second)
+		for _, x := range s.nodes {
+			for i := range 100 {
+				x.wantMiss(fmt.Sprint("lock", i))
+			}
+		}
+	})
+}
+
+// After an op of unknown outcome a client's delete, or set, is newer than what became of
+// the op, which nobody but the owner may know of for long.
+func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
+	for _, causal := range []bool{false, true} {
+		for _, ahead := range []time.Duration{-400 * time.Millisecond, 400 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				s := openOwners(t, 3, causal, ahead)
+				defer s.close()
+				a, owner := s.nodes[0], s.nodes[2]
+				lock, value := s.keyOf(2), s.keyOf(2)+"x"
+				for i := 0; ownerOf(*a.owners.live.Load(), 0, a.key(value).Hash, nil) != owner.id; i++ {
+					value = fmt.Sprint("x", i)
+				}
+				s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
+					if from == owner {
+						return nil
+					}
+					return fast(from, to, kind)
+				})
+				for _, key := range []string{lock, value} {
+					if res := a.one(a.op(attune.Add, key, "old")); res.Status != attune.Failed {
+						t.Errorf("%+v", res)
+					}
+					owner.want(key, "old")
+				}
+				a.wantStatus(a.one(a.op(attune.Delete, lock, "")), attune.NotFound)
+				a.wantStatus(a.one(a.op(attune.Set, value, "new")), attune.Stored)
+				s.ways(fast)
+				time.Sleep(20 * time.Second)
+				for _, x := range s.nodes {
+					x.wantMiss(lock)
+					x.want(value, "new")
+				}
+				if n := len(a.core.doubts); n != 0 || a.core.inDoubt(a.key(lock).Hash) {
+					t.Errorf("%d keys are in doubt although all is here", n)
+				}
+				a.Write(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
+				if m := a.replica.MarkOf(a.key("never there").Hash); m != 0 {
+					t.Error("a delete of what was never there leaves a tombstone")
+				}
+			})
+		}
+	}
+}
+
+// A member of an earlier release does not say until when its clients wait. What it sent
+// before it fell silent is not carried out, and connections to it are broken.
+func TestALateOpOfAnEarlierRelease(t *testing.T) {
+	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
+		a, owner := s.nodes[0], s.nodes[1]
+		key := s.keyOf(1)
+		a.set(key, "0")
+		time.Sleep(time.Second)
+		former := func() []byte {
+			hops := []*hop{{trip: &trip{call: &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}, deadline: time.Now().Add(time.Second)}, ops: []int{0}}}
+			h := a.owners
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			frame := h.encode(h.sender.Next(), hops, owner.id, 0)
+			at := 8 + 2 // behind number and patience
+			return slices.Concat(frame[:at], []byte{0}, frame[at+1+9:])
+		}
+		owner.owners.forward(a.id, former())
+		time.Sleep(10 * time.Millisecond)
+		owner.want(key, "1")
+		late := former()
+		a.dead.Store(true)
+		time.Sleep(10 * time.Millisecond) // its last digest is there
+		owner.core.mu.Lock()
+		owner.core.peers[a.id].steady.known = false
+		owner.core.mu.Unlock()
+		time.Sleep(2 * strangeAfter)
+		if got := owner.severed.Load(); got != a.id {
+			t.Errorf("severed: %d", got)
+		}
+		owner.owners.forward(a.id, late)
+		time.Sleep(10 * time.Millisecond)
+		owner.want(key, "1")
+	})
+}
+
+// An op may still wait at the owner for what it needs when the connection breaks. What
+// the client writes next is newer all the same.
+func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		a, owner := s.nodes[0], s.nodes[2]
+		key := s.keyOf(2)
+		s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
+			if from == a && to == owner && kind == frameUpdates {
+				return []time.Duration{300 * time.Millisecond}
+			}
+			return fast(from, to, kind)
+		})
+		a.set(key, "old")
+		s.wg.Go(func() {
+			time.Sleep(10 * time.Millisecond)
+			a.owners.down(owner.id, cluster.Calls)
+		})
+		began := time.Now()
+		if res := a.one(a.op(attune.Append, key, "er")); !errors.Is(res.Err, errUnknown) || time.Since(began) > 20*time.Millisecond {
+			t.Errorf("%+v after %v", res, time.Since(began))
+		}
+		a.wantStatus(a.one(a.op(attune.Delete, key, "")), attune.Deleted)
+		s.ways(fast)
+		time.Sleep(10 * time.Second)
+		if owner.owners.counters().served == 0 {
+			t.Error("the op was not carried out: nothing is tested")
+		}
+		for _, x := range s.nodes {
+			x.wantMiss(key)
+		}
+	})
+}

@@ -1,0 +1,187 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+)
+
+var (
+	roleDesc       = prometheus.NewDesc("attune_raft_role", "1 for the Raft role of this controller.", []string{"role"}, nil)
+	leaderDesc     = prometheus.NewDesc("attune_raft_has_leader", "1 if this controller knows a leader.", nil, nil)
+	termDesc       = prometheus.NewDesc("attune_raft_term", "Raft term.", nil, nil)
+	indexDesc      = prometheus.NewDesc("attune_raft_index", "Log index of the newest entry stored here, known to be committed, or applied.", []string{"of"}, nil)
+	logDesc        = prometheus.NewDesc("attune_raft_log_bytes", "Bytes of log kept in memory for followers.", nil, nil)
+	votersDesc     = prometheus.NewDesc("attune_raft_voters", "Voting members.", nil, nil)
+	pendingDesc    = prometheus.NewDesc("attune_requests_pending", "Requests that wait for other controllers.", nil, nil)
+	completedDesc  = prometheus.NewDesc("attune_requests_completed_total", "Requests completed, for local clients and for other controllers.", nil, nil)
+	proposalsDesc  = prometheus.NewDesc("attune_raft_proposals_total", "Log entries proposed by this controller.", nil, nil)
+	recordsDesc    = prometheus.NewDesc("attune_raft_records_total", "Changes in those entries.", nil, nil)
+	forwardsDesc   = prometheus.NewDesc("attune_forwarded_total", "Requests sent to the leader.", nil, nil)
+	roundsDesc     = prometheus.NewDesc("attune_read_rounds_total", "Read-index rounds; waiting reads share one.", nil, nil)
+	changesDesc    = prometheus.NewDesc("attune_raft_changes_total", "Changes of role or leader seen here.", nil, nil)
+	unanchoredDesc = prometheus.NewDesc("attune_unanchored_sessions_total", "Connections at the sequential level that began without a read index, because no quorum answered.", nil, nil)
+	brokenDesc     = prometheus.NewDesc("attune_refused_changes_total", "Committed changes that did not apply. Always 0, or there is a bug: report it.", nil, nil)
+	matchDesc      = prometheus.NewDesc("attune_raft_member_lag", "Log entries that a member lacks; known to the leader.", []string{"member"}, nil)
+	equalDesc      = prometheus.NewDesc("attune_gossip_peer_equal", "1 if a live peer has exactly the same data, by version vector and sketch.", []string{"member"}, nil)
+	lagDesc        = prometheus.NewDesc("attune_gossip_lag", "Changes that one of two members lacks: missing at the peer, or missing here.", []string{"member", "missing"}, nil)
+	offsetDesc     = prometheus.NewDesc("attune_gossip_clock_offset_seconds", "How far a peer's clock is ahead of this one's.", []string{"member"}, nil)
+	skewDesc       = prometheus.NewDesc("attune_gossip_clock_skew_seconds", "How far the median of all clocks is ahead of this one. Below -max-skew, writes are rejected.", nil, nil)
+	maxSkewDesc    = prometheus.NewDesc("attune_gossip_max_skew_seconds", "The setting max-skew.", nil, nil)
+	tombstonesDesc = prometheus.NewDesc("attune_gossip_tombstones", "Tombstones, kept until all members have acknowledged them.", nil, nil)
+	ringDesc       = prometheus.NewDesc("attune_gossip_ring_bytes", "Recent changes kept to be sent and resent.", nil, nil)
+	heldDesc       = prometheus.NewDesc("attune_gossip_held_back_bytes", "Received changes that wait for earlier ones.", nil, nil)
+	ackWaitDesc    = prometheus.NewDesc("attune_gossip_waiting_for_acks", "Requests that wait for write-acks.", nil, nil)
+	differingDesc  = prometheus.NewDesc("attune_gossip_differing_keys", "Keys that differed in the last reconciliation.", nil, nil)
+	collectedDesc  = prometheus.NewDesc("attune_gossip_collected_to_seconds", "Horizon of tombstone collection, in unix time.", nil, nil)
+	gossipedDesc   = prometheus.NewDesc("attune_gossip_changes_total", "Changes received, by result.", []string{"what"}, nil)
+	resentDesc     = prometheus.NewDesc("attune_gossip_resends_total", "Resends to a peer that made no progress.", nil, nil)
+	reconcilesDesc = prometheus.NewDesc("attune_gossip_reconciles_total", "Reconciliations: differences fetched from a peer.", nil, nil)
+
+	reconcileBytesDesc = prometheus.NewDesc("attune_gossip_reconcile_bytes_total", "Bytes of reconciliation.", []string{"direction"}, nil)
+
+	cutsDesc      = prometheus.NewDesc("attune_gossip_cuts_total", "Rounds of tombstone collection.", nil, nil)
+	forgottenDesc = prometheus.NewDesc("attune_gossip_forgotten_total", "Tombstones collected.", nil, nil)
+	expelledDesc  = prometheus.NewDesc("attune_gossip_expelled_total", "Members expelled after tombstone-max-age.", nil, nil)
+	homeDesc      = prometheus.NewDesc("attune_gossip_forwarded_total", "Read-modify-write commands that the owner of their key executes: sent there, executed here for peers, rejected for peers, or sent without an answer.", []string{"what"}, nil)
+	stageDesc     = prometheus.NewDesc("attune_store_waiting_bytes", "Values queued for an external backend.", nil, nil)
+	behindDesc    = prometheus.NewDesc("attune_store_behind", "1 while so many values are queued for an external backend that writes are slowed down.", nil, nil)
+	repairDesc    = prometheus.NewDesc("attune_store_values_total", "Values that a backend outside this process did not take, those that no backend has any more, so that their items were evicted, those the other controllers were asked for, those of them that were repaired so, and those fetched to fill it.", []string{"what"}, nil)
+	fillingDesc   = prometheus.NewDesc("attune_store_filling", "1 while an external backend is being filled from a peer.", nil, nil)
+	fillDesc      = prometheus.NewDesc("attune_store_fill_items", "Progress of the current or last backfill: items checked, their approximate total, and those that were missing.", []string{"which"}, nil)
+	aliveDesc     = prometheus.NewDesc("attune_member_up", "1 if a member is alive according to gossip; absent for members that left.", []string{"member"}, nil)
+	membersDesc   = prometheus.NewDesc("attune_members", "Members, including this one, by state: ready, alive and not ready, failed, or left.", []string{"state"}, nil)
+	peerBytesDesc = prometheus.NewDesc("attune_peer_bytes_total", "Bytes exchanged with other controllers.", []string{"class", "direction"}, nil)
+	peerDropDesc  = prometheus.NewDesc("attune_peer_dropped_total", "Frames to other controllers that were dropped.", []string{"class"}, nil)
+	peerQueueDesc = prometheus.NewDesc("attune_peer_queue_bytes", "Bytes waiting to be sent to other controllers.", []string{"class"}, nil)
+	peerBadDesc   = prometheus.NewDesc("attune_peer_refused_total", "Connections of other controllers that were rejected, or closed because of invalid data.", []string{"reason"}, nil)
+)
+
+var peerClasses = map[cluster.Class]string{
+	cluster.Control: "control", cluster.Log: "log", cluster.Calls: "calls", cluster.Bulk: "bulk",
+}
+
+// collectCluster collects the metrics of members, peers and of an engine in a cluster.
+func (a *Server) collectCluster(s *Scrape) {
+	c := a.c.Cluster()
+	if c == nil {
+		return
+	}
+	if g, ok := a.group(); ok {
+		collectOrdered(s, g.Status())
+	} else if g, ok := a.gossiping(); ok {
+		collectGossip(s, g.Status())
+		s.Gauge(maxSkewDesc, a.c.Settings().MaxSkew.Seconds())
+	}
+	if st, ok := a.repairs(); ok {
+		s.Gauge(stageDesc, float64(st.Waiting))
+		s.Flag(behindDesc, st.Behind)
+		s.Flag(fillingDesc, st.Fill.From != "")
+		s.Gauge(fillDesc, float64(st.Fill.Looked), "looked")
+		s.Gauge(fillDesc, float64(st.Fill.Of), "of")
+		s.Gauge(fillDesc, float64(st.Fill.Lacking), "lacking")
+		s.Count(repairDesc, float64(st.Lost), "not_taken")
+		s.Count(repairDesc, float64(st.Evicted), "evicted")
+		s.Count(repairDesc, float64(st.Asked), "asked")
+		s.Count(repairDesc, float64(st.Found), "repaired")
+		s.Count(repairDesc, float64(st.Fill.Fetched), "filled")
+	}
+	states := map[string]int{stateReady: 0, stateAlive: 0, stateFailed: 0, stateLeft: 0}
+	for _, m := range a.members() {
+		if states[m.State]++; m.State != stateLeft {
+			s.Flag(aliveDesc, m.State != stateFailed, m.Name)
+		}
+	}
+	for state, count := range states {
+		s.Gauge(membersDesc, float64(count), state)
+	}
+	ps := c.Stats()
+	for class, name := range peerClasses {
+		p := ps.Class[class]
+		s.Count(peerBytesDesc, float64(p.BytesIn), name, "in")
+		s.Count(peerBytesDesc, float64(p.BytesOut), name, "out")
+		s.Count(peerDropDesc, float64(p.Dropped), name)
+		s.Gauge(peerQueueDesc, float64(p.Queued), name)
+	}
+	s.Count(peerBadDesc, float64(ps.Rejected), "refused")
+	s.Count(peerBadDesc, float64(ps.Invalid), "garbage")
+}
+
+func collectGossip(s *Scrape, st consistency.GossipStatus) {
+	// Of two peers with one name, the live one is shown.
+	slices.SortStableFunc(st.Peers, func(a, b consistency.PeerStatus) int {
+		switch {
+		case a.Alive == b.Alive:
+			return 0
+		case a.Alive:
+			return -1
+		}
+		return 1
+	})
+	for _, p := range st.Peers {
+		s.Flag(equalDesc, p.Equal && p.Alive, p.Name)
+		if p.Heard < 0 {
+			continue // no digest yet
+		}
+		s.Gauge(lagDesc, float64(p.Lag), p.Name, "there")
+		s.Gauge(lagDesc, float64(p.Behind), p.Name, "here")
+		s.Gauge(offsetDesc, p.Offset.Seconds(), p.Name)
+	}
+	s.Gauge(skewDesc, st.Skew.Seconds())
+	s.Gauge(tombstonesDesc, float64(st.Tombstones))
+	s.Gauge(ringDesc, float64(st.RingBytes))
+	s.Gauge(heldDesc, float64(st.HeldBytes))
+	s.Gauge(ackWaitDesc, float64(st.Waiting))
+	s.Gauge(differingDesc, float64(st.Differing))
+	if !st.Collected.IsZero() {
+		s.Gauge(collectedDesc, float64(st.Collected.Unix()))
+	}
+	for _, c := range []struct {
+		what string
+		n    uint64
+	}{
+		{"made", st.Seq}, {"received", st.Received}, {"applied", st.Applied}, {"duplicate", st.Duplicates},
+		{"held_back", st.HeldBack}, {"dropped", st.Overflowed}, {"repaired", st.Repaired}, {"too_far_ahead", st.TooFar},
+	} {
+		s.Count(gossipedDesc, float64(c.n), c.what)
+	}
+	s.Count(resentDesc, float64(st.Resent))
+	s.Count(reconcilesDesc, float64(st.Reconciles))
+	s.Count(reconcileBytesDesc, float64(st.ReconcileIn), "in")
+	s.Count(reconcileBytesDesc, float64(st.ReconcileOut), "out")
+	s.Count(cutsDesc, float64(st.Cuts))
+	s.Count(forgottenDesc, float64(st.Forgotten))
+	s.Count(expelledDesc, float64(st.Expelled))
+	s.Count(homeDesc, float64(st.Forwarded), "sent")
+	s.Count(homeDesc, float64(st.Served), "decided")
+	s.Count(homeDesc, float64(st.Refused), "refused")
+	s.Count(homeDesc, float64(st.Unknown), "unknown")
+}
+
+func collectOrdered(s *Scrape, st consistency.Status) {
+	s.Gauge(roleDesc, 1, st.Role)
+	s.Flag(leaderDesc, st.Leader != "")
+	s.Gauge(termDesc, float64(st.Term))
+	s.Gauge(indexDesc, float64(st.Last), "last")
+	s.Gauge(indexDesc, float64(st.Commit), "committed")
+	s.Gauge(indexDesc, float64(st.Applied), "applied")
+	s.Gauge(logDesc, float64(st.LogBytes))
+	s.Gauge(votersDesc, float64(st.Voters))
+	s.Gauge(pendingDesc, float64(st.Pending))
+	s.Count(completedDesc, float64(st.Completed))
+	s.Count(proposalsDesc, float64(st.Proposals))
+	s.Count(recordsDesc, float64(st.Records))
+	s.Count(forwardsDesc, float64(st.Forwards))
+	s.Count(roundsDesc, float64(st.Rounds))
+	s.Count(changesDesc, float64(st.Terms))
+	s.Count(unanchoredDesc, float64(st.Unanchored))
+	s.Count(brokenDesc, float64(st.Refused))
+	if st.Role == "leader" {
+		for _, m := range st.Members { // two of one name for a moment, when one replaces its predecessor
+			s.Gauge(matchDesc, max(float64(st.Last)-float64(m.Match), 0), m.Name)
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package admin
+
+import (
+	"net/http"
+	"time"
+)
+
+// reload is one time that the settings were read.
+type reload struct {
+	Time  time.Time `json:"time"`
+	Error string    `json:"error,omitempty"` // why the previous settings stay in use
+}
+
+// Reloaded records for /config and /metrics that the settings were read, and why the previous ones
+// stay in use, if they do.
+func (a *Server) Reloaded(err error) {
+	last := reload{Time: time.Now()}
+	if err != nil {
+		last.Error = err.Error()
+	}
+	a.reloaded.Store(&last)
+}
+
+// serveConfig lists the settings in use, and where each was found.
+func (a *Server) serveConfig(w http.ResponseWriter, _ *http.Request) {
+	answer := struct {
+		Loaded   reload    `json:"loaded"`
+		Settings []Setting `json:"settings"`
+	}{*a.reloaded.Load(), append([]Setting{}, a.c.Settings().All...)}
+	for i := range answer.Settings {
+		s := &answer.Settings[i]
+		if s.Name == "log-level" && a.o.LogLevel != nil && a.o.LogLevel.String() != s.Value {
+			s.Value, s.From = a.o.LogLevel.String(), "/loglevel"
+		}
+	}
+	answerJSON(w, answer)
+}

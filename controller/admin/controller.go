@@ -1,0 +1,125 @@
+package admin
+
+import (
+	"context"
+	"crypto/tls"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// Options describe a controller that does not change while it runs.
+type Options struct {
+	Name, Version string
+	Level         consistency.Level
+	Address       string   // of the admin API, as set
+	Listen        []string // addresses of clients, as set
+	Alone         bool     // it has no cluster, and opens no port for one
+	Pprof         bool     // serve /debug/pprof
+	EnableFaults  bool     // let /fault inject faults
+
+	Log      *zap.Logger
+	LogLevel *zap.AtomicLevel // nil: /loglevel is not served
+	Events   *Events          // of Log
+
+	// PeerTLS returns the configuration to ask the admin address of a peer with; nil: this
+	// controller has no CA certificates to verify peers with.
+	PeerTLS func(name, host string) (*tls.Config, error)
+	// RequireTLS forbids to ask peers in plain text.
+	RequireTLS bool
+	// MaxTrace bounds the commands of a request to /trace, in bytes.
+	MaxTrace int64
+	// Internal reports whether an item is the controllers' own; snapshots leave it out.
+	Internal func(key []byte) bool
+}
+
+// Controller is what this package needs of the controller that it shows and operates.
+type Controller interface {
+	// Settings returns those in use.
+	Settings() Settings
+	// Ready says why the level is not served; nil if it is.
+	Ready() error
+	// Serving reports whether the start is complete and no stop has begun.
+	Serving() bool
+	// Cluster is nil until the peer port is open, and always if the controller is alone.
+	Cluster() *cluster.Cluster
+	// Shards is nil until there are engines. They are closed after the Server.
+	Shards() []Shard
+	// Route sets the hash of key and returns its shard, nil if that is not here, its number, from 1,
+	// and how many there are.
+	Route(key *attune.Key) (sh *Shard, number, of int)
+	// Whole returns an error if some keys are not on this controller.
+	Whole() error
+	// Placement asks the controllers which shards they hold; nil if there is one shard.
+	Placement(ctx context.Context) (*Placement, error)
+	// Room watches the disks that are written to; nil if there are none.
+	Room() *room.Watch
+	// Counts returns the counters of client commands.
+	Counts() Counts
+	// Collect adds the metrics of clients and of everything else that only the controller knows.
+	Collect(*Scrape)
+	// Execute executes memcache commands as those of a connection, and returns the replies and
+	// the Trace, which the caller ends.
+	Execute(commands []byte) (reply string, t *attune.Trace, err error)
+	// Leave stops the controller for good.
+	Leave()
+}
+
+// Shard is an engine, its replica and the backend of that.
+type Shard struct {
+	Engine  consistency.Engine
+	Replica *replica.Replica
+	Backend kvadapter.Backend
+	// Directory marks the first one where there are several: its items are the controllers' own.
+	Directory bool
+}
+
+// remote reports whether the backend is outside this process.
+func (sh *Shard) remote() bool {
+	_, memory := sh.Backend.(kvadapter.Memory)
+	return !memory
+}
+
+// Settings are those in use that matter here.
+type Settings struct {
+	TokenFile     string // required for changes, keys and values; empty: no token is
+	ReadTokenFile string // or that of TokenFile, for everything else
+	Backend       string
+	MemoryLimit   int64
+	MaxSkew       time.Duration
+	OpTimeout     time.Duration
+	Unprotected   string // ports that accept plain text from other machines
+	All           []Setting
+}
+
+// Setting is one of the operator's choices, as /config shows it.
+type Setting struct {
+	Name  string `json:"name"`
+	Value string `json:"value"` // in use
+	// From is where Value was found: a flag, an environment variable, a line of the file, or
+	// default.
+	From string `json:"from"`
+	// Reloads says that it can change while the controller runs.
+	Reloads bool `json:"reloads"`
+	// Waiting is a newer value that takes effect after a restart.
+	Waiting string `json:"waiting,omitempty"`
+}
+
+// Counts are counters of client commands since the start.
+type Counts struct {
+	Hits, Misses  uint64 // keys read
+	Failed        uint64 // SERVER_ERROR
+	Reads, Writes Latencies
+	Connections   int64 // now
+}
+
+// Latencies is a histogram: bucket i counts latencies up to 2^i microseconds, the last one all
+// others.
+type Latencies [kvadapter.LatencyBuckets]uint64

@@ -1,0 +1,23 @@
+// Package admin is the operators' side of a controller: the admin API over HTTP, the web page, and
+// `stats attune`.
+//
+// It sees the controller only as a [Controller], and keeps what nothing else needs: samples of the
+// last 15 minutes, the newest lines of the log, and what peers responded last.
+//
+//	controller.go       what it needs of the controller
+//	server.go           routes; start and end
+//	guard.go, audit.go  which requests are allowed, and the log of changes
+//	members.go          members, by membership and by the engine
+//	metrics.go          /metrics; cluster_metrics.go: engines in a cluster
+//	stats.go            `stats attune`
+//	samples.go          figures of the last 15 minutes; events.go: lines of the log
+//	web.go              the page, in web/, and the data of this controller
+//	web_peers.go        the data of peers
+//	explain.go          what all controllers have of a key
+//	watch.go            changes of keys, as a stream
+//	trace.go            a command, with the time of each step
+//	snapshot.go         all items of one moment
+//	config.go           the settings in use
+//	join.go, lead.go    joining, leadership, leaving, and recovery without a quorum
+//	fault.go            fault injection
+package admin

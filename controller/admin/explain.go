@@ -1,0 +1,286 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/replica"
+)
+
+// callExplain requests from a peer what it has of a key: the key, answered by a [Copy] as JSON.
+// Engines use the kinds below.
+const callExplain byte = 8 * cluster.MinKind
+
+const (
+	// explainPatience is how long a controller and its backend may take to respond.
+	explainPatience = 2 * time.Second
+	maxKey          = 250
+)
+
+// errElsewhere is the Error of a controller that does not hold the shard of a key.
+const errElsewhere = "it does not hold this shard"
+
+// Explanation lists what the controllers have of a key, and what a get returns and why.
+type Explanation struct {
+	Key        string `json:"key"`
+	Level      string `json:"level"`
+	Controller string `json:"controller"`
+	Shard      int    `json:"shard"` // from 1
+	Shards     int    `json:"shards"`
+	Leader     string `json:"leader,omitempty"` // at levels that have one
+	Home       string `json:"home,omitempty"`   // at the others
+	Copies     []Copy `json:"copies"`           // by name
+	Get        string `json:"get"`              // at the controller asked: hit, miss, refused
+	Why        string `json:"why"`
+
+	forgets bool // a lost value is a miss although a peer may have it: see gossip.Engine.Find
+}
+
+// Copy is what one controller has of a key, or why that is unknown.
+type Copy struct {
+	Controller string         `json:"controller"`
+	Error      string         `json:"error,omitempty"`
+	State      replica.State  `json:"state,omitempty"`
+	Version    attune.Version `json:"version,string,omitempty"`
+	Changed    int64          `json:"changed_ms,omitempty"` // unix, by its version
+	Stored     attune.Version `json:"stored,string,omitempty"`
+	CAS        uint64         `json:"cas,string,omitempty"`
+	Size       int            `json:"size"`
+	Flags      uint32         `json:"flags"`
+	Expires    int64          `json:"expires_ms,omitempty"` // unix
+	TTL        int64          `json:"ttl_ms,omitempty"`     // by that controller's clock; negative: expired
+	Stale      bool           `json:"stale,omitempty"`
+	Bytes      replica.Where  `json:"bytes,omitempty"`
+	StoreError string         `json:"store_error,omitempty"`
+}
+
+// serveExplain answers GET /explain?key=...
+func (a *Server) serveExplain(w http.ResponseWriter, r *http.Request) {
+	key := r.URL.Query().Get("key")
+	if len(key) == 0 || len(key) > maxKey {
+		http.Error(w, fmt.Sprintf("say which key: /explain?key=..., of 1 to %d bytes", maxKey), http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 2*explainPatience)
+	defer cancel()
+	defer context.AfterFunc(a.ctx, cancel)()
+	answerJSON(w, a.explain(ctx, []byte(key)))
+}
+
+// explain asks all controllers what they have of a key, this one first: after the barrier of a read
+// that begins now.
+func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
+	key := attune.Key{Text: text}
+	sh, number, of := a.c.Route(&key)
+	x := &Explanation{Key: string(text), Level: a.o.Level.String(), Controller: a.o.Name, Shard: number, Shards: of}
+	var refused error
+	if sh != nil {
+		if g, ok := sh.Engine.(consistency.Group); ok {
+			x.Leader = g.Status().Leader
+		} else if g, ok := sh.Engine.(consistency.Gossiping); ok {
+			x.Home, x.forgets = g.Owner(key.Hash), sh.Replica.Forgets()
+		}
+		barred, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("the level cannot be kept now: its barrier takes too long"))
+		refused = consistency.Barrier(barred, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout)
+		cancel()
+	}
+	x.Copies = append(a.copiesElsewhere(ctx, text), a.copyOf(ctx, text))
+	x.Copies = slices.DeleteFunc(x.Copies, func(c Copy) bool { return c.Error == errElsewhere })
+	slices.SortFunc(x.Copies, func(a, b Copy) int { return cmp.Compare(a.Controller, b.Controller) })
+	if sh == nil && len(x.Copies) > 0 { // one of them executes what is asked here
+		x.Controller = x.Copies[0].Controller
+	}
+	if len(x.Copies) == 0 {
+		x.Get, x.Why = "refused", "no controller with this shard can be reached"
+		return x
+	}
+	x.judge(refused)
+	return x
+}
+
+// copyOf returns what this controller has of a key.
+func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
+	ctx, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("the store does not answer"))
+	defer cancel()
+	key := attune.Key{Text: text}
+	sh, _, _ := a.c.Route(&key)
+	if sh == nil {
+		return Copy{Controller: a.o.Name, Error: errElsewhere}
+	}
+	l := sh.Replica.Look(ctx, key)
+	c := Copy{
+		Controller: a.o.Name, State: l.State, Bytes: l.Bytes,
+		Version: l.Item.Version, Stored: l.Item.Stored, CAS: l.Item.CAS, Size: l.Item.Size, Flags: l.Item.Flags,
+		Expires: l.Item.Expires, Stale: l.Item.Stale,
+	}
+	if c.Version != 0 {
+		c.Changed = changedAt(c.Version)
+	}
+	if c.Expires != 0 {
+		c.TTL = c.Expires - sh.Engine.Now()
+	}
+	if l.Err != nil {
+		c.StoreError = l.Err.Error()
+	}
+	return c
+}
+
+// changedAt returns the unix millisecond in which a version was issued.
+func changedAt(v attune.Version) int64 { return int64(v>>22) + 1577836800000 }
+
+// AnswerPeers answers the requests of peers for what this controller has of a key.
+func (a *Server) AnswerPeers(c *cluster.Cluster) {
+	c.HandleCall(callExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
+		if len(key) == 0 || len(key) > maxKey {
+			return nil, fmt.Errorf("a key has 1 to %d bytes", maxKey)
+		}
+		if err := a.starting(); err != nil {
+			return nil, err
+		}
+		return json.Marshal(a.copyOf(ctx, key))
+	}, cluster.Limit(maxKey))
+}
+
+// copiesElsewhere asks all peers at once.
+func (a *Server) copiesElsewhere(ctx context.Context, key []byte) []Copy {
+	c := a.c.Cluster()
+	if c == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("no answer in time"))
+	defer cancel()
+	var own uint64
+	members := c.Members()
+	for _, m := range members {
+		if m.Self {
+			own = m.Cluster
+		}
+	}
+	members = slices.DeleteFunc(members, func(m cluster.Member) bool { return m.Self || m.Left || m.Cluster != own })
+	copies := make([]Copy, len(members))
+	var wait sync.WaitGroup
+	for i, m := range members {
+		copies[i] = Copy{Controller: m.Name, Error: "failed: not reachable"}
+		if !m.Alive {
+			continue
+		}
+		wait.Go(func() {
+			var told Copy
+			answer, err := c.Call(ctx, m.ID, callExplain, slices.Clone(key))
+			if err == nil {
+				err = json.Unmarshal(answer, &told)
+			}
+			if err != nil {
+				told = Copy{Error: err.Error()}
+			}
+			told.Controller = m.Name
+			copies[i] = told
+		})
+	}
+	wait.Wait()
+	return copies
+}
+
+// serves reports whether that controller can return the value at once.
+func (c *Copy) serves() bool {
+	switch c.Bytes {
+	case replica.InMemory, replica.Staged, replica.InHot, replica.InStore:
+		return true
+	}
+	return false
+}
+
+// judge sets what a get at the controller asked returns, and why. refused is why its barrier
+// failed, if it did.
+func (x *Explanation) judge(refused error) {
+	var own *Copy
+	var holder, newer, silent string // of the others
+	for i := range x.Copies {
+		if x.Copies[i].Controller == x.Controller {
+			own = &x.Copies[i]
+		}
+	}
+	for i := range x.Copies {
+		switch c := &x.Copies[i]; {
+		case c == own:
+		case c.Error != "":
+			silent = c.Controller
+		default:
+			if c.Stored == own.Stored && c.serves() && holder == "" {
+				holder = c.Controller
+			}
+			if c.Version > own.Version && newer == "" {
+				newer = c.Controller
+			}
+		}
+	}
+	x.Get, x.Why = own.judge(holder, silent, x.forgets)
+	if refused != nil {
+		x.Get, x.Why = "refused", refused.Error()
+		return
+	}
+	if newer != "" {
+		x.Why += fmt.Sprintf("; %s has a newer version, which had not arrived here yet", newer)
+	}
+}
+
+// judge returns what a get returns where this is the copy, and why. holder is another controller
+// that has the same value, silent one that does not respond; empty if there is none.
+func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
+	version := fmt.Sprintf("version %d", c.Version)
+	switch c.State {
+	case replica.Absent:
+		return "miss", "no such key: it was never stored, or it was removed"
+	case replica.Deleted:
+		return "miss", fmt.Sprintf("deleted %s ago; its tombstone is kept until all controllers have acknowledged it", age(c.Changed))
+	case replica.Evicted:
+		return "miss", version + " was evicted, for lack of memory or because its value was lost"
+	case replica.Flushed:
+		return "miss", "removed by flush_all: " + version
+	case replica.Freed:
+		return "miss", "expired; the value is freed"
+	}
+	switch {
+	case c.Expires != 0 && c.TTL <= 0:
+		return "miss", fmt.Sprintf("expired %v ago", time.Duration(-c.TTL)*time.Millisecond)
+	case c.Bytes == replica.InMemory:
+		return "hit", version + " is in memory"
+	case c.Bytes == replica.Staged:
+		return "hit", version + " is in memory, and queued for the backend"
+	case c.Bytes == replica.InHot:
+		return "hit", version + " is in the hot cache"
+	case c.Bytes == replica.InStore:
+		return "hit", version + " is in the backend"
+	}
+	lack := "the backend lost the value"
+	if c.Bytes == replica.Unknown {
+		lack = "the backend does not return the value: " + c.StoreError
+	}
+	switch {
+	case holder != "":
+		return "hit", fmt.Sprintf("%s is current; %s, so it comes from %s", version, lack, holder)
+	case c.Bytes == replica.Unknown:
+		return "refused", fmt.Sprintf("%s is current; %s, and no other controller has it", version, lack)
+	case silent != "":
+		if get = "refused"; forgets {
+			get = "miss"
+		}
+		return get, fmt.Sprintf("%s is current; %s, as did the controllers that respond; %s may have it", version, lack, silent)
+	}
+	return "miss", fmt.Sprintf("%s is current; %s, and no other controller has it", version, lack)
+}
+
+// age returns how long ago that was, rounded.
+func age(unixMilli int64) time.Duration {
+	return max(time.Since(time.UnixMilli(unixMilli)).Round(time.Millisecond), 0)
+}

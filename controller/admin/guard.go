@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"crypto/subtle"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// A client may be a browser, which any site that is open in it can make send requests here. If the
+// site has its own name resolve to this address, it can read the responses, too. So browsers cannot
+// change anything, nor does the page that is served here; and a loopback address responds only to
+// names of this machine.
+
+// guard passes to next the requests that are allowed on a listener at address.
+func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
+	tcp, _ := address.(*net.TCPAddr)
+	local := tcp != nil && tcp.IP.IsLoopback()
+	next = a.addressed(next)
+	change := a.audited(a.authorized(next))
+	read := a.holding(next, true)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case local && !a.localHost(r.Host):
+			http.Error(w, fmt.Sprintf("this address is for this machine only, and not called %.100q: ask 127.0.0.1 or localhost, or have the proxy in front of it send that as Host", r.Host), http.StatusForbidden)
+		case r.URL.Path == "/healthz" || r.URL.Path == "/readyz":
+			next.ServeHTTP(w, r)
+		case r.Method == http.MethodGet || r.Method == http.MethodHead:
+			read.ServeHTTP(w, r)
+		case r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "":
+			http.Error(w, "changes from a browser are rejected: use attune, or curl", http.StatusForbidden)
+		default:
+			change.ServeHTTP(w, r)
+		}
+	})
+}
+
+// addressed rejects requests for another controller: those whose URL has controller=NAME with
+// another name. An address that was copied from another machine, a published port or a load
+// balancer may lead to a controller that its user did not mean.
+func (a *Server) addressed(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if name := r.URL.Query().Get("controller"); name != "" && name != a.o.Name {
+			http.Error(w, fmt.Sprintf("this is %s, and the request is for %.64q: nothing was done; ask at the admin address of that controller", a.o.Name, name), http.StatusMisdirectedRequest)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// localHost reports whether a Host header has a name that no other site can have: an address,
+// localhost, or the name in the setting admin. HTTP/1.0 clients send none.
+func (a *Server) localHost(header string) bool {
+	host, _, err := net.SplitHostPort(header)
+	if err != nil {
+		host = header
+	}
+	given, _, _ := net.SplitHostPort(a.o.Address)
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	_, err = netip.ParseAddr(strings.Trim(host, "[]"))
+	return err == nil || host == "" || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == strings.ToLower(given)
+}
+
+// authorized passes to next the requests that have the admin token, or all if there is none.
+func (a *Server) authorized(next http.Handler) http.HandlerFunc { return a.holding(next, false) }
+
+// holding passes to next the requests that have the admin token or, if read, the one for reading;
+// and all if the setting for that is empty. The files are read each time, so that tokens can be
+// exchanged. Browsers, which cannot send a token, send it as a password.
+func (a *Server) holding(next http.Handler, read bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		settings := a.c.Settings()
+		files := []string{settings.TokenFile}
+		if read {
+			files = []string{settings.ReadTokenFile, settings.TokenFile}
+		}
+		if files[0] == "" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		given := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+		if _, password, ok := r.BasicAuth(); ok {
+			given = password
+		}
+		held := 0
+		for _, file := range files {
+			token, err := ReadToken(file)
+			if err != nil {
+				a.o.Log.Error("cannot read admin token file; rejecting authenticated admin requests", zap.Error(err))
+				http.Error(w, "the admin token cannot be read here: see the log of this controller", http.StatusInternalServerError)
+				return
+			}
+			held |= subtle.ConstantTimeCompare([]byte(given), []byte(token))
+		}
+		if held != 1 {
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			if read {
+				w.Header().Set("WWW-Authenticate", `Basic realm="attune: the password is the token, the user does not matter"`)
+			}
+			http.Error(w, "this needs the admin token: attune --admin-token-file FILE, or curl -H \"Authorization: Bearer TOKEN\"", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}
+}
+
+// ReadToken reads an admin token: one word of ASCII.
+func ReadToken(file string) (string, error) {
+	token, err := typed.Word(file)
+	if err != nil {
+		return "", err
+	}
+	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return "", fmt.Errorf("%s must hold one word of ASCII, such as openssl rand -hex 32 makes", file)
+	}
+	return token, nil
+}

@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+)
+
+// transferPatience is how long the election of the new leader may take.
+const transferPatience = 5 * time.Second
+
+// serveTransfer transfers leadership, for `attune leader transfer`.
+func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		http.Error(w, "POST it, with to=NAME or without", http.StatusMethodNotAllowed)
+		return
+	}
+	g, ok := a.group()
+	if !ok {
+		http.Error(w, fmt.Sprintf("level %v has no leader", a.o.Level), http.StatusConflict)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), transferPatience)
+	defer cancel()
+	defer context.AfterFunc(a.ctx, cancel)()
+	leader, err := g.Transfer(ctx, r.PostFormValue("to"))
+	if err != nil {
+		text := err.Error()
+		if st := g.Status(); st.Role != "leader" {
+			for _, m := range a.members() {
+				if m.Name == st.Leader && m.Admin != "" {
+					text += " (admin address " + m.Admin + ")"
+				}
+			}
+		}
+		http.Error(w, text, http.StatusConflict)
+		return
+	}
+	answerJSON(w, map[string]string{"leader": leader})
+}
+
+// serveLeave stops this controller and removes it from its cluster, for `attune leave`.
+func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		http.Error(w, "POST it, with for-good=yes", http.StatusMethodNotAllowed)
+		return
+	}
+	if r.PostFormValue("for-good") != "yes" {
+		http.Error(w, "missing for-good=yes: this controller stops, and is removed from the cluster", http.StatusBadRequest)
+		return
+	}
+	if err := a.mayLeave(); err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	a.o.Log.Info("leaving the cluster for good on request")
+	a.c.Leave()
+	answerJSON(w, map[string]string{"status": "leaving", "controller": a.o.Name})
+}
+
+// mayLeave says why this controller must not leave; if it may, the engine leaves the cluster when
+// it closes.
+func (a *Server) mayLeave() error {
+	l, ok := a.c.Shards()[0].Engine.(consistency.Leaver)
+	if !ok {
+		return fmt.Errorf("this controller is alone; to stop it, send SIGTERM")
+	}
+	if err := a.c.Ready(); err != nil {
+		return fmt.Errorf("not now: %w", err)
+	}
+	if err := l.LeaveForGood(); err != nil {
+		a.o.Log.Warn("leave rejected", zap.Error(err))
+		return err
+	}
+	return nil
+}
+
+// serveRecover forces a new cluster, for `attune recover`.
+func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		http.Error(w, "POST it, with force-new-cluster=yes", http.StatusMethodNotAllowed)
+		return
+	}
+	g, ok := a.group()
+	_, _, shards := a.c.Route(new(attune.Key))
+	switch {
+	case shards > 1:
+		http.Error(w, "attune recover is for clusters with one shard: restart the missing controllers with their data-dir", http.StatusConflict)
+	case !ok:
+		http.Error(w, fmt.Sprintf("level %v has no quorum to lose", a.o.Level), http.StatusConflict)
+	case r.PostFormValue("force-new-cluster") != "yes":
+		http.Error(w, "missing force-new-cluster=yes: writes that only the lost controllers have will be lost", http.StatusBadRequest)
+	default:
+		if err := g.ForceNewCluster(); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+		answerJSON(w, map[string]string{"status": "this controller is a new cluster; restart the others, without their data"})
+	}
+}

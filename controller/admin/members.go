@@ -1,0 +1,169 @@
+package admin
+
+import (
+	"fmt"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+)
+
+// engine is that of the first shard; nil before there is one.
+func (a *Server) engine() consistency.Engine {
+	if shards := a.c.Shards(); shards != nil {
+		return shards[0].Engine
+	}
+	return nil
+}
+
+// group returns the engine if its level needs a quorum.
+func (a *Server) group() (consistency.Group, bool) {
+	g, ok := a.engine().(consistency.Group)
+	return g, ok
+}
+
+// gossiping returns the engine if it is in a cluster whose replicas converge.
+func (a *Server) gossiping() (consistency.Gossiping, bool) {
+	g, ok := a.engine().(consistency.Gossiping)
+	return g, ok
+}
+
+// repairs returns the status of the write-behind queue and of repairs, if the backend is outside
+// this process and there are peers.
+func (a *Server) repairs() (st consistency.RepairStatus, ok bool) {
+	r, ok := a.engine().(consistency.Repairing)
+	if ok = ok && a.c.Shards()[0].remote(); ok {
+		st = r.Repairs()
+	}
+	return st, ok
+}
+
+// memberInfo is the status of a member as this controller knows it.
+type memberInfo struct {
+	Name   string `json:"name"`
+	State  string `json:"state"`
+	Role   string `json:"role"`
+	Listen string `json:"listen"`
+	// ListenAlso is a second address for clients: with TLS if Listen has none, or without.
+	ListenAlso string `json:"listen_also,omitempty"`
+	Admin      string `json:"admin"`
+	Lag        string `json:"lag"`
+	// Behind and Offset are known at the levels causal and eventual: how many changes the member
+	// has and this controller lacks, and how far its clock is ahead.
+	Behind string `json:"behind"`
+	Offset string `json:"offset"`
+	// Since is when this controller first saw that state, in unix milliseconds; 0: not
+	// known.
+	Since int64 `json:"since,omitempty"`
+}
+
+// members lists the members, with their status by membership and by the engine.
+func (a *Server) members() []memberInfo {
+	c := a.c.Cluster()
+	if c == nil {
+		return nil
+	}
+	if s, ok := a.gossiping(); ok {
+		return gossipMembers(c, s.Status())
+	}
+	var st consistency.Status
+	none := "" // the role of who is not in the group; before there is an engine, roles are unknown
+	if g, ok := a.group(); ok {
+		st, none = g.Status(), "outside"
+	}
+	byID := make(map[uint64]consistency.MemberStatus, len(st.Members))
+	for _, m := range st.Members {
+		byID[m.ID] = m
+	}
+	var all []memberInfo
+	seen := make(map[string]bool)
+	for _, m := range c.Members() {
+		info := memberInfo{Name: m.Name, State: stateOf(m), Role: none, Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin}
+		if s, ok := byID[m.ID]; ok {
+			info.Role, info.Lag = roleOf(s, &st), lagOf(s, &st)
+			if m.Left {
+				info.State = stateFailed // it stopped, and still counts for the quorum
+			}
+		}
+		seen[m.Name] = true
+		all = append(all, info)
+	}
+	for _, m := range st.Members {
+		if !seen[m.Name] {
+			seen[m.Name] = true
+			all = append(all, memberInfo{Name: m.Name, State: stateFailed, Role: roleOf(m, &st), Lag: lagOf(m, &st)})
+		}
+	}
+	return all
+}
+
+// The states of a member.
+const (
+	stateReady  = "ready"
+	stateAlive  = "alive" // and does not serve its level
+	stateFailed = "failed"
+	stateLeft   = "left" // stopped in order
+)
+
+func stateOf(m cluster.Member) string {
+	switch {
+	case m.Alive && m.Ready:
+		return stateReady
+	case m.Alive:
+		return stateAlive
+	case m.Left:
+		return stateLeft
+	default:
+		return stateFailed
+	}
+}
+
+// gossipMembers has as role how a member's replica compares with this one: equal if both have the
+// same data, by the member's last digest; while there are writes, they differ for moments. Lag
+// counts changes that this controller has and the member lacks.
+func gossipMembers(c *cluster.Cluster, st consistency.GossipStatus) []memberInfo {
+	byID := make(map[uint64]consistency.PeerStatus, len(st.Peers))
+	for _, p := range st.Peers {
+		byID[p.ID] = p
+	}
+	var all []memberInfo
+	for _, m := range c.Members() {
+		info := memberInfo{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin}
+		p, known := byID[m.ID]
+		switch {
+		case m.Self:
+			info.Role = "self"
+		case !known:
+			info.Role = "outside"
+		case !m.Alive || p.Heard < 0:
+			info.Role = "unknown"
+		case p.Equal:
+			info.Role = "equal"
+		default:
+			info.Role = "differs"
+		}
+		if known && p.Heard >= 0 {
+			info.Lag, info.Behind, info.Offset = fmt.Sprint(p.Lag), fmt.Sprint(p.Behind), p.Offset.String()
+		}
+		all = append(all, info)
+	}
+	return all
+}
+
+func roleOf(m consistency.MemberStatus, st *consistency.Status) string {
+	switch {
+	case m.Name == st.Leader:
+		return "leader"
+	case m.Voter:
+		return "voter"
+	default:
+		return "learner"
+	}
+}
+
+// lagOf returns how many log entries a member lacks, which only the leader knows.
+func lagOf(m consistency.MemberStatus, st *consistency.Status) string {
+	if st.Role != "leader" {
+		return ""
+	}
+	return fmt.Sprint(max(int64(st.Last)-int64(m.Match), 0))
+}

@@ -1,0 +1,144 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+var (
+	itemsDesc    = prometheus.NewDesc("attune_items", "Items, including expired ones that are not collected yet.", nil, nil)
+	memoryDesc   = prometheus.NewDesc("attune_memory_bytes", "Memory of the index and of embedded values, including overhead.", []string{"part"}, nil)
+	limitDesc    = prometheus.NewDesc("attune_memory_limit_bytes", "Limit of that memory; 0 is none.", nil, nil)
+	goneDesc     = prometheus.NewDesc("attune_items_removed_total", "Items removed by expiry and eviction, by reason.", []string{"reason"}, nil)
+	lostDesc     = prometheus.NewDesc("attune_backend_lost_total", "Reads of values that the backend had lost (missing) or had in another version (stale).", []string{"what"}, nil)
+	damageDesc   = prometheus.NewDesc("attune_store_damages_total", "Damaged files of a local backend that were dropped with their values.", nil, nil)
+	hotDesc      = prometheus.NewDesc("attune_hot_cache_bytes", "Memory of frequently read values of an external backend.", nil, nil)
+	hotReadsDesc = prometheus.NewDesc("attune_hot_cache_reads_total", "Reads from an external backend, by whether the hot cache had the value.", []string{"result"}, nil)
+	hotGoneDesc  = prometheus.NewDesc("attune_hot_cache_evicted_total", "Values evicted from the hot cache.", nil, nil)
+	backendDesc  = prometheus.NewDesc("attune_backend", "Statistics of the backend, by name.", []string{"name"}, nil)
+	serverUpDesc = prometheus.NewDesc("attune_backend_up", "1 if the backend server responds; while 0, requests to it fail at once.", []string{"server"}, nil)
+	serverNoDesc = prometheus.NewDesc("attune_backend_errors_total", "Failed requests to a backend server.", []string{"server"}, nil)
+	serverDesc   = prometheus.NewDesc("attune_backend_duration_seconds", "Duration of requests to a backend server.", []string{"server"}, nil)
+	diskFreeDesc = prometheus.NewDesc("attune_disk_free_bytes", "Free space on the disk of a directory that this controller writes to.", []string{"dir"}, nil)
+	diskKeepDesc = prometheus.NewDesc("attune_disk_reserve_bytes", "Free space below which writes are rejected.", []string{"dir"}, nil)
+	readyDesc    = prometheus.NewDesc("attune_ready", "1 if the controller serves its consistency level.", nil, nil)
+	reloadDesc   = prometheus.NewDesc("attune_config_reload_ok", "1 if the last reload of the settings succeeded; 0 if the previous settings stay in use.", nil, nil)
+	reloadAtDesc = prometheus.NewDesc("attune_config_reload_time_seconds", "Time of the last reload of the settings, or of the start, in unix time.", nil, nil)
+	faultDesc    = prometheus.NewDesc("attune_fault_active", "Injected faults that are active.", nil, nil)
+	infoDesc     = prometheus.NewDesc("attune_info", "Always 1; the labels describe the controller.", []string{"name", "version", "level"}, nil)
+)
+
+// Scrape receives the metrics of one scrape. Labels have names of peers, directories and servers,
+// which may be invalid UTF-8 or the same for two things: Prometheus would reject all metrics for
+// that.
+type Scrape struct {
+	out  chan<- prometheus.Metric
+	seen map[string]bool
+}
+
+// add adds the metric with these labels, unless the scrape has it.
+func (s *Scrape) add(d *prometheus.Desc, labels []string, metric func(labels []string) prometheus.Metric) {
+	valid := make([]string, len(labels))
+	for i, l := range labels {
+		valid[i] = strings.ToValidUTF8(l, "\uFFFD")
+	}
+	if key := fmt.Sprintf("%p%q", d, valid); !s.seen[key] {
+		s.seen[key] = true
+		s.out <- metric(valid)
+	}
+}
+
+// Count adds a counter.
+func (s *Scrape) Count(d *prometheus.Desc, v float64, labels ...string) {
+	s.add(d, labels, func(labels []string) prometheus.Metric {
+		return prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
+	})
+}
+
+// Gauge adds a gauge.
+func (s *Scrape) Gauge(d *prometheus.Desc, v float64, labels ...string) {
+	s.add(d, labels, func(labels []string) prometheus.Metric {
+		return prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	})
+}
+
+// Flag adds a gauge that is 1 if v is true, or else 0.
+func (s *Scrape) Flag(d *prometheus.Desc, v bool, labels ...string) {
+	if v {
+		s.Gauge(d, 1, labels...)
+	} else {
+		s.Gauge(d, 0, labels...)
+	}
+}
+
+// Histogram adds a histogram of latencies; sum is in seconds.
+func (s *Scrape) Histogram(d *prometheus.Desc, perBucket *Latencies, sum float64, label string) {
+	buckets := make(map[float64]uint64, len(perBucket)-1)
+	var total uint64
+	for b, count := range perBucket {
+		total += count
+		if b < len(perBucket)-1 {
+			buckets[float64(uint64(1)<<b)/1e6] = total
+		}
+	}
+	s.add(d, []string{label}, func(labels []string) prometheus.Metric {
+		return prometheus.MustNewConstHistogram(d, total, sum, buckets, labels...)
+	})
+}
+
+// collector shows the counters to Prometheus as they are at the scrape.
+type collector struct{ a *Server }
+
+// Describe sends nothing: the collector is unchecked, since the metrics of a backend depend on the
+// backend.
+func (collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector. Before there is an engine it collects the rest.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	a, s := c.a, &Scrape{out, make(map[string]bool)}
+	a.c.Collect(s)
+	s.Flag(readyDesc, a.c.Ready() == nil)
+	last := a.reloaded.Load()
+	s.Flag(reloadDesc, last.Error == "")
+	s.Gauge(reloadAtDesc, float64(last.Time.UnixMilli())/1e3)
+	s.Gauge(faultDesc, float64(len(a.c.Cluster().Faults())))
+	s.Gauge(infoDesc, 1, a.o.Name, a.o.Version, a.o.Level.String())
+	s.Gauge(limitDesc, float64(a.c.Settings().MemoryLimit))
+	a.collectCluster(s)
+	if shards := a.c.Shards(); shards != nil {
+		collectShards(s, shards)
+		for _, d := range a.c.Room().Disks() {
+			s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
+			s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)
+		}
+	}
+}
+
+// collectShards collects the metrics of replicas and backends.
+func collectShards(s *Scrape, shards []Shard) {
+	r := replicaStats(shards)
+	s.Gauge(itemsDesc, float64(r.Items))
+	s.Gauge(memoryDesc, float64(r.IndexBytes), "index")
+	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")
+	s.Count(goneDesc, float64(r.Evicted), "evicted")
+	s.Count(goneDesc, float64(r.Expired), "expired")
+	s.Count(lostDesc, float64(r.Gone-r.Strange), "missing")
+	s.Count(lostDesc, float64(r.Strange), "stale")
+	if shards[0].remote() {
+		s.Count(damageDesc, float64(r.Damages))
+		s.Gauge(hotDesc, float64(r.HotBytes))
+		s.Count(hotReadsDesc, float64(r.HotHits), "hit")
+		s.Count(hotReadsDesc, float64(r.HotMisses), "miss")
+		s.Count(hotGoneDesc, float64(r.HotEvicted))
+	}
+	for _, st := range backendStats(shards) {
+		s.Gauge(backendDesc, float64(st.Value), st.Name)
+	}
+	for _, server := range backendServers(shards) {
+		s.Flag(serverUpDesc, !server.Down, server.Addr)
+		s.Count(serverNoDesc, float64(server.Errors), server.Addr)
+		s.Histogram(serverDesc, (*Latencies)(&server.Latency.Buckets), server.Latency.Sum.Seconds(), server.Addr)
+	}
+}

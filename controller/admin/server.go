@@ -1,0 +1,194 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/pprof"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.uber.org/zap"
+)
+
+// Server is the admin API of one controller. Without an address for that it still answers peers
+// ([Server.AnswerPeers]) and `stats attune` ([Server.Stats]).
+type Server struct {
+	o        Options
+	c        Controller
+	ctx      context.Context // ends with the controller
+	started  time.Time
+	samples  samples
+	reloaded atomic.Pointer[reload]
+	watches  atomic.Int64 // clients of /watch
+	tracing  sync.Mutex   // held while a command is traced
+
+	http      *http.Server // nil until Serve
+	peers     *peerViews
+	observing sync.WaitGroup
+	serving   chan struct{} // closed when http has ended
+	// using is held for reading while a handler uses the replica; it guards closed.
+	using  sync.RWMutex
+	closed bool
+}
+
+// New returns the admin API of c, which runs until ctx ends.
+func New(ctx context.Context, o Options, c Controller) *Server {
+	a := &Server{o: o, c: c, ctx: ctx, started: time.Now()}
+	a.Reloaded(nil)
+	return a
+}
+
+// Serve answers HTTP requests at ln until Close, and begins to observe the controller and its
+// peers.
+func (a *Server) Serve(ln net.Listener) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector{a},
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	a.peers, a.serving = newPeerViews(a), make(chan struct{})
+	a.http = &http.Server{
+		Handler: a.guard(a.routes(registry), ln.Addr()), ConnContext: withConn,
+		ReadHeaderTimeout: 5 * time.Second, ErrorLog: zap.NewStdLog(a.o.Log),
+	}
+	go func() {
+		defer close(a.serving)
+		if err := a.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
+			a.o.Log.Error("admin server ended; health checks and metrics are gone until a restart", zap.Error(err))
+		}
+	}()
+	a.observing.Go(a.observe)
+}
+
+func (a *Server) routes(registry *prometheus.Registry) http.Handler {
+	mux := http.NewServeMux()
+	a.handleWeb(mux)
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintln(w, "ok")
+	})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := a.c.Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		// Reads and deletions are served, and most commands of a cache are reads.
+		if err := a.c.Room().Err(); err != nil {
+			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
+			return
+		}
+		fmt.Fprintln(w, "ready")
+	})
+	// An engine may be there long before the controller is ready: after a restart without a
+	// quorum, /recover is what ends the wait.
+	whenEngine := func(h http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if err := a.starting(); err != nil {
+				http.Error(w, err.Error(), http.StatusServiceUnavailable)
+				return
+			}
+			h(w, r)
+		}
+	}
+	// What cannot be collected is left out, and the rest is shown.
+	mux.HandleFunc("GET /metrics", a.whileOpen(promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+		ErrorHandling: promhttp.ContinueOnError, ErrorLog: zap.NewStdLog(a.o.Log),
+	}).ServeHTTP))
+	whileOpen := func(serve http.HandlerFunc) http.HandlerFunc { return whenEngine(a.whileOpen(serve)) }
+	mux.Handle("GET /snapshot", a.audited(a.authorized(whileOpen(a.serveSnapshot))))
+	mux.HandleFunc("GET /explain", a.authorized(whileOpen(a.serveExplain)))
+	mux.HandleFunc("GET /watch", a.authorized(whileOpen(a.serveWatch)))
+	mux.HandleFunc("GET /shards", whileOpen(a.serveShards))
+	mux.HandleFunc("/trace", whileOpen(a.serveTrace))
+	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
+	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster
+	mux.HandleFunc("/leave", whenEngine(a.serveLeave))
+	mux.HandleFunc("GET /config", a.serveConfig)
+	mux.HandleFunc("/fault", a.serveFault)
+	mux.HandleFunc("/recover", whenEngine(a.serveRecover))
+	if a.o.LogLevel != nil {
+		// GET shows it, PUT {"level":"debug"} changes it.
+		mux.Handle("/loglevel", a.o.LogLevel)
+	}
+	if a.o.Pprof {
+		for path, serve := range map[string]http.HandlerFunc{
+			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+		} {
+			mux.HandleFunc("/debug/pprof/"+path, a.authorized(serve))
+		}
+	}
+	return mux
+}
+
+// starting says what the start of the controller waits for; nil once there is an engine.
+func (a *Server) starting() error {
+	why := a.c.Ready() // first: it is an error for as long as there are no shards
+	if a.c.Shards() != nil {
+		return nil
+	}
+	return why
+}
+
+// whileOpen keeps the engine and the replica open while h runs.
+func (a *Server) whileOpen(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		a.using.RLock()
+		defer a.using.RUnlock()
+		if !a.closed { // else the connection is, too
+			h(w, r)
+		}
+	}
+}
+
+// Close ends what Serve began. The context of New has ended.
+func (a *Server) Close() error {
+	if a.http == nil {
+		return nil
+	}
+	a.observing.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	err := a.http.Shutdown(ctx)
+	if err != nil { // a scrape or profile that would not end
+		err = a.http.Close()
+	}
+	<-a.serving
+	a.peers.close()
+	a.using.Lock()
+	defer a.using.Unlock()
+	a.closed = true
+	return err
+}
+
+// Remain answers at the admin address of a controller that does not run, with the reason, until
+// ctx ends: so an orchestrator that asks /healthz does not start it again.
+func Remain(ctx context.Context, ln net.Listener, log *zap.Logger, why string) error {
+	s := http.Server{
+		ReadHeaderTimeout: 5 * time.Second, ErrorLog: zap.NewStdLog(log),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/healthz" {
+				fmt.Fprintln(w, "ok")
+				return
+			}
+			http.Error(w, why, http.StatusServiceUnavailable)
+		}),
+	}
+	defer context.AfterFunc(ctx, func() { s.Close() })()
+	if err := s.Serve(ln); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+func answerJSON(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	_ = enc.Encode(v) // an error: the client is gone
+}

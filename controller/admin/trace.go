@@ -1,0 +1,76 @@
+package admin
+
+import (
+	"encoding/hex"
+	"io"
+	"net/http"
+)
+
+// Traced is the response to POST /trace.
+type Traced struct {
+	Controller string       `json:"controller"`
+	Level      string       `json:"level"`
+	Reply      string       `json:"reply"`
+	Took       int64        `json:"took_us"` // from the request to the reply
+	Steps      []TracedStep `json:"steps"`
+	Lacks      string       `json:"not_measured,omitempty"`
+	TraceID    string       `json:"trace_id,omitempty"` // at the collector, if there is one
+}
+
+// TracedStep is what happened at a time after the commands were received.
+type TracedStep struct {
+	At   int64  `json:"at_us"`
+	Text string `json:"step"`
+}
+
+// serveTrace executes the memcache commands in the body of a POST as those of a connection, and
+// responds with the time of each step.
+func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		http.Error(w, "POST the command, as it goes to a memcache server", http.StatusMethodNotAllowed)
+		return
+	}
+	if err := a.c.Ready(); err != nil && !a.c.Serving() {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	command, err := io.ReadAll(http.MaxBytesReader(w, r.Body, a.o.MaxTrace))
+	if err != nil {
+		http.Error(w, "the command is too long to be traced", http.StatusRequestEntityTooLarge)
+		return
+	}
+	if !a.tracing.TryLock() {
+		http.Error(w, "another command is being traced; try again", http.StatusConflict)
+		return
+	}
+	defer a.tracing.Unlock()
+	reply, t, err := a.c.Execute(command)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	defer t.End("")
+	out := Traced{Controller: a.o.Name, Level: a.o.Level.String(), Reply: reply, Lacks: a.notMeasured()}
+	for _, step := range t.Steps() {
+		out.Steps = append(out.Steps, TracedStep{step.At.Microseconds(), step.Text})
+		if step.Text == "answered" {
+			out.Took = step.At.Microseconds()
+		}
+	}
+	if t.Kept() {
+		out.TraceID = hex.EncodeToString(t.ID.Trace[:])
+	}
+	answerJSON(w, out)
+}
+
+// notMeasured says what a trace at this controller cannot show.
+func (a *Server) notMeasured() string {
+	if g, ok := a.group(); ok {
+		if st := g.Status(); st.Role != "leader" && st.Leader != "" {
+			return "how the leader, " + st.Leader + ", executes a write: trace it there"
+		}
+	} else if _, ok := a.gossiping(); ok {
+		return "when peers receive a change beyond write-acks, and how the owner of a key executes a command"
+	}
+	return ""
+}

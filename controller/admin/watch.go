@@ -1,0 +1,172 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+	"unicode/utf8"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// watchRoom is how many events are queued for a client that reads slowly; more are dropped.
+	watchRoom = 4096
+	// watchBeat is the interval of comment lines, which fail if the client is gone.
+	watchBeat = 5 * time.Second
+	// watchPatience is how long a write to the client may take.
+	watchPatience = time.Minute
+	// maxWatches bounds the clients: each costs every write a little.
+	maxWatches = 16
+)
+
+// WatchEvent is a replica's event as it is sent.
+type WatchEvent struct {
+	Time    int64        `json:"time_ms"` // unix, of this controller
+	Verb    replica.Verb `json:"verb"`
+	Key     string       `json:"key,omitempty"`
+	KeyB64  []byte       `json:"key_base64,omitempty"` // in place of a Key that is no UTF-8
+	Version uint64       `json:"version,string"`
+	By      string       `json:"by,omitempty"` // the controller that decided it
+	Size    int          `json:"size"`
+	Expires int64        `json:"expires_ms,omitempty"` // unix
+	TTL     int64        `json:"ttl_ms,omitempty"`
+}
+
+// serveWatch answers GET /watch?prefix=... with a stream of events, until the client disconnects or
+// the controller stops.
+func (a *Server) serveWatch(w http.ResponseWriter, r *http.Request) {
+	prefix := r.URL.Query().Get("prefix")
+	if len(prefix) > maxKey {
+		http.Error(w, fmt.Sprintf("no key is longer than %d bytes", maxKey), http.StatusBadRequest)
+		return
+	}
+	if err := a.c.Whole(); err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	if a.watches.Add(1) > maxWatches {
+		a.watches.Add(-1)
+		http.Error(w, fmt.Sprintf("%d watch this controller already; ask another one", maxWatches), http.StatusServiceUnavailable)
+		return
+	}
+	defer a.watches.Add(-1)
+	var rs []*replica.Replica
+	for _, sh := range a.c.Shards() {
+		rs = append(rs, sh.Replica)
+	}
+	watch := replica.NewWatch(prefix, watchRoom, rs...)
+	defer watch.Close()
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Cache-Control", "no-store")
+	out := &eventWriter{w: w, control: http.NewResponseController(w)}
+	// The comment line tells the client that the watch has begun.
+	err := out.write(": " + a.o.Name + "\n\n")
+	if err == nil {
+		err = a.sendEvents(r.Context(), out, watch)
+	}
+	a.o.Log.Debug("watch ended", zap.String("prefix", prefix), zap.Error(err))
+}
+
+// sendEvents writes the events of watch until ctx ends, the controller stops, or the client does
+// not read.
+func (a *Server) sendEvents(ctx context.Context, out *eventWriter, watch *replica.Watch) error {
+	beat := time.NewTicker(watchBeat)
+	defer beat.Stop()
+	for {
+		if len(watch.Events()) == 0 {
+			if err := out.control.Flush(); err != nil {
+				return err
+			}
+		}
+		var err error
+		select {
+		case ev := <-watch.Events():
+			if err = out.lost(ev.Lost); err == nil {
+				err = out.event("", a.describe(&ev))
+			}
+		case <-beat.C:
+			if err = out.lost(watch.Lost()); err == nil {
+				err = out.write(":\n\n")
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-a.ctx.Done():
+			return context.Cause(a.ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// describe converts an event.
+func (a *Server) describe(ev *replica.Event) *WatchEvent {
+	out := &WatchEvent{
+		Time: ev.Time, Verb: ev.Verb, Version: uint64(ev.Version), Size: ev.Size, Expires: ev.Expires,
+	}
+	if utf8.ValidString(ev.Key) {
+		out.Key = ev.Key
+	} else {
+		out.KeyB64 = []byte(ev.Key)
+	}
+	if ev.Expires != 0 {
+		out.TTL = ev.Expires - a.c.Shards()[0].Engine.Now()
+	}
+	if ev.Verb != replica.VerbExpire && ev.Verb != replica.VerbEvict { // these are not decided, but follow on each controller
+		out.By = a.decidedBy(ev.Version)
+	}
+	return out
+}
+
+// decidedBy is the name of the controller that decided a change; "" if it is not known.
+func (a *Server) decidedBy(v attune.Version) string {
+	if g, ok := a.group(); ok {
+		return g.Origin(v)
+	}
+	if g, ok := a.gossiping(); ok {
+		return g.Origin(v)
+	}
+	return a.o.Name
+}
+
+// eventWriter writes an event stream as https://html.spec.whatwg.org defines it, and disconnects a
+// client that does not read.
+type eventWriter struct {
+	w       io.Writer
+	control *http.ResponseController
+}
+
+func (o *eventWriter) write(text string) error {
+	if err := o.control.SetWriteDeadline(time.Now().Add(watchPatience)); err != nil {
+		return err
+	}
+	_, err := io.WriteString(o.w, text)
+	return err
+}
+
+// event writes an event; kind is empty for a [WatchEvent].
+func (o *eventWriter) event(kind string, data any) error {
+	raw, err := json.Marshal(data)
+	if err != nil {
+		return err
+	}
+	if kind != "" {
+		kind = "event: " + kind + "\n"
+	}
+	return o.write(kind + "data: " + string(raw) + "\n\n")
+}
+
+// lost sends how many events were dropped.
+func (o *eventWriter) lost(count uint64) error {
+	if count == 0 {
+		return nil
+	}
+	return o.event("lost", map[string]uint64{"lost": count})
+}

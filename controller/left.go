@@ -1,0 +1,64 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tlsfiles"
+)
+
+// Left reports whether an operator removed this node from its cluster.
+func (n *Node) Left() bool { return n.left.Load() }
+
+// leftNote is a file in the data-dir of a controller that was removed from its cluster.
+const leftNote = "left"
+
+// noteLeft keeps the next process with this data-dir from joining the cluster.
+func (n *Node) noteLeft() {
+	dir := n.cfg.dataDir()
+	if dir == "" {
+		return
+	}
+	text := fmt.Sprintf("%s left its cluster at %s\n", n.cfg.Name, time.Now().UTC().Format(time.RFC3339))
+	if err := os.WriteFile(filepath.Join(dir, leftNote), []byte(text), 0o600); err != nil {
+		n.log.Error("started again, this controller will join again", zap.Error(err))
+	}
+}
+
+// Away says that a controller with this configuration was removed from its cluster, and how it
+// joins again; empty if it was not. Do not open it then. Without a data-dir, only the process that
+// left knows.
+func (c *Config) Away() string {
+	note := filepath.Join(c.dataDir(), leftNote)
+	if _, err := os.Stat(note); c.dataDir() == "" || err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%s has left its cluster for good: to have it join again, remove %s and start it", c.Name, note)
+}
+
+// Remain answers at the admin address of a controller that is away, with the reason, until ctx
+// ends.
+func Remain(ctx context.Context, cfg Config, why string) error {
+	if cfg.Admin == "" {
+		<-ctx.Done()
+		return nil
+	}
+	ln, err := listen(cfg.Admin, "admin")
+	if err != nil {
+		return err
+	}
+	secured, err := secureAdmin(ln, &cfg.AdminTLS, func() (*tlsfiles.Files, error) {
+		return tlsfiles.Open(cfg.AdminTLS.Files.Or(cfg.TLS), func(error) {})
+	})
+	if err != nil {
+		return errors.Join(err, ln.Close())
+	}
+	return admin.Remain(ctx, secured, cfg.Log, why)
+}

@@ -1,0 +1,194 @@
+package controller
+
+import (
+	"context"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+const (
+	// loginPause is how long after a failed login the next one of the same user from the same
+	// address is looked at, which makes guessing slow.
+	loginPause = time.Second
+	// loginPatience is how long a login waits for its turn before it fails unseen.
+	loginPatience = 10 * time.Second
+)
+
+// logins is how clients log in. A password is compared with its hash on a goroutine of its
+// own, as that takes some 50 ms: see session.login.
+type logins struct {
+	users     *users.Users  // nil: nobody has to log in
+	hashing   chan struct{} // has room for as many as may hash at a time
+	ok, wrong atomic.Uint64
+
+	mu     sync.Mutex
+	paused map[string]time.Time // until when, by address and user; guarded by mu
+}
+
+// openUsers reads who may log in.
+func (n *Node) openUsers(context.Context) error {
+	l := &n.logins
+	if n.cfg.AuthFile == "" {
+		return nil
+	}
+	l.hashing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+	l.paused = make(map[string]time.Time)
+	var err error
+	l.users, err = users.Open(n.cfg.AuthFile, func(err error) {
+		if err != nil {
+			n.log.Error("auth-file was not reloaded; the previous users stay", zap.Error(err))
+			return
+		}
+		n.log.Info("auth-file reloaded", zap.Bool("anonymous", l.users.Anonymous()))
+		n.reconfiguring.Lock()
+		defer n.reconfiguring.Unlock()
+		c := *n.inUse()
+		n.conf.Store(&c) // another one, which has sessions ask what their user may do now
+	})
+	if err == nil && l.users.Anonymous() {
+		n.log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", n.cfg.AuthFile))
+	}
+	return err
+}
+
+// pause is how long logins of a user from an address have to wait; 0: they need not.
+func (l *logins) pause(from string) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(0, time.Until(l.paused[from]))
+}
+
+// noted counts a login, and has the next one wait if it failed.
+func (l *logins) noted(from string, ok bool) {
+	if ok {
+		l.ok.Add(1)
+		return
+	}
+	l.wrong.Add(1)
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for other, until := range l.paused {
+		if until.Before(now) {
+			delete(l.paused, other)
+		}
+	}
+	l.paused[from] = now.Add(loginPause)
+}
+
+// check looks at a name and password when it is their turn. It may take long.
+func (l *logins) check(from string, name, password []byte, over func() bool) (*users.User, error) {
+	for until := time.Now().Add(loginPatience); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
+		l.hashing <- struct{}{}
+		if over() {
+			<-l.hashing
+			return nil, errLeaving
+		}
+		if l.pause(from) == 0 { // others may have failed meanwhile
+			user := l.users.Slow(name, password)
+			l.noted(from, user != nil)
+			<-l.hashing
+			return user, nil
+		}
+		<-l.hashing
+		if time.Now().After(until) {
+			l.wrong.Add(1)
+			return nil, nil
+		}
+	}
+}
+
+// login answers who says who it is. What takes time is detached from the event loop, as a
+// long answer is.
+func (s *session) login(r *protocol.Request) {
+	n, l := s.node, &s.node.logins
+	if r.User == nil { // another mechanism, or no message of this one
+		l.wrong.Add(1)
+		s.out.grew(r.AppendLogin(s.out.buf, false))
+		return
+	}
+	from := s.remote
+	if i := strings.LastIndexByte(from, ':'); i >= 0 {
+		from = from[:i]
+	}
+	known := l.users.Known(r.User)
+	if known != "" {
+		from += " " + known
+	}
+	entered := func(user *users.User) bool {
+		if user != nil {
+			s.parser.LoggedIn()
+			s.atOnce = batchSize
+			s.enter(user)
+			return true
+		}
+		name := "not in auth-file" // and not told: it may be a password
+		if known != "" {
+			name = known
+		}
+		n.log.Warn("login failed", zap.String("client", s.remote), zap.String("user", name))
+		return false
+	}
+	if l.pause(from) == 0 {
+		if user, sure := l.users.Quick(r.User, r.Password); sure {
+			l.noted(from, user != nil)
+			s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
+			return
+		}
+	}
+	s.detached = func(emit func([]byte) error) error {
+		user, err := l.check(from, r.User, r.Password, n.draining.Load)
+		if err != nil {
+			return emit(r.AppendError(nil, err.Error()))
+		}
+		return emit(r.AppendLogin(nil, entered(user)))
+	}
+}
+
+// enter has the session act for a user.
+func (s *session) enter(user *users.User) {
+	s.user, s.limited = user, user.Limited()
+}
+
+// restrict refuses those commands of the batch that the user may not use.
+func (s *session) restrict() {
+	for i := range s.n {
+		r := &s.work.batch[i]
+		switch r.Kind {
+		case protocol.Op:
+			if !mayExecute(s.user, &r.Op) {
+				r.Deny()
+			}
+		case protocol.Dump: // it lists all keys
+			if len(s.user.Prefixes) > 0 {
+				r.Deny()
+			}
+		case protocol.Shutdown:
+			r.Deny()
+		}
+	}
+}
+
+// mayExecute reports whether user may do that. A read of one who may change nothing does not
+// take part in leases: it would keep others from writing the value that it cannot write.
+func mayExecute(user *users.User, op *attune.Op) bool {
+	if op.Verb == attune.Flush {
+		return false
+	}
+	if user.ReadOnly {
+		if !isRead(op) || op.Mode.Has(attune.Vivify) || op.Mode.Has(attune.Recache) {
+			return false
+		}
+		op.Mode &^= attune.Lease
+	}
+	return user.MayUse(op.Key.Text)
+}

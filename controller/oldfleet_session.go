@@ -1,0 +1,93 @@
+package controller
+
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/protocol"
+)
+
+// oldReads is what a session has asked the old fleet for, by place in the batch: a read is
+// looked up there once, and once more if another controller was about to keep what it lacks.
+type oldReads struct {
+	asked, again uint32
+	// removed are those of work.ops whose keys were there.
+	removed uint32
+	// prepared says that work.ops may be executed, or err why not.
+	prepared bool
+	err      error
+}
+
+// missedHere has what the current read lacks, and those behind it up to the next write,
+// brought over from the old fleet. False: that was done, and there is nothing.
+func (s *session) missedHere(item *attune.Item) bool {
+	o := &s.work.old
+	bit := uint32(1) << s.next
+	switch {
+	case o.asked&bit == 0:
+	case item.Claim() && o.again&bit == 0:
+		o.again |= bit
+	default:
+		return false
+	}
+	var keys []attune.Key
+	for i := s.next; i < s.n; i++ {
+		r := &s.work.batch[i]
+		if r.Kind != protocol.Op {
+			continue
+		}
+		if !isRead(&r.Op) {
+			break
+		}
+		if i == s.next || o.asked&(1<<i) == 0 && !s.node.has(r.Op.Key, false) {
+			keys = append(keys, r.Op.Key)
+			o.asked |= 1 << i
+		}
+	}
+	s.asked = askedOldRead
+	old, done := s.node.old, s.call.Done
+	old.running.Go(func() {
+		old.bring(keys)
+		done()
+	})
+	return true
+}
+
+// tellOldFleet has the old fleet made ready for s.work.ops. False: it is. True: it is on the
+// way, or the ops have failed.
+func (s *session) tellOldFleet() bool {
+	work := s.work
+	if work.old.prepared {
+		work.old.prepared = false
+		if work.old.err != nil {
+			for len(work.res) < len(work.ops) {
+				work.res = append(work.res, attune.Result{})
+			}
+			for i := range work.ops {
+				work.res[i] = attune.Result{Status: attune.Failed, Err: work.old.err}
+			}
+			s.opsToTell = len(work.ops)
+			return true
+		}
+		for i := range work.ops {
+			if op := &work.ops[i]; op.Verb == attune.Delete {
+				op.Mode |= attune.Vivify // what another controller keeps meanwhile must lose to it
+			}
+		}
+		return false
+	}
+	s.asked = askedOldWrite
+	old, done := s.node.old, s.call.Done
+	old.running.Go(func() {
+		work.old.removed, work.old.err = old.prepare(work.ops)
+		work.old.prepared = true
+		done()
+	})
+	return true
+}
+
+// removedThere corrects the result of the i-th of work.ops: a delete has removed an item if
+// it was in the old fleet.
+func (s *session) removedThere(i int, res *attune.Result) {
+	if s.work.old.removed&(1<<i) != 0 && s.work.ops[i].Verb == attune.Delete && res.Status == attune.NotFound {
+		res.Status = attune.Deleted
+	}
+}

@@ -1,0 +1,213 @@
+package controller
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/reread"
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// The values of PortTLS.Mode.
+const (
+	TLSOff     = "off"
+	TLSAccept  = "accept"  // and plain text, for as long as others speak that
+	TLSRequire = "require" // plain text is refused
+	TLSMutual  = "mutual"  // and so are clients without a certificate: for Admin
+)
+
+// PortTLS is how one port speaks TLS.
+type PortTLS struct {
+	Mode  string         // empty is TLSOff
+	Files tlsfiles.Names // those not named are Config.TLS
+}
+
+func (p *PortTLS) on() bool { return p.Mode != "" && p.Mode != TLSOff }
+
+// plain reports whether plain text is understood.
+func (p *PortTLS) plain() bool { return !p.on() || p.Mode == TLSAccept }
+
+// validateTLS looks at who needs which files.
+func (c *Config) validateTLS(bad func(key, format string, args ...any) error) error {
+	for _, p := range []struct {
+		key string
+		of  *PortTLS
+		ca  bool
+	}{{"peer-tls", &c.PeerTLS, c.PeerTLS.on()}, {"admin-tls", &c.AdminTLS, c.AdminTLS.Mode == TLSMutual}} {
+		files := p.of.Files.Or(c.TLS)
+		if p.of.on() && files.Cert == "" {
+			return bad(p.key, "needs a certificate: set tls-cert and tls-key; attune certs creates them")
+		}
+		if p.ca && files.CA == "" {
+			return bad(p.key, "needs the CA certificates that the other side is checked with: set tls-ca")
+		}
+	}
+	if c.AdminReadTokenFile == "" {
+		return nil
+	}
+	if c.AdminTokenFile == "" {
+		return bad("admin-read-token-file", "needs admin-token-file as well, or whoever may not read could change everything")
+	}
+	if _, err := admin.ReadToken(c.AdminReadTokenFile); err != nil {
+		return bad("admin-read-token-file", "%v", err)
+	}
+	return nil
+}
+
+// secureCluster fills in what protects the ports for other controllers.
+func (n *Node) secureCluster(o *cluster.Options) (err error) {
+	if n.cfg.PeerTLS.on() {
+		if o.TLS.Files, err = n.tlsFiles(n.cfg.PeerTLS.Files); err != nil {
+			return err
+		}
+		o.TLS.Required = !n.cfg.PeerTLS.plain()
+	}
+	o.AdminTLS = n.cfg.AdminTLS.on()
+	if n.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	// watchGossipKeys reads them again when there is a cluster to use them.
+	f, err := reread.Open(func(raw [][]byte) (err error) {
+		o.GossipKeys, err = cluster.ParseGossipKeys(typed.Text(raw[0]))
+		return err
+	}, nil, n.cfg.GossipKeyFile)
+	if err != nil {
+		return fmt.Errorf("gossip-key-file %s: %w", n.cfg.GossipKeyFile, err)
+	}
+	f.Close()
+	return nil
+}
+
+// watchGossipKeys has c use the keys that are in the file now, until the node is closed.
+func (n *Node) watchGossipKeys(c *cluster.Cluster) error {
+	if n.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	f, err := reread.Open(func(raw [][]byte) error {
+		keys, err := cluster.ParseGossipKeys(typed.Text(raw[0]))
+		if err == nil {
+			n.plainGossip.Store(keys.AcceptPlain)
+			c.SetGossipKeys(keys)
+		}
+		return err
+	}, func(err error) {
+		if err != nil {
+			n.log.Error("gossip keys were not reloaded; the previous ones stay in use", zap.String("file", n.cfg.GossipKeyFile), zap.Error(err))
+			return
+		}
+		n.log.Info("gossip keys reloaded")
+	}, n.cfg.GossipKeyFile)
+	n.gossipKeys.Store(f)
+	return err
+}
+
+// secureAdmin has what comes to ln speak TLS as the settings of Admin say.
+func secureAdmin(ln net.Listener, p *PortTLS, open func() (*tlsfiles.Files, error)) (net.Listener, error) {
+	if !p.on() {
+		return ln, nil
+	}
+	files, err := open()
+	if err != nil {
+		return nil, err
+	}
+	base := &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven} // for the log
+	if p.Mode == TLSMutual {
+		base.ClientAuth = tls.RequireAndVerifyClientCert
+	}
+	config := files.Server(base)
+	if p.plain() {
+		return &eitherListener{ln, config}, nil
+	}
+	return tls.NewListener(ln, config), nil
+}
+
+// eitherListener accepts connections that speak TLS or plain text.
+type eitherListener struct {
+	net.Listener
+	config *tls.Config
+}
+
+func (l *eitherListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &eitherConn{Conn: conn, config: l.config}, nil
+}
+
+// eitherConn finds out what a connection speaks when the server reads from it, which it does
+// before anything else.
+type eitherConn struct {
+	net.Conn
+	config *tls.Config
+	inner  net.Conn // nil before the first byte
+}
+
+func (c *eitherConn) Read(p []byte) (int, error) {
+	if c.inner == nil {
+		var first [1]byte
+		if _, err := c.Conn.Read(first[:]); err != nil {
+			return 0, err
+		}
+		c.inner = tlsfiles.Again(c.Conn, first[0])
+		if first[0] == tlsfiles.Handshake {
+			c.inner = tls.Server(c.inner, c.config)
+		}
+	}
+	return c.inner.Read(p)
+}
+
+func (c *eitherConn) Write(p []byte) (int, error) { return c.inner.Write(p) }
+
+// ConnectionState is that of a tls.Conn, for the log of admin requests.
+func (c *eitherConn) ConnectionState() tls.ConnectionState {
+	if secure, ok := c.inner.(*tls.Conn); ok {
+		return secure.ConnectionState()
+	}
+	return tls.ConnectionState{}
+}
+
+// unprotected lists the ports that other machines reach and that take plain text, in a line;
+// empty: there are none.
+func (n *Node) unprotected() string {
+	var ports []string
+	add := func(setting, addr string, plain bool) {
+		if plain && addr != "" && !strings.HasPrefix(addr, "unix:") && !onlyLocal(addr) {
+			ports = append(ports, setting+" "+addr)
+		}
+	}
+	for _, addr := range n.cfg.Listen {
+		addr, secure := splitTLS(addr)
+		add("listen", addr, !secure)
+	}
+	if !n.cfg.Alone() {
+		add("peer", n.cfg.Peer, n.cfg.PeerTLS.plain())
+		add("gossip", n.cfg.Gossip, n.cfg.GossipKeyFile == "" || n.plainGossip.Load())
+	}
+	add("admin", n.cfg.Admin, n.cfg.AdminTLS.plain())
+	return strings.Join(ports, ", ")
+}
+
+// onlyLocal reports whether only this machine reaches an address.
+func onlyLocal(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// warnUnprotected tells an operator once, at the start.
+func (n *Node) warnUnprotected(context.Context) error {
+	if ports := n.unprotected(); ports != "" {
+		n.log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
+	}
+	return nil
+}

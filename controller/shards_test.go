@@ -1,0 +1,322 @@
+package controller
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
+// client notices nothing of it.
+func TestAnyControllerTakesAnyKey(t *testing.T) {
+	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+		t.Run(level.String(), func(t *testing.T) {
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 8, 2 })
+			var clients []*client
+			for _, n := range nodes {
+				clients = append(clients, dial(t, n))
+			}
+			const keys = 60
+			other := 1 // where a write is seen at once
+			if level >= consistency.Causal {
+				other = 0
+			}
+			for i := range keys {
+				clients[i%3].ask(fmt.Sprintf("set k%d 7 0 3\r\n%03d\r\n", i, i), "STORED\r\n")
+				clients[(i+other)%3].ask(fmt.Sprintf("append k%d 0 0 1\r\n!\r\n", i), "STORED\r\n")
+			}
+			var get, values strings.Builder
+			for i := range keys {
+				fmt.Fprintf(&get, " k%d", i)
+				fmt.Fprintf(&values, "VALUE k%d 7 4\r\n%03d!\r\n", i, i)
+			}
+			for i, n := range nodes {
+				attunetest.Eventually(t, n.cfg.Name+" has all", func() bool {
+					found := 0
+					for key := range keys {
+						if string(clients[i].get(fmt.Sprint("k", key))) == fmt.Sprintf("%03d!", key) {
+							found++
+						}
+					}
+					return found == keys || level == consistency.Linearizable
+				})
+				clients[i].ask("get"+get.String()+"\r\n", values.String()+"END\r\n")
+			}
+			// A pipeline is answered in its order.
+			var commands, replies strings.Builder
+			for i := range 100 {
+				fmt.Fprintf(&commands, "set n%d 0 0 1\r\n%d\r\nincr n%d 2\r\nget n%d\r\ndelete none\r\n", i%20, i%7, i%20, i%20)
+				fmt.Fprintf(&replies, "STORED\r\n%d\r\nVALUE n%d 0 1\r\n%d\r\nEND\r\nNOT_FOUND\r\n", i%7+2, i%20, i%7+2)
+			}
+			clients[1].ask(commands.String(), replies.String())
+			held := 0
+			for _, n := range nodes {
+				for _, sh := range n.here()[1:] {
+					held++
+					if sh.replica.Len() == 0 {
+						t.Errorf("%s has nothing of shard %d", n.cfg.Name, sh.number)
+					}
+				}
+			}
+			if held != 16 {
+				t.Errorf("%d replicas, want 16", held)
+			}
+			clients[2].ask("flush_all\r\n", "OK\r\n")
+			clients[2].ask("get"+get.String()+"\r\n", "END\r\n")
+			if level == consistency.Linearizable { // at sequential, others see it a moment later
+				clients[0].ask("get"+get.String()+"\r\n", "END\r\n")
+			}
+		})
+	}
+}
+
+// counting are clients that increment counters and read them, at some controllers, until they are
+// stopped. Every reply has to be right.
+type counting struct {
+	t       *testing.T
+	stop    chan struct{}
+	running sync.WaitGroup
+	count   atomic.Int64
+	longest atomic.Int64
+}
+
+func startCounting(t *testing.T, nodes ...*Node) *counting {
+	c := &counting{t: t, stop: make(chan struct{})}
+	for i, n := range nodes {
+		for j := range 3 {
+			conn := dial(t, n)
+			conn.SetDeadline(time.Now().Add(5 * time.Minute))
+			c.running.Go(func() { c.run(conn, fmt.Sprintf("c%d-%d-", i, j)) })
+		}
+	}
+	return c
+}
+
+func (c *counting) run(conn *client, name string) {
+	const keys = 20
+	for i := range keys {
+		conn.ask(fmt.Sprintf("set %s%d 0 0 1\r\n0\r\n", name, i), "STORED\r\n")
+	}
+	for n := 1; !c.t.Failed(); n++ {
+		for i := range keys {
+			began := time.Now()
+			conn.send(fmt.Sprintf("incr %s%d 1\r\n", name, i))
+			if got := conn.line(); got != strconv.Itoa(n) {
+				c.t.Errorf("increment %d of %s%d: %q", n, name, i, got)
+				return
+			}
+			c.longest.Store(max(c.longest.Load(), int64(time.Since(began))))
+			c.count.Add(1)
+			time.Sleep(time.Millisecond) // the machine has other things to do
+			key := fmt.Sprint(name, (i+7)%keys)
+			value := strconv.Itoa(n - 1)
+			if (i+7)%keys <= i {
+				value = strconv.Itoa(n)
+			}
+			conn.ask("get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(value), value))
+		}
+		select {
+		case <-c.stop:
+			return
+		default:
+		}
+	}
+}
+
+func (c *counting) end() {
+	c.t.Helper()
+	close(c.stop)
+	c.running.Wait()
+	c.t.Logf("%d increments, the longest took %v", c.count.Load(), time.Duration(c.longest.Load()))
+}
+
+// TestShardsMove: a controller joins, gets its share, leaves for good, and another one is stopped for
+// long, while clients of the others notice nothing.
+func TestShardsMove(t *testing.T) {
+	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+		t.Run(level.String(), func(t *testing.T) {
+			change := func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.ReplaceAfter = 8, 2, time.Second }
+			nodes := startThree(t, level, change)
+			load := startCounting(t, nodes[0], nodes[1])
+			cfg := nodes[0].cfg
+			cfg.Name, cfg.Listen, cfg.Gossip, cfg.Peer = "n4", []string{"127.0.0.1:0"}, attunetest.FreeAddr(t), attunetest.FreeAddr(t)
+			fourth := start(t, cfg)
+			holds := func(n *Node, want int) func() bool {
+				return func() bool {
+					serving := 0
+					for _, sh := range n.keeper.routes.Load().local {
+						if sh != nil {
+							serving++
+						}
+					}
+					return serving == want
+				}
+			}
+			for _, n := range append(nodes, fourth) {
+				attunetest.Eventually(t, n.cfg.Name+" has its share", holds(n, 4))
+			}
+			operated{fourth}.Leave()
+			attunetest.Eventually(t, "n4 holds nothing", func() bool {
+				select {
+				case <-fourth.ShutdownAsked():
+					return len(fourth.here()) == 1
+				default:
+					return false
+				}
+			})
+			if err := fourth.Close(t.Context()); err != nil {
+				t.Error(err)
+			}
+			if err := nodes[2].Close(t.Context()); err != nil {
+				t.Error(err)
+			}
+			for _, n := range nodes[:2] {
+				attunetest.Eventually(t, n.cfg.Name+" has everything", holds(n, 8))
+			}
+			load.end()
+		})
+	}
+}
+
+// strict is an engine that fails flushes while it is told to.
+type strict struct {
+	consistency.Engine
+	fails *atomic.Bool
+}
+
+func (e strict) Write(c *attune.Call) bool {
+	if c.Ops[0].Verb == attune.Flush && e.fails.Load() {
+		c.Res[0] = attune.Result{Status: attune.Failed, Err: errMoody}
+		return true
+	}
+	return e.Engine.Write(c)
+}
+
+// TestFlushFailsIfAShardDoes, and the others are flushed.
+func TestFlushFailsIfAShardDoes(t *testing.T) {
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Shards = 4
+	var engines atomic.Int32
+	var fails atomic.Bool
+	cfg.wrap = func(e consistency.Engine) consistency.Engine {
+		if engines.Add(1) == 3 {
+			return strict{e, &fails}
+		}
+		return e
+	}
+	c := dial(t, start(t, cfg))
+	for i := range 100 {
+		c.ask(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i), "STORED\r\n")
+	}
+	left := func() (n int) {
+		for i := range 100 {
+			if c.get(fmt.Sprint("k", i)) != nil {
+				n++
+			}
+		}
+		return n
+	}
+	fails.Store(true)
+	c.ask("flush_all\r\nmn\r\n", "SERVER_ERROR not today\r\nMN\r\n")
+	if n := left(); n == 0 || n > 50 {
+		t.Errorf("%d of 100 items are left, of one shard of four", n)
+	}
+	fails.Store(false)
+	c.ask("flush_all\r\n", "OK\r\n")
+	if n := left(); n != 0 {
+		t.Errorf("%d items are left", n)
+	}
+}
+
+// TestTags: keys with the same text in braces are in one shard.
+func TestTags(t *testing.T) {
+	for key, want := range map[string]string{
+		"{user1}.name": "user1", "a{b}c{d}": "b", "plain": "", "{}x{y}": "", "{open": "", "x}y": "", "{{a}}": "{a", "": "",
+	} {
+		if got := string(tagOf([]byte(key))); got != want {
+			t.Errorf("%q has the tag %q, want %q", key, got, want)
+		}
+	}
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Shards = 64
+	n := start(t, cfg)
+	used := make(map[int]int)
+	number := func(text string) int { return n.keeper.number(&attune.Key{Text: []byte(text)}) }
+	for i := range 64_000 {
+		used[number(fmt.Sprint("key", i))]++
+		if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
+			t.Fatalf("tag %d is in shards %d and %d", i, a, b)
+		}
+	}
+	for i := range 64 {
+		if got := used[i+1]; got < 800 || got > 1200 {
+			t.Errorf("%d keys of 64000 are in shard %d", got, i+1)
+		}
+	}
+}
+
+// TestShardsReturnFromDisk: a controller that is stopped and started again has its shards, and what was
+// written meanwhile, at every level.
+func TestShardsReturnFromDisk(t *testing.T) {
+	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+		t.Run(level.String(), func(t *testing.T) {
+			nodes := startThree(t, level, func(_ int, cfg *Config) {
+				cfg.Shards, cfg.Replicas, cfg.DataDir = 4, 3, t.TempDir()
+			})
+			first := dial(t, nodes[0])
+			for i := range 40 {
+				first.ask(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i), "STORED\r\n")
+			}
+			cfg := nodes[2].cfg
+			if err := nodes[2].Close(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			for i := range 20 {
+				first.ask(fmt.Sprintf("set k%d 0 0 1\r\n2\r\n", i), "STORED\r\n")
+			}
+			again := dial(t, start(t, cfg))
+			for i := range 40 {
+				want := "1"
+				if i < 20 {
+					want = "2"
+				}
+				attunetest.Eventually(t, "it has everything", func() bool { return string(again.get(fmt.Sprint("k", i))) == want })
+			}
+		})
+	}
+}
+
+// TestTheNumberOfShardsStays: with another one, the items on disk would not be found.
+func TestTheNumberOfShardsStays(t *testing.T) {
+	for _, c := range []struct {
+		was, is int
+		want    string
+	}{{1, 4, "one shard"}, {4, 1, "several shards"}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Shards, cfg.DataDir = c.was, t.TempDir()
+		n := start(t, cfg)
+		dial(t, n).ask("set k 0 0 1\r\n1\r\n", "STORED\r\n")
+		if err := n.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		cfg.Shards = c.is
+		n, err := Open(t.Context(), cfg)
+		if err == nil {
+			if got := dial(t, n).get("k"); string(got) != "1" {
+				t.Errorf("%d shards: %q", c.is, got)
+			}
+			n.Close(t.Context())
+		}
+		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("from %d shards to %d: %v", c.was, c.is, err)
+		}
+	}
+}

@@ -1,0 +1,330 @@
+package controller
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/protocol"
+)
+
+// Where the cluster has several shards, a batch is executed by a session for each of them, all at
+// the same time, here or on another controller. The session of the connection waits for all, and
+// responds in the order of the commands. If all commands are for one shard that is here, it executes
+// them itself.
+
+// route returns the shard of key if it is here, and sets the hash of the key if it has none.
+func (s *session) route(key *attune.Key) *shard {
+	if s.only == nil {
+		return s.node.route(key)
+	}
+	if key.Hash == (attune.KeyHash{}) {
+		key.Hash = s.only.replica.Hash(key.Text)
+	}
+	return s.only
+}
+
+// clock returns the time for responses, in unix milliseconds.
+func (s *session) clock() int64 {
+	if s.only != nil {
+		return s.only.engine.Now()
+	}
+	return s.node.now()
+}
+
+// together is the end of the commands of the batch that one shard executes.
+func (s *session) together() int {
+	if s.placed > 0 {
+		return s.placed
+	}
+	return s.n
+}
+
+// place finds out who executes the next commands of the batch, up to a flush. It returns false if
+// the session has to wait for them.
+func (s *session) place() bool {
+	if s.split != nil && s.split.running {
+		return s.await()
+	}
+	s.unplace()
+	k := s.node.keeper
+	routes := k.routes.Load()
+	number, several := 0, false
+	for s.placed = s.next; s.placed < s.n; s.placed++ {
+		r := &s.work.batch[s.placed]
+		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
+			continue
+		}
+		if r.Kind != protocol.Op {
+			break // such as quit: what is behind it must not be executed yet
+		}
+		if r.Op.Verb == attune.Flush {
+			if s.placed == s.next {
+				s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", r.Op.Exptime))
+				s.placed++
+				s.split = newSplit(s.call.Done)
+				for i := range routes.holders {
+					s.split.add(s, i+1, s.next)
+				}
+				return s.launch()
+			}
+			break
+		}
+		to := k.number(&r.Op.Key)
+		several = several || number != 0 && number != to
+		number = to
+	}
+	if sh := routes.local[number]; sh != nil && !several && !k.moved(s.position(number), k.id) {
+		s.only, s.barrier, s.barred = sh, false, nil
+		s.call.Session = s.position(number)
+		s.now = s.clock()
+		return true
+	}
+	s.split = newSplit(s.call.Done)
+	for i := s.next; i < s.placed; i++ {
+		if r := &s.work.batch[i]; r.Kind == protocol.Op {
+			s.split.add(s, k.number(&r.Op.Key), i)
+		}
+	}
+	return s.launch()
+}
+
+// unplace ends what place began.
+func (s *session) unplace() {
+	if s.only != nil && s.part == nil {
+		if s.node.keeper.gossips() {
+			s.call.Session = attune.Session{Seen: s.node.keeper.id}
+		}
+		s.moved(s.only.number, s.call.Session)
+		s.only = nil
+	}
+	if s.split != nil {
+		s.split.release()
+		s.split = nil
+	}
+	s.placed = 0
+}
+
+// position returns what this connection has seen of a shard.
+func (s *session) position(shard int) attune.Session {
+	if shard < len(s.seen) {
+		return s.seen[shard]
+	}
+	return attune.Session{}
+}
+
+// moved notes what this connection has seen of a shard.
+func (s *session) moved(shard int, to attune.Session) {
+	if to == (attune.Session{}) {
+		return
+	}
+	if s.seen == nil {
+		s.seen = make([]attune.Session, len(s.node.shards)+len(s.node.keeper.routes.Load().holders))
+	}
+	s.seen[shard] = to
+}
+
+// launch begins the parts of s.split. It returns false if the session has to wait.
+func (s *session) launch() bool {
+	s.split.running, s.split.end, s.placed = true, s.placed, 0
+	s.node.keeper.send(s.split)
+	return s.await()
+}
+
+// await continues the parts of s.split, and returns whether all have ended.
+func (s *session) await() bool {
+	if !s.split.step(s.turn) {
+		s.asked = askedParts
+		return false
+	}
+	s.split.running, s.placed = false, s.split.end
+	for _, p := range s.split.parts {
+		s.moved(p.number, p.call.Session)
+		s.closing = s.closing || p.moved
+		s.tally.add(getExpired, int(p.tally.n[getExpired]))
+	}
+	return true
+}
+
+// split is a batch whose commands are for several shards, or for one that is elsewhere.
+type split struct {
+	parts   []*part
+	of      [batchSize]*part // by place in the batch; nil: all parts, as for a flush
+	at      [batchSize]uint8 // and which of its results
+	end     int              // place of the command behind them
+	running bool
+	// waiting is how many parts have to be answered before step is called again, and 1 for the session
+	// until step returns: done is called when it comes to 0.
+	waiting atomic.Int32
+	done    func()
+}
+
+func newSplit(done func()) *split {
+	sp := &split{done: done}
+	sp.waiting.Store(1)
+	return sp
+}
+
+// add adds command i of the batch of s to the part of a shard.
+func (sp *split) add(s *session, shard, i int) {
+	var to *part
+	for _, p := range sp.parts {
+		if p.number == shard {
+			to = p
+		}
+	}
+	if to == nil {
+		to = newPart(s.node, shard, s.position(shard), sp.answered)
+		sp.parts = append(sp.parts, to)
+	}
+	op := &s.work.batch[i].Op
+	if op.Verb != attune.Flush {
+		sp.of[i], sp.at[i] = to, uint8(len(to.ops))
+	}
+	to.add(op)
+}
+
+// answered is the Done of all parts.
+func (sp *split) answered() {
+	if sp.waiting.Add(-1) == 0 {
+		sp.done()
+	}
+}
+
+// step continues the parts that are here, and reports whether all have ended. If not, done is called
+// when it is to be called again.
+func (sp *split) step(now time.Time) bool {
+	for {
+		ended := true
+		sp.waiting.CompareAndSwap(0, 1) // but for the first call
+		for _, p := range sp.parts {
+			if p.away.Load() {
+				ended = false
+				continue
+			}
+			if p.ended {
+				continue
+			}
+			sp.waiting.Add(1)
+			if p.step(now) {
+				sp.waiting.Add(-1)
+			} else {
+				ended = false
+			}
+		}
+		if sp.waiting.Add(-1) > 0 {
+			return false
+		}
+		if ended {
+			return true
+		}
+	}
+}
+
+// result returns the result of command i of the batch, and the time that belongs to it.
+func (sp *split) result(i int, now *int64) *attune.Result {
+	if p := sp.of[i]; p != nil {
+		*now = p.time
+		return &p.results[sp.at[i]]
+	}
+	for _, p := range sp.parts { // a flush fails if a part does
+		if p.results[0].Status == attune.Failed {
+			return &p.results[0]
+		}
+	}
+	return &sp.parts[0].results[0]
+}
+
+// release returns the memory of the parts, unless an engine may still use it.
+func (sp *split) release() {
+	if sp.running {
+		return
+	}
+	for _, p := range sp.parts {
+		p.release()
+	}
+}
+
+// part executes those commands of a batch that are for one shard, in their order, and keeps the
+// results.
+type part struct {
+	session
+	number  int
+	ops     []attune.Op
+	results []attune.Result
+	memory  []byte // of values in results
+	time    int64  // of the shard, in unix milliseconds, for the responses
+	ended   bool
+	moved   bool        // the connection must end: see errMoved
+	away    atomic.Bool // another controller executes it; ended is set before this is cleared
+}
+
+var parts = sync.Pool{New: func() any { return &part{session: session{work: new(workspace)}} }}
+
+func newPart(n *Node, shard int, seen attune.Session, done func()) *part {
+	p := parts.Get().(*part)
+	p.number, p.node, p.conf = shard, n, n.inUse()
+	p.session.part = p
+	p.call = attune.Call{Ctx: n.ctx, Done: done, Session: seen}
+	return p
+}
+
+func (p *part) add(op *attune.Op) { p.ops = append(p.ops, *op) }
+
+// step executes the part as far as it need not wait, and reports whether it has ended.
+func (p *part) step(now time.Time) bool {
+	p.turn = now
+	if p.asked != askedNothing {
+		p.answered()
+	}
+	if p.run() != wantInput {
+		return false
+	}
+	p.ended = true
+	return true
+}
+
+// begin has sh execute the part.
+func (p *part) begin(sh *shard) {
+	p.only = sh
+	p.n = len(p.ops)
+	for i := range p.ops {
+		p.work.batch[i] = protocol.Request{Kind: protocol.Op, Op: p.ops[i]}
+	}
+}
+
+// keep keeps a result, as what it points to is valid for a moment only.
+func (p *part) keep(res *attune.Result) {
+	p.results = append(p.results, *res)
+	kept := &p.results[len(p.results)-1]
+	if v := res.Item.Value; v != nil && len(v) < kvadapter.Large {
+		from := len(p.memory)
+		p.memory = append(p.memory, v...)
+		kept.Item.Value = p.memory[from:len(p.memory):len(p.memory)]
+	}
+	p.time = p.now
+}
+
+// fail gives all commands without a result the same error.
+func (p *part) fail(err error) {
+	for len(p.results) < len(p.ops) {
+		p.results = append(p.results, attune.Result{Status: attune.Failed, Err: err})
+	}
+	p.ended = true
+}
+
+func (p *part) release() {
+	work := p.work
+	clear(p.ops)
+	clear(p.results)
+	ops, results, memory := p.ops[:0], p.results[:0], p.memory[:0]
+	if cap(memory) > keepBuffer {
+		memory = nil
+	}
+	*p = part{session: session{work: work}, ops: ops, results: results, memory: memory}
+	parts.Put(p)
+}

@@ -1,0 +1,126 @@
+package controller
+
+import (
+	"bytes"
+	"io"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/rawio"
+)
+
+// An event loop moves the bytes of a connection with TLS as it does others', and has them
+// encrypted and decrypted on the way: what it reads from the socket goes through decrypt to
+// the session, and what the session answers through encrypt. Replies are sealed into memory
+// of the loop, so an idle connection holds none.
+
+// secretRead is how much is read from a socket at a time, if by itself.
+const secretRead = 32 << 10
+
+// readSecret is read for a connection with TLS.
+func (l *loop) readSecret(lc *loopConn) bool {
+	if l.secret == nil {
+		l.secret = make([]byte, secretRead)
+	}
+	n, errno := rawio.Read(lc.fd, l.secret)
+	return l.cameSecret(lc, l.secret, n, errno)
+}
+
+// cameSecret is came for a connection with TLS: n bytes were read into b.
+func (l *loop) cameSecret(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
+	switch {
+	case errno == unix.EAGAIN || errno == unix.EINTR:
+		return true
+	case n <= 0:
+		l.close(lc)
+		return false
+	}
+	lc.since = l.now
+	lc.s.tally.add(bytesRead, n)
+	if lc.tls.at.in = b[:n:n]; !l.decrypt(lc) {
+		return false
+	}
+	lc.keepSecret()
+	return true
+}
+
+// keepSecret copies what waits to be decrypted, as the engine or the client keeps the session
+// waiting, out of the loop's memory.
+func (lc *loopConn) keepSecret() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
+
+// decrypt gives the session what has come for it, and has it answer. It reports whether the
+// connection lives.
+func (l *loop) decrypt(lc *loopConn) bool {
+	t, got := lc.tls, 0
+	for t.more = !t.ended; t.more; {
+		space := lc.s.space()
+		if len(space) == 0 {
+			break
+		}
+		n, err := t.Read(space)
+		if n > 0 {
+			lc.s.received(n)
+			got += n
+		}
+		t.more, t.ended = err == nil, err != nil && err != errNothingCame
+	}
+	switch {
+	case got > 0:
+		return l.pump(lc) // which comes back here if there is more
+	case t.ended:
+		l.close(lc)
+		return false
+	}
+	lc.s.release()
+	return true
+}
+
+// encrypt seals the replies in lc.unsent.
+func (l *loop) encrypt(lc *loopConn) {
+	at := lc.tls.at
+	at.out = append(l.sealed[:0], at.out...) // it may hold the answer to a change of keys
+	for _, seg := range lc.unsent {
+		if len(seg) > 0 {
+			_, _ = lc.tls.Write(seg) // into memory; if TLS has failed, reading says so
+		}
+	}
+	lc.s.out.release()
+	lc.tls.reply[0] = at.out
+	lc.unsent = lc.tls.reply[:]
+	if l.sealed, at.out = at.out[:0], nil; cap(l.sealed) > keepBuffer {
+		l.sealed = nil
+	}
+}
+
+// keepSealed copies what the socket did not take out of the loop's memory.
+func (lc *loopConn) keepSealed() {
+	if lc.tls != nil && len(lc.unsent) > 0 {
+		lc.unsent = [][]byte{bytes.Clone(lc.unsent[0])}
+	}
+}
+
+// sealer encrypts what is written to it on the way to w.
+type sealer struct {
+	t *secured
+	w io.Writer
+}
+
+func (s sealer) Write(b []byte) (int, error) {
+	if _, err := s.t.Write(b); err != nil {
+		return 0, err
+	}
+	_, err := s.w.Write(s.t.at.out)
+	if s.t.at.out = s.t.at.out[:0]; err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// goodbye tells the client that nothing more will come, unless it is in the middle of a reply.
+func (lc *loopConn) goodbye() {
+	if lc.unsent == nil && !lc.waits {
+		_ = lc.tls.Close()
+		rawio.Write(lc.fd, lc.tls.at.out)
+	}
+}

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"compress/gzip"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+)
+
+// file is a file in an archive, or a folder if its name ends with a slash.
+type file struct {
+	name  string
+	raw   []byte
+	mode  fs.FileMode
+	owner int
+}
+
+// tarOf packs files and the folders above them. Writing to memory does not fail.
+func tarOf(files []file, made time.Time) []byte {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	there := map[string]bool{".": true}
+	var folder func(name string, mode fs.FileMode, owner int)
+	folder = func(name string, mode fs.FileMode, owner int) {
+		if name = path.Clean(name); there[name] {
+			return
+		}
+		folder(path.Dir(name), 0o755, 0)
+		there[name] = true
+		_ = w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: int64(mode), Uid: owner, Gid: owner, ModTime: made})
+	}
+	for _, f := range files {
+		if strings.HasSuffix(f.name, "/") {
+			folder(f.name, f.mode, f.owner)
+			continue
+		}
+		folder(path.Dir(f.name), 0o755, 0)
+		_ = w.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: f.name, Mode: int64(f.mode), Uid: f.owner, Gid: f.owner, Size: int64(len(f.raw)), ModTime: made})
+		_, _ = w.Write(f.raw)
+	}
+	_ = w.Close()
+	return b.Bytes()
+}
+
+func zipOf(files []file, made time.Time) []byte {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	for _, f := range files {
+		h := &zip.FileHeader{Name: f.name, Method: zip.Deflate, Modified: made}
+		h.SetMode(f.mode)
+		in, err := w.CreateHeader(h)
+		if err == nil {
+			_, _ = in.Write(f.raw)
+		}
+	}
+	_ = w.Close()
+	return b.Bytes()
+}
+
+// compress is gzip -9n.
+func compress(raw []byte) []byte {
+	var b bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression)
+	_, _ = w.Write(raw)
+	_ = w.Close()
+	return b.Bytes()
+}

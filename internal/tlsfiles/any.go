@@ -1,0 +1,70 @@
+package tlsfiles
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"strings"
+)
+
+// ClientOf is Client for a server whose certificate must be for one of hosts. Without hosts any
+// name is accepted, and the caller checks it.
+func (f *Files) ClientOf(hosts ...string) *tls.Config {
+	c := f.Client("")
+	c.InsecureSkipVerify = true // VerifyConnection verifies
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		between := x509.NewCertPool()
+		for _, cert := range state.PeerCertificates[1:] {
+			between.AddCert(cert)
+		}
+		cert := state.PeerCertificates[0]
+		_, err := cert.Verify(x509.VerifyOptions{Roots: c.RootCAs, Intermediates: between})
+		if err == nil && len(hosts) > 0 {
+			err = For(cert, hosts...)
+		}
+		if err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
+		}
+		return nil
+	}
+	return c
+}
+
+// For returns an error unless a certificate is for one of hosts.
+func For(cert *x509.Certificate, hosts ...string) error {
+	for _, host := range hosts {
+		if cert.VerifyHostname(host) == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("it is for %q, not for %q", strings.Join(hostsOf(cert), ", "), strings.Join(hosts, " or "))
+}
+
+func hostsOf(cert *x509.Certificate) (hosts []string) {
+	hosts = append(hosts, cert.DNSNames...)
+	for _, ip := range cert.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts
+}
+
+// Handshake is the first byte of every TLS connection.
+const Handshake = 22
+
+// Again returns conn with the bytes read put back.
+func Again(conn net.Conn, read ...byte) net.Conn { return &again{conn, read} }
+
+type again struct {
+	net.Conn
+	read []byte
+}
+
+func (a *again) Read(p []byte) (int, error) {
+	if len(a.read) > 0 && len(p) > 0 {
+		n := copy(p, a.read)
+		a.read = a.read[n:]
+		return n, nil
+	}
+	return a.Conn.Read(p)
+}

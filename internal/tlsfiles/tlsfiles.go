@@ -1,0 +1,252 @@
+// Package tlsfiles configures TLS connections with certificate, key and CA certificates from
+// files. When the files change, new connections use the new content, and existing ones stay
+// open. Invalid content, such as a key of another certificate, is reported and not used.
+//
+// [CA] creates certificates.
+package tlsfiles
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune/internal/reread"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// Names are paths of PEM files. Each may be empty.
+type Names struct {
+	Cert string // own certificate, followed by intermediate ones
+	Key  string // its key; empty: in Cert, too
+	CA   string // CA certificates for verification of the other side
+	// Peer is set if the other side has the same CA and verifies Cert, as server and as client.
+	// A Cert that it would reject is then an error. Peer has names, separated by blanks, of
+	// which Cert must have one; a single blank means any.
+	Peer string
+}
+
+// Or returns n with missing files from shared. A key belongs to its certificate, so both are
+// taken together.
+func (n Names) Or(shared Names) Names {
+	if n.Cert == "" {
+		n.Cert, n.Key = shared.Cert, cmp.Or(n.Key, shared.Key)
+	}
+	n.CA = cmp.Or(n.CA, shared.CA)
+	return n
+}
+
+// Files is the content of such files. Its methods may be called concurrently.
+type Files struct {
+	names Names
+	files *reread.Files
+	now   atomic.Pointer[content]
+}
+
+// content is the content at one time.
+type content struct {
+	read     time.Time
+	certs    []tls.Certificate // own one, or none
+	cas      *x509.CertPool    // nil without a CA file
+	expires  map[string]time.Time
+	sessions tls.ClientSessionCache
+}
+
+// Open reads the files, and reloads them when they change, until Close. report is called after
+// each later change: with nil if it is in use, else with the reason. Err does not include the
+// first error, which is returned.
+func Open(names Names, report func(error)) (*Files, error) {
+	f := &Files{names: names}
+	var paths []string
+	for _, path := range []string{names.Cert, names.Key, names.CA} {
+		if path != "" {
+			paths = append(paths, path)
+		}
+	}
+	var err error
+	f.files, err = reread.Open(f.load, report, paths...)
+	return f, err
+}
+
+// Close stops the checks for changes. The current content stays in use.
+func (f *Files) Close() { f.files.Close() }
+
+// Reload reads the files now.
+func (f *Files) Reload() error { return f.files.Reload() }
+
+// Err returns what an operator must correct: the newest content of the files is not in use, or
+// the certificate in use is not valid now.
+func (f *Files) Err() error {
+	if err := f.files.Err(); err != nil {
+		return err
+	}
+	return f.now.Load().valid(f.names.Cert)
+}
+
+// Expires returns the end of validity for each file: for the own certificate with its
+// intermediate ones, the earliest; for CA certificates, the latest.
+func (f *Files) Expires() map[string]time.Time { return f.now.Load().expires }
+
+// Read returns when the content in use was read.
+func (f *Files) Read() time.Time { return f.now.Load().read }
+
+// Server returns the configuration of a server: base, with the current content of the files at
+// each handshake. It sets Certificates and ClientCAs; the caller sets everything else, such as
+// ClientAuth. Sessions are resumed across changes, except those of clients whose certificate
+// the newest CA file does not cover.
+func (f *Files) Server(base *tls.Config) *tls.Config {
+	base = base.Clone()
+	base.MinVersion = max(base.MinVersion, tls.VersionTLS12)
+	server := base.Clone()
+	server.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		now := f.now.Load()
+		c := base.Clone()
+		c.Certificates, c.ClientCAs = now.certs, now.cas
+		return c, nil
+	}
+	return server
+}
+
+// Client returns the configuration of one connection to a server whose certificate must be for
+// host, a name or an address. Call it for each connection, as it has the current content of the
+// files. Without a CA file, the system's CA certificates are used.
+func (f *Files) Client(host string) *tls.Config {
+	now := f.now.Load()
+	return &tls.Config{
+		ServerName: host, MinVersion: tls.VersionTLS12,
+		Certificates: now.certs, RootCAs: now.cas, ClientSessionCache: now.sessions,
+	}
+}
+
+// load uses raw, the content of the files that are set.
+func (f *Files) load(raw [][]byte) error {
+	c := &content{read: time.Now(), expires: make(map[string]time.Time), sessions: tls.NewLRUClientSessionCache(0)}
+	next := func() []byte {
+		text := typed.Text(raw[0]) // editors and PowerShell may save PEM in other encodings
+		raw = raw[1:]
+		return []byte(text)
+	}
+	if f.names.Cert != "" {
+		cert := next()
+		key, keyFile := cert, f.names.Cert
+		if f.names.Key != "" {
+			key, keyFile = next(), f.names.Key
+		}
+		pair, err := pair(cert, key)
+		if err != nil {
+			return fmt.Errorf("certificate %s with key %s: %w", f.names.Cert, keyFile, err)
+		}
+		c.certs = []tls.Certificate{pair}
+		for _, der := range pair.Certificate {
+			one, err := x509.ParseCertificate(der)
+			if err != nil {
+				return fmt.Errorf("certificate %s: %w", f.names.Cert, err)
+			}
+			if until := c.expires[f.names.Cert]; until.IsZero() || one.NotAfter.Before(until) {
+				c.expires[f.names.Cert] = one.NotAfter
+			}
+		}
+	} else if f.names.Key != "" {
+		return fmt.Errorf("key %s: there is no certificate for it", f.names.Key)
+	}
+	if f.names.CA != "" {
+		all, err := certificates(next())
+		if err != nil {
+			return fmt.Errorf("CA certificates %s: %w", f.names.CA, err)
+		}
+		c.cas = x509.NewCertPool()
+		for _, one := range all {
+			c.cas.AddCert(one)
+			if until := c.expires[f.names.CA]; one.NotAfter.After(until) {
+				c.expires[f.names.CA] = one.NotAfter
+			}
+		}
+	}
+	if f.names.Peer != "" && c.valid(f.names.Cert) == nil {
+		if err := c.accepted(strings.Fields(f.names.Peer)); err != nil {
+			return fmt.Errorf("certificate %s: other controllers with CA certificates %s would reject it: %w", f.names.Cert, f.names.CA, err)
+		}
+	}
+	// At the start there is no alternative; later, a valid certificate stays in use.
+	if was := f.now.Load(); was != nil && was.valid(f.names.Cert) == nil {
+		if err := c.valid(f.names.Cert); err != nil {
+			return err
+		}
+	}
+	f.now.Store(c)
+	return nil
+}
+
+// pair is tls.X509KeyPair with an error that explains keys with a passphrase.
+func pair(cert, key []byte) (tls.Certificate, error) {
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil && strings.Contains(string(key), "ENCRYPTED") {
+		err = errors.New("the key has a passphrase, which is not supported: store it without (openssl pkey -in KEY -out NEW)")
+	}
+	return pair, err
+}
+
+// certificates parses all certificates of a PEM file. An invalid one is an error, as it may be
+// the required one.
+func certificates(text []byte) (all []*x509.Certificate, err error) {
+	for {
+		var block *pem.Block
+		if block, text = pem.Decode(text); block == nil {
+			break
+		}
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		one, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, one)
+	}
+	if len(all) == 0 {
+		return nil, errors.New("it has no certificate in PEM format")
+	}
+	return all, nil
+}
+
+// valid returns why the certificate in use, from file, is not valid now, or nil.
+func (c *content) valid(file string) error {
+	if len(c.certs) == 0 {
+		return nil
+	}
+	now := time.Now()
+	if from := c.certs[0].Leaf.NotBefore; now.Before(from) {
+		return fmt.Errorf("certificate %s is not valid before %s: check the clock", file, from.UTC().Format(time.RFC3339))
+	}
+	if until := c.expires[file]; now.After(until) {
+		return fmt.Errorf("certificate %s has expired at %s: replace the file", file, until.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+// accepted returns why peers with the same CA certificates would reject the certificate in use,
+// or nil.
+func (c *content) accepted(hosts []string) error {
+	leaf, others := c.certs[0].Leaf, x509.NewCertPool()
+	for _, der := range c.certs[0].Certificate[1:] {
+		one, err := x509.ParseCertificate(der)
+		if err != nil {
+			return err
+		}
+		others.AddCert(one)
+	}
+	for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
+		if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.cas, Intermediates: others, KeyUsages: []x509.ExtKeyUsage{use}}); err != nil {
+			return err
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	return For(leaf, hosts...)
+}

@@ -1,0 +1,169 @@
+package kvadapter
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// memcachedAccess is what servers require of a connection before they serve it.
+type memcachedAccess struct {
+	tls          *tlsfiles.Files // nil: plain text
+	user         string          // of SASL PLAIN; empty: none
+	passwordFile string          // read for each connection, so that it can be exchanged
+}
+
+// denied is why a server does not serve a connection, though it may be up.
+type denied string
+
+func (d denied) Error() string { return string(d) }
+
+// enter has a new connection served, before ctx ends.
+func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, err error) {
+	defer func() {
+		if err != nil {
+			nc.Close()
+		}
+	}()
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = nc.SetDeadline(deadline) // cannot fail on an open connection
+		defer func() { _ = nc.SetDeadline(time.Time{}) }()
+	}
+	in := nc
+	if s.access.tls != nil {
+		if in, err = s.secure(ctx, nc); err != nil {
+			return nil, err
+		}
+	}
+	if s.access.user != "" {
+		if err = s.authenticate(in); err != nil {
+			return nil, err
+		}
+		in = newBinaryConn(in)
+	}
+	return in, nil
+}
+
+// secure begins TLS.
+func (s *memcachedServer) secure(ctx context.Context, nc net.Conn) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(s.addr)
+	if err != nil {
+		host = "localhost" // a socket
+	}
+	config := s.access.tls.Client(host)
+	config.DynamicRecordSizingDisabled = true // see pipeTLSBuffer
+	heard := &opening{Conn: rawio.Conn(nc)}
+	conn := tls.Client(heard, config)
+	err = conn.HandshakeContext(ctx)
+	var plain tls.RecordHeaderError
+	switch {
+	case errors.As(err, &plain) && bytes.HasPrefix(heard.text, noRoom):
+		s.room.refused()
+		return nil, errNoRoom
+	case errors.As(err, &plain):
+		return nil, denied("it does not speak TLS: use memcached:// or start it with -Z")
+	case errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded):
+		return nil, denied("no TLS within the timeout: does it speak TLS?")
+	case err != nil && ctx.Err() == nil:
+		return nil, denied(fmt.Sprintf("no TLS: %v", err))
+	case err != nil:
+		return nil, err
+	}
+	return &tlsConn{conn}, nil
+}
+
+// opening is a connection that remembers how what is read begins.
+type opening struct {
+	net.Conn
+	text []byte
+}
+
+// Read implements net.Conn.
+func (o *opening) Read(p []byte) (int, error) {
+	n, err := o.Conn.Read(p)
+	if missing := len(noRoom) - len(o.text); missing > 0 {
+		o.text = append(o.text, p[:min(n, missing)]...)
+	}
+	return n, err
+}
+
+// NetConn is the connection below.
+func (o *opening) NetConn() net.Conn { return o.Conn }
+
+// tlsConn closes without TLS's goodbye, for which it would have to wait for a server that
+// takes nothing.
+type tlsConn struct{ *tls.Conn }
+
+func (c *tlsConn) Close() error { return c.NetConn().Close() }
+
+// memcachedSocket is what package net has of a connection, or nil.
+func memcachedSocket(c net.Conn) *net.TCPConn {
+	for {
+		c = rawio.Unwrap(c)
+		inner, ok := c.(interface{ NetConn() net.Conn })
+		if !ok {
+			tcp, _ := c.(*net.TCPConn)
+			return tcp
+		}
+		c = inner.NetConn()
+	}
+}
+
+// authenticate is SASL PLAIN, which memcached has in its binary protocol only.
+func (s *memcachedServer) authenticate(nc net.Conn) error {
+	password, err := typed.Word(s.access.passwordFile)
+	if err != nil {
+		return denied(fmt.Sprintf("no password: %v", err))
+	}
+	request := appendBinaryHead(nil, binaryAuth, len("PLAIN"), 0, len(s.access.user)+len(password)+2, 0)
+	request = append(request, "PLAIN\x00"...)
+	request = append(append(append(request, s.access.user...), 0), password...)
+	if _, err := nc.Write(request); err != nil {
+		return err
+	}
+	var head [binaryHead]byte
+	if n, err := io.ReadFull(nc, head[:]); err != nil && !bytes.HasPrefix(head[:n], noRoom[:5]) {
+		return err
+	}
+	if bytes.HasPrefix(noRoom, head[:5]) {
+		s.room.refused()
+		return errNoRoom
+	}
+	if head[0] != binaryAnswer || head[1] != binaryAuth {
+		return denied("it does not speak memcached's binary protocol, which SASL requires")
+	}
+	text := make([]byte, min(binary.BigEndian.Uint32(head[8:]), 1<<10))
+	if _, err := io.ReadFull(nc, text); err != nil {
+		return err
+	}
+	switch status := binary.BigEndian.Uint16(head[6:]); status {
+	case 0:
+		return nil
+	case binaryUnknown:
+		return denied("it has no SASL: start it with -S, or leave out the user")
+	default:
+		return denied(fmt.Sprintf("it rejects user %s or the password in %s (%s)", s.access.user, s.access.passwordFile, strings.TrimSpace(printableText(text))))
+	}
+}
+
+// printableText is text of a server that fits a line.
+func printableText(b []byte) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r == 0x7f {
+			return ' '
+		}
+		return r
+	}, string(b[:min(len(b), 80)]))
+}

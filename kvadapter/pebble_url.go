@@ -1,0 +1,92 @@
+package kvadapter
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+const (
+	// pebbleCache is the cache of a URL that names none, in bytes.
+	pebbleCache = 64 << 20
+	// pebbleReserve is the least that reserve may be: who waits for room goes on when
+	// there is so much, and must get somewhere with it.
+	pebbleReserve = 16 << 20
+)
+
+// pebbleURL is what a URL of a pebble store says.
+type pebbleURL struct {
+	dir            string
+	cache, reserve int64
+}
+
+// PebbleDir is the directory that a backend's URL names, and how many bytes are to be
+// left free on its disk: Put refuses when they are not, and who decides writes should
+// before. dir is "" if the URL is not of that kind, or makes no sense.
+func PebbleDir(spec string) (dir string, reserve uint64) {
+	rest, ok := strings.CutPrefix(spec, "pebble://")
+	if !ok {
+		return "", 0
+	}
+	o, err := parsePebble(rest)
+	if err != nil {
+		return "", 0
+	}
+	return filepath.Dir(o.dir), uint64(o.reserve)
+}
+
+// parsePebble reads what follows pebble://, a path and perhaps options:
+//
+//	pebble:///dir[?cache=64MiB&reserve=128MiB]
+//
+// cache is the memory for what was read; reserve the room that is left free on the
+// disk: with less, nothing is put (at least 16MiB).
+func parsePebble(rest string) (o pebbleURL, err error) {
+	path, query, _ := strings.Cut(rest, "?")
+	o = pebbleURL{cache: pebbleCache, reserve: room.Reserve}
+	if !filepath.IsAbs(path) {
+		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
+	}
+	o.dir = filepath.Join(filepath.Clean(path), "bytes")
+	values, err := url.ParseQuery(query)
+	if err != nil {
+		return o, err
+	}
+	for name, vs := range values {
+		if len(vs) != 1 {
+			return o, fmt.Errorf("option %q is given %d times", name, len(vs))
+		}
+		size, err := parseSize(vs[0])
+		if err != nil {
+			return o, fmt.Errorf("option %s: %w", name, err)
+		}
+		switch name {
+		case "cache":
+			if o.cache = size; size < 1<<20 {
+				return o, fmt.Errorf("option cache: want at least 1MiB, have %q", vs[0])
+			}
+		case "reserve":
+			if o.reserve = size; size < pebbleReserve {
+				return o, fmt.Errorf("option reserve: want at least 16MiB, have %q", vs[0])
+			}
+		default:
+			return o, fmt.Errorf("no option is called %q: choose cache or reserve", name)
+		}
+	}
+	return o, nil
+}
+
+// parseSize reads bytes with or without a unit.
+func parseSize(s string) (int64, error) {
+	n, err := typed.Size(s)
+	if err == nil && n > 1<<50 {
+		err = strconv.ErrRange
+	}
+	return n, err
+}

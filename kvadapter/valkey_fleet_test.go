@@ -1,0 +1,163 @@
+package kvadapter_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/storetest"
+)
+
+// say sends a command that must succeed.
+func say(t *testing.T, v *testbed.Valkey, format string, args ...any) string {
+	t.Helper()
+	command := fmt.Sprintf(format, args...)
+	reply, err := v.Do(command)
+	if err != nil || strings.HasPrefix(reply, "-") {
+		t.Fatalf("%s: %s %v", command, reply, err)
+	}
+	return reply
+}
+
+// startCluster starts a Cluster of three primaries, and a replica of the first.
+func startCluster(t *testing.T) (members []*testbed.Valkey) {
+	t.Helper()
+	var buses []string
+	for range 4 {
+		bus, err := testbed.FreeAddr("127.0.0.1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, port, _ := net.SplitHostPort(bus)
+		buses = append(buses, port)
+		members = append(members, attunetest.StartValkey(t, "--cluster-enabled", "yes",
+			"--cluster-port", port, "--cluster-node-timeout", "500", "--repl-diskless-sync-delay", "0"))
+	}
+	for i, m := range members[:3] {
+		say(t, m, "CLUSTER ADDSLOTSRANGE %d %d", []int{0, 5000, 10000}[i], []int{4999, 9999, 16383}[i])
+		say(t, m, "CLUSTER SET-CONFIG-EPOCH %d", i+1)
+	}
+	host, port, _ := net.SplitHostPort(members[0].Addr)
+	for _, m := range members[1:] {
+		say(t, m, "CLUSTER MEET %s %s %s", host, port, buses[0])
+	}
+	for _, m := range members {
+		attunetest.Eventually(t, "the cluster is whole", func() bool {
+			info := say(t, m, "CLUSTER INFO")
+			return strings.Contains(info, "cluster_state:ok") && strings.Contains(info, "cluster_known_nodes:4")
+		})
+	}
+	for _, m := range members { // from now on none is dead because the machine is busy
+		say(t, m, "CONFIG SET cluster-node-timeout 60000")
+	}
+	say(t, members[3], "CLUSTER REPLICATE %s", say(t, members[0], "CLUSTER MYID"))
+	attunetest.Eventually(t, "the replica is in sync", func() bool {
+		return strings.Contains(say(t, members[3], "INFO replication"), "master_link_status:up")
+	})
+	return members
+}
+
+func TestValkeyCluster(t *testing.T) {
+	members := startCluster(t)
+	spec := fmt.Sprintf("valkey://%s,%s?timeout=1s", members[1].Addr, members[2].Addr)
+	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
+		b, err := kvadapter.Open(spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}, storetest.Options{MaxValue: 100 << 10})
+	b := openValkey(t, spec)
+	if _, err := b.(kvadapter.Counter).Items(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	hungPrimary(t, members)
+	if err := members[0].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	say(t, members[3], "CLUSTER FAILOVER TAKEOVER")
+	stored := func(key string) func() bool {
+		return func() bool {
+			err := b.Put(t.Context(), mkey(key), mrec(1, "v"))
+			if err != nil && !errors.Is(err, kvadapter.ErrUnavailable) {
+				t.Fatal(err)
+			}
+			return err == nil
+		}
+	}
+	for i := range 20 { // some are of the primary that died
+		attunetest.Eventually(t, "the replica is promoted", stored(fmt.Sprint(i)))
+		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
+	}
+	attunetest.Eventually(t, "the promotion is noticed", func() bool {
+		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the dead one is forgotten
+		return b.(kvadapter.Keeper).Restarts() == 1
+	})
+}
+
+// hungPrimary has the first primary hang, whose keys are unavailable then, but no others for long.
+func hungPrimary(t *testing.T, members []*testbed.Valkey) {
+	b := openValkey(t, "valkey://"+members[1].Addr+"?timeout=100ms")
+	var first, other string
+	for i := 0; first == "" || other == ""; i++ {
+		key := fmt.Sprint("hung", i)
+		slot, err := strconv.Atoi(say(t, members[1], "CLUSTER KEYSLOT attune:%s", key)[1:])
+		switch {
+		case err != nil:
+			t.Fatal(err)
+		case slot < 5000:
+			first = key
+		default:
+			other = key
+		}
+	}
+	stored := func(key string) func() bool {
+		return func() bool { return b.Put(t.Context(), mkey(key), mrec(1, "v")) == nil }
+	}
+	attunetest.Eventually(t, "both are stored", func() bool { return stored(first)() && stored(other)() })
+	if err := members[0].Pause(); err != nil {
+		t.Fatal(err)
+	}
+	for range 5 {
+		_, err := b.Get(t.Context(), mkey(first), nil)
+		mustFail(t, err, kvadapter.ErrUnavailable)
+	}
+	attunetest.Eventually(t, "keys of other primaries are stored", stored(other))
+	if err := members[0].Resume(); err != nil {
+		t.Fatal(err)
+	}
+	attunetest.Eventually(t, "its keys are stored", stored(first))
+}
+
+func TestValkeySentinel(t *testing.T) {
+	primary := attunetest.StartValkey(t, "--repl-diskless-sync-delay", "0")
+	host, port, _ := net.SplitHostPort(primary.Addr)
+	replica := attunetest.StartValkey(t, "--replicaof", host+" "+port)
+	attunetest.Eventually(t, "the replica is in sync", func() bool {
+		return strings.Contains(say(t, replica, "INFO replication"), "master_link_status:up")
+	})
+	sentinel := attunetest.StartValkeySentinel(t, t.TempDir())
+	say(t, sentinel, "SENTINEL MONITOR main %s %s 1", host, port)
+	say(t, sentinel, "SENTINEL SET main down-after-milliseconds 500")
+	attunetest.Eventually(t, "the sentinel knows the replica", func() bool {
+		return strings.Contains(say(t, sentinel, "INFO sentinel"), "slaves=1")
+	})
+	b := openValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=1s")
+	mustPut(t, b, "k", mrec(1, "v"))
+	if err := primary.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	attunetest.Eventually(t, "the replica is promoted", func() bool {
+		return b.Put(t.Context(), mkey("k"), mrec(2, "v")) == nil
+	})
+	mustGet(t, b, "k", mrec(2, "v"))
+	if !strings.Contains(say(t, replica, "INFO replication"), "role:master") {
+		t.Error("it was not stored in the replica")
+	}
+}

@@ -1,0 +1,40 @@
+//go:build !fewbackends
+
+package kvadapter
+
+import (
+	"errors"
+	"net"
+	"os"
+	"testing"
+
+	"github.com/valkey-io/valkey-go"
+)
+
+// A connection that the client does not close ends with its site, and none is made after it.
+func TestValkeyEndsConnectionsOfItsClient(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	b, err := newValkey("valkey://"+l.Addr().String()+"?timeout=200ms", new(options))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := b.(*valkeyStore).site.Load()
+	c, err := s.dial(t.Context(), l.Addr().String(), new(net.Dialer), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a read after Close: %v", err)
+	}
+	if _, err := s.dial(t.Context(), l.Addr().String(), new(net.Dialer), nil); !errors.Is(err, valkey.ErrClosing) {
+		t.Errorf("a connection after Close: %v", err)
+	}
+}

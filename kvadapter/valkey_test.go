@@ -1,0 +1,332 @@
+package kvadapter_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/storetest"
+)
+
+func openValkey(t *testing.T, spec string) kvadapter.Backend {
+	t.Helper()
+	b, err := kvadapter.Open(spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaks := goleak.IgnoreCurrent()
+	t.Cleanup(func() {
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+		var left error
+		for end := time.Now().Add(attunetest.Patience); time.Now().Before(end); {
+			left = goleak.Find(leaks, goleak.IgnoreAnyFunction("github.com/attunekv/attune/internal/testbed.Launch.func1"),
+				// The client library waits some seconds before it closes connections to former members of a
+				// Cluster. Most have ended by then.
+				goleak.IgnoreAnyFunction("github.com/valkey-io/valkey-go.(*clusterClient)._refresh.func2"),
+				goleak.IgnoreAnyFunction("github.com/valkey-io/valkey-go.(*call).DelayDo.func1"))
+			if left == nil {
+				return
+			}
+		}
+		t.Error(left)
+	})
+	return b
+}
+
+func TestValkeyHoldsToBackend(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
+		b, err := kvadapter.Open("valkey://" + server.Addr + "?timeout=10s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}, storetest.Options{MaxValue: 2 << 20})
+}
+
+// Keys of other programs are neither listed nor counted nor touched.
+func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	do := func(command string) string {
+		t.Helper()
+		reply, err := server.Do(command)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return reply
+	}
+	do("SET other 1")
+	do("SET a*b:x 1")
+	do("LPUSH a*b:list 1")
+	b := openValkey(t, "redis://"+server.Addr+"?prefix=a*b:")
+	mustPut(t, b, "k", mrec(1, "v"))
+	var keys []string
+	err := b.(kvadapter.Scanner).Scan(t.Context(), func(key []byte, _ kvadapter.Stamp, _ int) bool {
+		keys = append(keys, string(key))
+		return true
+	})
+	if err != nil || fmt.Sprint(keys) != "[k]" {
+		t.Errorf("listed %q, %v", keys, err)
+	}
+	if n, err := b.(kvadapter.Counter).Items(t.Context()); err != nil || n != 3 {
+		t.Errorf("%d items, %v; want 3, of which two are under the prefix without being records", n, err)
+	}
+	if err := b.Delete(t.Context(), mkey("k")); err != nil {
+		t.Error(err)
+	}
+	if got := do("DBSIZE"); got != ":3" {
+		t.Errorf("%s keys are left, want 3", got)
+	}
+}
+
+func TestValkeyExpires(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	b := openValkey(t, "valkey://"+server.Addr).(kvadapter.Keeper)
+	write := func(w kvadapter.Write) error { return b.Write(t.Context(), &w) }
+	left := func() time.Duration {
+		reply, _ := server.Do("PTTL attune:k")
+		ms, err := strconv.Atoi(strings.TrimPrefix(reply, ":"))
+		if err != nil {
+			t.Fatal(reply, err)
+		}
+		return time.Duration(ms) * time.Millisecond
+	}
+	if err := write(kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
+		t.Errorf("renewed what is not there: %v", err)
+	}
+	for _, step := range []struct {
+		w    kvadapter.Write
+		want time.Duration
+	}{
+		{kvadapter.Write{Record: mrec(1, "v")}, -time.Millisecond},
+		{kvadapter.Write{Record: mrec(2, "v"), Keep: 100 * time.Second}, 100 * time.Second},
+		{kvadapter.Write{Renew: true, Keep: 1000 * time.Second}, 1000 * time.Second},
+		{kvadapter.Write{Renew: true}, 100 * 365 * 24 * time.Hour},
+	} {
+		step.w.Key = mkey("k")
+		if err := write(step.w); err != nil {
+			t.Fatal(err)
+		}
+		if got := left(); got > step.want || got < step.want-50*time.Second {
+			t.Errorf("%+v: %v left, want %v", step.w, got, step.want)
+		}
+	}
+}
+
+func TestValkeyWithoutRoom(t *testing.T) {
+	server := attunetest.StartValkey(t, "--maxmemory", "3mb", "--maxmemory-policy", "noeviction")
+	b := openValkey(t, "valkey://"+server.Addr)
+	var err error
+	for i := 0; i < 100 && err == nil; i++ {
+		err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, strings.Repeat("x", 100_000)))
+	}
+	if !errors.Is(err, kvadapter.ErrFull) {
+		t.Errorf("%v, want ErrFull", err)
+	}
+	if err := b.Delete(t.Context(), mkey("1")); err != nil {
+		t.Error(err)
+	}
+}
+
+// A server that dies, comes back with old data or hangs is reported, and used again.
+func TestValkeyComesBack(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	b := openValkey(t, "valkey://"+server.Addr+"?timeout=200ms")
+	changes := make(chan error, 100)
+	b.(kvadapter.Fleet).Watch(func(_ string, why error) { changes <- why })
+	mustPut(t, b, "k", mrec(1, "old"))
+	items := func() int64 {
+		n, err := b.(kvadapter.Counter).Items(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	items()
+	if reply, err := server.Do("SAVE"); err != nil || reply != "+OK" {
+		t.Fatal(reply, err)
+	}
+	mustPut(t, b, "k", mrec(2, "new"))
+	down := func() {
+		t.Helper()
+		for {
+			_, err := b.Get(t.Context(), mkey("k"), nil)
+			select {
+			case why := <-changes:
+				if !errors.Is(why, kvadapter.ErrUnavailable) {
+					t.Fatalf("down: %v", why)
+				}
+				return
+			default:
+			}
+			if err != nil && !errors.Is(err, kvadapter.ErrUnavailable) {
+				t.Fatal(err)
+			}
+		}
+	}
+	up := func() {
+		t.Helper()
+		if why := <-changes; why != nil {
+			t.Fatalf("up: %v", why)
+		}
+	}
+	if err := server.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	down()
+	if err := server.Start(); err != nil {
+		t.Fatal(err)
+	}
+	up()
+	mustGet(t, b, "k", mrec(1, "old")) // whose stamp tells that it is
+	if items(); b.(kvadapter.Keeper).Restarts() != 1 {
+		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Keeper).Restarts())
+	}
+	if err := server.Pause(); err != nil {
+		t.Fatal(err)
+	}
+	down()
+	if err := server.Resume(); err != nil {
+		t.Fatal(err)
+	}
+	up()
+	mustPut(t, b, "k", mrec(3, "newest"))
+}
+
+// A server that takes its time is used as it is: no call fails, and it does not count as down.
+func TestValkeySlow(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	b := openValkey(t, "valkey://"+server.Addr+"?timeout=10s")
+	var calls, slow sync.WaitGroup
+	var stop atomic.Bool
+	slow.Go(func() {
+		for !stop.Load() {
+			if reply, err := server.Do("CLIENT PAUSE 50 ALL"); err != nil || reply != "+OK" {
+				t.Error(reply, err)
+				return
+			}
+		}
+	})
+	for i := range 50 {
+		calls.Go(func() {
+			for range 5 {
+				if err := b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, "v")); err != nil {
+					t.Error(err)
+				}
+				if _, err := b.Get(t.Context(), mkey(fmt.Sprint(i)), nil); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	calls.Wait()
+	stop.Store(true)
+	slow.Wait()
+	if s := b.(kvadapter.Fleet).Servers()[0]; s.Down || s.Errors != 0 || s.Latency.Sum < time.Second {
+		t.Errorf("%+v", s)
+	}
+}
+
+// What another program put in the place of a record is a miss, of whatever type it is.
+func TestValkeyOverwrittenByOthers(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	b := openValkey(t, "valkey://"+server.Addr)
+	for _, command := range []string{"LPUSH attune:k x", "HSET attune:k x y", "SET attune:k x"} {
+		mustPut(t, b, "k", mrec(1, "v"))
+		for _, command := range []string{"DEL attune:k", command} {
+			if reply, err := server.Do(command); err != nil || strings.HasPrefix(reply, "-") {
+				t.Fatal(reply, err)
+			}
+		}
+		if rec, err := b.Get(t.Context(), mkey("k"), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+			t.Errorf("%s: %q, %v; want a miss", command, rec.Value, err)
+		}
+	}
+}
+
+func TestValkeyPassword(t *testing.T) {
+	server := attunetest.StartValkey(t)
+	if reply, err := server.Do("ACL SETUSER cache on >secret ~attune:* +get +set +unlink +pexpire +scan +getrange +strlen +dbsize +info +ping +hello +client +cluster"); err != nil || reply != "+OK" {
+		t.Fatal(reply, err)
+	}
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("wrong\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := openValkey(t, "valkey://cache@"+server.Addr+"?password_file="+file)
+	if err := b.Put(t.Context(), mkey("k"), mrec(1, "v")); !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), "WRONGPASS") {
+		t.Errorf("%v, want a rejected password", err)
+	}
+	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mustPut(t, b, "k", mrec(1, "v"))
+	// The user has the commands that docs/backends.md lists.
+	mustGet(t, b, "k", mrec(1, "v"))
+	keeper := b.(kvadapter.Keeper)
+	listed := 0
+	for what, err := range map[string]error{
+		"renew": keeper.Write(t.Context(), &kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}),
+		"scan":  keeper.Sift(t.Context(), nil, func([]byte, kvadapter.Stamp, int) bool { listed++; return true }),
+	} {
+		if err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	if n, err := b.(kvadapter.Counter).Items(t.Context()); err != nil || n != 1 || listed != 1 {
+		t.Errorf("%d items, %v, and %d listed", n, err, listed)
+	}
+	if err := b.Delete(t.Context(), mkey("k")); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestValkeyURLs(t *testing.T) {
+	for _, test := range []struct{ spec, want string }{
+		{"valkey://", "host:port"},
+		{"valkey://a:1,,b:2", "host:port"},
+		{"valkey://:secret@a:1", "password_file"},
+		{"valkey://u@a:1", "password_file"},
+		{"valkey://a:1?password_file=/does/not/exist", "/does/not/exist"},
+		{"valkey://a:1/x", "database"},
+		{"valkey://a:1?ca=x", "valkeys://"},
+		{"valkey://a:1?size=1", "size"},
+		{"valkey://a:1?timeout=5", "500ms"},
+		{"valkey://a:1?prefix=a&prefix=b", "twice"},
+	} {
+		b, err := kvadapter.Open(test.spec)
+		if err == nil {
+			b.Close()
+			t.Errorf("%s: accepted", test.spec)
+		} else if !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %q lacks %q", test.spec, err, test.want)
+		}
+	}
+	for _, spec := range []string{"valkey://a", "redis://a:1,b/0", "rediss://a:1/2?prefix=", "valkey://a,b?master=main", "valkey://[::1]:1"} {
+		b, err := kvadapter.Open(spec)
+		if err != nil {
+			t.Errorf("%s: %v", spec, err)
+			continue
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := b.Put(ctx, mkey("k"), mrec(1, "")); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: %v", spec, err)
+		}
+		b.Close()
+	}
+}

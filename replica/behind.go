@@ -1,0 +1,184 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
+)
+
+// Bytes for a backend outside this process go through its queue. Apply puts them there under the
+// lock of the segment, so that readers find them as soon as the index names them.
+
+// overtaken reports whether something newer than c is queued for its key, which has no entry: it was
+// deleted or evicted after c was stamped.
+func (r *Replica) overtaken(c *attune.Change) bool {
+	return r.memory == nil && c.Item.Version <= r.queue.Version(c.Key.Hash)
+}
+
+// put queues a change's bytes, or its deletion.
+func (r *Replica) put(c *attune.Change) {
+	e := writebehind.Entry{Key: c.Key, Version: c.Item.Version, Record: kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value}, Delete: c.Item.Deleted}
+	if r.held.Load() {
+		r.queue.Hold(e)
+	} else {
+		r.queue.Put(e, nil)
+	}
+}
+
+// HoldBytes has the bytes of changes wait until they are released by [writebehind.Queue.Release], which
+// must be called for every change that [Replica.Stages].
+func (r *Replica) HoldBytes() { r.held.Store(true) }
+
+// Settle returns once the backend has the bytes of an applied change, or newer ones of its key, or
+// has been told of its deletion. It returns at once if the change moves no bytes or the backend is
+// in this process. Errors: the backend's, or the cause of ctx; the bytes may be there or not. The
+// caller then evicts exactly that version, or they are sent again. After a failed deletion there is
+// nothing to do: the index has no entry, and no stamp will match.
+func (r *Replica) Settle(ctx context.Context, c *attune.Change) error {
+	if !r.Stages(c) {
+		return nil
+	}
+	return r.queue.Wait(ctx, c.Key.Hash, c.Item.Version)
+}
+
+// Stages reports whether c, when it was applied, had something to bring to a backend outside this
+// process.
+func (r *Replica) Stages(c *attune.Change) bool { return r.memory == nil && r.stages(c) }
+
+// stages reports whether c, applied over a backend elsewhere, is sent there. An
+// eviction is not: the store makes room as it likes.
+func (r *Replica) stages(c *attune.Change) bool {
+	switch {
+	case c.Key.Text == nil:
+		return false
+	case c.Item.Deleted:
+		return !evicts(c)
+	default:
+		return r.carries(&c.Item)
+	}
+}
+
+// carries reports whether an item of a Change has bytes with it.
+func (r *Replica) carries(it *attune.Item) bool {
+	if !r.tombs {
+		return it.Stored == it.Version
+	}
+	// A peer may have the entry and not, or no more, the bytes; and it may send
+	// the bytes along with what was a mere touch.
+	return it.Value != nil || it.Size == 0 && it.Stored == it.Version
+}
+
+// needs reports whether the index names a record that the backend rejected.
+func (r *Replica) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
+	s := r.segment(key.Hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return r.names(s, key, stamp.Version, size)
+}
+
+// sending completes writes that are about to be sent: with the time that their records are needed,
+// and by copying, for a Save, what they replace in the backend. If the backend does not have that,
+// or does not respond, it is missing in the snapshot.
+func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
+	var keys []attune.Key
+	var saves []owed
+	for i := range writes {
+		w := &writes[i]
+		s := r.segment(w.Key.Hash)
+		s.mu.Lock()
+		w.Keep = r.keepOf(s, w)
+		if o, wanted := s.owing(w); wanted {
+			keys, saves = append(keys, w.Key), append(saves, o)
+		}
+		s.mu.Unlock()
+	}
+	if len(keys) == 0 {
+		return
+	}
+	for i, found := range r.queue.Fetch(ctx, keys) {
+		key, s := keys[i], r.segment(keys[i].Hash)
+		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
+			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
+		}
+		if found.Err != nil {
+			found.Record = kvadapter.Record{}
+		}
+		s.mu.Lock()
+		saves[i].save.rescued(s, key, saves[i].item, found.Record)
+		s.mu.Unlock()
+	}
+}
+
+// sent takes note of the outcome of a write. What was stored last takes the place of what is hot.
+func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
+	switch {
+	case errors.Is(err, kvadapter.ErrFull):
+		r.keeping.full.Store(true)
+		poke(r.keeping.littered)
+	case err != nil && w.Delete:
+		r.leave(forever)
+	case err != nil || !last:
+	case w.Delete:
+		r.hot.Load().drop(w.Key.Hash)
+	default:
+		r.hot.Load().replace(w.Key.Hash, w.Record)
+	}
+}
+
+// deleteUnnamed has the records of keys deleted in the backend that the index does not name, and
+// returns their number. What is written meanwhile comes after it. Errors: the backend's, the cause of
+// ctx.
+func (r *Replica) deleteUnnamed(ctx context.Context, keys []attune.Key) (n int64, failed error) {
+	all := newOutcomes(len(keys))
+	for _, key := range keys {
+		s := r.segment(key.Hash)
+		s.mu.Lock()
+		if r.unnamed(s, key.Hash) {
+			r.queue.Put(writebehind.Entry{Key: key, Version: 1, Delete: true}, all.next())
+		}
+		s.mu.Unlock()
+	}
+	err := all.wait(ctx, func(err error) {
+		if failed = cmp.Or(failed, err); err == nil {
+			n++
+		}
+	})
+	return n, cmp.Or(err, failed)
+}
+
+// outcomes are those of several writes that are under way.
+type outcomes struct {
+	came  chan error
+	owing int
+}
+
+func newOutcomes(most int) *outcomes { return &outcomes{came: make(chan error, most)} }
+
+// next returns what the next write is to call with its outcome.
+func (o *outcomes) next() func(error) {
+	o.owing++
+	return func(err error) { o.came <- err }
+}
+
+// wait calls fn with the outcome of each, in any order, until ctx ends.
+func (o *outcomes) wait(ctx context.Context, fn func(error)) error {
+	for ; o.owing > 0; o.owing-- {
+		select {
+		case err := <-o.came:
+			fn(err)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// unnamed reports whether the index names no bytes for a key, and none are queued.
+func (r *Replica) unnamed(s *segment, h attune.KeyHash) bool {
+	e := r.lookup(s, h)
+	return (e == nil || e.bare()) && r.queue.Version(h) == 0
+}

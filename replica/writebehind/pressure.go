@@ -1,0 +1,182 @@
+package writebehind
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// waitingMost is how many bytes are to wait for a backend that is slow: from an eighth of it on
+	// other controllers write less, from a quarter on writes here wait, and from half of it on they
+	// are rejected.
+	waitingMost = 64 << 20
+	// rejectedMost is how many bytes a backend may have rejected before writes for the failing
+	// servers are rejected.
+	rejectedMost = 32 << 20
+	// most is how many bytes are queued at all, as other controllers decide writes, too.
+	most = 128 << 20
+	// poll is how often a write that waits for room checks for it, othersPoll the same for the
+	// backend of another controller, whose state is updated less often, and patience the longest
+	// wait.
+	poll       = time.Millisecond
+	othersPoll = 10 * time.Millisecond
+	patience   = 50 * time.Millisecond
+	// A rejection counts for refusedFor, as a backend that goes on rejecting does so more often. It
+	// is logged every refusedEvery.
+	refusedFor   = 3 * time.Second
+	refusedEvery = 10 * time.Second
+)
+
+// Errors of writes that were not executed.
+var (
+	// ErrBehind: the write had to wait until the backend had stored earlier ones.
+	ErrBehind = errors.New("the store takes values slower than they come: add servers, or slow down")
+	// ErrRejected: the backend stores nothing, and no more can be kept for it.
+	ErrRejected = errors.New("not executed: the backend has not taken earlier writes; retry when it does")
+)
+
+var (
+	errOverrun = errors.New("the store takes values slower than they come")
+	errClosed  = errors.New("this controller is shutting down")
+	errStuck   = errors.New("what the others decide waits for the store here, which does not take it")
+)
+
+// pressure is how much a Queue has, and whether the backend takes it.
+type pressure struct {
+	waiting  atomic.Int64 // bytes of what was not sent, or not to a durable backend with success
+	rejected atomic.Int64 // bytes of what any other backend did not store
+	lost     atomic.Int64 // records that were dropped
+	failing  atomic.Int64 // servers that store nothing
+
+	log     *zap.Logger
+	refusal atomic.Pointer[refusal] // the newest
+	saidAt  atomic.Int64            // when one was logged, unix nanoseconds
+}
+
+// refusal is why a backend rejected a record.
+type refusal struct {
+	at  time.Time
+	why error
+}
+
+// Log sets where it is logged that the backend rejects records, before the first Put.
+func (p *pressure) Log(log *zap.Logger) { p.log = log }
+
+// Bytes is what the backend has not stored yet, overhead included.
+func (p *pressure) Bytes() int64 { return p.waiting.Load() + p.rejected.Load() }
+
+// Lost is how many records were dropped, as other controllers have them.
+func (p *pressure) Lost() int64 { return p.lost.Load() }
+
+// Behind reports whether so much is queued that this controller should execute no more writes.
+// Changes of other controllers are still accepted while there is room. A backend that fails,
+// instead of being slow, counts only as long as the backends of peers have the records; later,
+// writes fail.
+func (p *pressure) Behind() bool {
+	return p.waiting.Load() > waitingMost/4 || p.Crowded() && p.failing.Load() == 0
+}
+
+// Crowded reports whether so much was rejected that writes fail.
+func (p *pressure) Crowded() bool { return p.rejected.Load() > rejectedMost }
+
+// Full is Behind for callers that cannot wait, with a higher limit.
+func (p *pressure) Full() bool { return p.waiting.Load() > waitingMost/2 }
+
+// Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
+// it can. Then other controllers should write less, which they learn with a delay. A backend that
+// rejects records may do so for days, and is not slow.
+func (p *pressure) Slow() bool {
+	return (p.waiting.Load() > waitingMost/8 || p.Behind()) && p.refuses() == nil
+}
+
+// Wait returns when the backend is not Behind, nor, as others tells, that of another controller; or
+// after a while if this one is not Full at least, as what others write may keep it behind for ever,
+// and they slow down as well. It returns [ErrBehind] when ctx ends.
+func (q *Queue) Await(ctx context.Context, others func() bool) error {
+	for began := time.Now(); ; {
+		pause := poll
+		if !q.Behind() {
+			if pause = othersPoll; !others() {
+				return nil
+			}
+		}
+		if time.Since(began) > patience && !q.Full() {
+			return nil
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return ErrBehind
+		case <-q.ctx.Done():
+			return errClosed
+		}
+	}
+}
+
+// Room returns when the queue of a durable backend, which drops nothing, is short, or q is closed.
+func (q *Queue) Room() {
+	for q.durable && q.Behind() && q.ctx.Err() == nil {
+		time.Sleep(poll)
+	}
+}
+
+// Rejects returns why a write of a key must not begin: too much was rejected by its server.
+func (q *Queue) Rejects(key attune.Key) error {
+	if !q.Crowded() {
+		return nil
+	}
+	why := q.lane(key).failing.Load()
+	if why == nil {
+		return nil
+	}
+	q.told(*why)
+	return fmt.Errorf("%w: %w", ErrRejected, *why)
+}
+
+// Stuck returns why a durable backend stores nothing, if so much waits for it that the replica
+// cannot follow the others; else nil.
+func (q *Queue) Stuck() error {
+	if r := q.refuses(); r != nil && q.durable && q.Full() {
+		return fmt.Errorf("%w: %w", errStuck, r.why)
+	}
+	return nil
+}
+
+// fails takes note of why the server of a lane stores nothing, or, with nil, that it does.
+func (q *Queue) fails(l *lane, why error) {
+	var p *error
+	if why != nil {
+		p = &why
+	}
+	switch old := l.failing.Swap(p); {
+	case old == nil && p != nil:
+		q.failing.Add(1)
+	case old != nil && p == nil:
+		q.failing.Add(-1)
+	}
+}
+
+// told takes note that the backend rejects records, so that writes wait or fail. The log says so the
+// first time, and then rarely.
+func (p *pressure) told(err error) {
+	now := time.Now()
+	p.refusal.Store(&refusal{now, err})
+	if last := p.saidAt.Load(); now.UnixNano()-last > int64(refusedEvery) && p.saidAt.CompareAndSwap(last, now.UnixNano()) {
+		p.log.Error("the backend rejects values: writes wait or fail until it takes them", zap.Error(err))
+	}
+}
+
+// refuses returns a recent rejection, or nil.
+func (p *pressure) refuses() *refusal {
+	if r := p.refusal.Load(); r != nil && time.Since(r.at) <= refusedFor {
+		return r
+	}
+	return nil
+}

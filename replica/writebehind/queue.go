@@ -1,0 +1,346 @@
+package writebehind
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// Queue is the write-behind queue of a backend. It has the newest record of each key that the
+// backend does not have yet, and readers find it there. Each server of the backend has one sender,
+// so the writes of a key keep their order, and what gathers while a batch is under way is the next
+// batch.
+//
+// A record that the backend rejects stays, and is sent again until it is stored, the index does not
+// need it any more, or the backend of another controller has it. So a write that was acknowledged
+// is in a backend or here. A durable backend must store everything.
+type Queue struct {
+	o       Options
+	batches kvadapter.BatchWriter // the backend, if it is one; else nil
+	reads   kvadapter.Batcher     // the same
+	spread  kvadapter.Spread      // the same
+	durable bool                  // the backend outlives this process
+
+	shards [256]shard // by the highest byte of the hash
+	lanes  sync.Map   // server number (int) to *lane
+
+	pressure
+	elsewhere Elsewhere   // nil: there are no other controllers
+	asking    atomic.Bool // elsewhere is being asked
+
+	running sync.WaitGroup
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+}
+
+// Options of a Queue. The functions are called without a lock.
+type Options struct {
+	Backend kvadapter.Backend
+	// Sending is called before a batch is sent. It sets how long each record is needed, and may
+	// read what is about to be replaced.
+	Sending func(ctx context.Context, writes []kvadapter.Write)
+	// Sent is called with the outcome of each write; last is false if there is a newer one.
+	Sent func(w *kvadapter.Write, last bool, err error)
+	// Needs reports whether the index names the bytes of a record.
+	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
+}
+
+// Elsewhere reports for each of keys whether the backend of another controller has that version; it
+// returns nil if none can tell.
+type Elsewhere func(ctx context.Context, keys []attune.Key, stored []attune.Version) []bool
+
+// Entry is the newest of a key.
+type Entry struct {
+	Key     attune.Key
+	Version attune.Version   // of the change; the record may be older
+	Record  kvadapter.Record // its Value is never modified
+	Delete  bool
+	// Spare marks a record that a peer has: it is dropped if the backend rejects it.
+	Spare bool
+}
+
+type shard struct {
+	mu      sync.Mutex
+	entries map[attune.KeyHash]*entry
+	_       [48]byte // the next mutex is on another cache line
+}
+
+// entry is guarded by its shard.
+type entry struct {
+	hash attune.KeyHash // never changes
+	Entry
+	due      attune.Version // the newest that may be sent
+	stored   attune.Version // the newest that the backend has
+	failed   attune.Version // the newest that it rejected, and why
+	err      error
+	rejected bool // it is to be sent again
+	listed   bool // it is to be sent
+	sending  bool
+	gone     bool // it is not in the queue any more
+	cost     int64
+	waiters  []waiter
+}
+
+// waiter waits for the outcome of a version, or of a newer one.
+type waiter struct {
+	version attune.Version
+	done    func(error)
+}
+
+// overhead is about what an entry takes besides key and value.
+const overhead = 256
+
+// New returns a Queue, which must be closed. It starts nothing before the first Put.
+func New(o Options) *Queue {
+	q := &Queue{o: o}
+	q.log = zap.NewNop()
+	q.batches, _ = o.Backend.(kvadapter.BatchWriter)
+	q.reads, _ = o.Backend.(kvadapter.Batcher)
+	q.spread, _ = o.Backend.(kvadapter.Spread)
+	_, q.durable = o.Backend.(kvadapter.Syncer)
+	q.ctx, q.cancel = context.WithCancelCause(context.Background())
+	return q
+}
+
+// Ask sets who tells what the backends of other controllers have, before the first Put. Without it
+// nothing is dropped.
+func (q *Queue) Ask(elsewhere Elsewhere) { q.elsewhere = elsewhere }
+
+func (q *Queue) shard(h attune.KeyHash) *shard { return &q.shards[h[0]>>56] }
+
+// Put has e sent, in place of what is queued for its key, if that is older. It does not wait, and
+// copies the key and a Value shorter than [kvadapter.Large]. done, which may be nil, is called with
+// the outcome, unless q is closed first. After an error the record may be sent again.
+func (q *Queue) Put(e Entry, done func(error)) { q.put(e, e.Version, done) }
+
+// Hold is Put of a record that is not sent before [Queue.Release].
+func (q *Queue) Hold(e Entry) { q.put(e, 0, nil) }
+
+func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
+	s := q.shard(n.Key.Hash)
+	s.mu.Lock()
+	e := s.entries[n.Key.Hash]
+	if e == nil {
+		if s.entries == nil {
+			s.entries = make(map[attune.KeyHash]*entry)
+		}
+		e = &entry{hash: n.Key.Hash}
+		s.entries[n.Key.Hash] = e
+	}
+	if n.Spare && !e.Delete && e.Record.Stamp == n.Record.Stamp {
+		n.Version = e.Version // they are the same bytes, and perhaps nobody else has them
+	}
+	if e.Version < n.Version {
+		q.uncount(e)
+		if e.Key.Text != nil {
+			n.Key.Text = e.Key.Text
+		} else {
+			n.Key.Text = append([]byte(nil), n.Key.Text...)
+		}
+		if len(n.Record.Value) < kvadapter.Large {
+			n.Record.Value = append(make([]byte, 0, len(n.Record.Value)), n.Record.Value...)
+		}
+		e.Entry, e.cost = n, int64(len(n.Key.Text)+len(n.Record.Value))+overhead
+		q.count(e, false)
+	}
+	e.due = max(e.due, due)
+	if done != nil {
+		e.waiters = append(e.waiters, waiter{n.Version, done})
+	}
+	if q.elsewhere != nil && !q.durable && q.waiting.Load()+q.rejected.Load() > most {
+		defer q.drop(s, e)()
+	} else {
+		q.list(e)
+	}
+	s.mu.Unlock()
+}
+
+// count adds the bytes of e to those that wait, or to those that the backend rejected.
+func (q *Queue) count(e *entry, rejected bool) {
+	e.rejected = rejected
+	q.bytes(e).Add(e.cost)
+}
+
+func (q *Queue) uncount(e *entry) { q.bytes(e).Add(-e.cost) }
+
+func (q *Queue) bytes(e *entry) *atomic.Int64 {
+	if e.rejected && !q.durable {
+		return &q.rejected
+	}
+	return &q.waiting
+}
+
+// drop gives e up, as a peer has it. What it returns is to be called without the lock.
+func (q *Queue) drop(s *shard, e *entry) func() {
+	q.lost.Add(1)
+	q.remove(s, e)
+	waiters := e.outcome(e.Version)
+	return func() { tell(waiters, errOverrun) }
+}
+
+func (q *Queue) remove(s *shard, e *entry) {
+	q.uncount(e)
+	e.gone = true
+	delete(s.entries, e.hash)
+}
+
+// outcome returns those who wait for version v or an older one, and forgets them.
+func (e *entry) outcome(v attune.Version) (waiters []waiter) {
+	rest := e.waiters[:0]
+	for _, w := range e.waiters {
+		if w.version <= v {
+			waiters = append(waiters, w)
+		} else {
+			rest = append(rest, w)
+		}
+	}
+	clear(e.waiters[len(rest):])
+	e.waiters = rest
+	return waiters
+}
+
+func tell(waiters []waiter, err error) {
+	for _, w := range waiters {
+		w.done(err)
+	}
+}
+
+// Release has a record sent that was put by [Queue.Hold], or a newer one of its key.
+func (q *Queue) Release(h attune.KeyHash, v attune.Version) {
+	s := q.shard(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.entries[h]; e != nil && v > e.due {
+		e.due = v
+		q.list(e)
+	}
+}
+
+// Find returns what is queued for a key.
+func (q *Queue) Find(h attune.KeyHash) (e Entry, ok bool) {
+	s := q.shard(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if found := s.entries[h]; found != nil {
+		return found.Entry, true
+	}
+	return e, false
+}
+
+// Value returns the bytes of a version if they are queued, else nil. They are shared.
+func (q *Queue) Value(h attune.KeyHash, stored attune.Version) []byte {
+	e, ok := q.Find(h)
+	switch {
+	case !ok || e.Delete || e.Record.Stamp.Version != stored:
+		return nil
+	case e.Record.Value == nil:
+		return []byte{}
+	}
+	return e.Record.Value
+}
+
+// Version returns the version that is queued for a key, 0 if there is none.
+func (q *Queue) Version(h attune.KeyHash) attune.Version {
+	e, _ := q.Find(h)
+	return e.Version
+}
+
+// Each calls fn for the entries whose hash has this highest byte. fn must not call q.
+func (q *Queue) Each(shard uint8, fn func(e *Entry)) {
+	s := &q.shards[shard]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		fn(&e.Entry)
+	}
+}
+
+// Len is the number of entries.
+func (q *Queue) Len() (n int64) {
+	for i := range q.shards {
+		s := &q.shards[i]
+		s.mu.Lock()
+		n += int64(len(s.entries))
+		s.mu.Unlock()
+	}
+	return n
+}
+
+// Wait returns when the backend has version v of a key, or a newer one. Errors: the backend's, if it
+// rejected that; the cause of ctx. The record may be sent again then, as long as the index names it.
+func (q *Queue) Wait(ctx context.Context, h attune.KeyHash, v attune.Version) error {
+	s := q.shard(h)
+	s.mu.Lock()
+	e := s.entries[h]
+	switch {
+	case e == nil || e.stored >= v:
+		s.mu.Unlock()
+		return nil
+	case e.failed >= v:
+		defer s.mu.Unlock()
+		return e.err
+	}
+	outcome := make(chan error, 1)
+	e.waiters = append(e.waiters, waiter{v, func(err error) { outcome <- err }})
+	q.list(e)
+	s.mu.Unlock()
+	select {
+	case err := <-outcome:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-q.ctx.Done():
+		return context.Cause(q.ctx)
+	}
+}
+
+// Drain returns when the backend has everything that was to be sent when it was called. Errors: the
+// cause of ctx; that q is closed.
+func (q *Queue) Drain(ctx context.Context) error {
+	for i := range q.shards {
+		s := &q.shards[i]
+		owed := make(map[attune.KeyHash]attune.Version)
+		s.mu.Lock()
+		for h, e := range s.entries {
+			if e.stored < e.due {
+				owed[h] = e.due
+			}
+		}
+		s.mu.Unlock()
+		for h, v := range owed {
+			for q.owes(h, v) {
+				select {
+				case <-time.After(poll):
+				case <-ctx.Done():
+					return context.Cause(ctx)
+				case <-q.ctx.Done():
+					return context.Cause(q.ctx)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (q *Queue) owes(h attune.KeyHash, v attune.Version) bool {
+	s := q.shard(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.entries[h]
+	return e != nil && e.stored < v
+}
+
+// GiveUp ends all waiting. Nothing is sent any more, and what is queued can be read.
+func (q *Queue) GiveUp() { q.cancel(errClosed) }
+
+// Close gives up, and returns when no call of the backend is under way.
+func (q *Queue) Close() {
+	q.GiveUp()
+	q.running.Wait()
+}

@@ -1,0 +1,196 @@
+package writebehind
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+const (
+	// readKeys and readBytes are what one round trip is for; more would make those that came first
+	// wait. A larger value goes alone.
+	readKeys  = 64
+	readBytes = 1 << 20
+	// readTrips is how many round trips to a server are under way at most. Beyond the first there is
+	// one for each readKeys that wait.
+	readTrips = 4
+)
+
+// Got is a value that a reader lacks, and what the backend has of its key.
+type Got struct {
+	Stored attune.Version // 0: nothing is wanted
+	Size   int
+	Record kvadapter.Record
+	Err    error
+}
+
+// Read is a request for values: Got[i] is of Keys[i]. It belongs to the Queue until Done is called.
+type Read struct {
+	Keys     []attune.Key
+	Got      []Got
+	Deadline time.Time // zero is never
+	Timeout  error     // the Err of what was not fetched by then
+	Done     func()
+
+	left atomic.Int32
+}
+
+// Load is Get of one value, and waits for it. A backend that does not fetch many at a time may put
+// the value into buf.
+func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) Got {
+	if q.reads == nil {
+		want.Record, want.Err = q.o.Backend.Get(ctx, key, buf)
+		return want
+	}
+	key.Text = append([]byte(nil), key.Text...) // the caller may not wait to the end
+	fetched := make(chan struct{})
+	r := &Read{Keys: []attune.Key{key}, Got: []Got{want}, Done: func() { close(fetched) }}
+	if deadline, ok := ctx.Deadline(); ok {
+		r.Deadline, r.Timeout = deadline, context.DeadlineExceeded
+	}
+	q.Get(r)
+	select {
+	case <-fetched:
+		return r.Got[0]
+	case <-ctx.Done():
+		want.Err = context.Cause(ctx)
+		return want
+	}
+}
+
+// reading is the reads of a lane. What is asked for while a round trip is under way shares the next
+// one, so that under load a read costs a share of it.
+type reading struct {
+	readers sync.Mutex // guards the rest
+	wanted  []wanted
+	trips   int
+}
+
+// wanted is one value of a Read.
+type wanted struct {
+	of *Read
+	i  int
+}
+
+// Get asks the backend for values. It does not wait.
+func (q *Queue) Get(r *Read) {
+	n := len(r.Keys)
+	r.left.Store(int32(n))
+	for i := range n { // r is not the caller's any more once the last is added
+		l := q.lane(r.Keys[i])
+		l.readers.Lock()
+		l.wanted = append(l.wanted, wanted{r, i})
+		start := l.trips == 0 || l.trips < readTrips && len(l.wanted) >= l.trips*readKeys
+		if start {
+			l.trips++
+		}
+		l.readers.Unlock()
+		if start {
+			q.running.Go(func() { q.read(l) })
+		}
+	}
+}
+
+// trip is the memory of one round trip.
+type trip struct {
+	all  []wanted
+	keys []attune.Key
+	got  []*Got
+}
+
+var trips = sync.Pool{New: func() any { return new(trip) }}
+
+// read makes round trips for a lane until nothing is wanted.
+func (q *Queue) read(l *lane) {
+	t := trips.Get().(*trip)
+	for l.next(t) {
+		q.fetch(t)
+		for i, w := range t.all {
+			t.all[i], t.keys[i], t.got[i] = wanted{}, attune.Key{}, nil
+			if w.of.left.Add(-1) == 0 {
+				w.of.Done()
+			}
+		}
+	}
+	trips.Put(t)
+}
+
+// next moves what the next round trip is for to t. False: there is none, and the caller is not one
+// of the trips any more.
+func (r *reading) next(t *trip) bool {
+	r.readers.Lock()
+	defer r.readers.Unlock()
+	if len(r.wanted) == 0 {
+		r.trips--
+		return false
+	}
+	t.all, t.keys, t.got = t.all[:0], t.keys[:0], t.got[:0]
+	size := 0
+	for _, w := range r.wanted {
+		got := &w.of.Got[w.i]
+		size += got.Size
+		if n := len(t.all); n == readKeys || n > 0 && size > readBytes {
+			break
+		}
+		t.all, t.keys, t.got = append(t.all, w), append(t.keys, w.of.Keys[w.i]), append(t.got, got)
+	}
+	rest := copy(r.wanted, r.wanted[len(t.all):])
+	clear(r.wanted[rest:])
+	r.wanted = r.wanted[:rest]
+	return true
+}
+
+// fetch makes one round trip, for those whose time is not up. It has the time that the last of them
+// has.
+func (q *Queue) fetch(t *trip) {
+	var last time.Time
+	now, n, endless := time.Now(), 0, false
+	for i, w := range t.all {
+		d := w.of.Deadline
+		if !d.IsZero() && !now.Before(d) {
+			t.got[i].Err = w.of.Timeout
+			continue
+		}
+		if d.IsZero() {
+			endless = true
+		} else if d.After(last) {
+			last = d
+		}
+		t.keys[n], t.got[n] = t.keys[i], t.got[i]
+		n++
+	}
+	if n == 0 {
+		return
+	}
+	ctx := q.ctx
+	if !endless {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, last, t.all[0].of.Timeout)
+		defer cancel()
+	}
+	for i, found := range q.Fetch(ctx, t.keys[:n]) {
+		t.got[i].Record, t.got[i].Err = found.Record, found.Err
+	}
+}
+
+// Fetch asks the backend for the records of keys, and waits. It shares no round trip. A Value may be
+// shared with those of equal keys.
+func (q *Queue) Fetch(ctx context.Context, keys []attune.Key) []Got {
+	got := make([]Got, len(keys))
+	if q.reads == nil {
+		for i, key := range keys {
+			got[i].Record, got[i].Err = q.o.Backend.Get(ctx, key, nil)
+		}
+		return got
+	}
+	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
+	q.reads.GetMulti(ctx, keys, recs, errs)
+	for i := range keys {
+		got[i].Record, got[i].Err = recs[i], errs[i]
+	}
+	return got
+}

@@ -1,0 +1,301 @@
+package writebehind
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+const (
+	// pace is the time between two batches if fewer than many records wait, and nobody waits for
+	// their outcome: system calls for a few records cost controller and backend more than the
+	// records do, and of a key that is written often the backend gets one.
+	pace = 32 * time.Millisecond
+	many = 1024
+	// batchLen and batchBytes bound a batch, and sendTimeout is how long the backend may take for
+	// it.
+	batchLen    = 256
+	batchBytes  = 1 << 20
+	sendTimeout = 2 * time.Second
+	// Rejected records are sent again after retryAfter, or retryShare times as long as it took to
+	// send them, up to retryMost.
+	retryAfter = 100 * time.Millisecond
+	retryShare = 8
+	retryMost  = time.Second
+)
+
+// lane is what waits for a server. One goroutine sends its records while there are any.
+type lane struct {
+	failing atomic.Pointer[error] // why the server rejects all that is sent again, or nil
+	stirred chan struct{}         // has room for one
+
+	mu       sync.Mutex // taken under the lock of a shard
+	fresh    []*entry
+	rejected []*entry
+	urgent   bool // somebody waits for an outcome
+	running  bool
+
+	reading
+}
+
+func (q *Queue) lane(key attune.Key) *lane {
+	server := 0
+	if q.spread != nil {
+		server = q.spread.Server(key)
+	}
+	l, ok := q.lanes.Load(server)
+	if !ok {
+		l, _ = q.lanes.LoadOrStore(server, &lane{stirred: make(chan struct{}, 1)})
+	}
+	return l.(*lane)
+}
+
+// list has e sent if it may be. Its shard is locked.
+func (q *Queue) list(e *entry) {
+	if e.due <= e.stored || e.sending || q.ctx.Err() != nil {
+		return // if it is being sent, what is newer follows
+	}
+	l := q.lane(e.Key)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !e.listed {
+		e.listed = true
+		l.fresh = append(l.fresh, e)
+	}
+	urgent := len(e.waiters) > 0 && !l.urgent
+	l.urgent = l.urgent || urgent
+	if !l.running {
+		l.running = true
+		q.running.Go(func() { q.serve(l) })
+	} else if urgent || len(l.fresh) == 1 {
+		select {
+		case l.stirred <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// serve sends what is in a lane until there is nothing.
+func (q *Queue) serve(l *lane) {
+	var departure, retry time.Time
+	for {
+		runtime.Gosched() // writers that can run now add to this batch
+		now := time.Now()
+		l.mu.Lock()
+		fresh, rejected := l.fresh, len(l.rejected)
+		if len(fresh) == 0 && rejected == 0 || q.ctx.Err() != nil {
+			l.running = false
+			l.mu.Unlock()
+			return
+		}
+		if len(fresh) > 0 && departure.IsZero() {
+			departure = now.Add(pace - time.Duration(now.UnixNano())%pace)
+		}
+		due := len(fresh) > 0 && (l.urgent || q.batches == nil || len(fresh) >= many || !now.Before(departure))
+		if due {
+			l.fresh, l.urgent = nil, false
+		}
+		l.mu.Unlock()
+		if rejected == 0 {
+			retry = now.Add(retryAfter)
+		}
+		switch {
+		case due:
+			departure = time.Time{}
+			q.send(l, fresh, false)
+		case rejected > 0 && !now.Before(retry):
+			q.retry(l)
+			retry = time.Now().Add(min(max(retryAfter, retryShare*time.Since(now)), retryMost))
+		default:
+			next := retry
+			if len(fresh) > 0 && (rejected == 0 || departure.Before(retry)) {
+				next = departure
+			}
+			select {
+			case <-l.stirred:
+			case <-time.After(time.Until(next)):
+			case <-q.ctx.Done():
+			}
+		}
+	}
+}
+
+// retry sends rejected records again, as long as the server stores some. What is left the backend
+// of another controller may have.
+func (q *Queue) retry(l *lane) {
+	l.mu.Lock()
+	all := l.rejected
+	l.rejected = nil
+	l.mu.Unlock()
+	var why error
+	for len(all) > 0 {
+		n := min(len(all), batchLen)
+		stored, err := q.send(l, all[:n], true)
+		all = all[n:]
+		if why = nil; stored == 0 && err != nil {
+			why = err
+			break
+		}
+	}
+	l.mu.Lock()
+	l.rejected = append(all, l.rejected...) // others are tried first the next time
+	left := append([]*entry(nil), l.rejected...)
+	l.mu.Unlock()
+	q.fails(l, why)
+	if len(left) > 0 && q.elsewhere != nil && !q.durable && q.asking.CompareAndSwap(false, true) {
+		q.running.Go(func() {
+			defer q.asking.Store(false)
+			q.ask(left)
+		})
+	}
+}
+
+// send sends entries in batches, again if they were rejected. It returns how many the backend has,
+// and why it has not the others.
+func (q *Queue) send(l *lane, all []*entry, again bool) (stored int, why error) {
+	for len(all) > 0 && q.ctx.Err() == nil {
+		var batch []*entry
+		var writes []kvadapter.Write
+		var versions []attune.Version
+		for bytes := 0; len(all) > 0 && len(batch) < batchLen && bytes < batchBytes; all = all[1:] {
+			if w, v, ok := q.begin(all[0], again); ok {
+				batch, writes, versions = append(batch, all[0]), append(writes, w), append(versions, v)
+				bytes += len(w.Record.Value)
+			}
+		}
+		errs := make([]error, len(batch))
+		if len(batch) > 0 {
+			q.write(writes, errs)
+		}
+		for i, e := range batch {
+			q.end(l, e, &writes[i], versions[i], errs[i])
+			if errs[i] == nil {
+				stored++
+			} else if !errors.Is(errs[i], kvadapter.ErrTooLarge) {
+				why = errs[i]
+			}
+		}
+	}
+	return stored, why
+}
+
+func (q *Queue) write(writes []kvadapter.Write, errs []error) {
+	ctx := q.ctx
+	if !q.durable { // which may take its time
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, sendTimeout)
+		defer cancel()
+	}
+	q.o.Sending(ctx, writes)
+	if q.batches != nil {
+		q.batches.WriteMulti(ctx, writes, errs)
+		return
+	}
+	for i := range writes {
+		errs[i] = writes[i].To(ctx, q.o.Backend)
+	}
+}
+
+// begin makes the caller the only one who sends e. ok is false if it need not be sent.
+func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version, ok bool) {
+	s := q.shard(e.hash)
+	s.mu.Lock()
+	if !again {
+		e.listed = false
+	}
+	if e.gone || e.sending || again && !e.rejected {
+		s.mu.Unlock()
+		return w, 0, false
+	}
+	e.sending = true
+	w, v = kvadapter.Write{Key: e.Key, Record: e.Record, Delete: e.Delete}, e.Version
+	s.mu.Unlock()
+	if !again || q.durable || q.o.Needs(w.Key, w.Record.Stamp, len(w.Record.Value)) {
+		return w, v, true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.sending = false
+	if e.Version != v {
+		q.list(e)
+	} else if !e.gone {
+		q.remove(s, e)
+	}
+	return w, 0, false
+}
+
+// end takes note of the outcome of a write.
+func (q *Queue) end(l *lane, e *entry, w *kvadapter.Write, v attune.Version, err error) {
+	if err != nil && q.durable {
+		q.told(err)
+	}
+	s := q.shard(e.hash)
+	s.mu.Lock()
+	var waiters []waiter
+	last := e.Version == v
+	e.sending = false
+	if err == nil {
+		e.stored = v
+	} else if !q.durable {
+		e.failed, e.err = v, err
+	}
+	if err == nil || !q.durable {
+		waiters = e.outcome(v)
+	}
+	switch {
+	case e.gone:
+	case !last:
+		q.list(e)
+	case err == nil, !q.durable && (e.Delete || e.Spare): // no stamp matches what a failed deletion leaves
+		q.remove(s, e)
+	default:
+		q.uncount(e)
+		q.count(e, true)
+		l.mu.Lock()
+		l.rejected = append(l.rejected, e)
+		l.mu.Unlock()
+	}
+	s.mu.Unlock()
+	q.o.Sent(w, last, err)
+	tell(waiters, err)
+}
+
+// ask drops the records that the backend of another controller has.
+func (q *Queue) ask(all []*entry) {
+	for len(all) > 0 {
+		var of []*entry
+		var keys []attune.Key
+		var stored, versions []attune.Version
+		for bytes := int64(0); len(all) > 0 && bytes < batchBytes; all = all[1:] {
+			e := all[0]
+			s := q.shard(e.hash)
+			s.mu.Lock()
+			if e.rejected && !e.gone {
+				of, keys, versions = append(of, e), append(keys, e.Key), append(versions, e.Version)
+				stored, bytes = append(stored, e.Record.Stamp.Version), bytes+e.cost
+			}
+			s.mu.Unlock()
+		}
+		if len(of) == 0 {
+			return
+		}
+		has := q.elsewhere(q.ctx, keys, stored)
+		if has == nil {
+			return
+		}
+		for i, e := range of {
+			s := q.shard(e.hash)
+			s.mu.Lock()
+			if has[i] && !e.gone && !e.sending && e.Version == versions[i] {
+				defer q.drop(s, e)()
+			}
+			s.mu.Unlock()
+		}
+	}
+}
