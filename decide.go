@@ -193,6 +193,11 @@ func (op *Op) recacheDue(item *Item, now int64) bool {
 func (op *Op) store(item *Item, now int64, to *Item, r *Result) bool {
 	expires, stale, leased := Deadline(op.Exptime, now), false, false
 	switch {
+	case op.Mode.Has(Copy):
+		stale, leased = op.Mode.Has(Invalidate), op.Mode.Has(Lease)
+		if op.Delta != 0 {
+			expires = now + int64(op.Delta)
+		}
 	case op.Verb == Add:
 		if item != nil {
 			r.Status = NotStored

@@ -32,7 +32,7 @@ var allowed = map[string][]string{
 	"consistency/gossip":  {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
 	"consistency/ordered": {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/raftlog"},
 	"consistency":         {"", "replica", "cluster", "consistency/disk", "consistency/repair", "consistency/gossip", "consistency/ordered"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 
 	"controller/admin": {"", "consistency", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 

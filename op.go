@@ -57,6 +57,10 @@ const (
 	NoBump
 	// IfMatch is meta mg's C: a hit whose CAS is Compare needs no value.
 	IfMatch
+	// Copy: a Set stores an item of another shard as it is there. It has Delta milliseconds left, 0
+	// for no expiry, and is stale with Invalidate, and leased with Lease. Its version, and all later
+	// ones of the engine, exceed Compare. No protocol has it.
+	Copy
 )
 
 // Op is one operation that a client requests for one key. Its slices belong to the caller and

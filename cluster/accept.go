@@ -231,12 +231,14 @@ func (c *Cluster) identify(conn net.Conn, h *hello) bool {
 
 // checkHello returns why a peer is rejected, or "".
 func (c *Cluster) checkHello(h *hello) string {
-	own := c.hash.Load()
-	switch {
-	case h.to == 0 && h.class == Calls:
+	if h.to == 0 && h.class == Calls {
 		return "" // asks for the identity only
-	case h.kind != c.o.Kind:
-		return fmt.Sprintf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", h.name, h.kind, c.o.Kind)
+	}
+	// Gossip rejects releases without shards before they learn of this port.
+	if err := c.meetKind(h.name, h.kind, h.cluster, true); err != nil {
+		return err.Error()
+	}
+	switch own := c.hash.Load(); {
 	case foreign(h.cluster, own):
 		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
 	case h.to != c.o.ID:

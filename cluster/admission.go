@@ -48,7 +48,8 @@ func parseAdmission(b []byte) (a Admission, err error) {
 // member answers a call of that kind with it, or once this controller is to bootstrap a cluster:
 // then founded is true. The caller continues with [Cluster.SetCluster]. The error is that of
 // [Cluster.AwaitBootstrap].
-func (c *Cluster) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
+func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
+	c := p.cluster
 	var logged time.Time
 	for {
 		if founded, err = c.AwaitBootstrap(ctx); err != nil {
@@ -59,7 +60,7 @@ func (c *Cluster) Enter(ctx context.Context, kind byte, request []byte) (a Admis
 			rand.Read(b[:]) // it never fails
 			a, err = parseAdmission(b[:])
 		} else {
-			a, err = c.Ask(ctx, kind, request)
+			a, err = p.Ask(ctx, kind, request)
 		}
 		if err == nil {
 			return a, founded, nil

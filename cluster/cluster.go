@@ -25,7 +25,7 @@ type Options struct {
 	Name string // stable label, at most 64 bytes; unique among running controllers
 	ID   uint64 // of this state; not 0, random, never reused for another state
 	Kind string // of engine, at most 32 bytes; controllers of another kind are rejected
-	// Shards is the number of shards, if there are several: see [Cluster.OpenPort].
+	// Shards is the number of shards, if there are several: see [Cluster.SetShards].
 	Shards int
 	// Expect is the number of controllers required to bootstrap a cluster, at least 1.
 	// It should be the number of all controllers: with half of that or less, two
@@ -89,6 +89,8 @@ type Cluster struct {
 	// hash is that of this controller's cluster, 0 for none. It is set under connsMu.
 	hash        atomic.Uint64
 	ready       atomic.Bool
+	shards      atomic.Int32
+	sharded     chan struct{}           // closed when shards exceeds 1
 	served      atomic.Pointer[Servers] // last argument of SetServers
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
 	fatal       chan error              // capacity 1
@@ -108,7 +110,8 @@ type Cluster struct {
 	*Port // of shard 0
 	// ports are those of the other shards. The map is replaced, never changed; stores are under
 	// linksMu.
-	ports atomic.Pointer[map[uint16]*Port]
+	ports   atomic.Pointer[map[uint16]*Port]
+	longIDs sync.Map // see noteID
 
 	calls          calls
 	callsRunning   atomic.Int64
@@ -138,10 +141,12 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Log, warnings: newWarner(o.Log), nonce: rand.Uint64(), opened: time.Now(),
-		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1),
+		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1), sharded: make(chan struct{}),
 		links: make(map[linkKey]*link), conns: make(map[net.Conn]connPeer),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.shards.Store(1)
+	c.SetShards(o.Shards)
 	c.Port = newPort(c, 0, 0)
 	c.ports.Store(&map[uint16]*Port{})
 	c.members.open(c)
@@ -307,6 +312,12 @@ func Hash(clusterID [16]byte) uint64 {
 	return max(xxh3.Hash(clusterID[:]), 1) // 0 is none
 }
 
+// ID returns the id of this controller.
+func (c *Cluster) ID() uint64 { return c.o.ID }
+
+// Hash returns the [Hash] of the cluster that this controller belongs to, 0 for none.
+func (c *Cluster) Hash() uint64 { return c.hash.Load() }
+
 // SetCluster makes this controller a member of a cluster: it announces that by gossip and in
 // its handshakes, and rejects members of other clusters. A controller belongs to one
 // cluster until Close: a later call with another id is Fatal, but see [Cluster.ChangeCluster].
@@ -398,8 +409,8 @@ func (c *Cluster) announce() {
 func (c *Cluster) meta() meta {
 	m := meta{
 		id: c.o.ID, cluster: c.hash.Load(), expect: uint16(c.o.Expect), ready: c.ready.Load(),
-		tls: c.o.TLS.Files != nil, adminTLS: c.o.AdminTLS,
-		kind: c.o.Kind, peer: c.advertised.Load().peer, listen: c.o.Listen, also: c.o.ListenAlso, admin: c.o.Admin,
+		tls: c.o.TLS.Files != nil, adminTLS: c.o.AdminTLS, adopts: true,
+		kind: c.kind(), peer: c.advertised.Load().peer, listen: c.o.Listen, also: c.o.ListenAlso, admin: c.o.Admin,
 	}
 	if s := c.served.Load(); s != nil {
 		m.servers = *s

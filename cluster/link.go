@@ -482,7 +482,7 @@ func (c *Cluster) handshake(ctx context.Context, at endpoint, id uint64, class C
 	}
 	h := hello{
 		class: class, cluster: c.hash.Load(), from: c.o.ID, to: id,
-		name: c.o.Name, kind: c.o.Kind, peer: c.advertised.Load().peer,
+		name: c.o.Name, kind: c.kind(), peer: c.advertised.Load().peer,
 	}
 	if _, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil))); err != nil {
 		return nil, w, explainTLS(err)

@@ -413,12 +413,13 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 // checkNode returns why a controller must not become a member, or nil.
 func (c *Cluster) checkNode(n *memberlist.Node) error {
 	info, err := parseMeta(n.Meta)
-	own := c.hash.Load()
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
-	case info.kind != c.o.Kind:
-		return fmt.Errorf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", n.Name, info.kind, c.o.Kind)
+	}
+	if err := c.meetKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
+		return err
+	}
+	switch own := c.hash.Load(); {
 	case foreign(info.cluster, own):
 		c.members.clusterChanged(n.Name, info)
 		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, info.cluster, own)

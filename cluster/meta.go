@@ -21,6 +21,7 @@ const (
 	metaTLS      // the peer port accepts TLS
 	metaAdminTLS // the admin address uses TLS
 	metaAlso     // there is a second address for clients
+	metaAdopts   // the release can change from one shard to several
 )
 
 // meta is the metadata that a controller announces by gossip.
@@ -33,6 +34,7 @@ type meta struct {
 	id, cluster               uint64
 	expect                    uint16
 	ready, tls, adminTLS      bool
+	adopts                    bool
 	kind, peer, listen, admin string
 	also                      string
 	servers                   Servers
@@ -46,7 +48,7 @@ const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
 	var flags byte
-	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != ""} {
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts} {
 		if set {
 			flags |= bit
 		}
@@ -90,7 +92,7 @@ func parseMeta(b []byte) (meta, error) {
 	}
 	flags := c.u8()
 	m := meta{
-		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0,
+		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0, adopts: flags&metaAdopts != 0,
 		id: c.u64(), cluster: c.u64(), expect: c.u16(),
 	}
 	m.kind, m.peer, m.listen, m.admin = c.text(), c.text(), c.text(), c.text()

@@ -17,12 +17,12 @@ import (
 // their own. The Port of shard 0 is part of the [Cluster]. It serves a cluster with one shard,
 // and carries what concerns the controllers themselves. [Cluster.OpenPort] opens others.
 //
-// Replicas are named by their [ReplicaID], which on the Port of shard 0 is the id of the
-// controller.
+// Replicas are named by their [ReplicaID], but on the Ports of shard 0 and of the directory by the id
+// of their controller.
 type Port struct {
 	cluster     *Cluster
 	shard, life uint16
-	replicas    atomic.Pointer[map[uint64]uint16] // lives by controller; nil for shard 0
+	replicas    atomic.Pointer[map[uint64]uint16] // lives by controller; nil if life is 0
 	left        sync.Map                          // by id of a replica, when it left: time.Time
 
 	frames    [256]atomic.Pointer[frameHandler]
@@ -43,33 +43,54 @@ type Port struct {
 const (
 	lifeShift = 48
 	maxLife   = 1<<15 - 1
-	// MaxID is the largest id of a controller that can have replicas of several shards.
-	MaxID = 1<<lifeShift - 1
+	shortMask = 1<<lifeShift - 1
 )
 
-// ReplicaID returns the id of a replica: of the controller with an id, at most [MaxID], which
-// holds the shard in that life, from 1.
-func ReplicaID(controller uint64, life uint16) uint64 { return uint64(life)<<lifeShift | controller }
+// directoryShard is the number of the directory's Port.
+const directoryShard = 1<<16 - 1
+
+// MinOwnKind is the first kind of calls and streams between controllers themselves, on the Port of
+// shard 0. Engines use the kinds below.
+const MinOwnKind = 8 * MinKind
+
+// ReplicaID returns the id of a replica: of the controller with an id, which holds the shard in that
+// life, from 1.
+func ReplicaID(controller uint64, life uint16) uint64 {
+	return uint64(life)<<lifeShift | controller&shortMask
+}
+
+// noteID remembers the id of a controller that does not fit into those of its replicas. Data
+// directories of the first release have such ids.
+func (c *Cluster) noteID(controller uint64) {
+	if controller > shortMask {
+		c.longIDs.LoadOrStore(controller&shortMask, controller)
+	}
+}
 
 // OpenPort opens the Port of a replica of a shard, from 1. replicas are the lives of all of its
 // replicas by controller; see [Port.SetReplicas]. The caller closes it.
 func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, error) {
-	switch life := replicas[c.o.ID]; {
-	case c.o.ID > MaxID:
-		return nil, errors.New("this controller has an id of an older release, which had no shards: restart it with an empty data directory")
-	case shard == 0 || life == 0 || life > maxLife:
+	if life := replicas[c.o.ID]; shard == 0 || shard == directoryShard || life == 0 || life > maxLife {
 		return nil, fmt.Errorf("no replica of shard %d in life %d is possible", shard, life)
 	}
 	p := newPort(c, shard, replicas[c.o.ID])
 	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
 	p.SetReplicas(replicas)
+	return c.addPort(p)
+}
+
+// OpenDirectory opens the Port of the engine that knows where the shards are. Its members are all
+// controllers, under their own ids. The caller closes it.
+func (c *Cluster) OpenDirectory() (*Port, error) { return c.addPort(newPort(c, directoryShard, 0)) }
+
+func (c *Cluster) addPort(p *Port) (*Port, error) {
 	c.linksMu.Lock()
 	defer c.linksMu.Unlock()
 	ports := maps.Clone(*c.ports.Load())
-	if ports[shard] != nil {
-		return nil, fmt.Errorf("shard %d has a replica here already", shard)
+	if ports[p.shard] != nil {
+		return nil, fmt.Errorf("shard %d has a replica here already", p.shard)
 	}
-	ports[shard] = p
+	ports[p.shard] = p
 	c.ports.Store(&ports)
 	return p, nil
 }
@@ -80,11 +101,22 @@ func newPort(c *Cluster, shard, life uint16) *Port {
 	return p
 }
 
-// Leave is [Cluster.Leave] on the Port of shard 0. On others it tells the other replicas that this
-// one leaves, while its controller stays.
+// sole reports whether p is the Port of a cluster with one shard: its engine stands for the
+// controller.
+func (p *Port) sole() bool { return p.shard == 0 && p.cluster.Shards() == 1 }
+
+// Obsolete reports whether the data of the engine on p is of no use to any controller: it is the
+// former shard of a cluster that has several by now, or a shard of a cluster that still has one.
+func (p *Port) Obsolete() bool { return (p.shard == 0) == (p.cluster.Shards() > 1) }
+
+// Leave is [Cluster.Leave] in a cluster with one shard. In others it tells the other replicas that
+// this one leaves, while its controller stays.
 func (p *Port) Leave(ctx context.Context) error {
-	if p.shard == 0 {
+	switch {
+	case p.sole():
 		return p.cluster.Leave(ctx)
+	case p.life == 0:
+		return nil // its members are the controllers
 	}
 	var telling sync.WaitGroup
 	for _, m := range p.Members() {
@@ -104,10 +136,14 @@ func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, er
 }
 
 // Close has no handler run any more, and returns when none does. The owner must release those
-// that wait for it. On the Port of shard 0 it is [Cluster.Close].
+// that wait for it. In a cluster with one shard it is [Cluster.Close].
 func (p *Port) Close() error {
-	if p.shard == 0 {
+	switch {
+	case p.sole():
 		return p.cluster.Close()
+	case p.shard == 0:
+		p.release()
+		return nil
 	}
 	p.cancel()
 	p.mu.Lock()
@@ -125,10 +161,24 @@ func (p *Port) Close() error {
 	return nil
 }
 
+// release removes the handlers of the engine from the Port of shard 0, which the controllers go on
+// using. Calls and streams in progress end by themselves.
+func (p *Port) release() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for kind := MinKind; kind < MinOwnKind; kind++ {
+		p.frames[kind].Store(nil)
+		p.callees[kind].Store(nil)
+		p.streamers[kind].Store(nil)
+	}
+	p.onDown.Store(nil)
+	p.onChange.Store(nil)
+}
+
 // SetReady is [Cluster.SetReady] where the controllers have one shard. Where there are more, the
 // controller itself announces whether it serves clients.
 func (p *Port) SetReady(ready bool) {
-	if p.cluster.o.Shards <= 1 {
+	if p.sole() {
 		p.cluster.SetReady(ready)
 	}
 }
@@ -137,6 +187,9 @@ func (p *Port) SetReady(ready bool) {
 // replica that is not among them can send, and is answered, but is not a Member.
 func (p *Port) SetReplicas(lives map[uint64]uint16) {
 	lives = maps.Clone(lives)
+	for id := range lives {
+		p.cluster.noteID(id)
+	}
 	p.replicas.Store(&lives)
 	p.cluster.members.changed()
 }
@@ -188,10 +241,13 @@ func (p *Port) Abort(id uint64) { p.cluster.Abort(p.controller(id)) }
 
 // controller returns the id of the controller that has a replica.
 func (p *Port) controller(id uint64) uint64 {
-	if p.shard == 0 {
+	if p.life == 0 {
 		return id
 	}
-	return id & MaxID
+	if long, ok := p.cluster.longIDs.Load(id & shortMask); ok {
+		return long.(uint64)
+	}
+	return id & shortMask
 }
 
 // OnChange registers the function that is called after a change of the members, on a
@@ -246,8 +302,8 @@ type address struct{ shard, from, to uint16 } // from and to are lives
 const addressLen = 2 + 2 + 2 + 1
 
 func (p *Port) address(to uint64) address {
-	if p.shard == 0 {
-		return address{}
+	if p.life == 0 {
+		return address{shard: p.shard}
 	}
 	return address{p.shard, p.life, uint16(to >> lifeShift)}
 }
@@ -283,12 +339,16 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 		return nil, 0, 0, 0, unexpectedEOF(err)
 	}
 	shard, life, to := binary.LittleEndian.Uint16(b[:]), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
-	if controller > MaxID || shard == 0 {
+	if shard == 0 {
 		return nil, 0, 0, 0, protocolError("invalid address")
 	}
 	if p = (*c.ports.Load())[shard]; p == nil || p.life != to {
-		p = &Port{cluster: c, shard: shard, closed: true}
+		p = &Port{cluster: c, shard: shard, life: to, closed: true}
 	}
+	if to == 0 {
+		return p, controller, b[6], n - len(b), nil
+	}
+	c.noteID(controller)
 	return p, ReplicaID(controller, life), b[6], n - len(b), nil
 }
 
@@ -304,7 +364,7 @@ func (p *Port) begin() bool {
 
 // unknownLimit is the longest accepted body of a kind without handler.
 func (p *Port) unknownLimit() int {
-	if p.shard == 0 {
+	if p.sole() {
 		return DefaultLimit
 	}
 	return MaxFrame // the replica may have left a moment ago
@@ -369,4 +429,10 @@ type Replica struct {
 	Founders map[uint64]string
 	Founded  int64
 	First    bool
+	// Returns says that this replica has run before: it must not start without its data.
+	Returns bool
 }
+
+// ErrForgotten is why a [Replica] that Returns cannot start. Its peers rely on what it has
+// acknowledged, so the controller needs a new life for the shard.
+var ErrForgotten = errors.New("the files of this replica are missing or incomplete")

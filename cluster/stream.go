@@ -32,7 +32,7 @@ type streamHandler struct {
 // HandleStream registers the handler for streams of a kind, which is at least [MinKind]. fn
 // writes the response. If fn returns nil, the end is marked, else the receiver gets the error.
 // ctx ends when the receiver disconnects or the cluster is closed. A receiver that reads nothing
-// for a minute is disconnected.
+// for a minute is disconnected. w is buffered, and has a method Flush() error.
 func (p *Port) HandleStream(kind byte, fn func(ctx context.Context, from uint64, request []byte, w io.Writer) error, options ...HandleOption) {
 	checkKind(kind)
 	p.streamers[kind].Store(&streamHandler{limitOf(options), fn})
@@ -246,6 +246,12 @@ func (w *chunkWriter) Write(p []byte) (int, error) {
 		}
 	}
 	return n, w.err
+}
+
+// Flush sends what was written, for a handler whose receiver waits for each part.
+func (w *chunkWriter) Flush() error {
+	w.flush()
+	return w.err
 }
 
 func (w *chunkWriter) flush() {

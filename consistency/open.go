@@ -55,9 +55,8 @@ type Options struct {
 	WriteAcks       int
 	MaxSkew         time.Duration
 	TombstoneMaxAge time.Duration
-	// RepairRate is how many bytes a second are fetched from others for a backend
-	// outside this process that lacks them, 0 for no limit.
-	RepairRate int64
+	// RepairRate limits the backfill, and the state transfer of a Shard.
+	RepairRate *Limiter
 	// Trace begins to trace ops of another controller, as part of its span. It returns nil if
 	// traces are not collected here, and is nil if they never are.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
@@ -66,6 +65,9 @@ type Options struct {
 
 // Shard is one of several in a cluster.
 type Shard = cluster.Replica
+
+// Limiter limits the bytes per second that the engines of a controller fetch in the background.
+type Limiter = repair.Limiter
 
 // AllAcks is a WriteAcks of every controller that is alive.
 const AllAcks = gossip.All
@@ -77,7 +79,7 @@ type Tuning = gossip.Tuning
 func Tune(e Engine, t Tuning) {
 	switch e := e.(type) {
 	case *ordered.Engine:
-		e.Tune(t.MaxItem, t.RepairRate)
+		e.Tune(t.MaxItem)
 	case spreading:
 		e.e.Tune(t)
 	case Gossiping:
@@ -113,12 +115,13 @@ type (
 type Group interface {
 	Leaver
 	Status() Status
-	// Admission is what all members of the cluster have in common.
-	Admission() cluster.Admission
-	// SetHolders says which replicas a shard of several should have, by id.
+	// SetHolders says which replicas a shard of several should have, by id; nil admits any.
 	SetHolders(ids []uint64)
 	// ForceNewCluster goes on with this replica alone: see attune recover.
 	ForceNewCluster() error
+	// Force and Rename are its two parts, for clusters with several shards.
+	Force() error
+	Rename(cluster [16]byte) error
 	// Transfer makes the controller called to lead, or if that is empty one that is up
 	// to date, and returns its name.
 	Transfer(ctx context.Context, to string) (leader string, err error)
@@ -133,6 +136,10 @@ type Leaver interface {
 	// LeaveForGood has Close make this controller no member any more, with a data-dir
 	// or without. Errors: why it must not.
 	LeaveForGood() error
+	// Admission is what all members of the cluster have in common.
+	Admission() cluster.Admission
+	// FlushPending reports whether this engine knows of a flush_all that is not due yet.
+	FlushPending() bool
 }
 
 // ParseSync checks a value of Options.Sync.
@@ -236,6 +243,16 @@ func (g Gossiping) Seek(ctx context.Context, save *replica.Save, fn func(key []b
 
 // LeaveForGood says why this controller must not leave; it always leaves for good.
 func (g Gossiping) LeaveForGood() error { return g.e.LeaveForGood() }
+
+// Admission is what all members of the cluster have in common.
+func (g Gossiping) Admission() cluster.Admission { return g.e.Admission() }
+
+// FlushPending reports whether a flush_all of a client here is not due yet.
+func (g Gossiping) FlushPending() bool { return g.e.FlushPending() }
+
+// Replicated returns when all members have what was written here before the call. An error is the
+// cause of ctx.
+func (g Gossiping) Replicated(ctx context.Context) error { return g.e.Replicated(ctx) }
 
 // Before is the version of an item that somebody else stored, and that is read from now
 // on: see [attune.Op.Fills].

@@ -1,9 +1,11 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
@@ -80,24 +82,53 @@ func (n operated) Shards() []admin.Shard {
 }
 
 func (n operated) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
-	number = 1
-	if n.keeper != nil {
-		number = n.keeper.number(key)
+	number, of = 1, 1
+	if k := n.keeper.Load(); k != nil {
+		number, of = k.number(key), k.count
 	}
-	if at := n.route(key); at != nil {
-		sh = &admin.Shard{Engine: at.engine, Replica: at.replica, Backend: at.backend}
-	}
-	return sh, number, n.cfg.Shards
+	return n.route(key).shown(), number, of
 }
 
-func (n operated) Whole() error { return n.whole() }
-
-func (n operated) Placement(ctx context.Context) (*admin.Placement, error) {
-	if n.keeper == nil {
-		return nil, nil
+func (n operated) Sharding() admin.Sharding {
+	if k := n.keeper.Load(); k != nil {
+		return sharding{k}
 	}
-	return n.keeper.placement(ctx)
+	return nil
 }
+
+func (n operated) Reshard(ctx context.Context, shards, replicas int) error {
+	c := *n.inUse()
+	c.Shards, c.Replicas = cmp.Or(shards, n.shardCount()), cmp.Or(replicas, c.Replicas)
+	if err := c.validateShards(func(key, format string, args ...any) error { return fmt.Errorf(key+": "+format, args...) }); err != nil {
+		return err
+	}
+	switch k := n.keeper.Load(); {
+	case k == nil && c.Shards == 1:
+		return errors.New("with one shard every controller has all keys: name a number of shards above 1")
+	case k == nil:
+		return n.resharder.start(ctx, c.Shards, c.Replicas)
+	case c.Shards != k.count:
+		return fmt.Errorf("the cluster has %d shards, and only one with a single shard can change that: see attune snapshot", k.count)
+	case replicas != 0:
+		return k.setReplicas(ctx, replicas)
+	}
+	return nil
+}
+
+func (n operated) Resharding() *admin.Resharding { return n.resharder.status() }
+
+// sharding is the keeper as package admin uses it.
+type sharding struct{ *keeper }
+
+func (k sharding) Count() int { return k.count }
+
+func (k sharding) Local(shard int) *admin.Shard { return k.routes.Load().local[shard].shown() }
+
+func (k sharding) Holders(shard int) []uint64 { return k.holders(shard) }
+
+func (k sharding) Placement(ctx context.Context) (*admin.Placement, error) { return k.placement(ctx) }
+
+func (k sharding) Recover(ctx context.Context) (string, error) { return k.recover(ctx) }
 
 func (n operated) Room() *room.Watch { return n.room }
 
@@ -126,8 +157,8 @@ func (n operated) Leave() {
 		n.left.Store(true)
 		n.stopOnce.Do(func() { close(n.stop) })
 	}
-	if n.keeper != nil {
-		n.keeper.leave(stop)
+	if k := n.keeper.Load(); k != nil {
+		k.leave(stop)
 		return
 	}
 	stop()

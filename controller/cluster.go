@@ -1,9 +1,14 @@
 package controller
 
 import (
+	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -11,13 +16,80 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
+// The calls between controllers. Package admin has the kinds before them.
+const (
+	callExecute byte = cluster.MinOwnKind + 1 + iota
+	callReport
+	callRename
+	callProbe
+	callReshard
+)
+
+// handleJSON registers the handler of calls whose request and response are JSON.
+func handleJSON[Q, A any](c *cluster.Cluster, kind byte, fn func(context.Context, Q) (A, error)) {
+	c.HandleCall(kind, func(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
+		var request Q
+		if err := json.Unmarshal(body, &request); err != nil {
+			return nil, err
+		}
+		answer, err := fn(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(answer)
+	})
+}
+
+// askAll makes such a call to all members at once; fn is the handler here. It returns the responses
+// by id, and the errors of the other members, with their names.
+func askAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluster.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	answers, errs := make([]A, len(members)), make([]error, len(members))
+	var asking sync.WaitGroup
+	for i, m := range members {
+		asking.Go(func() {
+			var raw []byte
+			if m.ID == c.ID() {
+				answers[i], errs[i] = fn(ctx, request)
+			} else if raw, errs[i] = c.Call(ctx, m.ID, kind, body); errs[i] == nil {
+				errs[i] = json.Unmarshal(raw, &answers[i])
+			}
+		})
+	}
+	asking.Wait()
+	all := make(map[uint64]A)
+	for i, m := range members {
+		if errs[i] != nil {
+			errs[i] = fmt.Errorf("%s: %w", m.Name, errs[i])
+		} else {
+			all[m.ID] = answers[i]
+		}
+	}
+	return all, errors.Join(errs...)
+}
+
+// liveMembers returns the controllers that are alive and were admitted, this one included.
+func liveMembers(c *cluster.Cluster) []cluster.Member {
+	return slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return !m.Alive || m.Cluster == 0 })
+}
+
+// sleep waits, and returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // openCluster opens the peer port for a cluster of that kind. id is that of this member.
 func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
-	if n.cfg.Shards > 1 {
-		if n.cfg.Level >= consistency.Causal { // else the levels may be mixed
-			kind = n.cfg.Level.String()
-		}
-		kind = fmt.Sprintf("%d-shard %s", n.cfg.Shards, kind)
+	if n.cfg.Level >= consistency.Causal { // also if the directory asks, which is ordered
+		kind = n.cfg.Level.String()
 	}
 	o := cluster.Options{
 		Shards: n.cfg.Shards,
@@ -43,6 +115,10 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 	n.cluster.Store(c)
 	n.watch(c.Fatal())
 	n.watching.Go(n.keepServers)
+	if n.cfg.Shards > 1 {
+		return c.OpenDirectory()
+	}
+	n.resharder.serve(c)
 	return c.Port, nil
 }
 
@@ -74,8 +150,8 @@ var errOpening = errors.New("looking for the other controllers")
 
 // opening returns what Open waits for.
 func (n *Node) opening() error {
-	for _, sh := range (operated{n}).Shards() {
-		if err := sh.Engine.Health(); err != nil {
+	if sh := n.root.Load(); sh != nil {
+		if err := cmp.Or(sh.engine.Health(), n.service().Health()); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/oldfleet"
@@ -150,6 +151,8 @@ type Config struct {
 	calls int
 	// wrap, if set, replaces the engine; set by tests.
 	wrap func(consistency.Engine) consistency.Engine
+	// resharded is called after each step of the coordinator, from 0, for tests.
+	resharded func(step int)
 }
 
 // Default is the configuration of `attune serve` without flags.
@@ -347,8 +350,8 @@ func (c *Config) validateCluster(bad func(key, format string, args ...any) error
 // validateShards checks the settings of a cluster with several shards.
 func (c *Config) validateShards(bad func(key, format string, args ...any) error) error {
 	switch {
-	case c.Shards < 1 || c.Shards > 1024:
-		return bad("shards", "want 1 to 1024, have %d", c.Shards)
+	case c.Shards < 1 || c.Shards > cluster.MaxShards:
+		return bad("shards", "want 1 to %d, have %d", cluster.MaxShards, c.Shards)
 	case c.Replicas < 1 || c.Replicas > 7:
 		return bad("replicas", "want 1 to 7, have %d", c.Replicas)
 	case c.ReplaceAfter < time.Second:
@@ -357,8 +360,8 @@ func (c *Config) validateShards(bad func(key, format string, args ...any) error)
 		return bad("zone", "want at most 64 characters, have %d", len(c.Zone))
 	case c.Shards == 1:
 		return nil
-	case c.Backend != "embedded":
-		return bad("shards", "several are possible with backend embedded, not with another one")
+	case c.Level >= consistency.Causal && c.WriteAcks > c.Replicas && c.WriteAcks != consistency.AllAcks:
+		return bad("write-acks", "want at most the %d replicas of a shard, or all, have %d", c.Replicas, c.WriteAcks)
 	case c.WarmFrom != "":
 		return bad("shards", "several are not possible together with warm-from")
 	case c.MemoryLimit != 0 && c.MemoryLimit < int64(c.Shards)<<20:

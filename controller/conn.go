@@ -165,6 +165,7 @@ func (w patientWriter) Write(b []byte) (int, error) {
 // abandon ends a session whose connection is closed. If a request to the engine is in progress, its
 // memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
+	s.exit()
 	if n := s.node; n.draining.Load() && !s.idle() && time.Now().After(n.drainDeadline()) {
 		n.cut.Add(1)
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/attunekv/attune/internal/reread"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
 )
 
 // Node is one controller: a memcache server over an engine, a replica and a
@@ -35,11 +34,17 @@ type Node struct {
 	ctx     context.Context // ends with the node; that of commands
 	cancel  context.CancelCauseFunc
 
-	// shards has the one shard or, if there are several, the directory, and keeper the others.
-	shards []*shard
-	keeper *keeper
-	old    *oldFleet   // nil without warm-from; set before clients are served
-	room   *room.Watch // on the disks that are written to; nil if there are none
+	// root is the one shard or, if there are several, the directory; keeper then has the others. They
+	// change once if a running cluster is resharded, keeper first, while gate holds all commands.
+	root       atomic.Pointer[shard]
+	keeper     atomic.Pointer[keeper]
+	gate       gate
+	resharder  resharder
+	layout     *layout
+	backends   *kvadapter.Shards
+	repairRate consistency.Limiter
+	old        *oldFleet   // nil without warm-from; set before clients are served
+	room       *room.Watch // on the disks that are written to; nil if there are none
 	// cluster is set while the engine still joins or bootstraps it, and later.
 	cluster atomic.Pointer[cluster.Cluster]
 	// engines are those of the replicas here, once one is open.
@@ -74,6 +79,7 @@ type Node struct {
 	cut        atomic.Int64  // connections closed at the end of the drain before all their commands were answered
 	stop       chan struct{} // closed by a client with shutdown, or an operator with leave
 	stopOnce   sync.Once
+	closing    sync.Once
 	left       atomic.Bool // an operator removed this node from its cluster
 
 	mu    sync.Mutex
@@ -92,28 +98,6 @@ type Node struct {
 	resetAt       atomic.Pointer[figures] // what `stats reset` subtracts
 }
 
-// shard is an engine and its replica.
-type shard struct {
-	number  int // from 1, where there are several; 0 is the directory
-	engine  consistency.Engine
-	group   consistency.Group // the same, if its replicas agree by a quorum; else nil
-	leaver  consistency.Leaver
-	replica *replica.Replica
-	backend kvadapter.Backend
-	// remote says that bytes are outside this process: what is not at hand is
-	// fetched, and the session waits.
-	remote bool
-	// peers says that there may be others who have bytes that are out of reach here.
-	peers bool
-	// alone says that engine and values depend on this process only: a request waits for nothing,
-	// so it gets no deadline, and a barrier changes nothing, so the clock need not be read again
-	// after it. Both cost a tenth of a small read.
-	alone bool
-	// due reports whether an item should have expired although it is live by the clock of the
-	// engine: then Recover returns the current state. Nil: that clock never stands still.
-	due func(expires int64) bool
-}
-
 // connInfo is the state of a connection that is used outside its session.
 type connInfo struct {
 	remote, local string
@@ -127,8 +111,20 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	l, err := readLayout(&cfg)
+	if err != nil {
+		return nil, err
+	}
+	return open(ctx, cfg, l)
+}
+
+func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
+	if err := cfg.Validate(); err != nil { // with the number of shards that was found
+		return nil, err
+	}
 	n := &Node{
 		cfg:     cfg,
+		layout:  l,
 		started: time.Now(),
 		stripes: make([]counters, 8),
 		conns:   make(map[uint64]*connInfo),
@@ -140,8 +136,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(n.logSample.thin), zap.WrapCore(n.events.Keep))
 	n.trace(&n.cfg)
 	n.conf.Store(&n.cfg)
-	ctx, n.giveUp = context.WithCancelCause(ctx)
-	defer n.giveUp(nil)
+	ctx, giveUp := context.WithCancelCause(outer)
+	defer giveUp(nil)
+	n.giveUp, n.resharder.n = giveUp, n
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.resetAt.Store(new(figures))
 	n.admin = n.newAdmin()
@@ -153,15 +150,22 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		{"auth-file", n.openUsers},
 		{"admin", n.openAdmin},
 		{"listen", n.tryListen},
-		{"store", n.openShard},
+		{"store", n.openShards},
+		{"shards", n.resharder.resume},
 		{"event loops", n.openLoops},
 		{"cluster", n.awaitReady},
+		{"shards", n.resharder.awaitPeers},
 		{"warm-from", n.openOldFleet},
 		{"listen", n.openListeners},
 		{"ports", n.warnUnprotected},
 	} {
 		if err := part.open(ctx); err != nil {
 			n.closeNow(errors.New("start failed"))
+			if c := n.cluster.Load(); c != nil && c.Shards() > cfg.Shards && outer.Err() == nil {
+				n.log.Info("the cluster has several shards; joining it again with them", zap.Int("shards", c.Shards()))
+				cfg.Shards = c.Shards()
+				return open(outer, cfg, l)
+			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)
 		}
 	}
@@ -174,93 +178,16 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) openShard(ctx context.Context) error {
-	if n.cfg.Shards > 1 {
-		return n.openKeeper(ctx)
-	}
-	if err := n.checkOneShard(); err != nil {
-		return err
-	}
-	backend, err := kvadapter.Open(n.cfg.Backend, kvadapter.Log(n.log), kvadapter.TLSFiles(n.openFiles))
-	if err != nil {
-		return err
-	}
-	n.watchFleet(backend)
-	_, inProcess := backend.(kvadapter.Memory)
-	alone := n.cfg.Alone()
-	sh := &shard{backend: backend, remote: !inProcess, peers: !alone}
-	sh.alone = inProcess && alone && n.cfg.wrap == nil
-	full, err := n.watchRoom()
-	if err != nil {
-		return errors.Join(err, backend.Close())
-	}
-	sh.engine, err = consistency.Open(ctx, n.cfg.Level, n.engineOptions(sh, 0, full))
-	if err != nil {
-		n.room.Close()
-		return errors.Join(err, backend.Close())
-	}
-	sh.opened(n)
-	n.lookForForeigners(sh)
-	n.shards = append(n.shards, sh)
-	n.engines.Store(&[]admin.Shard{{Engine: sh.engine, Replica: sh.replica, Backend: backend}})
-	return nil
-}
-
-// engineOptions are those of the engine of sh, which sets the replica of that. number is that of
-// the shard if there are several. full says why a disk has no room; nil: none is written to.
-func (n *Node) engineOptions(sh *shard, number int, full func() error) consistency.Options {
-	return consistency.Options{
-		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
-			o.Backend, o.MemoryLimit, o.HotCache = sh.backend, n.cfg.MemoryLimit, n.cfg.HotCache
-			if n.keeper != nil {
-				o.MemoryLimit = n.keeper.quota(number, o.MemoryLimit)
-			}
-			sh.replica = replica.Open(o)
-			return sh.replica, nil
-		},
-		Alone:       n.cfg.Alone(),
-		Node:        n.cfg.Name,
-		MaxItem:     n.cfg.MaxItemSize,
-		OpenCluster: n.openCluster,
-		Expect:      n.cfg.Expect,
-		DataDir:     n.shardDir(number),
-		Full:        full,
-		Sync:        n.cfg.Sync,
-		WriteAcks:   n.cfg.WriteAcks, MaxSkew: n.cfg.MaxSkew, TombstoneMaxAge: n.cfg.TombstoneMaxAge,
-		RepairRate: n.cfg.RepairRate,
-		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
-			return n.traceFor(number, span, ops)
-		},
-		Log: n.log,
-	}
-}
-
-// opened completes a shard whose engine is open.
-func (sh *shard) opened(n *Node) {
-	if g, ok := sh.engine.(interface{ Fatal() <-chan error }); ok && (sh.number == 0 || n.cfg.Level >= consistency.Causal) {
-		n.watch(g.Fatal())
-	}
-	if e, ok := sh.engine.(interface{ Due(expires int64) bool }); ok {
-		sh.due = e.Due
-	}
-	sh.group, _ = sh.engine.(consistency.Group)
-	sh.leaver, _ = sh.engine.(consistency.Leaver)
-	if n.cfg.wrap != nil {
-		sh.engine = n.cfg.wrap(sh.engine)
-	}
-}
-
-// watchRoom watches the disks that this node writes to. full says that one has too little space; it
-// is nil if there are none.
-func (n *Node) watchRoom() (full func() error, err error) {
+// watchRoom watches the disks that this node writes to.
+func (n *Node) watchRoom() error {
 	dir := n.cfg.dataDir()
 	if dir == "" {
-		return nil, nil
+		return nil
 	}
 	if err := os.MkdirAll(dir, 0o700); errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("data-dir: %w: this process must be allowed to read and write the directory and all files in it", err)
+		return fmt.Errorf("data-dir: %w: this process must be allowed to read and write the directory and all files in it", err)
 	} else if err != nil {
-		return nil, fmt.Errorf("data-dir: %w", err)
+		return fmt.Errorf("data-dir: %w", err)
 	}
 	dirs := []room.Reserved{{Dir: dir, Reserve: room.Reserve}}
 	if bytes, reserve := kvadapter.PebbleDir(n.cfg.Backend); bytes != "" {
@@ -277,27 +204,30 @@ func (n *Node) watchRoom() (full func() error, err error) {
 			n.log.Info("the disk has free space again; writes are accepted")
 		}
 	}, dirs...)
-	return n.room.Err, nil
+	return nil
+}
+
+// service is what serves the level: the one engine, or the keeper of several.
+type service interface {
+	Ready() <-chan struct{}
+	Health() error
+}
+
+func (n *Node) service() service {
+	if k := n.keeper.Load(); k != nil {
+		return k
+	}
+	return n.root.Load().engine
 }
 
 // awaitReady returns when the level is served.
 func (n *Node) awaitReady(ctx context.Context) error {
-	if k := n.keeper; k != nil {
-		select {
-		case <-k.ready:
-			return nil
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", k.Health(), context.Cause(ctx))
-		}
+	select {
+	case <-n.service().Ready():
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", n.service().Health(), context.Cause(ctx))
 	}
-	for _, sh := range n.shards {
-		select {
-		case <-sh.engine.Ready():
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", sh.engine.Health(), context.Cause(ctx))
-		}
-	}
-	return nil
 }
 
 func (n *Node) openLoops(context.Context) (err error) {
@@ -311,26 +241,26 @@ func (n *Node) openLoops(context.Context) (err error) {
 // route returns the shard of key, nil if that is not here, and sets the hash of the key if it has
 // none.
 func (n *Node) route(key *attune.Key) *shard {
-	if n.keeper != nil {
-		return n.keeper.routes.Load().local[n.keeper.number(key)]
+	sh := n.root.Load()
+	if k := n.keeper.Load(); k != nil {
+		return k.routes.Load().local[k.number(key)]
 	}
-	sh := n.shards[0]
 	if key.Hash == (attune.KeyHash{}) {
 		key.Hash = sh.replica.Hash(key.Text)
 	}
 	return sh
 }
 
-// here lists the replicas of this node, that of the directory included.
-func (n *Node) here() []*shard {
-	if n.keeper != nil {
-		return n.keeper.here()
+// shardCount is the number of shards that clients use.
+func (n *Node) shardCount() int {
+	if k := n.keeper.Load(); k != nil {
+		return k.count
 	}
-	return n.shards
+	return n.cfg.Shards
 }
 
 // now returns the time for responses, in unix milliseconds.
-func (n *Node) now() int64 { return n.shards[0].engine.Now() }
+func (n *Node) now() int64 { return n.root.Load().engine.Now() }
 
 // Ready returns why the node does not serve its level, or nil.
 func (n *Node) Ready() error {
@@ -340,11 +270,7 @@ func (n *Node) Ready() error {
 	if !n.opened.Load() {
 		return n.opening()
 	}
-	health := n.shards[0].engine.Health
-	if n.keeper != nil {
-		health = n.keeper.Health
-	}
-	if err := health(); err != nil {
+	if err := n.service().Health(); err != nil {
 		return fmt.Errorf("level %v is not served: %w", n.cfg.Level, err)
 	}
 	return nil
@@ -416,6 +342,8 @@ func (n *Node) Close(ctx context.Context) error {
 			<-l.done
 		}
 		n.background.Wait()
+		for k := n.keeper.Load(); k != nil && k.executing.Load() > 0 && sleep(n.ctx, time.Millisecond); {
+		}
 	}()
 	for expired := false; ; {
 		select {
@@ -481,13 +409,7 @@ func (n *Node) closeNow(cause error) error {
 	}
 	var errs []error
 	errs = append(errs, n.admin.Close())
-	if n.keeper != nil {
-		errs = append(errs, n.keeper.close())
-	}
-	for _, sh := range n.shards {
-		errs = append(errs, sh.engine.Close())
-		errs = append(errs, sh.backend.Close())
-	}
+	n.closing.Do(func() { errs = append(errs, n.closeShards()) })
 	n.room.Close()
 	n.closeTLS()
 	if f := n.gossipKeys.Load(); f != nil {

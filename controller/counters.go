@@ -87,6 +87,7 @@ func classOf(op *attune.Op) class {
 // counters is one stripe of the counters of a node. Sessions are spread over stripes so that cores
 // do not compete for cache lines; the sum is what counts.
 type counters struct {
+	inside  atomic.Int64 // sessions that have passed the gate
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
 		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // as those of admin.Latencies

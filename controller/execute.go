@@ -24,6 +24,7 @@ const (
 	askedRecover        // of the bytes of the current read
 	askedLease          // the write that the current read requires
 	askedWrites         // consecutive ones of the batch
+	askedGate           // to open
 	askedParts          // what is for several shards, or for one that is elsewhere
 	askedOldRead        // what the current read lacks, from the old fleet, and others behind it
 	askedOldWrite       // to have the old fleet made ready for what stands together
@@ -298,7 +299,7 @@ func (s *session) write() {
 				s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", r.Op.Exptime))
 			}
 			if sh = s.only; sh == nil {
-				sh = s.node.shards[0]
+				sh = s.node.root.Load()
 			}
 			break
 		}

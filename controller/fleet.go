@@ -7,9 +7,9 @@ import (
 )
 
 // watchFleet logs when a server of a backend fails or recovers, once each.
-func (n *Node) watchFleet(backend kvadapter.Backend) {
-	fleet, ok := backend.(kvadapter.Fleet)
-	if !ok {
+func (n *Node) watchFleet() {
+	fleet := n.backends.Fleet()
+	if fleet == nil {
 		return
 	}
 	fleet.Watch(func(addr string, why error) {

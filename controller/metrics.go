@@ -1,10 +1,12 @@
 package controller
 
 import (
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 )
 
@@ -40,31 +42,32 @@ var series = [numCounters]struct {
 }
 
 var (
-	commandsDesc = prometheus.NewDesc("attune_commands_total", "Commands executed; meta counts meta commands, which are also counted by their kind.", []string{"command"}, nil)
-	resultsDesc  = prometheus.NewDesc("attune_results_total", "Results of commands; expired reads are also misses.", []string{"command", "result"}, nil)
-	refusedDesc  = prometheus.NewDesc("attune_stores_refused_total", "Values rejected, by reason.", []string{"reason"}, nil)
-	failedDesc   = prometheus.NewDesc("attune_failed_total", "Commands that ended in SERVER_ERROR because the cluster or the backend failed.", nil, nil)
-	bytesDesc    = prometheus.NewDesc("attune_client_bytes_total", "Bytes exchanged with clients.", []string{"direction"}, nil)
-	durationDesc = prometheus.NewDesc("attune_command_duration_seconds", "Time from the last byte of a command to the write of its reply.", []string{"verb"}, nil)
-	connsDesc    = prometheus.NewDesc("attune_connections", "Client connections.", nil, nil)
-	connsMaxDesc = prometheus.NewDesc("attune_connections_limit", "Maximum number of client connections.", nil, nil)
-	connsAllDesc = prometheus.NewDesc("attune_connections_total", "Client connections accepted.", nil, nil)
-	connsNoDesc  = prometheus.NewDesc("attune_connections_rejected_total", "Client connections rejected because of the limit.", nil, nil)
-	oldReadsDesc = prometheus.NewDesc("attune_old_fleet_lookups_total", "Keys missing here that were looked up in the old fleet (warm-from), by result.", []string{"result"}, nil)
-	oldKeptDesc  = prometheus.NewDesc("attune_old_fleet_kept_total", "Items of the old fleet that were stored here.", nil, nil)
-	oldUpDesc    = prometheus.NewDesc("attune_old_fleet_up", "1 if the server of the old fleet responds; while 0, it is not asked.", []string{"server"}, nil)
-	oldUsedDesc  = prometheus.NewDesc("attune_old_fleet_used", "0 if the cluster has given up the server of the old fleet for good, because a written key could not be removed there.", []string{"server"}, nil)
-	oldNoDesc    = prometheus.NewDesc("attune_old_fleet_errors_total", "Failed requests to a server of the old fleet.", []string{"server"}, nil)
-	batchedDesc  = prometheus.NewDesc("attune_socket_calls_batched", "1 if the socket calls of many clients are made together; 0: the system does not take them, and they cost more CPU.", nil, nil)
-	tlsDaysDesc  = prometheus.NewDesc("attune_tls_expiry_days", "Days until the certificates of a file expire; negative once they have.", []string{"file"}, nil)
-	tlsOKDesc    = prometheus.NewDesc("attune_tls_files_ok", "1 if the newest TLS files are in use and their certificate is valid now.", []string{"certificate", "ca"}, nil)
-	shakesDesc   = prometheus.NewDesc("attune_tls_handshakes_total", "TLS handshakes of clients: full, resumed (cheaper) or failed.", []string{"result"}, nil)
-	loginsDesc   = prometheus.NewDesc("attune_logins_total", "Logins of clients, accepted and rejected.", []string{"result"}, nil)
-	usersDesc    = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; without auth-file there is none.", nil, nil)
-	tracesDesc   = prometheus.NewDesc("attune_traces_total", "Traces for the collector at trace-endpoint, sent or dropped.", []string{"result"}, nil)
-	shardsDesc   = prometheus.NewDesc("attune_shard_replicas", "Replicas of shards on this controller, by state: serving, filling, leaving or failing.", []string{"state"}, nil)
-	shardLedDesc = prometheus.NewDesc("attune_shards_led", "Shards that this controller leads.", nil, nil)
-	logDropDesc  = prometheus.NewDesc("attune_log_dropped_total", "Log lines suppressed by log-sample.", nil, nil)
+	commandsDesc  = prometheus.NewDesc("attune_commands_total", "Commands executed; meta counts meta commands, which are also counted by their kind.", []string{"command"}, nil)
+	resultsDesc   = prometheus.NewDesc("attune_results_total", "Results of commands; expired reads are also misses.", []string{"command", "result"}, nil)
+	refusedDesc   = prometheus.NewDesc("attune_stores_refused_total", "Values rejected, by reason.", []string{"reason"}, nil)
+	failedDesc    = prometheus.NewDesc("attune_failed_total", "Commands that ended in SERVER_ERROR because the cluster or the backend failed.", nil, nil)
+	bytesDesc     = prometheus.NewDesc("attune_client_bytes_total", "Bytes exchanged with clients.", []string{"direction"}, nil)
+	durationDesc  = prometheus.NewDesc("attune_command_duration_seconds", "Time from the last byte of a command to the write of its reply.", []string{"verb"}, nil)
+	connsDesc     = prometheus.NewDesc("attune_connections", "Client connections.", nil, nil)
+	connsMaxDesc  = prometheus.NewDesc("attune_connections_limit", "Maximum number of client connections.", nil, nil)
+	connsAllDesc  = prometheus.NewDesc("attune_connections_total", "Client connections accepted.", nil, nil)
+	connsNoDesc   = prometheus.NewDesc("attune_connections_rejected_total", "Client connections rejected because of the limit.", nil, nil)
+	oldReadsDesc  = prometheus.NewDesc("attune_old_fleet_lookups_total", "Keys missing here that were looked up in the old fleet (warm-from), by result.", []string{"result"}, nil)
+	oldKeptDesc   = prometheus.NewDesc("attune_old_fleet_kept_total", "Items of the old fleet that were stored here.", nil, nil)
+	oldUpDesc     = prometheus.NewDesc("attune_old_fleet_up", "1 if the server of the old fleet responds; while 0, it is not asked.", []string{"server"}, nil)
+	oldUsedDesc   = prometheus.NewDesc("attune_old_fleet_used", "0 if the cluster has given up the server of the old fleet for good, because a written key could not be removed there.", []string{"server"}, nil)
+	oldNoDesc     = prometheus.NewDesc("attune_old_fleet_errors_total", "Failed requests to a server of the old fleet.", []string{"server"}, nil)
+	batchedDesc   = prometheus.NewDesc("attune_socket_calls_batched", "1 if the socket calls of many clients are made together; 0: the system does not take them, and they cost more CPU.", nil, nil)
+	tlsDaysDesc   = prometheus.NewDesc("attune_tls_expiry_days", "Days until the certificates of a file expire; negative once they have.", []string{"file"}, nil)
+	tlsOKDesc     = prometheus.NewDesc("attune_tls_files_ok", "1 if the newest TLS files are in use and their certificate is valid now.", []string{"certificate", "ca"}, nil)
+	shakesDesc    = prometheus.NewDesc("attune_tls_handshakes_total", "TLS handshakes of clients: full, resumed (cheaper) or failed.", []string{"result"}, nil)
+	loginsDesc    = prometheus.NewDesc("attune_logins_total", "Logins of clients, accepted and rejected.", []string{"result"}, nil)
+	usersDesc     = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; without auth-file there is none.", nil, nil)
+	tracesDesc    = prometheus.NewDesc("attune_traces_total", "Traces for the collector at trace-endpoint, sent or dropped.", []string{"result"}, nil)
+	shardsDesc    = prometheus.NewDesc("attune_shard_replicas", "Replicas of shards on this controller, by state: serving, filling, leaving or failing.", []string{"state"}, nil)
+	shardLiveDesc = prometheus.NewDesc("attune_cluster_shards", "Shards of the whole cluster, by how many of their replicas are on live controllers: all, some or none.", []string{"live"}, nil)
+	shardLedDesc  = prometheus.NewDesc("attune_shards_led", "Shards that this controller leads.", nil, nil)
+	logDropDesc   = prometheus.NewDesc("attune_log_dropped_total", "Log lines suppressed by log-sample.", nil, nil)
 )
 
 // How event loops make socket calls; 0: unknown, or there are no loops.
@@ -94,8 +97,8 @@ func (n operated) Collect(s *admin.Scrape) {
 	s.Count(tracesDesc, float64(n.traceCounts.Dropped.Load()), "dropped")
 	s.Count(logDropDesc, float64(n.logSample.dropped.Load()))
 	n.collectSecurity(s)
-	if n.opened.Load() && n.keeper != nil {
-		n.keeper.collect(s)
+	if k := n.keeper.Load(); k != nil {
+		k.collect(s)
 	}
 	if n.opened.Load() && n.old != nil {
 		n.old.collect(s)
@@ -104,18 +107,9 @@ func (n operated) Collect(s *admin.Scrape) {
 
 // collect collects the metrics of the shards.
 func (k *keeper) collect(s *admin.Scrape) {
-	led, states := 0, map[string]int{admin.Serving: 0, admin.Filling: 0, admin.Leaving: 0, "failing": 0}
+	led, states := 0, map[string]int{admin.Serving: 0, admin.Filling: 0, admin.Leaving: 0, admin.Failing: 0}
 	for _, h := range k.report().Holds {
-		switch {
-		case h.Leaves:
-			states[admin.Leaving]++
-		case h.Serves:
-			states[admin.Serving]++
-		case h.Served:
-			states["failing"]++
-		default:
-			states[admin.Filling]++
-		}
+		states[h.state()]++
 		if h.Leads {
 			led++
 		}
@@ -124,6 +118,28 @@ func (k *keeper) collect(s *admin.Scrape) {
 		s.Gauge(shardsDesc, float64(n), state)
 	}
 	s.Gauge(shardLedDesc, float64(led))
+	plan := k.routes.Load().plan
+	if plan == nil {
+		return
+	}
+	alive := make(map[uint64]bool)
+	for _, m := range liveMembers(k.c) {
+		alive[m.ID] = true
+	}
+	shards := map[string]int{"all": 0, "some": 0, "none": 0}
+	for i := range plan.Shards {
+		switch live := slices.DeleteFunc(plan.Shards[i].All(), func(s placement.Seat) bool { return !alive[s.ID] }); {
+		case len(live) == 0:
+			shards["none"]++
+		case len(live) < plan.Replicas:
+			shards["some"]++
+		default:
+			shards["all"]++
+		}
+	}
+	for live, n := range shards {
+		s.Gauge(shardLiveDesc, float64(n), live)
+	}
 }
 
 // collect collects the metrics of the old fleet.

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/oldfleet"
 )
 
@@ -67,7 +66,7 @@ func isReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(reserved))
 // openOldFleet comes before this node serves: it may have to tell the others that the old
 // fleet has ended, as writes here do not reach it.
 func (n *Node) openOldFleet(ctx context.Context) error {
-	if n.keeper != nil {
+	if n.keeper.Load() != nil {
 		return nil
 	}
 	if n.cfg.WarmFrom == "" {
@@ -133,20 +132,7 @@ func (o *oldFleet) close() {
 
 // write has the engine execute ops, and waits.
 func (o *oldFleet) write(ctx context.Context, sh *shard, ops []attune.Op) ([]attune.Result, error) {
-	answered := make(chan struct{}, 1)
-	c := &attune.Call{Ctx: ctx, Done: func() { answered <- struct{}{} }, Ops: ops, Res: make([]attune.Result, len(ops))}
-	if d := o.n.inUse().OpTimeout; d > 0 {
-		c.Deadline = time.Now().Add(d)
-	}
-	if !sh.engine.Write(c) {
-		select {
-		case <-answered:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-	// What follows on this replica must find it.
-	return c.Res, consistency.Barrier(ctx, sh.engine, c.Session, o.n.inUse().OpTimeout)
+	return sh.write(ctx, o.n.inUse().OpTimeout, ops...)
 }
 
 // store sets an item of the controllers' own, and tries again until it is there or ctx ends.

@@ -60,7 +60,7 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 				}
 			}
 			b.feed("set a 0 0 1\r\n1\r\nset lost 0 0 4\r\ngone\r\n")
-			sh := b.s.node.shards[0]
+			sh := b.s.node.root.Load()
 			key := attune.Key{Text: []byte("lost")}
 			b.s.node.route(&key)
 			if err := sh.backend.Delete(t.Context(), key); err != nil {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // inUse returns the configuration in use: that of Open, or of the last Reconfigure. It is never
@@ -38,26 +37,17 @@ func (n *Node) Reconfigure(next Config) error {
 		return err
 	}
 	if c.Backend != now.Backend {
-		for _, sh := range n.shards { // they have the same URL, so the first error is that of all
-			fleet, ok := sh.backend.(kvadapter.Fleet)
-			if !ok {
-				return fmt.Errorf("backend %s: another one takes a restart", now.Backend)
-			}
-			if err := fleet.Reconfigure(c.Backend); err != nil {
-				return err
-			}
+		fleet := n.backends.Fleet()
+		if fleet == nil {
+			return fmt.Errorf("backend %s: another one takes a restart", now.Backend)
+		}
+		if err := fleet.Reconfigure(c.Backend); err != nil {
+			return err
 		}
 	}
-	for _, sh := range n.here() {
-		limit := c.MemoryLimit
-		if n.keeper != nil {
-			limit = n.keeper.quota(sh.number, limit)
-		}
-		sh.replica.Resize(limit, c.HotCache)
-		consistency.Tune(sh.engine, consistency.Tuning{
-			MaxItem: c.MaxItemSize, RepairRate: c.RepairRate,
-			WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
-		})
+	n.repairRate.SetRate(c.RepairRate)
+	if sh := n.root.Load(); n.keeper.Load() == nil { // a keeper notices the change itself
+		sh.tune(&c, c.MemoryLimit, c.HotCache)
 	}
 	n.logSample.set(c.LogSample)
 	n.trace(&c)
@@ -66,6 +56,14 @@ func (n *Node) Reconfigure(next Config) error {
 		n.retime(c.IdleTimeout)
 	}
 	return nil
+}
+
+// tune applies the settings of c to a shard, with its part of the memory.
+func (sh *shard) tune(c *Config, memory, hot int64) {
+	sh.replica.Resize(memory, hot)
+	consistency.Tune(sh.engine, consistency.Tuning{
+		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+	})
 }
 
 // retime applies an idle timeout to connections that wait for their clients.

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,7 +30,6 @@ import (
 // one had.
 
 const (
-	callExecute byte = 8*cluster.MinKind + 1
 	// executeLimit bounds a request. A batch has one command of more than its input buffer.
 	executeLimit = MaxMaxItemSize + 1<<20
 	// againAfter is when commands are sent again that no controller has executed, as their shard
@@ -64,10 +64,14 @@ func (k *keeper) send(sp *split) {
 		if holders := k.holders(p.number); len(holders) > 0 {
 			to = holders[0]
 		}
+		if sp.trace != nil {
+			m, _ := k.c.Member(to)
+			sp.trace.Note(fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), p.number))
+		}
 		byHolder[to] = append(byHolder[to], p)
 	}
 	for to, parts := range byHolder {
-		k.remote.Go(func() {
+		k.loops.Go(func() {
 			k.executeElsewhere(to, parts)
 			for _, p := range parts {
 				p.ended = true
@@ -76,6 +80,20 @@ func (k *keeper) send(sp *split) {
 			}
 		})
 	}
+}
+
+// copyTimeout is the op-timeout while the shards are filled from one: no client waits, and a write
+// whose outcome is unknown ends the attempt.
+const copyTimeout = 30 * time.Second
+
+// settings are those by which parts are executed.
+func (k *keeper) settings() *Config {
+	if k.live() {
+		return k.n.inUse()
+	}
+	c := *k.n.inUse()
+	c.OpTimeout = copyTimeout
+	return &c
 }
 
 // gossips reports whether replicas answer by themselves, and may lack what others have. Then the
@@ -91,8 +109,8 @@ func (k *keeper) moved(seen attune.Session, to uint64) bool {
 // executeElsewhere has parts executed by a controller and, as far as that does not, by others that hold
 // their shards.
 func (k *keeper) executeElsewhere(to uint64, parts []*part) {
-	ctx, cancel := k.n.ctx, context.CancelFunc(func() {})
-	if d := k.n.inUse().OpTimeout; d > 0 {
+	ctx, cancel := k.ctx, context.CancelFunc(func() {})
+	if d := k.settings().OpTimeout; d > 0 {
 		ctx, cancel = context.WithTimeoutCause(ctx, d, errNobody)
 	}
 	defer cancel()
@@ -113,25 +131,27 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 		select {
 		case <-time.After(againAfter):
 		case <-ctx.Done():
-			p.fail(fmt.Errorf("nothing was done: %w", context.Cause(ctx)))
+			p.fail(fmt.Errorf("not executed: %w", context.Cause(ctx)))
 			return
 		}
 	}
 }
 
-// holders returns the controllers that hold a shard: those that live first, and this one if it does.
+// holders returns the controllers that hold a shard: those that are ready first, and this one if it does.
 func (k *keeper) holders(shard int) []uint64 {
 	routes := k.routes.Load()
 	if routes.local[shard] != nil {
 		return []uint64{k.id}
 	}
 	holders := slices.Clone(routes.holders[shard-1])
-	c := k.n.cluster.Load()
 	dead := func(id uint64) int {
-		if m, ok := c.Member(id); ok && m.Alive {
-			return 0
+		switch m, _ := k.c.Member(id); {
+		case !m.Alive || m.Left:
+			return 2
+		case !m.Ready: // it may be stopping
+			return 1
 		}
-		return 1
+		return 0
 	}
 	slices.SortStableFunc(holders, func(a, b uint64) int { return dead(a) - dead(b) })
 	return holders
@@ -157,7 +177,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	if to == k.id { // a shard has come here meanwhile
 		answer, err = k.serveExecute(ctx, to, request)
 	} else {
-		answer, err = k.n.cluster.Load().Call(ctx, to, callExecute, request)
+		answer, err = k.c.Call(ctx, to, callExecute, request)
 	}
 	if errors.Is(err, cluster.ErrNotSent) {
 		return parts
@@ -205,6 +225,8 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 
 // serveExecute executes the commands of another controller for shards that are here.
 func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
+	k.executing.Add(1)
+	defer k.executing.Add(-1)
 	routes := k.routes.Load()
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
@@ -224,17 +246,13 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			all = append(all, unsure)
 			continue
 		}
-		p := newPart(k.n, int(number), seen, sp.answered)
+		p := k.newPart(int(number), seen, sp.answered)
 		p.ops = append(p.ops, ops...)
 		p.begin(sh)
 		sp.parts, all = append(sp.parts, p), append(all, p)
 	}
-	for !sp.step(time.Now()) {
-		select {
-		case <-again:
-		case <-ctx.Done():
-			return nil, errLate
-		}
+	if err := sp.wait(ctx, again); err != nil {
+		return nil, err
 	}
 	for _, p := range all {
 		if p == nil {
@@ -261,7 +279,7 @@ var unsure = new(part)
 // before. It returns false if that one cannot be asked.
 func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
 	alive := func() bool { // or it left, and handed over what it had
-		m, ok := k.n.cluster.Load().Member(before)
+		m, ok := k.c.Member(before)
 		return ok && (m.Alive || m.Left)
 	}
 	return alive() && sh.leaver.(consistency.Gossiping).CatchUp(ctx) == nil && alive()

@@ -15,7 +15,7 @@ import (
 func FuzzExecute(f *testing.F) {
 	cfg := clusterConfig(f, consistency.Sequential)
 	cfg.Shards, cfg.OpTimeout = 3, 50*time.Millisecond
-	k := start(f, cfg).keeper
+	k := start(f, cfg).keeper.Load()
 	request := func(shard uint64, ops ...attune.Op) (b []byte) {
 		b = appendSession(binary.AppendUvarint(b, shard), &attune.Session{Seen: 1, Anchored: true})
 		return appendSized(b, codec.AppendOps(nil, ops))

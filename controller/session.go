@@ -114,6 +114,10 @@ type session struct {
 	seen   []attune.Session
 	part   *part // that this session executes; nil for a connection
 
+	// routed is false for a part, and on a controller that is alone: their shard never changes. Other
+	// sessions are inside the gate, or the current command was rejected there.
+	routed, inside, rejected bool
+
 	user    *users.User // that has logged in; nil without auth-file
 	limited bool        // not all commands are allowed to that user
 
@@ -129,7 +133,7 @@ type session struct {
 }
 
 func newSession(n *Node, c *counters) *session {
-	s := &session{node: n, counts: c, atOnce: batchSize}
+	s := &session{node: n, counts: c, atOnce: batchSize, routed: n.cluster.Load() != nil}
 	if users := n.logins.users; users != nil && users.Anonymous() {
 		s.parser.OfferLogin()
 	} else if users != nil {
@@ -211,6 +215,14 @@ func (s *session) release() {
 // step parses and executes what was received. now is the approximate time. It returns wantInput
 // only when no complete command is left.
 func (s *session) step(now time.Time) want {
+	w := s.advance(now)
+	if w != wantAnswer {
+		s.exit()
+	}
+	return w
+}
+
+func (s *session) advance(now time.Time) want {
 	if s.work == nil {
 		return wantInput
 	}
@@ -331,7 +343,7 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
-		if r.Kind == protocol.Op && s.next >= s.placed && s.node.keeper != nil && s.part == nil && !s.leaving && !s.place() {
+		if r.Kind == protocol.Op && s.routed && !s.inside && s.next >= s.placed && s.opsToTell == 0 && !s.leaving && !s.admit() {
 			return wantAnswer
 		}
 		switch {
@@ -342,6 +354,8 @@ func (s *session) run() want {
 		case r.Kind == protocol.Op && s.leaving:
 			s.refused = true
 			s.tell(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
+		case r.Kind == protocol.Op && s.rejected:
+			s.tell(r, &attune.Result{Status: attune.Failed, Err: errResharding})
 		case r.Kind == protocol.Op && s.split != nil:
 			s.tell(r, s.split.result(s.next, &s.now))
 		case r.Kind == protocol.Op && isRead(&r.Op):

@@ -12,7 +12,6 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
@@ -36,49 +35,55 @@ type holding struct {
 	number  int
 	seat    placement.Seat
 	port    *cluster.Port
-	sh      *shard    // nil until it is open
-	served  bool      // it was ready once
-	given   bool      // the map has given it to another controller
-	closing bool      // and it is being closed, once that one has everything
-	retired time.Time // when clients stopped to use it; zero: they do, or will
-	failed  time.Time // when it could not be opened
-	forced  time.Time // when it was to continue alone
-	offered time.Time // when another one was to lead
+	sh      *shard           // nil until it is open
+	plan    *placement.Shard // that port and engine know
+	joins   bool             // it began without data, in a group that has some
+	lost    bool             // its files are, so the map must give it another life
+	served  bool             // it was ready once
+	listed  bool             // the map names it, if only as given up
+	given   bool             // the map has given it to another controller
+	closing bool             // and it is being closed, once that one has everything
+	retired time.Time        // when clients stopped to use it; zero: they do, or will
+	failed  time.Time        // when it could not be opened
+	forced  time.Time        // when it was to continue alone
+	offered time.Time        // when another one was to lead
 }
 
 // serves reports whether clients use the replica. One that was given up may have been removed from
 // its group without learning of it, and would show old data for ever. The only replica of a shard is
 // replaced when this controller is out of reach for long, so it must not serve clients then.
 func (k *keeper) serves(h *holding) bool {
-	if !h.served || !h.retired.IsZero() || h.given && h.sh.engine.Health() != nil {
+	if !h.served || h.lost || !h.listed || !h.retired.IsZero() || h.given && h.sh.engine.Health() != nil {
 		return false
 	}
 	return h.sh.group == nil || h.sh.group.Status().Voters > 1 || k.directory.group.Status().Leaderless < k.n.cfg.ReplaceAfter/2
 }
 
 // keep opens, looks after or closes the replica of a shard.
-func (k *keeper) keep(number int, sh *placement.Shard, changed bool) {
+func (k *keeper) keep(number int, sh *placement.Shard) {
+	all := sh.All()
+	i := slices.IndexFunc(all, func(s placement.Seat) bool { return s.ID == k.id })
 	h := k.held[number]
-	i := slices.IndexFunc(sh.Seats, func(s placement.Seat) bool { return s.ID == k.id })
-	if h == nil {
-		if i >= 0 {
-			k.open(number, sh, i)
-		} else if dir := k.n.shardDir(number); dir != "" && !k.tidied[number] {
-			k.tidied[number] = true
-			k.loops.Go(func() { k.tidy(number, dir) })
-		}
-		return
+	switch {
+	// After a restart, a replica that was given up may still be the source of its successor.
+	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.tidied[number] && k.n.layout.shardDir(number) != ""):
+		k.open(number, sh, all[i])
+	case h == nil && !k.tidied[number]:
+		k.tidied[number] = true
+		k.loops.Go(func() { k.tidy(number) })
+	case h == nil:
+	case h.sh != nil:
+		h.listed, h.given = slices.Contains(all, h.seat), !slices.Contains(sh.Seats, h.seat)
+		k.tend(h, sh)
+	case h.lost && !slices.Contains(all, h.seat), !h.lost && !h.failed.IsZero() && time.Since(h.failed) > reopenAfter:
+		delete(k.held, number)
 	}
-	if h.sh == nil && h.failed.IsZero() {
-		return // it is on its way
-	}
-	if h.sh == nil {
-		if time.Since(h.failed) > reopenAfter {
-			delete(k.held, number)
-		}
-		return
-	}
-	if changed {
+}
+
+// tend looks after a replica that is open.
+func (k *keeper) tend(h *holding, sh *placement.Shard) {
+	if h.plan != sh && h.listed {
+		h.plan = sh
 		h.port.SetReplicas(lives(sh))
 		if h.sh.group != nil {
 			h.sh.group.SetHolders(replicas(sh))
@@ -86,30 +91,45 @@ func (k *keeper) keep(number int, sh *placement.Shard, changed bool) {
 	}
 	select {
 	case <-h.sh.engine.Ready():
+		if !h.served && h.joins {
+			k.n.log.Info("a shard has moved to this controller", zap.Int("shard", h.number), zap.Int("items", h.sh.replica.Len()))
+		}
 		h.served = true
 	default:
 	}
-	if i >= 0 && k.survivor(h, sh) {
-		k.n.log.Warn("the other one of two replicas is lost: continuing with this one, which has all acknowledged writes", zap.Int("shard", number))
+	select {
+	case err := <-h.sh.fatal:
+		if k.gossips() {
+			k.n.mustStop(err) // the journal cannot be written
+		} else if !h.lost && !h.given {
+			h.lost = true
+			k.n.log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", h.number), zap.Error(err))
+		}
+	default:
+	}
+	switch {
+	case h.closing:
+	case h.given:
+		h.closing = true
+		k.loops.Go(func() { k.retire(h) })
+	case h.sh.group == nil || h.lost:
+	case k.survivor(h, sh):
+		k.n.log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", h.number))
 		k.loops.Go(func() {
-			if err := h.sh.group.ForceNewCluster(); err != nil {
-				k.n.log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", number), zap.Error(err))
+			if err := h.sh.group.Force(); err != nil {
+				k.n.log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", h.number), zap.Error(err))
 			}
 		})
-	}
-	if i > 0 && h.sh.group != nil && time.Since(h.offered) > offerEvery && h.sh.group.Status().Role == "leader" {
+	case h.seat != sh.Seats[0] && time.Since(h.offered) > offerEvery && h.sh.group.Status().Role == "leader":
 		h.offered = time.Now()
 		k.loops.Go(func() { k.offer(h, sh.Seats[0].Name) })
-	}
-	if h.given = i < 0 || sh.Seats[i].Life != h.seat.Life; h.given && !h.closing {
-		k.retire(h)
 	}
 }
 
 // offer has the replica lead that should, so that leaders are spread. It stays as it is if that one
 // does not run, or lacks something.
 func (k *keeper) offer(h *holding, to string) {
-	ctx, cancel := context.WithTimeout(k.n.ctx, offerEvery/2)
+	ctx, cancel := context.WithTimeout(k.ctx, offerEvery/2)
 	defer cancel()
 	if _, err := h.sh.group.Transfer(ctx, to); err != nil {
 		k.n.log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", h.number), zap.Error(err))
@@ -118,13 +138,13 @@ func (k *keeper) offer(h *holding, to string) {
 
 // survivor reports whether h is the last one of a group of two, whose other member was replaced in
 // the map. Every write was acknowledged by both, and neither can commit anything without the other,
-// so h may continue alone. In larger groups a quorum remains, or writes may be lost.
+// so h may continue alone. In larger groups a quorum remains, or writes may be lost: there an operator
+// names the survivor.
 func (k *keeper) survivor(h *holding, sh *placement.Shard) bool {
-	if h.sh.group == nil {
-		return false
-	}
 	st := h.sh.group.Status()
-	if st.Leader != "" || st.Leaderless < survivorAfter || st.Voters != 2 || time.Since(h.forced) < survivorAfter {
+	// An entry that is not applied here may have made a learner the third voter.
+	pair := st.Voters == 2 && (len(st.Members) == 2 || st.Last == st.Applied)
+	if st.Leader != "" || st.Leaderless < survivorAfter || !pair && sh.Survivor != h.seat.Life || time.Since(h.forced) < survivorAfter {
 		return false
 	}
 	wanted := replicas(sh)
@@ -140,7 +160,7 @@ func (k *keeper) survivor(h *holding, sh *placement.Shard) bool {
 // lives are those of the replicas of a shard that may run, by controller.
 func lives(sh *placement.Shard) map[uint64]uint16 {
 	all := make(map[uint64]uint16)
-	for _, s := range slices.Concat(sh.Before, sh.Seats) {
+	for _, s := range sh.All() {
 		all[s.ID] = s.Life
 	}
 	return all
@@ -154,108 +174,143 @@ func replicas(sh *placement.Shard) (ids []uint64) {
 	return ids
 }
 
-// open begins to open the replica of this controller, which has seat i.
-func (k *keeper) open(number int, sh *placement.Shard, i int) {
-	h := &holding{number: number, seat: sh.Seats[i]}
+// open begins to open the replica of a seat of this controller.
+func (k *keeper) open(number int, plan *placement.Shard, seat placement.Seat) {
+	h := &holding{number: number, seat: seat}
 	k.held[number] = h
-	o := &consistency.Shard{
-		ID: cluster.ReplicaID(k.id, h.seat.Life), Admission: k.admission, Founded: sh.Founded, First: i == 0,
-	}
-	if slices.Contains(sh.Founders, h.seat) {
-		o.Founders = make(map[uint64]string)
-		for _, s := range sh.Founders {
-			o.Founders[cluster.ReplicaID(s.ID, s.Life)] = s.Name
-		}
-	}
-	all, wanted := lives(sh), replicas(sh)
 	k.loops.Go(func() {
 		select {
 		case k.opening <- struct{}{}:
-		case <-k.stop:
+		case <-k.ctx.Done():
 			return
 		}
 		defer func() { <-k.opening }()
-		sh, err := k.openReplica(h, o, all)
-		if err == nil && sh.group != nil {
-			sh.group.SetHolders(wanted)
-		}
+		sh, err := k.openReplica(h, plan)
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if h.sh = sh; err != nil {
+		h.sh, h.lost, k.changed = sh, errors.Is(err, cluster.ErrForgotten), true
+		if h.lost {
+			k.n.log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
+		} else if err != nil && k.ctx.Err() == nil {
 			h.failed = time.Now()
 			k.n.log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
 		}
 	})
 }
 
-func (k *keeper) openReplica(h *holding, of *consistency.Shard, all map[uint64]uint16) (*shard, error) {
-	backend, err := kvadapter.Open(k.n.cfg.Backend, kvadapter.Log(k.n.log))
-	if err != nil {
+func (k *keeper) openReplica(h *holding, plan *placement.Shard) (*shard, error) {
+	as := &consistency.Shard{
+		ID: cluster.ReplicaID(k.id, h.seat.Life), Admission: k.admission, Founded: plan.Founded,
+		First: plan.Seats[0] == h.seat, Returns: k.n.layout.ran(h.number, h.seat),
+	}
+	if slices.Contains(plan.Founders, h.seat) {
+		as.Founders = make(map[uint64]string)
+		for _, s := range plan.Founders {
+			as.Founders[cluster.ReplicaID(s.ID, s.Life)] = s.Name
+		}
+	}
+	h.joins = as.Founders == nil && !as.Returns
+	k.sweeper.await()
+	sh := &shard{number: h.number, peers: true, shares: min(k.count, 1+k.count*len(plan.Seats)/max(len(liveMembers(k.c)), 1))}
+	var err error
+	if sh.backend, err = k.n.backends.Part(h.number, sh.shares, func() float64 { return k.share(h) }); err != nil {
 		return nil, err
 	}
-	sh := &shard{number: h.number, backend: backend, peers: true}
-	var full func() error
-	if k.n.room != nil {
-		full = k.n.room.Err
-	}
-	o := k.n.engineOptions(sh, h.number, full)
-	o.Shard, o.Shares = of, k.n.cfg.Shards
+	sh.release = sh.backend.Close
+	o := k.n.engineOptions(sh, k.n.layout.shardDir(h.number))
+	o.Shard, o.Log = as, k.n.log.With(zap.Int("shard", h.number))
 	o.OpenCluster = func(uint64, string) (_ *cluster.Port, err error) {
-		h.port, err = k.n.cluster.Load().OpenPort(uint16(h.number), all)
+		h.port, err = k.c.OpenPort(uint16(h.number), lives(plan))
 		return h.port, err
 	}
-	if sh.engine, err = consistency.Open(k.n.ctx, k.n.cfg.Level, o); err != nil {
-		return nil, errors.Join(err, backend.Close())
+	if err := sh.open(k.ctx, k.n, k.n.cfg.Level, o); err != nil {
+		return nil, err
 	}
-	sh.opened(k.n)
+	if sh.group != nil {
+		sh.group.SetHolders(replicas(plan))
+	}
+	if !as.Returns {
+		if err := k.n.layout.opened(h.number, h.seat); err != nil {
+			return nil, errors.Join(err, sh.close())
+		}
+	}
 	return sh, nil
 }
 
-// retire gives up a replica that belongs elsewhere by now, once those it belongs to have everything.
-func (k *keeper) retire(h *holding) {
-	h.closing = true
-	k.loops.Go(func() {
-		for !k.complete(h.number) {
-			if !k.pause(decideEvery) {
-				return
-			}
+// share returns the fraction of the items of this controller that a replica has.
+func (k *keeper) share(of *holding) float64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := 0
+	for _, h := range k.held {
+		if h.sh != nil {
+			all += h.sh.replica.Len()
 		}
-		k.mu.Lock()
-		h.retired = time.Now()
-		k.mu.Unlock()
-		if !k.pause(retireAfter) {
+	}
+	if of.sh == nil || all == 0 {
+		return 1
+	}
+	return float64(of.sh.replica.Len()) / float64(all)
+}
+
+// retire closes a replica that was given up, once its successors have everything, or the map does not
+// list it any more.
+func (k *keeper) retire(h *holding) {
+	complete := false
+	for !k.stopServing(h, complete) {
+		if k.kept(h) || !sleep(k.ctx, decideEvery) {
 			return
 		}
-		// If the others removed it while it was away, none of them answers.
-		for end := time.Now().Add(farewell); time.Now().Before(end); {
-			err := h.sh.leaver.LeaveForGood()
-			if err == nil {
-				break
-			}
-			k.n.log.Debug("a shard cannot be given up yet", zap.Int("shard", h.number), zap.Error(err))
-			if !k.pause(lookEvery) {
-				return
-			}
+		complete = k.complete(h.number)
+	}
+	if !sleep(k.ctx, retireAfter) {
+		return
+	}
+	// If the others removed it while it was away, none of them answers.
+	for end := time.Now().Add(farewell); complete && time.Now().Before(end) && h.sh.leaver.LeaveForGood() != nil; {
+		if !sleep(k.ctx, lookEvery) {
+			return
 		}
-		err := errors.Join(h.sh.engine.Close(), h.sh.backend.Close())
-		if dir := k.n.shardDir(h.number); dir != "" {
-			err = errors.Join(err, os.RemoveAll(dir))
-		}
-		k.n.log.Info("gave a shard up", zap.Int("shard", h.number), zap.Error(err))
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		delete(k.held, h.number)
-	})
+	}
+	err := h.sh.close()
+	if complete {
+		err = errors.Join(err, k.n.removeShard(h.number))
+	}
+	k.n.log.Info("a shard has moved to other controllers", zap.Int("shard", h.number), zap.Error(err))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.held, h.number)
+	k.past.Add(h.sh.replica.Stats().Counters())
+	k.changed, k.tidied[h.number] = true, complete
+	k.sweeper.done.Store(false)
+}
+
+// stopServing takes a replica that was given up from its clients if it may go, and reports that.
+func (k *keeper) stopServing(h *holding, complete bool) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if h.given && (complete || !h.listed) {
+		h.retired = time.Now()
+	}
+	return !h.retired.IsZero()
+}
+
+// kept reports whether a replica that was given up has its seat again, as the survivor of its shard.
+func (k *keeper) kept(h *holding) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	h.closing = h.given
+	return !h.given
 }
 
 // tidy removes what this controller has on disk of a shard that was given to another one while it was
 // away, once that has everything.
-func (k *keeper) tidy(number int, dir string) {
-	if _, err := os.Stat(dir); err != nil {
+func (k *keeper) tidy(number int) {
+	if _, err := os.Stat(k.n.layout.shardDir(number)); err != nil {
 		return
 	}
 	for !k.complete(number) {
-		if !k.pause(decideEvery) {
+		if !sleep(k.ctx, decideEvery) {
 			return
 		}
 	}
@@ -268,7 +323,7 @@ func (k *keeper) tidy(number int, dir string) {
 	if !free {
 		return
 	}
-	err := os.RemoveAll(dir)
+	err := k.n.removeShard(number)
 	k.n.log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -278,18 +333,18 @@ func (k *keeper) tidy(number int, dir string) {
 // complete reports whether the replicas that a shard should have serve, as far as their controllers
 // live.
 func (k *keeper) complete(number int) bool {
-	ctx, cancel := context.WithTimeout(k.n.ctx, time.Second)
-	defer cancel()
+	k.mu.Lock() // the look that has started the caller publishes its map first
 	seats := k.routes.Load().plan.Shards[number-1].Seats
-	members := slices.DeleteFunc(k.n.cluster.Load().Members(), func(m cluster.Member) bool {
+	k.mu.Unlock()
+	members := slices.DeleteFunc(liveMembers(k.c), func(m cluster.Member) bool {
 		return !slices.ContainsFunc(seats, func(s placement.Seat) bool { return s.ID == m.ID })
 	})
-	reports := k.reports(ctx, members)
+	reports := k.reports(k.ctx, members)
 	serving := 0
 	for _, s := range seats {
 		r, answers := reports[s.ID]
-		switch m, ok := k.n.cluster.Load().Member(s.ID); {
-		case answers && r.stateOf(number, s) == placement.Serving:
+		switch m, ok := k.c.Member(s.ID); {
+		case answers && r.of(number, s).State == placement.Serving:
 			serving++
 		case ok && m.Alive:
 			return false

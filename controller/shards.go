@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,37 +17,51 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 const (
 	// lookEvery is how often the keeper looks at the map of shards and at its replicas.
 	lookEvery = 50 * time.Millisecond
+	// startPatience is how long a controller waits for all of its shards before most of them will do.
+	startPatience = 10 * time.Second
 	// mapKey is the item of the directory that has the map of shards.
 	mapKey = reserved + "shards"
 )
+
+var errNoMap = errors.New("waiting for the map of shards")
 
 // keeper holds the replicas of a cluster with several shards that belong on this controller. They
 // are named by a [placement.Map], an item of the directory: a small shard without keys of clients,
 // which every controller has.
 type keeper struct {
 	n         *Node
+	c         *cluster.Cluster
 	id        uint64 // of this controller
+	count     int    // of shards
 	directory *shard
 	admission cluster.Admission
 	routes    atomic.Pointer[routes]
-	remote    sync.WaitGroup // commands that other controllers execute
+	// current says that the directory here has been as new as its leader's. A map from disk may name
+	// replicas that an operator has given up for lost.
+	current atomic.Bool
 
-	mu      sync.Mutex       // guards the next three
+	mu      sync.Mutex       // guards the next group
 	version attune.Version   // of the map that was read last
+	conf    *Config          // that the replicas have
 	held    map[int]*holding // by number of the shard
+	changed bool             // held has, since the last look
 	tidied  map[int]bool     // shards that are not here, and whose directories were looked after
+	past    replica.Stats    // counters of the replicas that were given up
 
-	leaving sync.Once
-	closed  bool          // used by close alone
-	opening chan struct{} // has room for mostOpening
-	ready   chan struct{} // closed when this controller first serves what the map gives it
-	stop    chan struct{}
-	loops   sync.WaitGroup
+	sweeper   sweeper
+	executing atomic.Int64 // requests of peers
+	leaving   sync.Once
+	opening   chan struct{}   // has room for mostOpening
+	ready     chan struct{}   // closed when this controller first serves what the map gives it
+	ctx       context.Context // ends with close
+	cancel    context.CancelFunc
+	loops     sync.WaitGroup
 }
 
 // routes say who executes commands. They are replaced, never changed.
@@ -58,66 +71,87 @@ type routes struct {
 	holders [][]uint64 // of shard i+1: the controllers that may have a replica, the best first
 }
 
-// openKeeper opens the directory, and then the shards that belong here.
-func (n *Node) openKeeper(ctx context.Context) error {
+// openSeveral joins or bootstraps a cluster with several shards.
+func (n *Node) openSeveral(ctx context.Context) error {
+	if err := errors.Join(n.watchRoom(), n.resharder.removeUnfinished()); err != nil {
+		return err
+	}
+	k, err := n.openKeeper(ctx, founding{n.cfg.Shards, n.cfg.Replicas, n.cfg.Expect}, nil)
+	if err != nil {
+		return err
+	}
+	k.goLive()
+	return n.becomeSharded(k.count)
+}
+
+// founding describes the first map of a cluster.
+type founding struct{ Shards, Replicas, Controllers int }
+
+// openKeeper opens the directory, and then the shards that belong here. The directory opens the
+// cluster, unless this controller is a member already: then it is the replica as.
+func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) (*keeper, error) {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	full, err := n.watchRoom()
-	if err != nil {
-		return err
+	sh := &shard{backend: backend, release: backend.Close, peers: true, shares: f.Shards}
+	o := n.engineOptions(sh, n.layout.shardDir(0))
+	o.MaxItem = 0 // the map may be larger than items of clients
+	if o.Shard = as; as != nil {
+		o.OpenCluster = func(uint64, string) (*cluster.Port, error) { return n.cluster.Load().OpenDirectory() }
 	}
-	sh := &shard{backend: backend, peers: true}
-	o := n.engineOptions(sh, 0, full)
 	// The map needs a quorum at every level: two of them would have two controllers write a shard.
-	if sh.engine, err = consistency.Open(ctx, min(n.cfg.Level, consistency.Sequential), o); err != nil {
-		n.room.Close()
-		return err
+	if err := sh.open(ctx, n, consistency.Sequential, o); err != nil {
+		return nil, err
 	}
-	sh.opened(n)
-	var self uint64
-	for _, m := range n.cluster.Load().Members() {
-		if m.Self {
-			self = m.ID
-		}
-	}
-	k := &keeper{
-		n: n, id: self, directory: sh, admission: sh.group.Admission(), held: make(map[int]*holding), tidied: make(map[int]bool),
-		opening: make(chan struct{}, mostOpening), ready: make(chan struct{}), stop: make(chan struct{}),
-	}
-	k.routes.Store(&routes{local: make([]*shard, n.cfg.Shards+1), holders: make([][]uint64, n.cfg.Shards)})
-	n.shards = append(n.shards, sh)
-	n.keeper = k
-	k.show()
+	sh.replica.Resize(0, 0) // the map is never evicted
 	c := n.cluster.Load()
+	k := &keeper{
+		n: n, c: c, id: c.ID(), count: f.Shards, directory: sh, admission: sh.group.Admission(),
+		held: make(map[int]*holding), tidied: make(map[int]bool),
+		opening: make(chan struct{}, mostOpening), ready: make(chan struct{}),
+	}
+	k.ctx, k.cancel = context.WithCancel(n.ctx)
+	k.routes.Store(&routes{local: make([]*shard, k.count+1), holders: make([][]uint64, k.count)})
 	c.HandleCall(callExecute, k.serveExecute, cluster.Limit(executeLimit))
-	c.HandleCall(callReport, k.serveReport)
-	k.loops.Go(k.run)
-	k.loops.Go(k.decide)
-	return nil
+	handleJSON(c, callReport, k.serveReport)
+	handleJSON(c, callRename, k.serveRename)
+	handleJSON(c, callProbe, k.serveProbe)
+	k.loops.Go(func() {
+		for sleep(k.ctx, lookEvery) {
+			k.look()
+		}
+	})
+	k.loops.Go(func() {
+		for !k.gossips() && sh.sync(k.ctx) != nil {
+			if !sleep(k.ctx, lookEvery) {
+				return
+			}
+		}
+		k.current.Store(true)
+	})
+	k.loops.Go(func() { k.decide(f) })
+	return k, nil
 }
 
-// check returns an error if the data directory is that of a cluster with another number of shards, as
-// its items would not be found. m is the map in it, nil for none.
-func (k *keeper) check(m *placement.Map) error {
-	switch {
-	case m != nil && len(m.Shards) != k.n.cfg.Shards:
-		return fmt.Errorf("data-dir %s is that of a cluster with %d shards: set shards to that", k.n.cfg.dataDir(), len(m.Shards))
-	case m == nil && k.directory.replica.Len() > 0:
-		return fmt.Errorf("data-dir %s is that of a cluster with one shard: set shards to 1, or use another directory", k.n.cfg.dataDir())
+// goLive has clients and operators use the shards.
+func (k *keeper) goLive() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.n.keeper.Store(k)
+	k.n.root.Store(k.directory)
+	k.show()
+	k.n.watch(k.directory.fatal)
+	if k.n.backends.Fleet() != nil {
+		k.loops.Go(k.sweep)
 	}
-	return nil
 }
 
-// checkOneShard is check for a cluster with one shard.
-func (n *Node) checkOneShard() error {
-	dir := n.cfg.dataDir()
-	if found, _ := filepath.Glob(filepath.Join(dir, "shard-????")); dir != "" && len(found) > 0 {
-		return fmt.Errorf("data-dir %s is that of a cluster with several shards: set shards as before, or use another directory", dir)
-	}
-	return nil
-}
+// live is false while the shards are filled from the one that clients still use.
+func (k *keeper) live() bool { return k.n.keeper.Load() == k }
+
+// Ready is closed when this controller first serves what the map gives it.
+func (k *keeper) Ready() <-chan struct{} { return k.ready }
 
 // number returns the number of the shard of key, from 1, and sets the hash of the key if it has
 // none. Keys with the same text in braces are in the same shard.
@@ -131,7 +165,7 @@ func (k *keeper) number(key *attune.Key) int {
 		h = r.Hash(tag)
 	}
 	// The highest bits choose a part of the replica.
-	return int(h[0]>>24&(1<<32-1)*uint64(k.n.cfg.Shards)>>32) + 1
+	return int(h[0]>>24&(1<<32-1)*uint64(k.count)>>32) + 1
 }
 
 // tagOf returns the text between the first brace and the next closing one, nil if there is none.
@@ -152,27 +186,9 @@ func tagOf(key []byte) []byte {
 	return nil
 }
 
-func (k *keeper) run() {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			k.look()
-		case <-k.stop:
-			return
-		}
-	}
-}
-
-func (k *keeper) mapKey() attune.Key {
-	text := []byte(mapKey)
-	return attune.Key{Text: text, Hash: k.directory.replica.Hash(text)}
-}
-
 // plan reads the map of shards from the directory; nil: there is none yet.
 func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
-	key := k.mapKey()
+	key := k.directory.key(mapKey)
 	it, err = k.directory.replica.Get(k.n.ctx, key, nil, false)
 	if err != nil || it.Version == 0 || it.Deleted {
 		return nil, it, err
@@ -185,14 +201,14 @@ func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
 func (k *keeper) look() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	was := k.routes.Load()
+	was, current := k.routes.Load(), k.current.Load()
 	next := &routes{plan: was.plan, holders: was.holders, local: make([]*shard, len(was.local))}
-	key := k.mapKey()
+	key := k.directory.key(mapKey)
 	if k.directory.replica.Peek(key, false).Version != k.version {
 		if m, it, err := k.plan(); err != nil {
 			k.n.log.Error("the map of shards cannot be read", zap.Error(err))
-		} else if err := k.check(m); m != nil && err != nil {
-			k.n.mustStop(err)
+		} else if m != nil && len(m.Shards) != k.count {
+			k.n.mustStop(fmt.Errorf("the cluster has %d shards: set shards to that", len(m.Shards)))
 		} else if m != nil {
 			k.version = it.Version
 			next.plan, next.holders = m, holdersOf(m)
@@ -203,15 +219,16 @@ func (k *keeper) look() {
 		return
 	}
 	for i := range next.plan.Shards {
-		k.keep(i+1, &next.plan.Shards[i], next.plan != was.plan)
-		if h := k.held[i+1]; h != nil && k.serves(h) {
+		k.keep(i+1, &next.plan.Shards[i])
+		if h := k.held[i+1]; h != nil && current && k.serves(h) {
 			next.local[i+1] = h.sh
 		}
 	}
-	if next.plan != was.plan || !slices.Equal(next.local, was.local) {
+	if conf := k.n.inUse(); k.changed || conf != k.conf || next.plan != was.plan || !slices.Equal(next.local, was.local) {
+		k.changed, k.conf = false, conf
+		k.tune(next.plan)
 		k.routes.Store(next)
 		k.show()
-		k.resize()
 	}
 	k.tell()
 }
@@ -219,7 +236,7 @@ func (k *keeper) look() {
 func holdersOf(m *placement.Map) [][]uint64 {
 	holders := make([][]uint64, len(m.Shards))
 	for i := range m.Shards {
-		for _, s := range slices.Concat(m.Shards[i].Seats, m.Shards[i].Before) {
+		for _, s := range m.Shards[i].All() {
 			if !slices.Contains(holders[i], s.ID) {
 				holders[i] = append(holders[i], s.ID)
 			}
@@ -228,43 +245,24 @@ func holdersOf(m *placement.Map) [][]uint64 {
 	return holders
 }
 
-// shardDir returns the directory of a shard, or of the only one, "" without data-dir.
-func (n *Node) shardDir(number int) string {
-	if dir := n.cfg.dataDir(); dir != "" && number > 0 {
-		return filepath.Join(dir, fmt.Sprintf("shard-%04d", number))
-	}
-	return n.cfg.dataDir()
-}
-
-// pause waits, and returns false if this controller stops.
-func (k *keeper) pause(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-k.stop:
-		return false
-	}
-}
-
-// resize divides the memory limit: each shard has on all of its controllers what the fullest of
-// them can give, as all evict the same.
-func (k *keeper) resize() {
-	for _, h := range k.held {
-		if h.sh != nil {
-			h.sh.replica.Resize(k.quota(h.number, k.n.inUse().MemoryLimit), 0)
+// tune applies the settings, and divides the memory limit: each shard has on all of its controllers
+// what the fullest of them can give, as all evict the same.
+func (k *keeper) tune(m *placement.Map) {
+	seats := make(map[string]int64)
+	for i := range m.Shards {
+		for _, s := range m.Shards[i].Seats {
+			seats[s.Name]++
 		}
 	}
-}
-
-// quota is the memory limit of a shard, where limit is that of a controller.
-func (k *keeper) quota(number int, limit int64) int64 {
-	most := 1
-	if m := k.routes.Load().plan; m != nil && number > 0 && number <= len(m.Shards) {
+	for number, h := range k.held {
+		most := int64(1)
 		for _, s := range m.Shards[number-1].Seats {
-			most = max(most, m.Held(s.Name))
+			most = max(most, seats[s.Name])
+		}
+		if h.sh != nil {
+			h.sh.tune(k.conf, k.conf.MemoryLimit/most, k.conf.HotCache/int64(len(k.held)))
 		}
 	}
-	return limit / int64(most)
 }
 
 // tell announces whether this controller serves clients.
@@ -277,15 +275,17 @@ func (k *keeper) tell() {
 			close(k.ready)
 		}
 	}
-	k.n.cluster.Load().SetReady(err == nil)
+	if k.live() {
+		k.c.SetReady(err == nil && !k.n.draining.Load())
+	}
 }
 
 // health says why this controller does not serve what the map gives it, or nil. Later, a shard
 // without a quorum is no reason to take the whole controller from its clients.
 func (k *keeper) health() error {
 	plan := k.routes.Load().plan
-	if plan == nil {
-		return errors.New("waiting for the controllers to divide the shards")
+	if plan == nil || !k.current.Load() {
+		return errNoMap
 	}
 	all, bad := 0, 0
 	var why error
@@ -297,6 +297,9 @@ func (k *keeper) health() error {
 		err := errors.New("not open yet")
 		if h := k.held[i+1]; h != nil && h.sh != nil {
 			err = h.sh.engine.Health()
+			if !h.served && h.joins {
+				continue // it is being filled, and its commands are forwarded meanwhile
+			}
 		}
 		if err != nil {
 			bad++
@@ -309,7 +312,7 @@ func (k *keeper) health() error {
 			return nil
 		}
 	default:
-		if bad == 0 {
+		if bad == 0 || 2*bad <= all && time.Since(k.n.started) > startPatience {
 			return nil
 		}
 	}
@@ -323,85 +326,37 @@ func (k *keeper) Health() error {
 	return k.health()
 }
 
-// here lists the directory and the replicas that are open.
-func (k *keeper) here() []*shard {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.hereLocked()
-}
-
-func (k *keeper) hereLocked() []*shard {
-	all := []*shard{k.directory}
-	for i := range k.n.cfg.Shards {
-		if h := k.held[i+1]; h != nil && h.sh != nil {
-			all = append(all, h.sh)
-		}
-	}
-	return all
-}
-
 // show tells the admin API what is here.
 func (k *keeper) show() {
-	var all []admin.Shard
-	for _, sh := range k.hereLocked() {
-		all = append(all, admin.Shard{Engine: sh.engine, Replica: sh.replica, Backend: sh.backend, Directory: sh.number == 0})
+	if !k.live() {
+		return
+	}
+	all := []admin.Shard{*k.directory.shown()}
+	all[0].Directory = &admin.Directory{Past: k.past, Fleet: k.n.backends.Fleet(), External: k.n.backends.External()}
+	for i := range k.count {
+		if h := k.held[i+1]; h != nil && h.sh != nil {
+			all = append(all, *h.sh.shown())
+		}
 	}
 	k.n.engines.Store(&all)
 }
 
-// whole returns an error if some keys are not here, so that what lists all keys must not be answered.
-func (n *Node) whole() error {
-	if n.keeper == nil {
-		return nil
-	}
-	here := 0
-	for _, sh := range n.keeper.routes.Load().local {
-		if sh != nil {
-			here++
-		}
-	}
-	if here < n.cfg.Shards {
-		return fmt.Errorf("this controller has %d of %d parts of the keys, and lists only all of them", here, n.cfg.Shards)
-	}
-	return nil
-}
-
-// close gives up all replicas but the directory. The node's context has ended.
+// close closes all replicas, and then the directory.
 func (k *keeper) close() error {
-	if k.closed {
-		return nil
-	}
-	k.closed = true
-	close(k.stop)
+	k.cancel()
 	k.loops.Wait()
-	k.remote.Wait()
-	errs := make([]error, k.n.cfg.Shards)
+	k.mu.Lock()
+	held := k.held
+	k.held = nil
+	k.routes.Store(&routes{local: make([]*shard, k.count+1), holders: make([][]uint64, k.count)})
+	k.mu.Unlock()
+	errs := make([]error, k.count)
 	var closing sync.WaitGroup
-	for _, h := range k.held {
+	for _, h := range held {
 		if h.sh != nil {
-			closing.Go(func() { errs[h.number-1] = errors.Join(h.sh.engine.Close(), h.sh.backend.Close()) })
+			closing.Go(func() { errs[h.number-1] = h.sh.close() })
 		}
 	}
 	closing.Wait()
-	return errors.Join(errs...)
-}
-
-// do has the directory execute an operation, and returns the result.
-func (k *keeper) do(ctx context.Context, op attune.Op) (attune.Result, error) {
-	answered := make(chan struct{}, 1)
-	c := &attune.Call{
-		Ctx: ctx, Deadline: time.Now().Add(time.Second), Done: func() { answered <- struct{}{} },
-		Ops: []attune.Op{op}, Res: make([]attune.Result, 1),
-	}
-	if !k.directory.engine.Write(c) {
-		select {
-		case <-answered:
-		case <-ctx.Done():
-			return attune.Result{}, context.Cause(ctx)
-		}
-	}
-	if c.Res[0].Status == attune.Failed {
-		return c.Res[0], c.Res[0].Err
-	}
-	return c.Res[0], nil
+	return errors.Join(append(errs, k.directory.close())...)
 }

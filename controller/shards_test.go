@@ -1,7 +1,11 @@
 package controller
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -11,7 +15,10 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/snapshot"
 )
 
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
@@ -59,10 +66,10 @@ func TestAnyControllerTakesAnyKey(t *testing.T) {
 			clients[1].ask(commands.String(), replies.String())
 			held := 0
 			for _, n := range nodes {
-				for _, sh := range n.here()[1:] {
+				for _, sh := range (operated{n}).Shards()[1:] {
 					held++
-					if sh.replica.Len() == 0 {
-						t.Errorf("%s has nothing of shard %d", n.cfg.Name, sh.number)
+					if sh.Replica.Len() == 0 {
+						t.Errorf("%s has an empty shard", n.cfg.Name)
 					}
 				}
 			}
@@ -152,7 +159,7 @@ func TestShardsMove(t *testing.T) {
 			holds := func(n *Node, want int) func() bool {
 				return func() bool {
 					serving := 0
-					for _, sh := range n.keeper.routes.Load().local {
+					for _, sh := range n.keeper.Load().routes.Load().local {
 						if sh != nil {
 							serving++
 						}
@@ -167,7 +174,7 @@ func TestShardsMove(t *testing.T) {
 			attunetest.Eventually(t, "n4 holds nothing", func() bool {
 				select {
 				case <-fourth.ShutdownAsked():
-					return len(fourth.here()) == 1
+					return len(operated{fourth}.Shards()) == 1
 				default:
 					return false
 				}
@@ -249,7 +256,7 @@ func TestTags(t *testing.T) {
 	cfg.Shards = 64
 	n := start(t, cfg)
 	used := make(map[int]int)
-	number := func(text string) int { return n.keeper.number(&attune.Key{Text: []byte(text)}) }
+	number := func(text string) int { return n.keeper.Load().number(&attune.Key{Text: []byte(text)}) }
 	for i := range 64_000 {
 		used[number(fmt.Sprint("key", i))]++
 		if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
@@ -299,7 +306,7 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 	for _, c := range []struct {
 		was, is int
 		want    string
-	}{{1, 4, "one shard"}, {4, 1, "several shards"}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
+	}{{1, 4, "one shard"}, {4, 1, ""}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
 		cfg := clusterConfig(t, consistency.Linearizable)
 		cfg.Shards, cfg.DataDir = c.was, t.TempDir()
 		n := start(t, cfg)
@@ -318,5 +325,187 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("from %d shards to %d: %v", c.was, c.is, err)
 		}
+	}
+}
+
+// setReplicas returns when each shard has so many replicas, and no others.
+func setReplicas(t *testing.T, n *Node, replicas int) {
+	t.Helper()
+	if err := (operated{n}).Reshard(t.Context(), 0, replicas); err != nil {
+		t.Fatal(err)
+	}
+	awaitReplicas(t, n, replicas)
+}
+
+func awaitReplicas(t *testing.T, n *Node, replicas int) {
+	t.Helper()
+	attunetest.Eventually(t, fmt.Sprint(replicas, " replicas serve"), func() bool {
+		time.Sleep(lookEvery)
+		d, err := n.keeper.Load().placement(t.Context())
+		return err == nil && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool {
+			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
+		})
+	})
+}
+
+func (c *client) fillKeys(n int) {
+	for i := range n {
+		c.ask(fmt.Sprintf("set k%d 0 1000 3\r\n%03d\r\n", i, i), "STORED\r\n")
+	}
+}
+
+func (c *client) wantKeys(n int) {
+	c.t.Helper()
+	for i := range n {
+		c.ask(fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 3\r\n%03d\r\nEND\r\n", i, i))
+	}
+}
+
+// What concerns all keys has them at a controller that holds a third.
+func TestListingsHaveAllShards(t *testing.T) {
+	t.Parallel()
+	const keys = 90
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
+	next, c := watch(t, nodes[0], "k"), dial(t, nodes[0])
+	c.fillKeys(keys)
+	watched, shards := make(map[string]bool), make(map[int]bool)
+	for range keys {
+		ev := next()
+		watched[ev.Key], shards[ev.Shard] = true, true
+	}
+	if len(watched) != keys || len(shards) != 6 {
+		t.Errorf("watched %d keys of %d shards", len(watched), len(shards))
+	}
+	items, in := saved(t, nodes[0])
+	for key, rec := range items {
+		if left := in.Header.Left(&rec, time.Now().UnixMilli()); left < 900_000 || left > 1010_000 {
+			t.Errorf("%s has %d ms of 1000 s left", key, left)
+		}
+	}
+	dumped := make(map[string]bool)
+	c.ask("lru_crawler mgdump all\r\n", "OK\r\n")
+	for line := c.line(); line != "EN"; line = c.line() {
+		dumped[strings.TrimPrefix(line, "mg ")] = true
+	}
+	if len(items) != keys || !maps.Equal(dumped, watched) || c.stats("sizes")["32"] != fmt.Sprint(keys) {
+		t.Errorf("%d items saved, %d dumped, sizes %v", len(items), len(dumped), c.stats("sizes"))
+	}
+	nodes[2].Close(t.Context())
+	_, resp := askSnapshot(t, nodes[0])
+	if _, _, err := readSnapshot(resp.Body); !errors.Is(err, snapshot.ErrFailed) {
+		t.Errorf("a snapshot without the shards of n3: %v", err)
+	}
+}
+
+// Shards leave a controller and return to it under another id. Its own memcached loses their records
+// meanwhile; one that others use, too, keeps them.
+func TestShardsOverMemcached(t *testing.T) {
+	t.Parallel()
+	const keys = 60
+	for level, servers := range map[consistency.Level]int{consistency.Linearizable: 3, consistency.Eventual: 1} {
+		t.Run(level.String(), func(t *testing.T) {
+			var all []*attunetest.Memcached
+			for range servers {
+				all = append(all, attunetest.StartMemcached(t))
+			}
+			nodes := startThree(t, level, func(i int, cfg *Config) {
+				cfg.Shards, cfg.HotCache, cfg.Backend = 3, 0, "memcached://"+all[i%servers].Addr+"?timeout=10s"
+			})
+			records := func(want int) {
+				t.Helper()
+				attunetest.Eventually(t, fmt.Sprint(want, " records"), func() bool {
+					sum := 0
+					for _, m := range all {
+						c := behind(t, m)
+						n, _ := strconv.Atoi(c.stats("")["curr_items"])
+						sum += n
+						c.Close()
+					}
+					return sum == want
+				})
+			}
+			dial(t, nodes[0]).fillKeys(keys)
+			records(servers * keys)
+			setReplicas(t, nodes[0], 2)
+			for _, n := range nodes {
+				k := n.keeper.Load()
+				if shared, err := k.sharesServers(k.routes.Load().plan); err != nil || shared != (servers == 1) {
+					t.Errorf("%s shares its servers: %v, %v", n.cfg.Name, shared, err)
+				}
+			}
+			records(min(servers, 2) * keys)
+			dial(t, nodes[1]).wantKeys(keys)
+			setReplicas(t, nodes[0], 3)
+			records(servers * keys)
+			for _, sh := range nodes[0].keeper.Load().routes.Load().plan.Shards {
+				if !slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return s.Life > 3 }) {
+					t.Errorf("a replica has returned under its id: %v", sh.Seats)
+				}
+			}
+			dial(t, nodes[2]).wantKeys(keys)
+		})
+	}
+}
+
+// A replica without its files does not vote under its old id, and is copied anew.
+func TestReplicaLosesItsFiles(t *testing.T) {
+	t.Parallel()
+	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
+		nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
+		dial(t, nodes[0]).fillKeys(40)
+		if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].removeShard(1)); err != nil {
+			t.Fatal(err)
+		}
+		nodes[2] = start(t, nodes[2].cfg)
+		awaitReplicas(t, nodes[2], 3)
+		if holds := nodes[2].keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
+			t.Errorf("%v: %+v", level, holds)
+		}
+		dial(t, nodes[2]).wantKeys(40)
+		closeAll(nodes...)
+	}
+}
+
+// A new replica is filled no faster than repair-rate.
+func TestMovesKeepTheRate(t *testing.T) {
+	t.Parallel()
+	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
+		nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.RepairRate = 2, 1, 200_000 })
+		c := dial(t, nodes[0])
+		for i := range 70 {
+			c.set(fmt.Sprint("{one}", i), make([]byte, 10_000))
+		}
+		for i := 0; i < 20 && level == consistency.Eventual; i++ { // recent writes are replicated at once
+			c.set("{one}", make([]byte, 1e6))
+			c.ask("delete {one}\r\n", "DELETED\r\n")
+		}
+		began := time.Now()
+		if setReplicas(t, nodes[0], 2); time.Since(began) < 3*time.Second {
+			t.Errorf("%v: 700 kB at 200 kB/s took %v", level, time.Since(began))
+		}
+		closeAll(nodes...)
+	}
+}
+
+// A pipeline of 32 commands over all shards is one request to each other controller.
+func TestPipelineIsOneRequestPerController(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 12, 1 })
+	dial(t, nodes[0]).fillKeys(100) // all shards serve
+	var requests atomic.Int64
+	for _, n := range nodes[1:] {
+		k := n.keeper.Load()
+		k.c.HandleCall(callExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+			requests.Add(1)
+			return k.serveExecute(ctx, from, body)
+		})
+	}
+	var commands strings.Builder
+	for i := range batchSize / 2 {
+		fmt.Fprintf(&commands, "ms p%d 1\r\nx\r\nmg k%d\r\n", i, i)
+	}
+	dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", batchSize))
+	if n := requests.Load(); n != 2 {
+		t.Errorf("%d requests", n)
 	}
 }

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,12 +47,11 @@ func (s *session) together() int {
 
 // place finds out who executes the next commands of the batch, up to a flush. It returns false if
 // the session has to wait for them.
-func (s *session) place() bool {
+func (s *session) place(k *keeper) bool {
 	if s.split != nil && s.split.running {
 		return s.await()
 	}
 	s.unplace()
-	k := s.node.keeper
 	routes := k.routes.Load()
 	number, several := 0, false
 	for s.placed = s.next; s.placed < s.n; s.placed++ {
@@ -96,8 +96,8 @@ func (s *session) place() bool {
 // unplace ends what place began.
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
-		if s.node.keeper.gossips() {
-			s.call.Session = attune.Session{Seen: s.node.keeper.id}
+		if k := s.node.keeper.Load(); k.gossips() {
+			s.call.Session = attune.Session{Seen: k.id}
 		}
 		s.moved(s.only.number, s.call.Session)
 		s.only = nil
@@ -123,7 +123,7 @@ func (s *session) moved(shard int, to attune.Session) {
 		return
 	}
 	if s.seen == nil {
-		s.seen = make([]attune.Session, len(s.node.shards)+len(s.node.keeper.routes.Load().holders))
+		s.seen = make([]attune.Session, 1+s.node.shardCount())
 	}
 	s.seen[shard] = to
 }
@@ -131,7 +131,8 @@ func (s *session) moved(shard int, to attune.Session) {
 // launch begins the parts of s.split. It returns false if the session has to wait.
 func (s *session) launch() bool {
 	s.split.running, s.split.end, s.placed = true, s.placed, 0
-	s.node.keeper.send(s.split)
+	s.split.trace = s.call.Trace
+	s.node.keeper.Load().send(s.split)
 	return s.await()
 }
 
@@ -157,6 +158,7 @@ type split struct {
 	at      [batchSize]uint8 // and which of its results
 	end     int              // place of the command behind them
 	running bool
+	trace   *attune.Trace // of an operator; else nil
 	// waiting is how many parts have to be answered before step is called again, and 1 for the session
 	// until step returns: done is called when it comes to 0.
 	waiting atomic.Int32
@@ -178,7 +180,7 @@ func (sp *split) add(s *session, shard, i int) {
 		}
 	}
 	if to == nil {
-		to = newPart(s.node, shard, s.position(shard), sp.answered)
+		to = s.node.keeper.Load().newPart(shard, s.position(shard), sp.answered)
 		sp.parts = append(sp.parts, to)
 	}
 	op := &s.work.batch[i].Op
@@ -225,6 +227,18 @@ func (sp *split) step(now time.Time) bool {
 	}
 }
 
+// wait is step until all parts have ended, for a split whose done sends to again.
+func (sp *split) wait(ctx context.Context, again <-chan struct{}) error {
+	for !sp.step(time.Now()) {
+		select {
+		case <-again:
+		case <-ctx.Done():
+			return errLate
+		}
+	}
+	return nil
+}
+
 // result returns the result of command i of the batch, and the time that belongs to it.
 func (sp *split) result(i int, now *int64) *attune.Result {
 	if p := sp.of[i]; p != nil {
@@ -265,11 +279,11 @@ type part struct {
 
 var parts = sync.Pool{New: func() any { return &part{session: session{work: new(workspace)}} }}
 
-func newPart(n *Node, shard int, seen attune.Session, done func()) *part {
+func (k *keeper) newPart(shard int, seen attune.Session, done func()) *part {
 	p := parts.Get().(*part)
-	p.number, p.node, p.conf = shard, n, n.inUse()
+	p.number, p.node, p.conf = shard, k.n, k.settings()
 	p.session.part = p
-	p.call = attune.Call{Ctx: n.ctx, Done: done, Session: seen}
+	p.call = attune.Call{Ctx: k.ctx, Done: done, Session: seen}
 	return p
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica"
 )
@@ -64,7 +65,7 @@ func (s *session) stats(r *protocol.Request) {
 			emit("old_fleet_kept", o.kept.Load())
 		}
 		emit("level", n.cfg.Level)
-		emit("shards", n.cfg.Shards)
+		emit("shards", n.shardCount())
 		emit("name", n.cfg.Name)
 		emit("admin", cmp.Or(n.adminAddr, "-"))
 		if ports := n.unprotected(); ports != "" {
@@ -234,7 +235,7 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("idle_timeout", int64(n.inUse().IdleTimeout/time.Second))
 	emit("consistency", n.cfg.Level)
 	emit("backend", n.inUse().Backend)
-	if n.shards[0].remote {
+	if n.backends.External() {
 		emit("hot_cache", n.inUse().HotCache)
 	}
 	if n.cfg.WarmFrom != "" {
@@ -251,9 +252,11 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("gossip", n.cfg.Gossip)
 	emit("join", cmp.Or(strings.Join(n.cfg.Join, ","), "-"))
 	emit("expect", n.cfg.Expect)
-	emit("shards", n.cfg.Shards)
-	if n.cfg.Shards > 1 {
-		emit("replicas", n.cfg.Replicas)
+	emit("shards", n.shardCount())
+	if k := n.keeper.Load(); k != nil {
+		if plan := k.routes.Load().plan; plan != nil {
+			emit("replicas", plan.Replicas)
+		}
 		emit("zone", cmp.Or(n.cfg.Zone, "-"))
 		emit("replace_after", n.cfg.ReplaceAfter)
 	}
@@ -351,20 +354,13 @@ func (n *Node) connStats(emit func(string, any)) {
 // sizeStats scans all items for a histogram of their sizes in steps of 32 bytes, as in `stats
 // sizes`.
 func (n *Node) sizeStats(r *protocol.Request, line func([]byte) error) error {
-	if err := n.whole(); err != nil {
-		return line(r.AppendError(nil, err.Error()))
-	}
 	sizes := make(map[int]int)
-	for _, sh := range n.here() {
-		err := sh.replica.Scan(n.ctx, func(key []byte, it attune.Item) bool {
-			if !isReserved(key) {
-				sizes[(len(key)+it.Size+31)/32*32]++
-			}
-			return true
-		})
-		if err != nil {
-			return line(r.AppendError(nil, err.Error()))
-		}
+	err := n.admin.Scan(n.ctx, func(key []byte, it attune.Item) bool {
+		sizes[(len(key)+it.Size+31)/32*32]++
+		return true
+	})
+	if err != nil {
+		return line(r.AppendError(nil, err.Error()))
 	}
 	steps := make([]int, 0, len(sizes))
 	for size := range sizes {
@@ -406,20 +402,10 @@ func (s *session) dump(r *protocol.Request) {
 		}
 	}
 	s.detached = func(line func([]byte) error) error {
-		if err := n.whole(); err != nil {
-			return line(r.AppendError(nil, err.Error()))
-		}
-		now := n.now()
 		buf := []byte(begin) // with the first line: a list that cannot be made is an error alone
 		var failed error
-		for _, sh := range n.here() {
-			if limit == 0 {
-				break
-			}
-			err := sh.replica.Scan(n.ctx, func(key []byte, it attune.Item) bool {
-				if !it.Live(now) || isReserved(key) {
-					return true
-				}
+		if limit != 0 {
+			err := n.admin.Scan(n.ctx, func(key []byte, it attune.Item) bool {
 				buf = form(buf, key, &it)
 				failed = line(buf)
 				buf = buf[:0]
@@ -505,13 +491,4 @@ func (s *session) shutdown(r *protocol.Request) {
 }
 
 // replicaStats adds up the replicas of all shards.
-func (n *Node) replicaStats() replica.Stats {
-	var sum replica.Stats
-	for _, sh := range n.here() {
-		if n.keeper != nil && sh.number == 0 {
-			continue // the directory
-		}
-		sum.Add(sh.replica.Stats())
-	}
-	return sum
-}
+func (n *Node) replicaStats() replica.Stats { return admin.ReplicaStats(operated{n}.Shards()) }

@@ -45,12 +45,10 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	if !s.idle() {
 		return "", nil, errors.New("the command is not whole: it ends in \\r\\n, and so does its value, of as many bytes as it says")
 	}
-	if forwarded := func(step attune.Step) bool { return strings.HasPrefix(step.Text, "sent to ") }; slices.ContainsFunc(begun.Steps(), forwarded) {
+	if forwarded := func(step attune.Step) bool { return strings.HasPrefix(step.Text, "sent to ") }; slices.ContainsFunc(begun.Steps(), forwarded) && n.keeper.Load() == nil {
 		seen := attune.Session{Seen: s.call.Session.Seen, Anchored: true}
-		for _, sh := range n.shards[:1] {
-			if err := consistency.Barrier(n.ctx, sh.engine, seen, n.inUse().OpTimeout); err != nil {
-				return "", nil, err
-			}
+		if err := consistency.Barrier(n.ctx, n.root.Load().engine, seen, n.inUse().OpTimeout); err != nil {
+			return "", nil, err
 		}
 		begun.Note("a read here sees it")
 	}

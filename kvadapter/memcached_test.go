@@ -482,3 +482,37 @@ func TestMemcachedConcurrent(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestPartHoldsToBackend(t *testing.T) {
+	_, addr := startMemcached(t, "-m", "512")
+	shards, err := kvadapter.OpenShards("memcached://" + addr + "?timeout=10s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer shards.Close()
+	part := func(shard int) kvadapter.Backend {
+		b, _ := shards.Part(shard, 1, func() float64 { return 1 }) // of servers, it cannot fail
+		return b
+	}
+	storetest.Run(t, func(*testing.T) kvadapter.Backend { return part(1) }, storetest.Options{MaxValue: 900 << 10})
+
+	// Shards do not see each other, also where memcached has the hash of a key in place of its text.
+	keys := []attune.Key{storetest.Key("k"), storetest.Key("a b"), storetest.Key(strings.Repeat("k", 250))}
+	for _, key := range keys {
+		for _, shard := range []int{2, 21} {
+			if err := part(shard).Put(t.Context(), key, kvadapter.Record{Value: []byte{byte(shard)}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	hash := func(text []byte) attune.KeyHash { return storetest.Key(string(text)).Hash }
+	if err := shards.Sweep(t.Context(), hash, func(shard int) bool { return shard == 21 }, func(_ int, _ kvadapter.Stamp, remove func() error) error { return remove() }); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range keys {
+		rec, err := part(2).Get(t.Context(), key, nil)
+		if _, swept := part(21).Get(t.Context(), key, nil); err != nil || rec.Value[0] != 2 || !errors.Is(swept, kvadapter.ErrNotFound) {
+			t.Errorf("%.10q: shard 2 has %v, %v; shard 21 after its sweep: %v", key.Text, rec.Value, err, swept)
+		}
+	}
+}

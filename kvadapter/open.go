@@ -2,6 +2,7 @@ package kvadapter
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"go.uber.org/zap"
@@ -13,8 +14,9 @@ import (
 type Option func(*options)
 
 type options struct {
-	log      *zap.Logger
-	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
+	log         *zap.Logger
+	tlsFiles    func(tlsfiles.Names) (*tlsfiles.Files, error)
+	shard, held int // see Shards.Part
 }
 
 // Log has the backend tell l what an operator should know. Without it nobody is
@@ -64,6 +66,9 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		p, err := parsePebble(rest)
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", spec, err)
+		}
+		if o.shard != 0 {
+			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleBytes), int64(o.held)
 		}
 		s, err := newPebble(p, o.log)
 		if err != nil {

@@ -29,6 +29,8 @@ const (
 	// file, and pebbleMemTables how often that may be waiting to be written.
 	pebbleMemTable  = 16 << 20
 	pebbleMemTables = 4
+	// pebbleLeast is the smallest cache and memtable of a shard.
+	pebbleLeast = 1 << 20
 	// pebbleBits per record in the filters that tell which files need not be read.
 	pebbleBits = 10
 	// pebbleScan is how many records Scan takes between two looks at the files,
@@ -64,6 +66,9 @@ type pebbleStore struct {
 
 	sealing sync.Mutex // guards what is next to it, and the file
 	sealed  seal
+
+	using  sync.RWMutex // held for reading during a read of db; guards closed
+	closed bool
 
 	mending   sync.RWMutex  // writes hold it for reading
 	closing   chan struct{} // closed when Close begins
@@ -152,13 +157,13 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FS:                 vfs.OnDiskFull(o.fs, s.awaitRoom),
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
-		CacheSize:          o.cache,
+		CacheSize:          max(o.cache/max(o.shares, 1), pebbleLeast),
 		// A file that is missing or too short costs what was in it, as any that is
 		// damaged, and not all others.
 		DisableConsistencyCheck: true,
 		Logger:                  pebbleLogger{s},
 		EventListener:           s.events(),
-		MemTableSize:            pebbleMemTable,
+		MemTableSize:            uint64(max(pebbleMemTable/max(o.shares, 1), pebbleLeast)),
 		// Reads of many files are better than writes that wait for compaction: the
 		// filters keep them cheap.
 		MemTableStopWritesThreshold: pebbleMemTables,
@@ -194,6 +199,19 @@ func (s *pebbleStore) unlock() error {
 	return s.lock.Close()
 }
 
+var errPebbleClosed = fmt.Errorf("%w: the store is closed", ErrUnavailable)
+
+// use locks using for reading, unless the store is closed. A shard may move away while an operator
+// reads it, and Pebble panics at a read after Close.
+func (s *pebbleStore) use() bool {
+	s.using.RLock()
+	if s.closed {
+		s.using.RUnlock()
+		return false
+	}
+	return true
+}
+
 // Get implements Backend. It allocates only if buf is too short.
 func (s *pebbleStore) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
 	if ctx.Err() != nil {
@@ -211,6 +229,10 @@ func (s *pebbleStore) Load(h attune.KeyHash, buf []byte) (text []byte, rec Recor
 
 // read appends to buf[:0] the text, if that is wanted, and the value.
 func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []byte, rec Record, err error) {
+	if !s.use() {
+		return buf[:0], Record{}, errPebbleClosed
+	}
+	defer s.using.RUnlock()
 	name := pebbleKey(key.Hash)
 	raw, closer, err := s.db.Get(name[:])
 	if err != nil {
@@ -328,8 +350,12 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 			return context.Cause(ctx)
 		}
 		entries, text, more = entries[:0], text[:0], false
+		if !s.use() {
+			return errPebbleClosed
+		}
 		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from})
 		if err != nil {
+			s.using.RUnlock()
 			return s.judge(err)
 		}
 		for ok := it.First(); ok; ok = it.Next() {
@@ -346,7 +372,9 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 				entries = append(entries, entry{len(text), stamp, len(value)})
 			}
 		}
-		if err = errors.Join(err, it.Close()); err != nil {
+		err = errors.Join(err, it.Close())
+		s.using.RUnlock()
+		if err != nil {
 			return fmt.Errorf("%w: %s cannot be read: %w", ErrUnavailable, s.dir, err)
 		}
 		start := 0
@@ -362,6 +390,10 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 
 // Stats implements Statter.
 func (s *pebbleStore) Stats() []Stat {
+	if !s.use() {
+		return nil
+	}
+	defer s.using.RUnlock()
 	m := s.db.Metrics()
 	return []Stat{
 		{"disk_bytes", int64(m.DiskSpaceUsage())},
@@ -395,5 +427,8 @@ func (s *pebbleStore) Close() error {
 		err = s.Sync(ctx)
 	}
 	s.room.Close()
+	s.using.Lock()
+	defer s.using.Unlock()
+	s.closed = true
 	return errors.Join(err, s.db.Close(), s.unlock())
 }

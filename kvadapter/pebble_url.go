@@ -13,6 +13,8 @@ import (
 )
 
 const (
+	// pebbleBytes is the directory of the store, in that of the URL.
+	pebbleBytes = "bytes"
 	// pebbleCache is the cache of a URL that names none, in bytes.
 	pebbleCache = 64 << 20
 	// pebbleReserve is the least that reserve may be: who waits for room goes on when
@@ -24,6 +26,7 @@ const (
 type pebbleURL struct {
 	dir            string
 	cache, reserve int64
+	shares         int64 // among how many stores the memory is divided; 0 is 1
 }
 
 // PebbleDir is the directory that a backend's URL names, and how many bytes are to be
@@ -53,7 +56,7 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 	if !filepath.IsAbs(path) {
 		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
 	}
-	o.dir = filepath.Join(filepath.Clean(path), "bytes")
+	o.dir = filepath.Join(filepath.Clean(path), pebbleBytes)
 	values, err := url.ParseQuery(query)
 	if err != nil {
 		return o, err

@@ -154,7 +154,7 @@ func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
 	poke(r.keeping.flushed)
 	if ws := r.watches.Load(); ws != nil {
-		tell(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
+		r.tell(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
 	}
 }
 

@@ -20,7 +20,7 @@ func TestFreedIsExpired(t *testing.T) {
 			c.Item.Expires, c.Item.Flags = since2020(100), 5
 			mustMerge(t, r, c)
 			mustMerge(t, r, *put(keyOf(r, "other"), at(10, 1), "value"))
-			used, digest := r.usage(), r.Digest()
+			used, digest := r.Usage(), r.Digest()
 			if n := r.Free(since2020(99), 1000); n != 0 {
 				t.Errorf("freed %d before its time", n)
 			}
@@ -31,8 +31,8 @@ func TestFreedIsExpired(t *testing.T) {
 				t.Errorf("freed %d again", n)
 			}
 			st := r.Stats()
-			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Digest() != digest || r.memory != nil && r.usage() >= used {
-				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Digest(), r.usage(), digest, used)
+			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Digest() != digest || r.memory != nil && r.Usage() >= used {
+				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Digest(), r.Usage(), digest, used)
 			}
 			items, errs := make([]attune.Item, 2), make([]error, 2)
 			r.getMulti(context.Background(), []attune.Key{key, keyOf(r, "other")}, items, errs, true)
@@ -52,7 +52,7 @@ func TestFreedIsExpired(t *testing.T) {
 					t.Errorf("held is %+v, want %+v", h.Item, want)
 				}
 			})
-			if err := r.Restore(context.Background(), key, c.Item); err != nil || r.memory != nil && r.usage() >= used {
+			if err := r.Restore(context.Background(), key, c.Item); err != nil || r.memory != nil && r.Usage() >= used {
 				t.Error("what was freed came back:", err)
 			}
 			// Decided before it was freed, this would keep what is not there.
@@ -264,7 +264,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 		if len(told) != 0 {
 			t.Errorf("told of %d that a flush had killed", len(told))
 		}
-		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.usage() > empty+segments*(8<<10)+1<<20 {
+		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Usage() > empty+segments*(8<<10)+1<<20 {
 			t.Errorf("%+v is left; at first %d", st, empty)
 		}
 		audit(t, r)

@@ -44,14 +44,15 @@ func (r *Replica) Resize(memoryLimit, hotCache int64) {
 // has a bound of its own.
 func (r *Replica) Over() bool {
 	limit := r.limit.Load()
-	return limit > 0 && r.usage() > limit
+	return limit > 0 && r.Usage() > limit
 }
 
 // Excess is by how many bytes they exceed it, negative if they do not. Without a
 // limit it means nothing.
-func (r *Replica) Excess() int64 { return r.usage() - r.limit.Load() }
+func (r *Replica) Excess() int64 { return r.Usage() - r.limit.Load() }
 
-func (r *Replica) usage() int64 {
+// Usage is the bytes that count against the memory limit.
+func (r *Replica) Usage() int64 {
 	n := r.index.Load() - r.bare.Load()*int64(unsafe.Sizeof(entry{}))
 	if r.memory != nil {
 		n += r.memory.Used()

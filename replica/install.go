@@ -288,6 +288,11 @@ func (r *Replica) Swap(in *Prepared) {
 			r.forget(&r.segs[i], &in.segs[i])
 		}
 	}
+	if ws := r.watches.Load(); ws != nil {
+		for _, w := range *ws {
+			w.lost.Add(1)
+		}
+	}
 	r.durable.missed.Store(true)
 	poke(r.keeping.flushed)
 }

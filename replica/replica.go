@@ -63,6 +63,8 @@ type Options struct {
 	// Tombstones keeps entries of the dead until Collect drops them. Changes are
 	// then made by Merge and MergeAll, which need it, and never by Apply.
 	Tombstones bool
+	// Shares is among how many replicas the memory of the write-behind queue is divided; 0 is 1.
+	Shares int
 	// Start is when the time that Merge is told began; zero is now.
 	Start time.Time
 }
@@ -126,7 +128,7 @@ func Open(o Options) *Replica {
 	r.durable.init(o.Backend)
 	r.keeping.init(o.Backend)
 	r.bounded, _ = o.Backend.(kvadapter.Bounded)
-	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Sending: r.sending, Sent: r.sent, Needs: r.needs})
+	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	total := int64(unsafe.Sizeof(*r))
 	for i := range r.segs {
 		s := &r.segs[i]

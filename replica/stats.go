@@ -63,7 +63,7 @@ type Stats struct {
 
 // Stats adds up the figures. They are not of one moment.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.usage(), Limit: r.limit.Load(), Staged: r.queue.Len()}
+	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Staged: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.Mender); ok {
 		st.Damages = m.Damages()
 	}
@@ -113,4 +113,10 @@ func (st *Stats) Add(o Stats) {
 	st.HotHits += o.HotHits
 	st.HotMisses += o.HotMisses
 	st.HotEvicted += o.HotEvicted
+}
+
+// Counters returns the figures that count since Open, without the others.
+func (st Stats) Counters() Stats {
+	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Staged, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
+	return st
 }

@@ -25,6 +25,7 @@ const (
 
 // Event is a change that took effect on this replica.
 type Event struct {
+	From    *Replica
 	Verb    Verb
 	Key     string // empty where only the hash is known: see [NewWatch]
 	Hash    attune.KeyHash
@@ -48,7 +49,7 @@ type Watch struct {
 //
 // Evictions and expiries know only the hash of a key. Its text is known if the bytes are in this
 // process; else the event is sent only if prefix is empty, without the key. An index that is
-// received from a peer ([Replica.Swap]) causes no events.
+// received from a peer ([Replica.Swap]) counts as one lost event.
 func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
 	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, room)}
 	for _, r := range rs {
@@ -92,7 +93,8 @@ func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
 }
 
 // tell sends the event to the watchers of its key, without blocking.
-func tell(ws *[]*Watch, ev Event) {
+func (r *Replica) tell(ws *[]*Watch, ev Event) {
+	ev.From = r
 	for _, w := range *ws {
 		if !strings.HasPrefix(ev.Key, w.prefix) && ev.Verb != VerbFlush {
 			continue
@@ -127,7 +129,7 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	if ev.Key == "" {
 		ev.Key = r.textOf(c.Key.Hash)
 	}
-	tell(ws, ev)
+	r.tell(ws, ev)
 }
 
 // tellRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
@@ -146,7 +148,7 @@ func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
 	if r.expired(e, now) {
 		ev.Verb = VerbExpire
 	}
-	tell(ws, ev)
+	r.tell(ws, ev)
 }
 
 // textOf is the key of a hash, or "" if it is not known in this process.

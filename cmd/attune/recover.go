@@ -1,8 +1,11 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -25,7 +28,10 @@ rejected if the controller knows a leader, or does not have all of the data. Cho
 with the highest last index (attune_raft_index of /metrics).
 
 The new cluster rejects controllers of the old one that are still alive. Restart them without their
-data directories: they join the new cluster and receive its data.`,
+data directories: they join the new cluster and receive its data.
+
+With several shards, ask any controller. Each shard without a quorum continues with its most complete
+replica, or empty if none is left; the other shards and the live controllers keep their data.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {
@@ -36,7 +42,17 @@ data directories: they join the new cluster and receive its data.`,
 				return err
 			}
 			at.Controller = asked.Name
-			if err := post(cmd.Context(), &at, "/recover", url.Values{"force-new-cluster": {"yes"}}, nil); err != nil {
+			ctx, cancel := context.WithTimeout(cmd.Context(), time.Minute)
+			defer cancel()
+			var done struct {
+				Status string
+				Shards int
+			}
+			if err := at.Send(ctx, http.MethodPost, "/recover", url.Values{"force-new-cluster": {"yes"}}, &done); err != nil {
+				return err
+			}
+			if done.Shards > 1 {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), done.Status)
 				return err
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is a new cluster now. Restart the other controllers without their data directories.\n", at.Addr)

@@ -21,7 +21,10 @@ type placement struct {
 		Shard        int
 		Leader       string
 		Items, Bytes int64
-		Replicas     []struct{ Controller, State string }
+		Replicas     []struct {
+			Controller, State string
+			Bytes             int64
+		}
 	}
 	Controllers []struct {
 		Controller, Zone string
@@ -38,8 +41,8 @@ func newShowShardsCommand() *cobra.Command {
 		Use:   "shards",
 		Short: "Show which controllers hold which part of the keys",
 		Long: `Shards prints each shard of a cluster that has several: who leads it, how much it has, and which
-controllers have a copy. A copy is filling while it does not have everything yet, and leaving while
-another one takes its place.`,
+controllers have a copy. A copy is filling while it does not have everything yet, leaving while
+another one takes its place, and failing while it cannot serve, mostly for lack of a quorum.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String())); err != nil {
@@ -71,7 +74,9 @@ func (d *placement) print(out io.Writer) error {
 		var copies []string
 		for _, r := range sh.Replicas {
 			text := r.Controller
-			if r.State != "serving" {
+			if r.State == "filling" {
+				text += fmt.Sprintf(" (filling, %d%%)", 100*r.Bytes/max(sh.Bytes, 1))
+			} else if r.State != "serving" {
 				text += " (" + r.State + ")"
 			}
 			copies = append(copies, text)

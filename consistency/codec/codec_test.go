@@ -84,7 +84,7 @@ func change(t *rapid.T, v attune.Version) attune.Change {
 func op(t *rapid.T) attune.Op {
 	op := drawn[attune.Op](t, "op")
 	op.Verb %= attune.Flush + 1
-	op.Mode &= attune.IfMatch<<1 - 1
+	op.Mode &= attune.Copy<<1 - 1
 	op.Key.Hash = attune.KeyHash{} // the receiver computes it
 	if len(op.Key.Text) == 0 {
 		op.Key.Text = nil

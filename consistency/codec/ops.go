@@ -32,7 +32,7 @@ const (
 	// memory is forty times the smallest encoded one.
 	trustedOps = 1024
 	// modes are all bits of a Mode.
-	modes = attune.IfMatch<<1 - 1
+	modes = attune.Copy<<1 - 1
 )
 
 // AppendOps appends ops to buf, without the hashes of their keys. A key of more

@@ -18,7 +18,7 @@ type Identity struct {
 	Name    string   // for people; at most 255 bytes
 }
 
-// NewID draws the ID of an Identity: random, and at most 48 bits long, see cluster.MaxID.
+// NewID draws the ID of an Identity: random, and at most 48 bits long, see cluster.ReplicaID.
 func NewID() uint64 { return max(newNonce()>>16, 1) }
 
 // Validate is why id cannot be one, or nil.
@@ -39,6 +39,8 @@ type Format byte
 const (
 	Raft    Format = 1    // the highest bit is not set
 	Journal Format = 0x81 // it is
+	// superseded marks a directory whose logs are in directories below it: see [Supersede].
+	superseded Format = 0x40
 )
 
 // first is the number of the first segment of a memory.

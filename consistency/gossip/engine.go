@@ -61,9 +61,8 @@ type Options struct {
 	// TombstoneMaxAge is how long an absent member keeps the others from forgetting
 	// what was deleted.
 	TombstoneMaxAge time.Duration
-	// RepairRate is how many bytes a second are fetched for a store that lacks them,
-	// 0 for no limit.
-	RepairRate int64
+	// RepairRate limits the backfill, and the state transfer of a Shard.
+	RepairRate *repair.Limiter
 	// DataDir keeps the journal, as Sync says; empty for none: a controller that
 	// restarts is a new member.
 	DataDir string
@@ -137,7 +136,6 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 // Tuning is what of the Options may change while the engine runs.
 type Tuning struct {
 	MaxItem                  int
-	RepairRate               int64
 	WriteAcks                int
 	MaxSkew, TombstoneMaxAge time.Duration
 }
@@ -148,7 +146,6 @@ func (e *Engine) Tune(t Tuning) {
 	if e.core == nil {
 		return
 	}
-	e.filler.SetRate(t.RepairRate)
 	k := e.core
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -282,7 +279,10 @@ func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
 		if e.core != nil {
-			e.leave()
+			e.owners.close()
+			if !e.cluster.Obsolete() {
+				e.leave()
+			}
 			e.cancel(errClosed)
 			e.replica.Queue().GiveUp()
 		}
@@ -378,6 +378,13 @@ func (e *Engine) flushAll(exptime int64) {
 	}
 	e.flush.at = 0
 	e.flushNowLocked(now)
+}
+
+// FlushPending reports whether a flush_all of a client here is not due yet.
+func (e *Engine) FlushPending() bool {
+	e.flush.Lock()
+	defer e.flush.Unlock()
+	return e.flush.at != 0
 }
 
 // flushDue carries out the pending flush if its moment has come, else returns

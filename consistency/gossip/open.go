@@ -94,7 +94,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		if !e.belongs.Load() {
 			return nil, errors.New("not a member yet")
 		}
-		return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}.Append(nil), nil
+		return e.Admission().Append(nil), nil
 	})
 	founded := false
 	var rest *disk.Rest
@@ -102,7 +102,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		var a cluster.Admission
 		if sh := e.o.Shard; sh != nil {
 			a, founded = sh.Admission, sh.Founders != nil
-		} else if a, founded, err = e.cluster.Cluster().Enter(ctx, callHello, nil); err != nil {
+		} else if a, founded, err = e.cluster.Enter(ctx, callHello, nil); err != nil {
 			return err
 		}
 		e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
@@ -127,6 +127,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	k.maxSkew, k.synced = e.o.MaxSkew, founded
 	k.acks.want.Store(int64(e.o.WriteAcks))
 	k.gc.maxAge = e.o.TombstoneMaxAge
+	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
+		k.rec.rate = e.o.RepairRate
+	}
 	queue := e.replica.Queue()
 	queue.Log(e.log)
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.everybody, heardOfAll{e.replica})
@@ -206,6 +209,8 @@ func (e *Engine) openJournal() (known bool, err error) {
 		}
 		was, known := e.journal.Identity()
 		switch {
+		case !known && e.o.Shard != nil && e.o.Shard.Returns:
+			return false, cluster.ErrForgotten
 		case !known:
 			return false, nil
 		case e.o.Shard != nil && was.ID != e.ident.ID: // of a replica that was given up
@@ -356,7 +361,7 @@ func (e *Engine) tickle() {
 // memberList is the other members of this cluster, including absent ones.
 func (e *Engine) memberList() []member {
 	var ms []member
-	hash := cluster.Hash(e.ident.Cluster)
+	hash := e.cluster.Cluster().Hash()
 	for _, m := range e.cluster.Members() {
 		if !m.Self && !m.Left && m.Cluster == hash {
 			ms = append(ms, member{id: m.ID, name: m.Name, alive: m.Alive})
@@ -365,9 +370,41 @@ func (e *Engine) memberList() []member {
 	return ms
 }
 
+// Admission returns what all members of the cluster have in common.
+func (e *Engine) Admission() cluster.Admission {
+	return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}
+}
+
+// Replicated returns when all members have acknowledged what was written here before the call. An
+// error is the cause of ctx.
+func (e *Engine) Replicated(ctx context.Context) error {
+	k := e.core
+	k.mu.Lock()
+	written := k.own.seq
+	k.mu.Unlock()
+	for {
+		all := true
+		k.mu.Lock()
+		for _, p := range k.peers {
+			if p.vv[k.id].seq < written {
+				all = false
+				k.env.send(p.id, cluster.Control, frameFull, nil)
+			}
+		}
+		k.mu.Unlock()
+		if all {
+			return nil
+		}
+		select {
+		case <-time.After(digestEvery / 5):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
 // leave waits until another member has everything that was written here.
 func (e *Engine) leave() {
-	e.owners.close()
 	k := e.core
 	patience := leavePatience
 	if e.forGood.Load() {

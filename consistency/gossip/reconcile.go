@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -79,6 +80,7 @@ type reconciler struct {
 	k      *core
 	secret sketch.Secret
 	random uint64
+	rate   *repair.Limiter // of the first transfer; nil: no limit
 
 	pull *pull // nil if none is under way
 
@@ -120,6 +122,7 @@ type pull struct {
 	// What was asked last. It is asked again until it is answered.
 	asked    request
 	waits    bool
+	paused   bool // the next request waits for the rate
 	askedAt  time.Duration
 	tries    int
 	round    int
@@ -327,6 +330,10 @@ func (r *reconciler) wait(now time.Duration) {
 	switch {
 	case source == nil || !source.alive:
 		r.fail(errPeerGone, now)
+	case p.paused:
+		if p.paused = r.rate.Take(0) > digestEvery; !p.paused {
+			r.step(now)
+		}
 	case !p.waits:
 		r.conclude(now)
 	case now-p.askedAt < askAgain:
@@ -398,7 +405,9 @@ func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 		r.fail(errPeerFrame, now)
 		return
 	}
-	r.step(now)
+	if p.paused = p.done != nil && r.rate.Take(len(body)) > digestEvery; !p.paused {
+		r.step(now)
+	}
 }
 
 // forget makes room among the updates held back for those after the moment of v:

@@ -48,6 +48,52 @@ type Status struct {
 	Forwarded, Served, Refused, Unknown uint64
 }
 
+// Add adds the figures of another shard of this controller. Of states it keeps the worse.
+func (st *Status) Add(o Status) {
+	st.Seq += o.Seq
+	st.Tombstones += o.Tombstones
+	st.RingBytes += o.RingBytes
+	st.Held += o.Held
+	st.HeldBytes += o.HeldBytes
+	st.Waiting += o.Waiting
+	st.Sent += o.Sent
+	st.Received += o.Received
+	st.Applied += o.Applied
+	st.Duplicates += o.Duplicates
+	st.Resent += o.Resent
+	st.HeldBack += o.HeldBack
+	st.Overflowed += o.Overflowed
+	st.TooFar += o.TooFar
+	st.Reconciles += o.Reconciles
+	st.Differing += o.Differing
+	st.Repaired += o.Repaired
+	st.ReconcileIn += o.ReconcileIn
+	st.ReconcileOut += o.ReconcileOut
+	st.Cuts += o.Cuts
+	st.Forgotten += o.Forgotten
+	st.Expelled += o.Expelled
+	st.Forwarded += o.Forwarded
+	st.Served += o.Served
+	st.Refused += o.Refused
+	st.Unknown += o.Unknown
+	st.Waits = cmp.Or(st.Waits, o.Waits)
+	if st.Collected.IsZero() || !o.Collected.IsZero() && o.Collected.Before(st.Collected) {
+		st.Collected = o.Collected
+	}
+	if o.Skew.Abs() > st.Skew.Abs() {
+		st.Skew = o.Skew
+	}
+	for _, p := range o.Peers {
+		i := slices.IndexFunc(st.Peers, func(q PeerStatus) bool { return q.Name == p.Name && q.Alive == p.Alive })
+		if i < 0 {
+			st.Peers = append(st.Peers, p)
+			continue
+		}
+		q := &st.Peers[i]
+		q.Lag, q.Behind, q.Equal = q.Lag+p.Lag, q.Behind+p.Behind, q.Equal && p.Equal
+	}
+}
+
 // PeerStatus is another member as this one sees it.
 type PeerStatus struct {
 	ID     uint64

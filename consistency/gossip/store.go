@@ -53,7 +53,7 @@ func (e *Engine) receiveBytes(id uint64) (int64, error) {
 		return 0, err
 	}
 	defer r.Close()
-	n, err := e.replica.Import(e.ctx, r)
+	n, err := e.replica.Import(e.ctx, e.core.rec.rate.Reader(e.ctx, r))
 	return n, errors.Join(err, e.replica.Sync(e.ctx))
 }
 
@@ -124,7 +124,7 @@ func (e *Engine) everybody() (ms []cluster.Member, all bool) {
 			known, expect = known+1, m.Expect
 		case m.Left:
 			known++
-		case !m.Alive && m.Cluster == cluster.Hash(e.ident.Cluster) && !e.core.gc.expelled[m.ID]:
+		case !m.Alive && m.Cluster == e.cluster.Cluster().Hash() && !e.core.gc.expelled[m.ID]:
 			return ms, false
 		}
 	}

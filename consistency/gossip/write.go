@@ -105,6 +105,9 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 			return
 		}
 	}
+	if op.Mode.Has(attune.Copy) {
+		e.clock.observe(attune.Version(op.Compare))
+	}
 	if op.Fills() && e.core != nil {
 		e.fillIn(ctx, op, res, now)
 		return

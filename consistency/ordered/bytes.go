@@ -93,7 +93,10 @@ func (e *Engine) receiveData(id uint64) (int64, error) {
 		return 0, err
 	}
 	defer r.Close()
-	return e.replica.Import(e.ctx, r)
+	if e.o.Shard == nil { // the controller serves no client before it has them
+		return e.replica.Import(e.ctx, r)
+	}
+	return e.replica.Import(e.ctx, e.o.RepairRate.Reader(e.ctx, r))
 }
 
 // peers are the other members of this cluster, those that are whole first.

@@ -328,6 +328,9 @@ func (c *core) softState(s raft.SoftState) {
 		}
 		c.restartReads()
 	}
+	if c.memb.leaving && s.RaftState == raft.StateLeader {
+		c.memb.elected = c.now
+	}
 	if was.RaftState == raft.StateLeader && s.RaftState != raft.StateLeader {
 		c.lead.lost()
 		c.memb.lost()

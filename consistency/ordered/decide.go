@@ -277,6 +277,9 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 		*res = attune.Result{Status: attune.Flushed}
 		return
 	}
+	if op.Mode.Has(attune.Copy) {
+		c.lead.issued = max(c.lead.issued, attune.Version(op.Compare))
+	}
 	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
 	var cur attune.Item
 	from := -1

@@ -43,9 +43,8 @@ type Options struct {
 	// MaxItem is the largest value that may come of an append, in bytes; 0 is no
 	// limit.
 	MaxItem int
-	// RepairRate is how many bytes a second are fetched for a store that lacks them,
-	// 0 for no limit.
-	RepairRate int64
+	// RepairRate limits the backfill, and the state transfer of a Shard.
+	RepairRate *repair.Limiter
 	// DataDir and Sync are where and how the Raft log is kept. Without DataDir a
 	// controller that restarts is a new member.
 	DataDir string
@@ -189,11 +188,8 @@ func (e *Engine) post(fn func()) {
 	e.wakeLocked()
 }
 
-// Tune sets MaxItem and RepairRate of the Options anew.
-func (e *Engine) Tune(maxItem int, repairRate int64) {
-	e.filler.SetRate(repairRate)
-	e.post(func() { e.core.maxItem = maxItem })
-}
+// Tune sets MaxItem of the Options anew.
+func (e *Engine) Tune(maxItem int) { e.post(func() { e.core.maxItem = maxItem }) }
 
 // frame takes what a peer sent.
 func (e *Engine) frame(from uint64, kind byte, body []byte) {
@@ -389,38 +385,71 @@ func (e *Engine) force() error {
 	if err := e.core.mayForce(); err != nil {
 		return err
 	}
-	if e.o.Shard != nil { // its members are named by a directory, which others obey, too
-		err := e.core.force()
-		if err != nil {
-			e.mustStop(err)
-		}
+	var id [16]byte
+	rand.Read(id[:]) // it never fails
+	if err := e.rename(id); err != nil {
 		return err
 	}
-	ident := e.ident
-	if _, err := rand.Read(ident.Cluster[:]); err != nil {
-		return err
-	}
-	err := e.store.Rename(ident)
-	if err == nil {
-		e.ident.Cluster = ident.Cluster
-		e.cluster.Cluster().ChangeCluster(ident.Cluster)
-		err = e.core.force()
-	}
-	if err != nil {
-		err = fmt.Errorf("the new cluster could not be written down: restart this controller, and force it again: %w", err)
-		e.mustStop(err)
+	if err := e.unwritten(e.core.force()); err != nil {
 		return err
 	}
 	e.log.Warn("FORCED a new cluster: writes that only lost members had are gone, and the old members are refused from now on",
-		zap.String("cluster", fmt.Sprintf("%x", ident.Cluster[:4])), zap.Uint64("applied", e.core.st.applied))
+		zap.String("cluster", fmt.Sprintf("%x", id[:4])), zap.Uint64("applied", e.core.st.applied))
 	return nil
+}
+
+// Force is ForceNewCluster under the same cluster id. The caller keeps the lost members out.
+func (e *Engine) Force() error {
+	return e.do(e.ctx, func(c *core) error {
+		if err := c.mayForce(); err != nil {
+			return err
+		}
+		return e.unwritten(c.force())
+	})
+}
+
+// Rename gives the cluster of this controller another id. Peers with the old one are rejected.
+func (e *Engine) Rename(cluster [16]byte) error {
+	return e.do(e.ctx, func(*core) error { return e.rename(cluster) })
+}
+
+func (e *Engine) rename(cluster [16]byte) error {
+	ident := e.ident
+	ident.Cluster = cluster
+	if err := e.store.Rename(ident); err != nil {
+		return e.unwritten(err)
+	}
+	e.ident.Cluster = cluster
+	e.cluster.Cluster().ChangeCluster(cluster)
+	return nil
+}
+
+// unwritten stops the controller if a step of ForceNewCluster has failed.
+func (e *Engine) unwritten(err error) error {
+	if err != nil {
+		err = fmt.Errorf("the new cluster could not be written down: restart this controller, and force it again: %w", err)
+		e.mustStop(err)
+	}
+	return err
+}
+
+// FlushPending reports whether the log has a flush_all that is not due yet.
+func (e *Engine) FlushPending() bool {
+	return e.do(e.ctx, func(c *core) error {
+		if c.flushTime() != 0 {
+			return errBusy
+		}
+		return nil
+	}) != nil
 }
 
 // Close hands over leadership, has a member without a data-dir removed for good,
 // stops what Open started and waits for it. Requests that are still here fail.
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
-		e.leave()
+		if !e.cluster.Obsolete() {
+			e.leave()
+		}
 		e.end()
 	})
 	return e.ended()
@@ -456,7 +485,7 @@ func (e *Engine) leave() {
 			e.gone = e.forGood.Load() && e.core.memb.removed
 			left <- e.core.left()
 		})
-		if <-left {
+		if <-left || !e.forGood.Load() && len(e.peers()) == 0 {
 			break
 		}
 		if time.Now().After(end) {

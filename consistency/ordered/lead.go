@@ -85,7 +85,7 @@ func (c *core) successor(to string) (uint64, error) {
 func (c *core) best() (best uint64) {
 	var match uint64
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr trackerProgress) {
-		if id != c.id && typ == raft.ProgressTypePeer && pr.RecentActive && pr.Match >= match && c.voter(id) {
+		if id != c.id && typ == raft.ProgressTypePeer && pr.RecentActive && pr.Match >= match && c.voter(id) && !c.memb.leaves[id] {
 			best, match = id, pr.Match
 		}
 	})

@@ -38,6 +38,7 @@ type membership struct {
 	full      map[uint64]time.Duration // learners that have everything, and when they said so
 	leaves    map[uint64]bool          // members that request to be removed
 	until     time.Duration            // a change is under way until then at most
+	elected   time.Duration            // when this member last became the leader while it was leaving; 0: never
 	leaving   bool                     // this member wants to be removed, or to lead no more
 	forget    bool                     // and never comes back under this id
 	// holders are the members that the group should have, of a shard of several; else nil.
@@ -131,9 +132,13 @@ func (c *core) idle() (ids []uint64) {
 }
 
 // SetHolders says which replicas the shard should have, by id. Others are not admitted; members
-// that are not among them are to leave, and are removed if they do not run any more.
+// that are not among them are to leave, and are removed if they do not run any more. With nil
+// any replica is admitted, and none is removed.
 func (e *Engine) SetHolders(ids []uint64) {
-	holders := make(map[uint64]bool, len(ids))
+	var holders map[uint64]bool
+	if ids != nil {
+		holders = make(map[uint64]bool, len(ids))
+	}
 	for _, id := range ids {
 		holders[id] = true
 	}
@@ -225,8 +230,10 @@ func (c *core) retryMembership() {
 }
 
 // handOver makes the voter lead that has most of the log.
+// If all stop together they would pass the leadership round. So one that gets it while leaving first
+// hears which others leave, and removes these.
 func (c *core) handOver() {
-	if best := c.best(); best != 0 {
+	if best := c.best(); best != 0 && (c.memb.elected == 0 || c.now-c.memb.elected > 2*tickEvery) {
 		c.raft.TransferLeader(best)
 	}
 }

@@ -157,6 +157,8 @@ func (e *Engine) openStore() (known bool, err error) {
 			continue
 		case known && e.ident.Name != e.o.Name:
 			return false, fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", e.o.DataDir, e.ident.Name, e.o.Name)
+		case !known && sh != nil && sh.Returns:
+			return false, cluster.ErrForgotten
 		case !known && sh != nil:
 			e.ident = disk.Identity{ID: sh.ID, Name: e.o.Name}
 		case !known:
@@ -239,7 +241,7 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 		a, founders = sh.Admission, sh.Founders
 	} else {
 		var founded bool
-		if a, founded, err = e.cluster.Cluster().Enter(ctx, callJoin, e.application()); err != nil {
+		if a, founded, err = e.cluster.Enter(ctx, callJoin, e.application()); err != nil {
 			return nil, err
 		}
 		if founded {

@@ -27,6 +27,7 @@ type Status struct {
 	Commit   uint64 // index known to be committed
 	Applied  uint64 // index applied here
 	Last     uint64 // index of the newest entry here
+	LastTerm uint64 // and its term
 	LogBytes int64  // of entries in memory
 	Voters   int
 	Formed   bool // the cluster had its first size once
@@ -45,6 +46,19 @@ type Status struct {
 	Terms      uint64 // changes of role or leader
 	Unanchored uint64 // sessions begun without a read index, at the sequential level
 	Refused    uint64 // changes that did not hold when applied: none, or there is a bug
+}
+
+// Add adds the work of another group of this controller. Role, members and indexes stay.
+func (st *Status) Add(o Status) {
+	st.LogBytes += o.LogBytes
+	st.Pending += o.Pending
+	st.Completed += o.Completed
+	st.Proposals += o.Proposals
+	st.Records += o.Records
+	st.Forwards += o.Forwards
+	st.Rounds += o.Rounds
+	st.Unanchored += o.Unanchored
+	st.Refused += o.Refused
 }
 
 // MemberStatus is a member as the group has it.
@@ -92,6 +106,7 @@ func (c *core) describe() *Status {
 		Forwards: c.counts.forwards.Load(), Rounds: c.counts.rounds.Load(), Terms: c.counts.terms.Load(),
 		Unanchored: c.unanchored.Load(), Refused: c.counts.refused.Load(),
 	}
+	st.LastTerm, _ = c.store.Term(last)
 	switch {
 	case c.soft.RaftState == raft.StateLeader:
 		st.Role = "leader"

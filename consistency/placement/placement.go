@@ -8,7 +8,6 @@
 package placement
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -28,8 +27,10 @@ type Shard struct {
 	Seats    []Seat `json:"seats"`            // the first one should lead
 	Founders []Seat `json:"founders"`         // the first members of its group
 	Founded  int64  `json:"founded"`          // when that began, in unix milliseconds
-	Before   []Seat `json:"before,omitempty"` // seats that were given up last: they serve until the others do
+	Before   []Seat `json:"before,omitempty"` // seats that were given up: they serve until the others do
 	Lives    uint16 `json:"lives"`            // the newest Life
+	// Survivor is the Life of the seat that continues without a quorum, by [Map.Recover]; else 0.
+	Survivor uint16 `json:"survivor,omitempty"`
 }
 
 // Seat is a replica.
@@ -65,6 +66,8 @@ const (
 	Absent  State = iota // it does not run
 	Filling              // it does not have everything yet
 	Serving              // it answers clients
+	Stalled              // it has the data, and does not answer clients: mostly it lacks a quorum
+	Lost                 // its controller runs, and has lost its files
 )
 
 // concurrent is how many replicas a controller copies at a time.
@@ -86,20 +89,16 @@ func New(shards, replicas int, cs []Controller, now int64) *Map {
 // shard is a number from 1. A shard with a replica that is still being filled, or that is leaving,
 // does not change, but for replicas whose controller is gone. now is in unix milliseconds.
 func (m *Map) Next(cs []Controller, stateOf func(shard int, s Seat) State, now int64) *Map {
-	next := *m
-	next.Shards, next.Leaving = slices.Clone(m.Shards), slices.Clone(m.Leaving)
-	for i := range next.Shards {
-		next.Shards[i].Seats = slices.Clone(m.Shards[i].Seats)
-	}
-	p := planner{m: &next, stateOf: stateOf, now: now}
+	next := m.clone()
+	p := planner{m: next, stateOf: stateOf, now: now}
 	p.look(cs)
 	p.restore()
 	p.spreadZones()
 	p.balance()
 	p.spreadLeads()
 	for i := range next.Shards {
-		if sh := &next.Shards[i]; len(sh.Before) > 0 && p.settled(i) {
-			sh.Before, p.changed = nil, true
+		if sh := &next.Shards[i]; (len(sh.Before) > 0 || sh.Survivor != 0) && p.settled(i) && p.serves(i, sh.Seats) {
+			sh.Before, sh.Survivor, p.changed = nil, 0, true
 		}
 	}
 	next.Leaving = slices.DeleteFunc(next.Leaving, func(name string) bool {
@@ -112,310 +111,56 @@ func (m *Map) Next(cs []Controller, stateOf func(shard int, s Seat) State, now i
 		return m
 	}
 	next.Epoch++
+	return next
+}
+
+func (m *Map) clone() *Map {
+	next := *m
+	next.Shards, next.Leaving = slices.Clone(m.Shards), slices.Clone(m.Leaving)
+	for i := range next.Shards {
+		sh := &next.Shards[i]
+		sh.Seats, sh.Before = slices.Clone(sh.Seats), slices.Clone(sh.Before)
+	}
 	return &next
 }
 
-// planner changes a Map.
-type planner struct {
-	m       *Map
-	stateOf func(shard int, s Seat) State
-	now     int64
-	cs      []Controller
-	held    map[string]int // seats by controller
-	filling map[string]int // those of them that do not serve yet
-	changed bool
-}
-
-func (p *planner) look(cs []Controller) {
-	p.cs = slices.SortedFunc(slices.Values(cs), func(a, b Controller) int { return cmp.Compare(a.Name, b.Name) })
-	p.held, p.filling = make(map[string]int), make(map[string]int)
-	for i := range p.m.Shards {
-		for _, s := range p.m.Shards[i].Seats {
-			p.held[s.Name]++
-			if c := p.controller(s.Name); c != nil && c.ID == s.ID && p.stateOf(i+1, s) != Serving {
-				p.filling[s.Name]++
-			}
-		}
-	}
-}
-
-func (p *planner) controller(name string) *Controller {
-	for i := range p.cs {
-		if p.cs[i].Name == name {
-			return &p.cs[i]
-		}
-	}
-	return nil
-}
-
-// found gives a shard its first replicas, which have no data yet.
-func (p *planner) found(sh *Shard) {
-	for _, s := range sh.Seats {
-		p.held[s.Name]--
-	}
-	sh.Seats, sh.Before, sh.Founders = nil, nil, nil
-	for len(sh.Seats) < p.m.Replicas {
-		c := p.best(sh, -1)
-		if c == nil {
-			break
-		}
-		sh.Lives++
-		sh.Seats = append(sh.Seats, Seat{Name: c.Name, ID: c.ID, Life: sh.Lives, Kept: c.Keeps})
-		p.held[c.Name]++
-	}
-	sh.Founders, sh.Founded = slices.Clone(sh.Seats), p.now
-	p.changed = true
-}
-
-// lost reports whether no replica of a shard has its data any more: their controllers came back
-// without it, or are gone and had it in memory only.
-func (p *planner) lost(sh *Shard) bool {
-	return !slices.ContainsFunc(slices.Concat(sh.Seats, sh.Before), func(s Seat) bool {
-		c := p.controller(s.Name)
-		return c == nil || c.ID == s.ID && (!c.Gone || c.Alive || s.Kept)
-	})
-}
-
-// restore replaces the replicas that are lost, and adds those that lack.
-func (p *planner) restore() {
+// Recover returns the Map after an operator has declared the unreachable replicas of some shards lost.
+// survivors has, by the number of each such shard, the seat to continue with alone, or the zero Seat
+// if the shard is to begin empty. now is in unix milliseconds.
+func (m *Map) Recover(survivors map[int]Seat, cs []Controller, now int64) *Map {
+	p := planner{m: m.clone(), stateOf: func(int, Seat) State { return Serving }, now: now}
+	p.look(cs)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
-		if p.lost(sh) && p.best(&Shard{}, -1) != nil {
+		if s, lost := survivors[i+1]; lost && s == (Seat{}) {
 			p.found(sh)
-			continue
-		}
-		settled := p.settled(i)
-		for n := 0; n < len(sh.Seats); n++ {
-			s := sh.Seats[n]
-			switch c := p.controller(s.Name); {
-			case c != nil && c.Alive && c.ID != s.ID:
-				// It has returned without its data.
-				if p.filling[s.Name] < concurrent {
-					p.put(sh, n, c)
-				}
-			case c == nil || c.Gone || c.Away && len(sh.Seats) == 2:
-				to := p.best(sh, n)
-				switch {
-				case !settled && c != nil && c.Alive, !p.survives(sh, n):
-				case to != nil:
-					p.put(sh, n, to)
-				case settled && len(sh.Seats) > p.most():
-					p.drop(sh, n)
-					n--
-				}
-			}
-		}
-		if len(sh.Seats) > p.m.Replicas && settled {
-			p.drop(sh, p.spare(sh))
-		}
-		for settled && len(sh.Seats) < p.m.Replicas && p.add(sh) {
+		} else if lost {
+			sh.Seats, sh.Before, sh.Survivor = []Seat{s}, nil, s.Life
 		}
 	}
+	p.m.Epoch++
+	return p.m
 }
 
-// spreadZones moves replicas that share a zone with another one of their shard to zones that have
-// none, even if few controllers there then hold more than the others.
-func (p *planner) spreadZones() {
-	for i := range p.m.Shards {
-		sh := &p.m.Shards[i]
-		for n := len(sh.Seats) - 1; n > 0 && p.settled(i); n-- {
-			c := p.controller(sh.Seats[n].Name)
-			shares := c != nil && slices.ContainsFunc(sh.Seats, func(s Seat) bool {
-				other := p.controller(s.Name)
-				return s != sh.Seats[n] && other != nil && other.Zone == c.Zone
-			})
-			if to := p.best(sh, n); shares && to != nil && p.fresh(sh, n, to) {
-				p.put(sh, n, to)
+// All returns the seats of a shard, and behind them those that were given up.
+func (sh *Shard) All() []Seat { return slices.Concat(sh.Seats, sh.Before) }
+
+// Moving reports whether a replica that was given up may still run.
+func (m *Map) Moving() bool {
+	return slices.ContainsFunc(m.Shards, func(sh Shard) bool { return len(sh.Before) > 0 })
+}
+
+// Controllers returns one seat of each controller that has any, or has given one up.
+func (m *Map) Controllers() (seats []Seat) {
+	seen := make(map[uint64]bool)
+	for i := range m.Shards {
+		for _, s := range m.Shards[i].All() {
+			if !seen[s.ID] {
+				seen[s.ID], seats = true, append(seats, s)
 			}
 		}
 	}
-}
-
-// fresh reports whether the zone of c has no replica of sh but seat n.
-func (p *planner) fresh(sh *Shard, n int, c *Controller) bool {
-	return c.Zone != "" && !slices.ContainsFunc(sh.Seats, func(s Seat) bool {
-		other := p.controller(s.Name)
-		return (n < 0 || s != sh.Seats[n]) && other != nil && other.Zone == c.Zone
-	})
-}
-
-// survives reports whether another replica than seat n has the data of a shard.
-func (p *planner) survives(sh *Shard, n int) bool {
-	return slices.ContainsFunc(slices.Concat(sh.Seats, sh.Before), func(s Seat) bool {
-		c := p.controller(s.Name)
-		return s != sh.Seats[n] && c != nil && c.Alive && c.ID == s.ID
-	})
-}
-
-// most is how many replicas a shard can have now.
-func (p *planner) most() (n int) {
-	for i := range p.cs {
-		if p.cs[i].Takes && !p.cs[i].Gone {
-			n++
-		}
-	}
-	return max(min(n, p.m.Replicas), 1)
-}
-
-// settled reports whether all replicas of a shard serve whose controllers are alive, and those that
-// were given up are gone.
-func (p *planner) settled(i int) bool {
-	is := func(s Seat, states ...State) bool {
-		c := p.controller(s.Name)
-		return c == nil || !c.Alive || slices.Contains(states, p.stateOf(i+1, s))
-	}
-	sh := &p.m.Shards[i]
-	return !slices.ContainsFunc(sh.Seats, func(s Seat) bool { return !is(s, Serving) }) &&
-		!slices.ContainsFunc(sh.Before, func(s Seat) bool { return !is(s, Absent) })
-}
-
-// best returns the controller for a replica of sh, in place of seat n or, with -1, in addition. It
-// is nil if there is none.
-func (p *planner) best(sh *Shard, n int) (best *Controller) {
-	fresh := func(c *Controller) bool { return p.fresh(sh, n, c) }
-	for i := range p.cs {
-		c := &p.cs[i]
-		if !c.Takes || c.Gone || p.filling[c.Name] >= concurrent || slices.ContainsFunc(sh.Seats, func(s Seat) bool { return s.Name == c.Name }) {
-			continue
-		}
-		if best == nil || fresh(c) && !fresh(best) || fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name] {
-			best = c
-		}
-	}
-	return best
-}
-
-// add adds a replica if a controller can take it.
-func (p *planner) add(sh *Shard) bool {
-	c := p.best(sh, -1)
-	if c == nil {
-		return false
-	}
-	sh.Seats = append(sh.Seats, Seat{})
-	p.put(sh, len(sh.Seats)-1, c)
-	return true
-}
-
-// put gives a seat to a controller.
-func (p *planner) put(sh *Shard, n int, c *Controller) {
-	p.release(sh, sh.Seats[n])
-	sh.Lives++
-	sh.Seats[n] = Seat{Name: c.Name, ID: c.ID, Life: sh.Lives, Kept: c.Keeps}
-	p.held[c.Name]++
-	p.filling[c.Name]++
-	p.changed = true
-}
-
-// drop takes a seat away.
-func (p *planner) drop(sh *Shard, n int) {
-	p.release(sh, sh.Seats[n])
-	sh.Seats = slices.Delete(sh.Seats, n, n+1)
-	p.changed = true
-}
-
-func (p *planner) release(sh *Shard, s Seat) {
-	if s == (Seat{}) {
-		return
-	}
-	p.held[s.Name]--
-	sh.Before = []Seat{s}
-}
-
-// spare returns the seat that a shard with too many replicas needs least: on the fullest controller,
-// and not the first.
-func (p *planner) spare(sh *Shard) (n int) {
-	n = len(sh.Seats) - 1
-	for i := n - 1; i > 0; i-- {
-		if p.held[sh.Seats[i].Name] > p.held[sh.Seats[n].Name] {
-			n = i
-		}
-	}
-	return n
-}
-
-// balance moves replicas from the fullest controllers to the emptiest.
-func (p *planner) balance() {
-	for {
-		shard, n, to := p.move()
-		if to == nil {
-			return
-		}
-		p.put(&p.m.Shards[shard], n, to)
-	}
-}
-
-// move returns the replica that should move next, and where to; nil if none should.
-func (p *planner) move() (shard, n int, to *Controller) {
-	byLoad := slices.Clone(p.cs)
-	slices.SortStableFunc(byLoad, func(a, b Controller) int { return cmp.Compare(p.held[b.Name], p.held[a.Name]) })
-	for _, from := range byLoad {
-		for _, c := range slices.Backward(byLoad) {
-			if p.held[from.Name]-p.held[c.Name] < 2 {
-				break
-			}
-			if !c.Takes || c.Gone || p.filling[c.Name] >= concurrent {
-				continue
-			}
-			for i := range p.m.Shards {
-				sh := &p.m.Shards[i]
-				n := slices.IndexFunc(sh.Seats, func(s Seat) bool { return s.Name == from.Name })
-				if n >= 0 && p.settled(i) && p.fits(sh, n, &c) {
-					return i, n, &c
-				}
-			}
-		}
-	}
-	return 0, 0, nil
-}
-
-// fits reports whether c may have seat n of sh instead of its controller: it holds no other, and the
-// shard is in as many zones as before.
-func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
-	zones := func(of func(i int, s Seat) string) int {
-		seen := make(map[string]bool)
-		for i, s := range sh.Seats {
-			seen[of(i, s)] = true
-		}
-		return len(seen)
-	}
-	zone := func(_ int, s Seat) string {
-		if c := p.controller(s.Name); c != nil {
-			return c.Zone
-		}
-		return ""
-	}
-	return !slices.ContainsFunc(sh.Seats, func(s Seat) bool { return s.Name == c.Name }) &&
-		zones(func(i int, s Seat) string {
-			if i == n {
-				return c.Zone
-			}
-			return zone(i, s)
-		}) >= zones(zone)
-}
-
-// spreadLeads has each controller lead about as many shards as the others, by the order of seats,
-// which costs nothing.
-func (p *planner) spreadLeads() {
-	leads := make(map[string]int)
-	for i := range p.m.Shards {
-		if sh := &p.m.Shards[i]; len(sh.Seats) > 0 {
-			leads[sh.Seats[0].Name]++
-		}
-	}
-	for again := true; again; {
-		again = false
-		for i := range p.m.Shards {
-			seats := p.m.Shards[i].Seats
-			for n := 1; n < len(seats); n++ {
-				if first := seats[0].Name; leads[first] > leads[seats[n].Name]+1 {
-					leads[first]--
-					leads[seats[n].Name]++
-					seats[0], seats[n] = seats[n], seats[0]
-					again, p.changed = true, true
-				}
-			}
-		}
-	}
+	return seats
 }
 
 // Held returns how many replicas a controller has.

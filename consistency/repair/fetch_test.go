@@ -80,7 +80,7 @@ func peers(t testing.TB, n int, mute ...int) []*peer {
 		if !silent {
 			t.Cleanup(p.Queue().Close)
 			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
-			p.filler = repair.NewFiller(p.cluster.Port, p.Replica, others, 0, zap.NewNop())
+			p.filler = repair.NewFiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
 			attunetest.Eventually(t, "all know all", func() bool {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -44,7 +43,7 @@ type Filler struct {
 	cluster *cluster.Port
 	replica *replica.Replica
 	peers   func() []cluster.Member
-	rate    atomic.Int64
+	rate    *Limiter
 	every   time.Duration // fillEvery
 	log     *zap.Logger
 
@@ -63,17 +62,13 @@ type FillStatus struct {
 }
 
 // NewFiller begins to answer the others, and sees to the store here once it is
-// [Filler.Run]. rate is how many bytes are fetched in a second, 0 for no limit.
-func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate int64, log *zap.Logger) *Filler {
-	f := &Filler{cluster: c, replica: r, peers: peers, every: fillEvery, log: log}
-	f.SetRate(rate)
+// [Filler.Run]. rate limits what is fetched.
+func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Filler {
+	f := &Filler{cluster: c, replica: r, peers: peers, rate: rate, every: fillEvery, log: log}
 	c.HandleStream(streamKeys, f.serveKeys)
 	c.HandleStream(streamValues, f.serveValues)
 	return f
 }
-
-// SetRate sets the rate of what is fetched from now on.
-func (f *Filler) SetRate(rate int64) { f.rate.Store(rate) }
 
 // Status tells how far it is.
 func (f *Filler) Status() FillStatus {
@@ -264,7 +259,7 @@ func (f *Filler) fetch(ctx context.Context, from uint64, keys []attune.Key) (n i
 		return 0, err
 	}
 	defer stream.Close()
-	return f.replica.Import(ctx, Paced(ctx, stream, f.rate.Load()))
+	return f.replica.Import(ctx, f.rate.Reader(ctx, stream))
 }
 
 func (f *Filler) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
@@ -317,36 +312,4 @@ func noEOF(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
-}
-
-// Paced limits reads from r to rate bytes a second, so that background transfers do not delay
-// clients. 0 is no limit.
-func Paced(ctx context.Context, r io.Reader, rate int64) io.Reader {
-	if rate == 0 {
-		return r
-	}
-	return &paced{ctx: ctx, r: r, rate: rate, began: time.Now()}
-}
-
-type paced struct {
-	ctx   context.Context
-	r     io.Reader
-	rate  int64
-	began time.Time
-	n     int64
-}
-
-// Read implements io.Reader.
-func (p *paced) Read(b []byte) (int, error) {
-	due := p.began.Add(time.Duration(float64(p.n) / float64(p.rate) * float64(time.Second)))
-	if wait := time.Until(due); wait > time.Millisecond {
-		select {
-		case <-time.After(wait):
-		case <-p.ctx.Done():
-			return 0, context.Cause(p.ctx)
-		}
-	}
-	n, err := p.r.Read(b)
-	p.n += int64(n)
-	return n, err
 }

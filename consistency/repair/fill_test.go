@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -172,25 +173,29 @@ func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 	}
 }
 
-// TestPacedKeepsItsRate, and loses nothing.
-func TestPacedKeepsItsRate(t *testing.T) {
-	src := bytes.Repeat([]byte("0123456789"), 1000)
-	began := time.Now()
-	got, err := io.ReadAll(repair.Paced(t.Context(), bytes.NewReader(src), 100_000))
-	if err != nil || !bytes.Equal(got, src) {
-		t.Fatalf("%d bytes, %v", len(got), err)
-	}
-	// The last piece is not waited for.
-	if took := time.Since(began); took < 50*time.Millisecond {
-		t.Errorf("10 kB at 100 kB/s took %v", took)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	r := repair.Paced(ctx, bytes.NewReader(src), 1)
-	if _, err := r.Read(make([]byte, 1000)); err != nil {
-		t.Fatal(err)
-	}
-	cancel()
-	if _, err := r.Read(make([]byte, 1000)); !errors.Is(err, context.Canceled) {
-		t.Errorf("read went on: %v", err)
-	}
+// TestTransfersShareTheRate, and lose nothing.
+func TestTransfersShareTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		src := bytes.Repeat([]byte("0123456789"), 10_000)
+		var l repair.Limiter
+		l.SetRate(100_000)
+		began := time.Now()
+		var reading sync.WaitGroup
+		for range 4 {
+			reading.Go(func() {
+				if got, err := io.ReadAll(l.Reader(t.Context(), bytes.NewReader(src))); err != nil || !bytes.Equal(got, src) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+			})
+		}
+		reading.Wait()
+		if took := time.Since(began).Round(100 * time.Millisecond); took != 4*time.Second {
+			t.Errorf("400 kB at 100 kB/s took %v", took)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := io.ReadAll(l.Reader(ctx, bytes.NewReader(src))); !errors.Is(err, context.Canceled) {
+			t.Errorf("read went on: %v", err)
+		}
+	})
 }

@@ -1,6 +1,10 @@
 package repair
 
-import "github.com/attunekv/attune/replica/writebehind"
+import (
+	"cmp"
+
+	"github.com/attunekv/attune/replica/writebehind"
+)
 
 // ErrBehind is [writebehind.ErrBehind].
 var ErrBehind = writebehind.ErrBehind
@@ -24,4 +28,20 @@ func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Filler) Status {
 		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load(),
 		Fill: fill.Status(),
 	}
+}
+
+// Add adds the status of another shard.
+func (st *Status) Add(o Status) {
+	st.Waiting += o.Waiting
+	st.Behind = st.Behind || o.Behind
+	st.Lost += o.Lost
+	st.Asked += o.Asked
+	st.Found += o.Found
+	st.Evicted += o.Evicted
+	st.Fill.From = cmp.Or(st.Fill.From, o.Fill.From)
+	st.Fill.Looked += o.Fill.Looked
+	st.Fill.Of += o.Fill.Of
+	st.Fill.Lacking += o.Fill.Lacking
+	st.Fill.Fetched += o.Fill.Fetched
+	st.Fill.Passes += o.Fill.Passes
 }

@@ -70,10 +70,11 @@ func (a *Server) collectCluster(s *Scrape) {
 	if c == nil {
 		return
 	}
-	if g, ok := a.group(); ok {
-		collectOrdered(s, g.Status())
-	} else if g, ok := a.gossiping(); ok {
-		collectGossip(s, g.Status())
+	if st, ok := a.orderedStatus(); ok {
+		collectOrdered(s, st)
+	}
+	if st, ok := a.gossipStatus(); ok {
+		collectGossip(s, st)
 		s.Gauge(maxSkewDesc, a.c.Settings().MaxSkew.Seconds())
 	}
 	if st, ok := a.repairs(); ok {

@@ -55,10 +55,12 @@ type Controller interface {
 	// Route sets the hash of key and returns its shard, nil if that is not here, its number, from 1,
 	// and how many there are.
 	Route(key *attune.Key) (sh *Shard, number, of int)
-	// Whole returns an error if some keys are not on this controller.
-	Whole() error
-	// Placement asks the controllers which shards they hold; nil if there is one shard.
-	Placement(ctx context.Context) (*Placement, error)
+	// Sharding is nil while the cluster has one shard.
+	Sharding() Sharding
+	// Reshard begins to change the number of shards or of their replicas; 0 leaves one as it is.
+	Reshard(ctx context.Context, shards, replicas int) error
+	// Resharding is the last change from one shard to several that was begun here, or nil.
+	Resharding() *Resharding
 	// Room watches the disks that are written to; nil if there are none.
 	Room() *room.Watch
 	// Counts returns the counters of client commands.
@@ -77,12 +79,44 @@ type Shard struct {
 	Engine  consistency.Engine
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	// Directory marks the first one where there are several: its items are the controllers' own.
-	Directory bool
+	// Directory is set for the first one where there are several, whose items are the controllers' own.
+	Directory *Directory
+}
+
+// Directory is what the shards of a controller have in common.
+type Directory struct {
+	Past     replica.Stats   // counters of the replicas that have moved away
+	External bool            // the backend is outside this process
+	Fleet    kvadapter.Fleet // its servers; nil if it has none
+}
+
+// Sharding is a cluster with several shards, which are numbered from 1.
+type Sharding interface {
+	Count() int
+	// Local returns the replica of a shard that clients use here, or nil.
+	Local(shard int) *Shard
+	// Holders returns the ids of the controllers that may have a replica, the best first.
+	Holders(shard int) []uint64
+	// Placement asks the controllers which shards they hold.
+	Placement(ctx context.Context) (*Placement, error)
+	// Recover gives up the replicas that do not respond where there is no quorum without them, and
+	// returns what it did, in lines of text.
+	Recover(ctx context.Context) (string, error)
+}
+
+// backend returns the backend that has the values of clients; of the directory it may be nil.
+func (sh *Shard) backend() kvadapter.Backend {
+	if sh.Directory != nil {
+		return sh.Directory.Fleet
+	}
+	return sh.Backend
 }
 
 // remote reports whether the backend is outside this process.
 func (sh *Shard) remote() bool {
+	if sh.Directory != nil {
+		return sh.Directory.External
+	}
 	_, memory := sh.Backend.(kvadapter.Memory)
 	return !memory
 }

@@ -19,7 +19,7 @@ import (
 
 // callExplain requests from a peer what it has of a key: the key, answered by a [Copy] as JSON.
 // Engines use the kinds below.
-const callExplain byte = 8 * cluster.MinKind
+const callExplain byte = cluster.MinOwnKind
 
 const (
 	// explainPatience is how long a controller and its backend may take to respond.
@@ -138,8 +138,9 @@ func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
 // changedAt returns the unix millisecond in which a version was issued.
 func changedAt(v attune.Version) int64 { return int64(v>>22) + 1577836800000 }
 
-// AnswerPeers answers the requests of peers for what this controller has of a key.
+// AnswerPeers answers the requests of peers for what this controller has of a key, or of shards.
 func (a *Server) AnswerPeers(c *cluster.Cluster) {
+	c.HandleStream(streamShards, a.serveListing)
 	c.HandleCall(callExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
 		if len(key) == 0 || len(key) > maxKey {
 			return nil, fmt.Errorf("a key has 1 to %d bytes", maxKey)

@@ -8,7 +8,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 )
 
@@ -81,6 +80,9 @@ func (a *Server) mayLeave() error {
 	return nil
 }
 
+// recoverPatience is how long the controllers of several shards may take to form a new cluster.
+const recoverPatience = 45 * time.Second
+
 // serveRecover forces a new cluster, for `attune recover`.
 func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
@@ -88,14 +90,20 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	g, ok := a.group()
-	_, _, shards := a.c.Route(new(attune.Key))
-	switch {
-	case shards > 1:
-		http.Error(w, "attune recover is for clusters with one shard: restart the missing controllers with their data-dir", http.StatusConflict)
+	switch shards := a.c.Sharding(); {
 	case !ok:
 		http.Error(w, fmt.Sprintf("level %v has no quorum to lose", a.o.Level), http.StatusConflict)
 	case r.PostFormValue("force-new-cluster") != "yes":
 		http.Error(w, "missing force-new-cluster=yes: writes that only the lost controllers have will be lost", http.StatusBadRequest)
+	case shards != nil:
+		ctx, cancel := context.WithTimeout(a.ctx, recoverPatience)
+		defer cancel()
+		done, err := shards.Recover(ctx)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+		answerJSON(w, map[string]any{"status": done, "shards": shards.Count()})
 	default:
 		if err := g.ForceNewCluster(); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)

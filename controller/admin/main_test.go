@@ -44,9 +44,10 @@ func (f *fake) Counts() Counts            { return f.counts }
 func (f *fake) Collect(*Scrape)           {}
 func (f *fake) Leave()                    { f.left = true }
 
-func (f *fake) Whole() error { return nil }
+func (f *fake) Sharding() Sharding      { return nil }
+func (f *fake) Resharding() *Resharding { return nil }
 
-func (f *fake) Placement(context.Context) (*Placement, error) { return nil, nil }
+func (f *fake) Reshard(context.Context, int, int) error { return errors.New("not here") }
 
 func (f *fake) Route(key *attune.Key) (sh *Shard, number, of int) {
 	key.Hash = f.shards[0].Replica.Hash(key.Text)

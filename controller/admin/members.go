@@ -30,9 +30,11 @@ func (a *Server) gossiping() (consistency.Gossiping, bool) {
 // repairs returns the status of the write-behind queue and of repairs, if the backend is outside
 // this process and there are peers.
 func (a *Server) repairs() (st consistency.RepairStatus, ok bool) {
-	r, ok := a.engine().(consistency.Repairing)
-	if ok = ok && a.c.Shards()[0].remote(); ok {
-		st = r.Repairs()
+	for _, sh := range a.c.Shards() {
+		if r, repairs := sh.Engine.(consistency.Repairing); repairs && sh.remote() {
+			st.Add(r.Repairs())
+			ok = true
+		}
 	}
 	return st, ok
 }

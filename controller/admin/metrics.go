@@ -118,7 +118,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 
 // collectShards collects the metrics of replicas and backends.
 func collectShards(s *Scrape, shards []Shard) {
-	r := replicaStats(shards)
+	r := ReplicaStats(shards)
 	s.Gauge(itemsDesc, float64(r.Items))
 	s.Gauge(memoryDesc, float64(r.IndexBytes), "index")
 	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")

@@ -1,8 +1,9 @@
 package admin
 
 import (
-	"context"
+	"fmt"
 	"net/http"
+	"strconv"
 )
 
 // Placement says which controllers hold which shard.
@@ -25,10 +26,11 @@ type ShardPlacement struct {
 // Replica is a copy of a shard.
 type Replica struct {
 	Controller string `json:"controller"`
-	// State is serving, filling (it has not everything yet), leaving (another one takes its place) or
-	// unreachable.
+	// State is serving, filling (it has not everything yet), leaving (another one takes its place), failing
+	// (mostly it lacks a quorum) or unreachable.
 	State string `json:"state"`
 	Items int64  `json:"items"`
+	Bytes int64  `json:"bytes"`
 }
 
 // The states of a Replica.
@@ -36,6 +38,7 @@ const (
 	Serving     = "serving"
 	Filling     = "filling"
 	Leaving     = "leaving"
+	Failing     = "failing"
 	Unreachable = "unreachable"
 )
 
@@ -48,18 +51,48 @@ type ControllerLoad struct {
 	Bytes      int64  `json:"bytes"`
 }
 
+// Resharding is the progress of a change from one shard to several.
+type Resharding struct {
+	Items  int64  `json:"items"`  // at its start
+	Copied int64  `json:"copied"` // an item that changes is copied again
+	Ended  bool   `json:"ended"`
+	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard
+}
+
 // serveShards answers GET /shards.
 func (a *Server) serveShards(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), explainPatience)
-	defer cancel()
-	defer context.AfterFunc(a.ctx, cancel)()
-	d, err := a.c.Placement(ctx)
-	switch {
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	case d == nil:
+	if s := a.c.Sharding(); s == nil {
 		http.Error(w, "this cluster has one shard, and every controller has all keys", http.StatusNotFound)
-	default:
+	} else if d, err := s.Placement(r.Context()); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else {
 		answerJSON(w, d)
 	}
+}
+
+// serveReshard answers POST /shards, with shards, replicas or both, for `attune shards`.
+func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
+	var numbers [2]int
+	for i, name := range []string{"shards", "replicas"} {
+		text := r.PostFormValue(name)
+		if numbers[i], _ = strconv.Atoi(text); numbers[i] < 1 && text != "" {
+			http.Error(w, fmt.Sprintf("%s: want a number from 1, have %q", name, text), http.StatusBadRequest)
+			return
+		}
+	}
+	copies := a.c.Sharding() == nil
+	if err := a.c.Reshard(a.ctx, numbers[0], numbers[1]); err != nil {
+		http.Error(w, "not executed: "+err.Error(), http.StatusConflict)
+		return
+	}
+	answerJSON(w, map[string]bool{"resharding": copies})
+}
+
+// serveResharding answers GET /shards/progress.
+func (a *Server) serveResharding(w http.ResponseWriter, _ *http.Request) {
+	if st := a.c.Resharding(); st != nil {
+		answerJSON(w, st)
+		return
+	}
+	http.Error(w, "this controller has not resharded the cluster since its start: see attune show shards", http.StatusNotFound)
 }

@@ -126,7 +126,7 @@ type counted struct {
 
 func (a *Server) count(now time.Time) counted {
 	c := counted{at: now, Counts: a.c.Counts()}
-	r := replicaStats(a.c.Shards())
+	r := ReplicaStats(a.c.Shards())
 	c.evicted, c.memory = int64(r.Evicted), int64(r.UsedBytes)
 	return c
 }

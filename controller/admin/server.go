@@ -21,14 +21,15 @@ import (
 // Server is the admin API of one controller. Without an address for that it still answers peers
 // ([Server.AnswerPeers]) and `stats attune` ([Server.Stats]).
 type Server struct {
-	o        Options
-	c        Controller
-	ctx      context.Context // ends with the controller
-	started  time.Time
-	samples  samples
-	reloaded atomic.Pointer[reload]
-	watches  atomic.Int64 // clients of /watch
-	tracing  sync.Mutex   // held while a command is traced
+	o           Options
+	c           Controller
+	ctx         context.Context // ends with the controller
+	started     time.Time
+	samples     samples
+	reloaded    atomic.Pointer[reload]
+	watches     atomic.Int64 // clients of /watch
+	peerWatches atomic.Int64
+	tracing     sync.Mutex // held while a command is traced
 
 	http      *http.Server // nil until Serve
 	peers     *peerViews
@@ -105,6 +106,8 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("GET /explain", a.authorized(whileOpen(a.serveExplain)))
 	mux.HandleFunc("GET /watch", a.authorized(whileOpen(a.serveWatch)))
 	mux.HandleFunc("GET /shards", whileOpen(a.serveShards))
+	mux.HandleFunc("POST /shards", whileOpen(a.serveReshard))
+	mux.HandleFunc("GET /shards/progress", a.serveResharding)
 	mux.HandleFunc("/trace", whileOpen(a.serveTrace))
 	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
 	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster

@@ -1,14 +1,17 @@
 package admin
 
 import (
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
-// replicaStats adds up the replicas.
-func replicaStats(shards []Shard) (sum replica.Stats) {
+// ReplicaStats adds up the replicas.
+func ReplicaStats(shards []Shard) (sum replica.Stats) {
 	for _, sh := range shards {
-		if !sh.Directory {
+		if sh.Directory != nil {
+			sum.Add(sh.Directory.Past)
+		} else {
 			sum.Add(sh.Replica.Stats())
 		}
 	}
@@ -18,7 +21,7 @@ func replicaStats(shards []Shard) (sum replica.Stats) {
 // backendStats lists the figures of all backends, added up by name.
 func backendStats(shards []Shard) (all []kvadapter.Stat) {
 	for _, sh := range shards {
-		st, ok := sh.Backend.(kvadapter.Statter)
+		st, ok := sh.backend().(kvadapter.Statter)
 		if !ok {
 			continue
 		}
@@ -39,9 +42,35 @@ func backendStats(shards []Shard) (all []kvadapter.Stat) {
 // backendServers lists the servers of all backends.
 func backendServers(shards []Shard) (all []kvadapter.Server) {
 	for _, sh := range shards {
-		if fleet, ok := sh.Backend.(kvadapter.Fleet); ok {
+		if fleet, ok := sh.backend().(kvadapter.Fleet); ok {
 			all = append(all, fleet.Servers()...)
 		}
 	}
 	return all
+}
+
+// orderedStatus is that of the one shard or of the directory, with the work of all shards added.
+func (a *Server) orderedStatus() (sum consistency.Status, ok bool) {
+	for _, sh := range a.c.Shards() {
+		g, is := sh.Engine.(consistency.Group)
+		if is && ok {
+			sum.Add(g.Status())
+		} else if is {
+			sum, ok = g.Status(), true
+		}
+	}
+	return sum, ok
+}
+
+// gossipStatus sums up the shards at the levels causal and eventual.
+func (a *Server) gossipStatus() (sum consistency.GossipStatus, ok bool) {
+	for _, sh := range a.c.Shards() {
+		g, is := sh.Engine.(consistency.Gossiping)
+		if is && ok {
+			sum.Add(g.Status())
+		} else if is {
+			sum, ok = g.Status(), true
+		}
+	}
+	return sum, ok
 }

@@ -39,60 +39,82 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if err := a.c.Whole(); err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+	var began time.Time
+	begin := func() io.Writer {
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("Connection", "close") // else the write deadline would apply to the next response
+		began = time.Now()
+		return out
 	}
-	header := snapshot.Header{Node: a.o.Name, Level: a.o.Level.String(), Software: a.o.Version}
-	saves, err := a.openSaves(ctx, &header)
+	var err error
+	if sh := a.local(0); sh != nil {
+		err = a.saveShard(ctx, sh, begin)
+	} else {
+		err = a.saveShards(ctx, begin())
+	}
 	switch {
+	case !began.IsZero():
+		a.o.Log.Info("sent a snapshot", zap.Int64("bytes", out.n), zap.Duration("took", time.Since(began)), zap.Error(err))
 	case errors.Is(err, replica.ErrSaving):
 		http.Error(w, "this controller is already sending a snapshot; retry later, or use another controller", http.StatusConflict)
-		return
-	case err != nil:
+	default:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	defer closeSaves(saves)
-	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Connection", "close") // else the write deadline would apply to the next response
-	began := time.Now()
-	items, err := a.sendSnapshot(ctx, out, &header, saves)
-	a.o.Log.Info("sent a snapshot", zap.Int64("items", items), zap.Int64("bytes", out.n), zap.Duration("took", time.Since(began)), zap.Error(err))
-}
-
-// openSaves begins a save of each shard, and sets the time of header.
-func (a *Server) openSaves(ctx context.Context, header *snapshot.Header) (saves []*replica.Save, err error) {
-	for _, sh := range a.c.Shards() {
-		if err := consistency.Barrier(ctx, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout); err != nil {
-			closeSaves(saves)
-			return nil, err
-		}
-		header.Clock, header.Time = sh.Engine.Now(), a.c.Cluster().WallClock().UnixMilli()
-		save, err := sh.Replica.Save(header.Clock, saveMemory)
-		if err != nil {
-			closeSaves(saves)
-			return nil, err
-		}
-		saves = append(saves, save)
-	}
-	return saves, nil
-}
-
-func closeSaves(saves []*replica.Save) {
-	for _, save := range saves {
-		save.Close()
 	}
 }
 
-// sendSnapshot writes the items of saves. An error is written into the snapshot, too, as the status
-// of the response was sent before.
-func (a *Server) sendSnapshot(ctx context.Context, w io.Writer, header *snapshot.Header, saves []*replica.Save) (items int64, err error) {
-	out, err := snapshot.NewWriter(w, header)
+// header returns that of a snapshot of this moment, by the wall clock.
+func (a *Server) header() *snapshot.Header {
+	now := a.c.Cluster().WallClock().UnixMilli()
+	return &snapshot.Header{Node: a.o.Name, Level: a.o.Level.String(), Software: a.o.Version, Clock: now, Time: now}
+}
+
+// saveShards writes the snapshots of all shards as one. Each is of its own moment.
+func (a *Server) saveShards(ctx context.Context, w io.Writer) error {
+	out, err := snapshot.NewWriter(w, a.header())
 	if err != nil {
-		return 0, err
+		return err
 	}
 	var missing int64
+	err = a.eachShard(ctx, a.c.Sharding(), listItems, func(r io.Reader) error {
+		in, err := snapshot.NewReader(r)
+		for rec := new(snapshot.Record); err == nil; {
+			if err = in.Next(rec); err == io.EOF {
+				missing += in.Summary().Missing
+				return nil
+			}
+			if rec.Expires != 0 { // each shard has a clock of its own
+				rec.Expires += in.Header.Time - in.Header.Clock
+			}
+			if err == nil {
+				err = out.Add(rec)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		_ = out.Fail(err) // an error: the client is gone
+		return err
+	}
+	return out.Close(missing)
+}
+
+// saveShard writes the items of a replica to what begin returns, once their moment is fixed. A later
+// error is written into the snapshot, too, as the status of the response was sent before.
+func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Writer) error {
+	if err := consistency.Barrier(ctx, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout); err != nil {
+		return err
+	}
+	header := a.header()
+	header.Clock = sh.Engine.Now()
+	save, err := sh.Replica.Save(header.Clock, saveMemory)
+	if err != nil {
+		return err
+	}
+	defer save.Close()
+	out, err := snapshot.NewWriter(begin(), header)
+	if err != nil {
+		return err
+	}
 	add := func(key []byte, it attune.Item) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -100,24 +122,19 @@ func (a *Server) sendSnapshot(ctx context.Context, w io.Writer, header *snapshot
 		if a.o.Internal(key) {
 			return nil
 		}
-		items++
 		return out.Add(&snapshot.Record{
 			Key: key, Value: it.Value, Flags: it.Flags, Expires: it.Expires,
 			Stale: it.Stale, Leased: it.Leased,
 		})
 	}
-	for i, save := range saves {
-		err := save.Each(ctx, add)
-		if err == nil {
-			err = a.seek(ctx, a.c.Shards()[i].Engine, save, add)
-		}
-		if err != nil {
-			_ = out.Fail(err) // an error: the client is gone
-			return items, err
-		}
-		missing += save.Missing()
+	if err = save.Each(ctx, add); err == nil {
+		err = a.seek(ctx, sh.Engine, save, add)
 	}
-	return items, out.Close(missing)
+	if err != nil {
+		_ = out.Fail(err) // an error: the client is gone
+		return err
+	}
+	return out.Close(save.Missing())
 }
 
 // seek fetches missing values from peers, for saveSeek at most. The error is that of add; values

@@ -15,7 +15,7 @@ func (a *Server) Stats(emit func(string, any)) {
 	for _, st := range backendStats(shards) {
 		emit("backend_"+st.Name, st.Value)
 	}
-	r := replicaStats(shards)
+	r := ReplicaStats(shards)
 	emit("backend_missing", r.Gone-r.Strange)
 	emit("backend_stale", r.Strange)
 	if shards[0].remote() {
@@ -47,7 +47,7 @@ func serverLine(v *kvadapter.Server) string {
 }
 
 func (a *Server) clusterStats(emit func(string, any)) {
-	g, ordered := a.group()
+	st, ordered := a.orderedStatus()
 	s, gossips := a.gossiping()
 	if !ordered && !gossips {
 		return
@@ -61,7 +61,7 @@ func (a *Server) clusterStats(emit func(string, any)) {
 		emit(fmt.Sprintf("fault_%d", f.ID), fmt.Sprintf("%v until %s", f, f.Until.UTC().Format(time.RFC3339)))
 	}
 	if ordered {
-		orderedStats(g.Status(), emit)
+		orderedStats(st, emit)
 	} else {
 		gossipStats(s.Status(), emit)
 	}

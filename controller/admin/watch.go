@@ -1,17 +1,20 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 	"unicode/utf8"
 
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -28,7 +31,8 @@ const (
 
 // WatchEvent is a replica's event as it is sent.
 type WatchEvent struct {
-	Time    int64        `json:"time_ms"` // unix, of this controller
+	Time    int64        `json:"time_ms"`         // unix, of this controller
+	Shard   int          `json:"shard,omitempty"` // if there are several
 	Verb    replica.Verb `json:"verb"`
 	Key     string       `json:"key,omitempty"`
 	KeyB64  []byte       `json:"key_base64,omitempty"` // in place of a Key that is no UTF-8
@@ -47,67 +51,53 @@ func (a *Server) serveWatch(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("no key is longer than %d bytes", maxKey), http.StatusBadRequest)
 		return
 	}
-	if err := a.c.Whole(); err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
 	if a.watches.Add(1) > maxWatches {
 		a.watches.Add(-1)
 		http.Error(w, fmt.Sprintf("%d watch this controller already; ask another one", maxWatches), http.StatusServiceUnavailable)
 		return
 	}
 	defer a.watches.Add(-1)
-	var rs []*replica.Replica
-	for _, sh := range a.c.Shards() {
-		rs = append(rs, sh.Replica)
+	var feeding sync.WaitGroup
+	defer feeding.Wait()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(a.ctx, cancel)()
+	f := &feed{a: a, prefix: []byte(prefix), events: make(chan watched, feedRoom), running: &feeding}
+	if err := f.subscribe(ctx, []int{0}); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
 	}
-	watch := replica.NewWatch(prefix, watchRoom, rs...)
-	defer watch.Close()
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	out := &eventWriter{w: w, control: http.NewResponseController(w)}
 	// The comment line tells the client that the watch has begun.
 	err := out.write(": " + a.o.Name + "\n\n")
-	if err == nil {
-		err = a.sendEvents(r.Context(), out, watch)
+	for err == nil {
+		err = out.next(ctx, f.events)
 	}
 	a.o.Log.Debug("watch ended", zap.String("prefix", prefix), zap.Error(err))
 }
 
-// sendEvents writes the events of watch until ctx ends, the controller stops, or the client does
-// not read.
-func (a *Server) sendEvents(ctx context.Context, out *eventWriter, watch *replica.Watch) error {
-	beat := time.NewTicker(watchBeat)
-	defer beat.Stop()
-	for {
-		if len(watch.Events()) == 0 {
-			if err := out.control.Flush(); err != nil {
-				return err
-			}
-		}
-		var err error
-		select {
-		case ev := <-watch.Events():
-			if err = out.lost(ev.Lost); err == nil {
-				err = out.event("", a.describe(&ev))
-			}
-		case <-beat.C:
-			if err = out.lost(watch.Lost()); err == nil {
-				err = out.write(":\n\n")
-			}
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-a.ctx.Done():
-			return context.Cause(a.ctx)
-		}
-		if err != nil {
+// next waits for an event, and writes it.
+func (o *eventWriter) next(ctx context.Context, events <-chan watched) error {
+	if len(events) == 0 {
+		if err := o.control.Flush(); err != nil {
 			return err
 		}
+	}
+	select {
+	case w := <-events:
+		if err := o.lost(w.Lost); err != nil || w.Event == nil {
+			return cmp.Or(err, o.write(":\n\n"))
+		}
+		return o.event("", w.Event)
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }
 
 // describe converts an event.
-func (a *Server) describe(ev *replica.Event) *WatchEvent {
+func (a *Server) describe(engine consistency.Engine, ev *replica.Event) *WatchEvent {
 	out := &WatchEvent{
 		Time: ev.Time, Verb: ev.Verb, Version: uint64(ev.Version), Size: ev.Size, Expires: ev.Expires,
 	}
@@ -117,23 +107,15 @@ func (a *Server) describe(ev *replica.Event) *WatchEvent {
 		out.KeyB64 = []byte(ev.Key)
 	}
 	if ev.Expires != 0 {
-		out.TTL = ev.Expires - a.c.Shards()[0].Engine.Now()
+		out.TTL = ev.Expires - engine.Now()
 	}
 	if ev.Verb != replica.VerbExpire && ev.Verb != replica.VerbEvict { // these are not decided, but follow on each controller
-		out.By = a.decidedBy(ev.Version)
+		out.By = a.o.Name
+		if e, ok := engine.(interface{ Origin(attune.Version) string }); ok {
+			out.By = e.Origin(ev.Version)
+		}
 	}
 	return out
-}
-
-// decidedBy is the name of the controller that decided a change; "" if it is not known.
-func (a *Server) decidedBy(v attune.Version) string {
-	if g, ok := a.group(); ok {
-		return g.Origin(v)
-	}
-	if g, ok := a.gossiping(); ok {
-		return g.Origin(v)
-	}
-	return a.o.Name
 }
 
 // eventWriter writes an event stream as https://html.spec.whatwg.org defines it, and disconnects a

@@ -206,7 +206,7 @@ func (a *Server) view() View {
 	} else if s, ok := a.gossiping(); ok {
 		v.Gossip = gossipViewOf(s.Status())
 	}
-	r := replicaStats(shards)
+	r := ReplicaStats(shards)
 	v.Items, v.MemoryUsed, v.Evicted = int64(r.Items), int64(r.UsedBytes), uint64(r.Evicted)
 	for _, st := range backendStats(shards) {
 		v.BackendStats = append(v.BackendStats, statView{st.Name, st.Value})

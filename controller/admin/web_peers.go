@@ -79,8 +79,9 @@ func (p *peerViews) close() {
 
 // ClusterView is the response to /api/cluster.
 type ClusterView struct {
-	Asked string     `json:"asked"` // the controller that was
-	Nodes []PeerView `json:"nodes"`
+	Asked  string     `json:"asked"` // the controller that was
+	Nodes  []PeerView `json:"nodes"`
+	Shards *Placement `json:"shards,omitempty"` // if there are several
 }
 
 // PeerView is the status of a controller by itself, or why there is none.
@@ -111,6 +112,9 @@ func (p *peerViews) view() []byte {
 	ctx, cancel := context.WithTimeout(p.a.ctx, askTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
+	if s := p.a.c.Sharding(); s != nil {
+		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // without a map, the health says so
+	}
 	for i, m := range members {
 		v := &all.Nodes[i]
 		v.Name = m.Name

@@ -20,6 +20,8 @@ const (
 	// rejectedMost is how many bytes a backend may have rejected before writes for the failing
 	// servers are rejected.
 	rejectedMost = 32 << 20
+	// mostShares keeps the bounds of a queue above the size of a batch.
+	mostShares = 4
 	// most is how many bytes are queued at all, as other controllers decide writes, too.
 	most = 128 << 20
 	// poll is how often a write that waits for room checks for it, othersPoll the same for the
@@ -50,6 +52,7 @@ var (
 
 // pressure is how much a Queue has, and whether the backend takes it.
 type pressure struct {
+	shares   int64        // divides waitingMost and rejectedMost
 	waiting  atomic.Int64 // bytes of what was not sent, or not to a durable backend with success
 	rejected atomic.Int64 // bytes of what any other backend did not store
 	lost     atomic.Int64 // records that were dropped
@@ -80,20 +83,20 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // instead of being slow, counts only as long as the backends of peers have the records; later,
 // writes fail.
 func (p *pressure) Behind() bool {
-	return p.waiting.Load() > waitingMost/4 || p.Crowded() && p.failing.Load() == 0
+	return p.waiting.Load() > waitingMost/4/p.shares || p.Crowded() && p.failing.Load() == 0
 }
 
 // Crowded reports whether so much was rejected that writes fail.
-func (p *pressure) Crowded() bool { return p.rejected.Load() > rejectedMost }
+func (p *pressure) Crowded() bool { return p.rejected.Load() > rejectedMost/p.shares }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
-func (p *pressure) Full() bool { return p.waiting.Load() > waitingMost/2 }
+func (p *pressure) Full() bool { return p.waiting.Load() > waitingMost/2/p.shares }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
 // it can. Then other controllers should write less, which they learn with a delay. A backend that
 // rejects records may do so for days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > waitingMost/8 || p.Behind()) && p.refuses() == nil
+	return (p.waiting.Load() > waitingMost/8/p.shares || p.Behind()) && p.refuses() == nil
 }
 
 // Wait returns when the backend is not Behind, nor, as others tells, that of another controller; or

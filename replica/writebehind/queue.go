@@ -42,6 +42,8 @@ type Queue struct {
 // Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
+	// Shares is among how many queues the bounds of backpressure are divided; 0 is 1.
+	Shares int
 	// Sending is called before a batch is sent. It sets how long each record is needed, and may
 	// read what is about to be replaced.
 	Sending func(ctx context.Context, writes []kvadapter.Write)
@@ -99,7 +101,7 @@ const overhead = 256
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
 	q := &Queue{o: o}
-	q.log = zap.NewNop()
+	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), mostShares))
 	q.batches, _ = o.Backend.(kvadapter.BatchWriter)
 	q.reads, _ = o.Backend.(kvadapter.Batcher)
 	q.spread, _ = o.Backend.(kvadapter.Spread)

@@ -90,10 +90,11 @@ function draw(cluster) {
     : `${bad.some((n) => n.state.kind === "bad") ? "✕" : "!"} ${bad.map((n) => `${n.name}: ${n.state.word}`).join("; ")}.`;
   text("summary", summary);
   byId("summary").className = bad.length === 0 ? "good" : bad.some((n) => n.state.kind === "bad") ? "bad" : "fair";
-  text("sum", sumOf(views));
+  text("sum", sumOf(views, cluster.shards));
   document.title = `${bad.length === 0 ? "✓" : "✕"} attune ${asked.view.level}${id}`;
 
-  drawControllers(nodes, best, seenBy);
+  drawControllers(nodes, best, seenBy, cluster.shards);
+  drawShards(cluster.shards);
   drawNow(nodes);
   drawCharts(nodes);
   drawReach(nodes, views, seenBy);
@@ -104,22 +105,23 @@ function draw(cluster) {
 }
 
 // sumOf is what the cluster does now, in a line.
-function sumOf(views) {
+function sumOf(views, placed) {
   const newest = (name) => views.map((n) => n.view.samples?.[name]?.at(-1) ?? 0);
   const all = (name) => newest(name).reduce((a, b) => a + b, 0);
   const reads = all("reads"), most = (name) => Math.max(...newest(name));
   const hits = views.reduce((a, n) => a + (n.view.samples?.hits?.at(-1) ?? 0) * (n.view.samples?.reads?.at(-1) ?? 0), 0);
   const used = Math.max(...views.map((n) => n.view.memory_used)), limit = Math.max(...views.map((n) => n.view.memory_limit));
+  const items = placed?.shards.reduce((a, s) => a + s.items, 0) ?? Math.max(...views.map((n) => n.view.items));
   return [
     `${short(reads + all("writes"))} commands per second`, reads > 0 && `hit rate ${percent(hits / reads)}`,
     most("read_p99") > 0 && `read p99 up to ${short(most("read_p99"))} ms`,
-    `${short(Math.max(...views.map((n) => n.view.items)))} items`, `memory ${bytes(used)}${limit ? ` of ${bytes(limit)}` : ""}`,
+    `${short(items)} items${placed ? ` in ${placed.shards.length} shards` : ""}`, `memory ${placed ? "up to " : ""}${bytes(used)}${limit ? ` of ${bytes(limit)}` : ""}`,
     `${all("evicted") > 0 ? short(all("evicted")) : "no"} evictions per second`,
     `${short(views.reduce((a, n) => a + n.view.connections, 0))} connections`,
   ].filter((part) => part).join(" · ");
 }
 
-function drawControllers(nodes, best, seenBy) {
+function drawControllers(nodes, best, seenBy, placed) {
   rows("controllers", nodes.map((n) => {
     const v = n.view;
     const lag = seenBy(best, n.name)?.lag;
@@ -140,9 +142,10 @@ function drawControllers(nodes, best, seenBy) {
   const notes = [];
   const { ordered, gossip } = best;
   if (ordered) {
+    if (placed) notes.push("Roles are those in the directory, which has the map of shards.");
     notes.push(ordered.leader
       ? `Leader ${ordered.leader}, term ${ordered.term}, ${ordered.voters} voters; log committed to ${ordered.commit}.`
-      : `No leader for ${lasting(Math.round(ordered.leaderless / 1000))}: no quorum; writes are rejected.`);
+      : `No leader for ${lasting(Math.round(ordered.leaderless / 1000))}: no quorum; ${placed ? "shards cannot move" : "writes are rejected"}.`);
     if (ordered.refused) notes.push(`${ordered.refused} committed changes did not apply: report it, this is a bug.`);
   }
   if (gossip) {
@@ -152,6 +155,21 @@ function drawControllers(nodes, best, seenBy) {
   const open = nodes.filter((n) => n.view?.unprotected);
   if (open.length) notes.push(`Not encrypted, and reachable from other machines: ${open.map((n) => `${n.name} (${n.view.unprotected})`).join("; ")}.`);
   text("notes", notes.join(" "));
+}
+
+// drawShards has a row for each shard, and a column for each controller.
+function drawShards(placed) {
+  byId("sharded").hidden = !placed;
+  if (!placed) return;
+  const names = [...new Set(placed.shards.flatMap((s) => s.replicas.map((r) => r.controller)))].sort();
+  byId("shards").tHead.replaceChildren(element("tr", {}, ...["Shard", "Items", "Size", ...names].map((name) => element("th", { scope: "col" }, name))));
+  rows("shards", placed.shards.map((s) => row(head(String(s.shard)), short(s.items), bytes(s.bytes), ...names.map((name) => {
+    const r = s.replicas.find((r) => r.controller === name);
+    if (!r) return "";
+    const kind = { serving: "good", filling: "fair", leaving: "fair" }[r.state] ?? "bad";
+    const word = r.state === "filling" ? `filling, ${percent(r.bytes / Math.max(s.bytes, 1))}` : kind === "good" && s.leader === name ? "leader" : r.state;
+    return element("td", { class: kind }, `${marks[kind]} ${word}`);
+  }))));
 }
 
 function drawNow(nodes) {

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/attunekv/attune/client/admin"
+)
+
+// newShardsCommand returns `attune shards`.
+func newShardsCommand() *cobra.Command {
+	var at admin.Client
+	var replicas int
+	cmd := &cobra.Command{
+		Use:   "shards [NUMBER]",
+		Short: "Divide a running cluster into shards, or change the number of replicas",
+		Long: `Shards divides the keys of a cluster with one shard into NUMBER parts, while clients work. All
+items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
+then the cluster has each item twice, so memory-limit and backends need room for that. If a
+controller fails meanwhile, the cluster keeps its one shard, and the command can be repeated.
+
+All controllers must run. There is no way back to one shard, or on to another number.
+
+Without NUMBER, --replicas changes on how many controllers each shard is.`,
+		Example: "  attune shards 16 --replicas 3\n  attune shards --replicas 2",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			form := url.Values{"shards": args}
+			if cmd.Flags().Changed("replicas") {
+				form.Set("replicas", strconv.Itoa(replicas))
+			} else if len(args) == 0 {
+				return errors.New("name a number of shards, or --replicas; attune show shards lists them")
+			}
+			var begun struct{ Resharding bool }
+			if err := post(cmd.Context(), &at, "/shards", form, &begun); err != nil {
+				return err
+			}
+			done := "Replicas are added or removed as needed: see attune show shards."
+			if begun.Resharding {
+				if err := awaitResharding(cmd.Context(), &at, cmd.ErrOrStderr()); err != nil {
+					return err
+				}
+				done = fmt.Sprintf("The cluster has %s shards. Set shards = %[1]s for the day that all controllers start without data.", args[0])
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), done)
+			return err
+		},
+	}
+	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	cmd.Flags().IntVar(&replicas, "replicas", 0, "controllers that have a copy of each shard (default: the setting replicas)")
+	return cmd
+}
+
+// awaitResharding prints the progress about every two seconds, and returns the outcome.
+func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) error {
+	for i := 1; ; i++ {
+		time.Sleep(100 * time.Millisecond)
+		var st struct {
+			Items, Copied int64
+			Ended         bool
+			Error         string
+		}
+		once, cancel := context.WithTimeout(ctx, adminTimeout)
+		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
+		cancel()
+		switch {
+		case err != nil:
+			return fmt.Errorf("outcome unknown, see attune show shards: %w", err)
+		case st.Error != "":
+			return fmt.Errorf("the cluster keeps its one shard: %s", st.Error)
+		case st.Ended:
+			return nil
+		case i%20 == 0:
+			fmt.Fprintf(progress, "copied %d of %d items\n", min(st.Copied, st.Items), st.Items)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+)
+
+// Used reports whether dir has the log of an engine, complete or not.
+func Used(dir string) bool {
+	f := &files{Options: Options{Dir: dir}}
+	l, err := f.list()
+	return err == nil && len(l.Segments)+len(l.States) > 0
+}
+
+// Supersede removes the log in dir, but not what was set aside, and leaves an identity that every
+// engine of every release rejects with [ErrFormat]. Without it, a release that knows no shards would
+// take the directory of a sharded controller for an empty one. It may be repeated. Errors: those of
+// the disk; ErrInUse.
+func Supersede(dir string) error {
+	f, err := take(Options{Dir: dir, Sync: Always, Log: zap.NewNop()})
+	if err != nil {
+		return fmt.Errorf("data-dir %s: %w", dir, advise(err))
+	}
+	l, err := f.list()
+	if err == nil {
+		c := f.found(superseded, Identity{ID: 1})
+		err = f.writeCharter(&c)
+	}
+	if err == nil {
+		err = f.removeNeedless(l, nil, nil)
+	}
+	return errors.Join(err, f.release())
+}
+
+// WriteFile replaces a small file in dir, which has the old or the new content after a power
+// failure, and the new one once it has returned.
+func WriteFile(dir, name string, data []byte) error {
+	f := &files{Options: Options{Dir: dir, Sync: Always}}
+	if err := f.remove(name + tmpSuffix); err != nil {
+		return err
+	}
+	file, err := f.create(name + tmpSuffix)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.write(file, data), f.sync(file), file.Close()); err != nil {
+		return err
+	}
+	if err := f.rename(name+tmpSuffix, name); err != nil {
+		return err
+	}
+	return f.syncDir()
+}

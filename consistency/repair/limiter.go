@@ -1,0 +1,67 @@
+package repair
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+)
+
+// Limiter limits the bytes per second of all background transfers to a controller, so that they do
+// not delay clients. A nil or zero Limiter limits nothing. Its methods may be called concurrently.
+type Limiter struct {
+	mu   sync.Mutex
+	rate int64
+	paid time.Time // when the bytes so far will have been within the rate
+}
+
+// SetRate sets the bytes per second from now on; 0 is no limit.
+func (l *Limiter) SetRate(rate int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if rate != l.rate {
+		l.rate, l.paid = rate, time.Time{}
+	}
+}
+
+// Take counts n bytes that were received, and returns how long to wait before the next ones.
+func (l *Limiter) Take(n int) time.Duration {
+	if l == nil {
+		return 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.rate == 0 {
+		return 0
+	}
+	now := time.Now()
+	wait := max(l.paid.Sub(now), 0) + time.Duration(float64(n)/float64(l.rate)*float64(time.Second))
+	l.paid = now.Add(wait)
+	return wait
+}
+
+// leastWait is the shortest wait of a reader: shorter ones add up.
+const leastWait = 5 * time.Millisecond
+
+// Reader returns r within the limit. A read that waits when ctx ends returns its cause.
+func (l *Limiter) Reader(ctx context.Context, r io.Reader) io.Reader { return &limited{l, ctx, r} }
+
+type limited struct {
+	*Limiter
+	ctx context.Context
+	r   io.Reader
+}
+
+func (l *limited) Read(b []byte) (int, error) {
+	// In steps, as the rate may be raised meanwhile.
+	for wait := l.Take(0); wait > leastWait; wait = l.Take(0) {
+		select {
+		case <-time.After(min(wait, time.Second)):
+		case <-l.ctx.Done():
+			return 0, context.Cause(l.ctx)
+		}
+	}
+	n, err := l.r.Read(b)
+	l.Take(n)
+	return n, err
+}

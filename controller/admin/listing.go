@@ -1,0 +1,159 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/gob"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+)
+
+// What concerns all keys is read from one replica of each shard, here or at a peer: snapshots, lists
+// of keys, and watches.
+
+// streamShards requests a listing, as JSON.
+const streamShards byte = cluster.MinOwnKind
+
+// listing is a request to read shards.
+type listing struct {
+	What   string
+	Shards []int  // one, but for a watch
+	Prefix []byte // of a watch
+}
+
+const (
+	listItems   = "items"   // a snapshot
+	listKeys    = "keys"    // each as a listed, in gob
+	listChanges = "changes" // each as a watched, in gob
+)
+
+// errMoved ends a listing of a shard that this controller does not serve.
+var errMoved = errors.New(errElsewhere)
+
+// local returns the replica of a shard that clients use here, or nil. 0 is the one shard of a cluster
+// that has no others.
+func (a *Server) local(shard int) *Shard {
+	all, s := a.c.Shards(), a.c.Sharding()
+	switch {
+	case s == nil && shard == 0 && all != nil:
+		return &all[0]
+	case s == nil || shard < 1 || shard > s.Count():
+		return nil
+	}
+	return s.Local(shard)
+}
+
+func (a *Server) serveListing(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
+	var l listing
+	if err := json.Unmarshal(request, &l); err != nil || len(l.Shards) == 0 {
+		return errors.New("malformed request for a listing")
+	}
+	sh := a.local(l.Shards[0])
+	switch {
+	case sh == nil:
+		return errMoved
+	case l.What == listItems:
+		return a.saveShard(ctx, sh, func() io.Writer { return w })
+	case l.What == listChanges:
+		return a.sendChanges(ctx, &l, w)
+	case l.What != listKeys:
+		return fmt.Errorf("unknown listing %q: run the same release on all controllers", l.What)
+	}
+	out := gob.NewEncoder(w)
+	var failed error
+	err := a.scanShard(ctx, sh, func(key []byte, it attune.Item) bool {
+		failed = out.Encode(listed{key, it})
+		return failed == nil
+	})
+	return cmp.Or(failed, err)
+}
+
+// list has a controller, which may be this one, make a listing, and passes it to read.
+func (a *Server) list(ctx context.Context, holder uint64, l listing, read func(*bufio.Reader) error) error {
+	if c := a.c.Cluster(); holder != c.ID() {
+		r, err := c.Stream(ctx, holder, streamShards, encode(l))
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return read(bufio.NewReader(r))
+	}
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	r, w := io.Pipe()
+	defer r.Close()
+	writing.Go(func() {
+		out := bufio.NewWriter(w)
+		w.CloseWithError(cmp.Or(a.serveListing(ctx, holder, encode(l), out), out.Flush()))
+	})
+	return read(bufio.NewReader(r))
+}
+
+// eachShard passes a listing of each shard to read, from the first controller that begins one.
+func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read func(io.Reader) error) error {
+	for shard := 1; shard <= s.Count(); shard++ {
+		err, begun := errors.New("no controller holds it"), false
+		for _, holder := range s.Holders(shard) {
+			err = a.list(ctx, holder, listing{What: what, Shards: []int{shard}}, func(r *bufio.Reader) error {
+				if _, err := r.Peek(1); err != nil && err != io.EOF {
+					return err
+				}
+				begun = true
+				return read(r)
+			})
+			if begun {
+				break
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("shard %d: %w", shard, err)
+		}
+	}
+	return nil
+}
+
+// listed is an item without its value.
+type listed struct {
+	Key  []byte
+	Item attune.Item
+}
+
+// Scan calls fn for the live items of the whole cluster, without their values, in no order, until it
+// returns false. The key is valid during the call. After an error some shards are missing.
+func (a *Server) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+	if sh := a.local(0); sh != nil {
+		return a.scanShard(ctx, sh, fn)
+	}
+	enough := errors.New("fn has returned false")
+	err := a.eachShard(ctx, a.c.Sharding(), listKeys, func(r io.Reader) error {
+		for in := gob.NewDecoder(r); ; {
+			var l listed
+			switch err := in.Decode(&l); {
+			case err == io.EOF:
+				return nil
+			case err != nil:
+				return err
+			case !fn(l.Key, l.Item):
+				return enough
+			}
+		}
+	})
+	if errors.Is(err, enough) {
+		return nil
+	}
+	return err
+}
+
+func (a *Server) scanShard(ctx context.Context, sh *Shard, fn func(key []byte, it attune.Item) bool) error {
+	now := sh.Engine.Now()
+	return sh.Replica.Scan(ctx, func(key []byte, it attune.Item) bool {
+		return !it.Live(now) || a.o.Internal(key) || fn(key, it)
+	})
+}

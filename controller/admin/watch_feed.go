@@ -1,0 +1,177 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/gob"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// feedRoom is how many events of all shards wait for one client, so that they share a write.
+	feedRoom = 64
+	// movedEvery is how often a watch checks that its shards are still here, or looks for them.
+	movedEvery = 250 * time.Millisecond
+	// maxPeerWatches bounds the watches for peers, which must leave streams for state transfers.
+	maxPeerWatches = 32
+)
+
+// watched is an event, or without one a sign of life. The first of a watch says that it has begun.
+type watched struct {
+	Event *WatchEvent
+	Lost  uint64 // events before it
+}
+
+// watchHere passes the changes of shards here to send, until one of them moves away. idle says that no
+// other event waits.
+func (a *Server) watchHere(ctx context.Context, l *listing, send func(w watched, idle bool) error) error {
+	engines, numbers := make(map[*replica.Replica]consistency.Engine), make(map[*replica.Replica]int)
+	for _, shard := range l.Shards {
+		sh := a.local(shard)
+		if sh == nil {
+			return errMoved
+		}
+		engines[sh.Replica], numbers[sh.Replica] = sh.Engine, shard
+	}
+	watch := replica.NewWatch(string(l.Prefix), watchRoom, slices.Collect(maps.Keys(engines))...)
+	defer watch.Close()
+	beat, check := time.Tick(watchBeat), time.Tick(movedEvery)
+	err := send(watched{}, true)
+	for err == nil {
+		select {
+		case ev := <-watch.Events():
+			w := watched{a.describe(engines[ev.From], &ev), ev.Lost}
+			w.Event.Shard = numbers[ev.From]
+			err = send(w, len(watch.Events()) == 0)
+		case <-beat:
+			err = send(watched{Lost: watch.Lost()}, true)
+		case <-check:
+			for r, shard := range numbers {
+				if sh := a.local(shard); sh == nil || sh.Replica != r {
+					return errMoved
+				}
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return err
+}
+
+// sendChanges is watchHere for a peer.
+func (a *Server) sendChanges(ctx context.Context, l *listing, w io.Writer) error {
+	defer a.peerWatches.Add(-1)
+	if a.peerWatches.Add(1) > maxPeerWatches {
+		return fmt.Errorf("%s serves %d watches of its peers already", a.o.Name, maxPeerWatches)
+	}
+	out := gob.NewEncoder(w)
+	return a.watchHere(ctx, l, func(ev watched, idle bool) error {
+		if err := out.Encode(ev); err != nil || !idle {
+			return err
+		}
+		return w.(interface{ Flush() error }).Flush()
+	})
+}
+
+// feed collects the changes of all shards for one client, with one watch per controller.
+type feed struct {
+	a       *Server
+	prefix  []byte
+	events  chan watched
+	running *sync.WaitGroup
+}
+
+// subscribe returns when shards are watched, 0 for all, or with why some are not. These are tried
+// again, until ctx ends.
+func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
+	byHolder := map[uint64][]int{0: shards} // 0 is this controller
+	if s := f.a.c.Sharding(); s != nil {
+		clear(byHolder)
+		at := f.servingAt(ctx, s)
+		for shard := 1; shard <= s.Count(); shard++ {
+			if shards[0] == 0 || slices.Contains(shards, shard) {
+				byHolder[at[shard]] = append(byHolder[at[shard]], shard)
+			}
+		}
+	}
+	begun := make(chan error, len(byHolder))
+	for holder, shards := range byHolder {
+		f.running.Go(func() { f.follow(ctx, holder, shards, begun) })
+	}
+	for range byHolder {
+		err = cmp.Or(err, <-begun)
+	}
+	return err
+}
+
+// follow watches shards at one controller, and wherever they are after that has ended.
+func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun chan<- error) {
+	send := func(w watched, _ bool) error {
+		if begun != nil {
+			begun <- nil
+			begun = nil
+			return nil
+		}
+		select {
+		case f.events <- w:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	l := listing{listChanges, shards, f.prefix}
+	var err error
+	if holder == 0 {
+		err = f.a.watchHere(ctx, &l, send)
+	} else {
+		err = f.a.list(ctx, holder, l, func(r *bufio.Reader) (err error) {
+			for in := gob.NewDecoder(r); err == nil; {
+				var w watched
+				if err = in.Decode(&w); err == nil {
+					err = send(w, false)
+				}
+			}
+			return err
+		})
+	}
+	if begun != nil {
+		begun <- fmt.Errorf("shard %d: %w", shards[0], err)
+	} else {
+		_ = send(watched{Lost: 1}, true) // their number is unknown; an error: ctx has ended
+	}
+	select {
+	case <-time.After(movedEvery):
+		_ = f.subscribe(ctx, shards) // it goes on trying
+	case <-ctx.Done():
+	}
+}
+
+// servingAt returns, by shard, a peer whose replica has all data, unless the one here has.
+func (f *feed) servingAt(ctx context.Context, s Sharding) map[int]uint64 {
+	d, err := s.Placement(ctx)
+	if err != nil {
+		return nil
+	}
+	peers, at := make(map[string]uint64), make(map[int]uint64)
+	for _, m := range f.a.c.Cluster().Members() {
+		if !m.Self {
+			peers[m.Name] = m.ID
+		}
+	}
+	for _, sh := range d.Shards {
+		i := slices.IndexFunc(sh.Replicas, func(r Replica) bool { return r.State == Serving || r.State == Leaving })
+		if i >= 0 && s.Local(sh.Shard) == nil {
+			at[sh.Shard] = peers[sh.Replicas[i].Controller]
+		}
+	}
+	return at
+}

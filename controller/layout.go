@@ -1,0 +1,134 @@
+package controller
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// layoutFile is in the data directory of a controller with several shards. Each of them has a
+// directory beside it, and so has the map of shards, as number 0.
+const layoutFile = "shards.json"
+
+// layout is what a controller remembers of its shards: in layoutFile, if it has a data directory.
+type layout struct {
+	dir string // "" for none
+
+	mu    sync.Mutex // guards saved, and the file
+	saved savedLayout
+}
+
+type savedLayout struct {
+	Shards int `json:"shards,omitempty"` // 0: one
+	// Lives are those of the newest replicas that were opened, by shard, of the controller with ID.
+	ID    uint64         `json:"id,omitempty"`
+	Lives map[int]uint16 `json:"lives,omitempty"`
+	// Attempt is set while the one shard is copied into several, and Held once this controller must
+	// not use it without knowing the outcome.
+	Attempt *attempt `json:"attempt,omitempty"`
+	Held    bool     `json:"held,omitempty"`
+}
+
+// readLayout reads the layout of the data directory, and sets c.Shards if that has several. The error
+// may say that it has another number than c, so that its items would not be found.
+func readLayout(c *Config) (*layout, error) {
+	l := &layout{dir: c.dataDir()}
+	if l.dir == "" {
+		return l, nil
+	}
+	name := filepath.Join(l.dir, layoutFile)
+	// Other errors are those of the whole directory, which its engine explains.
+	if raw, err := os.ReadFile(name); err == nil {
+		if err := json.Unmarshal(raw, &l.saved); err != nil {
+			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
+		}
+	}
+	switch has := l.saved.Shards; {
+	case has > 1 && c.Shards > 1 && has != c.Shards:
+		return nil, fmt.Errorf("data-dir %s is that of a cluster with %d shards: set shards to that", l.dir, has)
+	case has > 1:
+		c.Shards = has
+	case l.saved.Held:
+		c.Shards = 1 // until the outcome is known
+	case c.Shards > 1 && disk.Used(l.dir):
+		return nil, fmt.Errorf("data-dir %s is that of a cluster with one shard: set shards to 1, and see attune shards --help", l.dir)
+	}
+	return l, nil
+}
+
+// shardDir returns the directory of a shard, "" without data-dir.
+func (l *layout) shardDir(number int) string {
+	if l.dir == "" {
+		return ""
+	}
+	return filepath.Join(l.dir, kvadapter.ShardDir(number))
+}
+
+// update changes the layout, and returns when that survives a power failure.
+func (l *layout) update(change func(*savedLayout)) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if change(&l.saved); l.dir == "" {
+		return nil
+	}
+	raw, err := json.Marshal(&l.saved)
+	if err != nil {
+		return err
+	}
+	return disk.WriteFile(l.dir, layoutFile, raw)
+}
+
+// opened notes that a replica runs.
+func (l *layout) opened(number int, s placement.Seat) error {
+	return l.update(func(saved *savedLayout) {
+		if saved.ID != s.ID || saved.Lives == nil {
+			saved.ID, saved.Lives = s.ID, make(map[int]uint16)
+		}
+		saved.Lives[number] = s.Life
+	})
+}
+
+// ran reports whether a replica was opened before.
+func (l *layout) ran(number int, s placement.Seat) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.saved.ID == s.ID && l.saved.Lives[number] >= s.Life
+}
+
+func (l *layout) attempt() (a *attempt, held bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.saved.Attempt, l.saved.Held
+}
+
+// becomeSharded records that this controller has several shards, and removes the files of the one that
+// it may have had, which is closed.
+func (n *Node) becomeSharded(shards int) error {
+	l := n.layout
+	err := l.update(func(saved *savedLayout) { saved.Shards, saved.Attempt, saved.Held = shards, nil, false })
+	if err != nil || l.dir == "" {
+		return err
+	}
+	if disk.Used(l.dir) {
+		if err := n.backends.Remove(0); err != nil {
+			return err
+		}
+	}
+	return disk.Supersede(l.dir)
+}
+
+// removeShard removes the files of a shard that is closed, or with 0 those of the directory.
+func (n *Node) removeShard(number int) error {
+	if number > 0 {
+		if err := n.backends.Remove(number); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(n.layout.shardDir(number))
+}

@@ -1,0 +1,447 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// A running cluster changes from one shard to several by a copy and a two-phase commit:
+//
+//  1. All controllers open a directory and empty shards beside the one that clients use.
+//  2. One of them, the coordinator, copies all items into these, and again those that change
+//     (reshard_copy.go).
+//  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
+//  4. The coordinator adds the outcome to the directory, and controllers that read it change over.
+//
+// Until then the one shard has everything, so any failure ends the attempt by discarding the new
+// shards. A controller that holds commands does not decide alone: if the coordinator takes too long,
+// it tries to add the opposite outcome, and the first one in the directory counts.
+
+const (
+	outcomeKey         = reserved + "resharded"
+	committed, aborted = "yes", "no"
+	// holdMost is how long commands are held before the attempt is aborted.
+	holdMost = 3 * time.Second
+	// outcomeEvery is how often a controller looks for the outcome, and peersEvery how often it asks
+	// whether a peer has given up.
+	outcomeEvery = 5 * time.Millisecond
+	peersEvery   = 200 * time.Millisecond
+	// mostFounders is the most voters of a Raft group: further controllers join the directory.
+	mostFounders = 7
+)
+
+// attempt describes one try to reshard. All controllers have the same.
+type attempt struct {
+	ID uint64
+	founding
+	Members   []cluster.Member // Name and ID only
+	Admission cluster.Admission
+	Founded   int64 // unix milliseconds
+}
+
+// The steps that the coordinator requests, in their order.
+const (
+	stepStatus     = "status" // changes nothing; any controller may ask
+	stepCheck      = "check"
+	stepOpen       = "open"
+	stepHold       = "hold"
+	stepSyncOld    = "sync old"
+	stepSyncShards = "sync shards"
+)
+
+type reshardRequest struct {
+	Step    string
+	Attempt *attempt
+}
+
+type reshardStatus struct {
+	Attempt uint64 // that the controller takes part in; 0: none
+	Ready   bool   // its new shards are
+	Shards  int    // of the cluster, as far as it knows
+}
+
+// resharder is the part of one controller in it.
+type resharder struct {
+	n *Node
+	c *cluster.Cluster
+
+	resumed  atomic.Bool                   // an attempt of the previous process is taken up, if there was one
+	current  atomic.Pointer[participation] // nil: no attempt
+	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
+
+	mu      sync.Mutex // held while current begins, holds or ends
+	busy    bool       // from the begin of an attempt until its shards are removed
+	running sync.WaitGroup
+}
+
+// participation is an attempt on this controller.
+type participation struct {
+	*attempt
+	keeper *keeper
+	held   atomic.Pointer[time.Time] // since when commands are; nil: they are not
+	ctx    context.Context           // ends when the attempt cannot be committed any more
+	abort  context.CancelCauseFunc
+}
+
+// serve answers peers, and stops the node if its cluster has changed over without it.
+func (r *resharder) serve(c *cluster.Cluster) {
+	r.c = c
+	handleJSON(c, callReshard, r.step)
+	r.n.watching.Go(func() {
+		select {
+		case <-c.Sharded():
+			if p := r.current.Load(); p == nil || p.held.Load() == nil || !r.n.opened.Load() {
+				r.n.gate.set(gateRejecting)
+				r.n.mustStop(fmt.Errorf("the cluster has %d shards by now: restart this controller, and it joins with them", c.Shards()))
+			}
+		case <-r.n.ctx.Done():
+		}
+	})
+}
+
+// ask has members execute a step.
+func (r *resharder) ask(ctx context.Context, members []cluster.Member, step string, a *attempt) (map[uint64]reshardStatus, error) {
+	timeout := copyTimeout
+	if step == stepStatus {
+		timeout = reportTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return askAll(ctx, r.c, members, callReshard, r.step, reshardRequest{step, a})
+}
+
+func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatus, err error) {
+	if !r.resumed.Load() {
+		return st, errOpening
+	}
+	p := r.current.Load()
+	switch {
+	case q.Step == stepStatus:
+		if st.Shards = r.c.Shards(); p != nil {
+			st.Attempt, st.Ready = p.ID, p.keeper.servesAll()
+		}
+	case q.Attempt == nil:
+		err = errors.New("malformed request")
+	case q.Step == stepCheck:
+		err = r.check(q.Attempt)
+	case q.Step == stepOpen:
+		err = r.open(q.Attempt, false)
+	case p == nil || p.ID != q.Attempt.ID:
+		err = errGivenUp
+	case q.Step == stepHold:
+		err = r.hold(ctx, p)
+	case q.Step == stepSyncOld:
+		old := r.n.root.Load()
+		if err = old.sync(ctx); err == nil && old.leaver.FlushPending() {
+			err = errFlushPending
+		}
+	case q.Step == stepSyncShards:
+		err = p.keeper.sync(ctx)
+	default:
+		err = fmt.Errorf("unknown step %q: run the same release on all controllers", q.Step)
+	}
+	return st, err
+}
+
+var (
+	errGivenUp      = errors.New("it has given up, and its log says why")
+	errFlushPending = errors.New("a delayed flush_all is pending, which the new shards would not execute: retry after it")
+	errBusy         = errors.New("the cluster is being resharded already, or still removes the shards of an attempt that failed")
+)
+
+// check returns why this controller cannot take part.
+func (r *resharder) check(a *attempt) error {
+	c := *r.n.inUse()
+	c.Shards, c.Replicas = a.Shards, a.Replicas
+	if err := cmp.Or(c.Validate(), r.n.Ready(), r.sameMembers(a)); err != nil {
+		return err
+	}
+	old := r.n.root.Load()
+	if old.leaver.FlushPending() {
+		return errFlushPending
+	}
+	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
+	if need := old.replica.Usage() * int64(a.Shards+held) / int64(a.Shards); c.MemoryLimit > 0 && need > c.MemoryLimit {
+		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy {
+		return errBusy
+	}
+	return nil
+}
+
+// sameMembers returns an error unless the controllers are those of the attempt, and all alive. Any
+// other one would go on serving the old shard.
+func (r *resharder) sameMembers(a *attempt) error {
+	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
+	for _, m := range members {
+		if !m.Alive {
+			return fmt.Errorf("%s does not respond: all controllers must run", m.Name)
+		}
+	}
+	if !slices.EqualFunc(members, a.Members, func(a, b cluster.Member) bool { return a.ID == b.ID }) {
+		return errors.New("a controller has joined, left or restarted")
+	}
+	return nil
+}
+
+// open opens the directory and the shards of an attempt. held says that the previous process held
+// commands for it.
+func (r *resharder) open(a *attempt, held bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy || r.n.ctx.Err() != nil {
+		return errBusy
+	}
+	if err := r.n.layout.update(func(saved *savedLayout) { saved.Attempt = a }); err != nil {
+		return err
+	}
+	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
+	founders := make(map[uint64]string)
+	for i, m := range a.Members[:min(len(a.Members), mostFounders)] {
+		if founders[m.ID] = m.Name; m.ID == as.ID {
+			as.Founders, as.First = founders, i == 0
+		}
+	}
+	k, err := r.n.openKeeper(r.n.ctx, a.founding, as)
+	if err != nil {
+		return errors.Join(err, r.removeUnfinished())
+	}
+	p := &participation{attempt: a, keeper: k}
+	p.ctx, p.abort = context.WithCancelCause(r.n.ctx)
+	if held {
+		p.held.Store(new(time.Time))
+	}
+	r.busy = true
+	r.current.Store(p)
+	r.running.Go(func() { r.watchPeers(p) })
+	r.running.Go(func() { r.finish(p) })
+	r.n.log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
+	return nil
+}
+
+// hold holds the commands of clients until the outcome is known.
+func (r *resharder) hold(ctx context.Context, p *participation) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := cmp.Or(context.Cause(p.ctx), r.sameMembers(p.attempt)); err != nil {
+		return err
+	}
+	if err := r.n.layout.update(func(saved *savedLayout) { saved.Held = true }); err != nil {
+		return err
+	}
+	p.held.Store(new(time.Now()))
+	ctx, cancel := context.WithTimeout(ctx, holdMost)
+	defer cancel()
+	return r.n.closeGate(ctx)
+}
+
+// servesAll reports whether commands reach every replica that the map gives this controller.
+func (k *keeper) servesAll() bool {
+	routes, serving := k.routes.Load(), 0
+	for _, sh := range routes.local {
+		if sh != nil {
+			serving++
+		}
+	}
+	return routes.plan != nil && serving >= routes.plan.Held(k.n.cfg.Name)
+}
+
+// sync is shard.sync of all replicas here.
+func (k *keeper) sync(ctx context.Context) error {
+	routes := k.routes.Load()
+	errs := make([]error, len(routes.local))
+	var syncing sync.WaitGroup
+	for i, sh := range routes.local {
+		if sh != nil {
+			syncing.Go(func() { errs[i] = sh.sync(ctx) })
+		}
+	}
+	syncing.Wait()
+	if !k.servesAll() {
+		return errors.New("a new shard is not served")
+	}
+	return errors.Join(errs...)
+}
+
+// propose adds an outcome to the directory, unless that has one.
+func (p *participation) propose(outcome string) {
+	d := p.keeper.directory
+	_, _ = d.do(p.ctx, attune.Op{Verb: attune.Add, Key: d.key(outcomeKey), Value: []byte(outcome)}) // finish reads what counts
+}
+
+// watchPeers aborts the attempt when it cannot succeed any more.
+func (r *resharder) watchPeers(p *participation) {
+	began, joined := time.Now(), make(map[uint64]bool)
+	for sleep(p.ctx, peersEvery) && r.c.Shards() == 1 {
+		held := p.held.Load()
+		all, _ := r.ask(p.ctx, p.Members, stepStatus, nil)
+		for _, m := range p.Members {
+			switch st, answers := all[m.ID]; {
+			case !answers:
+			case st.Shards > 1:
+				r.c.SetShards(st.Shards)
+			case st.Attempt == p.ID:
+				joined[m.ID] = true
+			case joined[m.ID] || held != nil || time.Since(began) > copyTimeout:
+				// It never held commands, so there is no commit; or it knows that there is none.
+				p.abort(fmt.Errorf("%s: %w", m.Name, errGivenUp))
+			}
+		}
+		r.mu.Lock()
+		late := held != nil && time.Since(*held) > holdMost
+		if late && r.n.gate.state.Load() == gateHolding {
+			r.n.gate.set(gateRejecting)
+		}
+		if err := r.sameMembers(p.attempt); err != nil && p.held.Load() == nil {
+			p.abort(err)
+		}
+		r.mu.Unlock()
+		if late {
+			p.propose(aborted)
+		}
+	}
+}
+
+// finish waits for the outcome, and changes over or discards the new shards.
+func (r *resharder) finish(p *participation) {
+	d := p.keeper.directory
+	for r.c.Shards() == 1 && sleep(p.ctx, outcomeEvery) {
+		switch it, _ := d.replica.Get(p.ctx, d.key(outcomeKey), nil, false); string(it.Value) {
+		case committed:
+			r.c.SetShards(p.Shards)
+		case aborted:
+			p.abort(fmt.Errorf("the last step took longer than %v", holdMost))
+		}
+	}
+	switch {
+	case r.n.ctx.Err() != nil: // the next process goes on
+	case r.c.Shards() == 1:
+		r.discard(p)
+	case r.n.opened.Load() && p.held.Load() != nil: // else the node stops, or Open begins again
+		r.changeOver(p)
+	}
+}
+
+func (r *resharder) changeOver(p *participation) {
+	n, old := r.n, r.n.root.Load()
+	r.mu.Lock()
+	p.keeper.goLive()
+	n.gate.set(gatePassed)
+	r.mu.Unlock()
+	n.log.Info("resharded: clients use the new shards", zap.Int("shards", p.Shards), zap.Duration("commands held", time.Since(*p.held.Load())))
+	if err := errors.Join(old.close(), n.becomeSharded(p.Shards), r.sweep(p, old.leaver.Admission().Gen)); err != nil && n.ctx.Err() == nil {
+		n.log.Warn("the data of the former shard could not be removed", zap.Error(err))
+	}
+}
+
+func (r *resharder) discard(p *participation) {
+	n := r.n
+	r.mu.Lock()
+	n.gate.set(gateOpen)
+	r.current.Store(nil)
+	r.mu.Unlock()
+	n.log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
+	if copying := r.progress.Load(); copying != nil {
+		<-copying.ended
+	}
+	err := errors.Join(p.keeper.close(), n.layout.update(func(saved *savedLayout) { saved.Held = false }), r.removeUnfinished())
+	if err := errors.Join(err, r.sweep(p, p.Admission.Gen)); err != nil && n.ctx.Err() == nil {
+		n.log.Warn("the data of the new shards could not be removed", zap.Error(err))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy = err != nil // another attempt must not find these files: the next start removes them
+}
+
+// sweep deletes the records of the old or the new shards, by their generation, from the servers of the
+// backend.
+func (r *resharder) sweep(p *participation, gen uint32) error {
+	if r.n.backends.Fleet() == nil {
+		return nil
+	}
+	wanted := func(shard int) bool { return shard > 0 == (gen == p.Admission.Gen) }
+	return r.n.backends.Sweep(r.n.ctx, p.keeper.directory.replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
+		if stamp.Gen != gen {
+			return nil
+		}
+		return remove()
+	})
+}
+
+// removeUnfinished removes the files of an attempt that cannot have been committed.
+func (r *resharder) removeUnfinished() error {
+	a, held := r.n.layout.attempt()
+	if a == nil || held {
+		return nil
+	}
+	for number := range a.Shards + 1 {
+		if err := r.n.removeShard(number); err != nil {
+			return err
+		}
+	}
+	return r.n.layout.update(func(saved *savedLayout) { *saved = savedLayout{} })
+}
+
+// resume takes up an attempt whose outcome the previous process did not learn.
+func (r *resharder) resume(context.Context) (err error) {
+	if r.c == nil {
+		return nil
+	}
+	switch a, held := r.n.layout.attempt(); {
+	case r.c.Shards() > 1:
+		return errResharding
+	case held && slices.ContainsFunc(a.Members, func(m cluster.Member) bool { return m.ID == r.c.ID() }):
+		err = r.open(a, true)
+	case a != nil:
+		err = errors.Join(r.n.layout.update(func(saved *savedLayout) { saved.Held = false }), r.removeUnfinished())
+	}
+	r.resumed.Store(err == nil)
+	return err
+}
+
+// awaitPeers keeps a starting controller from serving the one shard while peers may be giving it up.
+// Its arrival ends their attempt, unless that is in its last step.
+func (r *resharder) awaitPeers(ctx context.Context) error {
+	for r.c != nil {
+		all, _ := r.ask(ctx, liveMembers(r.c), stepStatus, nil) // releases without shards do not answer
+		waits := false
+		for _, st := range all {
+			r.c.SetShards(st.Shards)
+			waits = waits || st.Attempt != 0 || st.Shards > 1
+		}
+		if !waits {
+			break
+		}
+		if !sleep(ctx, peersEvery) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// close ends an attempt in progress, and leaves its files. The node's context has ended.
+func (r *resharder) close() error {
+	r.mu.Lock()
+	r.busy = true
+	r.mu.Unlock()
+	r.running.Wait()
+	if p := r.current.Load(); p != nil && !p.keeper.live() {
+		return p.keeper.close()
+	}
+	return nil
+}

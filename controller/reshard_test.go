@@ -1,0 +1,194 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// The steps of the coordinator after which tests act.
+const (
+	afterCopy = 1
+	afterHold = 2
+	afterSync = 6
+)
+
+// reshard has n coordinate an attempt, and returns why it failed, or "".
+func reshard(t *testing.T, n *Node, shards, replicas int) string {
+	t.Helper()
+	var err error
+	attunetest.Eventually(t, "an attempt begins", func() bool {
+		if err = (operated{n}).Reshard(t.Context(), shards, replicas); err != nil {
+			time.Sleep(50 * time.Millisecond)
+		}
+		return err == nil || strings.Contains(err.Error(), "memory-limit") || errors.Is(err, errFlushPending)
+	})
+	if err != nil {
+		return err.Error()
+	}
+	attunetest.Eventually(t, "it ends", func() bool { return n.resharder.status().Ended })
+	return n.resharder.status().Error
+}
+
+// An item is in its new shard what it was before, also if it changed after it was copied.
+func TestReshardKeepsItems(t *testing.T) {
+	t.Parallel()
+	for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
+		t.Run(level.String(), func(t *testing.T) {
+			var c *client
+			var before []string
+			look := func(c *client) (all []string) {
+				for _, key := range []string{"plain", "stale", "changed", "deleted", "added", "large"} {
+					c.send("mg " + key + " f c s\r\n")
+					all = append(all, c.line(), string(c.get(key)))
+				}
+				return all
+			}
+			nodes := startThree(t, level, func(_ int, cfg *Config) {
+				cfg.resharded = func(step int) {
+					switch step {
+					case afterCopy:
+						c.ask("incr changed 1\r\ndelete deleted\r\nadd added 0 0 1\r\na\r\ntouch plain 500\r\n", "2\r\nDELETED\r\nSTORED\r\nTOUCHED\r\n")
+						before = look(c)
+					case afterHold:
+						c.send("set held 0 0 1\r\nh\r\n")
+					}
+				}
+			})
+			c = dial(t, nodes[1])
+			c.ask("ms plain 1 F7 T100 E42\r\np\r\nms stale 1\r\ns\r\nmd stale I\r\nmg stale\r\n", "HD\r\nHD\r\nHD\r\nHD X W\r\n")
+			c.set("changed", []byte("1"))
+			c.set("deleted", []byte("d"))
+			c.set("large", pattern(700_000, 1))
+			if why := reshard(t, nodes[0], 4, 1); why != "" {
+				t.Fatal(why)
+			}
+			c.want("STORED\r\n")
+			for _, n := range nodes {
+				c := dial(t, n)
+				if after := look(c); !slices.Equal(after, before) {
+					t.Errorf("%s has %.40q, and had %.40q", n.cfg.Name, after, before)
+				}
+				c.send("mg plain t\r\n")
+				if ttl, _ := strconv.Atoi(strings.TrimPrefix(c.line(), "HD t")); ttl < 400 || ttl > 501 {
+					t.Errorf("%d s of 500 are left", ttl)
+				}
+				if string(c.get("held")) != "h" || c.stats("attune")["shards"] != "4" {
+					t.Errorf("%s lacks the command that was held, or the shards", n.cfg.Name)
+				}
+			}
+		})
+	}
+}
+
+// An attempt that stops at any step loses nothing: the cluster goes on with one shard, or all of it with
+// several.
+func TestReshardInterrupted(t *testing.T) {
+	t.Parallel()
+	var after atomic.Pointer[func(step int)]
+	at := func(step int, fn func()) {
+		after.Store(new(func(is int) {
+			if is == step {
+				fn()
+			}
+		}))
+	}
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+		cfg.DataDir, cfg.resharded = t.TempDir(), func(step int) { (*after.Load())(step) }
+	})
+	dial(t, nodes[0]).set("n", []byte("0"))
+	count := 0
+	works := func(shards int) {
+		t.Helper()
+		for _, n := range nodes {
+			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool {
+				return n.shardCount() == shards && n.Ready() == nil && (shards > 1 || n.resharder.current.Load() == nil)
+			})
+			count++
+			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))
+		}
+	}
+
+	t.Log("a controller stops during the copy")
+	at(afterCopy, func() { nodes[2].Close(t.Context()) })
+	if reshard(t, nodes[0], 3, 3) == "" {
+		t.Fatal("resharded without n3")
+	}
+	nodes[2] = start(t, nodes[2].cfg)
+	works(1)
+
+	t.Log("the coordinator hangs while commands are held")
+	at(afterSync, func() {
+		for end := time.Now().Add(patience); nodes[1].resharder.current.Load() != nil && time.Now().Before(end); {
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+	if reshard(t, nodes[0], 3, 3) == "" {
+		t.Fatal("resharded after the others had given up")
+	}
+	works(1)
+
+	t.Log("a controller stops without knowing the outcome")
+	var stopping sync.WaitGroup
+	at(afterSync, func() {
+		nodes[2].cancel(errors.New("stopped by the test"))
+		stopping.Go(func() { nodes[2].Close(t.Context()) })
+	})
+	why := reshard(t, nodes[0], 3, 3)
+	stopping.Wait()
+	nodes[2].Close(t.Context())
+	nodes[2] = start(t, nodes[2].cfg)
+	if why != "" { // on a busy machine
+		t.Log(why)
+		works(1)
+		return
+	}
+	works(3)
+	if dir := nodes[2].cfg.DataDir; disk.Used(dir) {
+		t.Errorf("%s still has the files of the one shard", dir)
+	}
+}
+
+// What would cost items is refused, and a flush during the copy holds for the copies, too.
+func TestReshardRefusesAndFlushes(t *testing.T) {
+	t.Parallel()
+	var c *client
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.MemoryLimit = 8 << 20
+	cfg.resharded = func(step int) {
+		if step == afterCopy {
+			c.ask("flush_all\r\nset after 0 0 1\r\na\r\n", "OK\r\nSTORED\r\n")
+		}
+	}
+	n := start(t, cfg)
+	c = dial(t, n)
+	c.ask("flush_all 1000\r\n", "OK\r\n")
+	if why := reshard(t, n, 2, 1); !strings.Contains(why, "flush_all is pending") {
+		t.Fatalf("with a delayed flush: %q", why)
+	}
+	c.ask("flush_all\r\n", "OK\r\n")
+	for i := range 10 {
+		c.set(fmt.Sprint("k", i), make([]byte, 500_000))
+	}
+	if why := reshard(t, n, 2, 1); !strings.Contains(why, "raise memory-limit") {
+		t.Fatalf("without room: %q", why)
+	}
+	cfg.MemoryLimit = 32 << 20
+	if err := n.Reconfigure(cfg); err != nil {
+		t.Fatal(err)
+	}
+	if why := reshard(t, n, 2, 1); why != "" {
+		t.Fatal(why)
+	}
+	c.ask("get k0 k1 k2 k3 after\r\n", "VALUE after 0 1\r\na\r\nEND\r\n")
+}

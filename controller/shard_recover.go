@@ -1,0 +1,145 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/placement"
+)
+
+const (
+	// noQuorumAfter is how long replicas must have had no leader before recover takes their quorum for
+	// lost: longer than an election.
+	noQuorumAfter = 3 * time.Second
+	// renameAfter is when a controller changes the id of its cluster, which breaks its connections: after
+	// all have responded.
+	renameAfter = 300 * time.Millisecond
+)
+
+// recover continues without the controllers that do not respond, which an operator has declared lost.
+// Each shard without a quorum goes on with its most complete replica, or empty; the others are not
+// touched. It returns what was done.
+func (k *keeper) recover(ctx context.Context) (string, error) {
+	done, err := k.recoverDirectory(ctx)
+	if err != nil {
+		return "", err
+	}
+	for {
+		shards, err := k.recoverShards(ctx)
+		switch {
+		case errors.Is(err, errMapChanged):
+		case err != nil:
+			return "", err
+		case len(done)+len(shards) == 0:
+			return "", fmt.Errorf("not executed: every shard has a quorum, or had one in the last %v", noQuorumAfter)
+		default:
+			return strings.Join(append(done, shards...), "\n"), nil
+		}
+	}
+}
+
+// survivorOf returns the controller with the most complete of the replicas of a group, 0 if none has
+// the data. lost is false if the group may have a quorum.
+func survivorOf(replicas map[uint64]holdReport) (id uint64, lost bool) {
+	for of, h := range replicas {
+		best := replicas[id]
+		switch {
+		case h.State == placement.Absent, h.State == placement.Lost:
+		case h.Leaderless < noQuorumAfter:
+			return 0, false
+		case h.State == placement.Stalled && slices.Compare(h.Log[:], best.Log[:]) >= 0:
+			id = of
+		}
+	}
+	return id, true
+}
+
+// renaming is the request of callRename.
+type renaming struct {
+	Cluster  [16]byte
+	Survivor uint64 // the controller whose directory continues; the others join it again
+}
+
+// recoverDirectory gives the directory a quorum, if it has none. The live controllers become a new
+// cluster, as the lost ones would be a quorum of the old one if they returned.
+func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error) {
+	members := liveMembers(k.c)
+	reports, err := askAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
+	if err != nil {
+		return nil, fmt.Errorf("not executed: a live controller does not respond: %w", err)
+	}
+	replicas := make(map[uint64]holdReport)
+	for id, r := range reports {
+		replicas[id] = r.Directory
+	}
+	survivor, lost := survivorOf(replicas)
+	if !lost {
+		return nil, nil
+	}
+	if survivor == 0 {
+		return nil, errors.New("no live controller has the map of shards: restart all without their data")
+	}
+	request := renaming{Survivor: survivor}
+	rand.Read(request.Cluster[:]) // it never fails
+	if _, err := askAll(ctx, k.c, members, callRename, k.serveRename, request); err != nil {
+		return nil, err
+	}
+	for k.directory.sync(ctx) != nil || len(k.reports(ctx, liveMembers(k.c))) < len(members) {
+		if !sleep(ctx, decideEvery) {
+			return nil, errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
+		}
+	}
+	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
+}
+
+func (k *keeper) serveRename(_ context.Context, r renaming) (struct{}, error) {
+	time.AfterFunc(renameAfter, func() {
+		err := k.directory.group.Rename(r.Cluster)
+		if err == nil && r.Survivor == k.id {
+			err = k.directory.group.Force()
+		}
+		k.n.log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", zap.Error(err))
+	})
+	return struct{}{}, nil
+}
+
+func (k *keeper) recoverShards(ctx context.Context) (done []string, err error) {
+	if err := k.directory.sync(ctx); err != nil {
+		return nil, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)
+	}
+	m, it, err := k.plan()
+	if err != nil || m == nil {
+		return nil, cmp.Or(err, errNoMap)
+	}
+	reports := k.reports(ctx, liveMembers(k.c))
+	survivors := make(map[int]placement.Seat)
+	for i := range m.Shards {
+		replicas, seats, opening := make(map[uint64]holdReport), make(map[uint64]placement.Seat), false
+		for n, s := range m.Shards[i].All() {
+			r, answers := reports[s.ID]
+			replicas[s.ID], seats[s.ID] = r.of(i+1, s), s
+			opening = opening || answers && n < len(m.Shards[i].Seats) && replicas[s.ID].State == placement.Absent
+		}
+		id, lost := survivorOf(replicas)
+		if !lost || opening {
+			continue
+		}
+		if survivors[i+1] = seats[id]; id == 0 {
+			done = append(done, fmt.Sprintf("shard %d has no replica left, and begins empty", i+1))
+		} else {
+			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, seats[id].Name))
+		}
+	}
+	if len(survivors) == 0 {
+		return nil, nil
+	}
+	return done, k.store(ctx, m.Recover(survivors, k.controllers(make(presences), nil, reports), k.c.WallClock().UnixMilli()), it)
+}

@@ -1,0 +1,150 @@
+package controller
+
+import (
+	"context"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+)
+
+// report is what a controller tells of itself.
+type report struct {
+	Zone      string             `json:"zone,omitempty"`
+	Keeps     bool               `json:"keeps,omitempty"` // on disk
+	Directory holdReport         `json:"directory"`
+	Holds     map[int]holdReport `json:"holds"` // by shard
+}
+
+// holdReport describes a replica.
+type holdReport struct {
+	Life   uint16          `json:"life"`
+	State  placement.State `json:"state"`
+	Leaves bool            `json:"leaves,omitempty"`
+	Items  int64           `json:"items"`
+	Bytes  int64           `json:"bytes"`
+	// At the ordered levels. Log is the term and the index of the newest entry.
+	Leads      bool          `json:"leads,omitempty"`
+	Leaderless time.Duration `json:"leaderless,omitempty"`
+	Log        [2]uint64     `json:"log,omitzero"`
+}
+
+// of returns what the controller tells of a replica: zero if that does not run.
+func (r report) of(shard int, s placement.Seat) holdReport {
+	if h := r.Holds[shard]; h.Life == s.Life {
+		return h
+	}
+	return holdReport{}
+}
+
+func describe(sh *shard) holdReport {
+	h := holdReport{State: placement.Filling, Items: int64(sh.replica.Len()), Bytes: sh.replica.Usage()}
+	if sh.group != nil {
+		st := sh.group.Status()
+		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
+		if st.Serving && st.Leader == "" {
+			h.State = placement.Stalled
+		}
+	}
+	return h
+}
+
+// report describes this controller.
+func (k *keeper) report() report {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r := report{Zone: k.n.cfg.Zone, Keeps: k.n.cfg.dataDir() != "", Directory: describe(k.directory), Holds: make(map[int]holdReport)}
+	for number, h := range k.held {
+		var told holdReport
+		if h.sh != nil {
+			told = describe(h.sh)
+		}
+		switch {
+		case h.lost:
+			told.State = placement.Lost
+		case h.sh == nil:
+			continue
+		case h.served && k.current.Load() && h.sh.engine.Health() == nil:
+			told.State = placement.Serving
+		case h.served:
+			told.State = placement.Stalled
+		}
+		told.Life, told.Leaves = h.seat.Life, h.given
+		r.Holds[number] = told
+	}
+	return r
+}
+
+// state returns the name of the state of a replica, for operators.
+func (h holdReport) state() string {
+	switch {
+	case h.Leaves:
+		return admin.Leaving
+	case h.State == placement.Serving:
+		return admin.Serving
+	case h.State == placement.Stalled, h.State == placement.Lost:
+		return admin.Failing
+	}
+	return admin.Filling
+}
+
+func (k *keeper) serveReport(context.Context, struct{}) (report, error) {
+	return k.report(), k.ctx.Err()
+}
+
+// reportTimeout is how long a controller may take to report.
+const reportTimeout = time.Second
+
+// reports asks members, and returns the reports of those that respond.
+func (k *keeper) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	all, _ := askAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
+	return all
+}
+
+// placement asks all controllers what they hold.
+func (k *keeper) placement(ctx context.Context) (*admin.Placement, error) {
+	plan := k.routes.Load().plan
+	if plan == nil {
+		return nil, errNoMap
+	}
+	reports := k.reports(ctx, liveMembers(k.c))
+	d := &admin.Placement{Epoch: plan.Epoch, Replicas: plan.Replicas}
+	for i := range plan.Shards {
+		sh := admin.ShardPlacement{Shard: i + 1}
+		for n, s := range plan.Shards[i].All() {
+			r, answers := reports[s.ID]
+			h := r.of(i+1, s)
+			if h.Leaves = n >= len(plan.Shards[i].Seats); h.Leaves && h.State == placement.Absent {
+				continue
+			}
+			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.Bytes}
+			if !answers {
+				rep.State = admin.Unreachable
+			}
+			sh.Replicas = append(sh.Replicas, rep)
+			sh.Items, sh.Bytes = max(sh.Items, h.Items), max(sh.Bytes, h.Bytes)
+			if h.Leads {
+				sh.Leader = s.Name
+			}
+		}
+		d.Shards = append(d.Shards, sh)
+	}
+	for _, m := range k.c.Members() {
+		r, answers := reports[m.ID]
+		if !answers && plan.Held(m.Name) == 0 {
+			continue
+		}
+		c := admin.ControllerLoad{Controller: m.Name, Zone: r.Zone, Replicas: len(r.Holds)}
+		for _, h := range r.Holds {
+			c.Bytes += h.Bytes
+			if h.Leads {
+				c.Leads++
+			}
+		}
+		d.Controllers = append(d.Controllers, c)
+	}
+	return d, nil
+}

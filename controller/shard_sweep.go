@@ -1,0 +1,119 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+const (
+	// sweepEvery is how often the keeper checks whether its servers need a sweep, and sweepRetry how long
+	// it waits after one has failed.
+	sweepEvery = time.Second
+	sweepRetry = time.Minute
+	// probes is how many records find out whether servers are shared: enough that some are on each.
+	probes = 64
+)
+
+// sweeper deletes the records of shards that have moved away from memcached or Valkey servers. One
+// that does not evict would keep them for ever.
+type sweeper struct {
+	done     atomic.Bool // no shard has moved away since the last sweep
+	deleting sync.Mutex  // held from the check that a shard is not here until its record is deleted
+}
+
+// await returns when no record is being deleted of a shard that is in held by now.
+func (s *sweeper) await() {
+	s.deleting.Lock()
+	defer s.deleting.Unlock()
+}
+
+// sweep sweeps after the start, as shards may have moved meanwhile, and after each move.
+func (k *keeper) sweep() {
+	for pause := sweepEvery; sleep(k.ctx, pause); {
+		pause = sweepEvery
+		plan := k.routes.Load().plan
+		if plan == nil || k.Health() != nil || plan.Moving() || k.sweeper.done.Swap(true) {
+			continue
+		}
+		if err := k.sweepOnce(plan); err != nil && k.ctx.Err() == nil {
+			k.n.log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
+			k.sweeper.done.Store(false)
+			pause = sweepRetry
+		}
+	}
+}
+
+func (k *keeper) sweepOnce(plan *placement.Map) error {
+	if plan.Held(k.n.cfg.Name) == k.count {
+		return nil
+	}
+	if shared, err := k.sharesServers(plan); shared || err != nil {
+		return err
+	}
+	away := func(shard int) bool {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		return shard > 0 && k.held[shard] == nil
+	}
+	return k.n.backends.Sweep(k.ctx, k.directory.replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
+		k.sweeper.deleting.Lock()
+		defer k.sweeper.deleting.Unlock()
+		if stamp.Gen != k.admission.Gen || !away(shard) {
+			return nil
+		}
+		return remove()
+	})
+}
+
+// sharesServers reports whether a peer finds records that this controller writes: then the records of
+// a shard that has moved may be in use. Addresses do not tell: 127.0.0.1 is another server on each
+// machine, and one server has many names.
+func (k *keeper) sharesServers(plan *placement.Map) (bool, error) {
+	ctx, cancel := context.WithTimeout(k.ctx, sweepRetry)
+	defer cancel()
+	nonce := rand.Uint64()
+	for i := range probes {
+		w := kvadapter.Write{Key: k.probeKey(nonce, i), Keep: sweepRetry}
+		if err := w.To(ctx, k.n.backends.Fleet()); err != nil {
+			return false, err
+		}
+		defer k.n.backends.Fleet().Delete(ctx, w.Key) // else it expires
+	}
+	var peers []cluster.Member
+	for _, s := range plan.Controllers() {
+		if s.ID != k.id {
+			peers = append(peers, cluster.Member{Name: s.Name, ID: s.ID})
+		}
+	}
+	found, err := askAll(ctx, k.c, peers, callProbe, k.serveProbe, nonce)
+	return slices.Contains(slices.Collect(maps.Values(found)), true), err
+}
+
+func (k *keeper) probeKey(nonce uint64, i int) attune.Key {
+	return k.directory.key(fmt.Sprintf("attune-probe-%x-%d", nonce, i))
+}
+
+// serveProbe reports whether the servers of this controller have a record of sharesServers.
+func (k *keeper) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
+	fleet := k.n.backends.Fleet()
+	for i := 0; fleet != nil && i < probes; i++ {
+		if _, err := fleet.Get(ctx, k.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+			return true, err
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,237 @@
+package kvadapter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/attunekv/attune"
+)
+
+// servers is what the backends of memcached and Valkey have in common.
+type servers interface {
+	Fleet
+	Batcher
+	Keeper
+	Lister
+	Counter
+}
+
+// Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
+// records of another. Servers are shared, with their connections, and a shard's keys have a prefix
+// there. In memory and on disk each shard has a store, so that it is listed and removed at the cost
+// of its own size.
+type Shards struct {
+	spec    string
+	opts    []Option
+	servers servers // nil in memory and on disk
+}
+
+// OpenShards is [Open] for a controller that may hold several shards.
+func OpenShards(spec string, opts ...Option) (*Shards, error) {
+	s := &Shards{spec: spec, opts: opts}
+	if dir, _ := PebbleDir(spec); dir != "" {
+		return s, nil
+	}
+	b, err := Open(spec, opts...)
+	if err != nil {
+		return nil, err
+	}
+	if s.servers, _ = b.(servers); s.servers == nil {
+		return s, b.Close()
+	}
+	return s, nil
+}
+
+// Fleet returns the servers, or nil if the backend has none.
+func (s *Shards) Fleet() Fleet { return s.servers }
+
+// External reports whether records are outside this process.
+func (s *Shards) External() bool { return strings.TrimSpace(s.spec) != "embedded" }
+
+// Whole returns the backend of a controller with one shard, and the function that closes it.
+func (s *Shards) Whole() (b Backend, closer func() error, err error) {
+	if s.servers != nil {
+		return s.servers, func() error { return nil }, nil
+	}
+	if b, err = Open(s.spec, s.opts...); err != nil {
+		return nil, nil, err
+	}
+	return b, b.Close, nil
+}
+
+// Part returns the backend of a shard, from 1, which the caller closes. held is about how many
+// shards the controller has, and divides the memory of caches. share returns the fraction of the
+// controller's items that this shard has: servers count only the records of all.
+func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
+	if s.servers != nil {
+		return &part{s.servers, shard, fmt.Appendf(nil, "%c%d%[1]c", partMark, shard), share}, nil
+	}
+	return Open(s.spec, append(slices.Clone(s.opts), func(o *options) { o.shard, o.held = shard, held })...)
+}
+
+// Remove removes the files of a shard that is closed, 0 for those of [Shards.Whole]. Records on
+// servers stay: see [Shards.Sweep].
+func (s *Shards) Remove(shard int) error {
+	dir, _ := PebbleDir(s.spec)
+	switch {
+	case dir == "":
+		return nil
+	case shard == 0:
+		return os.RemoveAll(filepath.Join(dir, pebbleBytes))
+	}
+	return os.RemoveAll(filepath.Join(dir, ShardDir(shard)))
+}
+
+// ShardDir is the name of the directory of a shard.
+func ShardDir(shard int) string { return fmt.Sprintf("shard-%04d", shard) }
+
+// Sweep lists the servers once, and passes fn a function that deletes a record, for each one of a
+// shard that wanted selects: 0 is that of [Shards.Whole]. hash is that of keys. An error of fn ends it.
+func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wanted func(shard int) bool, fn func(shard int, stamp Stamp, remove func() error) error) error {
+	var failed error
+	err := s.servers.Sift(ctx, func(name []byte) bool {
+		shard, _ := cutPart(name)
+		return wanted(shard)
+	}, func(name []byte, stamp Stamp, _ int) bool {
+		shard, text := cutPart(name)
+		failed = fn(shard, stamp, func() error {
+			return s.servers.Delete(ctx, attune.Key{Text: name, Hash: partHash(hash(text), shard)})
+		})
+		return failed == nil
+	})
+	return errors.Join(err, failed)
+}
+
+// Close closes the connections to the servers, after all shards.
+func (s *Shards) Close() error {
+	if s.servers == nil {
+		return nil
+	}
+	return s.servers.Close()
+}
+
+// partMark is before and behind the number of the shard in a key on a server: ~3~key.
+const partMark = '~'
+
+// cutPart returns the shard of a key on a server, 0 for none, and the key without it.
+func cutPart(name []byte) (shard int, text []byte) {
+	rest, marked := bytes.CutPrefix(name, []byte{partMark})
+	number, text, ended := bytes.Cut(rest, []byte{partMark})
+	if shard, err := strconv.ParseUint(string(number), 10, 16); marked && ended && err == nil && shard > 0 {
+		return int(shard), text
+	}
+	return 0, name
+}
+
+// partHash separates the shards where memcached knows a key by its hash.
+func partHash(h attune.KeyHash, shard int) attune.KeyHash {
+	return attune.KeyHash{h[0], h[1] ^ uint64(shard)}
+}
+
+// part is the records of one shard on servers.
+type part struct {
+	all    servers
+	shard  int
+	prefix []byte
+	share  func() float64
+}
+
+var (
+	_ Batcher = (*part)(nil)
+	_ Bounded = (*part)(nil)
+	_ Counter = (*part)(nil)
+	_ Keeper  = (*part)(nil)
+	_ Lister  = (*part)(nil)
+	_ Scanner = (*part)(nil)
+	_ Spread  = (*part)(nil)
+)
+
+func (p *part) name(key attune.Key) attune.Key {
+	if key.Text != nil {
+		key.Text = slices.Concat(p.prefix, key.Text)
+	}
+	key.Hash = partHash(key.Hash, p.shard)
+	return key
+}
+
+func (p *part) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
+	return p.all.Get(ctx, p.name(key), buf)
+}
+
+func (p *part) Put(ctx context.Context, key attune.Key, rec Record) error {
+	return p.all.Put(ctx, p.name(key), rec)
+}
+
+func (p *part) Delete(ctx context.Context, key attune.Key) error {
+	return p.all.Delete(ctx, p.name(key))
+}
+
+func (p *part) Close() error { return nil }
+
+func (p *part) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error) {
+	names := make([]attune.Key, len(keys))
+	for i, key := range keys {
+		names[i] = p.name(key)
+	}
+	p.all.GetMulti(ctx, names, recs, errs)
+}
+
+func (p *part) Write(ctx context.Context, w *Write) error {
+	named := *w
+	named.Key = p.name(w.Key)
+	return p.all.Write(ctx, &named)
+}
+
+func (p *part) WriteMulti(ctx context.Context, writes []Write, errs []error) {
+	named := slices.Clone(writes)
+	for i := range named {
+		named[i].Key = p.name(named[i].Key)
+	}
+	p.all.WriteMulti(ctx, named, errs)
+}
+
+func (p *part) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
+	return p.all.Sift(ctx, func(name []byte) bool {
+		key, own := bytes.CutPrefix(name, p.prefix)
+		return own && wanted(key)
+	}, func(name []byte, stamp Stamp, size int) bool { return fn(name[len(p.prefix):], stamp, size) })
+}
+
+func (p *part) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
+	return p.Sift(ctx, func([]byte) bool { return true }, fn)
+}
+
+func (p *part) Keys(ctx context.Context, fn func(key []byte) bool) error {
+	return p.all.Keys(ctx, func(name []byte) bool {
+		key, own := bytes.CutPrefix(name, p.prefix)
+		return !own || fn(key)
+	})
+}
+
+func (p *part) Items(ctx context.Context) (int64, error) {
+	n, err := p.all.Items(ctx)
+	return int64(float64(n) * p.share()), err
+}
+
+func (p *part) Restarts() int64 { return p.all.Restarts() }
+
+func (p *part) Server(key attune.Key) int {
+	if s, ok := p.all.(Spread); ok {
+		return s.Server(p.name(key))
+	}
+	return 0
+}
+
+func (p *part) Takes(key attune.Key, size int) error {
+	if b, ok := p.all.(Bounded); ok {
+		return b.Takes(p.name(key), size)
+	}
+	return nil
+}
