@@ -51,7 +51,7 @@ var allowed = map[string][]string{
 	"client/internal/memtest": {},
 	"client/admin":            {"internal/typed", "internal/tlsfiles"},
 	"client/shell":            {"client", "client/admin", "internal/typed"},
-	"internal/bench":          {},
+	"internal/bench":          {"internal/rawio"},
 	"internal/typed":          {},
 	"internal/prefetch":       {},
 	"internal/snapshot":       {},

@@ -97,7 +97,8 @@ func (s *session) read(r *protocol.Request) {
 		s.tellLease(r)
 		return
 	}
-	item, err := s.look(sh, op)
+	var item attune.Item
+	err := s.look(sh, op, &item)
 	if s.asked != askedNothing {
 		return
 	}
@@ -135,54 +136,56 @@ func (s *session) tellLease(r *protocol.Request) {
 	s.tell(r, res)
 }
 
-// look returns the item for a read: the zero Item if there is none, or if the engine responds
-// later.
-func (s *session) look(sh *shard, op *attune.Op) (attune.Item, error) {
+// look fills in the zero item for a read, unless there is none, or the engine responds later.
+func (s *session) look(sh *shard, op *attune.Op, item *attune.Item) (err error) {
 	if s.got == askedRecover {
 		s.got = askedNothing
-		return s.work.res[0].Item, s.call.Err
+		*item = s.work.res[0].Item
+		return s.call.Err
 	}
 	if !s.barrier {
 		if s.barred == nil {
 			s.limit(sh)
 			if !sh.engine.Barrier(&s.call) {
 				s.asked = askedBarrier
-				return attune.Item{}, nil
+				return nil
 			}
 			if s.passed(); !sh.alone {
 				s.now = s.clock() // the barrier may have advanced it, and the replica
 			}
 		}
 		if s.barred != nil {
-			return attune.Item{}, s.barred
+			return s.barred
 		}
 	}
 	bump := !op.Mode.Has(attune.NoBump)
-	var item attune.Item
-	var err error
 	if !op.NeedsValue() {
-		item = sh.replica.Peek(op.Key, bump)
+		*item = sh.replica.Peek(op.Key, bump)
 	} else if sh.remote {
 		for here := false; ; {
-			if item, here, err = s.here(sh, op, bump); here {
+			if *item, here, err = s.here(sh, op, bump); here {
 				break
 			}
 			if s.fetchAhead(sh) {
-				return attune.Item{}, nil
+				return nil
 			}
 		}
 	} else {
-		item, err = sh.replica.Get(s.call.Ctx, op.Key, s.work.value, bump)
+		var used time.Time
+		if bump {
+			used = s.turn
+		}
+		err = sh.replica.Load(s.call.Ctx, op.Key, s.work.value, used, item)
 		// A Large value is the backend's own memory, and must not be overwritten.
 		if len(item.Value) < kvadapter.Large && cap(item.Value) > cap(s.work.value) {
 			s.work.value = item.Value[:0]
 		}
 	}
-	if errors.Is(err, replica.ErrGone) || errors.Is(err, kvadapter.ErrUnavailable) && sh.peers ||
+	if err != nil && (errors.Is(err, replica.ErrGone) || errors.Is(err, kvadapter.ErrUnavailable) && sh.peers) ||
 		item.Expires > s.now && sh.due != nil && sh.due(item.Expires) {
-		return s.retrieve(sh, op, item)
+		*item, err = s.retrieve(sh, op, *item)
 	}
-	return item, err
+	return err
 }
 
 // passed handles the result of a barrier. A failed one is not repeated for the reads received with

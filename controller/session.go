@@ -2,6 +2,7 @@ package controller
 
 import (
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/replica"
 )
 
 const (
@@ -397,15 +399,43 @@ func (s *session) run() want {
 // prefetch prefetches the memory that the commands of the batch will touch, so that they do not
 // wait for it one after the other.
 func (s *session) prefetch() {
-	for step := range 2 {
-		for i := range s.n {
-			r := &s.work.batch[i]
-			if r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
-				if sh := s.route(&r.Op.Key); sh != nil {
-					sh.replica.Prefetch(r.Op.Key, step)
-				}
+	var all [batchSize]lookup
+	lookups := all[:0]
+	for i := range s.n {
+		if r := &s.work.batch[i]; r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
+			if sh := s.route(&r.Op.Key); sh != nil {
+				lookups = append(lookups, lookup{sh.replica, r.Op.Key.Hash})
 			}
 		}
+	}
+	prefetch(lookups)
+}
+
+// lookup is a key that is about to be read or written.
+type lookup struct {
+	replica *replica.Replica
+	hash    attune.KeyHash
+}
+
+// cachedItems is the size of a replica up to which its buckets are in the processor's caches, so that
+// only one step is worth its locks.
+const cachedItems = 1 << 18
+
+// prefetch advances all lookups in turns, along the chains of their buckets: a third of the keys are
+// not the first of theirs. A single one gains nothing.
+func prefetch(lookups []lookup) {
+	step, last := 0, math.MaxInt
+	if len(lookups) > 1 && lookups[0].replica.Len() < cachedItems {
+		step, last = 1, 1
+	}
+	for ; len(lookups) > 1 && step <= last; step++ {
+		left := lookups[:0]
+		for _, l := range lookups {
+			if l.replica.Prefetch(attune.Key{Hash: l.hash}, step) {
+				left = append(left, l)
+			}
+		}
+		lookups = left
 	}
 }
 

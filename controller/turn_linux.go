@@ -34,7 +34,7 @@ type turn struct {
 	in      []byte
 	reads   []rawio.Transfer // into in
 	readers []*loopConn      // of each
-	keys    []attune.Key     // that were read first
+	lookups []lookup         // of the keys that were read first
 	open    bool             // a flush is to come
 	out     []byte
 	sends   []rawio.Transfer // of out
@@ -128,21 +128,19 @@ func (l *loop) readAhead(events []unix.EpollEvent) {
 // they do not wait for it one after the other. The session does so for the rest of a pipeline.
 func (l *loop) prefetch() {
 	t := &l.turn
-	t.keys = t.keys[:0]
+	t.lookups = t.lookups[:0]
 	for i := range t.reads {
 		if r := &t.reads[i]; r.N > 0 && t.readers[i].s.work == nil && t.readers[i].tls == nil {
 			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
-				t.keys = append(t.keys, attune.Key{Text: text})
+				key := attune.Key{Text: text}
+				if sh := l.node.route(&key); sh != nil {
+					t.lookups = append(t.lookups, lookup{sh.replica, key.Hash})
+				}
 			}
 		}
 	}
-	for step := range 2 {
-		for i := range t.keys {
-			if sh := l.node.route(&t.keys[i]); sh != nil {
-				sh.replica.Prefetch(t.keys[i], step)
-			}
-		}
-	}
+	prefetch(t.lookups)
+	clear(t.lookups) // a replica may move away
 }
 
 // gather adds a small response to the common call, if it is all that lc sends in this turn, and

@@ -140,22 +140,35 @@ func (s *embedded) delete(key attune.Key) {
 	}
 }
 
-// Prefetch implements Memory: key's bucket, then its first chunk, as far as a short record
+// Prefetch implements Memory: key's bucket, then its records one by one, as far as a short one
 // reaches.
-func (s *embedded) Prefetch(key attune.Key, step int) {
+func (s *embedded) Prefetch(key attune.Key, step int) (more bool) {
 	hash := key.Hash[1]
 	sh := s.shard(hash)
 	sh.mu.Lock()
-	if head := sh.head(sh.bucketLocked(hash)); step == 0 {
+	head := sh.head(sh.bucketLocked(hash))
+	if step == 0 {
 		prefetch.Line(unsafe.Pointer(head))
-	} else if h := *head; h != 0 {
-		const line = 64
+		sh.mu.Unlock()
+		return true
+	}
+	for h := *head; h != 0; step-- {
 		b := s.chunk(h)
-		for at := 0; at < min(len(b), 4*line); at += line {
-			prefetch.Line(unsafe.Pointer(&b[at]))
+		if more = step == 1; more {
+			const line = 64
+			b = b[:min(len(b), 4*line)]
+			for at := 0; at < len(b); at += line {
+				prefetch.Line(unsafe.Pointer(&b[at]))
+			}
+			prefetch.Line(unsafe.Pointer(&b[len(b)-1])) // chunks are not aligned
 		}
+		if more || chunkHash(b) == hash {
+			break
+		}
+		h = next(b)
 	}
 	sh.mu.Unlock()
+	return more
 }
 
 // Used implements Memory.

@@ -146,6 +146,9 @@ func (p *pool) chunk(h handle) []byte {
 	pg := p.page(uint32(h >> slotBits))
 	size := p.classes[pg.class].size
 	off := int(h&(1<<slotBits-1)) * size
+	if pg.buf == nil { // else the compiler checks that by reading the page: one more cache miss
+		panic("kvadapter: a chunk without a page")
+	}
 	return pg.buf[off : off+size : off+size]
 }
 

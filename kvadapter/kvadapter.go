@@ -69,8 +69,9 @@ type Memory interface {
 	// from the operating system stays within 8 % of it, plus 2 MiB.
 	Used() int64
 	// Prefetch has the processor fetch what Get or Put of key will touch first: in step 0
-	// where the lookup begins, in step 1 what it finds there.
-	Prefetch(key attune.Key, step int)
+	// where the lookup begins, in each further one what it finds next. It returns false when the
+	// lookup has ended.
+	Prefetch(key attune.Key, step int) (more bool)
 }
 
 // Loader is a Backend that finds a record by the key's hash, and returns the text, too.

@@ -133,7 +133,7 @@ type exporter struct {
 func (x *exporter) add(text []byte) error {
 	key := attune.Key{Text: text, Hash: x.r.Hash(text)}
 	if x.r.memory != nil {
-		it, err := x.r.load(x.ctx, key, x.value, false)
+		it, err := x.r.Get(x.ctx, key, x.value, false)
 		return x.write(text, &it, err)
 	}
 	x.texts = append(x.texts, text...)

@@ -136,7 +136,7 @@ func (m *memory) Load(h attune.KeyHash, buf []byte) (text []byte, rec kvadapter.
 	return text, rec, true
 }
 
-func (m *memory) Prefetch(attune.Key, int) {}
+func (m *memory) Prefetch(attune.Key, int) bool { return false }
 
 func (m *memory) Used() int64 {
 	m.mu.Lock()

@@ -124,22 +124,21 @@ func (e *entry) item() attune.Item {
 	return it
 }
 
-func (e *entry) full() attune.Item {
-	it := attune.Item{
-		Size:     int(e.size),
-		Flags:    e.flags,
-		Version:  e.version,
-		Stored:   e.stored,
-		CAS:      e.cas,
-		Stale:    e.meta&metaStale != 0,
-		Leased:   e.meta&metaLeased != 0,
-		Fetched:  e.meta&metaFetched != 0,
-		Accessed: (int64(e.usedAt()) + epoch) / 1000,
-	}
+func (e *entry) full() (it attune.Item) {
+	e.fill(&it)
+	return it
+}
+
+// fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
+// processor.
+func (e *entry) fill(it *attune.Item) {
+	it.Size, it.Flags = int(e.size), e.flags
+	it.Version, it.Stored, it.CAS = e.version, e.stored, e.cas
+	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0
+	it.Accessed = (int64(e.usedAt()) + epoch) / 1000
 	if x := e.expires(); x != 0 {
 		it.Expires = int64(x) + epoch
 	}
-	return it
 }
 
 // set takes over everything a Change decides. Recency, Fetched and the place in
@@ -181,7 +180,13 @@ type segment struct {
 	_ [64]byte // the next segment's mutex is on another cache line
 }
 
-func (s *segment) at(i uint32) *entry { return &s.pages[i/pageLen][i%pageLen] }
+func (s *segment) at(i uint32) *entry {
+	p := s.pages[i/pageLen]
+	if p == nil { // else the compiler checks that by reading the page: one more cache miss
+		panic("replica: an entry without a page")
+	}
+	return &p[i%pageLen]
+}
 
 // memory is the bytes the segment's part of the index takes.
 func (s *segment) memory() int64 {

@@ -216,7 +216,13 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 // those of the backend, with the Item as indexed; [ErrBusy].
 func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool) (attune.Item, error) {
 	if r.memory != nil {
-		return r.load(ctx, key, buf, bump)
+		var used time.Time
+		if bump {
+			used = time.Now()
+		}
+		var it attune.Item
+		err := r.Load(ctx, key, buf, used, &it)
+		return it, err
 	}
 	var got Got
 	for range maxReads {
@@ -232,32 +238,35 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 	return attune.Item{}, ErrBusy
 }
 
-// load is Get from memory in this process.
-func (r *Replica) load(ctx context.Context, key attune.Key, buf []byte, bump bool) (attune.Item, error) {
+// Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once.
+// It fills in a zero Item, which counts as read at the time used, unless that is zero.
+func (r *Replica) Load(ctx context.Context, key attune.Key, buf []byte, used time.Time, it *attune.Item) error {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := r.lookup(s, key.Hash)
 	if e == nil {
-		return attune.Item{}, nil
-	}
-	it := e.item()
-	if bump {
-		r.bump(e)
+		return nil
 	}
 	if e.bare() {
+		*it = e.item()
 		it.Value = []byte{}
-		return it, nil
+		return nil
+	}
+	e.fill(it)
+	if !used.IsZero() {
+		e.use(r.after(used.Sub(r.start)))
+		e.meta |= metaFetched
 	}
 	rec, err := r.memory.Get(ctx, key, buf)
-	if err == nil && !r.wrote(&it, &rec) || errors.Is(err, kvadapter.ErrNotFound) {
-		s.lost(err == nil)
-		err = ErrGone
-	}
-	if err == nil {
+	switch {
+	case err == nil && r.wrote(it, &rec):
 		it.Value = notNil(rec.Value)
+	case err == nil, errors.Is(err, kvadapter.ErrNotFound):
+		s.lost(err == nil)
+		return ErrGone
 	}
-	return it, err
+	return err
 }
 
 // Got is what a backend outside this process has of a key, for the bytes that the index named when
@@ -339,20 +348,27 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 }
 
 // Prefetch has the processor fetch what a lookup of key will touch. It is worth its
-// locks when other lookups come in between, and takes two steps for that reason, too: 0
-// fetches where the lookup begins, 1 what it finds there.
-func (r *Replica) Prefetch(key attune.Key, step int) {
+// locks when other lookups come in between, and takes steps for that reason, too: 0
+// fetches where the lookup begins, each further one what it finds next. It returns false when the
+// lookup has ended.
+func (r *Replica) Prefetch(key attune.Key, step int) (more bool) {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
-	if head := &s.heads[s.bucket(key.Hash)]; step == 0 {
-		prefetch.Line(unsafe.Pointer(head))
-	} else if *head != 0 {
-		prefetch.Line(unsafe.Pointer(s.at(*head - 1)))
+	link := &s.heads[s.bucket(key.Hash)]
+	if more = step == 0; more {
+		prefetch.Line(unsafe.Pointer(link))
+	}
+	for left := step; !more && *link != 0; left-- {
+		e := s.at(*link - 1)
+		if more = left == 1; more {
+			prefetch.Line(unsafe.Pointer(e))
+		} else if e.hash == key.Hash {
+			break
+		}
+		link = &e.next
 	}
 	s.mu.Unlock()
-	if r.memory != nil {
-		r.memory.Prefetch(key, step)
-	}
+	return r.memory != nil && r.memory.Prefetch(key, step) || more
 }
 
 func (r *Replica) stamp(it *attune.Item) kvadapter.Stamp {

@@ -62,6 +62,6 @@ func (s *simStore) Delete(_ context.Context, key attune.Key) error {
 	return nil
 }
 
-func (s *simStore) Used() int64              { return 0 }
-func (s *simStore) Prefetch(attune.Key, int) {}
-func (s *simStore) Close() error             { return nil }
+func (s *simStore) Used() int64                   { return 0 }
+func (s *simStore) Prefetch(attune.Key, int) bool { return false }
+func (s *simStore) Close() error                  { return nil }

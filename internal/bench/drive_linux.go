@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/rawio"
 )
 
 var bestDriver = epollDriver
@@ -50,12 +52,21 @@ type poller struct {
 	ep    int
 	timer int // a timerfd, for the open loop; -1 without
 
+	// batch makes the socket calls of a turn together; nil if the system cannot.
+	batch *rawio.Batch
+	calls []rawio.Transfer
+	of    []*stream // of calls
+
 	// The next due request of the open loop, in the order of the schedule: request cycle of
 	// streams[turn].
 	turn  int
 	cycle int64
 	armed int64 // the time for which the timer is set; 0 if it is stopped
 }
+
+// turnMost bounds the connections of a turn: the server works on those of one while the next is
+// prepared, and their responses share a reading of the clock.
+const turnMost = 16
 
 // timerEvent marks events of the timer. The data of other events is the slot of a stream.
 const timerEvent = -1
@@ -71,6 +82,9 @@ func runEpoll(w *worker) {
 		return
 	}
 	defer q.close()
+	if q.batch, _ = rawio.NewBatch(turnMost); q.batch != nil {
+		defer q.batch.Close()
+	}
 
 	now := clock()
 	if w.p.interval == 0 {
@@ -78,7 +92,7 @@ func runEpoll(w *worker) {
 			q.flush(s, now)
 		}
 	}
-	events := make([]unix.EpollEvent, 128)
+	events := make([]unix.EpollEvent, turnMost)
 	for ; !w.done(now); now = clock() {
 		if w.p.interval > 0 {
 			q.schedule(now)
@@ -87,17 +101,7 @@ func runEpoll(w *worker) {
 		if err != nil && err != unix.EINTR {
 			panic(fmt.Sprintf("epoll_wait: %v", err)) // possible only with an invalid descriptor
 		}
-		for _, e := range events[:max(n, 0)] {
-			if e.Fd == timerEvent {
-				continue // schedule checks the clock, and setting the timer again clears it
-			}
-			s := w.streams[e.Fd]
-			if e.Events&^unix.EPOLLOUT != 0 {
-				q.read(s)
-			} else {
-				q.flush(s, clock())
-			}
-		}
+		q.turnOf(events[:max(n, 0)])
 		w.answered.Store(w.ops() + w.errors)
 	}
 }
@@ -182,28 +186,49 @@ func (q *poller) arm(due, now int64) {
 	}
 }
 
-// read reads the available bytes, and starts requests that may follow.
-func (q *poller) read(s *stream) {
-	if s.link == nil {
-		return
+// turnOf reads the available bytes of all events, and then starts the requests that may follow.
+func (q *poller) turnOf(events []unix.EpollEvent) {
+	q.calls, q.of = q.calls[:0], q.of[:0]
+	for _, e := range events {
+		if e.Fd == timerEvent {
+			continue // schedule checks the clock, and setting the timer again clears it
+		}
+		if s := q.w.streams[e.Fd]; s.link != nil && e.Events&^unix.EPOLLOUT != 0 {
+			q.calls, q.of = append(q.calls, rawio.Transfer{FD: int(s.link.(fdLink)), B: s.readBuffer()}), append(q.of, s)
+		} else {
+			q.flush(s, clock())
+		}
 	}
-	n, err := unix.Read(int(s.link.(fdLink)), s.readBuffer())
+	q.batch.Read(q.calls)
+	now, writes := clock(), 0
+	for i, s := range q.of {
+		if err := received(s, &q.calls[i], now); err != nil {
+			q.w.drop(s, err)
+		} else if s.generate(now); len(s.pending()) > 0 {
+			q.calls[writes], q.of[writes] = rawio.Transfer{FD: q.calls[i].FD, B: s.pending()}, s
+			writes++
+		}
+	}
+	q.batch.Write(q.calls[:writes])
+	for i, s := range q.of[:writes] {
+		if n := q.calls[i].N; n > 0 {
+			s.sent(n)
+		}
+		q.flush(s, now) // the rest, or the error
+	}
+}
+
+// received passes the result of a read to its stream.
+func received(s *stream, read *rawio.Transfer, now int64) error {
 	switch {
-	case err == unix.EAGAIN || err == unix.EINTR:
-		return
-	case err != nil:
-		q.w.drop(s, err)
-		return
-	case n == 0:
-		q.w.drop(s, errLost)
-		return
+	case read.Errno == unix.EAGAIN || read.Errno == unix.EINTR:
+		return nil
+	case read.Errno != 0:
+		return read.Errno
+	case read.N == 0:
+		return errLost
 	}
-	now := clock()
-	if err := s.received(n, now); err != nil {
-		q.w.drop(s, err)
-		return
-	}
-	q.flush(s, now)
+	return s.received(read.N, now)
 }
 
 // flush generates requests and writes as much as the socket accepts.
