@@ -60,7 +60,7 @@ fuzz:
 # The whole matrix of faults, a thousand simulated clusters, and attune verify, without
 # disks and with them; make race runs short ones.
 faults:
-	ATTUNE_SIM_SEEDS=1000 go test -count 1 -run 'TestSimulation$$' ./consistency/ordered
+	ATTUNE_SIM_SEEDS=1000 go test -count 1 -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered
 	ATTUNE_FAULTS=long go test -count 1 -timeout 120m -v ./faults/
 	$(MAKE) verify
 	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 
@@ -36,6 +37,8 @@ const (
 	copyBelow = 4 << 10
 	// tlsRecord is the most that TLS encrypts and writes at a time.
 	tlsRecord = 16 << 10
+	// mostYields bounds how often a link yields before it writes.
+	mostYields = 4
 	// keepScratch is the largest write buffer that a link keeps.
 	keepScratch = 256 << 10
 )
@@ -177,6 +180,7 @@ func (l *link) run() {
 	for l.ctx.Err() == nil {
 		select {
 		case <-l.wakeup:
+			l.gather()
 			l.process()
 		case <-l.ctx.Done():
 		}
@@ -187,6 +191,21 @@ func (l *link) run() {
 	l.disconnect()
 	l.drop(l.take())
 	l.notifyDown()
+}
+
+// gather yields while that adds frames to the queue, so that the shards that are about to send share
+// one write.
+func (l *link) gather() {
+	for had, left := 0, mostYields; l.c.Shards() > 1 && left > 0; left-- {
+		l.mu.Lock()
+		has := len(l.queue)
+		l.mu.Unlock()
+		if has == had {
+			return
+		}
+		had = has
+		runtime.Gosched()
+	}
 }
 
 // process does the pending work of the link.

@@ -27,7 +27,7 @@ import (
 //
 // time is that of the shard, in unix milliseconds. If nothing was executed, the shard has three zeros,
 // or 1 and two zeros if the connection used another replica before, and this one may lack what that
-// one had.
+// one had. A controller that is stopping executes nothing, and its response is empty.
 
 const (
 	// executeLimit bounds a request. A batch has one command of more than its input buffer.
@@ -137,6 +137,16 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 	}
 }
 
+// stops reports whether a controller has said lately that it is stopping. Gossip says so later, and
+// the outcome of a write that is in transit when it stops is unknown.
+func (k *keeper) stops(id uint64) bool {
+	at, said := k.stopping.Load(id)
+	if said && time.Since(at.(time.Time)) > awayAfter {
+		k.stopping.Delete(id)
+	}
+	return said
+}
+
 // holders returns the controllers that hold a shard: those that are ready first, and this one if it does.
 func (k *keeper) holders(shard int) []uint64 {
 	routes := k.routes.Load()
@@ -146,9 +156,9 @@ func (k *keeper) holders(shard int) []uint64 {
 	holders := slices.Clone(routes.holders[shard-1])
 	dead := func(id uint64) int {
 		switch m, _ := k.c.Member(id); {
-		case !m.Alive || m.Left:
+		case !m.Alive:
 			return 2
-		case !m.Ready: // it may be stopping
+		case !m.Ready || k.stops(id):
 			return 1
 		}
 		return 0
@@ -180,6 +190,10 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 		answer, err = k.c.Call(ctx, to, callExecute, request)
 	}
 	if errors.Is(err, cluster.ErrNotSent) {
+		return parts
+	}
+	if err == nil && len(answer) == 0 {
+		k.stopping.Store(to, time.Now())
 		return parts
 	}
 	d := decoder{b: answer}
@@ -227,6 +241,9 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
 	k.executing.Add(1)
 	defer k.executing.Add(-1)
+	if k.n.draining.Load() {
+		return nil, nil
+	}
 	routes := k.routes.Load()
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
@@ -238,7 +255,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			return nil, errExecute
 		}
 		sh := routes.local[number]
-		if sh == nil || k.n.draining.Load() {
+		if sh == nil {
 			all = append(all, nil)
 			continue
 		}

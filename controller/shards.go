@@ -56,6 +56,7 @@ type keeper struct {
 
 	sweeper   sweeper
 	executing atomic.Int64 // requests of peers
+	stopping  sync.Map     // by id of a controller, when it said so: time.Time
 	leaving   sync.Once
 	opening   chan struct{}   // has room for mostOpening
 	ready     chan struct{}   // closed when this controller first serves what the map gives it

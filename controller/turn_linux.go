@@ -67,7 +67,8 @@ func (t *turn) close() {
 // serve handles the events of a turn.
 func (l *loop) serve(events []unix.EpollEvent) {
 	t := &l.turn
-	t.open = t.batch != nil && len(events) > 1
+	// One event of wakefd may stand for many connections.
+	t.open = t.batch != nil && (len(events) > 1 || len(events) == 1 && int(events[0].Fd) == l.wakefd)
 	if t.open {
 		l.readAhead(events)
 	}

@@ -210,7 +210,7 @@ func (c *core) mono() int64 { return c.now.Milliseconds() }
 // turn processes everything received since the last one. The order matters for speed only: requests
 // that arrived together are decided, proposed and confirmed together.
 func (c *core) turn(now time.Duration, in *inbox) {
-	c.now = now
+	c.now, c.reads.begun = now, false
 	for i := range in.tasks {
 		in.tasks[i]()
 	}

@@ -27,6 +27,14 @@ func (c *core) sendRaft(m *pb.Message) {
 		if c.repeats(m) {
 			return
 		}
+	case pb.MsgHeartbeat:
+		if c.spares(m) {
+			return
+		}
+	case pb.MsgReadIndex:
+		if m.GetFrom() == c.id {
+			m.LogTerm = new(c.raft.BasicStatus().GetTerm()) // see answersAtOnce; Raft ignores it
+		}
 	case pb.MsgSnap:
 		c.snaps.announced(m, c.now)
 	case pb.MsgPreVote, pb.MsgVote:
@@ -242,8 +250,11 @@ func (c *core) stepRaft() {
 		if last, _ := c.store.LastIndex(); m.GetType() == pb.MsgHeartbeat && m.GetCommit() > last {
 			c.outdated = true
 		}
-		if c.outdated {
+		if c.outdated || c.answersAtOnce(m) {
 			continue
+		}
+		if m.GetType() == pb.MsgHeartbeatResp && c.reads.quickest == 0 && c.voter(m.GetFrom()) {
+			c.reads.quickest = m.GetFrom()
 		}
 		c.noteAck(m)
 		// An error means that the message is of no use now: its sender is no member any

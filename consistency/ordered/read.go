@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune"
 )
@@ -23,6 +24,11 @@ type reads struct {
 	issued  time.Duration
 	counter uint64    // of rounds; it begins where no process of this member did
 	applied []awaited // rounds that are confirmed, and wait for this replica; oldest first
+
+	// Of a leader: quickest is the voter that responded first when all were last sent a heartbeat, 0
+	// until one has; begun says that a round has begun in this turn.
+	quickest uint64
+	begun    bool
 }
 
 // awaited are requests that may go on when index is applied.
@@ -47,7 +53,41 @@ func (c *core) moveReads() {
 	}
 	c.reads.asked, c.reads.next = c.reads.next, c.reads.asked[:0]
 	c.reads.id = c.reads.counter + 1
+	c.reads.begun = true
 	c.askIndex()
+}
+
+// pairIsQuorum reports whether this member and one other are a quorum.
+func (c *core) pairIsQuorum(other uint64) bool {
+	return len(c.conf.GetVoters()) <= 3 && len(c.conf.GetVotersOutgoing()) == 0 && c.voter(c.id) && c.voter(other)
+}
+
+// answersAtOnce responds to a follower's request for a read index without heartbeats, if the request
+// itself proves the quorum. It was sent after its reads began, and LogTerm is the sender's term then.
+// If that is this leader's, neither of the two had voted for a later one, so there was none. It proves
+// nothing for other requests, which may have begun after it was sent.
+func (c *core) answersAtOnce(m *pb.Message) bool {
+	if m.GetType() != pb.MsgReadIndex {
+		return false
+	}
+	st := c.raft.BasicStatus() // an earlier message of this turn may have ended the leadership
+	if st.RaftState != raft.StateLeader || c.st.term != st.GetTerm() || m.GetLogTerm() != st.GetTerm() || !c.pairIsQuorum(m.GetFrom()) {
+		return false
+	}
+	c.queueRaft(&pb.Message{
+		Type: pb.MsgReadIndexResp.Enum(), From: m.To, To: m.From, Term: m.LogTerm, Index: new(st.GetCommit()), Entries: m.Entries,
+	}, controlClass)
+	return true
+}
+
+// spares reports whether a heartbeat is needless: a round of the leader's own needs the response of
+// one voter of three. Ticks and repeated rounds go to all.
+func (c *core) spares(heartbeat *pb.Message) bool {
+	r := &c.reads
+	if c.ticked || !r.begun {
+		r.quickest = 0
+	}
+	return r.quickest != heartbeat.GetTo() && c.pairIsQuorum(r.quickest)
 }
 
 // askIndex sends a read index request under a number that was never used

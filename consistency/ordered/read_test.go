@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune"
 )
@@ -185,5 +186,41 @@ func TestLevelsInOneCluster(t *testing.T) {
 	}
 	if got := seq.core.counts.rounds.Load() - rounds; got != 1 {
 		t.Errorf("ten reads of a connection took %d rounds", got)
+	}
+}
+
+// A leader and one follower are cut off, and the others elect a leader and write. Of five, the request of
+// that follower for a read index proves nothing; nor does one of another term, of three.
+func TestSimARequestProvesOnlyAQuorumOfTwo(t *testing.T) {
+	s := newSimOf(t, 1, 5, broken{})
+	leader, follower := s.roles(t)
+	leader.do(simInput{verb: attune.Set, key: "k", value: "1"}, func(simOutput) {})
+	s.run(s.now + time.Second)
+	var other *simNode
+	for _, o := range s.nodes {
+		for _, n := range []*simNode{leader, follower} {
+			if o != leader && o != follower {
+				other, n.paused, s.cut[[2]int{n.slot, o.slot}], s.cut[[2]int{o.slot, n.slot}] = o, true, true, true
+			}
+		}
+	}
+	s.run(s.now + 10*time.Second)
+	var wrote, read simOutput
+	other.do(simInput{verb: attune.Set, key: "k", value: "2"}, func(out simOutput) { wrote = out })
+	s.run(s.now + time.Second)
+	leader.paused, follower.paused = false, false
+	follower.do(simInput{read: true, key: "k"}, func(out simOutput) { read = out })
+	s.run(s.now + 2*opTimeout)
+	if wrote.status != attune.Stored || !read.refused {
+		t.Errorf("the majority wrote %+v, and then the minority read %+v", wrote, read)
+	}
+
+	leader, follower = newSim(t, 1, broken{}).roles(t)
+	term := leader.core.st.term
+	for _, of := range []uint64{0, term - 1, term, term + 1} { // 0: a release that does not tell
+		m := &pb.Message{Type: pb.MsgReadIndex.Enum(), From: new(follower.id), To: new(leader.id), LogTerm: new(of)}
+		if got := leader.core.answersAtOnce(m); got != (of == term) {
+			t.Errorf("in term %d, a request of term %d is answered at once: %v", term, of, got)
+		}
 	}
 }

@@ -59,6 +59,8 @@ type sim struct {
 	empty   int                   // appends without entries, sent
 	answers map[cluster.Class]int // frames, sent
 	stopped bool
+	leaver  *simNode // while its replica moves
+	moved   int
 }
 
 type event struct {
@@ -118,6 +120,9 @@ func newSimOf(t testing.TB, seed uint64, size int, b broken) *sim {
 // whole reports whether every node is up, complete and a voter: then one may
 // lose its memory, and not otherwise.
 func (s *sim) whole() bool {
+	if s.leaver != nil {
+		return false
+	}
 	for _, n := range s.nodes {
 		if n.core == nil || n.paused || !n.core.serving() || !n.core.voter(n.id) {
 			return false
@@ -187,8 +192,9 @@ func (s *sim) fault() {
 }
 
 // simulate runs one seed, and returns what is wrong.
-func simulate(t testing.TB, seed uint64, b broken) error {
-	s := newSim(t, seed, b)
+func simulate(t testing.TB, seed uint64, b broken) error { return newSim(t, seed, b).judge(t, seed) }
+
+func (s *sim) judge(t testing.TB, seed uint64) error {
 	for end := s.now + 30*time.Second; !s.whole() || !s.nodes[0].core.st.formed; {
 		if s.now > end {
 			return errors.New("no cluster was formed")

@@ -1,0 +1,65 @@
+package ordered
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"testing/cryptotest"
+	"time"
+)
+
+// keep does what controllers do for a shard: they learn, each in its own time, who should hold it; and a
+// replica that was given up leaves once its successors serve.
+func (s *sim) keep() {
+	s.after(100*time.Millisecond, s.keep)
+	if !s.stopped && s.whole() && s.nodes[0].core.st.formed && s.clients > 0 && s.rng.IntN(10) == 0 {
+		s.leaver = s.nodes[s.rng.IntN(len(s.nodes))]
+		n := &simNode{s: s, slot: simNodes + s.moved, durable: s.rng.IntN(2) == 0}
+		s.nodes = append(s.nodes, n)
+		n.boot(false)
+	}
+	holders, complete := make(map[uint64]bool), true
+	for _, n := range s.nodes {
+		if n != s.leaver {
+			holders[n.id] = true
+			complete = complete && n.core != nil && n.core.serving() && n.core.voter(n.id)
+		}
+	}
+	for _, n := range s.nodes {
+		if n.core != nil && s.rng.IntN(3) == 0 {
+			n.core.memb.holders = holders
+		}
+	}
+	n := s.leaver
+	if n == nil || n.core == nil || !complete {
+		return
+	}
+	// Now and then it stops without waiting for its removal.
+	if n.core.memb.leaving, n.core.memb.forget = true, true; n.core.left() || s.rng.IntN(20) == 0 {
+		n.crash(true)
+		s.nodes = slices.DeleteFunc(s.nodes, func(o *simNode) bool { return o == n })
+		s.leaver = nil
+		s.moved++
+	}
+}
+
+// A shard stays linearizable, and keeps its quorum, while its replicas move amid all faults. Shards share
+// nothing but the network, so each seed is one of them.
+func TestSimulationOfMoves(t *testing.T) {
+	first, count := simSeeds(t, 16)
+	moved := 0
+	for seed := first; seed < first+count; seed++ {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			cryptotest.SetGlobalRandom(t, seed)
+			s := newSim(t, seed, broken{})
+			s.keep()
+			if err := s.judge(t, seed); err != nil {
+				t.Error(err)
+			}
+			moved += s.moved
+		})
+	}
+	if t.Logf("%d moves", moved); moved < int(count) {
+		t.Error("too few")
+	}
+}
