@@ -66,7 +66,7 @@ faults:
 	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
 
 # attune verify at every level over every store, a line each and all of it where it
-# fails: about 18 minutes.
+# fails: about 45 minutes.
 verify: build
 	@out=$$(mktemp) && trap 'rm -f "$$out"' EXIT; failed=0; \
 	verify() { \
@@ -77,8 +77,9 @@ verify: build
 	for level in linearizable sequential causal eventual; do \
 		for store in embedded memcached valkey pebble; do \
 			printf '%-10s ' $$store; verify $(VERIFY) --level $$level --store $$store; \
+			printf '%-10s ' "16 shards"; verify $(VERIFY) --level $$level --store $$store --local 5 --shards 16 --replicas 3; \
 		done; \
-		printf '%-10s ' "8 shards"; verify $(VERIFY) --level $$level --local 5 --shards 8 --replicas 2; \
+		printf '%-10s ' "2 replicas"; verify $(VERIFY) --level $$level --local 5 --shards 8 --replicas 2; \
 	done; exit $$failed
 
 # The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.

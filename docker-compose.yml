@@ -7,6 +7,7 @@
 # Variables before it, or in a file .env:
 #
 #   CONSISTENCY=eventual    the level: linearizable, sequential, causal, or eventual
+#   SHARDS=12 REPLICAS=2    the keys in 12 parts, each on two controllers: docs/sharding.md
 #   VERSION=v2              the tag of the image attune: build and up -d one service
 #                           after the other for a rolling upgrade
 #   PUBLISH=10.0.0.1        where the ports are, in place of 127.0.0.1
@@ -59,6 +60,8 @@ x-cluster: &cluster
   ATTUNE_GOSSIP: 0.0.0.0:7946
   ATTUNE_JOIN: attune1:7946,attune2:7946,attune3:7946
   ATTUNE_EXPECT: "3"
+  ATTUNE_SHARDS: ${SHARDS:-1}
+  ATTUNE_REPLICAS: ${REPLICAS:-3}
   ATTUNE_AFTER_LEAVE: wait
 
 services:

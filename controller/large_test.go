@@ -198,8 +198,9 @@ func (s *sinkCount) wait() {
 }
 
 func TestIdleTimeout(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
-		cfg.IdleTimeout = 400 * time.Millisecond
+		cfg.IdleTimeout = 2 * time.Second
 		n := start(t, cfg)
 		c := dial(t, n)
 		c.set("big", pattern(1<<20, 1))
@@ -209,14 +210,12 @@ func TestIdleTimeout(t *testing.T) {
 		silent := dial(t, n)
 		half := dial(t, n)
 		half.send("set k 0 0 10\r\nhal")
-		for range 10 { // in use, it outlives the timeout
-			time.Sleep(100 * time.Millisecond)
-			c.ask("get none\r\n", "END\r\n")
-		}
+		attunetest.Eventually(t, "only the one in use is left", func() bool {
+			c.ask("get none\r\n", "END\r\n") // so it outlives the timeout
+			return n.totalConns.Load() == 4 && n.curConns.Load() == 1
+		})
 		silent.end()
 		half.end()
-		attunetest.Eventually(t, "only the one in use is left", func() bool { return n.curConns.Load() == 1 })
-		c.ask("get none\r\n", "END\r\n")
 		if kicks := c.stats("")["idle_kicks"]; kicks != "2" && kicks != "3" { // the deaf one may fail as a writer
 			t.Errorf("idle_kicks is %q", kicks)
 		}

@@ -43,14 +43,6 @@ func (s *stage) attune(n *attunetest.Controller, args ...string) (string, error)
 	return string(out), err
 }
 
-// must is attune for a command that has to succeed.
-func (s *stage) must(n *attunetest.Controller, args ...string) {
-	s.t.Helper()
-	if out, err := s.attune(n, args...); err != nil {
-		s.t.Fatalf("attune %v: %v: %s", args, err, out)
-	}
-}
-
 // placed waits until all shards, as n reports them, meet a condition.
 func (s *stage) placed(n *attunetest.Controller, what string, cond func(*admin.ShardPlacement) bool) (d admin.Placement) {
 	s.t.Helper()
@@ -196,6 +188,31 @@ func TestFaultsDuringMoves(t *testing.T) {
 			},
 		})
 	}, linearizable, sequential, causal, eventual)
+}
+
+// A controller is killed and replaced, also in the directory, and then one is added.
+func TestControllerReplacedAndAdded(t *testing.T) {
+	beside(t)
+	levels(t, func(t *testing.T, level string) {
+		run(t, scenario{
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: 4, Args: sharded(4, 3, "--replace-after", "4s")},
+			workload:       tagged(history.Registers), keeps: 100, outage: outage,
+			faults: func(s *stage) {
+				n, victim := s.Nodes[0], s.Nodes[3]
+				s.lose(victim)
+				s.reads(n, s.values)
+				s.replicated(n, 3)
+				attunetest.Eventually(t, "the directory has three voters", func() bool {
+					stats, _ := n.Stats("attune")
+					return stats["voters"] == "3"
+				})
+				victim.Start()
+				attunetest.Eventually(t, "the newcomer has its share", func() bool {
+					return slices.ContainsFunc(s.replicated(n, 3).Controllers, func(c admin.ControllerLoad) bool { return c.Controller == victim.Name && c.Replicas == 3 })
+				})
+			},
+		})
+	}, causal, linearizable, sequential, eventual)
 }
 
 // moving waits for a replica in a phase of a move, and returns its controller, or the source of its data.

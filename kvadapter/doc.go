@@ -13,6 +13,8 @@
 //	pebble      files on this machine, through Pebble: pebble.go; pebble_events.go for
 //	            full disks and damaged files, pebble_seal.go for a damaged list of files
 //
+// [Shards] divides a backend among the shards of a controller.
+//
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.
 //

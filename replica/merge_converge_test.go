@@ -359,6 +359,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 	})
 	wait.Wait()
 	audit(t, r)
+	eventually(func() bool { return r.Stats().Staged == 0 }) // a rejected record stays until its retry
 	if n := r.Stats().Staged; n != 0 {
 		t.Errorf("%d keys still staged", n)
 	}

@@ -79,7 +79,8 @@ func TestComposeFile(t *testing.T) {
 	}
 }
 
-// TestComposeValkey starts the controllers of docker-compose.yml over Valkey, and no memcached.
+// TestComposeValkey starts the controllers of docker-compose.yml over Valkey, with shards, and no
+// memcached.
 func TestComposeValkey(t *testing.T) {
 	attunetest.NeedDocker(t)
 	compose := attunetest.Compose(t)
@@ -90,7 +91,7 @@ func TestComposeValkey(t *testing.T) {
 		t.Helper()
 		args = append([]string{"-f", "../../docker-compose.yml", "-p", "attune-" + tag, "--profile", "valkey", "--profile", "attune"}, args...)
 		cmd := exec.Command(compose[0], append(compose[1:], args...)...)
-		cmd.Env = append(os.Environ(), "BACKEND=valkey", "VALKEY_IMAGE="+valkey, "VERSION="+tag, "PUBLISH="+host, "CONSISTENCY=sequential")
+		cmd.Env = append(os.Environ(), "BACKEND=valkey", "VALKEY_IMAGE="+valkey, "VERSION="+tag, "PUBLISH="+host, "CONSISTENCY=sequential", "SHARDS=3", "REPLICAS=2")
 		return attunetest.Output(t, cmd)
 	}
 	t.Cleanup(func() {
@@ -111,6 +112,9 @@ func TestComposeValkey(t *testing.T) {
 			out, err := exec.Command(attune, "cli", "-s", host+":"+port, "get", "k").CombinedOutput()
 			return err == nil && strings.Contains(string(out), "v")
 		})
+	}
+	if out, err := exec.Command(attune, "show", "shards", "--json", "--admin", host+":9090").CombinedOutput(); !strings.Contains(string(out), `"replicas": 2`) {
+		t.Errorf("show shards: %v: %s", err, out)
 	}
 	if names := attunetest.Docker(t, "ps", "--filter", "label=com.docker.compose.project=attune-"+tag, "--format", "{{.Names}}"); strings.Contains(names, "memcached") || strings.Count(names, "valkey") < 3 {
 		t.Errorf("these run: %s", names)

@@ -27,6 +27,7 @@ var notRun = []struct{ command, why string }{
 	{"internal/bench/peers/run.sh ", "needs etcd and redis"},
 	{"ROUNDS=9 DURATION=1s internal/bench/peers/twemproxy.sh", "needs twemproxy"},
 	{"SHARE=35 RATIOS=0:1 internal/bench/peers/alone.sh", "needs to create control groups"},
+	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "runs this test"},
 	{"go test -v ./docs/examples", "part of make test"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},
@@ -43,6 +44,7 @@ var smaller = []string{
 	"--keys 1000000", "--keys 10000",
 	"--nodes 3,10,100,1000,5000 --writes 200 --svg docs/img/", "--nodes 3,10 --writes 20 --svg ",
 	"--nodes 100 --rate 200/s", "--nodes 20 --writes 50 --rate 200/s",
+	"ROUNDS=5 internal", "ROUNDS=1 DURATION=200ms LAYOUTS=2:1 CONNS=8 RATIOS=9:1 internal",
 	"ROUNDS=7 ", "ROUNDS=1 DURATION=500ms RATIOS=0:1 PIPELINES=1 ",
 	"ROUNDS=9 internal/bench/peers/backends.sh", "NODES=1 ROUNDS=1 DURATION=200ms KEYS=1000 RATIOS=0:1 PIPELINES=1 internal/bench/peers/backends.sh",
 }

@@ -99,7 +99,7 @@ var groups = []struct {
 	names []string
 }{
 	{"Get started", []string{"serve", "memcached", "cli", "show"}},
-	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "recover", "snapshot", "import", "export", "certs", "passwd"}},
+	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "shards", "recover", "snapshot", "import", "export", "certs", "passwd"}},
 	{"Look into a cluster", []string{"explain", "watch", "trace"}},
 	{"Test and measure", []string{"fault", "verify", "bench", "simulate"}},
 	{"Other", []string{"completion", "man", "version"}},

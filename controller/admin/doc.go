@@ -14,7 +14,9 @@
 //	web.go              the page, in web/, and the data of this controller
 //	web_peers.go        the data of peers
 //	explain.go          what all controllers have of a key
-//	watch.go            changes of keys, as a stream
+//	watch.go            changes of keys, as a stream; watch_feed.go: from all shards
+//	listing.go          reading one replica of each shard
+//	placement.go        where the shards are, and changing their numbers; shards.go: their figures, added up
 //	trace.go            a command, with the time of each step
 //	snapshot.go         all items of one moment
 //	config.go           the settings in use

@@ -31,6 +31,33 @@ groups:
           summary: '{{ $labels.instance }} has no leader'
           description: 'It rejects writes and, at the linearizable level, reads. If all controllers report this, there is no quorum.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-no-leader
+      - alert: AttuneShardUnavailable
+        expr: 'attune_shard_replicas{state="failing"} > 0 or attune_cluster_shards{live="none"} > 0'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} has shards that are not served'
+          description: 'Commands on their keys fail. attune show shards lists them.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-shard-unavailable
+      - alert: AttuneShardsLackReplicas
+        expr: 'max by (job) (attune_cluster_shards{live="some"}) > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Shards of {{ $labels.job }} lack replicas'
+          description: 'No controller has taken the place of an absent one.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-shards-lack-replicas
+      - alert: AttuneShardMoveStuck
+        expr: 'attune_shard_replicas{state=~"filling|leaving"} > 0'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Shards have been moving at {{ $labels.instance }} for an hour'
+          description: 'attune show shards has the progress.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-shard-move-stuck
       - alert: AttuneRecoverNeeded
         expr: 'max by (job) (attune_raft_has_leader) == 0'
         for: 5m

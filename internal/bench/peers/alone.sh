@@ -23,29 +23,6 @@ VALUE=${VALUE:-100}      # bytes
 source "$(dirname "$0")/common.sh" "$@"
 needs curl python3
 
-# share PID: it has SHARE percent of a CPU from now on, a hundredth of a second at a time.
-groups=()
-share() {
-	local group
-	[ -n "${SHARE:-}" ] || return 0
-	if [ -d /sys/fs/cgroup/cpu ]; then
-		group=/sys/fs/cgroup/cpu/attune-peers.$1
-		mkdir "$group" && groups+=("$group")
-		echo 10000 >"$group/cpu.cfs_period_us"
-		echo $((SHARE * 100)) >"$group/cpu.cfs_quota_us"
-	else
-		echo +cpu >/sys/fs/cgroup/cgroup.subtree_control
-		group=/sys/fs/cgroup/attune-peers.$1
-		mkdir "$group" && groups+=("$group")
-		echo "$((SHARE * 100)) 10000" >"$group/cpu.max"
-	fi
-	echo "$1" >"$group/cgroup.procs"
-}
-undo() {
-	sleep 0.1 # a group is busy for a moment after its process
-	[ ${#groups[@]} = 0 ] || rmdir "${groups[@]}"
-}
-
 directory "${TMPDIR:-/tmp}"
 logs=$dir
 build "$dir"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What run.sh, twemproxy.sh and alone.sh have in common. They source it, with their arguments,
+# What the scripts here have in common. They source it, with their arguments,
 # once they have their settings: from then on they take LIMIT seconds at most, and what
 # they have started and made is gone when they end.
 
@@ -31,7 +31,29 @@ stop() {
 	} 2>/dev/null # the shell would announce who was killed
 	servers=() loader=
 }
-undo() { :; } # what a script does besides at its end
+
+# share PID: it has SHARE percent of a CPU from now on, a hundredth of a second at a time.
+groups=()
+share() {
+	local group
+	[ -n "${SHARE:-}" ] || return 0
+	if [ -d /sys/fs/cgroup/cpu ]; then
+		group=/sys/fs/cgroup/cpu/attune-peers.$1
+		mkdir "$group" && groups+=("$group")
+		echo 10000 >"$group/cpu.cfs_period_us"
+		echo $((SHARE * 100)) >"$group/cpu.cfs_quota_us"
+	else
+		echo +cpu >/sys/fs/cgroup/cgroup.subtree_control
+		group=/sys/fs/cgroup/attune-peers.$1
+		mkdir "$group" && groups+=("$group")
+		echo "$((SHARE * 100)) 10000" >"$group/cpu.max"
+	fi
+	echo "$1" >"$group/cgroup.procs"
+}
+undo() {
+	sleep 0.1 # a group is busy for a moment after its process
+	[ ${#groups[@]} = 0 ] || rmdir "${groups[@]}"
+}
 trap 'stop; undo; [ ${#dirs[@]} = 0 ] || rm -rf "${dirs[@]}"' EXIT
 trap 'exit 130' INT TERM
 
@@ -65,9 +87,9 @@ directory() { # under $1; sets dir
 	dirs+=("$dir")
 }
 
-# await COMMAND...: until it succeeds, ten seconds at most.
+# await COMMAND...: until it succeeds, a minute at most.
 await() {
-	local end=$((SECONDS + 10))
+	local end=$((SECONDS + 60))
 	until "$@" >/dev/null 2>&1; do
 		if [ $SECONDS -ge $end ]; then
 			echo "$(basename "$0"): gave up waiting for: $*" >&2
@@ -84,22 +106,22 @@ needs() { # PROGRAM...
 	done
 }
 
-# controllers FLAG...: starts three in one cluster, with a thread each, their logs in $logs.
+# controllers FLAG...: starts MEMBERS, or three, in one cluster, with a thread each, their logs in $logs.
 # own[i] is flags of the i-th alone. Sets ours and our_admin, addresses, and our_pids.
 own=()
 controllers() {
 	local i gossip=()
 	ours=() our_admin=() our_pids=()
-	for i in 0 1 2; do
+	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do
 		freeport; ours+=("127.0.0.1:$free")
 		freeport; gossip+=("127.0.0.1:$free")
 		freeport; our_admin+=("127.0.0.1:$free")
 	done
-	for i in 0 1 2; do
+	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do
 		freeport
 		# shellcheck disable=SC2086 # several words
 		"$ATTUNE" serve --name "n$i" --listen "${ours[i]}" --admin "${our_admin[i]}" --peer "127.0.0.1:$free" \
-			--gossip "${gossip[i]}" --join "$(commas "${gossip[@]}")" --expect 3 --threads 1 ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
+			--gossip "${gossip[i]}" --join "$(commas "${gossip[@]}")" --expect "${MEMBERS:-3}" --threads 1 ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
 		servers+=($!) our_pids+=($!)
 	done
 	for i in "${our_admin[@]}"; do await curl -fs "http://$i/readyz"; done
