@@ -223,10 +223,13 @@ func (c *copier) raiseVersions() error {
 	return c.p.keeper.executeAll(c.p.ctx, ops)
 }
 
-// pass makes the keys that list names in the new shards what they are in the old one.
+// pass makes the keys that list names in the new shards what they are in the old one. Without
+// a rate it hurries.
 func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
 	group, ctx := errgroup.WithContext(c.p.ctx)
-	group.SetLimit(copiers)
+	if group.SetLimit(copiers); rate != nil && !c.old.remote {
+		group.SetLimit(1) // more would only take the CPU from clients
+	}
 	var keys []attune.Key
 	send := func() {
 		batch := keys
@@ -259,11 +262,13 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 		if size < copyBytes && i < len(keys)-1 {
 			continue
 		}
+		began := time.Now()
 		if err := c.p.keeper.executeAll(ctx, ops); err != nil {
 			return err
 		}
 		c.copied.Add(int64(len(ops)))
-		if !sleep(ctx, rate.Take(size)) {
+		// Small items use up the CPU long before the rate, so half of the time is left to clients.
+		if rate != nil && !sleep(ctx, max(rate.Take(size), time.Since(began))) {
 			return context.Cause(ctx)
 		}
 		ops, size = nil, 0

@@ -3,6 +3,7 @@ package controller
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/disk"
@@ -70,10 +72,16 @@ func TestReshardKeepsItems(t *testing.T) {
 			c.set("changed", []byte("1"))
 			c.set("deleted", []byte("d"))
 			c.set("large", pattern(700_000, 1))
+			old := weak.Make(nodes[0].root.Load().replica)
 			if why := reshard(t, nodes[0], 4, 1); why != "" {
 				t.Fatal(why)
 			}
 			c.want("STORED\r\n")
+			attunetest.Eventually(t, "the memory of the old shard is freed", func() bool {
+				time.Sleep(100 * time.Millisecond)
+				runtime.GC()
+				return old.Value() == nil
+			})
 			for _, n := range nodes {
 				c := dial(t, n)
 				if after := look(c); !slices.Equal(after, before) {

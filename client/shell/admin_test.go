@@ -81,7 +81,7 @@ func TestWatchIsShown(t *testing.T) {
 		io.WriteString(w, events)
 	}
 	want(t, adminOf(t, answer, "watch|user:"), ExitError, `19:20:00.123 set    user:7  size 5  ttl 1m40s  version 12  by n2
--- 3 events lost: reader too slow
+-- 3 events lost: reader too slow, or a replica was replaced
 19:20:01.000 delete "\xff\x00"  version 13
 19:20:01.001 flush  -  version 14
 `, "closed the stream")

@@ -70,7 +70,7 @@ func (sh *shell) watch(in input) error {
 
 func (sh *shell) showEvent(ev *watched) {
 	if ev.Lost > 0 {
-		fmt.Fprintln(sh.out, paint(sh.colourOut, "33", fmt.Sprintf("-- %d events lost: reader too slow", ev.Lost)))
+		fmt.Fprintln(sh.out, paint(sh.colourOut, "33", fmt.Sprintf("-- %d events lost: reader too slow, or a replica was replaced", ev.Lost)))
 		return
 	}
 	key := ev.Key

@@ -185,6 +185,9 @@ func (s *shown) print(out io.Writer, asJSON, again bool) error {
 func (s *shown) text(out *strings.Builder) {
 	stats := s.Stats
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], orDefault(stats["health"], "ok"))
+	if n := orDefault(stats["shards"], "1"); n != "1" {
+		fmt.Fprintf(out, "%s shards: see attune show shards. Leader and roles below are those of their directory.\n", n)
+	}
 	for _, f := range s.Faults {
 		fmt.Fprintln(out, "FAULT injected at", stats["name"]+":", f)
 	}
