@@ -18,7 +18,7 @@ build:
 test: told deps lint fuzz race
 
 told:
-	@echo "all tests: 15 to 25 minutes on two cores"
+	@echo "all tests: 20 to 35 minutes on two cores"
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }

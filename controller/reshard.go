@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 // A running cluster changes from one shard to several by a copy and a two-phase commit:
@@ -173,7 +174,7 @@ func (r *resharder) check(a *attempt) error {
 		return errFlushPending
 	}
 	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
-	if need := old.replica.Usage() * int64(a.Shards+held) / int64(a.Shards); c.MemoryLimit > 0 && need > c.MemoryLimit {
+	if need := old.replica.Usage()*int64(a.Shards+held)/int64(a.Shards) + int64(held)*replica.Slack; c.MemoryLimit > 0 && need > c.MemoryLimit {
 		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
 	}
 	r.mu.Lock()

@@ -11,6 +11,9 @@ import (
 // Segments is how many parts the index has, each under a lock of its own.
 const Segments = 256
 
+// Slack is about the most memory that the index of a replica takes beyond its entries, in bytes.
+const Slack = 5 << 19
+
 const (
 	segments = Segments
 	// pageLen is small so that a segment's slack is: 256 segments waste at most

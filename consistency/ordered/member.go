@@ -68,7 +68,8 @@ func (c *core) member(id uint64) bool {
 // formable reports whether it is time to write down that the cluster has its
 // first size.
 func (c *core) formable() bool {
-	return !c.st.formed && !c.lead.formed && len(c.conf.GetVoters()) >= c.expect
+	voters := len(c.conf.GetVoters())
+	return !c.st.formed && !c.lead.formed && voters >= min(c.expect, maxVoters) && voters+len(c.conf.GetLearners()) >= c.expect
 }
 
 // manage is what the leader does about members, ten times a second.

@@ -317,3 +317,14 @@ func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 		})
 	}
 }
+
+// A cluster that expects more controllers than can vote is bootstrapped, too.
+func TestSimMoreExpectedThanVoters(t *testing.T) {
+	s := newSimOf(t, 1, maxVoters+2, broken{})
+	s.run(time.Minute)
+	for _, n := range s.nodes {
+		if !n.core.serving() || len(n.core.conf.GetVoters()) != maxVoters {
+			t.Fatal(s.describe())
+		}
+	}
+}
