@@ -19,7 +19,7 @@
 //	shard.go         an engine with its replica and backend; layout.go: which of them are on disk
 //	shards.go        the keeper of several shards; shard_*.go: its replicas, reports, recovery and cleanup
 //	placement.go     changes of the map of shards
-//	split.go         a batch, divided by shard; remote.go: its parts for other controllers
+//	split.go         a batch, divided by shard; remote*.go: its parts for other controllers
 //	reshard.go       from one shard to several; reshard_copy.go: the copy; gate.go: held commands
 //	fleet.go         servers of a backend
 //	oldfleet.go      memcached servers that this cluster takes over from; oldfleet_session.go: their sessions

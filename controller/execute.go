@@ -78,6 +78,8 @@ func (s *session) limit(sh *shard) {
 func (s *session) deadline(sh *shard) time.Time {
 	d := s.conf.OpTimeout
 	switch {
+	case s.part != nil && !s.part.latest.IsZero():
+		return s.part.latest
 	case d == 0:
 		return time.Time{}
 	case sh.remote:

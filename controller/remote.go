@@ -18,16 +18,18 @@ import (
 // A controller has the commands for shards that it does not hold executed by one that does. All that
 // a batch has for one controller is one request:
 //
+//	process | deadline
 //	for each shard: number | seen | anchored | length | ops (see codec.AppendOps)
 //
 // The numbers are varints. seen and anchored are the [attune.Session], and at causal and eventual seen is
 // the controller that the connection used before, 0 if that is the same one. The response has the same shards in the same order:
 //
+//	process | clock | verdict
 //	for each shard: time+2 | seen | anchored | length | results
 //
 // time is that of the shard, in unix milliseconds. If nothing was executed, the shard has three zeros,
 // or 1 and two zeros if the connection used another replica before, and this one may lack what that
-// one had. A controller that is stopping executes nothing, and its response is empty.
+// one had. The first lines are explained at [holderState].
 
 const (
 	// executeLimit bounds a request. A batch has one command of more than its input buffer.
@@ -137,16 +139,6 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 	}
 }
 
-// stops reports whether a controller has said lately that it is stopping. Gossip says so later, and
-// the outcome of a write that is in transit when it stops is unknown.
-func (k *keeper) stops(id uint64) bool {
-	at, said := k.stopping.Load(id)
-	if said && time.Since(at.(time.Time)) > awayAfter {
-		k.stopping.Delete(id)
-	}
-	return said
-}
-
 // holders returns the controllers that hold a shard: those that are ready first, and this one if it does.
 func (k *keeper) holders(shard int) []uint64 {
 	routes := k.routes.Load()
@@ -158,7 +150,7 @@ func (k *keeper) holders(shard int) []uint64 {
 		switch m, _ := k.c.Member(id); {
 		case !m.Alive:
 			return 2
-		case !m.Ready || k.stops(id):
+		case !m.Ready || k.peers.stops(id):
 			return 1
 		}
 		return 0
@@ -172,7 +164,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	if to == 0 {
 		return parts
 	}
-	var request []byte
+	request := k.peers.appendDeadline(ctx, nil, to)
 	for _, p := range parts {
 		request = binary.AppendUvarint(request, uint64(p.number))
 		seen := p.call.Session
@@ -192,11 +184,17 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	if errors.Is(err, cluster.ErrNotSent) {
 		return parts
 	}
-	if err == nil && len(answer) == 0 {
-		k.stopping.Store(to, time.Now())
-		return parts
-	}
 	d := decoder{b: answer}
+	if err == nil {
+		switch verdict := k.peers.note(to, &d); {
+		case d.bad:
+			err = errExecuted
+		case verdict == verdictUnknownClock:
+			return k.execute(ctx, to, parts) // it is known now
+		case verdict != verdictExecuted:
+			return parts
+		}
+	}
 	for _, p := range parts {
 		if err == nil {
 			now, seen := d.uvarint(), d.session()
@@ -241,14 +239,21 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
 	k.executing.Add(1)
 	defer k.executing.Add(-1)
-	if k.n.draining.Load() {
-		return nil, nil
+	d := decoder{b: request}
+	deadline, verdict := k.peers.admit(&d)
+	switch {
+	case d.bad:
+		return nil, errExecute
+	case k.n.draining.Load():
+		return k.peers.appendVerdict(nil, verdictStopping), nil
+	case verdict != verdictExecuted:
+		return k.peers.appendVerdict(nil, verdict), nil
 	}
 	routes := k.routes.Load()
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
 	var all []*part // nil: its shard is not here
-	for d := (decoder{b: request}); len(d.b) > 0; {
+	for len(d.b) > 0 {
 		number, seen := d.uvarint(), d.session()
 		ops, err := codec.DecodeOps(d.sized(), nil)
 		if d.bad || err != nil || number == 0 || number >= uint64(len(routes.local)) || len(ops) == 0 || len(ops) > batchSize {
@@ -265,12 +270,18 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 		}
 		p := k.newPart(int(number), seen, sp.answered)
 		p.ops = append(p.ops, ops...)
+		p.latest = deadline
 		p.begin(sh)
 		sp.parts, all = append(sp.parts, p), append(all, p)
+	}
+	if !deadline.IsZero() && time.Now().After(deadline) {
+		sp.release()
+		return k.peers.appendVerdict(nil, verdictLate), nil
 	}
 	if err := sp.wait(ctx, again); err != nil {
 		return nil, err
 	}
+	answer = k.peers.appendVerdict(nil, verdictExecuted)
 	for _, p := range all {
 		if p == nil {
 			answer = append(answer, 0, 0, 0)

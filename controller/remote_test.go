@@ -1,8 +1,10 @@
 package controller
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -26,7 +28,7 @@ func FuzzExecute(f *testing.F) {
 		{}, request(1, set, get), append(request(1, get), request(3, attune.Op{Verb: attune.Flush})...),
 		request(0, get), request(4, get), request(1), request(1, make([]attune.Op, batchSize+1)...), request(1, set)[:5],
 	} {
-		f.Add(b)
+		f.Add(append([]byte{0, 0}, b...))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		answer, err := k.serveExecute(t.Context(), 1, b)
@@ -37,4 +39,34 @@ func FuzzExecute(f *testing.F) {
 			t.Errorf("%x: %x", b, answer)
 		}
 	})
+}
+
+// A write that the network delivers after its client was told that the outcome is unknown is not executed.
+func TestLateRequestIsNotExecuted(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 3, 1 })
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.route(&attune.Key{Text: []byte("k")}) != nil })
+	k, sender := nodes[holder].keeper.Load(), nodes[(holder+1)%3]
+	c := dial(t, sender)
+	c.set("k", []byte("first"))
+	delayed := make(chan []byte, 1)
+	k.c.HandleCall(callExecute, func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+		delayed <- request
+		<-k.ctx.Done()
+		return nil, errLate
+	})
+	cfg := sender.cfg
+	cfg.OpTimeout = 2 * time.Second
+	if err := sender.Reconfigure(cfg); err != nil {
+		t.Fatal(err)
+	}
+	c.ask("set k 0 0 4\r\nlate\r\n", "SERVER_ERROR "+errLate.Error()+"\r\n")
+	direct := dial(t, nodes[holder])
+	direct.set("k", []byte("newer"))
+	if _, err := k.serveExecute(t.Context(), 0, <-delayed); err != nil {
+		t.Fatal(err)
+	}
+	if got := direct.get("k"); string(got) != "newer" {
+		t.Errorf("got %q", got)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,7 +57,7 @@ type keeper struct {
 
 	sweeper   sweeper
 	executing atomic.Int64 // requests of peers
-	stopping  sync.Map     // by id of a controller, when it said so: time.Time
+	peers     holderStates
 	leaving   sync.Once
 	opening   chan struct{}   // has room for mostOpening
 	ready     chan struct{}   // closed when this controller first serves what the map gives it
@@ -110,6 +111,7 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	k := &keeper{
 		n: n, c: c, id: c.ID(), count: f.Shards, directory: sh, admission: sh.group.Admission(),
 		held: make(map[int]*holding), tidied: make(map[int]bool),
+		peers:   holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)},
 		opening: make(chan struct{}, mostOpening), ready: make(chan struct{}),
 	}
 	k.ctx, k.cancel = context.WithCancel(n.ctx)

@@ -270,8 +270,9 @@ type part struct {
 	number  int
 	ops     []attune.Op
 	results []attune.Result
-	memory  []byte // of values in results
-	time    int64  // of the shard, in unix milliseconds, for the responses
+	memory  []byte    // of values in results
+	time    int64     // of the shard, in unix milliseconds, for the responses
+	latest  time.Time // when the controller that has sent it gives up; zero: never
 	ended   bool
 	moved   bool        // the connection must end: see errMoved
 	away    atomic.Bool // another controller executes it; ended is set before this is cleared

@@ -70,7 +70,7 @@ func (t *Trial) Judge() []Finding {
 	case t.Level == "causal":
 		find("causal", t.each(h, func(h History) error { return Causal(h, rules) }))
 		if t.Workload.Name == Chained.Name {
-			find("chains", Chains(h))
+			find("chains", t.each(h, Chains))
 		}
 	case t.Level == "eventual":
 		find("eventual", Eventual(h, rules))

@@ -1,0 +1,101 @@
+package controller
+
+import (
+	"context"
+	"encoding/binary"
+	"sync"
+	"time"
+)
+
+// holderState is what the responses of another controller have told of it.
+//
+// A request that the network delivers seconds late must not be executed: its client has been told that
+// the outcome is unknown, and others may have written since. Wall clocks may be wrong, so a deadline
+// is in milliseconds since the start of the receiver's process, 0 for none. Each response has that
+// clock. Its delay makes the sender's estimate early, never late.
+type holderState struct {
+	process  uint64    // random: a clock is valid for one
+	started  time.Time // of that process, by the clock here, or later
+	measured time.Time // when started was set
+	stopping time.Time // when it last said that it stops
+}
+
+// What a controller did with a request. With any but the first, nothing was executed.
+const (
+	verdictExecuted = iota
+	verdictUnknownClock
+	verdictLate
+	verdictStopping
+)
+
+// clockAge is when an estimate gives way to a worse one, and six times that when it is not used any
+// more: the clocks of two machines differ in pace.
+const clockAge = 10 * time.Second
+
+// holderStates has both sides of that.
+type holderStates struct {
+	own holderState
+
+	mu sync.Mutex
+	of map[uint64]holderState // by id
+}
+
+func (h *holderStates) get(id uint64) holderState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.of[id]
+}
+
+// stops reports whether a controller has said lately that it is stopping. Gossip says so later, and
+// the outcome of a write that is in transit when it stops is unknown.
+func (h *holderStates) stops(id uint64) bool {
+	at := h.get(id).stopping
+	return !at.IsZero() && time.Since(at) < awayAfter
+}
+
+// appendDeadline begins a request to a controller.
+func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) []byte {
+	st := h.get(to)
+	switch deadline, ok := ctx.Deadline(); {
+	case !ok:
+		return append(b, 0, 0)
+	case time.Since(st.measured) > 6*clockAge:
+		return append(b, 0, 1) // of no process: the response has the clock
+	default:
+		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(deadline.Sub(st.started).Milliseconds(), 1)))
+	}
+}
+
+// admit reads that. The deadline is zero for none.
+func (h *holderStates) admit(d *decoder) (deadline time.Time, verdict byte) {
+	switch process, ms := d.uvarint(), d.uvarint(); {
+	case ms == 0:
+	case process != h.own.process:
+		verdict = verdictUnknownClock
+	default:
+		deadline = h.own.started.Add(time.Duration(ms) * time.Millisecond)
+	}
+	return deadline, verdict
+}
+
+// appendVerdict begins a response.
+func (h *holderStates) appendVerdict(b []byte, verdict byte) []byte {
+	b = binary.AppendUvarint(b, h.own.process)
+	return append(binary.AppendUvarint(b, uint64(time.Since(h.own.started).Milliseconds())), verdict)
+}
+
+// note reads that, and returns the verdict.
+func (h *holderStates) note(from uint64, d *decoder) uint64 {
+	process, ms, verdict, now := d.uvarint(), d.uvarint(), d.uvarint(), time.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	st, started := h.of[from], now.Add(-time.Duration(ms)*time.Millisecond)
+	if process != st.process || started.Before(st.started) || now.Sub(st.measured) > clockAge {
+		st = holderState{process: process, started: started, measured: now, stopping: st.stopping}
+	}
+	if verdict == verdictStopping {
+		st.stopping = now
+	}
+	h.of[from] = st
+	return verdict
+}
