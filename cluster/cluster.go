@@ -91,6 +91,7 @@ type Cluster struct {
 	ready       atomic.Bool
 	shards      atomic.Int32
 	sharded     chan struct{}           // closed when shards exceeds 1
+	shardsOf    atomic.Uint64           // hash of the cluster that it was adopted from
 	served      atomic.Pointer[Servers] // last argument of SetServers
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
 	fatal       chan error              // capacity 1

@@ -18,8 +18,11 @@ func (c *Cluster) Shards() int { return int(c.shards.Load()) }
 
 // SetShards announces that a cluster with one shard has n from now on. Peers with one shard adopt the
 // number, and so do controllers that join. Only the first call has an effect.
-func (c *Cluster) SetShards(n int) {
+func (c *Cluster) SetShards(n int) { c.adoptShards(n, c.hash.Load()) }
+
+func (c *Cluster) adoptShards(n int, cluster uint64) {
 	if n > 1 && c.shards.CompareAndSwap(1, int32(n)) {
+		c.shardsOf.Store(cluster)
 		close(c.sharded)
 		c.updateMeta()
 	}
@@ -27,6 +30,10 @@ func (c *Cluster) SetShards(n int) {
 
 // Sharded is closed when the cluster is known to have several shards.
 func (c *Cluster) Sharded() <-chan struct{} { return c.sharded }
+
+// OwnShards reports whether the number of shards was adopted from the cluster of [Cluster.SetCluster].
+// Before that call, any cluster is believed.
+func (c *Cluster) OwnShards() bool { return c.shardsOf.Load() == c.hash.Load() }
 
 // kind is the kind that this controller announces.
 func (c *Cluster) kind() string {
@@ -51,7 +58,7 @@ func (c *Cluster) meetKind(name, kind string, hash uint64, adopts bool) error {
 	own := c.hash.Load()
 	if engine == c.o.Kind {
 		if hash != 0 && !foreign(hash, own) {
-			c.SetShards(shards)
+			c.adoptShards(shards, hash)
 		}
 		if shards == c.Shards() || shards == 1 && adopts && own != 0 {
 			return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/otlp"
 	"github.com/attunekv/attune/internal/reread"
@@ -162,6 +163,9 @@ func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 		if err := part.open(ctx); err != nil {
 			n.closeNow(errors.New("start failed"))
 			if c := n.cluster.Load(); c != nil && c.Shards() > cfg.Shards && outer.Err() == nil {
+				if l.dir != "" && disk.Used(l.dir) && !c.OwnShards() { // joining would remove these files
+					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with %d: they are never merged", l.dir, c.Shards())
+				}
 				n.log.Info("the cluster has several shards; joining it again with them", zap.Int("shards", c.Shards()))
 				cfg.Shards = c.Shards()
 				return open(outer, cfg, l)
