@@ -269,6 +269,8 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 		})
 		closeAll(nodes...)
 	}
+	sharded := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards = 2 })
+	all.scrape(t, sharded[0])
 	exprs := readDashboard(t)
 	for _, r := range readRules(t) {
 		exprs[r.Alert] = r.Expr
