@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -507,5 +508,29 @@ func TestPipelineIsOneRequestPerController(t *testing.T) {
 	dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", batchSize))
 	if n := requests.Load(); n != 2 {
 		t.Errorf("%d requests", n)
+	}
+}
+
+// The only replica of a shard over memcached goes when its successor has the values, not just the index.
+func TestValuesMoveWithTheirShard(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
+		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+"?timeout=10s"
+	})
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.route(&attune.Key{Text: []byte("{one}")}) != nil })
+	c := dial(t, nodes[holder])
+	for i := range 10 {
+		c.set(fmt.Sprint("{one}", i), pattern(100, i))
+	}
+	for range 20 { // recent writes are replicated with their values anyway
+		c.set("{one}", make([]byte, 500_000))
+	}
+	operated{nodes[holder]}.Leave()
+	attunetest.Eventually(t, "it has left", nodes[holder].Left)
+	c = dial(t, nodes[(holder+1)%3])
+	for i := range 10 {
+		if got := c.get(fmt.Sprint("{one}", i)); !bytes.Equal(got, pattern(100, i)) {
+			t.Errorf("key %d: %q", i, got)
+		}
 	}
 }

@@ -34,6 +34,10 @@ func (e *Engine) reclaim() {
 // is not in a log travels without. Those that cannot be had are fetched when they are
 // asked for.
 func (e *Engine) fill() {
+	if e.o.Shard != nil && !e.replica.Immediate() {
+		e.fillShard()
+		return
+	}
 	if !e.replica.Durable() || e.returned {
 		return
 	}
@@ -47,13 +51,41 @@ func (e *Engine) fill() {
 	}
 }
 
+// fillShard is fill for one of several shards. Its source may leave as soon as this replica serves, so a
+// newcomer tries until it has the values, or no peer serves any more.
+func (e *Engine) fillShard() {
+	for {
+		var failed error
+		for _, p := range e.Status().Peers {
+			if !p.Ready {
+				continue
+			}
+			if failed = e.filler.Pass(e.ctx, cluster.Member{Name: p.Name, ID: p.ID}); failed == nil && e.replica.Durable() {
+				failed = e.replica.Sync(e.ctx)
+			}
+			if failed == nil {
+				return
+			}
+			e.log.Warn("values could not be fetched from a controller", zap.String("from", p.Name), zap.Error(failed))
+		}
+		if failed == nil || e.returned {
+			return
+		}
+		select {
+		case <-time.After(enterEvery):
+		case <-e.ctx.Done():
+			return
+		}
+	}
+}
+
 func (e *Engine) receiveBytes(id uint64) (int64, error) {
 	r, err := e.cluster.Stream(e.ctx, id, streamBytes, nil)
 	if err != nil {
 		return 0, err
 	}
 	defer r.Close()
-	n, err := e.replica.Import(e.ctx, e.core.rec.rate.Reader(e.ctx, r))
+	n, err := e.replica.Import(e.ctx, r)
 	return n, errors.Join(err, e.replica.Sync(e.ctx))
 }
 

@@ -57,7 +57,17 @@ func (e *Engine) hydrate(index uint64) {
 	here := func() { e.core.bytesHere(index) }
 	if !e.replica.Immediate() && !e.replica.Durable() {
 		e.tasks.Go(func() {
-			if err := e.filler.Once(e.ctx); err != nil {
+			err := e.filler.Once(e.ctx)
+			// The source of one of several shards may leave as soon as this replica serves.
+			for ; err != nil && e.o.Shard != nil; err = e.filler.Once(e.ctx) {
+				e.log.Warn("values could not be fetched; trying again", zap.Error(err))
+				select {
+				case <-time.After(hydrateRetry):
+				case <-e.ctx.Done():
+					return
+				}
+			}
+			if err != nil {
 				e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read", zap.Error(err))
 			}
 			e.post(here)

@@ -278,7 +278,7 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 		return
 	}
 	if op.Mode.Has(attune.Copy) {
-		c.lead.issued = max(c.lead.issued, attune.Version(op.Compare))
+		c.lead.issued = max(c.lead.issued, attune.Version(min(op.Compare, math.MaxInt64))) // no overflow
 	}
 	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
 	var cur attune.Item

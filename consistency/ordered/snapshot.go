@@ -256,7 +256,10 @@ func (c *core) compact() {
 			}
 		}
 	}
-	due := c.snaps.wanted || c.store.Outgrown()
+	// A state counts as complete after a restart. A newcomer to one of several shards must not have one
+	// without its values, as their source leaves when it serves.
+	filling := c.memb.holders != nil && !c.snaps.hydrated && !c.voter(c.id)
+	due := (c.snaps.wanted || c.store.Outgrown()) && !filling
 	if c.durable && due && !busy && !c.snaps.saving && c.now >= c.snaps.saveWhen {
 		c.saveState()
 	}

@@ -91,9 +91,12 @@ func (p *planner) restore() {
 					p.put(sh, n, c)
 				}
 			case c == nil || c.Gone || c.Away && len(sh.Seats) == 2:
-				to := p.best(sh, n)
+				to, leaving := p.best(sh, n), c != nil && c.Alive
 				switch {
-				case !settled && c != nil && c.Alive, !p.survives(sh, n):
+				case leaving && !settled:
+				case leaving && to != nil: // it can be the source itself
+					p.put(sh, n, to)
+				case !p.survives(sh, n):
 				case to != nil:
 					p.put(sh, n, to)
 				case settled && len(sh.Seats) > p.most():

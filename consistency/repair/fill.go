@@ -104,7 +104,7 @@ func (f *Filler) Run(ctx context.Context) {
 		m := peers[turn%len(peers)]
 		turn++
 		began := time.Now()
-		err := f.pass(ctx, m)
+		err := f.Pass(ctx, m)
 		switch {
 		case err == nil:
 			seen.owed = max(seen.owed-1, 0)
@@ -164,7 +164,7 @@ func (f *Filler) short(ctx context.Context, last *watch) bool {
 func (f *Filler) Once(ctx context.Context) error {
 	failed := errors.New("no peer can list its keys")
 	for _, m := range f.peers() {
-		err := f.pass(ctx, m)
+		err := f.Pass(ctx, m)
 		if err == nil {
 			return nil
 		}
@@ -176,9 +176,9 @@ func (f *Filler) Once(ctx context.Context) error {
 	return failed
 }
 
-// pass has m tell its keys, looks which of those that the index names the store here
+// Pass has m tell its keys, looks which of those that the index names the store here
 // lacks, and fetches them.
-func (f *Filler) pass(ctx context.Context, m cluster.Member) error {
+func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
