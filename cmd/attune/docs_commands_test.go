@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/testbed"
@@ -136,7 +138,12 @@ func (s *stage) run(t *testing.T, block string) {
 	for line := range strings.Lines(text) {
 		script += line + "status=$?; [ $status = 0 ] || { echo \"exit status $status\"; exit 1; }\n"
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
+	// A block that waits for ever fails with its output, rather than the package with a timeout.
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-c", script)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that the prelude cleans up
+	cmd.WaitDelay = time.Minute
 	cmd.Dir, cmd.Env = s.dir, s.env
 	cmd.Stdin = strings.NewReader("a password\n") // for attune passwd
 	out, err := cmd.CombinedOutput()
