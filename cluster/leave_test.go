@@ -49,6 +49,9 @@ func TestLeavingIsNotFailing(t *testing.T) {
 				t.Errorf("at %s it has left: %v, want %v", n.o.Name, left, leaves)
 			}
 		}
+		// Gossip repeats a death for some rounds, and memberlist does not tell when it is done. The next
+		// process would refute it, and a refutation after the call of Leave looks like a return.
+		time.Sleep(1500 * time.Millisecond)
 	}
 }
 
