@@ -116,8 +116,11 @@ build() {
 	[ $every != 1 ] || printf '\r\033[K'
 }
 
-# needs_all: BACKEND is one that the first build leaves out.
-needs_all() { [[ ${BACKEND-} == pebble || ${BACKEND-} == valkey ]]; }
+# needs_all: the environment or config.ini names a backend that the first build leaves out.
+needs_all() {
+	local others='(pebble|valkey|redis)'
+	[[ ${BACKEND:-${ATTUNE_BACKEND-}} =~ $others ]] || grep -Eiqs "^[[:space:]]*backend[^[:alnum:]]+$others" config.ini
+}
 
 # has_all PROGRAM: it has all backends.
 has_all() { [[ "$("$1" --version 2>/dev/null || echo " without all")" != *" without "* ]]; }
