@@ -49,9 +49,17 @@ func TestLeavingIsNotFailing(t *testing.T) {
 				t.Errorf("at %s it has left: %v, want %v", n.o.Name, left, leaves)
 			}
 		}
-		// Gossip repeats a death for some rounds, and memberlist does not tell when it is done. The next
-		// process would refute it, and a refutation after the call of Leave looks like a return.
-		time.Sleep(1500 * time.Millisecond)
+		time.Sleep(soonestFailure) // gossip repeats this death, which must not pass for the next
+	}
+}
+
+func TestLateGossipDoesNotUndoLeaving(t *testing.T) {
+	now := time.Now()
+	for after, want := range map[time.Duration]bool{200 * time.Millisecond: true, 2 * time.Second: false} {
+		r := record{leftAt: now, aliveSince: now.Add(100 * time.Millisecond), diedAt: now.Add(after)}
+		if r.left() != want {
+			t.Errorf("dead %v after the announcement, it has left: %v", after, !want)
+		}
 	}
 }
 

@@ -69,8 +69,14 @@ type record struct {
 	leftAt     time.Time // when it announced that it leaves
 }
 
-// left reports whether the member left on purpose, and did not fail.
-func (r *record) left() bool { return !r.alive && r.leftAt.After(r.aliveSince) }
+// soonestFailure is the least time in which memberlist detects a failure: three probe intervals.
+const soonestFailure = 1500 * time.Millisecond
+
+// left reports whether the member left on purpose, and did not fail. Gossip that the announcement
+// overtook looks like a return, but the death that follows comes too soon for a failure.
+func (r *record) left() bool {
+	return !r.alive && (r.leftAt.After(r.aliveSince) || r.diedAt.Sub(r.leftAt) < soonestFailure)
+}
 
 // aliveSince returns when the member with an id was last found alive again.
 func (m *members) aliveSince(id uint64) (at time.Time) {

@@ -77,6 +77,11 @@ func TestWhoIsStoppedHasLeft(t *testing.T) {
 						cfg.DataDir = t.TempDir()
 					}
 				})
+				for _, n := range nodes {
+					attunetest.Eventually(t, "all know that all are ready", func() bool {
+						return sample(t, metrics(t, n), "attune_members", "ready").GetGauge().GetValue() == 3
+					})
+				}
 				closeAll(nodes[2])
 				left, want := 1., "left"
 				if kept && level <= consistency.Sequential {
