@@ -58,7 +58,7 @@ func TestStaysWithOneControllerAndMovesOnFailure(t *testing.T) {
 	}
 
 	a.Stop()
-	must(t, set(c, "k", "v")) // a write without an error: it was not sent to the dead one
+	must(t, set(c, "k", "v")) // a write without an error: it was not sent to the failed controller
 	at(t, c, b)
 
 	a.Start()

@@ -254,7 +254,7 @@ func (g Gossiping) FlushPending() bool { return g.e.FlushPending() }
 // cause of ctx.
 func (g Gossiping) Replicated(ctx context.Context) error { return g.e.Replicated(ctx) }
 
-// Before is the version of an item that somebody else stored, and that is read from now
+// Before is the version of an item that another system stored, and that is read from now
 // on: see [attune.Op.Fills].
 func (g Gossiping) Before() attune.Version { return g.e.Before() }
 

@@ -301,12 +301,13 @@ func TestFailedLoginsWait(t *testing.T) {
 	c.ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
 	c.send(login("a", "x"))
 	other.ask(login("b", "x"), "STORED\r\n")
-	if n.logins.ok.Load() != 1 {
-		t.Skip("this machine took longer than a login has to wait")
-	}
+	overtook := n.logins.ok.Load() == 1
 	c.want("STORED\r\n")
 	if took := time.Since(begin); took < loginPause {
-		t.Errorf("the right password was accepted %v after a wrong one", took)
+		t.Fatalf("the right password was accepted %v after a wrong one", took)
+	}
+	if !overtook {
+		t.Skip("the other login took as long as the pause: a slow machine cannot be told from a wait")
 	}
 }
 

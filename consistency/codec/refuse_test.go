@@ -69,7 +69,7 @@ func TestWhatIsRefused(t *testing.T) {
 		{"entry", "a key longer than what is there", header + "14 00 016b", header + "14 00 026b"},
 
 		{"ops", "a verb that nobody knows", "01 01 0a 00 00 00", "01 01 0b 00 00 00"},
-		{"ops", "a mode that nobody knows", "01 01 00 8010 00 00", "01 01 00 8020 00 00"},
+		{"ops", "an unknown mode", "01 01 00 8010 00 00", "01 01 00 8020 00 00"},
 		{"ops", "a field that nobody knows", "01 01 00 00 8002 00 01", "01 01 00 00 8004 00 01"},
 		{"ops", "a field given as 0", "01 01 00 00 04 00 01", "01 01 00 00 04 00 00"},
 		{"ops", "flags of more than 32 bits", "01 01 00 00 02 00 ffffffff0f", "01 01 00 00 02 00 8080808010"},

@@ -121,7 +121,7 @@ func TestTheOwnerIsSilent(t *testing.T) {
 		h := a.owners
 		h.mu.Lock()
 		if n := h.sender.Len(owner.id); n != 0 || len(h.queues[owner.id]) != 0 {
-			t.Errorf("%d frames under way that nobody waits for, %d calls", n, len(h.queues[owner.id]))
+			t.Errorf("%d frames in flight without a waiter, %d calls", n, len(h.queues[owner.id]))
 		}
 		h.mu.Unlock()
 

@@ -163,7 +163,7 @@ func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 	})
 }
 
-// What somebody else was told, and this client found here, it finds at the owner.
+// What another client was told, and this client found here, it finds at the owner.
 func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, b, owner := s.nodes[0], s.nodes[1], s.nodes[2]

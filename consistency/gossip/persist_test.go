@@ -29,7 +29,7 @@ type life struct {
 	t    testing.TB
 	j    *journal.Journal
 	sent map[byte][][]byte // frames, by kind
-	// stirs is called when somebody waits for the journal; nil: the test writes it by itself.
+	// stirs is called when a caller waits for the journal; nil: the test writes it by itself.
 	stirs func()
 }
 

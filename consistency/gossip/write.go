@@ -181,7 +181,7 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 	}
 }
 
-// Before returns the version for an item that somebody else stored, and that is read from
+// Before returns the version for an item that another system stored, and that is read from
 // now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
 // member, as far apart as their clocks may be, and newer than what is collected. 0: this
 // engine has no other members, and needs a claim.
