@@ -49,7 +49,11 @@ func (f *metaFlags) parse(flags []byte, r *Request) (errText string) {
 		valid, wrong := true, badToken
 		switch c {
 		case 'c', 'f', 'h', 'k', 'l', 'q', 's', 't', 'u', 'v', 'x', 'I':
-		case 'P', 'L': // for proxies
+		case 'L': // for proxies
+		case 'P':
+			if r.verb == 'g' {
+				r.Hint = token
+			}
 		case 'b':
 			r.base64 = true
 			f.key = r.decode(f.key)
@@ -361,6 +365,9 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 		dst = strconv.AppendInt(dst, int64(len(digits)+len(value)), 10)
 	}
 	dst = r.appendFlags(dst, res, done, now)
+	if r.Extra != nil && r.verb == 'g' {
+		dst = append(dst, r.Extra...)
+	}
 	dst = append(dst, crlf...)
 	if digits != nil {
 		// The number is in local memory, so it is sent with the head.

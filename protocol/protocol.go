@@ -89,6 +89,11 @@ type Request struct {
 	// that Delete, and the response is the error whatever the result. In the others the Request
 	// is a Reply.
 	TooLarge bool
+	// Hint is the P token of an mg, without the P; nil if there is none.
+	Hint []byte
+	// Extra may be set before AppendHead. The response to an mg (VA, HD, EN) has it verbatim after
+	// its flags, so it must begin with a blank.
+	Extra []byte
 
 	// The format of the response: see AppendHead.
 	wire
