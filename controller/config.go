@@ -122,6 +122,9 @@ type Config struct {
 	OpTimeout time.Duration
 	// DrainTimeout is how long Close lets sessions finish.
 	DrainTimeout time.Duration
+	// DrainIdle has Close go on executing commands until no client has sent one for this long, within
+	// DrainTimeout; 0 rejects them at once.
+	DrainIdle time.Duration
 	// DisableFlush rejects flush_all.
 	DisableFlush bool
 	// EnableShutdown lets clients stop the node with `shutdown`.
@@ -282,7 +285,7 @@ func (c *Config) Validate() error {
 	for _, d := range []struct {
 		key string
 		d   time.Duration
-	}{{"idle-timeout", c.IdleTimeout}, {"op-timeout", c.OpTimeout}, {"drain-timeout", c.DrainTimeout}} {
+	}{{"idle-timeout", c.IdleTimeout}, {"op-timeout", c.OpTimeout}, {"drain-timeout", c.DrainTimeout}, {"drain-idle", c.DrainIdle}} {
 		if d.d < 0 {
 			return bad(d.key, "want a duration of 0 or more, have %v", d.d)
 		}

@@ -75,6 +75,7 @@ type Node struct {
 	background sync.WaitGroup // connections on goroutines, detached streams
 	watching   sync.WaitGroup // for fatal errors
 
+	lingering  atomic.Bool // no longer ready, but commands are executed
 	draining   atomic.Bool
 	drainUntil atomic.Int64  // unix nanoseconds, set before draining
 	cut        atomic.Int64  // connections closed at the end of the drain before all their commands were answered
@@ -268,7 +269,7 @@ func (n *Node) now() int64 { return n.root.Load().engine.Now() }
 
 // Ready returns why the node does not serve its level, or nil.
 func (n *Node) Ready() error {
-	if n.draining.Load() {
+	if n.draining.Load() || n.lingering.Load() {
 		return errors.New("draining")
 	}
 	if !n.opened.Load() {
@@ -329,6 +330,7 @@ var errLeaving = errors.New("not ready: this controller is stopping")
 // the admin API, the engine and the backend. The error says what was interrupted.
 func (n *Node) Close(ctx context.Context) error {
 	n.drainUntil.Store(time.Now().Add(n.inUse().DrainTimeout).UnixNano())
+	n.linger(ctx)
 	n.draining.Store(true)
 	n.log.Info("draining", zap.Int64("connections", n.curConns.Load()), zap.Stringer("timeout", n.inUse().DrainTimeout))
 	stop := context.AfterFunc(ctx, func() { n.drainUntil.Store(time.Now().UnixNano()) })
@@ -373,6 +375,26 @@ func (n *Node) Close(ctx context.Context) error {
 				}
 				n.mu.Unlock()
 			}
+		}
+	}
+}
+
+// linger serves the open connections while clients use them: memcache has no way to ask a client to
+// reconnect, so only a connection that the client closes costs it no request.
+func (n *Node) linger(ctx context.Context) {
+	idle := n.inUse().DrainIdle
+	if idle == 0 {
+		return
+	}
+	n.lingering.Store(true)
+	n.stopAccepting()
+	n.log.Info("serving open connections until they are idle", zap.Int64("connections", n.curConns.Load()))
+	ctx, cancel := context.WithDeadline(ctx, n.drainDeadline().Add(-time.Second)) // the rest is for the drain
+	defer cancel()
+	var read uint64
+	for active := time.Now(); n.curConns.Load() > 0 && time.Since(active) < idle && sleep(ctx, lastRead); {
+		if now := n.totals().n[bytesRead]; now != read {
+			read, active = now, time.Now()
 		}
 	}
 }

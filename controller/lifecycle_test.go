@@ -460,3 +460,24 @@ func TestHealthIsReadiness(t *testing.T) {
 		t.Errorf("readyz %d %q", code, body)
 	}
 }
+
+// With drain-idle, a connection is served until its client closes it.
+func TestDrainServesOpenConnections(t *testing.T) {
+	cfg := testConfig()
+	cfg.DrainIdle, cfg.DrainTimeout = time.Hour, time.Hour
+	n, err := Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := dial(t, n)
+	c.ask("set n 0 0 1\r\n0\r\n", "STORED\r\n")
+	closed := make(chan error, 1)
+	go func() { closed <- n.Close(t.Context()) }()
+	attunetest.Eventually(t, "it is not ready", func() bool { return n.Ready() != nil })
+	time.Sleep(2 * lastCall)
+	c.ask("incr n 1\r\n", "1\r\n")
+	c.Close()
+	if err := <-closed; err != nil {
+		t.Error(err)
+	}
+}

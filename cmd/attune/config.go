@@ -179,6 +179,8 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.OpTimeout, err = duration(v); return }},
 	{"drain-timeout", "10s", "how long a stopping controller lets connections finish",
 		func(s *settings, v string) (err error) { s.DrainTimeout, err = duration(v); return }},
+	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; 0s rejects them at once",
+		func(s *settings, v string) (err error) { s.DrainIdle, err = duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)",
 		func(s *settings, v string) error {
 			if s.waits = v == "wait"; !s.waits && v != "exit" {
