@@ -1,0 +1,234 @@
+// Package keyspace describes parts of the keys, by prefix, that have a level and limits of their own,
+// and reads and writes them as operators do:
+//
+//	lock: level=linearizable max-ttl=1m, thumb: level=eventual memory=60%
+package keyspace
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// Keyspace is the keys that begin with Prefix, and with no longer prefix of its [Table]. A field that
+// is zero has the value of the controller's setting, unless its comment says otherwise.
+type Keyspace struct {
+	Prefix   string `json:"prefix"`
+	Level    string `json:"level,omitempty"`
+	Backend  string `json:"backend,omitempty"` // a name, which each controller resolves
+	Shards   int    `json:"shards,omitempty"`  // see [Table.Complete]
+	Replicas int    `json:"replicas,omitempty"`
+	Memory   int    `json:"memory,omitempty"` // see [Table.Share]
+	// TTL is that of items that are stored without one, and MaxTTL the longest; 0 is none.
+	TTL         time.Duration `json:"ttl,omitempty"`
+	MaxTTL      time.Duration `json:"max_ttl,omitempty"`
+	MaxItemSize int           `json:"max_item_size,omitempty"` // bytes
+	ReadOnly    string        `json:"read_only,omitempty"`     // names of users, with commas; * is all
+	Reads
+}
+
+// Reads says how old a replica may be that serves reads, and what happens if it is older.
+type Reads struct {
+	MaxStaleness time.Duration `json:"max_staleness,omitempty"` // 0: any age
+	WhenBehind   string        `json:"when_behind,omitempty"`   // Ask, the default, or Refuse
+	Fallback     string        `json:"fallback,omitempty"`      // Refuse, the default, Stale or Local
+}
+
+// Values of [Reads].
+const (
+	Ask    = "ask"    // the read waits until the replica has caught up with its peers
+	Refuse = "refuse" // it fails
+	Stale  = "stale"  // it is served, if its protocol can mark the value as stale
+	Local  = "local"  // it is served
+)
+
+// Or returns r with the values of other where it has none.
+func (r Reads) Or(other Reads) Reads {
+	return Reads{cmp.Or(r.MaxStaleness, other.MaxStaleness), cmp.Or(r.WhenBehind, other.WhenBehind), cmp.Or(r.Fallback, other.Fallback)}
+}
+
+// Limits.
+const (
+	MaxShards    = 1024 // of all keyspaces together
+	MinStaleness = 500 * time.Millisecond
+	maxPrefix    = 200
+	maxTTL       = 30 * 24 * time.Hour // memcache takes a longer one for a date
+)
+
+// Gossips reports whether replicas answer without a quorum: at causal and eventual.
+func (k *Keyspace) Gossips() bool { return k.Level == "causal" || k.Level == "eventual" }
+
+// Name is the prefix as operators write it.
+func (k *Keyspace) Name() string { return cmp.Or(k.Prefix, `""`) }
+
+// MayWrite reports whether a user may change items; "" is a client without a login.
+func (k *Keyspace) MayWrite(user string) bool {
+	for name := range strings.SplitSeq(k.ReadOnly, ",") {
+		if name == "*" || name == user && name != "" {
+			return false
+		}
+	}
+	return true
+}
+
+// option is a field of a Keyspace as text. The empty text is its zero value.
+type option struct {
+	name string
+	get  func() string
+	set  func(text string) error
+}
+
+func field[T comparable](name string, at *T, format func(T) string, parse func(string) (T, error)) option {
+	var zero T
+	return option{name, func() string {
+		if *at == zero {
+			return ""
+		}
+		return format(*at)
+	}, func(text string) (err error) {
+		if *at = zero; text != "" {
+			*at, err = parse(text)
+		}
+		return err
+	}}
+}
+
+func word(name string, at *string, choices ...string) option {
+	return field(name, at, strings.Clone, func(text string) (string, error) {
+		switch {
+		case choices == nil && !plain(text):
+			return "", fmt.Errorf("want a name, have %q", text)
+		case choices == nil:
+			return text, nil
+		case !slices.Contains(choices, strings.ToLower(text)):
+			return "", fmt.Errorf("want one of %s, have %q", strings.Join(choices, ", "), text)
+		}
+		return strings.ToLower(text), nil
+	})
+}
+
+func number(name string, at *int, most int, unit string) option {
+	return field(name, at, func(n int) string { return strconv.Itoa(n) + unit }, func(text string) (int, error) {
+		digits, ok := strings.CutSuffix(text, unit)
+		if n, _ := strconv.Atoi(digits); ok && n >= 1 && n <= most {
+			return n, nil
+		}
+		return 0, fmt.Errorf("want 1%s to %d%[1]s, have %[3]q", unit, most, text)
+	})
+}
+
+func duration(name string, at *time.Duration, least time.Duration) option {
+	return field(name, at, time.Duration.String, func(text string) (time.Duration, error) {
+		if d, err := time.ParseDuration(strings.ToLower(text)); err == nil && (d == 0 || d >= least && d <= maxTTL) {
+			return d, nil
+		}
+		return 0, fmt.Errorf("want a duration of %v to 720h, have %q", least, text)
+	})
+}
+
+func size(text string) (int, error) {
+	n, err := typed.Size(text)
+	if err == nil && n > 1<<30 {
+		return 0, fmt.Errorf("want at most 1GiB, have %q", text)
+	}
+	return int(n), err
+}
+
+func (r *Reads) options() []option {
+	return []option{
+		duration("max-staleness", &r.MaxStaleness, MinStaleness),
+		word("when-behind", &r.WhenBehind, Ask, Refuse),
+		word("fallback", &r.Fallback, Refuse, Stale, Local),
+	}
+}
+
+func (k *Keyspace) options() []option {
+	return append([]option{
+		word("level", &k.Level, "linearizable", "sequential", "causal", "eventual"),
+		word("backend", &k.Backend),
+		number("shards", &k.Shards, MaxShards, ""),
+		number("replicas", &k.Replicas, 7, ""),
+		number("memory", &k.Memory, 99, "%"),
+		duration("ttl", &k.TTL, time.Second),
+		duration("max-ttl", &k.MaxTTL, time.Second),
+		field("max-item-size", &k.MaxItemSize, strconv.Itoa, size),
+		word("read-only", &k.ReadOnly),
+	}, k.Reads.options()...)
+}
+
+func set(options []option, name, value string) error {
+	var names []string
+	for _, o := range options {
+		if names = append(names, o.name); strings.EqualFold(o.name, name) {
+			return o.set(value)
+		}
+	}
+	return fmt.Errorf("unknown option: there are %s", strings.Join(names, ", "))
+}
+
+// Set sets the option with a name. The error does not repeat the name.
+func (r *Reads) Set(name, value string) error { return set(r.options(), name, value) }
+
+// Apply sets options, each written as name=value. An empty value is the default.
+func (k *Keyspace) Apply(options ...string) error {
+	for _, o := range options {
+		name, value, ok := strings.Cut(o, "=")
+		if !ok {
+			return fmt.Errorf("keyspace %s: want name=value, or a comma and a blank before the next keyspace, have %q", k.Name(), o)
+		}
+		if err := set(k.options(), name, value); err != nil {
+			return fmt.Errorf("keyspace %s: %s: %w", k.Name(), name, err)
+		}
+	}
+	return nil
+}
+
+// plain reports whether text can be a word of a table.
+func plain(text string) bool {
+	return len(text) <= maxPrefix && utf8.ValidString(text) && !strings.HasSuffix(text, ",") &&
+		!strings.ContainsFunc(text, func(r rune) bool { return r == ' ' || r == '"' || !unicode.IsPrint(r) })
+}
+
+// Named returns the keyspace with a prefix, which may be in double quotes, and no options.
+func Named(prefix string) (Keyspace, error) {
+	if n := len(prefix); n >= 2 && prefix[0] == '"' && prefix[n-1] == '"' {
+		prefix = prefix[1 : n-1]
+	}
+	k := Keyspace{Prefix: prefix}
+	if !plain(prefix) || slices.ContainsFunc(k.options(), func(o option) bool { return strings.HasPrefix(prefix, o.name+"=") }) {
+		return k, fmt.Errorf("a keyspace begins with its prefix, of up to %d bytes without blanks and quotes, have %q", maxPrefix, prefix)
+	}
+	return k, nil
+}
+
+// Parse reads a prefix and its options, separated by blanks.
+func Parse(spec string) (Keyspace, error) {
+	words := strings.Fields(spec)
+	if len(words) == 0 {
+		return Keyspace{}, errors.New("want a prefix and options, such as lock: level=linearizable")
+	}
+	k, err := Named(words[0])
+	if err == nil {
+		err = k.Apply(words[1:]...)
+	}
+	return k, err
+}
+
+// String returns what [Parse] reads.
+func (k Keyspace) String() string {
+	text := k.Name()
+	for _, o := range k.options() {
+		if value := o.get(); value != "" {
+			text += " " + o.name + "=" + value
+		}
+	}
+	return text
+}

@@ -1,0 +1,134 @@
+package keyspace
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const (
+	// MaxKeyspaces bounds a Table: a key is compared with each prefix.
+	MaxKeyspaces = 64
+	defaultShare = 10
+)
+
+// Table is the keyspaces of a cluster, the longest prefix first.
+type Table []Keyspace
+
+// ParseTable reads keyspaces with a comma and a blank between them. Other commas belong to a prefix or
+// a value.
+func ParseTable(text string) (t Table, err error) {
+	for spec := range strings.SplitSeq(strings.Join(strings.Fields(text), " ")+" ", ", ") {
+		if strings.TrimSpace(spec) == "" {
+			continue
+		}
+		k, err := Parse(spec)
+		if err != nil {
+			return nil, err
+		}
+		if t.Find(k.Prefix) != nil {
+			return nil, fmt.Errorf("keyspace %s is named twice", k.Name())
+		}
+		if t = t.With(k); len(t) > MaxKeyspaces {
+			break
+		}
+	}
+	return t, t.Check()
+}
+
+// String returns what [ParseTable] reads.
+func (t Table) String() string {
+	var specs []string
+	for _, k := range t {
+		specs = append(specs, k.String())
+	}
+	return strings.Join(specs, ", ")
+}
+
+// Find returns the keyspace with exactly that prefix, or nil.
+func (t Table) Find(prefix string) *Keyspace {
+	for i := range t {
+		if t[i].Prefix == prefix {
+			return &t[i]
+		}
+	}
+	return nil
+}
+
+// Without returns a copy of t that lacks a keyspace.
+func (t Table) Without(prefix string) Table {
+	return slices.DeleteFunc(slices.Clone(t), func(k Keyspace) bool { return k.Prefix == prefix })
+}
+
+// With returns a copy of t in which k is added or replaced.
+func (t Table) With(k Keyspace) Table {
+	t = append(t.Without(k.Prefix), k)
+	slices.SortFunc(t, func(a, b Keyspace) int { return cmp.Or(len(b.Prefix)-len(a.Prefix), cmp.Compare(a.Prefix, b.Prefix)) })
+	return t
+}
+
+// Complete returns a copy of t that has the keyspace "", by default with that level and number of
+// shards. The others have its level and one shard by default.
+func (t Table) Complete(level string, shards int) Table {
+	rest := *cmp.Or(t.Find(""), &Keyspace{})
+	rest.Level, rest.Shards = cmp.Or(rest.Level, level), cmp.Or(rest.Shards, shards)
+	t = t.With(rest)
+	for i := range t {
+		t[i].Level, t[i].Shards = cmp.Or(t[i].Level, rest.Level), max(t[i].Shards, 1)
+	}
+	return t
+}
+
+// Share returns the percentage of memory of a keyspace. That of "" is what the others leave.
+func (t Table) Share(k *Keyspace) int {
+	if k.Prefix != "" {
+		return cmp.Or(k.Memory, defaultShare)
+	}
+	left := 100
+	for _, other := range t.Without("") {
+		left -= t.Share(&other)
+	}
+	return left
+}
+
+// Check returns why the options or the keyspaces do not go together, or nil.
+func (t Table) Check() error {
+	shards := 0
+	for _, k := range t {
+		switch shards += k.Shards; {
+		case k.Prefix == "" && k.Memory != 0:
+			return errors.New(`keyspace "": memory: it has what the others leave`)
+		case k.MaxTTL != 0 && k.TTL > k.MaxTTL:
+			return fmt.Errorf("keyspace %s: ttl is longer than max-ttl", k.Name())
+		}
+	}
+	switch left := t.Share(&Keyspace{}); {
+	case len(t) > MaxKeyspaces:
+		return fmt.Errorf("want at most %d keyspaces", MaxKeyspaces)
+	case shards > MaxShards:
+		return fmt.Errorf("want at most %d shards in all keyspaces together, have %d", MaxShards, shards)
+	case left < 1:
+		return fmt.Errorf("the keyspaces take %d%% of the memory, and leave none for other keys; one without the option memory takes %d%%", 100-left, defaultShare)
+	}
+	return nil
+}
+
+// Diff describes the keyspaces in which t, of a controller, differs from that of its cluster.
+func (t Table) Diff(cluster Table) string {
+	var all []string
+	for _, k := range t {
+		if other := cluster.Find(k.Prefix); other == nil {
+			all = append(all, fmt.Sprintf("only this controller has [%v]", k))
+		} else if *other != k {
+			all = append(all, fmt.Sprintf("this controller has [%v], the cluster [%v]", k, other))
+		}
+	}
+	for _, k := range cluster {
+		if t.Find(k.Prefix) == nil {
+			all = append(all, fmt.Sprintf("only the cluster has [%v]", k))
+		}
+	}
+	return strings.Join(all, "; ")
+}
