@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"strings"
@@ -85,6 +86,33 @@ func (l *logins) noted(from string, ok bool) {
 	l.paused[from] = now.Add(loginPause)
 }
 
+// origin returns the key in l.paused of a user at a client's address.
+func (l *logins) origin(remote string, name []byte) string {
+	if i := strings.LastIndexByte(remote, ':'); i >= 0 {
+		remote = remote[:i]
+	}
+	if known := l.users.Known(name); known != "" {
+		return remote + " " + known
+	}
+	return remote
+}
+
+// quick checks a name and password if that takes no time. Otherwise sure is false: call check.
+func (l *logins) quick(from string, name, password []byte) (user *users.User, sure bool) {
+	if l.pause(from) > 0 {
+		return nil, false
+	}
+	if user, sure = l.users.Quick(name, password); sure {
+		l.noted(from, user != nil)
+	}
+	return user, sure
+}
+
+// loginFailed logs a failed login. An unknown name is left out, as it may be a password.
+func (n *Node) loginFailed(remote string, name []byte) {
+	n.log.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(n.logins.users.Known(name), "not in auth-file")))
+}
+
 // check looks at a name and password when it is their turn. It may take long.
 func (l *logins) check(from string, name, password []byte, over func() bool) (*users.User, error) {
 	for until := time.Now().Add(loginPatience); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
@@ -116,14 +144,7 @@ func (s *session) login(r *protocol.Request) {
 		s.out.grew(r.AppendLogin(s.out.buf, false))
 		return
 	}
-	from := s.remote
-	if i := strings.LastIndexByte(from, ':'); i >= 0 {
-		from = from[:i]
-	}
-	known := l.users.Known(r.User)
-	if known != "" {
-		from += " " + known
-	}
+	from := l.origin(s.remote, r.User)
 	entered := func(user *users.User) bool {
 		if user != nil {
 			s.parser.LoggedIn()
@@ -131,19 +152,12 @@ func (s *session) login(r *protocol.Request) {
 			s.enter(user)
 			return true
 		}
-		name := "not in auth-file" // and not told: it may be a password
-		if known != "" {
-			name = known
-		}
-		n.log.Warn("login failed", zap.String("client", s.remote), zap.String("user", name))
+		n.loginFailed(s.remote, r.User)
 		return false
 	}
-	if l.pause(from) == 0 {
-		if user, sure := l.users.Quick(r.User, r.Password); sure {
-			l.noted(from, user != nil)
-			s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
-			return
-		}
+	if user, sure := l.quick(from, r.User, r.Password); sure {
+		s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
+		return
 	}
 	s.detached = func(emit func([]byte) error) error {
 		user, err := l.check(from, r.User, r.Password, n.draining.Load)

@@ -19,9 +19,7 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	if n.draining.Load() {
 		return "", nil, errLeaving
 	}
-	s := newSession(n, &n.stripes[0])
-	answered := make(chan struct{}, 1)
-	s.call.Done = func() { answered <- struct{}{} }
+	s, answered := n.socketless(&n.stripes[0])
 	defer s.abandon()
 	if s.parser.Locked() {
 		if n.inUse().AdminTokenFile == "" {
@@ -55,7 +53,14 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	return c.String(), begun, nil
 }
 
-// captured is the connection of a traced command: it keeps the reply.
+// socketless returns a session without a connection, and its channel for [Node.pump].
+func (n *Node) socketless(stripe *counters) (*session, <-chan struct{}) {
+	s, answered := newSession(n, stripe), make(chan struct{}, 1)
+	s.call.Done = func() { answered <- struct{}{} }
+	return s, answered
+}
+
+// captured is the connection of a session without a socket: it keeps the reply.
 type captured struct {
 	net.Conn // nil: a session on a goroutine of its own does no more than what follows
 	bytes.Buffer

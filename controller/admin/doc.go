@@ -7,6 +7,7 @@
 //	controller.go       what it needs of the controller
 //	server.go           routes; start and end
 //	guard.go, audit.go  which requests are allowed, and the log of changes
+//	gateway*.go         /keys/, for applications; openapi.go: its description
 //	members.go          members, by membership and by the engine
 //	metrics.go          /metrics; cluster_metrics.go: engines in a cluster
 //	stats.go            `stats attune`

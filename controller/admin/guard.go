@@ -25,16 +25,20 @@ func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
 	next = a.addressed(next)
 	change := a.audited(a.authorized(next))
 	read := a.holding(next, true)
+	keys := a.addressed(a.gateway())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 		switch {
 		case local && !a.localHost(r.Host):
 			http.Error(w, fmt.Sprintf("this address is for this machine only, and not called %.100q: ask 127.0.0.1 or localhost, or have the proxy in front of it send that as Host", r.Host), http.StatusForbidden)
 		case r.URL.Path == "/healthz" || r.URL.Path == "/readyz":
 			next.ServeHTTP(w, r)
-		case r.Method == http.MethodGet || r.Method == http.MethodHead:
-			read.ServeHTTP(w, r)
-		case r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "":
+		case !reads && (r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != ""):
 			http.Error(w, "changes from a browser are rejected: use attune, or curl", http.StatusForbidden)
+		case strings.HasPrefix(r.URL.Path, keysPath):
+			keys.ServeHTTP(w, r)
+		case reads:
+			read.ServeHTTP(w, r)
 		default:
 			change.ServeHTTP(w, r)
 		}

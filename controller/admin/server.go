@@ -57,7 +57,7 @@ func (a *Server) Serve(ln net.Listener) {
 	a.peers, a.serving = newPeerViews(a), make(chan struct{})
 	a.http = &http.Server{
 		Handler: a.guard(a.routes(registry), ln.Addr()), ConnContext: withConn,
-		ReadHeaderTimeout: 5 * time.Second, ErrorLog: zap.NewStdLog(a.o.Log),
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 10 * time.Minute, ErrorLog: zap.NewStdLog(a.o.Log),
 	}
 	go func() {
 		defer close(a.serving)
@@ -113,6 +113,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster
 	mux.HandleFunc("/leave", whenEngine(a.serveLeave))
 	mux.HandleFunc("GET /config", a.serveConfig)
+	mux.HandleFunc("GET /openapi.yaml", serveOpenAPI) // of /keys/, which guard passes to the gateway
 	mux.HandleFunc("/fault", a.serveFault)
 	mux.HandleFunc("/recover", whenEngine(a.serveRecover))
 	if a.o.LogLevel != nil {

@@ -9,7 +9,11 @@
 //
 //	anonymous
 //
-// admits clients without a login while logins are introduced. The file is reloaded when it changes.
+// admits clients without a login while logins are introduced, and the line
+//
+//	http
+//
+// admits the users to the HTTP gateway. The file is reloaded when it changes.
 package users
 
 import (
@@ -48,6 +52,7 @@ type list struct {
 	hashed  *User // any user whose password is hashed, or nil
 
 	anonymous bool // clients need not log in
+	http      bool // users may log in over HTTP
 }
 
 // named returns the users that a client may mean by name. With memcached's SASL all names have a
@@ -75,6 +80,9 @@ type User struct {
 	// login, so that later ones are fast.
 	sum atomic.Pointer[[sha256.Size]byte]
 }
+
+// Operator is a client that was admitted by other means than the file. It has no restrictions.
+var Operator = new(User)
 
 // Limited reports whether u has any restriction.
 func (u *User) Limited() bool { return u.ReadOnly || len(u.Prefixes) > 0 }
@@ -118,6 +126,9 @@ func (u *Users) Err() error { return u.files.Err() }
 // Anonymous reports whether clients need not log in.
 func (u *Users) Anonymous() bool { return u.now.Load().anonymous }
 
+// HTTP reports whether users may log in over HTTP.
+func (u *Users) HTTP() bool { return u.now.Load().http }
+
 // Known returns how the file spells the name of a user, "" if there is none of that name.
 func (u *Users) Known(name []byte) string {
 	if all := u.now.Load().named(name); len(all) > 0 {
@@ -129,6 +140,9 @@ func (u *Users) Known(name []byte) string {
 // Now returns the current entry of a user that logged in earlier; nil if the name no longer
 // exists.
 func (u *Users) Now(earlier *User) *User {
+	if earlier == Operator {
+		return Operator
+	}
 	all := u.now.Load().byName[earlier.Name]
 	for _, user := range all {
 		if user == earlier || string(user.hash) == string(earlier.hash) && same(user.sum.Load(), earlier.sum.Load()) {
@@ -207,6 +221,10 @@ func (u *Users) load(text string) error {
 		}
 		if line == "anonymous" {
 			l.anonymous = true
+			continue
+		}
+		if line == "http" {
+			l.http = true
 			continue
 		}
 		user, err := u.parse(line)

@@ -1,0 +1,151 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// Keys is the additional interface of a [Controller] that serves keys over HTTP. Its methods are
+// called only once the controller is serving.
+type Keys interface {
+	// Operator returns the Executor of a client without restrictions. remote is its address.
+	Operator(remote string) Executor
+	// Login returns the Executor of a user, or [ErrLogin], or another error if the password was not
+	// checked.
+	Login(ctx context.Context, remote, user, password string) (Executor, error)
+	// Anonymous reports whether memcache clients need not log in.
+	Anonymous() bool
+	// MaxValue is the size of the largest value, in bytes.
+	MaxValue() int
+}
+
+// ErrLogin is returned by [Keys.Login] if the password is wrong, or users may not use HTTP.
+var ErrLogin = errors.New("login failed: wrong user or password, or auth-file lacks the line http")
+
+// Executor executes a command as the only one of a connection, and returns the reply.
+type Executor func(Command) (reply []byte, err error)
+
+// Command is a command of the meta protocol. Its key may have any bytes.
+type Command struct {
+	Verb       string // mg, ms or md
+	Key, Value []byte
+	Flags      string
+}
+
+const (
+	keysPath = "/keys/"
+	// maxKeyRequests bounds the requests in progress, each of which may hold a value.
+	maxKeyRequests = 256
+	// transferTimeout is how long a client may take to send a value, or to receive one.
+	transferTimeout = 30 * time.Second
+)
+
+// gateway serves /keys/{key}. It is in front of the ServeMux, which would redirect keys that
+// contain // or /../ to other keys. Its requests are those of applications, and are not logged.
+type gateway struct {
+	a     *Server
+	keys  Keys
+	slots chan struct{} // has an element for each request in progress
+}
+
+// gateway returns the handler of all paths below keysPath.
+func (a *Server) gateway() http.Handler {
+	keys, ok := a.c.(Keys)
+	if !ok {
+		return http.NotFoundHandler()
+	}
+	return &gateway{a, keys, make(chan struct{}, maxKeyRequests)}
+}
+
+// ServeHTTP authenticates a request. Without a user it admits exactly the clients that /trace does.
+func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// Any client may write a value, and this is the origin of the operators' page.
+	h := w.Header()
+	h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'; sandbox")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store") // a cache would not keep the consistency level
+	h.Set("Attune-Controller", g.a.o.Name)
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTimeout)) // an error: the client is gone
+
+	user, password, named := r.BasicAuth()
+	token := g.a.c.Settings().TokenFile != ""
+	switch {
+	case !g.a.c.Serving():
+		respondError(w, errors.New("not ready: this controller is starting or stopping"))
+	case named:
+		execute, err := g.keys.Login(r.Context(), r.RemoteAddr, user, password)
+		if err == nil {
+			err = g.serve(w, r, execute)
+		}
+		respondError(w, err)
+	case token && r.Header.Get("Authorization") == "", !token && !g.keys.Anonymous():
+		respondError(w, failure(http.StatusUnauthorized, "this needs a user of auth-file (curl -u USER), or the token in admin-token-file"))
+	default:
+		g.a.authorized(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			respondError(w, g.serve(w, r, g.keys.Operator(r.RemoteAddr)))
+		}))(w, r)
+	}
+}
+
+// serve executes a request. It responds unless it returns an error.
+func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor) error {
+	select {
+	case g.slots <- struct{}{}:
+		defer func() { <-g.slots }()
+	default:
+		return fmt.Errorf("not executed: %d HTTP requests are in progress; retry", cap(g.slots))
+	}
+	q, err := parseKeyRequest(r, g.keys.MaxValue(), time.Now())
+	if err != nil {
+		return err
+	}
+	_, shard, _ := g.a.c.Route(&attune.Key{Text: q.Key})
+	w.Header().Set("Attune-Shard", strconv.Itoa(shard))
+	raw, err := execute(q.Command)
+	if err != nil {
+		return err
+	}
+	reply, err := parseMetaReply(raw)
+	if err != nil {
+		return err
+	}
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout))
+	return q.respond(w, reply, receipt{Controller: g.a.o.Name, Shard: shard, Version: reply.cas})
+}
+
+// statusError is an error with the status of its response.
+type statusError struct {
+	error
+	status int
+}
+
+func failure(status int, format string, args ...any) error {
+	return statusError{fmt.Errorf(format, args...), status}
+}
+
+// respondError responds with err, unless it is nil. The default status is 503.
+func respondError(w http.ResponseWriter, err error) {
+	if err == nil {
+		return
+	}
+	status := http.StatusServiceUnavailable
+	if e, ok := errors.AsType[statusError](err); ok {
+		status = e.status
+	} else if errors.Is(err, ErrLogin) {
+		status = http.StatusUnauthorized
+	}
+	switch status {
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", `Basic realm="attune: a user of auth-file"`)
+	case http.StatusMethodNotAllowed:
+		w.Header().Set("Allow", "GET, HEAD, PUT, DELETE")
+	}
+	http.Error(w, err.Error(), status)
+}

@@ -1,0 +1,111 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+var _ admin.Keys = operated{}
+
+func (n operated) MaxValue() int { return n.inUse().MaxItemSize }
+
+func (n operated) Anonymous() bool { return n.logins.users == nil || n.logins.users.Anonymous() }
+
+func (n operated) Operator(remote string) admin.Executor {
+	return func(c admin.Command) ([]byte, error) { return n.executeHTTP(c, remote, users.Operator) }
+}
+
+func (n operated) Login(ctx context.Context, remote, name, password string) (admin.Executor, error) {
+	l := &n.logins
+	if l.users == nil || !l.users.HTTP() {
+		return nil, admin.ErrLogin
+	}
+	from := l.origin(remote, []byte(name))
+	user, sure := l.quick(from, []byte(name), []byte(password))
+	if !sure {
+		var err error
+		user, err = l.check(from, []byte(name), []byte(password), func() bool { return n.draining.Load() || ctx.Err() != nil })
+		if err != nil {
+			return nil, err
+		}
+	}
+	if user == nil {
+		n.loginFailed(remote, []byte(name))
+		return nil, admin.ErrLogin
+	}
+	return func(c admin.Command) ([]byte, error) { return n.executeHTTP(c, remote, user) }, nil
+}
+
+// executeHTTP executes a command of the HTTP gateway in a session of its own, and returns the reply.
+func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]byte, error) {
+	if !n.delayDrain() {
+		return nil, errLeaving
+	}
+	defer n.background.Done()
+	began := time.Now()
+	s, answered := n.socketless(&n.stripes[rand.IntN(len(n.stripes))])
+	defer s.abandon()
+	s.remote = remote
+	s.parser.LoggedIn()
+	s.enter(user)
+	if s.configure(); s.closing { // the user was deleted while the value was received
+		return nil, admin.ErrLogin
+	}
+	if err := s.submit(c); err != nil {
+		return nil, err
+	}
+	var reply captured
+	if n.pump(&reply, s, answered); reply.Len() == 0 {
+		return nil, errors.New("outcome unknown: the session has ended")
+	}
+	// The tally takes a meta read without a lease for me, which it does not count.
+	if c.Verb == "mg" && s.tally.classes[classGet] > 0 && s.tally.n[cmdGet] == 0 {
+		status := string(reply.Bytes()[:2])
+		s.tally.add(cmdGet, 1)
+		s.tally.either(status == "VA" || status == "HD", getHits, getMisses)
+	}
+	s.tally.flush(s.counts, time.Since(began))
+	return reply.Bytes(), nil
+}
+
+// delayDrain has a drain wait for n.background.Done. It returns false if one has begun.
+func (n *Node) delayDrain() bool {
+	n.mu.Lock() // Close takes it after it has set draining, and before it waits
+	defer n.mu.Unlock()
+	if n.draining.Load() {
+		return false
+	}
+	n.background.Add(1)
+	return true
+}
+
+// submit leaves a new session as if it had parsed the line of c and received its data block. The key
+// bypasses the parser, as base64 would limit it to 186 bytes.
+func (s *session) submit(c admin.Command) error {
+	line := fmt.Appendf(s.space()[:0], "%s key", c.Verb)
+	if c.Verb == "ms" {
+		line = fmt.Appendf(line, " %d", len(c.Value))
+	}
+	line = fmt.Appendf(line, " %s\r\n", c.Flags)
+	r := &s.work.batch[0]
+	if _, err := s.parser.Next(line, r); err != nil {
+		return err
+	}
+	if r.Kind == protocol.Op {
+		r.Op.Key.Text = c.Key
+		r.Op.Mode &^= attune.Lease // an HTTP client would not know that it has to refresh the item
+	}
+	r.Body, r.Trailer = len(c.Value), 0
+	s.big = make([]byte, len(c.Value)) // without spare capacity: the backend may keep it
+	s.received(copy(s.big, c.Value))
+	s.tally.add(bytesRead, len(c.Key)+len(c.Value))
+	return nil
+}
