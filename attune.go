@@ -107,7 +107,7 @@ const (
 	Touched
 	// Counted: incr or decr took effect; Result.Number is the new value.
 	Counted
-	// Flushed: flush_all took effect or is scheduled.
+	// Flushed: a flush took effect or is scheduled.
 	Flushed
 	// NonNumeric: incr or decr on a value that is not a decimal of 64 bits.
 	NonNumeric

@@ -17,8 +17,17 @@ const (
 	Incr
 	Decr
 	Touch
-	// Flush removes all items written before Exptime (now if 0).
+	// Flush removes all items written before Exptime (now if 0). With a Key.Text it removes those
+	// whose keys begin with it, at once.
 	Flush
+)
+
+const (
+	// FlushKey is for clients without the command flush_prefix: they delete the key that consists of
+	// it and the prefix.
+	FlushKey = "attune:flush:"
+	// MaxPrefix is the longest prefix of a Flush, in bytes: what a key has room for after FlushKey.
+	MaxPrefix = 237
 )
 
 // Mode refines a Verb. Each bit names the field it makes valid.
@@ -82,6 +91,9 @@ type Op struct {
 
 // Has reports whether all bits of m are set.
 func (m Mode) Has(bits Mode) bool { return m&bits == bits }
+
+// FlushesPrefix reports whether op is a Flush of a prefix, and not of all items.
+func (op *Op) FlushesPrefix() bool { return op.Verb == Flush && len(op.Key.Text) > 0 }
 
 // Fills reports whether op stores an item that was written elsewhere, unless the key was
 // written here after a certain time: a Set with IfCAS and Vivify. Where all replicas apply

@@ -81,6 +81,23 @@ func (c *Client) FlushAll() error {
 	return c.try(notExecuted, c.Client.FlushAll)
 }
 
+// ErrNoFlushPrefix is returned by FlushPrefix if the server is a memcached, or an older release of
+// attune. Nothing was deleted.
+var ErrNoFlushPrefix = errors.New("the server does not support flush_prefix")
+
+// FlushPrefix deletes all items whose keys begin with prefix, which has 1 to 237 bytes that are valid
+// in a key; else it returns memcache.ErrMalformedKey.
+func (c *Client) FlushPrefix(prefix string) error {
+	if prefix == "" {
+		return memcache.ErrMalformedKey
+	}
+	err := c.Delete("attune:flush:" + prefix)
+	if errors.Is(err, memcache.ErrCacheMiss) {
+		return ErrNoFlushPrefix
+	}
+	return err
+}
+
 // Increment adds delta to a number and returns the result, or memcache.ErrCacheMiss.
 // It wraps around at 64 bits.
 func (c *Client) Increment(key string, delta uint64) (value uint64, err error) {

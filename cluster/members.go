@@ -162,6 +162,20 @@ func (c *Cluster) Member(id uint64) (Member, bool) {
 	return Member{}, false
 }
 
+// MayFlushPrefix returns an error if a member has a release that would go on serving the items of a
+// flushed prefix. A failed member counts, as it may only be partitioned.
+func (c *Cluster) MayFlushPrefix() error {
+	m := &c.members
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, r := range m.byName {
+		if r.noPrefixes && !r.left() && !foreign(r.cluster, c.hash.Load()) {
+			return fmt.Errorf("not executed: controller %s has a release without flush_prefix; upgrade it", name)
+		}
+	}
+	return nil
+}
+
 // self describes this controller.
 func (c *Cluster) self() Member {
 	own := c.meta()

@@ -372,6 +372,9 @@ func exptime(ttl int64, now time.Time) int64 {
 // over, and then none of their keys is left there. removed says which were there. An error:
 // the ops must not be executed.
 func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
+	if ops[0].FlushesPrefix() {
+		return 0, errors.New("not executed: the servers of warm-from cannot flush a prefix; finish the move first")
+	}
 	if ops[0].Verb == attune.Flush {
 		return 0, o.flush()
 	}

@@ -283,6 +283,8 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 		op.Compare = cas
 	}
 	switch {
+	case c.verb == attune.Delete:
+		p.deletePrefix(r)
 	case !c.value:
 	case valueLen <= p.MaxItem:
 		r.Body = valueLen

@@ -165,6 +165,8 @@ func (p *Parser) meta(verb byte, args []byte, r *Request) {
 		r.setReply(errText)
 	case verb == 's':
 		r.Body, r.Trailer, r.Skip = body, len(crlf), 0
+	case verb == 'd':
+		p.deletePrefix(r)
 	}
 }
 
@@ -327,7 +329,7 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 	status := ""
 	done := false // the command succeeded
 	switch r.outcome(res) {
-	case attune.Hit, attune.Stored, attune.Deleted, attune.Touched, attune.Counted:
+	case attune.Hit, attune.Stored, attune.Deleted, attune.Touched, attune.Counted, attune.Flushed:
 		status, done = "HD", true
 	case attune.Miss:
 		status = "EN"
@@ -505,7 +507,10 @@ func (r *Request) appendDebug(dst []byte, res *attune.Result, hit bool, now int6
 // appendKey appends the key as it was sent.
 func (r *Request) appendKey(dst []byte) []byte {
 	if r.base64 {
-		return base64.StdEncoding.AppendEncode(dst, r.Op.Key.Text)
+		return base64.StdEncoding.AppendEncode(dst, r.decoded)
+	}
+	if r.asDelete {
+		dst = append(dst, attune.FlushKey...)
 	}
 	return append(dst, r.Op.Key.Text...)
 }

@@ -105,7 +105,7 @@ type Request struct {
 type Parser struct {
 	// MaxItem is the largest value accepted, in bytes.
 	MaxItem int
-	// NoFlush rejects flush_all.
+	// NoFlush rejects flush_all and flush_prefix.
 	NoFlush bool
 
 	state

@@ -95,6 +95,7 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "delete":
 		// Old clients also send a time, which is ignored.
 		p.keyed(args, attune.Delete, 1, r)
+		p.deletePrefix(r)
 	case "incr":
 		p.keyed(args, attune.Incr, 2, r)
 	case "decr":
@@ -106,6 +107,8 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 		r.setReply(badFormat)
 	case "flush_all":
 		p.flush(args, r)
+	case "flush_prefix":
+		p.flushPrefix(args, r)
 	case "version":
 		r.Kind = Version
 	case "stats":
@@ -343,6 +346,9 @@ func (r *Request) appendText(dst []byte, res *attune.Result) (out, value []byte)
 	case attune.Touched:
 		return appendLine(dst, touched), nil
 	case attune.Flushed:
+		if r.asDelete {
+			return appendLine(dst, deleted), nil
+		}
 		return appendLine(dst, ok), nil
 	case attune.Counted:
 		return append(strconv.AppendUint(dst, res.Number, 10), crlf...), nil

@@ -23,11 +23,12 @@ const tlsHandshake = 0x16
 
 // wire has the details of a Request that determine the format of its response.
 type wire struct {
-	dialect dialect
-	verb    byte // meta: the second letter of the command
-	quiet   bool // text noreply, meta q
-	withCAS bool // text gets, gats
-	base64  bool // meta b
+	dialect  dialect
+	verb     byte // meta: the second letter of the command
+	quiet    bool // text noreply, meta q
+	withCAS  bool // text gets, gats
+	base64   bool // meta b
+	asDelete bool // the flush of a prefix was sent as a delete
 	// reply is the response of a Reply, without line end.
 	reply string
 	// flags are the flags of a meta command as sent: the response repeats their order.

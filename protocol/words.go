@@ -35,9 +35,10 @@ const (
 	badLogin        = "CLIENT_ERROR bad authentication token format"
 	loginFailed     = "CLIENT_ERROR authentication failure"
 
-	// These two do not exist in memcached.
-	denied = "CLIENT_ERROR permission denied"
-	noTLS  = "CLIENT_ERROR this address does not speak TLS"
+	// These do not exist in memcached.
+	noFlushPrefix = "CLIENT_ERROR flush_prefix not allowed"
+	denied        = "CLIENT_ERROR permission denied"
+	noTLS         = "CLIENT_ERROR this address does not speak TLS"
 
 	metaNoop       = "MN"
 	badToken       = "CLIENT_ERROR bad token in command line format"

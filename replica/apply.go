@@ -21,8 +21,20 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, i := s.find(c.Key.Hash)
-	if !holds(c, e, attune.Version(r.floor.Load())) || e == nil && r.overtaken(c) {
+	guarded := c
+	if r.HasPrefixes() {
+		under, ok := r.underRules(c, e)
+		if !ok {
+			return false, nil
+		}
+		guarded = &under
+	}
+	if !holds(guarded, e, attune.Version(r.floor.Load())) || e == nil && r.overtaken(c) {
 		return false, nil
+	}
+	if isRule(&c.Item) {
+		r.setRule(s, c)
+		return true, nil
 	}
 	if ws := r.watches.Load(); ws != nil {
 		r.tellChange(ws, c, e)
@@ -103,9 +115,13 @@ func holds(c *attune.Change, e *entry, floor attune.Version) bool {
 
 // drop removes an entry and, from memory in this process, its bytes.
 func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
+	if e.rule() {
+		r.discard(s, e, i)
+		return
+	}
 	until := r.litterOf(e)
 	switch {
-	case r.dead(e, r.now()):
+	case r.dead(e, r.now()) || r.hidden(e, c.Key.Text):
 		s.expire(e)
 	case c.Key.Text == nil: // only the index's own doing lacks the text
 		s.evicted++
@@ -152,6 +168,7 @@ func (r *Replica) dead(e *entry, now uint64) bool {
 // stay until [Replica.Dead] or a write meets them. The floor never sinks.
 func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
+	r.rules.flush(floor)
 	poke(r.keeping.flushed)
 	if ws := r.watches.Load(); ws != nil {
 		r.tell(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})

@@ -128,6 +128,9 @@ func (r *Replica) discard(s *segment, e *entry, i uint32) {
 	if !e.bare() {
 		r.free(s, e)
 	}
+	if e.rule() {
+		r.rules.drop(e.hash)
+	}
 	r.count(s, e, -1)
 	s.remove(i)
 	r.account(s)

@@ -12,6 +12,7 @@
 //	merge.go    Merge, MergeAll, Mark: Apply where changes arrive in any order;
 //	            Each, Fetch: what a peer may lack
 //	collect.go  Collect, Free: dropping tombstones and expired items
+//	prefix.go   PrefixRule: the flush of a prefix; purge.go: removing its items
 //	behind.go   what package writebehind needs of the index, and Settle
 //	hot.go      a cache of frequently read values of one; keep.go: their expiry there
 //	tidy.go     deleting what an external backend keeps needlessly

@@ -92,7 +92,7 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	}
 	best := ^uint64(0)
 	look := func(e *entry) {
-		if e.hash == spare {
+		if e.hash == spare || e.rule() {
 			return
 		}
 		used := e.usedAt()
@@ -111,7 +111,11 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 			s := &r.segs[rand.Uint32N(segments)]
 			s.mu.Lock()
 			if s.n > 0 {
-				look(s.at(rand.Uint32N(s.n)))
+				i := rand.Uint32N(s.n)
+				for left := s.n; left > 0 && s.at(i).rule(); left-- {
+					i = (i + 1) % s.n
+				}
+				look(s.at(i))
 			}
 			s.mu.Unlock()
 		}

@@ -35,7 +35,8 @@ const (
 // Export writes the bytes there are, for [Replica.Import], key by key while the
 // replica is used: of every item that has its bytes here, though one that is
 // written or evicted meanwhile may be missing. Expired items are among them, for
-// when that takes effect is not for one replica to say. Memory does not grow with
+// when that takes effect is not for one replica to say. So are those of flushed
+// prefixes, as a [Purge] needs their keys: it reads by hash. Memory does not grow with
 // the number of items; no lock is held while w writes. Errors: [ErrNoScan], the
 // backend's, w's.
 func (r *Replica) Export(ctx context.Context, w io.Writer) error {
@@ -64,7 +65,7 @@ func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 			return r.Peek(attune.Key{Hash: r.Hash(text)}, false).Version == 0 || fn(text)
 		})
 	}
-	return r.Scan(ctx, func(text []byte, _ attune.Item) bool { return fn(text) })
+	return r.scan(ctx, func(text []byte, _ attune.Item) bool { return fn(text) })
 }
 
 // ExportKeys is [Replica.Export] for the keys named, and needs no list of them. Those
@@ -133,13 +134,13 @@ type exporter struct {
 func (x *exporter) add(text []byte) error {
 	key := attune.Key{Text: text, Hash: x.r.Hash(text)}
 	if x.r.memory != nil {
-		it, err := x.r.Get(x.ctx, key, x.value, false)
+		it, err := x.r.Get(x.ctx, attune.Key{Hash: key.Hash}, x.value, false)
 		return x.write(text, &it, err)
 	}
 	x.texts = append(x.texts, text...)
 	key.Text = x.texts[len(x.texts)-len(text):]
 	var got Got
-	x.r.Lacks(key, &got)
+	x.r.Lacks(attune.Key{Hash: key.Hash}, &got)
 	x.keys, x.got, x.size = append(x.keys, key), append(x.got, got), x.size+got.Size
 	if len(x.keys) < recordBatch && x.size < recordBytes {
 		return nil
@@ -160,7 +161,7 @@ func (x *exporter) flush() error {
 		ask[i].Record, ask[i].Err = found.Record, found.Err
 	}
 	for i, key := range x.keys {
-		it, ok, err := x.r.Here(key, &x.got[i], false)
+		it, ok, err := x.r.Here(attune.Key{Hash: key.Hash}, &x.got[i], false)
 		if !ok { // it was written meanwhile
 			it, err = x.r.Get(x.ctx, key, nil, false)
 		}

@@ -179,6 +179,7 @@ type Prepared struct {
 	items    int64
 	bare     int64
 	expiring int64
+	rules    ruleSet
 }
 
 // Prepare is the part of Install that takes its time, and changes nothing.
@@ -264,6 +265,10 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 	}
 	// A peer's clock that is ahead would make its items the last to go for good.
 	e.use(min(e.usedAt(), now))
+	if e.rule() {
+		e.meta = e.meta&^(0xff<<keyShift) | metaBare // an older release keeps the length of its key
+		in.rules.put(&e)
+	}
 	to := s.insert(e.hash)
 	e.next = to.next
 	*to = e
@@ -317,6 +322,7 @@ func (r *Replica) swap(in *Prepared) {
 		s.bytes, t.bytes = t.bytes, s.bytes
 		r.account(s)
 	}
+	r.rules.replace(&in.rules, attune.Version(in.floor))
 	in.floor = r.floor.Swap(in.floor)
 	in.items = r.items.Swap(in.items)
 	in.bare = r.bare.Swap(in.bare)

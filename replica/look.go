@@ -74,7 +74,7 @@ func (r *Replica) glance(key attune.Key) Look {
 	switch {
 	case e == nil:
 		return Look{State: Absent}
-	case e.version <= r.Floor():
+	case e.version <= r.Floor() || r.hidden(e, key.Text):
 		return Look{State: Flushed, Item: attune.Item{Version: e.version}}
 	case e.dead():
 		l := Look{State: Deleted, Item: attune.Item{Version: e.version}}

@@ -110,12 +110,31 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	e, i := s.find(c.Key.Hash)
 	was = e.mark(r.Floor())
 	is = MarkOf(c.Item.Version, evicts(c))
-	if !r.wins(c, is, e, was, guard) || e == nil && r.overtaken(c) {
+	guarded, ruled := c, r.HasPrefixes()
+	if ruled && guard {
+		under, ok := r.underRules(c, e)
+		if !ok {
+			return was, was, false, nil
+		}
+		guarded = &under
+	}
+	if !r.wins(guarded, is, e, was, guard) || e == nil && r.overtaken(c) {
 		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
 			// A touch of it has won, which arrived earlier.
 			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
 		}
 		return was, was, false, err
+	}
+	switch {
+	case isRule(&c.Item):
+		r.setRule(s, c)
+		return was, is, true, nil
+	case !ruled:
+	case e != nil && e.rule():
+		r.rules.drop(e.hash)
+		r.purged(e.version)
+	default:
+		r.arrived(c)
 	}
 	if ws := r.watches.Load(); ws != nil {
 		r.tellChange(ws, c, e)
@@ -136,7 +155,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		bare = e.bare()
 		r.weigh(s, e, -1)
 		if had && !keeps {
-			s.end(e, r.dead(e, now), is.Evicted())
+			s.end(e, r.dead(e, now) || ruled && r.hidden(e, c.Key.Text), is.Evicted())
 		}
 		if c.Key.Text == nil {
 			keyLen = e.keyLen()

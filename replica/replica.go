@@ -103,6 +103,8 @@ type Replica struct {
 	watches atomic.Pointer[[]*Watch] // nil without watchers
 	awaited awaited                  // with Options.Tombstones and a backend in this process
 
+	rules rules // of flushed prefixes
+
 	sweep   pass // of Dead and Free
 	hunt    pass // of Victim, where live items are rare
 	collect struct {
@@ -125,6 +127,7 @@ func Open(o Options) *Replica {
 	r.began = max(r.start.UnixMilli(), epoch)
 	r.memory, _ = o.Backend.(kvadapter.Memory)
 	r.Resize(o.MemoryLimit, o.HotCache)
+	r.rules.secret, r.rules.added = r.Hash([]byte("flushed prefix"))[0], make(chan struct{}, 1)
 	r.durable.init(o.Backend)
 	r.keeping.init(o.Backend)
 	r.bounded, _ = o.Backend.(kvadapter.Bounded)
@@ -176,11 +179,16 @@ func (r *Replica) expired(e *entry, now uint64) bool {
 
 // lookup finds a key's entry, unless it is dead or a flush killed it.
 func (r *Replica) lookup(s *segment, h attune.KeyHash) *entry {
-	e, _ := s.find(h)
+	return r.visible(s, &attune.Key{Hash: h})
+}
+
+// visible is lookup for clients: if the key has its text, a flush of its prefix counts, too.
+func (r *Replica) visible(s *segment, key *attune.Key) *entry {
+	e, _ := s.find(key.Hash)
 	switch {
 	case e == nil || e.dead():
 		return nil
-	case uint64(e.version) <= r.floor.Load():
+	case uint64(e.version) <= r.floor.Load() || r.hidden(e, key.Text):
 		s.flushed++
 		return nil
 	}
@@ -199,7 +207,7 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.lookup(s, key.Hash)
+	e := r.visible(s, &key)
 	if e == nil {
 		return attune.Item{}
 	}
@@ -244,7 +252,7 @@ func (r *Replica) Load(ctx context.Context, key attune.Key, buf []byte, used tim
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.lookup(s, key.Hash)
+	e := r.visible(s, &key)
 	if e == nil {
 		return nil
 	}
@@ -286,7 +294,7 @@ func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok 
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.lookup(s, key.Hash)
+	e := r.visible(s, &key)
 	if e == nil {
 		return attune.Item{}, true, nil
 	}
@@ -335,7 +343,7 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.lookup(s, key.Hash)
+	e := r.visible(s, &key)
 	if e == nil || e.bare() || r.forgotten(e) {
 		return false
 	}

@@ -50,6 +50,7 @@ type Save struct {
 	scanner kvadapter.Scanner
 	now     uint64 // an entry's time: items that expired by then are none
 	floor   uint64
+	rules   *ruleSet
 	limit   int64
 	parts   [segments]part
 
@@ -108,7 +109,7 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 	}
 	r.lockAll()
 	defer r.unlockAll()
-	sv.floor = r.floor.Load()
+	sv.floor, sv.rules = r.floor.Load(), r.rules.clone()
 	sv.indexed = r.items.Load()
 	for i := range r.segs {
 		s, p := &r.segs[i], &sv.parts[i]
@@ -158,10 +159,7 @@ func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given,
 // then. Key and Value are valid until fn returns. Each ends with fn's error, and is
 // called once. Errors: [ErrSaveBehind], [ErrSaveReplaced], the backend's, fn's.
 func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) error) error {
-	give := func(s *saved) error {
-		sv.given++
-		return fn(s.text, s.item)
-	}
+	give := func(s *saved) error { return sv.give(s.text, s.item, fn) }
 	var err error
 	if sv.loader != nil {
 		err = sv.walk(give)
@@ -191,7 +189,9 @@ func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attun
 				lost = err != nil || !sv.replica.wrote(&it, &rec)
 			}
 		}
-		if lost {
+		if lost && it.Stored <= sv.rules.floor(sv.replica, key.Text) {
+			_ = sv.Give(key, it, nil) // it is only counted
+		} else if lost {
 			lacking, items = append(lacking, key), append(items, it)
 		}
 	}
@@ -211,8 +211,16 @@ func (sv *Save) Give(key attune.Key, it attune.Item, fn func(key []byte, it attu
 	sv.mu.Lock()
 	delete(sv.lost, key.Hash)
 	sv.mu.Unlock()
+	return sv.give(key.Text, it, fn)
+}
+
+// give counts an item as found, and calls fn unless its prefix was flushed.
+func (sv *Save) give(text []byte, it attune.Item, fn func(key []byte, it attune.Item) error) error {
 	sv.given++
-	return fn(key.Text, it)
+	if it.Stored <= sv.rules.floor(sv.replica, text) {
+		return nil
+	}
+	return fn(text, it)
 }
 
 // lose notes an item whose bytes were looked for, and are not here.

@@ -22,6 +22,16 @@ var ErrNoScan = errors.New("the backend cannot list its keys")
 // removed yet are among them. The key is valid during the call of fn. Errors:
 // [ErrNoScan], the backend's.
 func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+	return r.scan(ctx, func(text []byte, it attune.Item) bool {
+		if r.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {
+			return true
+		}
+		return fn(text, it)
+	})
+}
+
+// scan is Scan with the items of flushed prefixes.
+func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	scanner, ok := r.backend.(kvadapter.Scanner)
 	if !ok {
 		return ErrNoScan

@@ -38,13 +38,14 @@ func (c *counters) lost(others bool) {
 // Stats are figures of a Replica. Those named in the past tense count since Open.
 type Stats struct {
 	Items      int64 // in the index, dead ones that were not met yet included
-	Tombstones int64 // entries of the dead besides, with Options.Tombstones
+	Tombstones int64 // entries of the dead besides, with Options.Tombstones, and of Prefixes
 	Bytes      int64 // keys and values of these
 	IndexBytes int64 // memory the index takes
 	UsedBytes  int64 // IndexBytes, and what a backend in this process uses
 	Limit      int64 // on UsedBytes; 0 is none
 	Staged     int64 // keys whose bytes are on their way to the backend
 	HotBytes   int64 // memory the hot values take, besides UsedBytes
+	Prefixes   int64 // flushed ones whose rules are not removed yet
 
 	Stored           int64 // items written with new bytes
 	Evicted          int64 // live items removed, for room or because their bytes were lost
@@ -67,6 +68,7 @@ func (r *Replica) Stats() Stats {
 	if m, ok := r.backend.(kvadapter.Mender); ok {
 		st.Damages = m.Damages()
 	}
+	st.Prefixes = int64(r.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
 	for i := range r.segs {
 		s := &r.segs[i]
@@ -95,6 +97,7 @@ func (r *Replica) Len() int { return int(r.items.Load()) }
 func (st *Stats) Add(o Stats) {
 	st.Items += o.Items
 	st.Tombstones += o.Tombstones
+	st.Prefixes = max(st.Prefixes, o.Prefixes) // every shard gets each, and has its own limit
 	st.Bytes += o.Bytes
 	st.IndexBytes += o.IndexBytes
 	st.UsedBytes += o.UsedBytes
@@ -118,5 +121,6 @@ func (st *Stats) Add(o Stats) {
 // Counters returns the figures that count since Open, without the others.
 func (st Stats) Counters() Stats {
 	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Staged, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
+	st.Prefixes = 0
 	return st
 }

@@ -37,6 +37,7 @@ type tidying struct {
 	flushed  chan struct{} // the same, which does not wait
 	litter   atomic.Int64  // records left behind since the last search
 	full     atomic.Bool   // the backend had no room since then
+	purged   atomic.Uint64 // the newest rule that was removed: no older record is unknown to the index
 }
 
 func (t *tidying) init() {
@@ -61,6 +62,12 @@ func (r *Replica) leave(until uint64) {
 	if t.litter.Add(1) >= max(litterLeast, r.items.Load()/litterShare) {
 		poke(t.littered)
 	}
+}
+
+// purged notes that a rule was removed. Its items were evicted, which left their records behind.
+func (r *Replica) purged(rule attune.Version) {
+	raise(&r.keeping.purged, uint64(rule))
+	poke(r.keeping.littered)
 }
 
 // tidy calls Tidy whenever there is a reason, until ctx ends.
@@ -114,7 +121,7 @@ func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
 			old, shared = true, shared || at > began
 			return false
 		}
-		return stamp.Version <= r.Floor() || at < young
+		return stamp.Version <= max(r.Floor(), attune.Version(t.purged.Load())) || at < young
 	})
 	if err != nil || n > 0 || !full || !old || shared {
 		return n, err

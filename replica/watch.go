@@ -20,7 +20,7 @@ const (
 	VerbDelete Verb = "delete"
 	VerbEvict  Verb = "evict"  // for room, or because its bytes are lost
 	VerbExpire Verb = "expire" // told when the item is cleared away, some time after it expired
-	VerbFlush  Verb = "flush"  // every item up to Version
+	VerbFlush  Verb = "flush"  // every item up to Version whose key begins with Key
 )
 
 // Event is a change that took effect on this replica.
@@ -49,7 +49,8 @@ type Watch struct {
 //
 // Evictions and expiries know only the hash of a key. Its text is known if the bytes are in this
 // process; else the event is sent only if prefix is empty, without the key. An index that is
-// received from a peer ([Replica.Swap]) counts as one lost event.
+// received from a peer ([Replica.Swap]) counts as one lost event, and so does the flush of a prefix
+// that is received by reconciliation, which knows only its hash.
 func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
 	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, room)}
 	for _, r := range rs {
@@ -96,7 +97,7 @@ func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
 func (r *Replica) tell(ws *[]*Watch, ev Event) {
 	ev.From = r
 	for _, w := range *ws {
-		if !strings.HasPrefix(ev.Key, w.prefix) && ev.Verb != VerbFlush {
+		if !strings.HasPrefix(ev.Key, w.prefix) && (ev.Verb != VerbFlush || !strings.HasPrefix(w.prefix, ev.Key)) {
 			continue
 		}
 		ev.Lost = w.lost.Swap(0)
@@ -111,6 +112,9 @@ func (r *Replica) tell(ws *[]*Watch, ev Event) {
 // tellChange tells of c, which is about to take effect over e, nil for none.
 func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
+	if there && c.Item.Deleted && r.hidden(e, c.Key.Text) {
+		return // the flush has had its event
+	}
 	ev := Event{
 		Verb: VerbTouch, Key: string(c.Key.Text), Hash: c.Key.Hash, Version: c.Item.Version,
 		Size: c.Item.Size, Expires: c.Item.Expires, Time: int64(r.now()) + epoch,
@@ -130,6 +134,17 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 		ev.Key = r.textOf(c.Key.Hash)
 	}
 	r.tell(ws, ev)
+}
+
+// tellRule sends the event of the flush of a prefix.
+func (r *Replica) tellRule(ws *[]*Watch, c *attune.Change) {
+	if len(c.Key.Text) <= secretLen {
+		for _, w := range *ws {
+			w.lost.Add(1)
+		}
+		return
+	}
+	r.tell(ws, Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version, Time: int64(r.now()) + epoch})
 }
 
 // tellRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.

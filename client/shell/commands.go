@@ -83,6 +83,9 @@ func commands() []command {
 		{name: "flush", aliases: []string{"flush_all"}, args: "[DELAY]", min: 0, max: 1, run: (*shell).flush,
 			short: "delete all items, now or in DELAY seconds",
 			long:  "Sends flush_all: the items stored until then are deleted on all controllers."},
+		{name: "flush_prefix", args: "PREFIX", min: 1, max: 1, run: (*shell).flushPrefix,
+			short: "delete all items whose keys begin with PREFIX",
+			long:  "PREFIX is compared byte by byte, without wildcards: user:7 also matches user:70."},
 		{name: "stats", args: "[SECTION...]", min: 0, max: -1, run: (*shell).stats,
 			sections: []string{"attune", "conns", "items", "reset", "settings", "sizes", "slabs"},
 			short:    "print the server's statistics"},
@@ -364,6 +367,13 @@ func (sh *shell) flush(in input) error {
 		}
 	}
 	return sh.lines("flush_all", in.args, func(line string) bool {
+		fmt.Fprintln(sh.out, line)
+		return false
+	})
+}
+
+func (sh *shell) flushPrefix(in input) error {
+	return sh.lines("flush_prefix", in.args, func(line string) bool {
 		fmt.Fprintln(sh.out, line)
 		return false
 	})

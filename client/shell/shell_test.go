@@ -376,7 +376,7 @@ func TestCompleteOfOperatorsCommands(t *testing.T) {
 func TestComplete(t *testing.T) {
 	for line, want := range map[string][]string{
 		"ge": {"get ", "gets "}, "stats s": {"stats settings ", "stats sizes ", "stats slabs "}, "help pre": {"help prepend "},
-		"? fl": {"? flush "}, "trace se": {"trace set "}, "trace ex": nil, "GE": {"get ", "gets "}, "get k": nil, "nonsense ": nil, "help stats s": nil,
+		"? fl": {"? flush ", "? flush_prefix "}, "trace se": {"trace set "}, "trace ex": nil, "GE": {"get ", "gets "}, "get k": nil, "nonsense ": nil, "help stats s": nil,
 	} {
 		if got := Complete(line); !slices.Equal(got, want) {
 			t.Errorf("Complete(%q) = %q, want %q", line, got, want)

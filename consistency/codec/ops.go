@@ -33,6 +33,9 @@ const (
 	trustedOps = 1024
 	// modes are all bits of a Mode.
 	modes = attune.Copy<<1 - 1
+	// flushPrefix is the verb of a Flush with a key. Older releases reject it; they would ignore the
+	// key, and flush all items.
+	flushPrefix = attune.Flush + 1
 )
 
 // AppendOps appends ops to buf, without the hashes of their keys. A key of more
@@ -50,7 +53,11 @@ func appendOp(buf []byte, op *attune.Op) []byte {
 	fields := when(op.Value != nil, opValue) | when(op.Flags != 0, opFlags) | when(op.Exptime != 0, opExptime) |
 		when(op.VivifyTTL != 0, opVivifyTTL) | when(op.RecacheTTL != 0, opRecacheTTL) | when(op.Compare != 0, opCompare) |
 		when(op.CAS != 0, opCAS) | when(op.Delta != 0, opDelta) | when(op.Initial != 0, opInitial)
-	buf = append(buf, byte(op.Verb))
+	verb := op.Verb
+	if op.FlushesPrefix() {
+		verb = flushPrefix
+	}
+	buf = append(buf, byte(verb))
 	buf = binary.AppendUvarint(buf, uint64(op.Mode))
 	buf = binary.AppendUvarint(buf, fields)
 	buf = appendKey(buf, op.Key.Text)
@@ -89,10 +96,14 @@ func DecodeOps(data []byte, ops []attune.Op) ([]attune.Op, error) {
 func (d *decoder) op(op *attune.Op) {
 	op.Verb = attune.Verb(d.byte())
 	mode, fields := d.uvarint(), d.uvarint()
-	d.check(op.Verb <= attune.Flush && mode <= uint64(modes) && fields <= opFields)
+	d.check(op.Verb <= flushPrefix && mode <= uint64(modes) && fields <= opFields)
 	op.Mode = attune.Mode(mode)
 	if n := d.byte(); n > 0 {
 		op.Key.Text = d.take(uint64(n))
+	}
+	if op.Verb >= attune.Flush {
+		d.check((op.Verb == flushPrefix) == (op.Key.Text != nil))
+		op.Verb = attune.Flush
 	}
 	if fields&opValue != 0 {
 		op.Value = d.take(d.uvarint())

@@ -184,7 +184,8 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 		return k.take(c, true, k.clock.mono())
 	}
 	// A floor may be ahead of this clock, and nothing below it ever takes effect.
-	newest := max(k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(), k.doubted(c.Key.Hash))
+	newest := max(k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(), k.doubted(c.Key.Hash),
+		k.replica.PrefixFloor(c.Key.Text))
 	now := k.clock.mono()
 	v := k.clock.stamp(now, newest)
 	if k.beyond(v) {
@@ -209,15 +210,20 @@ func (k *core) before() attune.Version {
 // it is dead gets no version of its own, so it can never beat a write, and members
 // that do the same agree.
 func (k *core) evict(h attune.KeyHash, v attune.Version) bool {
+	return k.evictKey(attune.Key{Hash: h}, v)
+}
+
+// evictKey is evict of a key that may have its text, by which members recognize a flushed item.
+func (k *core) evictKey(key attune.Key, v attune.Version) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if v == attune.AnyVersion {
-		m := k.replica.MarkOf(h)
+		m := k.replica.MarkOf(key.Hash)
 		if v = m.Version(); m == 0 || m.Evicted() {
 			return false
 		}
 	}
-	applied, _ := k.take(&attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, true, k.clock.mono())
+	applied, _ := k.take(&attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, true, k.clock.mono())
 	return applied
 }
 

@@ -129,6 +129,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	e.running.Go(e.sweep)
 	tending, cancel := context.WithCancel(context.Background())
 	e.running.Go(func() { e.replica.Tend(tending) })
+	e.running.Go(func() { e.purge(tending) })
 	e.running.Go(func() { defer cancel(); <-e.stop })
 	return e, nil
 }
@@ -352,7 +353,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 // remove applies the removal of an item that the replica proposed.
 func (e *Engine) remove(c *attune.Change, now int64) {
 	if e.core != nil {
-		e.core.evict(c.Key.Hash, c.Prior)
+		e.core.evictKey(c.Key, c.Prior)
 		return
 	}
 	c.Stamp(e.clock.next(now, c.Prior))

@@ -63,6 +63,9 @@ func (h *owners) encode(number uint64, hops []*hop, to uint64, size int) []byte 
 		}
 	}
 	n := h.needsOf(to, h.ops)
+	if !h.k.causal {
+		n.deps = h.prefixDeps(to, h.ops)
+	}
 	if patience > 0 {
 		n.deps = slices.Insert(n.deps, 0, dependency{origin: uint64(h.k.deadlineAt(to, patience))})
 	}

@@ -56,15 +56,20 @@ func (h *owners) needsOf(to uint64, ops []attune.Op) (n needs) {
 		}
 		return n
 	}
+	return needs{deps: k.unacknowledged(to)}
+}
+
+// unacknowledged names the changes here that a member may lack.
+func (k *core) unacknowledged(to uint64) (deps []dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.peers[to]
 	for o, e := range k.vv {
 		if o != to && e.seq != 0 && (p == nil || p.vv[o].seq < e.seq) {
-			n.deps = append(n.deps, dependency{o, e.seq})
+			deps = append(deps, dependency{o, e.seq})
 		}
 	}
-	return n
+	return deps
 }
 
 // wait is a wait for needs. A change that was applied stays applied, so each is checked until

@@ -42,8 +42,12 @@ func (e *Engine) Write(ctx context.Context, ops []attune.Op, res []attune.Result
 				start++
 				continue
 			}
-			e.flushAll(ops[start].Exptime)
 			res[start] = attune.Result{Status: attune.Flushed}
+			if op := &ops[start]; !op.FlushesPrefix() {
+				e.flushAll(op.Exptime)
+			} else if err := e.flushPrefix(op.Key.Text); err != nil {
+				res[start] = attune.Result{Status: attune.Failed, Err: err}
+			}
 			start++
 			continue
 		}

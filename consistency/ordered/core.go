@@ -94,7 +94,10 @@ type core struct {
 	durable   bool         // the state is written to disk
 	syncs     bool         // and the log with fsync
 	full      func() error // why the disk has no room, if it has not; nil: never
-	logBudget int64        // bytes of log kept in memory for followers
+
+	mayFlushPrefix func() error // nil: always
+
+	logBudget int64 // bytes of log kept in memory for followers
 
 	// May be read from any goroutine.
 	applied    atomic.Uint64
@@ -367,6 +370,9 @@ func (c *core) accept(in localCall) {
 		call: in.call, kind: in.kind, ops: in.call.Ops, res: in.call.Res[:min(len(in.call.Res), len(in.call.Ops))],
 		lost: in.lost, deadline: in.deadline,
 	}
+	if r.kind == kindEvict {
+		r.purged, r.ops, r.res = r.ops, nil, nil
+	}
 	c.pending++
 	if r.trace = in.call.Trace; r.trace != nil {
 		c.traces++
@@ -394,7 +400,7 @@ func (c *core) admit(r *request) {
 		c.fail(r, errNotReady)
 	case c.pending > maxWaiting:
 		c.fail(r, errBusy)
-	case r.kind == kindWrite && c.refused(r):
+	case r.kind == kindWrite && (c.refused(r) || c.prefixRefused(r)):
 	case r.kind == kindWrite || r.kind == kindEvict:
 		c.writes = append(c.writes, r)
 	case !c.serving():

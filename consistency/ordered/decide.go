@@ -139,6 +139,7 @@ func (c *core) decide() {
 			continue
 		}
 		if r.kind == kindEvict {
+			c.decidePurge(r.purged)
 			c.decideEvict(r.lost)
 		}
 		for i := range r.ops {
@@ -172,7 +173,7 @@ func (c *core) current(key attune.Key, bump bool) (it attune.Item, from int) {
 	} else {
 		it = c.replica.Peek(key, bump)
 	}
-	if it.Version <= c.lead.floor {
+	if it.Version <= c.lead.floor || c.hasPrefixes() && !it.Deleted && it.Stored <= c.prefixFloor(key.Text) {
 		return attune.Item{}, -1
 	}
 	return it, from
@@ -267,6 +268,10 @@ func (c *core) bytesFetched(r *request, got map[attune.KeyHash]fetched) {
 // applied.
 func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 	b := &c.lead.batch
+	if op.FlushesPrefix() {
+		*res = c.decidePrefix(op.Key.Text)
+		return
+	}
 	if op.Verb == attune.Flush {
 		if at := c.deadline(op.Exptime, b.now); at > b.now {
 			c.flushLater(at)
@@ -377,6 +382,11 @@ func (c *core) add(ch attune.Change, from int) {
 // applying both is the same.
 func (c *core) addStamped(ch attune.Change, from int) {
 	b := &c.lead.batch
+	if c.hasPrefixes() {
+		// The record may replace a flushed entry, and come to stand for several changes. No one Prior
+		// holds for all of these, nor on a member whose release knows no prefixes.
+		ch.Prior = attune.AnyVersion
+	}
 	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
 	if i, ok := b.at[ch.Key.Hash]; ok {
 		prev := &b.changes[i]

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -90,11 +91,11 @@ func TestSimADroppedProposalLeavesNothingBehind(t *testing.T) {
 		o.paused = true
 	}
 	c.raft.TransferLeader(s.nodes[1].id) // Raft drops what is proposed meanwhile
-	call := &attune.Call{Ops: []attune.Op{{Verb: attune.Flush}}, Res: make([]attune.Result, 1), Done: func() {}}
+	call := &attune.Call{Ops: []attune.Op{{Verb: attune.Flush}, {Verb: attune.Flush, Key: attune.Key{Text: []byte("k")}}}, Res: make([]attune.Result, 2), Done: func() {}}
 	leader.in.calls = append(leader.in.calls, localCall{call: call})
 	was := c.lead.promises
 	leader.turn()
-	if len(c.writes) != 1 || c.lead.promises != was || len(c.lead.inflight) != 0 {
+	if len(c.writes) != 1 || !reflect.DeepEqual(c.lead.promises, was) || len(c.lead.inflight) != 0 {
 		t.Errorf("%d wait, %+v is promised and was %+v, %d under way", len(c.writes), c.lead.promises, was, len(c.lead.inflight))
 	}
 }

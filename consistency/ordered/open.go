@@ -84,6 +84,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		id: e.ident.ID, name: e.o.Name, expect: max(e.o.Expect, 1), maxItem: e.o.MaxItem, log: e.log,
 		store: e.store, env: e, ctx: e.ctx, durable: e.o.DataDir != "",
 		syncs: e.o.Sync == disk.Always, full: e.o.Full, logBudget: defaultLogBudget / int64(max(e.o.Shares, 1)), traceOf: e.o.Trace,
+		mayFlushPrefix: e.cluster.Cluster().MayFlushPrefix,
 	}
 	e.handle()
 	var founders map[uint64]string // nil: others have founded the group
@@ -130,6 +131,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.loops.Add(1)
 	go e.run()
 	e.tasks.Go(e.join)
+	e.tasks.Go(e.purge)
 	if !e.replica.Immediate() {
 		e.tasks.Go(func() { e.filler.Run(e.ctx) })
 		e.tasks.Go(func() { e.replica.Tend(e.ctx) })

@@ -50,6 +50,7 @@ type promises struct {
 	flushAt    int64
 	hasFlushAt bool
 	formed     bool
+	prefixes   []pendingPrefix // oldest first
 }
 
 func (l *leadership) init() {
@@ -195,6 +196,7 @@ func (c *core) settleProposals(e *pb.Entry) {
 			c.again(r)
 		}
 	}
+	c.forgetPrefixes()
 	if l.floor != 0 && l.floor <= c.replica.Floor() {
 		l.floor = 0
 	}

@@ -45,6 +45,7 @@ type request struct {
 	ops      []attune.Op
 	res      []attune.Result
 	lost     lost          // with evict
+	purged   []attune.Op   // with evict, further items: see purgeCall
 	deadline time.Duration // of the core's clock; 0 is none
 	last     time.Duration // with kindAnchor: the deadline after this one
 

@@ -47,20 +47,21 @@ type sim struct {
 	seq    int
 	broken broken
 
-	nodes   []*simNode // by name
-	nextID  uint64
-	drop    float64
-	dup     float64
-	delay   time.Duration
-	cut     map[[2]int]bool // from, to
-	history []porcupine.Operation
-	clients int                   // identities given out
-	acks    int                   // of the log, sent
-	empty   int                   // appends without entries, sent
-	answers map[cluster.Class]int // frames, sent
-	stopped bool
-	leaver  *simNode // while its replica moves
-	moved   int
+	nodes    []*simNode // by name
+	nextID   uint64
+	drop     float64
+	dup      float64
+	delay    time.Duration
+	cut      map[[2]int]bool // from, to
+	history  []porcupine.Operation
+	clients  int                   // identities given out
+	acks     int                   // of the log, sent
+	empty    int                   // appends without entries, sent
+	answers  map[cluster.Class]int // frames, sent
+	stopped  bool
+	leaver   *simNode // while its replica moves
+	moved    int
+	prefixes bool // clients flush prefixes, too
 }
 
 type event struct {

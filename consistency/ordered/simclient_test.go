@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -64,6 +65,9 @@ func (s *sim) client(id int) {
 		in.verb = attune.Delete
 	default:
 		in.verb = attune.Incr
+	}
+	if s.prefixes && s.rng.IntN(10) == 0 {
+		in = simInput{verb: attune.Flush, key: in.key[:1+s.rng.IntN(2)]}
 	}
 	called := s.now
 	record := func(out simOutput) {
@@ -168,8 +172,11 @@ var simModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		parts := make([][]porcupine.Operation, simKeys)
 		for _, op := range history {
-			k := op.Input.(simInput).key[1] - '0'
-			parts[k] = append(parts[k], op)
+			for k := range parts {
+				if strings.HasPrefix("k"+strconv.Itoa(k), op.Input.(simInput).key) {
+					parts[k] = append(parts[k], op)
+				}
+			}
 		}
 		return parts
 	},
@@ -182,6 +189,8 @@ var simModel = porcupine.Model{
 			want.status = attune.Miss
 		case in.read:
 			want.status, want.value = attune.Hit, cur
+		case in.verb == attune.Flush:
+			want.status, next = attune.Flushed, ""
 		case in.verb == attune.Set, in.verb == attune.Add && cur == "":
 			want.status, next = attune.Stored, in.value
 		case in.verb == attune.Add:

@@ -1,0 +1,276 @@
+package replica
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/attunekv/attune"
+)
+
+// A flush of a prefix is a rule: items whose key begins with the prefix, and whose bytes are not
+// newer than the rule, count as absent. It goes by the bytes, so that a touch on a replica that has
+// not received the rule does not save an item.
+//
+// A rule is an index entry without bytes, written by an ordinary Change. So logs, states and
+// reconciliation carry it as they carry items. Its key is the prefix behind a secret, which no
+// client can name. The entry has the hash of that, and the length of the prefix as its flags; a
+// lookup hashes the beginning of its key for each length in use. Lookups by hash alone see no rules.
+const (
+	// MaxPrefixes is how many rules a replica may have when it accepts another one.
+	MaxPrefixes = 100_000
+
+	// ruleStored and ruleCAS mark a rule. A client can choose a cas, but not a version.
+	ruleStored = 1
+	ruleCAS    = 0x9c3f_51e7_a2d8_064b
+	secretLen  = 8
+)
+
+// Errors of [Replica.PrefixRule].
+var (
+	// ErrPrefix: no retry can succeed.
+	ErrPrefix = fmt.Errorf("not executed: a prefix must have 1 to %d bytes", attune.MaxPrefix)
+	// ErrPrefixes: a retry succeeds once a [Purge] has removed rules.
+	ErrPrefixes = fmt.Errorf("not executed: the items of %d flushed prefixes are still being removed; retry later", MaxPrefixes)
+)
+
+func isRule(it *attune.Item) bool {
+	return it.Stored == ruleStored && it.CAS == ruleCAS && it.Flags-1 < attune.MaxPrefix
+}
+
+func (e *entry) rule() bool {
+	return e.stored == ruleStored && e.cas == ruleCAS && e.flags-1 < attune.MaxPrefix
+}
+
+// ruleSet is rules by their hashes.
+type ruleSet struct {
+	all     map[attune.KeyHash]rule
+	lengths []uint8 // of their prefixes, ascending
+	counts  [attune.MaxPrefix + 1]int32
+}
+
+type rule struct {
+	version attune.Version
+	length  uint8
+}
+
+func (t *ruleSet) put(e *entry) {
+	t.remove(e.hash)
+	if t.all == nil {
+		t.all = make(map[attune.KeyHash]rule)
+	}
+	n := uint8(e.flags)
+	t.all[e.hash] = rule{e.version, n}
+	t.counts[n]++
+	if i, found := slices.BinarySearch(t.lengths, n); !found {
+		t.lengths = slices.Insert(t.lengths, i, n)
+	}
+}
+
+func (t *ruleSet) remove(h attune.KeyHash) {
+	old, ok := t.all[h]
+	if !ok {
+		return
+	}
+	delete(t.all, h)
+	if t.counts[old.length]--; t.counts[old.length] == 0 {
+		t.lengths = slices.DeleteFunc(t.lengths, func(n uint8) bool { return n == old.length })
+	}
+	if len(t.all) == 0 {
+		t.all = nil // a map never shrinks
+	}
+}
+
+// floor returns the version of the newest rule for a key of r; 0 if there is none.
+func (t *ruleSet) floor(r *Replica, text []byte) (v attune.Version) {
+	var buf [secretLen + attune.MaxPrefix]byte
+	le.PutUint64(buf[:], r.rules.secret)
+	copy(buf[secretLen:], text)
+	for _, n := range t.lengths {
+		if int(n) > len(text) {
+			break
+		}
+		v = max(v, t.all[r.Hash(buf[:secretLen+int(n)])].version)
+	}
+	return v
+}
+
+// rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of
+// its own segment, and must not take those of the rules.
+type rules struct {
+	secret uint64
+	// newest is at least the version of every rule, and 0 if there is none.
+	newest atomic.Uint64
+	added  chan struct{} // has room for one: wakes the Purge
+
+	mu sync.RWMutex // guards the rest; taken under the lock of a segment
+	ruleSet
+	// intact: no rule or flushed item up to this version has arrived since the Purge last asked.
+	intact attune.Version
+}
+
+func (t *rules) add(e *entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.put(e)
+	t.intact = min(t.intact, e.version-1)
+	raise(&t.newest, uint64(e.version))
+	poke(t.added)
+}
+
+func (t *rules) drop(h attune.KeyHash) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.remove(h); t.all == nil {
+		t.newest.Store(0)
+	}
+}
+
+// flush drops the rules that a flush of all items has made needless.
+func (t *rules) flush(floor attune.Version) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.flushLocked(floor)
+}
+
+func (t *rules) flushLocked(floor attune.Version) {
+	var newest attune.Version
+	for h, rule := range t.all {
+		if rule.version <= floor {
+			t.remove(h)
+		} else {
+			newest = max(newest, rule.version)
+		}
+	}
+	t.newest.Store(uint64(newest))
+}
+
+// replace takes over the rules of another index.
+func (t *rules) replace(with *ruleSet, floor attune.Version) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ruleSet, t.intact = *with, 0
+	t.flushLocked(floor)
+	poke(t.added)
+}
+
+// clone returns the rules as they are now, for lookups.
+func (t *rules) clone() *ruleSet {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return &ruleSet{all: maps.Clone(t.all), lengths: slices.Clone(t.lengths)}
+}
+
+// PrefixRule returns the change that flushes the keys which begin with prefix. The engine stamps it
+// with a version above those of all items, and applies it like any other. Errors: [ErrPrefix],
+// [ErrPrefixes].
+func (r *Replica) PrefixRule(prefix []byte) (attune.Change, error) {
+	if len(prefix) == 0 || len(prefix) > attune.MaxPrefix {
+		return attune.Change{}, ErrPrefix
+	}
+	text := append(le.AppendUint64(nil, r.rules.secret), prefix...)
+	key := attune.Key{Text: text, Hash: r.Hash(text)}
+	r.rules.mu.RLock()
+	defer r.rules.mu.RUnlock()
+	if _, again := r.rules.all[key.Hash]; !again && len(r.rules.all) >= MaxPrefixes {
+		return attune.Change{}, ErrPrefixes
+	}
+	item := attune.Item{Stored: ruleStored, CAS: ruleCAS, Flags: uint32(len(prefix))}
+	return attune.Change{Key: key, Item: item, Prior: attune.AnyVersion}, nil
+}
+
+// FlushPrefixNow stamps and applies a change of PrefixRule while nothing else happens here, as
+// [Replica.FlushNow] does.
+func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
+	r.lockAll()
+	defer r.unlockAll()
+	c.Stamp(next())
+	r.setRule(r.segment(c.Key.Hash), c)
+}
+
+// setRule makes a rule take effect. Its key has no entry, an older rule, or a tombstone.
+func (r *Replica) setRule(s *segment, c *attune.Change) {
+	e, i := s.find(c.Key.Hash)
+	if e == nil {
+		e = s.insert(c.Key.Hash)
+		r.account(s)
+	} else {
+		s.save(i)
+		r.count(s, e, -1)
+	}
+	e.set(&c.Item, 0)
+	e.meta |= metaBare
+	r.count(s, e, 1)
+	r.rules.add(e)
+	if ws := r.watches.Load(); ws != nil {
+		r.tellRule(ws, c)
+	}
+}
+
+// HasPrefixes reports whether there is a rule.
+func (r *Replica) HasPrefixes() bool { return r.rules.newest.Load() != 0 }
+
+// Prefixes is the number of rules.
+func (r *Replica) Prefixes() int {
+	r.rules.mu.RLock()
+	defer r.rules.mu.RUnlock()
+	return len(r.rules.all)
+}
+
+// PrefixFloor is the version of the newest rule for a key; 0 if there is none.
+func (r *Replica) PrefixFloor(text []byte) attune.Version {
+	if !r.HasPrefixes() {
+		return 0
+	}
+	return r.prefixFloor(text)
+}
+
+func (r *Replica) prefixFloor(text []byte) attune.Version {
+	r.rules.mu.RLock()
+	defer r.rules.mu.RUnlock()
+	return r.rules.floor(r, text)
+}
+
+// hidden reports whether a rule has flushed the item of e, whose key is text.
+func (r *Replica) hidden(e *entry, text []byte) bool {
+	return uint64(e.stored) <= r.rules.newest.Load() && r.matches(e, text)
+}
+
+func (r *Replica) matches(e *entry, text []byte) bool {
+	return text != nil && e.stored != 0 && !e.rule() && e.stored <= r.prefixFloor(text)
+}
+
+// underRules returns c as it is to be compared with e, which may be nil: a decision on an absent
+// item holds for a flushed one. ok is false if c was decided or stamped before a rule for its key.
+func (r *Replica) underRules(c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
+	guarded = *c
+	if isRule(&c.Item) {
+		return guarded, true
+	}
+	floor := r.prefixFloor(c.Key.Text)
+	if e != nil && !e.dead() && e.stored <= floor {
+		if c.Prior == e.version && !c.Item.Deleted {
+			return guarded, false
+		}
+		if c.Prior == 0 {
+			guarded.Prior = attune.AnyVersion
+		}
+	}
+	return guarded, c.Item.Deleted || c.Item.Stored > floor
+}
+
+// arrived notes an item of another replica that a rule may have flushed: the Purge has to find it
+// before the rule is removed.
+func (r *Replica) arrived(c *attune.Change) {
+	it := &c.Item
+	if it.Deleted || isRule(it) || uint64(it.Stored) > r.rules.newest.Load() {
+		return
+	}
+	if c.Key.Text == nil || it.Stored <= r.prefixFloor(c.Key.Text) {
+		r.rules.mu.Lock()
+		r.rules.intact = min(r.rules.intact, it.Stored-1)
+		r.rules.mu.Unlock()
+	}
+}

@@ -1,0 +1,201 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// purgeBatch is how many removals the engine gets at a time.
+	purgeBatch = 256
+	// After a step a Purge rests for purgeShare times its duration, and at least purgeRest. While
+	// it makes no progress, the latter doubles up to purgeMost.
+	purgeShare = 9
+	purgeRest  = time.Second
+	purgeMost  = time.Minute
+)
+
+// Purge removes the items that rules have flushed, and then the rules. The index has no keys, so
+// it lists those of the backend: one pass serves all rules. Like eviction it only proposes.
+//
+// A rule may go once the index has no entry that it could match. An entry whose key the backend
+// did not list could be any key, and keeps all newer rules.
+//
+// With tombstones, replicas receive the removals in any order. So it takes two horizons:
+//
+//  1. A horizon passes the rule. All replicas have it, and touch no flushed item any more.
+//  2. At a later time T the index here has no entry that the rule could match.
+//  3. A horizon passes T. All replicas have the removals, and this one has all touches. If one of
+//     these brought a flushed item back, it continues at 2.
+type Purge struct {
+	Replica *Replica
+	// Remove has the engine remove exactly version Prior of each key, and returns when that is
+	// applied here, or has failed.
+	Remove func(ctx context.Context, removals []attune.Change)
+	// Active reports whether it is for this replica to purge now.
+	Active func() bool
+	// MayEvict reports whether items may be evicted because the backend here has lost them. That is
+	// done only when they keep half of [MaxPrefixes] rules.
+	MayEvict func() bool
+	// Now is the engine's clock, in unix milliseconds.
+	Now func() int64
+
+	clean attune.Version // rules up to it match no entry here
+	// Rules up to due may be removed when the horizon is beyond after: T above.
+	due, after attune.Version
+}
+
+// Run takes steps while there are rules, until ctx ends.
+func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
+	t := &p.Replica.rules
+	rest, took := purgeRest, time.Duration(0)
+	for ctx.Err() == nil {
+		if !p.Replica.HasPrefixes() {
+			select {
+			case <-t.added:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		select {
+		case <-time.After(max(rest, purgeShare*took)):
+		case <-ctx.Done():
+			return
+		}
+		if !p.Active() {
+			rest, took = purgeRest, 0
+			continue
+		}
+		began, newest := time.Now(), attune.Version(t.newest.Load())
+		if err := p.Step(ctx); err != nil && ctx.Err() == nil {
+			log.Warn("cannot list the keys of the backend: items of flushed prefixes keep their memory; retrying", zap.Error(err))
+		}
+		if took, rest = time.Since(began), min(2*rest, purgeMost); p.clean >= newest {
+			rest = purgeRest
+		}
+	}
+}
+
+// Step makes a pass if rules may match entries, and removes the rules that are not needed any more.
+// Errors: those of [Replica.Keys].
+func (p *Purge) Step(ctx context.Context) (err error) {
+	r := p.Replica
+	horizon := r.Collected() // first: all that it covers has arrived by the time of recheck
+	p.recheck()
+	if newest := attune.Version(r.rules.newest.Load()); p.clean < newest {
+		var listed []uint64
+		if listed, err = p.removeItems(ctx); err == nil {
+			p.clean = max(p.clean, p.verify(ctx, listed, newest))
+			p.recheck()
+		}
+	}
+	switch {
+	case !r.tombs:
+		p.removeRules(ctx, p.clean)
+	case horizon > p.after:
+		p.removeRules(ctx, p.due)
+		p.due, p.after = min(p.clean, horizon), attune.Version(since(p.Now())+1)<<timeShift
+	}
+	return err
+}
+
+// recheck takes back what rules and items that have arrived since its last call put in doubt.
+func (p *Purge) recheck() {
+	t := &p.Replica.rules
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p.clean, p.due = min(p.clean, t.intact), min(p.due, t.intact)
+	t.intact = attune.AnyVersion
+}
+
+// removeItems removes the flushed items that the backend lists, and returns a word of the hash of
+// each other key, ascending.
+func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
+	r := p.Replica
+	listed = make([]uint64, 0, r.Len())
+	var batch []attune.Change
+	err = r.Keys(ctx, func(text []byte) bool {
+		h := r.Hash(text)
+		s := r.segment(h)
+		s.mu.Lock()
+		if e := r.lookup(s, h); e != nil && r.hidden(e, text) {
+			c := removal(e)
+			c.Key.Text = bytes.Clone(text)
+			batch = append(batch, c)
+		} else {
+			listed = append(listed, h[1])
+		}
+		s.mu.Unlock()
+		if len(batch) == purgeBatch {
+			p.remove(ctx, batch)
+			batch = batch[:0]
+		}
+		return ctx.Err() == nil
+	})
+	p.remove(ctx, batch)
+	slices.Sort(listed)
+	if err == nil {
+		err = context.Cause(ctx)
+	}
+	return listed, err
+}
+
+// verify returns the version, at most newest, up to which all items in the index are among listed.
+func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Version) attune.Version {
+	r := p.Replica
+	evict := r.Forgets() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
+	clean, now := newest, since(p.Now())
+	for round := (&pass{pos: math.MaxUint32}); round.segment < segments; {
+		var lost []attune.Change
+		r.walk(round, collectChunk, func(_ *segment, e *entry, _ uint32) {
+			if e.bare() || e.stored > newest || e.version <= r.Floor() || e.expired(now) {
+				return
+			}
+			if _, ok := slices.BinarySearch(listed, e.hash[1]); !ok {
+				lost = append(lost, removal(e))
+			}
+		})
+		if evict {
+			p.remove(ctx, lost)
+		}
+		for i := range lost {
+			if it := r.Peek(lost[i].Key, false); it.Version != 0 {
+				clean = min(clean, it.Stored-1)
+			}
+		}
+	}
+	return clean
+}
+
+// removeRules removes the rules up to a version.
+func (p *Purge) removeRules(ctx context.Context, upTo attune.Version) {
+	t := &p.Replica.rules
+	var all []attune.Change
+	t.mu.RLock()
+	for h, rule := range t.all {
+		if rule.version <= upTo {
+			all = append(all, removal(&entry{hash: h, version: rule.version}))
+		}
+	}
+	t.mu.RUnlock()
+	p.remove(ctx, all)
+}
+
+// remove pauses after each full batch, for the writes of clients.
+func (p *Purge) remove(ctx context.Context, removals []attune.Change) {
+	for batch := range slices.Chunk(removals, purgeBatch) {
+		if ctx.Err() != nil || !p.Active() {
+			return
+		}
+		if p.Remove(ctx, batch); len(batch) == purgeBatch {
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
