@@ -72,6 +72,9 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store") // a cache would not keep the consistency level
 	h.Set("Attune-Controller", g.a.o.Name)
+	if g.a.c.Ready() != nil {
+		h.Set("Connection", "close") // so that a load balancer can choose another controller
+	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTimeout)) // an error: the client is gone
 
 	user, password, named := r.BasicAuth()
