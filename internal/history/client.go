@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -142,7 +143,7 @@ var metaModes = map[Kind]string{Set: "", CAS: "", Add: " ME", Replace: " MR", Ap
 func appendMeta(b []byte, op Op, size int) []byte {
 	switch op.Kind {
 	case Get:
-		return fmt.Appendf(b, "mg %s v c\r\n", op.Key)
+		return fmt.Appendf(b, "mg %s v c%s\r\n", op.Key, op.Read.flag())
 	case Delete:
 		return fmt.Appendf(b, "md %s\r\n", op.Key)
 	case Incr:
@@ -211,6 +212,9 @@ func (c *Client) metaAnswer(op Op, line string) (out Outcome, ok bool, err error
 		flags = flags[1:]
 	}
 	for _, f := range flags {
+		if f == "X" { // no workload invalidates items: the server admits that it has not kept its level
+			return Outcome{}, false, errors.New("marked as stale")
+		}
 		if f[0] == 'c' {
 			if out.Version, err = strconv.ParseUint(f[1:], 10, 64); err != nil {
 				return out, false, nil

@@ -19,6 +19,7 @@
 //	Converged      all controllers have the same items in the end, and no newer write is lost
 //	Settled        items that were absent on all controllers do not return
 //	Deadlines      no command is executed long after its client has timed out
+//	ReadsAsAsked   no read returns less than its own level, version or age demands
 //	KeptSets       no acknowledged set is lost
 //	ExactCounter   no increment is lost or executed twice, and all results differ
 //	BoundedCounter no increment is executed twice

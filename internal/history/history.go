@@ -36,15 +36,16 @@ type Op struct {
 	Kind    Kind
 	Key     string
 	Value   string
-	Compare uint64 // CAS
-	Delta   uint64 // Incr, Decr
-	TTL     int    // of the stored item, in seconds; 0 is forever
+	Compare uint64      // CAS
+	Delta   uint64      // Incr, Decr
+	TTL     int         // of the stored item, in seconds; 0 is forever
+	Read    ReadOptions // Get
 }
 
 func (o Op) String() string {
 	switch o.Kind {
 	case Get, Delete:
-		return fmt.Sprintf("%v %s", o.Kind, o.Key)
+		return fmt.Sprintf("%v %s%s", o.Kind, o.Key, o.Read.flag())
 	case CAS:
 		return fmt.Sprintf("cas %s %s if %d", o.Key, o.Value, o.Compare)
 	case Incr, Decr:

@@ -21,6 +21,8 @@ type Trial struct {
 	// Rules are for the levels causal and eventual, Expiry for the workload Expiring.
 	Rules  Rules
 	Expiry ExpiryRules
+	// Losses are for the workload MixedLevels, which also uses the Slack of Expiry.
+	Losses []Loss
 	// Process defines the program order for the levels linearizable and sequential; nil is
 	// BySession.
 	Process Process
@@ -58,6 +60,12 @@ func (t *Trial) Judge() []Finding {
 	if t.Deadline > 0 {
 		find("deadlines", Deadlines(h, t.Deadline, t.Overdue))
 	}
+	mixed := t.Workload.Name == MixedLevelsName
+	if mixed {
+		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses}))
+		// All other reads keep the order of their connection.
+		h = slices.DeleteFunc(slices.Clone(h), func(e Event) bool { return e.Op.Read.Level == "eventual" })
+	}
 	switch {
 	case t.Workload.Name == Expiring.Name:
 		expiry := t.Expiry
@@ -83,7 +91,7 @@ func (t *Trial) Judge() []Finding {
 			h = h.With(*t.Final)
 		}
 		find("sequential", t.each(h, func(h History) error { return Sequential(h, process) }))
-		if t.Level == "linearizable" {
+		if t.Level == "linearizable" && !mixed {
 			find("fresh reads", FreshReads(h))
 			if !t.Unsearched {
 				find("linearizable", Linearizable(h, t.Patience, t.Dir))

@@ -155,7 +155,7 @@ type worker struct {
 
 func (r *Recorder) client(ctx context.Context, n int) {
 	// Every fourth client uses the dialect that does not return the versions of writes.
-	w := &worker{Recorder: r, rand: rand.New(rand.NewPCG(r.Seed, uint64(n))), text: n%4 == 3, target: n}
+	w := &worker{Recorder: r, rand: rand.New(rand.NewPCG(r.Seed, uint64(n))), text: n%4 == 3 && r.Workload.Name != MixedLevelsName, target: n}
 	w.gen = NewGen(&r.Workload, n, w.rand, &r.progress)
 	w.client = int(r.clients.Add(1))
 	defer func() {

@@ -289,9 +289,18 @@ func (l *Local) incomplete(filled map[string]bool) error {
 func (b *injector) kill(ctx context.Context) error {
 	b.begin("kill %s", b.one.Name)
 	err := b.one.Kill()
-	b.losses = append(b.losses, history.Loss{Node: b.one.Name, At: b.now(), Kept: b.o.Durable || !history.Leaderless(b.o.Level)})
+	b.losses = append(b.losses, history.Loss{Node: b.one.Name, At: b.now()})
 	wait(ctx, b.lasts)
 	return errors.Join(err, b.one.Start())
+}
+
+// lossesAt returns what the kills so far mean for a keyspace at a level.
+func (l *Local) lossesAt(level string) []history.Loss {
+	losses := slices.Clone(l.losses)
+	for i := range losses {
+		losses[i].Kept = l.o.Durable || !history.Leaderless(level)
+	}
+	return losses
 }
 
 // restart stops a controller in order and starts it again.
@@ -392,12 +401,11 @@ func (b *injector) backend(ctx context.Context) error {
 		wait(ctx, b.lasts)
 		err = errors.Join(err, m.Start())
 	}
-	if !history.Leaderless(b.o.Level) {
-		return err
-	}
 	// A set that failed in this backend may have been read before it was undone.
 	for _, j := range b.jobs {
-		j.rec.Removed(from)
+		if history.Leaderless(j.space.Level) {
+			j.rec.Removed(from)
+		}
 	}
 	return err
 }

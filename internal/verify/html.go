@@ -27,7 +27,7 @@ func (rep *Report) HTML(w io.Writer) error {
 	for _, wl := range rep.Workloads {
 		for _, c := range wl.Checks {
 			if c.Verdict != Held {
-				data.Stories = append(data.Stories, drawStory(wl.Name, c))
+				data.Stories = append(data.Stories, drawStory(wl.Title(), c))
 			}
 		}
 	}

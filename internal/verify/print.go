@@ -26,7 +26,7 @@ func (rep *Report) Text(w io.Writer) error {
 		for _, c := range wl.Checks {
 			checks = append(checks, c.Name+map[Verdict]string{Held: "", Violated: " VIOLATED", Unknown: " ?"}[c.Verdict])
 		}
-		fmt.Fprintf(table, "%s\t%d\t%d\t%s\n", wl.Name, wl.Commands, wl.Answered, strings.Join(checks, ", "))
+		fmt.Fprintf(table, "%s\t%d\t%d\t%s\n", wl.Title(), wl.Commands, wl.Answered, strings.Join(checks, ", "))
 	}
 	if err := table.Flush(); err != nil {
 		return err

@@ -22,7 +22,7 @@ const (
 // Report has the results of a run.
 type Report struct {
 	Verdict     Verdict          `json:"verdict"`
-	Level       string           `json:"level"`
+	Level       string           `json:"level"` // see [Options.Levels]
 	Controllers []history.Target `json:"controllers"`
 	Store       string           `json:"store,omitempty"` // of a local cluster
 	Seed        uint64           `json:"seed"`
@@ -48,10 +48,15 @@ type Counts struct {
 
 // Workload has the results of a workload.
 type Workload struct {
-	Name string `json:"name"`
+	Name     string `json:"name"`
+	Keyspace string `json:"keyspace,omitempty"` // its prefix
+	Level    string `json:"level"`
 	Counts
 	Checks []Check `json:"checks"`
 }
+
+// Title returns the name of the workload, after the prefix of its keyspace.
+func (w Workload) Title() string { return strings.TrimSpace(w.Keyspace + " " + w.Name) }
 
 // Check is the result of a checker.
 type Check struct {
@@ -86,14 +91,14 @@ const steps = 240
 // report assembles the report.
 func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 	rep := &Report{
-		Level: r.Level, Controllers: r.Targets, Seed: r.Seed, Began: r.began, Took: time.Since(r.began), Faults: faults, Problems: problems,
+		Level: r.Levels(), Controllers: r.Targets, Seed: r.Seed, Began: r.began, Took: time.Since(r.began), Faults: faults, Problems: problems,
 	}
 	if r.Local != nil {
 		rep.Store = r.Local.o.Store
 	}
 	var whole history.History
 	for _, j := range r.jobs {
-		w := Workload{Name: j.rec.Workload.Name, Counts: Counts{len(j.h), j.h.Answered()}}
+		w := Workload{Name: j.rec.Workload.Name, Keyspace: j.space.Prefix, Level: j.space.Level, Counts: Counts{len(j.h), j.h.Answered()}}
 		for _, f := range j.findings {
 			w.Checks = append(w.Checks, check(f, j.h))
 		}
@@ -110,17 +115,17 @@ func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 		rep.Notes = append(rep.Notes, "items were evicted during the run, so a miss is no proof of a violation")
 	}
 	rep.Timeline, rep.Step = timeline(whole)
-	rep.judge(evicted && !history.Leaderless(r.Level))
+	rep.judge(evicted)
 	return rep
 }
 
 // judge determines the verdict from checks and problems. evicted: what looks like a violation
-// may be an eviction.
+// may be an eviction, at the levels whose checkers do not allow for it.
 func (rep *Report) judge(evicted bool) {
 	rep.Verdict = Held
 	for _, w := range rep.Workloads {
 		for _, c := range w.Checks {
-			if c.Verdict == Violated && evicted {
+			if c.Verdict == Violated && evicted && !history.Leaderless(w.Level) {
 				c.Verdict = Unknown
 			}
 			if c.Verdict == Violated || c.Verdict == Unknown && rep.Verdict == Held {
@@ -199,7 +204,7 @@ func (rep *Report) Reasons() string {
 	for _, w := range rep.Workloads {
 		for _, c := range w.Checks {
 			if c.Verdict != Held {
-				lines = append(lines, fmt.Sprintf("%s: %s: %s", w.Name, c.Name, strings.TrimSpace(c.Story)))
+				lines = append(lines, fmt.Sprintf("%s: %s: %s", w.Title(), c.Name, strings.TrimSpace(c.Story)))
 			}
 		}
 	}

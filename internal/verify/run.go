@@ -19,14 +19,16 @@ import (
 // Options configure a run.
 type Options struct {
 	Targets []history.Target
-	Level   string // whose guarantees are checked: see [Discover]
-	// Sharded: the cluster has several shards, each with an order of its own.
-	Sharded bool
+	// Keyspace describes the keys outside Keyspaces: see [Discover].
+	Keyspace
+	// Keyspaces are checked at the same time as the keys outside them, each by its own level.
+	Keyspaces []Keyspace
 	// Time is how long clients run. The end of Run's context shortens it.
 	Time time.Duration
-	// Workloads run concurrently; if empty, all of [Workloads].
+	// Workloads run concurrently; if empty, all of [Workloads], but levels only with Keyspaces: older
+	// releases ignore the options of reads.
 	Workloads []string
-	// Conns is the number of connections, which the workloads share.
+	// Conns is the number of connections, which the workloads of a keyspace share.
 	Conns int
 	// Pause is the average pause of a connection between two commands.
 	Pause time.Duration
@@ -50,6 +52,38 @@ type Options struct {
 	Progress func(Progress)
 }
 
+// Keyspace is the keys with a prefix, which have their own level and shards.
+type Keyspace struct {
+	Prefix  string
+	Level   string // whose guarantees are checked
+	Sharded bool   // it has several shards, each with an order of its own
+	// MaxValue is the size of its largest value, in bytes; 0: no limit of its own.
+	MaxValue int
+}
+
+// KeyPrefix begins the keys of all runs, after the prefix of their keyspace.
+const KeyPrefix = "attune-verify-"
+
+// KeyspacesOf returns the keyspaces of a controller, each as its prefix and options.
+func KeyspacesOf(t history.Target) (specs []string, err error) {
+	all, err := stats(t, "attune")
+	for name, spec := range all {
+		if strings.TrimRight(name, "0123456789") == "keyspace_" {
+			specs = append(specs, spec)
+		}
+	}
+	return specs, err
+}
+
+// Levels lists the levels that are checked, each with the prefix of its keyspace.
+func (o *Options) Levels() string {
+	text := o.Level
+	for _, k := range o.Keyspaces {
+		text += ", " + k.Prefix + " " + k.Level
+	}
+	return text
+}
+
 // Defaults returns the options for a cluster in normal use.
 func Defaults() Options {
 	return Options{Time: 10 * time.Second, Conns: 48, Pause: 8 * time.Millisecond, Slack: time.Second, Settle: 30 * time.Second}
@@ -67,6 +101,7 @@ const few = 20
 
 // job is a running workload, and its results.
 type job struct {
+	space        Keyspace
 	rec          *history.Recorder
 	final, again *history.Survey
 	h            history.History
@@ -88,6 +123,7 @@ func all(prefix string) []history.Workload {
 	list := []history.Workload{
 		history.Registers, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed,
 		history.Removals, history.UniqueSets, history.Chained, history.Expiring, history.Large, history.Increments(prefix + "incr"),
+		history.MixedLevels(),
 	}
 	for i := range list {
 		list[i].Prefix = prefix
@@ -175,14 +211,11 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	defer cancel()
 	r.survey(ctx)
 	r.progress("judging", 1)
-	rules := history.Rules{Lossy: r.evictions() > evicted}
-	if o.Local != nil {
-		rules.MayLose = func(e history.Event) bool { return history.MayLose(o.Local.losses, e) }
-	}
-	r.judge(rules, faults)
-	report := r.report(faults, problems, rules.Lossy)
+	lossy := r.evictions() > evicted
+	r.judge(lossy, faults)
+	report := r.report(faults, problems, lossy)
 	if left := r.remove(ctx); left != nil {
-		report.Notes = append(report.Notes, fmt.Sprintf("keys with prefix %s may be left: %v", r.prefix, left))
+		report.Notes = append(report.Notes, fmt.Sprintf("keys that contain %s may be left: %v", r.prefix, left))
 	}
 	return report, nil
 }
@@ -196,24 +229,38 @@ type run struct {
 }
 
 func newRun(o *Options) *run {
-	r := &run{Options: o, began: time.Now(), prefix: fmt.Sprintf("attune-verify-%x:", rand.Uint64())}
-	for _, w := range all(r.prefix) {
-		if len(o.Workloads) > 0 && !slices.Contains(o.Workloads, w.Name) {
-			continue
-		}
-		if o.Sharded {
-			w.Tags = 4
-		}
-		rec := &history.Recorder{Targets: o.Targets, Workload: w, Pause: o.Pause, Seed: o.Seed + uint64(len(r.jobs))}
-		if w.Name == history.Large.Name {
-			rec.Size = largeValue
-		}
-		r.jobs = append(r.jobs, &job{rec: rec})
-	}
-	for i, j := range r.jobs {
-		j.rec.Clients = max(1, (o.Conns+i)/len(r.jobs))
+	r := &run{Options: o, began: time.Now(), prefix: fmt.Sprintf("%s%x:", KeyPrefix, rand.Uint64())}
+	r.addJobs(o.Keyspace)
+	for _, space := range o.Keyspaces {
+		r.addJobs(space)
 	}
 	return r
+}
+
+// addJobs adds the workloads of a keyspace.
+func (r *run) addJobs(space Keyspace) {
+	workloads := slices.DeleteFunc(all(space.Prefix+r.prefix), func(w history.Workload) bool {
+		if len(r.Workloads) > 0 {
+			return !slices.Contains(r.Workloads, w.Name)
+		}
+		return w.Name == history.MixedLevelsName && len(r.Keyspaces) == 0
+	})
+	for i, w := range workloads {
+		if space.Sharded {
+			w.Tags = 4
+		}
+		rec := &history.Recorder{
+			Targets: r.Targets, Workload: w, Seed: r.Seed + uint64(len(r.jobs)), Clients: max(1, (r.Conns+i)/len(workloads)),
+			Pause: r.Pause * time.Duration(1+len(r.Keyspaces)), // the load does not grow with the keyspaces
+		}
+		switch w.Name {
+		case history.Large.Name:
+			rec.Size = min(largeValue, cmp.Or(space.MaxValue, largeValue))
+		case history.MixedLevelsName:
+			rec.Clients = max(rec.Clients, 12) // each kind of its clients at three controllers
+		}
+		r.jobs = append(r.jobs, &job{space: space, rec: rec})
+	}
 }
 
 // prepare sets the items that workloads require, on all controllers.
@@ -222,7 +269,7 @@ func (r *run) prepare(ctx context.Context) error {
 		if j.rec.Workload.Name != hot {
 			continue
 		}
-		key := r.prefix + hot
+		key := j.rec.Workload.Prefix + hot
 		var err error
 		for end := time.Now().Add(r.Settle); ; {
 			if out := j.rec.Do(r.Targets[0], history.Op{Kind: history.Set, Key: key, Value: "0"}); out.Status == history.Stored {
@@ -326,7 +373,7 @@ func (r *run) survey(ctx context.Context) {
 	case <-ctx.Done():
 	}
 	for _, j := range r.jobs {
-		if j.final == nil || !history.Leaderless(r.Level) {
+		if j.final == nil || !history.Leaderless(j.space.Level) {
 			continue
 		}
 		if s, err := j.rec.Survey(r.Targets, j.h.Keys()); err == nil {
@@ -336,7 +383,7 @@ func (r *run) survey(ctx context.Context) {
 }
 
 // judge runs the checkers for every workload.
-func (r *run) judge(rules history.Rules, faults []Fault) {
+func (r *run) judge(lossy bool, faults []Fault) {
 	deadline := r.Deadline
 	if r.Local != nil {
 		deadline = opTimeout + r.Slack
@@ -344,11 +391,17 @@ func (r *run) judge(rules history.Rules, faults []Fault) {
 	var judging sync.WaitGroup
 	for _, j := range r.jobs {
 		judging.Go(func() {
+			level := j.space.Level
+			var losses []history.Loss
+			if r.Local != nil {
+				losses = r.Local.lossesAt(level)
+			}
+			rules := history.Rules{Lossy: lossy, MayLose: func(e history.Event) bool { return history.MayLose(losses, e) }}
 			trial := history.Trial{
-				Level: r.Level, Sharded: r.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
-				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(faults)}, StableMembers: r.StableMembers && len(faults) == 0,
+				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
+				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
 				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name, Patience: time.Minute,
-				Deadline: deadline, Overdue: r.overdue(faults, deadline),
+				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: losses,
 			}
 			j.findings = trial.Judge()
 			if j.final == nil && j.rec.Workload.Name != history.Expiring.Name {
@@ -362,10 +415,10 @@ func (r *run) judge(rules history.Rules, faults []Fault) {
 
 // excused returns when items may expire too early or too late: during faults that affect the
 // time. If the log has the time, wall clocks do not matter.
-func (r *run) excused(faults []Fault) func(from, to int64) bool {
+func (r *run) excused(level string, faults []Fault) func(from, to int64) bool {
 	return func(from, to int64) bool {
 		return slices.ContainsFunc(faults, func(f Fault) bool {
-			return (f.Kind != "clock" || history.Leaderless(r.Level)) && int64(f.At) <= to && int64(f.Until+r.Slack) >= from
+			return (f.Kind != "clock" || history.Leaderless(level)) && int64(f.At) <= to && int64(f.Until+r.Slack) >= from
 		})
 	}
 }
@@ -373,7 +426,7 @@ func (r *run) excused(faults []Fault) func(from, to int64) bool {
 // overdue reports commands for which it is uncertain whether they were executed in time: their
 // controller was suspended and read them later; or versions do not follow the time, as a clock
 // was ahead and its time has spread to all.
-func (r *run) overdue(faults []Fault, deadline time.Duration) func(e history.Event) bool {
+func overdue(level string, faults []Fault, deadline time.Duration) func(e history.Event) bool {
 	return func(e history.Event) bool {
 		end := time.Duration(min(e.Return, e.Call+int64(deadline)))
 		return slices.ContainsFunc(faults, func(f Fault) bool {
@@ -381,7 +434,7 @@ func (r *run) overdue(faults []Fault, deadline time.Duration) func(e history.Eve
 			case "pause":
 				return f.Node == e.Node && f.At <= end && f.Until >= time.Duration(e.Call)
 			case "clock":
-				return f.At <= end && history.Leaderless(r.Level)
+				return f.At <= end && history.Leaderless(level)
 			}
 			return false
 		})

@@ -71,10 +71,11 @@ func attempt(ctx context.Context, d broken.Defect, seed uint64) (ok bool, story 
 	// The slack, and the time that a correct store has to settle, are for busy machines.
 	o.Conns, o.Pause, o.Slack, o.Time = 12, 2*time.Millisecond, 700*time.Millisecond, time.Second
 	o.Deadline = 200 * time.Millisecond
+	o.Workloads = Workloads()
 	if d.Name != "" {
 		o.Workloads, o.Settle = []string{d.Workload}, 2*time.Second
 	}
-	if d.Name == "" || d.Workload == history.Expiring.Name {
+	if d.Name == "" || d.Workload == history.Expiring.Name || d.Read == broken.Frozen {
 		o.Time = history.ExpiringTTL*time.Second + 2*o.Slack
 	}
 	report, err := Run(ctx, o)

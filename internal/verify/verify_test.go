@@ -266,9 +266,9 @@ func TestExpiryIsExcused(t *testing.T) {
 		{"linearizable", "pause", 12, 13, false}, {"linearizable", "clock", 4, 6, false}, {"sequential", "clock", 4, 6, false},
 		{"causal", "clock", 4, 6, true}, {"eventual", "clock", 4, 6, true}, {"eventual", "clock", 12, 13, false},
 	} {
-		r := &run{Options: &Options{Level: test.level, Slack: time.Second}}
+		r := &run{Options: &Options{Slack: time.Second}}
 		faults := []Fault{{Kind: test.kind, At: 5 * time.Second, Until: 9 * time.Second}}
-		if got := r.excused(faults)(int64(test.from*time.Second), int64(test.to*time.Second)); got != test.want {
+		if got := r.excused(test.level, faults)(int64(test.from*time.Second), int64(test.to*time.Second)); got != test.want {
 			t.Errorf("%+v: %v", test, got)
 		}
 	}
@@ -371,5 +371,31 @@ func TestDiscoverByTLS(t *testing.T) {
 		if strings.Join(got, " ") != c.want || err != nil {
 			t.Errorf("%s: %v, %v, want %s", c.asked, got, err, c.want)
 		}
+	}
+}
+
+// A sequential store violates only the keyspace that claims more.
+func TestEachKeyspaceIsJudgedByItsLevel(t *testing.T) {
+	o := short(t, broken.Defect{Level: "sequential", Log: broken.Lagging})
+	o.Workloads = []string{"register", "levels"}
+	o.Keyspaces = []Keyspace{{Prefix: "lock:", Level: "linearizable"}, {Prefix: "cart:", Level: "sequential", Sharded: true}}
+	ctx, enough := context.WithCancel(t.Context())
+	defer enough()
+	o.Time, o.Progress = time.Minute, func(p Progress) {
+		if p.Answered > 10_000 {
+			enough()
+		}
+	}
+	rep, err := Run(ctx, o)
+	if err != nil || len(rep.Workloads) != 6 {
+		t.Fatal(rep, err)
+	}
+	for _, w := range rep.Workloads {
+		if w.violated() != (w.Keyspace == "lock:") {
+			t.Errorf("%s: %+v", w.Title(), w.Checks)
+		}
+	}
+	if why := rep.Reasons(); !strings.Contains(why, "lock: levels: reads as asked") || !strings.Contains(why, "get lock:"+KeyPrefix) {
+		t.Error(why)
 	}
 }

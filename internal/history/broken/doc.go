@@ -16,6 +16,7 @@ type Defect struct {
 
 	Log    LogFault    // at the levels linearizable and sequential
 	Gossip GossipFault // at causal and eventual
+	Read   ReadFault
 	// Immortal items never expire, Hasty ones in half their time. In Undead stores old writes
 	// arrive again. Rot corrupts large values. Belated stores execute some commands long after
 	// their timeout.
@@ -54,6 +55,11 @@ func Defects() []Defect {
 		{Name: "wandering", About: "the reads of a connection are served by any replica", Level: "eventual", Gossip: Wandering, Workload: "register", Check: "eventual"},
 		{Name: "blind-cas-eventual", About: "cas does not compare, and two succeed", Level: "eventual", Gossip: CarelessCAS, Workload: "cas", Check: "one winner"},
 		{Name: "twice-eventual", About: "some increments are executed twice", Level: "eventual", Gossip: Twofold, Workload: "incr", Check: "counter"},
+		{Name: "no-level", About: "reads that ask for linearizable are sequential", Level: "sequential", Log: Lagging, Read: NoLevel, Workload: "levels", Check: "reads as asked"},
+		{Name: "no-level-eventual", About: "reads that ask for linearizable are eventual", Level: "eventual", Gossip: AnyOrder, Read: NoLevel, Workload: "levels", Check: "reads as asked"},
+		{Name: "no-session", About: "reads that ask for sequential are eventual", Level: "linearizable", Read: NoSession, Workload: "levels", Check: "sequential"},
+		{Name: "no-after", About: "reads ignore the version that they must have at least", Level: "linearizable", Read: NoAfter, Workload: "levels", Check: "reads as asked"},
+		{Name: "frozen", About: "reads are older than their max-staleness", Level: "causal", Read: Frozen, Workload: "levels", Check: "reads as asked"},
 		{Name: "rot", About: "one bit of a large value is flipped", Level: "eventual", Rot: true, Workload: "large", Check: "eventual"},
 	}
 }

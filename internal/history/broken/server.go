@@ -203,9 +203,12 @@ func (s *Server) do(node, session int, op history.Op) history.Outcome {
 		return history.Outcome{}
 	}
 	var out history.Outcome
-	if s.log != nil {
+	switch {
+	case op.Kind == history.Get:
+		out = s.readLocked(node, session, op)
+	case s.log != nil:
 		out = s.log.Do(session, op)
-	} else {
+	default:
 		out = s.gossip.Do(node, op)
 	}
 	if out.Status == history.Stored && op.TTL > 0 && !s.defect.Immortal {
@@ -256,6 +259,8 @@ func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 	}
 	size := -1
 	switch fields[0] {
+	case "mg":
+		op.Read = parseRead(args)
 	case "ms", "ma":
 		if fields[0] == "ms" {
 			size = int(number(0))
