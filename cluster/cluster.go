@@ -25,8 +25,8 @@ type Options struct {
 	Name string // stable label, at most 64 bytes; unique among running controllers
 	ID   uint64 // of this state; not 0, random, never reused for another state
 	Kind string // of engine, at most 32 bytes; controllers of another kind are rejected
-	// Shards is the number of shards, if there are several: see [Cluster.SetShards].
-	Shards int
+	// Sharded replaces Kind: see [Cluster.Sharded].
+	Sharded bool
 	// Expect is the number of controllers required to bootstrap a cluster, at least 1.
 	// It should be the number of all controllers: with half of that or less, two
 	// clusters can be bootstrapped.
@@ -89,8 +89,8 @@ type Cluster struct {
 	// hash is that of this controller's cluster, 0 for none. It is set under connsMu.
 	hash        atomic.Uint64
 	ready       atomic.Bool
-	shards      atomic.Int32
-	sharded     chan struct{}           // closed when shards exceeds 1
+	sharded     atomic.Bool
+	whenSharded chan struct{}
 	shardsOf    atomic.Uint64           // hash of the cluster that it was adopted from
 	served      atomic.Pointer[Servers] // last argument of SetServers
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
@@ -142,12 +142,13 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Log, warnings: newWarner(o.Log), nonce: rand.Uint64(), opened: time.Now(),
-		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1), sharded: make(chan struct{}),
+		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1), whenSharded: make(chan struct{}),
 		links: make(map[linkKey]*link), conns: make(map[net.Conn]connPeer),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.shards.Store(1)
-	c.SetShards(o.Shards)
+	if o.Sharded {
+		c.SetSharded()
+	}
 	c.Port = newPort(c, 0, 0)
 	c.ports.Store(&map[uint16]*Port{})
 	c.members.open(c)

@@ -27,7 +27,7 @@
 //	secure.go     TLS and certificate checks
 //	keys.go       gossip encryption keys
 //	port.go       the part of one shard: its handlers and replicas
-//	kind.go       which controllers fit together, and the number of shards
+//	kind.go       which controllers fit together
 //	admission.go  entering a cluster, or founding one
 //	abort.go      aborting a connection, with its unread data
 //	call.go       request and response

@@ -8,16 +8,15 @@ func TestShardsAreAdopted(t *testing.T) {
 	const own, other = 1, 2
 	for _, c := range []struct {
 		member, peer uint64
-		shards       int
+		sharded      bool
 		ownShards    bool
-	}{{own, own, 4, true}, {0, own, 4, true}, {0, other, 4, false}, {own, other, 1, false}, {own, 0, 1, false}} {
-		cl := &Cluster{o: Options{Kind: "ordered"}, sharded: make(chan struct{})}
-		cl.shards.Store(1)
+	}{{own, own, true, true}, {0, own, true, true}, {0, other, true, false}, {own, other, false, false}, {own, 0, false, false}} {
+		cl := &Cluster{o: Options{Kind: "ordered"}, whenSharded: make(chan struct{})}
 		cl.hash.Store(c.member)
-		err := cl.meetKind("peer", "4-shard ordered", c.peer, true)
+		err := cl.meetKind("peer", shardedKind, c.peer, true)
 		cl.hash.Store(own)
-		if cl.Shards() != c.shards || (err == nil) != (c.shards > 1) || cl.OwnShards() != c.ownShards {
-			t.Errorf("%+v: %d shards, its own: %v, %v", c, cl.Shards(), cl.OwnShards(), err)
+		if cl.Sharded() != c.sharded || (err == nil) != c.sharded || cl.OwnShards() != c.ownShards {
+			t.Errorf("%+v: sharded: %v, its own: %v, %v", c, cl.Sharded(), cl.OwnShards(), err)
 		}
 	}
 }

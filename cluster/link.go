@@ -196,7 +196,7 @@ func (l *link) run() {
 // gather yields while that adds frames to the queue, so that the shards that are about to send share
 // one write.
 func (l *link) gather() {
-	for had, left := 0, mostYields; l.c.Shards() > 1 && left > 0; left-- {
+	for had, left := 0, mostYields; l.c.Sharded() && left > 0; left-- {
 		l.mu.Lock()
 		has := len(l.queue)
 		l.mu.Unlock()

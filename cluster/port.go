@@ -23,7 +23,8 @@ type Port struct {
 	cluster     *Cluster
 	shard, life uint16
 	replicas    atomic.Pointer[map[uint64]uint16] // lives by controller; nil if life is 0
-	left        sync.Map                          // by id of a replica, when it left: time.Time
+	retired     atomic.Bool
+	left        sync.Map // by id of a replica, when it left: time.Time
 
 	frames    [256]atomic.Pointer[frameHandler]
 	callees   [256]atomic.Pointer[callHandler]
@@ -103,11 +104,15 @@ func newPort(c *Cluster, shard, life uint16) *Port {
 
 // sole reports whether p is the Port of a cluster with one shard: its engine stands for the
 // controller.
-func (p *Port) sole() bool { return p.shard == 0 && p.cluster.Shards() == 1 }
+func (p *Port) sole() bool { return p.shard == 0 && !p.cluster.Sharded() }
 
 // Obsolete reports whether the data of the engine on p is of no use to any controller: it is the
-// former shard of a cluster that has several by now, or a shard of a cluster that still has one.
-func (p *Port) Obsolete() bool { return (p.shard == 0) == (p.cluster.Shards() > 1) }
+// former shard of a cluster that has several by now, or a shard of a cluster that still has one,
+// or retired.
+func (p *Port) Obsolete() bool { return p.retired.Load() || (p.shard == 0) == p.cluster.Sharded() }
+
+// Retire says that the shard has no keys any more, and all of its replicas are closed.
+func (p *Port) Retire() { p.retired.Store(true) }
 
 // Leave is [Cluster.Leave] in a cluster with one shard. In others it tells the other replicas that
 // this one leaves, while its controller stays.

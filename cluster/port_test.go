@@ -14,10 +14,10 @@ import (
 // sharded returns two controllers that may have several shards.
 func sharded(t *testing.T) (a, b *Cluster) {
 	o := options("a")
-	o.ID, o.Shards = 1, 4
+	o.ID, o.Sharded = 1, true
 	a = start(t, o)
 	o = options("b", a.GossipAddr())
-	o.ID, o.Shards = 2, 4
+	o.ID, o.Sharded = 2, true
 	b = start(t, o)
 	a.SetCluster(testCluster)
 	b.SetCluster(testCluster)

@@ -64,6 +64,12 @@ type Engine interface {
 	// Barrier answers once the local replica may answer any read begun before
 	// the call. c.Err: the level cannot be kept now.
 	Barrier(c *attune.Call) bool
+	// Latest, Recent and Monotonic are barriers for reads at another level than the engine's. After
+	// Latest the replica has every write that was acknowledged before the call; after Recent those of
+	// the replicas that respond, which are a majority; after Monotonic what c.Session has seen.
+	Latest(c *attune.Call) bool
+	Recent(c *attune.Call) bool
+	Monotonic(c *attune.Call) bool
 	// Recover is called when the backend has lost the bytes of an item in the index.
 	// c.Res[0].Item (len(c.Res) == 1) is the item with the bytes of a peer or, if no peer has
 	// them, the zero Item, after exactly that version was removed: a miss. At causal and

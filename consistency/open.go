@@ -191,9 +191,9 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 			return nil, err
 		}
 		if o.Alone {
-			return spreading{e}, nil
+			return spreading{e, gossip.NewFreshness(e)}, nil
 		}
-		return Gossiping{spreading{e}}, nil
+		return Gossiping{spreading{e, gossip.NewFreshness(e)}}, nil
 	default:
 		return nil, fmt.Errorf("no level %d", level)
 	}
@@ -215,7 +215,10 @@ var (
 )
 
 // spreading is the gossip engine with the names of [Engine].
-type spreading struct{ e *gossip.Engine }
+type spreading struct {
+	e *gossip.Engine
+	*gossip.Freshness
+}
 
 func (s spreading) Write(c *attune.Call) bool   { return s.e.Submit(c) }
 func (s spreading) Barrier(c *attune.Call) bool { return s.e.Barrier(c) }

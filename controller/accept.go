@@ -35,9 +35,10 @@ func (n *Node) openListeners(context.Context) error {
 		n.listeners = append(n.listeners, l)
 	}
 	n.connIDs.Store(uint64(len(n.listeners))) // stats conns lists them, too
-	for _, l := range n.listeners {
+	for i, l := range n.listeners {
+		rule, _ := portRule(n.cfg.Listen[i]) // it was validated
 		n.accepting.Add(1)
-		go n.accept(l)
+		go n.accept(l, rule)
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func listen(addr, setting string) (net.Listener, error) {
 }
 
 // accept accepts connections until its listener is closed.
-func (n *Node) accept(l net.Listener) {
+func (n *Node) accept(l net.Listener, rule readRule) {
 	defer n.accepting.Done()
 	var secure *tls.Config
 	if t, ok := l.(*tlsListener); ok {
@@ -99,12 +100,12 @@ func (n *Node) accept(l net.Listener) {
 			}
 			continue
 		}
-		n.admit(c, secure)
+		n.admit(c, secure, rule)
 	}
 }
 
 // admit serves a connection, unless there are too many. With secure, it speaks TLS.
-func (n *Node) admit(c net.Conn, secure *tls.Config) {
+func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 	host := connHost(c.RemoteAddr())
 	n.mu.Lock()
 	n.hosts[host]++
@@ -123,7 +124,7 @@ func (n *Node) admit(c net.Conn, secure *tls.Config) {
 	n.totalConns.Add(1)
 	id := n.connIDs.Add(1)
 	stripe := &n.stripes[id%uint64(len(n.stripes))]
-	info := &connInfo{remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
+	info := &connInfo{rule: rule, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
 	if host == "" { // clients of a unix socket have no name
 		info.remote = info.local
 	}

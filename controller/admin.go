@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -84,7 +85,7 @@ func (n operated) Shards() []admin.Shard {
 func (n operated) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	number, of = 1, 1
 	if k := n.keeper.Load(); k != nil {
-		number, of = k.number(key), k.count
+		number, of = k.routes.Load().number(key), n.shardCount()
 	}
 	return n.route(key).shown(), number, of
 }
@@ -98,17 +99,15 @@ func (n operated) Sharding() admin.Sharding {
 
 func (n operated) Reshard(ctx context.Context, shards, replicas int) error {
 	c := *n.inUse()
-	c.Shards, c.Replicas = cmp.Or(shards, n.shardCount()), cmp.Or(replicas, c.Replicas)
+	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
 	if err := c.validateShards(func(key, format string, args ...any) error { return fmt.Errorf(key+": "+format, args...) }); err != nil {
 		return err
 	}
 	switch k := n.keeper.Load(); {
-	case k == nil && c.Shards == 1:
-		return errors.New("with one shard every controller has all keys: name a number of shards above 1")
+	case k == nil && shards == 0:
+		return errors.New("with one shard every controller has all keys: name a number of shards")
 	case k == nil:
 		return n.resharder.start(ctx, c.Shards, c.Replicas)
-	case c.Shards != k.count:
-		return fmt.Errorf("the cluster has %d shards, and only one with a single shard can change that: see attune snapshot", k.count)
 	case replicas != 0:
 		return k.setReplicas(ctx, replicas)
 	}
@@ -120,9 +119,23 @@ func (n operated) Resharding() *admin.Resharding { return n.resharder.status() }
 // sharding is the keeper as package admin uses it.
 type sharding struct{ *keeper }
 
-func (k sharding) Count() int { return k.count }
+func (k sharding) Numbers() []int {
+	if plan := k.routes.Load().plan; plan != nil {
+		return plan.Spaces.Numbers()
+	}
+	return nil
+}
 
-func (k sharding) Local(shard int) *admin.Shard { return k.routes.Load().local[shard].shown() }
+func (k sharding) Number(key []byte) int { return k.routes.Load().number(&attune.Key{Text: key}) }
+
+func (k sharding) Keyspace(key []byte) *keyspace.Keyspace {
+	if plan := k.routes.Load().plan; plan != nil {
+		return &plan.Spaces.Of(key).Keyspace
+	}
+	return nil
+}
+
+func (k sharding) Local(shard int) *admin.Shard { return k.routes.Load().here(shard).shown() }
 
 func (k sharding) Holders(shard int) []uint64 { return k.holders(shard) }
 

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/consistency"
 )
 
 // The calls between controllers. Package admin has the kinds before them.
@@ -88,12 +87,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // openCluster opens the peer port for a cluster of that kind. id is that of this member.
 func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
-	if n.cfg.Level >= consistency.Causal { // also if the directory asks, which is ordered
-		kind = n.cfg.Level.String()
-	}
 	o := cluster.Options{
-		Shards: n.cfg.Shards,
-		Name:   n.cfg.Name, ID: id, Kind: kind, Expect: n.cfg.Expect,
+		Sharded: n.cfg.sharded(),
+		Name:    n.cfg.Name, ID: id, Kind: kind, Expect: n.cfg.Expect,
 		Peer: n.cfg.Peer, PeerAdvertise: n.cfg.PeerAdvertise, Gossip: n.cfg.Gossip, Join: n.cfg.Join,
 		Listen: announced(n.cfg.Listen[0]), ListenAlso: announced(n.cfg.listenAlso()), Admin: n.cfg.Admin, Log: n.log,
 	}
@@ -115,7 +111,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 	n.cluster.Store(c)
 	n.watch(c.Fatal())
 	n.watching.Go(n.keepServers)
-	if n.cfg.Shards > 1 {
+	if n.cfg.sharded() {
 		return c.OpenDirectory()
 	}
 	n.resharder.serve(c)

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -10,8 +11,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -37,7 +38,7 @@ type Config struct {
 	// Version is the release of this binary, shown in stats and metrics.
 	Version string
 	// Listen holds memcache addresses: host:port, or unix:/path. With tls: in front, clients
-	// speak TLS there.
+	// speak TLS there. ?read=LEVEL&max-staleness=2s behind one applies to its reads.
 	Listen []string
 	// ListenTLS names the files for that which differ from those of TLS, and TLSClients says
 	// whether clients need a certificate.
@@ -75,12 +76,18 @@ type Config struct {
 	// Expect is the number of controllers required to bootstrap a new cluster.
 	Expect int
 	// Shards is into how many parts the keys are divided; 1: every controller has all of them. It is
-	// the same on all controllers, and does not change. The rest is for more than one: Replicas is on
+	// for a new cluster, and the same on all controllers. The rest is for more than one: Replicas is on
 	// how many controllers each part is, Zone what fails together with this controller, and
 	// ReplaceAfter when the parts of a controller that is away are copied to others.
 	Shards, Replicas int
 	Zone             string
 	ReplaceAfter     time.Duration
+	// Keyspaces are those of a new cluster. One that exists must have them, or have had them; none
+	// accepts any. KeyspaceBackends are the kvadapter URLs that they may name.
+	Keyspaces        keyspace.Table
+	KeyspaceBackends map[string]string
+	// Reads applies to keyspaces that do not say otherwise.
+	Reads keyspace.Reads
 	// DataDir is the directory of the replication log. Empty: none, or one beside the values if
 	// Backend stores these in a directory of this machine. Sync is when it is synced: os or always.
 	DataDir, Sync string
@@ -147,6 +154,8 @@ type Config struct {
 	// LogSample limits repeated lines of Log.
 	LogSample LogSample
 
+	// foundShards says that the data directory or the cluster has turned out to have shards.
+	foundShards bool
 	// goroutines serves every connection on its own goroutine, as on systems without event loops;
 	// set by tests.
 	goroutines bool
@@ -156,6 +165,8 @@ type Config struct {
 	wrap func(consistency.Engine) consistency.Engine
 	// resharded is called after each step of the coordinator, from 0, for tests.
 	resharded func(step int)
+	// migrated is called after each step of a migration, for tests.
+	migrated func(step int)
 }
 
 // Default is the configuration of `attune serve` without flags.
@@ -172,6 +183,7 @@ func Default() Config {
 		Shards:          1,
 		Replicas:        3,
 		ReplaceAfter:    10 * time.Minute,
+		Reads:           keyspace.Reads{WhenBehind: keyspace.Ask, Fallback: keyspace.Refuse},
 		Sync:            "os",
 		WriteAcks:       1,
 		MaxSkew:         5 * time.Second,
@@ -213,7 +225,8 @@ func (c *Config) Validate() error {
 	}
 	for _, at := range c.Listen {
 		a, secure := splitTLS(at)
-		if err := checkAddr(a); err != nil {
+		_, err := portRule(at)
+		if err := cmp.Or(checkAddr(a), err); err != nil {
 			return bad("listen", "%v", err)
 		}
 		if secure && c.ListenTLS.Or(c.TLS).Cert == "" {
@@ -266,6 +279,9 @@ func (c *Config) Validate() error {
 	if err := c.validateShards(bad); err != nil {
 		return err
 	}
+	if err := c.validateBackends(); err != nil {
+		return bad("keyspace-backends", "%v", err)
+	}
 	if c.WarmFrom != "" {
 		fleet, err := oldfleet.Open(c.WarmFrom)
 		if err != nil {
@@ -297,7 +313,7 @@ func (c *Config) Validate() error {
 // expects no others, joins none, and stores nothing on disk. It opens no peer port, and causal is
 // then the same as eventual.
 func (c *Config) Alone() bool {
-	return c.Shards <= 1 && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.dataDir() == ""
+	return !c.sharded() && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.dataDir() == ""
 }
 
 // dataDir returns DataDir or, if that is empty and values are stored in a directory of this
@@ -353,24 +369,20 @@ func (c *Config) validateCluster(bad func(key, format string, args ...any) error
 // validateShards checks the settings of a cluster with several shards.
 func (c *Config) validateShards(bad func(key, format string, args ...any) error) error {
 	switch {
-	case c.Shards < 1 || c.Shards > cluster.MaxShards:
-		return bad("shards", "want 1 to %d, have %d", cluster.MaxShards, c.Shards)
+	case c.Shards < 1 || c.Shards > keyspace.MaxShards:
+		return bad("shards", "want 1 to %d, have %d", keyspace.MaxShards, c.Shards)
 	case c.Replicas < 1 || c.Replicas > 7:
 		return bad("replicas", "want 1 to 7, have %d", c.Replicas)
 	case c.ReplaceAfter < time.Second:
 		return bad("replace-after", "want at least 1s, have %v", c.ReplaceAfter)
 	case len(c.Zone) > 64:
 		return bad("zone", "want at most 64 characters, have %d", len(c.Zone))
-	case c.Shards == 1:
+	case !c.sharded():
 		return nil
-	case c.Level >= consistency.Causal && c.WriteAcks > c.Replicas && c.WriteAcks != consistency.AllAcks:
-		return bad("write-acks", "want at most the %d replicas of a shard, or all, have %d", c.Replicas, c.WriteAcks)
 	case c.WarmFrom != "":
-		return bad("shards", "several are not possible together with warm-from")
-	case c.MemoryLimit != 0 && c.MemoryLimit < int64(c.Shards)<<20:
-		return bad("memory-limit", "%d shards need at least %d MiB, have %d bytes", c.Shards, c.Shards, c.MemoryLimit)
+		return bad("shards", "several, or keyspaces, are not possible together with warm-from")
 	}
-	return nil
+	return c.suits(c.table(), c.Replicas)
 }
 
 // splitAddr returns the arguments of net.Listen for a.

@@ -16,6 +16,7 @@ const firstRead = 2 << 10
 func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 	s := newSession(n, stripe)
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
+	s.port, s.ruled = info.rule, info.rule.demands()
 	_, s.secure = c.(*secured)
 	answered := make(chan struct{}, 1) // room for a response after the connection was closed
 	s.call.Done = func() { answered <- struct{}{} }

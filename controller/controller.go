@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/otlp"
 	"github.com/attunekv/attune/internal/reread"
@@ -42,7 +43,7 @@ type Node struct {
 	gate       gate
 	resharder  resharder
 	layout     *layout
-	backends   *kvadapter.Shards
+	backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
 	repairRate consistency.Limiter
 	old        *oldFleet   // nil without warm-from; set before clients are served
 	room       *room.Watch // on the disks that are written to; nil if there are none
@@ -92,6 +93,7 @@ type Node struct {
 	traceCounts otlp.Counts
 	logSample   logSample
 
+	fallbackReads atomic.Uint64
 	connIDs       atomic.Uint64
 	curConns      atomic.Int64
 	totalConns    atomic.Uint64
@@ -103,6 +105,7 @@ type Node struct {
 // connInfo is the state of a connection that is used outside its session.
 type connInfo struct {
 	remote, local string
+	rule          readRule     // of the port
 	active        atomic.Int64 // unix seconds of the last input
 	conn          net.Conn     // nil if an event loop serves it
 }
@@ -121,7 +124,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
-	if err := cfg.Validate(); err != nil { // with the number of shards that was found
+	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err
 	}
 	n := &Node{
@@ -163,20 +166,21 @@ func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 	} {
 		if err := part.open(ctx); err != nil {
 			n.closeNow(errors.New("start failed"))
-			if c := n.cluster.Load(); c != nil && c.Shards() > cfg.Shards && outer.Err() == nil {
+			if c := n.cluster.Load(); c != nil && c.Sharded() && !cfg.sharded() && outer.Err() == nil {
 				if l.dir != "" && disk.Used(l.dir) && !c.OwnShards() { // joining would remove these files
-					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with %d: they are never merged", l.dir, c.Shards())
+					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with several: they are never merged", l.dir)
 				}
-				n.log.Info("the cluster has several shards; joining it again with them", zap.Int("shards", c.Shards()))
-				cfg.Shards = c.Shards()
+				n.log.Info("the cluster has several shards; joining it again with them")
+				cfg.foundShards = true
 				return open(outer, cfg, l)
 			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)
 		}
 	}
+	n.watching.Go(n.measureAges)
 	n.opened.Store(true)
 	n.log.Info("serving",
-		zap.Stringer("level", cfg.Level),
+		zap.Stringer("level", n.level()),
 		zap.Strings("listen", n.Addrs()),
 		zap.String("admin", n.AdminAddr()),
 		zap.String("backend", cfg.Backend))
@@ -195,8 +199,10 @@ func (n *Node) watchRoom() error {
 		return fmt.Errorf("data-dir: %w", err)
 	}
 	dirs := []room.Reserved{{Dir: dir, Reserve: room.Reserve}}
-	if bytes, reserve := kvadapter.PebbleDir(n.cfg.Backend); bytes != "" {
-		if filepath.Clean(bytes) == filepath.Clean(dir) {
+	for _, spec := range n.cfg.backends() {
+		if bytes, reserve := kvadapter.PebbleDir(spec); bytes == "" {
+			continue
+		} else if filepath.Clean(bytes) == filepath.Clean(dir) {
 			dirs[0].Reserve = max(dirs[0].Reserve, reserve)
 		} else {
 			dirs = append(dirs, room.Reserved{Dir: bytes, Reserve: reserve})
@@ -212,7 +218,7 @@ func (n *Node) watchRoom() error {
 	return nil
 }
 
-// service is what serves the level: the one engine, or the keeper of several.
+// service is what serves the level: the one shard, or the keeper of several.
 type service interface {
 	Ready() <-chan struct{}
 	Health() error
@@ -222,7 +228,7 @@ func (n *Node) service() service {
 	if k := n.keeper.Load(); k != nil {
 		return k
 	}
-	return n.root.Load().engine
+	return n.root.Load()
 }
 
 // awaitReady returns when the level is served.
@@ -248,7 +254,8 @@ func (n *Node) openLoops(context.Context) (err error) {
 func (n *Node) route(key *attune.Key) *shard {
 	sh := n.root.Load()
 	if k := n.keeper.Load(); k != nil {
-		return k.routes.Load().local[k.number(key)]
+		routes := k.routes.Load()
+		return routes.local[routes.number(key)]
 	}
 	if key.Hash == (attune.KeyHash{}) {
 		key.Hash = sh.replica.Hash(key.Text)
@@ -259,9 +266,25 @@ func (n *Node) route(key *attune.Key) *shard {
 // shardCount is the number of shards that clients use.
 func (n *Node) shardCount() int {
 	if k := n.keeper.Load(); k != nil {
-		return k.count
+		return len(sharding{k}.Numbers())
 	}
 	return n.cfg.Shards
+}
+
+// level is that of keys in no other keyspace.
+func (n *Node) level() consistency.Level {
+	if plan := n.plan(); plan != nil {
+		return levelOf(plan.Spaces.Of(nil))
+	}
+	return n.cfg.Level
+}
+
+// plan returns the map of shards that clients use, or nil.
+func (n *Node) plan() *placement.Map {
+	if k := n.keeper.Load(); k != nil {
+		return k.routes.Load().plan
+	}
+	return nil
 }
 
 // now returns the time for responses, in unix milliseconds.
@@ -276,7 +299,7 @@ func (n *Node) Ready() error {
 		return n.opening()
 	}
 	if err := n.service().Health(); err != nil {
-		return fmt.Errorf("level %v is not served: %w", n.cfg.Level, err)
+		return fmt.Errorf("level %v is not served: %w", n.level(), err)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (s *session) answered() {
 	s.asked = askedNothing
 	switch asked {
 	case askedBarrier:
-		s.passed()
+		s.barriers.ended(s.call.Err)
 	case askedFetch:
 		if t := s.call.Trace; t != nil {
 			t.Ended("store get", "the backend has answered")
@@ -61,7 +61,7 @@ func (s *session) answered() {
 		s.opsToTell = len(s.work.ops)
 	case askedOldRead:
 		// The key may have been written meanwhile, and a miss there is one only if it was not.
-		s.barrier, s.barred = false, nil
+		s.barriers = barriers{}
 		s.work.ahead.forget()
 		s.now = s.clock()
 	}
@@ -100,7 +100,7 @@ func (s *session) read(r *protocol.Request) {
 		return
 	}
 	var item attune.Item
-	err := s.look(sh, op, &item)
+	err := s.look(sh, r, &item)
 	if s.asked != askedNothing {
 		return
 	}
@@ -110,6 +110,9 @@ func (s *session) read(r *protocol.Request) {
 	}
 	if s.node.old != nil && !item.Live(s.now) && s.missedHere(&item) {
 		return
+	}
+	if s.basis.fallback {
+		s.fallBack(sh, s.basis, op, &item)
 	}
 	change, res := op.Decide(&item, s.now, nil)
 	if !change.None() {
@@ -123,6 +126,9 @@ func (s *session) read(r *protocol.Request) {
 	}
 	if res.Status == attune.Miss && item.Version != 0 {
 		s.tally.add(getExpired, 1)
+	}
+	if res.Stale = res.Stale || s.basis.marked; (s.ruled || r.Hint != nil) && s.basis.age != unknownAge {
+		res.Number = uint64(s.basis.age.Milliseconds()) + 1 // see tellAge
 	}
 	s.tell(r, &res)
 }
@@ -139,26 +145,20 @@ func (s *session) tellLease(r *protocol.Request) {
 }
 
 // look fills in the zero item for a read, unless there is none, or the engine responds later.
-func (s *session) look(sh *shard, op *attune.Op, item *attune.Item) (err error) {
+func (s *session) look(sh *shard, r *protocol.Request, item *attune.Item) (err error) {
+	op := &r.Op
 	if s.got == askedRecover {
 		s.got = askedNothing
 		*item = s.work.res[0].Item
 		return s.call.Err
 	}
-	if !s.barrier {
-		if s.barred == nil {
-			s.limit(sh)
-			if !sh.engine.Barrier(&s.call) {
-				s.asked = askedBarrier
-				return nil
-			}
-			if s.passed(); !sh.alone {
-				s.now = s.clock() // the barrier may have advanced it, and the replica
-			}
-		}
-		if s.barred != nil {
-			return s.barred
-		}
+	if s.basis = (basis{}); s.ruled || r.Hint != nil || sh.fresh.policy.Load() != nil {
+		s.basis, err = s.satisfy(sh, op.Key)
+	} else if s.barriers.passed&ownBarrier == 0 {
+		err = s.pass(sh, ownBarrier, false)
+	}
+	if err != nil || s.asked != askedNothing {
+		return err
 	}
 	bump := !op.Mode.Has(attune.NoBump)
 	if !op.NeedsValue() {
@@ -184,17 +184,10 @@ func (s *session) look(sh *shard, op *attune.Op, item *attune.Item) (err error) 
 		}
 	}
 	if err != nil && (errors.Is(err, replica.ErrGone) || errors.Is(err, kvadapter.ErrUnavailable) && sh.peers) ||
-		item.Expires > s.now && sh.due != nil && sh.due(item.Expires) {
+		item.Expires > s.now && sh.due != nil && !s.basis.fallback && sh.due(item.Expires) {
 		*item, err = s.retrieve(sh, op, *item)
 	}
 	return err
-}
-
-// passed handles the result of a barrier. A failed one is not repeated for the reads received with
-// it: in a pipeline, each would wait as long as the first.
-func (s *session) passed() {
-	s.barred = s.call.Err
-	s.barrier = s.barred == nil
 }
 
 // retrieve has the engine fetch the value of an item that the replica has lost, or the current
@@ -301,7 +294,7 @@ func (s *session) write() {
 			}
 			s.work.ops = append(s.work.ops, r.Op)
 			if s.part == nil && !s.work.old.prepared {
-				s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", r.Op.Exptime))
+				s.logFlush(&r.Op)
 			}
 			if sh = s.only; sh == nil {
 				sh = s.node.root.Load()
@@ -319,6 +312,13 @@ func (s *session) write() {
 	}
 	if s.execute(sh, askedWrites) {
 		s.opsToTell = len(s.work.ops)
+	}
+}
+
+// logFlush logs flush_all. Prefixes may be flushed as often as keys are deleted.
+func (s *session) logFlush(op *attune.Op) {
+	if !op.FlushesPrefix() {
+		s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", op.Exptime))
 	}
 }
 
@@ -343,7 +343,7 @@ func (s *session) wrote() {
 	for i := range s.work.ops {
 		s.work.ops[i].Value = nil // it may be Large, and released by the backend
 	}
-	s.barrier, s.barred = false, nil
+	s.barriers = barriers{}
 	// The time of responses must not be before the writes, or a TTL that was just set would be
 	// returned a second longer.
 	s.now = s.clock()

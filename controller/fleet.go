@@ -7,8 +7,7 @@ import (
 )
 
 // watchFleet logs when a server of a backend fails or recovers, once each.
-func (n *Node) watchFleet() {
-	fleet := n.backends.Fleet()
+func (n *Node) watchFleet(fleet kvadapter.Fleet) {
 	if fleet == nil {
 		return
 	}

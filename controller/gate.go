@@ -6,32 +6,36 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/protocol"
 )
 
-// gate holds the commands of a controller with one shard while the cluster changes over to several.
-// A session is inside from its first command of a step until it waits for its client: one that does
-// not read must not keep the gate from closing.
+// gate holds commands while their keys change over to other shards. A session is inside from its first
+// command of a step until it waits for its client: one that does not read must not keep the gate from
+// closing.
 type gate struct {
 	state atomic.Int32 // changes under mu
 
 	mu      sync.Mutex
-	waiting []func() // the Done of held sessions
+	only    *placement.Map // the state is for the keys that migrate in it; nil: for all
+	waiting []func()       // the Done of held sessions
 }
 
 const (
 	gateOpen      = iota
 	gateHolding   // sessions wait
 	gateRejecting // they have waited too long
-	gatePassed    // there are several shards
 )
 
-var errResharding = errors.New("not executed: the cluster is changing over to several shards; retry")
+var errResharding = errors.New("not executed: the key is changing over to another shard; retry")
 
 // set changes the state, and has the held sessions try again.
-func (g *gate) set(state int32) {
+func (g *gate) set(state int32, only *placement.Map) {
 	g.mu.Lock()
 	waiting := g.waiting
-	g.waiting = nil
+	g.waiting, g.only = nil, only
 	g.state.Store(state)
 	g.mu.Unlock()
 	for _, done := range waiting {
@@ -39,9 +43,13 @@ func (g *gate) set(state int32) {
 	}
 }
 
-// closeGate holds further commands, and returns when those in progress have their results.
-func (n *Node) closeGate(ctx context.Context) error {
-	n.gate.set(gateHolding)
+// concerns reports whether the state applies to a command.
+func (g *gate) concerns(r *protocol.Request) bool {
+	return r.Kind == protocol.Op && (g.only == nil || r.Op.Verb == attune.Flush || g.only.Migrates(r.Op.Key.Text))
+}
+
+// awaitGate returns when the commands that passed the gate before it held all have their results.
+func (n *Node) awaitGate(ctx context.Context) error {
 	for i := range n.stripes {
 		for n.stripes[i].inside.Load() > 0 {
 			if !sleep(ctx, time.Millisecond) {
@@ -52,32 +60,56 @@ func (n *Node) closeGate(ctx context.Context) error {
 	return nil
 }
 
-// admit finds out who executes the current command. It returns false if the session has to wait.
+// admitted reports whether it is known who executes the current command, or has.
+func (s *session) admitted() bool {
+	if s.next < s.placed {
+		return s.inside || s.split != nil
+	}
+	return s.inside && s.node.keeper.Load() == nil
+}
+
+// admit finds that out. It returns false if the session has to wait.
 func (s *session) admit() bool {
-	g := &s.node.gate
-	s.rejected = false
-	for {
-		if k := s.node.keeper.Load(); k != nil {
-			return s.place(k)
-		}
-		s.counts.inside.Add(1) // before the look at the state: closeGate does it the other way round
-		if s.inside = g.state.Load() == gateOpen; s.inside {
-			return true
-		}
-		s.counts.inside.Add(-1)
-		g.mu.Lock()
-		state := g.state.Load()
-		if state == gateHolding {
-			s.asked, g.waiting = askedGate, append(g.waiting, s.call.Done)
-		}
-		g.mu.Unlock()
-		if s.rejected = state == gateRejecting; s.rejected || state == gateHolding {
+	if s.split != nil && s.split.running {
+		return s.await()
+	}
+	if s.next < s.placed {
+		s.work.ahead.forget() // the keys may be in another shard by now
+	}
+	s.unplace()
+	if s.rejected = false; !s.inside {
+		s.inside = true
+		s.counts.inside.Add(1) // before the look at the state: who closes the gate does it the other way round
+	}
+	end := s.n
+	if g := &s.node.gate; g.state.Load() != gateOpen {
+		if end = s.passable(g); end == s.next {
 			return s.rejected
 		}
 	}
+	k := s.node.keeper.Load()
+	return k == nil || s.place(k, end)
 }
 
-// exit ends what admit began with one shard.
+// passable returns the end of the commands that may pass. If there are none, the current one is held
+// or rejected.
+func (s *session) passable(g *gate) (end int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	state := g.state.Load()
+	for end = s.next; end < s.n && (state == gateOpen || !g.concerns(&s.work.batch[end])); {
+		end++
+	}
+	if end == s.next {
+		s.exit()
+		if s.rejected = state == gateRejecting; !s.rejected {
+			s.asked, g.waiting = askedGate, append(g.waiting, s.call.Done)
+		}
+	}
+	return end
+}
+
+// exit ends what admit began.
 func (s *session) exit() {
 	if s.inside {
 		s.inside = false

@@ -25,18 +25,21 @@ type layout struct {
 }
 
 type savedLayout struct {
-	Shards int `json:"shards,omitempty"` // 0: one
+	Shards int `json:"shards,omitempty"` // above 0 if there is a directory, which knows the number
 	// Lives are those of the newest replicas that were opened, by shard, of the controller with ID.
 	ID    uint64         `json:"id,omitempty"`
 	Lives map[int]uint16 `json:"lives,omitempty"`
+	// Migration is the id of the last one that this controller took part in. A map from before it may
+	// send keys to shards that they have left.
+	Migration uint64 `json:"migration,omitempty"`
 	// Attempt is set while the one shard is copied into several, and Held once this controller must
 	// not use it without knowing the outcome.
 	Attempt *attempt `json:"attempt,omitempty"`
 	Held    bool     `json:"held,omitempty"`
 }
 
-// readLayout reads the layout of the data directory, and sets c.Shards if that has several. The error
-// may say that it has another number than c, so that its items would not be found.
+// readLayout reads the layout of the data directory, and notes in c if that has shards. The error
+// may say that c has shards and the directory has not, so that its items would not be found.
 func readLayout(c *Config) (*layout, error) {
 	l := &layout{dir: c.dataDir()}
 	if l.dir == "" {
@@ -49,15 +52,13 @@ func readLayout(c *Config) (*layout, error) {
 			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
 		}
 	}
-	switch has := l.saved.Shards; {
-	case has > 1 && c.Shards > 1 && has != c.Shards:
-		return nil, fmt.Errorf("data-dir %s is that of a cluster with %d shards: set shards to that", l.dir, has)
-	case has > 1:
-		c.Shards = has
+	switch {
+	case l.saved.Shards > 0:
+		c.foundShards = true
 	case l.saved.Held:
-		c.Shards = 1 // until the outcome is known
-	case c.Shards > 1 && disk.Used(l.dir):
-		return nil, fmt.Errorf("data-dir %s is that of a cluster with one shard: set shards to 1, and see attune shards --help", l.dir)
+		c.Shards, c.Keyspaces = 1, nil // until the outcome is known
+	case c.sharded() && disk.Used(l.dir):
+		return nil, fmt.Errorf("data-dir %s is that of a cluster with one shard: set shards to 1 and no keyspaces, and see attune shards --help", l.dir)
 	}
 	return l, nil
 }
@@ -87,11 +88,29 @@ func (l *layout) update(change func(*savedLayout)) error {
 // opened notes that a replica runs.
 func (l *layout) opened(number int, s placement.Seat) error {
 	return l.update(func(saved *savedLayout) {
-		if saved.ID != s.ID || saved.Lives == nil {
-			saved.ID, saved.Lives = s.ID, make(map[int]uint16)
-		}
+		saved.of(s.ID)
 		saved.Lives[number] = s.Life
 	})
+}
+
+// of forgets what was saved under another id, perhaps in another cluster.
+func (s *savedLayout) of(id uint64) {
+	if s.ID != id {
+		s.ID, s.Lives, s.Migration = id, nil, 0
+	}
+	if s.Lives == nil {
+		s.Lives = make(map[int]uint16)
+	}
+}
+
+// migration returns Migration, and whether anything was saved under an id.
+func (l *layout) migration(id uint64) (last uint64, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.saved.ID != id {
+		return 0, false
+	}
+	return l.saved.Migration, true
 }
 
 // ran reports whether a replica was opened before.
@@ -116,7 +135,7 @@ func (n *Node) becomeSharded(shards int) error {
 		return err
 	}
 	if disk.Used(l.dir) {
-		if err := n.backends.Remove(0); err != nil {
+		if err := n.backends[""].Remove(0); err != nil {
 			return err
 		}
 	}
@@ -125,8 +144,11 @@ func (n *Node) becomeSharded(shards int) error {
 
 // removeShard removes the files of a shard that is closed, or with 0 those of the directory.
 func (n *Node) removeShard(number int) error {
-	if number > 0 {
-		if err := n.backends.Remove(number); err != nil {
+	for _, b := range n.backends {
+		if number == 0 {
+			break
+		}
+		if err := b.Remove(number); err != nil {
 			return err
 		}
 	}

@@ -97,6 +97,7 @@ func (n operated) Collect(s *admin.Scrape) {
 	s.Count(tracesDesc, float64(n.traceCounts.Dropped.Load()), "dropped")
 	s.Count(logDropDesc, float64(n.logSample.dropped.Load()))
 	n.collectSecurity(s)
+	n.collectKeyspaces(s)
 	if k := n.keeper.Load(); k != nil {
 		k.collect(s)
 	}
@@ -127,11 +128,11 @@ func (k *keeper) collect(s *admin.Scrape) {
 		alive[m.ID] = true
 	}
 	shards := map[string]int{"all": 0, "some": 0, "none": 0}
-	for i := range plan.Shards {
-		switch live := slices.DeleteFunc(plan.Shards[i].All(), func(s placement.Seat) bool { return !alive[s.ID] }); {
+	for _, number := range plan.Spaces.Numbers() {
+		switch live := slices.DeleteFunc(plan.Shards[number-1].All(), func(s placement.Seat) bool { return !alive[s.ID] }); {
 		case len(live) == 0:
 			shards["none"]++
-		case len(live) < plan.Replicas:
+		case len(live) < plan.Wanted(number):
 			shards["some"]++
 		default:
 			shards["all"]++

@@ -37,7 +37,7 @@ type presence struct {
 // decide changes the map of shards as controllers come and go, while this one leads the directory.
 func (k *keeper) decide(f founding) {
 	seen := make(presences)
-	for sleep(k.ctx, decideEvery) {
+	for sleep(k.ctx, k.pace(decideEvery)) {
 		if k.directory.group.Status().Role != "leader" {
 			if len(seen) > 0 {
 				clear(seen)
@@ -61,10 +61,13 @@ func (k *keeper) divide(f founding, seen presences) error {
 		if k.directory.engine.Health() != nil || len(reports) < f.Controllers {
 			return nil
 		}
-		return k.store(k.ctx, placement.New(f.Shards, f.Replicas, cs, k.c.WallClock().UnixMilli()), it)
+		return k.store(k.ctx, placement.New(k.n.cfg.Keyspaces.Complete(k.n.cfg.Level.String(), f.Shards), f.Replicas, cs, k.c.WallClock().UnixMilli()), it)
 	}
 	if !k.live() {
 		return nil // a shard that began anew now would lack what was copied into it
+	}
+	if m.Migration != nil { // nothing moves meanwhile, for the same reason
+		return k.advance(m, it, reports, seen)
 	}
 	k.dismiss(cs)
 	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].of(shard, s).State }, k.c.WallClock().UnixMilli())
@@ -126,7 +129,7 @@ func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint6
 		cs = append(cs, placement.Controller{
 			Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: answers,
 			Gone:  leaving || !answers && since > patience,
-			Away:  !k.gossips() && !answers && since > min(awayAfter, patience),
+			Away:  !answers && since > min(awayAfter, patience),
 			Takes: answers && !leaving && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
 		})
 	}
@@ -148,12 +151,26 @@ func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint6
 
 // setReplicas changes the number of replicas of each shard. They are added or dropped later.
 func (k *keeper) setReplicas(ctx context.Context, replicas int) error {
+	return k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		m.Replicas, m.Epoch = replicas, m.Epoch+1
+		return m, k.n.inUse().suits(m.Spaces.Table(), replicas)
+	})
+}
+
+// update stores what edit makes of the newest map, unless it returns an error. It may be called
+// several times.
+func (k *keeper) update(ctx context.Context, edit func(*placement.Map) (*placement.Map, error)) error {
+	if err := k.directory.sync(ctx); err != nil {
+		return err
+	}
 	for {
 		m, it, err := k.plan()
 		if err != nil || m == nil {
 			return cmp.Or(err, errNoMap)
 		}
-		m.Replicas, m.Epoch = replicas, m.Epoch+1
+		if m, err = edit(m); err != nil {
+			return err
+		}
 		if err := k.store(ctx, m, it); !errors.Is(err, errMapChanged) {
 			return err
 		}

@@ -1,10 +1,12 @@
 package controller
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 )
 
 // inUse returns the configuration in use: that of Open, or of the last Reconfigure. It is never
@@ -17,7 +19,7 @@ func (c *Config) adopt(next *Config) {
 	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
 	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
 	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge
-	c.DisableFlush, c.EnableShutdown = next.DisableFlush, next.EnableShutdown
+	c.DisableFlush, c.EnableShutdown, c.Reads = next.DisableFlush, next.EnableShutdown, next.Reads
 	c.TraceEndpoint, c.TraceSample, c.LogSample = next.TraceEndpoint, next.TraceSample, next.LogSample
 	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
 }
@@ -37,7 +39,7 @@ func (n *Node) Reconfigure(next Config) error {
 		return err
 	}
 	if c.Backend != now.Backend {
-		fleet := n.backends.Fleet()
+		fleet := n.backends[""].Fleet()
 		if fleet == nil {
 			return fmt.Errorf("backend %s: another one takes a restart", now.Backend)
 		}
@@ -47,7 +49,7 @@ func (n *Node) Reconfigure(next Config) error {
 	}
 	n.repairRate.SetRate(c.RepairRate)
 	if sh := n.root.Load(); n.keeper.Load() == nil { // a keeper notices the change itself
-		sh.tune(&c, c.MemoryLimit, c.HotCache)
+		sh.tune(&c, new(keyspace.Keyspace), c.MemoryLimit, c.HotCache)
 	}
 	n.logSample.set(c.LogSample)
 	n.trace(&c)
@@ -58,11 +60,12 @@ func (n *Node) Reconfigure(next Config) error {
 	return nil
 }
 
-// tune applies the settings of c to a shard, with its part of the memory.
-func (sh *shard) tune(c *Config, memory, hot int64) {
+// tune applies the settings of c and of its keyspace to a shard, with its part of the memory.
+func (sh *shard) tune(c *Config, k *keyspace.Keyspace, memory, hot int64) {
+	sh.fresh.configure(k.Reads.Or(c.Reads))
 	sh.replica.Resize(memory, hot)
 	consistency.Tune(sh.engine, consistency.Tuning{
-		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+		MaxItem: cmp.Or(k.MaxItemSize, c.MaxItemSize), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 	})
 }
 

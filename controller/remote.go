@@ -19,7 +19,7 @@ import (
 // a batch has for one controller is one request:
 //
 //	process | deadline
-//	for each shard: number | seen | anchored | length | ops (see codec.AppendOps)
+//	for each shard: number | seen | anchored | length | ops (see codec.AppendOps) | their rules
 //
 // The numbers are varints. seen and anchored are the [attune.Session], and at causal and eventual seen is
 // the controller that the connection used before, 0 if that is the same one. The response has the same shards in the same order:
@@ -53,9 +53,9 @@ func (k *keeper) send(sp *split) {
 	routes := k.routes.Load()
 	byHolder := make(map[uint64][]*part)
 	for _, p := range sp.parts {
-		if sh := routes.local[p.number]; sh != nil && !k.moved(p.call.Session, k.id) {
+		if sh := routes.local[p.number]; sh != nil && !(p.gossips && usedAnother(p.call.Session, k.id)) {
 			p.begin(sh)
-			if k.gossips() {
+			if p.gossips {
 				p.call.Session = attune.Session{Seen: k.id}
 			}
 			continue
@@ -84,35 +84,17 @@ func (k *keeper) send(sp *split) {
 	}
 }
 
-// copyTimeout is the op-timeout while the shards are filled from one: no client waits, and a write
-// whose outcome is unknown ends the attempt.
-const copyTimeout = 30 * time.Second
-
-// settings are those by which parts are executed.
-func (k *keeper) settings() *Config {
-	if k.live() {
-		return k.n.inUse()
-	}
-	c := *k.n.inUse()
-	c.OpTimeout = copyTimeout
-	return &c
-}
-
-// gossips reports whether replicas answer by themselves, and may lack what others have. Then the
-// Session of a connection has the id of the controller that it used last for the shard.
-func (k *keeper) gossips() bool { return k.n.cfg.Level >= consistency.Causal }
-
-// moved reports whether a connection used another replica of a shard before: this one must first have
+// usedAnother reports whether a connection used another replica of a shard before: this one must first have
 // what that one had, or the connection would miss its own writes.
-func (k *keeper) moved(seen attune.Session, to uint64) bool {
-	return k.gossips() && seen.Seen != 0 && seen.Seen != to
+func usedAnother(seen attune.Session, to uint64) bool {
+	return seen.Seen != 0 && seen.Seen != to
 }
 
 // executeElsewhere has parts executed by a controller and, as far as that does not, by others that hold
 // their shards.
 func (k *keeper) executeElsewhere(to uint64, parts []*part) {
 	ctx, cancel := k.ctx, context.CancelFunc(func() {})
-	if d := k.settings().OpTimeout; d > 0 {
+	if d := parts[0].conf.OpTimeout; d > 0 {
 		ctx, cancel = context.WithTimeoutCause(ctx, d, errNobody)
 	}
 	defer cancel()
@@ -168,11 +150,14 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	for _, p := range parts {
 		request = binary.AppendUvarint(request, uint64(p.number))
 		seen := p.call.Session
-		if k.gossips() && !k.moved(seen, to) {
+		if p.gossips && !usedAnother(seen, to) {
 			seen = attune.Session{}
 		}
 		request = appendSession(request, &seen)
 		request = appendSized(request, codec.AppendOps(nil, p.ops))
+		for i := range p.rules {
+			request = appendRule(request, &p.rules[i])
+		}
 	}
 	var answer []byte
 	var err error
@@ -198,7 +183,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	for _, p := range parts {
 		if err == nil {
 			now, seen := d.uvarint(), d.session()
-			if k.gossips() {
+			if p.gossips {
 				seen = attune.Session{Seen: to}
 			}
 			if !d.bad && now == 0 {
@@ -256,20 +241,26 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 	for len(d.b) > 0 {
 		number, seen := d.uvarint(), d.session()
 		ops, err := codec.DecodeOps(d.sized(), nil)
-		if d.bad || err != nil || number == 0 || number >= uint64(len(routes.local)) || len(ops) == 0 || len(ops) > batchSize {
+		var rules [batchSize]readRule
+		for i := range min(len(ops), batchSize) {
+			rules[i] = d.rule()
+		}
+		if d.bad || err != nil || number == 0 || len(ops) == 0 || len(ops) > batchSize {
 			return nil, errExecute
 		}
-		sh := routes.local[number]
-		if sh == nil {
+		sh := routes.here(int(number))
+		if sh == nil || routes.migrated(sh, ops) {
 			all = append(all, nil)
 			continue
 		}
-		if k.gossips() && seen.Seen != 0 && !k.catchUp(ctx, sh, seen.Seen) {
+		if sh.gossips() && seen.Seen != 0 && !k.catchUp(ctx, sh, seen.Seen) {
 			all = append(all, unsure)
 			continue
 		}
 		p := k.newPart(int(number), seen, sp.answered)
-		p.ops = append(p.ops, ops...)
+		for i := range ops {
+			p.add(&ops[i], rules[i])
+		}
 		p.latest = deadline
 		p.begin(sh)
 		sp.parts, all = append(sp.parts, p), append(all, p)

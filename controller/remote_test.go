@@ -20,7 +20,11 @@ func FuzzExecute(f *testing.F) {
 	k := start(f, cfg).keeper.Load()
 	request := func(shard uint64, ops ...attune.Op) (b []byte) {
 		b = appendSession(binary.AppendUvarint(b, shard), &attune.Session{Seen: 1, Anchored: true})
-		return appendSized(b, codec.AppendOps(nil, ops))
+		b = appendSized(b, codec.AppendOps(nil, ops))
+		for range ops {
+			b = appendRule(b, &readRule{after: 1})
+		}
+		return b
 	}
 	set := attune.Op{Verb: attune.Set, Key: attune.Key{Text: []byte("k")}, Value: []byte("v")}
 	get := attune.Op{Verb: attune.Get, Mode: attune.WantValue, Key: set.Key}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -22,7 +24,7 @@ import (
 //
 //  1. All controllers open a directory and empty shards beside the one that clients use.
 //  2. One of them, the coordinator, copies all items into these, and again those that change
-//     (reshard_copy.go).
+//     (copier.go).
 //  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
 //  4. The coordinator adds the outcome to the directory, and controllers that read it change over.
 //
@@ -47,6 +49,7 @@ const (
 type attempt struct {
 	ID uint64
 	founding
+	Level     consistency.Level
 	Members   []cluster.Member // Name and ID only
 	Admission cluster.Admission
 	Founded   int64 // unix milliseconds
@@ -70,7 +73,7 @@ type reshardRequest struct {
 type reshardStatus struct {
 	Attempt uint64 // that the controller takes part in; 0: none
 	Ready   bool   // its new shards are
-	Shards  int    // of the cluster, as far as it knows
+	Sharded bool   // the cluster is, as far as it knows
 }
 
 // resharder is the part of one controller in it.
@@ -102,10 +105,10 @@ func (r *resharder) serve(c *cluster.Cluster) {
 	handleJSON(c, callReshard, r.step)
 	r.n.watching.Go(func() {
 		select {
-		case <-c.Sharded():
+		case <-c.WhenSharded():
 			if p := r.current.Load(); p == nil || p.held.Load() == nil || !r.n.opened.Load() {
-				r.n.gate.set(gateRejecting)
-				r.n.mustStop(fmt.Errorf("the cluster has %d shards by now: restart this controller, and it joins with them", c.Shards()))
+				r.n.gate.set(gateRejecting, nil)
+				r.n.mustStop(errors.New("the cluster has shards by now: restart this controller, and it joins with them"))
 			}
 		case <-r.n.ctx.Done():
 		}
@@ -130,7 +133,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	p := r.current.Load()
 	switch {
 	case q.Step == stepStatus:
-		if st.Shards = r.c.Shards(); p != nil {
+		if st.Sharded = r.c.Sharded(); p != nil {
 			st.Attempt, st.Ready = p.ID, p.keeper.servesAll()
 		}
 	case q.Attempt == nil:
@@ -149,7 +152,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 			err = errFlushPending
 		}
 	case q.Step == stepSyncShards:
-		err = p.keeper.sync(ctx)
+		err = p.keeper.sync(ctx, p.keeper.routes.Load().plan.Spaces.Of(nil))
 	default:
 		err = fmt.Errorf("unknown step %q: run the same release on all controllers", q.Step)
 	}
@@ -165,7 +168,10 @@ var (
 // check returns why this controller cannot take part.
 func (r *resharder) check(a *attempt) error {
 	c := *r.n.inUse()
-	c.Shards, c.Replicas = a.Shards, a.Replicas
+	c.Shards, c.Replicas, c.foundShards = a.Shards, a.Replicas, true
+	if c.Level != a.Level {
+		return fmt.Errorf("its level is %v, not %v: with shards all controllers have the same", c.Level, a.Level)
+	}
 	if err := cmp.Or(c.Validate(), r.n.Ready(), r.sameMembers(a)); err != nil {
 		return err
 	}
@@ -248,7 +254,8 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 	p.held.Store(new(time.Now()))
 	ctx, cancel := context.WithTimeout(ctx, holdMost)
 	defer cancel()
-	return r.n.closeGate(ctx)
+	r.n.gate.set(gateHolding, nil)
+	return r.n.awaitGate(ctx)
 }
 
 // servesAll reports whether commands reach every replica that the map gives this controller.
@@ -262,19 +269,19 @@ func (k *keeper) servesAll() bool {
 	return routes.plan != nil && serving >= routes.plan.Held(k.n.cfg.Name)
 }
 
-// sync is shard.sync of all replicas here.
-func (k *keeper) sync(ctx context.Context) error {
+// sync is shard.sync of the replicas of a keyspace that are here.
+func (k *keeper) sync(ctx context.Context, s *placement.Space) error {
 	routes := k.routes.Load()
-	errs := make([]error, len(routes.local))
+	errs := make([]error, s.Shards)
 	var syncing sync.WaitGroup
-	for i, sh := range routes.local {
+	for i, sh := range routes.local[s.First:][:s.Shards] {
 		if sh != nil {
 			syncing.Go(func() { errs[i] = sh.sync(ctx) })
 		}
 	}
 	syncing.Wait()
 	if !k.servesAll() {
-		return errors.New("a new shard is not served")
+		return errors.New("a shard is not served")
 	}
 	return errors.Join(errs...)
 }
@@ -288,14 +295,14 @@ func (p *participation) propose(outcome string) {
 // watchPeers aborts the attempt when it cannot succeed any more.
 func (r *resharder) watchPeers(p *participation) {
 	began, joined := time.Now(), make(map[uint64]bool)
-	for sleep(p.ctx, peersEvery) && r.c.Shards() == 1 {
+	for sleep(p.ctx, peersEvery) && !r.c.Sharded() {
 		held := p.held.Load()
 		all, _ := r.ask(p.ctx, p.Members, stepStatus, nil)
 		for _, m := range p.Members {
 			switch st, answers := all[m.ID]; {
 			case !answers:
-			case st.Shards > 1:
-				r.c.SetShards(st.Shards)
+			case st.Sharded:
+				r.c.SetSharded()
 			case st.Attempt == p.ID:
 				joined[m.ID] = true
 			case joined[m.ID] || held != nil || time.Since(began) > copyTimeout:
@@ -306,7 +313,7 @@ func (r *resharder) watchPeers(p *participation) {
 		r.mu.Lock()
 		late := held != nil && time.Since(*held) > holdMost
 		if late && r.n.gate.state.Load() == gateHolding {
-			r.n.gate.set(gateRejecting)
+			r.n.gate.set(gateRejecting, nil)
 		}
 		if err := r.sameMembers(p.attempt); err != nil && p.held.Load() == nil {
 			p.abort(err)
@@ -321,17 +328,17 @@ func (r *resharder) watchPeers(p *participation) {
 // finish waits for the outcome, and changes over or discards the new shards.
 func (r *resharder) finish(p *participation) {
 	d := p.keeper.directory
-	for r.c.Shards() == 1 && sleep(p.ctx, outcomeEvery) {
+	for !r.c.Sharded() && sleep(p.ctx, outcomeEvery) {
 		switch it, _ := d.replica.Get(p.ctx, d.key(outcomeKey), nil, false); string(it.Value) {
 		case committed:
-			r.c.SetShards(p.Shards)
+			r.c.SetSharded()
 		case aborted:
 			p.abort(fmt.Errorf("the last step took longer than %v", holdMost))
 		}
 	}
 	switch {
 	case r.n.ctx.Err() != nil: // the next process goes on
-	case r.c.Shards() == 1:
+	case !r.c.Sharded():
 		r.discard(p)
 	case r.n.opened.Load() && p.held.Load() != nil: // else the node stops, or Open begins again
 		r.changeOver(p)
@@ -342,7 +349,7 @@ func (r *resharder) changeOver(p *participation) {
 	n, old := r.n, r.n.root.Load()
 	r.mu.Lock()
 	p.keeper.goLive()
-	n.gate.set(gatePassed)
+	n.gate.set(gateOpen, nil)
 	r.mu.Unlock()
 	n.log.Info("resharded: clients use the new shards", zap.Int("shards", p.Shards), zap.Duration("commands held", time.Since(*p.held.Load())))
 	if err := errors.Join(old.close(), n.becomeSharded(p.Shards), r.sweep(p, old.leaver.Admission().Gen)); err != nil && n.ctx.Err() == nil {
@@ -353,7 +360,7 @@ func (r *resharder) changeOver(p *participation) {
 func (r *resharder) discard(p *participation) {
 	n := r.n
 	r.mu.Lock()
-	n.gate.set(gateOpen)
+	n.gate.set(gateOpen, nil)
 	r.current.Store(nil)
 	r.mu.Unlock()
 	n.log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
@@ -372,11 +379,11 @@ func (r *resharder) discard(p *participation) {
 // sweep deletes the records of the old or the new shards, by their generation, from the servers of the
 // backend.
 func (r *resharder) sweep(p *participation, gen uint32) error {
-	if r.n.backends.Fleet() == nil {
+	if r.n.backends[""].Fleet() == nil {
 		return nil
 	}
 	wanted := func(shard int) bool { return shard > 0 == (gen == p.Admission.Gen) }
-	return r.n.backends.Sweep(r.n.ctx, p.keeper.directory.replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
+	return r.n.backends[""].Sweep(r.n.ctx, p.keeper.directory.replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
 		if stamp.Gen != gen {
 			return nil
 		}
@@ -404,7 +411,7 @@ func (r *resharder) resume(context.Context) (err error) {
 		return nil
 	}
 	switch a, held := r.n.layout.attempt(); {
-	case r.c.Shards() > 1:
+	case r.c.Sharded():
 		return errResharding
 	case held && slices.ContainsFunc(a.Members, func(m cluster.Member) bool { return m.ID == r.c.ID() }):
 		err = r.open(a, true)
@@ -422,8 +429,10 @@ func (r *resharder) awaitPeers(ctx context.Context) error {
 		all, _ := r.ask(ctx, liveMembers(r.c), stepStatus, nil) // releases without shards do not answer
 		waits := false
 		for _, st := range all {
-			r.c.SetShards(st.Shards)
-			waits = waits || st.Attempt != 0 || st.Shards > 1
+			if st.Sharded {
+				r.c.SetSharded()
+			}
+			waits = waits || st.Attempt != 0 || st.Sharded
 		}
 		if !waits {
 			break

@@ -20,9 +20,9 @@ import (
 
 // The steps of the coordinator after which tests act.
 const (
-	afterCopy = 1
-	afterHold = 2
-	afterSync = 6
+	afterCopy = 2
+	afterHold = 3
+	afterSync = 7
 )
 
 // reshard has n coordinate an attempt, and returns why it failed, or "".

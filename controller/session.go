@@ -98,10 +98,12 @@ type session struct {
 
 	opsToTell int // how many of work.res have no response yet
 
-	now     int64 // the time for reads and responses, in unix milliseconds; not before the barrier
-	barrier bool  // passed, and nothing received or written since
-	barred  error // the barrier failed, and nothing received or written since
-	reply   mark  // where the response to the current text read begins
+	now      int64 // the time for reads and responses, in unix milliseconds; not before the barrier
+	barriers barriers
+	port     readRule // of the address that the client has connected to
+	ruled    bool     // that is not zero, or the rule of a command of the part
+	basis    basis    // of the current read
+	reply    mark     // where the response to the current text read begins
 
 	// How the item was used before the current read, which wrote a lease.
 	used struct {
@@ -188,7 +190,7 @@ func (s *session) takes(n int) bool { return s.big == nil && inSize-(s.end-s.sta
 
 // received is called when n bytes were read into space.
 func (s *session) received(n int) {
-	s.barrier, s.barred = false, nil
+	s.barriers = barriers{}
 	if s.big != nil {
 		s.bigFilled += n
 		return
@@ -252,6 +254,9 @@ func (s *session) advance(now time.Time) want {
 		if s.limited {
 			s.restrict()
 		}
+		if k := s.node.keeper.Load(); k != nil {
+			s.enforce(k.routes.Load())
+		}
 		if s.n == 0 && !more && err == nil {
 			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
 				return wantClose
@@ -301,6 +306,9 @@ func (s *session) parse() (more bool, err error) {
 			}
 			return false, nil
 		}
+		if r.Hint != nil {
+			checkHint(r)
+		}
 		if r.Body >= 0 {
 			whole := used + r.Body + r.Trailer
 			switch {
@@ -345,7 +353,7 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
-		if r.Kind == protocol.Op && s.routed && !s.inside && s.next >= s.placed && s.opsToTell == 0 && !s.leaving && !s.admit() {
+		if r.Kind == protocol.Op && s.routed && s.opsToTell == 0 && !s.admitted() && !s.leaving && !s.admit() {
 			return wantAnswer
 		}
 		switch {
@@ -457,6 +465,9 @@ func (s *session) tell(r *protocol.Request, res *attune.Result) {
 		if s.failed = res.Status == attune.Failed; s.failed {
 			s.out.undo(s.reply)
 		}
+	}
+	if r.Hint != nil {
+		s.tellAge(r, res)
 	}
 	buf, value := r.AppendHead(s.out.buf, res, s.now)
 	r.Op.Value, res.Item.Value = nil, nil // as in execute

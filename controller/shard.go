@@ -16,6 +16,8 @@ import (
 type shard struct {
 	number  int // from 1, where there are several; 0 is the directory
 	shares  int // among about how many shards the buffers of this controller are divided
+	level   consistency.Level
+	fresh   freshness
 	engine  consistency.Engine
 	fatal   <-chan error      // of the engine; nil if it has none
 	group   consistency.Group // the same, if its replicas agree by a quorum; else nil
@@ -39,16 +41,21 @@ type shard struct {
 
 // openShards opens the backend, and the one shard or the directory of several.
 func (n *Node) openShards(ctx context.Context) (err error) {
-	if n.backends, err = kvadapter.OpenShards(n.cfg.Backend, kvadapter.Log(n.log), kvadapter.TLSFiles(n.openFiles)); err != nil {
-		return err
+	n.backends = make(map[string]*kvadapter.Shards)
+	for name, spec := range n.cfg.backends() {
+		b, err := kvadapter.OpenShards(spec, kvadapter.Log(n.log), kvadapter.TLSFiles(n.openFiles))
+		if err != nil {
+			return err
+		}
+		n.backends[name] = b
+		n.watchFleet(b.Fleet())
 	}
-	n.watchFleet()
 	n.repairRate.SetRate(n.cfg.RepairRate)
-	if n.cfg.Shards > 1 {
+	if n.cfg.sharded() {
 		return n.openSeveral(ctx)
 	}
 	sh := &shard{peers: !n.cfg.Alone()}
-	if sh.backend, sh.release, err = n.backends.Whole(); err != nil {
+	if sh.backend, sh.release, err = n.backends[""].Whole(); err != nil {
 		return err
 	}
 	if err := n.watchRoom(); err != nil {
@@ -57,6 +64,7 @@ func (n *Node) openShards(ctx context.Context) (err error) {
 	if err := sh.open(ctx, n, n.cfg.Level, n.engineOptions(sh, n.cfg.dataDir())); err != nil {
 		return err
 	}
+	sh.fresh.configure(n.cfg.Reads)
 	n.watch(sh.fatal)
 	n.lookForForeigners(sh)
 	n.root.Store(sh)
@@ -80,8 +88,8 @@ func (n *Node) closeShards() error {
 		}
 		errs = append(errs, c.Close())
 	}
-	if n.backends != nil {
-		errs = append(errs, n.backends.Close())
+	for _, b := range n.backends {
+		errs = append(errs, b.Close())
 	}
 	return errors.Join(errs...)
 }
@@ -116,7 +124,7 @@ func (sh *shard) open(ctx context.Context, n *Node, level consistency.Level, o c
 	if sh.engine, err = consistency.Open(ctx, level, o); err != nil {
 		return errors.Join(err, sh.release())
 	}
-	sh.remote = !sh.replica.Immediate()
+	sh.level, sh.remote = level, !sh.replica.Immediate()
 	sh.alone = !sh.remote && !sh.peers && n.cfg.wrap == nil
 	if e, ok := sh.engine.(interface{ Fatal() <-chan error }); ok {
 		sh.fatal = e.Fatal()
@@ -132,6 +140,13 @@ func (sh *shard) open(ctx context.Context, n *Node, level consistency.Level, o c
 	return nil
 }
 
+// Ready is that of the engine.
+func (sh *shard) Ready() <-chan struct{} { return sh.engine.Ready() }
+
+// gossips reports whether replicas answer by themselves, and may lack what others have. Then the
+// Session of a connection has the id of the controller that it used last for the shard.
+func (sh *shard) gossips() bool { return sh.level >= consistency.Causal }
+
 func (sh *shard) close() error { return errors.Join(sh.engine.Close(), sh.release()) }
 
 // shown returns the shard as package admin sees it; nil for nil.
@@ -139,7 +154,7 @@ func (sh *shard) shown() *admin.Shard {
 	if sh == nil {
 		return nil
 	}
-	return &admin.Shard{Engine: sh.engine, Replica: sh.replica, Backend: sh.backend}
+	return &admin.Shard{Number: sh.number, Engine: sh.engine, Replica: sh.replica, Backend: sh.backend}
 }
 
 func (sh *shard) key(text string) attune.Key {

@@ -129,7 +129,7 @@ func (k *keeper) recoverShards(ctx context.Context) (done []string, err error) {
 			opening = opening || answers && n < len(m.Shards[i].Seats) && replicas[s.ID].State == placement.Absent
 		}
 		id, lost := survivorOf(replicas)
-		if !lost || opening {
+		if !lost || opening || m.Space(i+1) == nil {
 			continue
 		}
 		if survivors[i+1] = seats[id]; id == 0 {

@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -34,6 +35,7 @@ const (
 type holding struct {
 	number  int
 	seat    placement.Seat
+	backend string // its name
 	port    *cluster.Port
 	sh      *shard           // nil until it is open
 	plan    *placement.Shard // that port and engine know
@@ -60,20 +62,24 @@ func (k *keeper) serves(h *holding) bool {
 }
 
 // keep opens, looks after or closes the replica of a shard.
-func (k *keeper) keep(number int, sh *placement.Shard) {
+func (k *keeper) keep(number int, m *placement.Map) {
+	sh := &m.Shards[number-1]
 	all := sh.All()
 	i := slices.IndexFunc(all, func(s placement.Seat) bool { return s.ID == k.id })
 	h := k.held[number]
 	switch {
 	// After a restart, a replica that was given up may still be the source of its successor.
 	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.tidied[number] && k.n.layout.shardDir(number) != ""):
-		k.open(number, sh, all[i])
+		k.open(number, m, all[i])
 	case h == nil && !k.tidied[number]:
 		k.tidied[number] = true
 		k.loops.Go(func() { k.tidy(number) })
 	case h == nil:
 	case h.sh != nil:
 		h.listed, h.given = slices.Contains(all, h.seat), !slices.Contains(sh.Seats, h.seat)
+		if m.Space(number) == nil {
+			h.port.Retire()
+		}
 		k.tend(h, sh)
 	case h.lost && !slices.Contains(all, h.seat), !h.lost && !h.failed.IsZero() && time.Since(h.failed) > reopenAfter:
 		delete(k.held, number)
@@ -99,7 +105,7 @@ func (k *keeper) tend(h *holding, sh *placement.Shard) {
 	}
 	select {
 	case err := <-h.sh.fatal:
-		if k.gossips() {
+		if h.sh.gossips() {
 			k.n.mustStop(err) // the journal cannot be written
 		} else if !h.lost && !h.given {
 			h.lost = true
@@ -175,8 +181,8 @@ func replicas(sh *placement.Shard) (ids []uint64) {
 }
 
 // open begins to open the replica of a seat of this controller.
-func (k *keeper) open(number int, plan *placement.Shard, seat placement.Seat) {
-	h := &holding{number: number, seat: seat}
+func (k *keeper) open(number int, m *placement.Map, seat placement.Seat) {
+	h := &holding{number: number, seat: seat, backend: m.Space(number).Backend}
 	k.held[number] = h
 	k.loops.Go(func() {
 		select {
@@ -185,7 +191,7 @@ func (k *keeper) open(number int, plan *placement.Shard, seat placement.Seat) {
 			return
 		}
 		defer func() { <-k.opening }()
-		sh, err := k.openReplica(h, plan)
+		sh, err := k.openReplica(h, m)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		h.sh, h.lost, k.changed = sh, errors.Is(err, cluster.ErrForgotten), true
@@ -198,7 +204,12 @@ func (k *keeper) open(number int, plan *placement.Shard, seat placement.Seat) {
 	})
 }
 
-func (k *keeper) openReplica(h *holding, plan *placement.Shard) (*shard, error) {
+func (k *keeper) openReplica(h *holding, m *placement.Map) (*shard, error) {
+	plan, space := &m.Shards[h.number-1], m.Space(h.number)
+	backend := k.n.backends[space.Backend]
+	if backend == nil {
+		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
+	}
 	as := &consistency.Shard{
 		ID: cluster.ReplicaID(k.id, h.seat.Life), Admission: k.admission, Founded: plan.Founded,
 		First: plan.Seats[0] == h.seat, Returns: k.n.layout.ran(h.number, h.seat),
@@ -211,9 +222,10 @@ func (k *keeper) openReplica(h *holding, plan *placement.Shard) (*shard, error) 
 	}
 	h.joins = as.Founders == nil && !as.Returns
 	k.sweeper.await()
-	sh := &shard{number: h.number, peers: true, shares: min(k.count, 1+k.count*len(plan.Seats)/max(len(liveMembers(k.c)), 1))}
+	count := max(len(m.Spaces.Numbers()), space.Shards)
+	sh := &shard{number: h.number, peers: true, shares: min(count, 1+count*len(plan.Seats)/max(len(liveMembers(k.c)), 1))}
 	var err error
-	if sh.backend, err = k.n.backends.Part(h.number, sh.shares, func() float64 { return k.share(h) }); err != nil {
+	if sh.backend, err = backend.Part(h.number, sh.shares, func() float64 { return k.share(h) }); err != nil {
 		return nil, err
 	}
 	sh.release = sh.backend.Close
@@ -223,7 +235,7 @@ func (k *keeper) openReplica(h *holding, plan *placement.Shard) (*shard, error) 
 		h.port, err = k.c.OpenPort(uint16(h.number), lives(plan))
 		return h.port, err
 	}
-	if err := sh.open(k.ctx, k.n, k.n.cfg.Level, o); err != nil {
+	if err := sh.open(k.ctx, k.n, levelOf(space), o); err != nil {
 		return nil, err
 	}
 	if sh.group != nil {
@@ -237,13 +249,13 @@ func (k *keeper) openReplica(h *holding, plan *placement.Shard) (*shard, error) 
 	return sh, nil
 }
 
-// share returns the fraction of the items of this controller that a replica has.
+// share returns the fraction of the items in its backend that a replica has.
 func (k *keeper) share(of *holding) float64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := 0
 	for _, h := range k.held {
-		if h.sh != nil {
+		if h.sh != nil && h.backend == of.backend {
 			all += h.sh.replica.Len()
 		}
 	}
@@ -276,7 +288,7 @@ func (k *keeper) retire(h *holding) {
 	if complete {
 		err = errors.Join(err, k.n.removeShard(h.number))
 	}
-	k.n.log.Info("a shard has moved to other controllers", zap.Int("shard", h.number), zap.Error(err))
+	k.n.log.Info("closed a replica whose keys have moved", zap.Int("shard", h.number), zap.Error(err))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.held, h.number)
@@ -350,5 +362,5 @@ func (k *keeper) complete(number int) bool {
 			return false
 		}
 	}
-	return serving > 0
+	return serving > 0 || len(seats) == 0 // retired
 }

@@ -15,15 +15,18 @@ type report struct {
 	Keeps     bool               `json:"keeps,omitempty"` // on disk
 	Directory holdReport         `json:"directory"`
 	Holds     map[int]holdReport `json:"holds"` // by shard
+	Epoch     uint64             `json:"epoch"` // of the map in use
+	Migration migrationReport    `json:"migration,omitzero"`
 }
 
 // holdReport describes a replica.
 type holdReport struct {
-	Life   uint16          `json:"life"`
-	State  placement.State `json:"state"`
-	Leaves bool            `json:"leaves,omitempty"`
-	Items  int64           `json:"items"`
-	Bytes  int64           `json:"bytes"`
+	Life     uint16          `json:"life"`
+	State    placement.State `json:"state"`
+	Leaves   bool            `json:"leaves,omitempty"`
+	Items    int64           `json:"items"`
+	Bytes    int64           `json:"bytes"`
+	Fallback bool            `json:"fallback,omitempty"` // its reads fall back
 	// At the ordered levels. Log is the term and the index of the newest entry.
 	Leads      bool          `json:"leads,omitempty"`
 	Leaderless time.Duration `json:"leaderless,omitempty"`
@@ -39,7 +42,7 @@ func (r report) of(shard int, s placement.Seat) holdReport {
 }
 
 func describe(sh *shard) holdReport {
-	h := holdReport{State: placement.Filling, Items: int64(sh.replica.Len()), Bytes: sh.replica.Usage()}
+	h := holdReport{State: placement.Filling, Items: int64(sh.replica.Len()), Bytes: sh.replica.Usage(), Fallback: sh.fresh.degraded()}
 	if sh.group != nil {
 		st := sh.group.Status()
 		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
@@ -55,6 +58,9 @@ func (k *keeper) report() report {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := report{Zone: k.n.cfg.Zone, Keeps: k.n.cfg.dataDir() != "", Directory: describe(k.directory), Holds: make(map[int]holdReport)}
+	if plan := k.routes.Load().plan; plan != nil {
+		r.Epoch, r.Migration = plan.Epoch, k.migration.reportLocked()
+	}
 	for number, h := range k.held {
 		var told holdReport
 		if h.sh != nil {
@@ -65,7 +71,7 @@ func (k *keeper) report() report {
 			told.State = placement.Lost
 		case h.sh == nil:
 			continue
-		case h.served && k.current.Load() && h.sh.engine.Health() == nil:
+		case h.served && (k.checked || h.sh.gossips()) && h.sh.engine.Health() == nil:
 			told.State = placement.Serving
 		case h.served:
 			told.State = placement.Stalled
@@ -113,7 +119,11 @@ func (k *keeper) placement(ctx context.Context) (*admin.Placement, error) {
 	reports := k.reports(ctx, liveMembers(k.c))
 	d := &admin.Placement{Epoch: plan.Epoch, Replicas: plan.Replicas}
 	for i := range plan.Shards {
-		sh := admin.ShardPlacement{Shard: i + 1}
+		space := plan.Space(i + 1)
+		if space == nil {
+			continue
+		}
+		sh := admin.ShardPlacement{Shard: i + 1, Keyspace: space.Prefix}
 		for n, s := range plan.Shards[i].All() {
 			r, answers := reports[s.ID]
 			h := r.of(i+1, s)
@@ -146,5 +156,6 @@ func (k *keeper) placement(ctx context.Context) (*admin.Placement, error) {
 		}
 		d.Controllers = append(d.Controllers, c)
 	}
+	d.Keyspaces = describeKeyspaces(plan, reports)
 	return d, nil
 }

@@ -49,7 +49,11 @@ func (k *keeper) sweep() {
 		if plan == nil || k.Health() != nil || plan.Moving() || k.sweeper.done.Swap(true) {
 			continue
 		}
-		if err := k.sweepOnce(plan); err != nil && k.ctx.Err() == nil {
+		var err error
+		for name := range k.n.backends {
+			err = errors.Join(err, k.sweepOnce(plan, name))
+		}
+		if err != nil && k.ctx.Err() == nil {
 			k.n.log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
 			k.sweeper.done.Store(false)
 			pause = sweepRetry
@@ -57,19 +61,21 @@ func (k *keeper) sweep() {
 	}
 }
 
-func (k *keeper) sweepOnce(plan *placement.Map) error {
-	if plan.Held(k.n.cfg.Name) == k.count {
+func (k *keeper) sweepOnce(plan *placement.Map, backend string) error {
+	if k.n.backends[backend].Fleet() == nil || plan.Held(k.n.cfg.Name) == len(plan.Shards) {
 		return nil
 	}
-	if shared, err := k.sharesServers(plan); shared || err != nil {
+	shared, err := k.sharesServers(plan, backend)
+	if shared && len(plan.Spaces.Numbers()) == len(plan.Shards) || err != nil {
 		return err
 	}
 	away := func(shard int) bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		return shard > 0 && k.held[shard] == nil
+		retired := shard <= len(plan.Shards) && plan.Space(shard) == nil
+		return shard > 0 && k.held[shard] == nil && (retired || !shared)
 	}
-	return k.n.backends.Sweep(k.ctx, k.directory.replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
+	return k.n.backends[backend].Sweep(k.ctx, k.directory.replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
 		k.sweeper.deleting.Lock()
 		defer k.sweeper.deleting.Unlock()
 		if stamp.Gen != k.admission.Gen || !away(shard) {
@@ -82,16 +88,16 @@ func (k *keeper) sweepOnce(plan *placement.Map) error {
 // sharesServers reports whether a peer finds records that this controller writes: then the records of
 // a shard that has moved may be in use. Addresses do not tell: 127.0.0.1 is another server on each
 // machine, and one server has many names.
-func (k *keeper) sharesServers(plan *placement.Map) (bool, error) {
+func (k *keeper) sharesServers(plan *placement.Map, backend string) (bool, error) {
 	ctx, cancel := context.WithTimeout(k.ctx, sweepRetry)
 	defer cancel()
 	nonce := rand.Uint64()
 	for i := range probes {
 		w := kvadapter.Write{Key: k.probeKey(nonce, i), Keep: sweepRetry}
-		if err := w.To(ctx, k.n.backends.Fleet()); err != nil {
+		if err := w.To(ctx, k.n.backends[backend].Fleet()); err != nil {
 			return false, err
 		}
-		defer k.n.backends.Fleet().Delete(ctx, w.Key) // else it expires
+		defer k.n.backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
 	}
 	var peers []cluster.Member
 	for _, s := range plan.Controllers() {
@@ -109,10 +115,11 @@ func (k *keeper) probeKey(nonce uint64, i int) attune.Key {
 
 // serveProbe reports whether the servers of this controller have a record of sharesServers.
 func (k *keeper) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
-	fleet := k.n.backends.Fleet()
-	for i := 0; fleet != nil && i < probes; i++ {
-		if _, err := fleet.Get(ctx, k.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
-			return true, err
+	for _, b := range k.n.backends {
+		for i := 0; b.Fleet() != nil && i < probes; i++ {
+			if _, err := b.Fleet().Get(ctx, k.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+				return true, err
+			}
 		}
 	}
 	return false, nil

@@ -1,9 +1,11 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -39,7 +41,6 @@ type keeper struct {
 	n         *Node
 	c         *cluster.Cluster
 	id        uint64 // of this controller
-	count     int    // of shards
 	directory *shard
 	admission cluster.Admission
 	routes    atomic.Pointer[routes]
@@ -47,13 +48,16 @@ type keeper struct {
 	// replicas that an operator has given up for lost.
 	current atomic.Bool
 
-	mu      sync.Mutex       // guards the next group
-	version attune.Version   // of the map that was read last
-	conf    *Config          // that the replicas have
-	held    map[int]*holding // by number of the shard
-	changed bool             // held has, since the last look
-	tidied  map[int]bool     // shards that are not here, and whose directories were looked after
-	past    replica.Stats    // counters of the replicas that were given up
+	mu        sync.Mutex       // guards the next group
+	version   attune.Version   // of the map that was read last
+	conf      *Config          // that the replicas have
+	held      map[int]*holding // by number of the shard
+	changed   bool             // held has, since the last look
+	tidied    map[int]bool     // shards that are not here, and whose directories were looked after
+	checked   bool             // the settings were compared with a current map
+	refused   error            // why they do not fit
+	migration *migration       // the newest; nil before the first
+	past      replica.Stats    // counters of the replicas that were given up
 
 	sweeper   sweeper
 	executing atomic.Int64 // requests of peers
@@ -66,13 +70,6 @@ type keeper struct {
 	loops     sync.WaitGroup
 }
 
-// routes say who executes commands. They are replaced, never changed.
-type routes struct {
-	plan    *placement.Map
-	local   []*shard   // by number, from 1; nil: clients do not use a replica here
-	holders [][]uint64 // of shard i+1: the controllers that may have a replica, the best first
-}
-
 // openSeveral joins or bootstraps a cluster with several shards.
 func (n *Node) openSeveral(ctx context.Context) error {
 	if err := errors.Join(n.watchRoom(), n.resharder.removeUnfinished()); err != nil {
@@ -83,7 +80,7 @@ func (n *Node) openSeveral(ctx context.Context) error {
 		return err
 	}
 	k.goLive()
-	return n.becomeSharded(k.count)
+	return n.becomeSharded(n.cfg.Shards)
 }
 
 // founding describes the first map of a cluster.
@@ -96,7 +93,7 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	if err != nil {
 		return nil, err
 	}
-	sh := &shard{backend: backend, release: backend.Close, peers: true, shares: f.Shards}
+	sh := &shard{backend: backend, release: backend.Close, peers: true, shares: max(f.Shards, 4)}
 	o := n.engineOptions(sh, n.layout.shardDir(0))
 	o.MaxItem = 0 // the map may be larger than items of clients
 	if o.Shard = as; as != nil {
@@ -109,24 +106,24 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	sh.replica.Resize(0, 0) // the map is never evicted
 	c := n.cluster.Load()
 	k := &keeper{
-		n: n, c: c, id: c.ID(), count: f.Shards, directory: sh, admission: sh.group.Admission(),
+		n: n, c: c, id: c.ID(), directory: sh, admission: sh.group.Admission(),
 		held: make(map[int]*holding), tidied: make(map[int]bool),
 		peers:   holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)},
 		opening: make(chan struct{}, mostOpening), ready: make(chan struct{}),
 	}
 	k.ctx, k.cancel = context.WithCancel(n.ctx)
-	k.routes.Store(&routes{local: make([]*shard, k.count+1), holders: make([][]uint64, k.count)})
+	k.routes.Store(&routes{hasher: sh.replica, local: []*shard{nil}})
 	c.HandleCall(callExecute, k.serveExecute, cluster.Limit(executeLimit))
 	handleJSON(c, callReport, k.serveReport)
 	handleJSON(c, callRename, k.serveRename)
 	handleJSON(c, callProbe, k.serveProbe)
 	k.loops.Go(func() {
-		for sleep(k.ctx, lookEvery) {
+		for sleep(k.ctx, k.pace(lookEvery)) {
 			k.look()
 		}
 	})
 	k.loops.Go(func() {
-		for !k.gossips() && sh.sync(k.ctx) != nil {
+		for sh.sync(k.ctx) != nil {
 			if !sleep(k.ctx, lookEvery) {
 				return
 			}
@@ -145,9 +142,7 @@ func (k *keeper) goLive() {
 	k.n.root.Store(k.directory)
 	k.show()
 	k.n.watch(k.directory.fatal)
-	if k.n.backends.Fleet() != nil {
-		k.loops.Go(k.sweep)
-	}
+	k.loops.Go(k.sweep)
 }
 
 // live is false while the shards are filled from the one that clients still use.
@@ -156,39 +151,6 @@ func (k *keeper) live() bool { return k.n.keeper.Load() == k }
 // Ready is closed when this controller first serves what the map gives it.
 func (k *keeper) Ready() <-chan struct{} { return k.ready }
 
-// number returns the number of the shard of key, from 1, and sets the hash of the key if it has
-// none. Keys with the same text in braces are in the same shard.
-func (k *keeper) number(key *attune.Key) int {
-	r := k.directory.replica
-	if key.Hash == (attune.KeyHash{}) {
-		key.Hash = r.Hash(key.Text)
-	}
-	h := key.Hash
-	if tag := tagOf(key.Text); tag != nil {
-		h = r.Hash(tag)
-	}
-	// The highest bits choose a part of the replica.
-	return int(h[0]>>24&(1<<32-1)*uint64(k.count)>>32) + 1
-}
-
-// tagOf returns the text between the first brace and the next closing one, nil if there is none.
-func tagOf(key []byte) []byte {
-	for i, c := range key {
-		if c != '{' {
-			continue
-		}
-		for n, c := range key[i+1:] {
-			if c == '}' && n > 0 {
-				return key[i+1:][:n]
-			} else if c == '}' {
-				return nil
-			}
-		}
-		return nil
-	}
-	return nil
-}
-
 // plan reads the map of shards from the directory; nil: there is none yet.
 func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
 	key := k.directory.key(mapKey)
@@ -196,7 +158,7 @@ func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
 	if err != nil || it.Version == 0 || it.Deleted {
 		return nil, it, err
 	}
-	m, err = placement.Decode(it.Value)
+	m, err = placement.Decode(it.Value, k.n.cfg.Level.String())
 	return m, it, err
 }
 
@@ -204,67 +166,74 @@ func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
 func (k *keeper) look() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	defer k.tell()
 	was, current := k.routes.Load(), k.current.Load()
-	next := &routes{plan: was.plan, holders: was.holders, local: make([]*shard, len(was.local))}
-	key := k.directory.key(mapKey)
-	if k.directory.replica.Peek(key, false).Version != k.version {
+	next := *was
+	if k.directory.replica.Peek(k.directory.key(mapKey), false).Version != k.version {
 		if m, it, err := k.plan(); err != nil {
 			k.n.log.Error("the map of shards cannot be read", zap.Error(err))
-		} else if m != nil && len(m.Shards) != k.count {
-			k.n.mustStop(fmt.Errorf("the cluster has %d shards: set shards to that", len(m.Shards)))
 		} else if m != nil {
 			k.version = it.Version
-			next.plan, next.holders = m, holdersOf(m)
+			next.setPlan(m)
 		}
 	}
-	if next.plan == nil {
-		k.tell()
+	if next.plan == nil || !k.accept(next.plan, current) {
+		k.version = 0
 		return
 	}
+	next.local = make([]*shard, len(next.plan.Shards)+1)
 	for i := range next.plan.Shards {
-		k.keep(i+1, &next.plan.Shards[i])
-		if h := k.held[i+1]; h != nil && current && k.serves(h) {
+		k.keep(i+1, next.plan)
+		if h := k.held[i+1]; h != nil && k.serves(h) && (current || h.sh.gossips()) {
 			next.local[i+1] = h.sh
 		}
 	}
 	if conf := k.n.inUse(); k.changed || conf != k.conf || next.plan != was.plan || !slices.Equal(next.local, was.local) {
 		k.changed, k.conf = false, conf
 		k.tune(next.plan)
-		k.routes.Store(next)
+		k.routes.Store(&next)
+		k.follow(next.plan)
 		k.show()
 	}
-	k.tell()
 }
 
-func holdersOf(m *placement.Map) [][]uint64 {
-	holders := make([][]uint64, len(m.Shards))
-	for i := range m.Shards {
-		for _, s := range m.Shards[i].All() {
-			if !slices.Contains(holders[i], s.ID) {
-				holders[i] = append(holders[i], s.ID)
+// accept reports whether this controller may act on a map. Before the directory is current, that is
+// one from its disk: causal and eventual are served by it without a quorum.
+func (k *keeper) accept(m *placement.Map, current bool) bool {
+	last, returns := k.n.layout.migration(k.id)
+	if !current {
+		return returns && m.Epoch >= last
+	}
+	if c := k.n.inUse(); !k.checked {
+		k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.suits(m.Spaces.Table(), m.Replicas))
+		if k.refused != nil {
+			if !returns {
+				_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
 			}
+			k.n.mustStop(k.refused)
+		} else if diff := c.table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {
+			k.n.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
 		}
 	}
-	return holders
+	return k.refused == nil
 }
 
-// tune applies the settings, and divides the memory limit: each shard has on all of its controllers
-// what the fullest of them can give, as all evict the same.
+// tune applies the settings, and divides the memory limit among the keyspaces. Of that each shard has on
+// all of its controllers what the fullest of them can give, as all evict the same.
 func (k *keeper) tune(m *placement.Map) {
-	seats := make(map[string]int64)
-	for i := range m.Shards {
-		for _, s := range m.Shards[i].Seats {
-			seats[s.Name]++
-		}
-	}
 	for number, h := range k.held {
-		most := int64(1)
+		space := m.Space(number)
+		if h.sh == nil || space == nil {
+			continue
+		}
+		most, share := 1, m.Spaces.Table().Share(&space.Keyspace)
 		for _, s := range m.Shards[number-1].Seats {
-			most = max(most, seats[s.Name])
+			most = max(most, m.HeldOf(space, s.Name))
 		}
-		if h.sh != nil {
-			h.sh.tune(k.conf, k.conf.MemoryLimit/most, k.conf.HotCache/int64(len(k.held)))
+		if mig := m.Migration; mig != nil { // "" makes room for a new keyspace, or gets that of a former one
+			share = mig.Spaces.Table().Share(&space.Keyspace)
 		}
+		h.sh.tune(k.conf, &space.Keyspace, k.conf.MemoryLimit/100*int64(share)/int64(most), k.conf.HotCache/int64(len(k.held)))
 	}
 }
 
@@ -287,19 +256,19 @@ func (k *keeper) tell() {
 // without a quorum is no reason to take the whole controller from its clients.
 func (k *keeper) health() error {
 	plan := k.routes.Load().plan
-	if plan == nil || !k.current.Load() {
+	if plan == nil || k.refused != nil || !k.checked && !slices.ContainsFunc(plan.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
 		return errNoMap
 	}
 	all, bad := 0, 0
 	var why error
 	for i := range plan.Shards {
-		if !slices.ContainsFunc(plan.Shards[i].Seats, func(s placement.Seat) bool { return s.ID == k.id }) {
+		if plan.Spaces.Holding(i+1) == nil || !slices.ContainsFunc(plan.Shards[i].Seats, func(s placement.Seat) bool { return s.ID == k.id }) {
 			continue
 		}
 		all++
 		err := errors.New("not open yet")
-		if h := k.held[i+1]; h != nil && h.sh != nil {
-			err = h.sh.engine.Health()
+		if h := k.held[i+1]; h != nil && h.sh != nil && (k.checked || h.sh.gossips()) {
+			err = h.sh.Health()
 			if !h.served && h.joins {
 				continue // it is being filled, and its commands are forwarded meanwhile
 			}
@@ -335,9 +304,15 @@ func (k *keeper) show() {
 		return
 	}
 	all := []admin.Shard{*k.directory.shown()}
-	all[0].Directory = &admin.Directory{Past: k.past, Fleet: k.n.backends.Fleet(), External: k.n.backends.External()}
-	for i := range k.count {
-		if h := k.held[i+1]; h != nil && h.sh != nil {
+	all[0].Directory = &admin.Directory{Past: k.past}
+	for _, name := range slices.Sorted(maps.Keys(k.n.backends)) {
+		d, b := all[0].Directory, k.n.backends[name]
+		if d.External = d.External || b.External(); b.Fleet() != nil {
+			d.Fleets = append(d.Fleets, b.Fleet())
+		}
+	}
+	for _, number := range slices.Sorted(maps.Keys(k.held)) {
+		if h := k.held[number]; h.sh != nil {
 			all = append(all, *h.sh.shown())
 		}
 	}
@@ -351,9 +326,11 @@ func (k *keeper) close() error {
 	k.mu.Lock()
 	held := k.held
 	k.held = nil
-	k.routes.Store(&routes{local: make([]*shard, k.count+1), holders: make([][]uint64, k.count)})
+	none := *k.routes.Load()
+	none.local = make([]*shard, len(none.local))
+	k.routes.Store(&none)
 	k.mu.Unlock()
-	errs := make([]error, k.count)
+	errs := make([]error, len(none.local))
 	var closing sync.WaitGroup
 	for _, h := range held {
 		if h.sh != nil {

@@ -257,7 +257,7 @@ func TestTags(t *testing.T) {
 	cfg.Shards = 64
 	n := start(t, cfg)
 	used := make(map[int]int)
-	number := func(text string) int { return n.keeper.Load().number(&attune.Key{Text: []byte(text)}) }
+	number := func(text string) int { return n.keeper.Load().routes.Load().number(&attune.Key{Text: []byte(text)}) }
 	for i := range 64_000 {
 		used[number(fmt.Sprint("key", i))]++
 		if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
@@ -430,7 +430,7 @@ func TestShardsOverMemcached(t *testing.T) {
 			setReplicas(t, nodes[0], 2)
 			for _, n := range nodes {
 				k := n.keeper.Load()
-				if shared, err := k.sharesServers(k.routes.Load().plan); err != nil || shared != (servers == 1) {
+				if shared, err := k.sharesServers(k.routes.Load().plan, ""); err != nil || shared != (servers == 1) {
 					t.Errorf("%s shares its servers: %v, %v", n.cfg.Name, shared, err)
 				}
 			}

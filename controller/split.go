@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
@@ -45,16 +43,12 @@ func (s *session) together() int {
 	return s.n
 }
 
-// place finds out who executes the next commands of the batch, up to a flush. It returns false if
-// the session has to wait for them.
-func (s *session) place(k *keeper) bool {
-	if s.split != nil && s.split.running {
-		return s.await()
-	}
-	s.unplace()
+// place finds out who executes the next commands of the batch, up to end or a flush. It returns
+// false if the session has to wait for them.
+func (s *session) place(k *keeper, end int) bool {
 	routes := k.routes.Load()
 	number, several := 0, false
-	for s.placed = s.next; s.placed < s.n; s.placed++ {
+	for s.placed = s.next; s.placed < end; s.placed++ {
 		r := &s.work.batch[s.placed]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
 			continue
@@ -64,22 +58,22 @@ func (s *session) place(k *keeper) bool {
 		}
 		if r.Op.Verb == attune.Flush {
 			if s.placed == s.next {
-				s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", r.Op.Exptime))
+				s.logFlush(&r.Op)
 				s.placed++
 				s.split = newSplit(s.call.Done)
-				for i := range routes.holders {
-					s.split.add(s, i+1, s.next)
+				for _, number := range routes.plan.Spaces.Under(r.Op.Key.Text).Numbers() {
+					s.split.add(s, number, s.next)
 				}
 				return s.launch()
 			}
 			break
 		}
-		to := k.number(&r.Op.Key)
+		to := routes.number(&r.Op.Key)
 		several = several || number != 0 && number != to
 		number = to
 	}
-	if sh := routes.local[number]; sh != nil && !several && !k.moved(s.position(number), k.id) {
-		s.only, s.barrier, s.barred = sh, false, nil
+	if sh := routes.local[number]; sh != nil && !several && !(sh.gossips() && usedAnother(s.position(number), k.id)) {
+		s.only, s.barriers = sh, barriers{}
 		s.call.Session = s.position(number)
 		s.now = s.clock()
 		return true
@@ -87,7 +81,7 @@ func (s *session) place(k *keeper) bool {
 	s.split = newSplit(s.call.Done)
 	for i := s.next; i < s.placed; i++ {
 		if r := &s.work.batch[i]; r.Kind == protocol.Op {
-			s.split.add(s, k.number(&r.Op.Key), i)
+			s.split.add(s, routes.number(&r.Op.Key), i)
 		}
 	}
 	return s.launch()
@@ -96,8 +90,8 @@ func (s *session) place(k *keeper) bool {
 // unplace ends what place began.
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
-		if k := s.node.keeper.Load(); k.gossips() {
-			s.call.Session = attune.Session{Seen: k.id}
+		if s.only.gossips() {
+			s.call.Session = attune.Session{Seen: s.node.keeper.Load().id}
 		}
 		s.moved(s.only.number, s.call.Session)
 		s.only = nil
@@ -122,8 +116,8 @@ func (s *session) moved(shard int, to attune.Session) {
 	if to == (attune.Session{}) {
 		return
 	}
-	if s.seen == nil {
-		s.seen = make([]attune.Session, 1+s.node.shardCount())
+	if shard >= len(s.seen) {
+		s.seen = append(s.seen, make([]attune.Session, shard+1-len(s.seen))...)
 	}
 	s.seen[shard] = to
 }
@@ -187,7 +181,7 @@ func (sp *split) add(s *session, shard, i int) {
 	if op.Verb != attune.Flush {
 		sp.of[i], sp.at[i] = to, uint8(len(to.ops))
 	}
-	to.add(op)
+	to.add(op, s.rule(i))
 }
 
 // answered is the Done of all parts.
@@ -268,7 +262,9 @@ func (sp *split) release() {
 type part struct {
 	session
 	number  int
+	gossips bool // see shard.gossips
 	ops     []attune.Op
+	rules   []readRule // of ops
 	results []attune.Result
 	memory  []byte    // of values in results
 	time    int64     // of the shard, in unix milliseconds, for the responses
@@ -282,13 +278,19 @@ var parts = sync.Pool{New: func() any { return &part{session: session{work: new(
 
 func (k *keeper) newPart(shard int, seen attune.Session, done func()) *part {
 	p := parts.Get().(*part)
-	p.number, p.node, p.conf = shard, k.n, k.settings()
+	p.number, p.node, p.conf = shard, k.n, k.n.inUse()
+	if s := k.routes.Load().plan.Space(shard); s != nil {
+		p.gossips = s.Gossips()
+	}
 	p.session.part = p
 	p.call = attune.Call{Ctx: k.ctx, Done: done, Session: seen}
 	return p
 }
 
-func (p *part) add(op *attune.Op) { p.ops = append(p.ops, *op) }
+func (p *part) add(op *attune.Op, rule readRule) {
+	p.ops, p.rules = append(p.ops, *op), append(p.rules, rule)
+	p.ruled = p.ruled || rule.demands() || rule.flags&ruleAge != 0
+}
 
 // step executes the part as far as it need not wait, and reports whether it has ended.
 func (p *part) step(now time.Time) bool {
@@ -340,6 +342,6 @@ func (p *part) release() {
 	if cap(memory) > keepBuffer {
 		memory = nil
 	}
-	*p = part{session: session{work: work}, ops: ops, results: results, memory: memory}
+	*p = part{session: session{work: work}, ops: ops, rules: p.rules[:0], results: results, memory: memory}
 	parts.Put(p)
 }

@@ -64,8 +64,9 @@ func (s *session) stats(r *protocol.Request) {
 			emit("old_fleet_failed", o.failed.Load())
 			emit("old_fleet_kept", o.kept.Load())
 		}
-		emit("level", n.cfg.Level)
+		emit("level", n.level())
 		emit("shards", n.shardCount())
+		n.keyspaceStats(emit)
 		emit("name", n.cfg.Name)
 		emit("admin", cmp.Or(n.adminAddr, "-"))
 		if ports := n.unprotected(); ports != "" {
@@ -185,7 +186,7 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("evictions", r.Evicted)
 	emit("reclaimed", r.Expired)
 	emit("malloc_fails", 0)
-	emit("consistency", n.cfg.Level)
+	emit("consistency", n.level())
 }
 
 func (n *Node) settingStats(emit func(string, any)) {
@@ -233,9 +234,9 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("dump_enabled", "yes")
 	emit("hash_algorithm", "xxh3")
 	emit("idle_timeout", int64(n.inUse().IdleTimeout/time.Second))
-	emit("consistency", n.cfg.Level)
+	emit("consistency", n.level())
 	emit("backend", n.inUse().Backend)
-	if n.backends.External() {
+	if n.backends[""].External() {
 		emit("hot_cache", n.inUse().HotCache)
 	}
 	if n.cfg.WarmFrom != "" {
@@ -243,6 +244,9 @@ func (n *Node) settingStats(emit func(string, any)) {
 	}
 	emit("op_timeout", n.inUse().OpTimeout)
 	emit("drain_timeout", n.inUse().DrainTimeout)
+	emit("max_staleness", n.inUse().Reads.MaxStaleness)
+	emit("when_behind", n.inUse().Reads.WhenBehind)
+	emit("fallback", n.inUse().Reads.Fallback)
 	emit("name", n.cfg.Name)
 	if n.cluster.Load() == nil {
 		return

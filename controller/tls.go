@@ -24,9 +24,10 @@ type tlsListener struct {
 	conf *tls.Config
 }
 
-// splitTLS splits the prefix from an address of the setting listen. Clients speak TLS behind tls:,
-// and behind memcached's btls: and mtls:, where they never or always need a certificate.
+// splitTLS strips prefix and options from an address of the setting listen. Clients speak TLS behind
+// tls:, and behind memcached's btls: and mtls:, where they never or always need a certificate.
 func splitTLS(addr string) (plain string, secure bool) {
+	addr, _ = splitOptions(addr)
 	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
 		if plain, secure = strings.CutPrefix(addr, prefix); secure {
 			break
@@ -37,10 +38,11 @@ func splitTLS(addr string) (plain string, secure bool) {
 
 // announced is an address of the setting listen as clients are told it.
 func announced(addr string) string {
-	if plain, secure := splitTLS(addr); secure {
+	plain, secure := splitTLS(addr)
+	if secure {
 		return "tls:" + plain
 	}
-	return addr
+	return plain
 }
 
 // clientsAt says whether clients need a certificate at an address of the setting listen.

@@ -12,6 +12,7 @@ import (
 type explanation struct {
 	Key, Level, Controller string
 	Shard, Shards          int
+	Keyspace               string
 	Leader, Home           string
 	Copies                 []struct {
 		Controller, Error, State, Version, Bytes string
@@ -55,7 +56,12 @@ func (sh *shell) explain(in input) error {
 }
 
 func (sh *shell) showExplanation(x *explanation) {
-	where := fmt.Sprintf("%s: level %s, shard %d of %d", clean(x.Key), x.Level, x.Shard, x.Shards)
+	where := fmt.Sprintf("%s: level %s, shard %d", clean(x.Key), x.Level, x.Shard)
+	if x.Keyspace != "" {
+		where += fmt.Sprintf(" of keyspace %s (the longest prefix that matches)", clean(x.Keyspace))
+	} else if x.Shard <= x.Shards { // numbers are not used again
+		where += fmt.Sprint(" of ", x.Shards)
+	}
 	if x.Leader != "" {
 		where += ", leader " + clean(x.Leader)
 	}

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/typed"
 )
@@ -50,7 +51,7 @@ type setting struct {
 var allSettings = []setting{
 	{"name", "n1", "name of this controller, unique in its cluster",
 		func(s *settings, v string) error { s.Name = v; return nil }},
-	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates",
+	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates; ?read=LEVEL behind one sets the level of its reads",
 		func(s *settings, v string) error { s.Listen = list(v); return nil }},
 	{"auth-file", "", "file with the users that clients must log in as, name:password a line; empty: no login",
 		func(s *settings, v string) error { s.AuthFile = v; return nil }},
@@ -133,6 +134,16 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.Sync = v; return nil }},
 	{"consistency", "eventual", "consistency level: linearizable, sequential, causal or eventual",
 		func(s *settings, v string) (err error) { s.Level, err = consistency.ParseLevel(v); return }},
+	{"keyspaces", "", "prefixes with a level and limits of their own in a new cluster, such as lock: level=linearizable, img: memory=50%; attune keyspace changes them",
+		func(s *settings, v string) (err error) { s.Keyspaces, err = keyspace.ParseTable(v); return }},
+	{"keyspace-backends", "", "further backends that keyspaces can name, as name=URL, separated by blanks",
+		func(s *settings, v string) (err error) { s.KeyspaceBackends, err = namedBackends(v); return }},
+	{"max-staleness", "0s", "below linearizable: how old a replica may be that serves a read; 0s means any age",
+		func(s *settings, v string) error { return s.Reads.Set("max-staleness", v) }},
+	{"when-behind", "ask", "what a read of an older replica does: ask (wait until it has caught up with its peers) or refuse",
+		func(s *settings, v string) error { return s.Reads.Set("when-behind", v) }},
+	{"fallback", "refuse", "what a read does if its level or max-staleness cannot be kept: refuse, stale (served to meta clients, marked) or local (served)",
+		func(s *settings, v string) error { return s.Reads.Set("fallback", v) }},
 	{"write-acks", "1", "at causal and eventual: replicas, including this one, that must have a write before it is acknowledged; all means all live ones",
 		func(s *settings, v string) (err error) {
 			if v == "all" {
@@ -278,6 +289,7 @@ var words = map[string][]string{
 	"admin-tls": {"off", "accept", "require", "mutual"}, "peer-tls": {"off", "accept", "require"},
 	"consistency": {"linearizable", "linearizability", "sequential", "causal", "eventual"},
 	"log-level":   {"debug", "info", "warn", "error"}, "log-format": {"auto", "console", "json"}, "log-sample": {"off"},
+	"when-behind": {"ask", "refuse"}, "fallback": {"refuse", "stale", "local"},
 	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of controller.TLSClients
 }
 

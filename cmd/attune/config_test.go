@@ -125,6 +125,8 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"disable-tls-resumption": "true", "listen-tls-cert": "a.crt", "listen-tls-key": "a.key", "listen-tls-ca": "ca.crt",
 		"admin-tls-cert": "a.crt", "admin-tls-key": "a.key", "admin-tls-ca": "ca.crt",
 		"peer-tls-cert": "a.crt", "peer-tls-key": "a.key", "peer-tls-ca": "ca.crt",
+		"keyspaces": `"" ttl=1h, lock: level=linearizable memory=5%`, "keyspace-backends": "a=memcached://h:1,h:2?timeout=1s b=valkey://h:3",
+		"max-staleness": "2s", "when-behind": "refuse", "fallback": "stale",
 		"warm-from": "memcached://old:11211?hash=modula",
 		"shards":    "16", "replicas": "2", "zone": "rack 1", "replace-after": "1m",
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -140,8 +141,16 @@ func (n *newController) setting(s controller.Setting) string {
 		return strings.Join(addrs, ",")
 	case "listen":
 		first, _, _ := strings.Cut(s.Value, ",")
-		prefix := tlsPrefix(first)
-		return prefix + n.address(first[len(prefix):], func(m *addresses) string { return strings.TrimPrefix(m.Listen, "tls:") })
+		bare, _, _ := strings.Cut(first, "?")
+		prefix := tlsPrefix(bare)
+		return prefix + n.address(bare[len(prefix):], func(m *addresses) string { return strings.TrimPrefix(m.Listen, "tls:") }) + first[len(bare):]
+	case "keyspace-backends":
+		all := strings.Fields(s.Value)
+		for i := range all {
+			name, spec, _ := strings.Cut(strings.TrimSuffix(all[i], ","), "=")
+			all[i] = name + "=" + cmp.Or(n.setting(controller.Setting{Name: "backend", Value: spec}), spec)
+		}
+		return strings.Join(all, " ")
 	case "admin":
 		return n.address(s.Value, func(m *addresses) string { return m.Admin })
 	case "peer":

@@ -21,12 +21,13 @@ func newShardsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "shards [NUMBER]",
 		Short: "Divide a running cluster into shards, or change the number of replicas",
-		Long: `Shards divides the keys of a cluster with one shard into NUMBER parts, while clients work. All
+		Long: `Shards divides the keys of a cluster into NUMBER parts, while clients work. All
 items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
 then the cluster has each item twice, so memory-limit and backends need room for that. If a
-controller fails meanwhile, the cluster keeps its one shard, and the command can be repeated.
+controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
 
-All controllers must run. There is no way back to one shard, or on to another number.
+All controllers must run. The first call, also with NUMBER 1, makes keyspaces possible; there is no
+way back from it to a release without shards. NUMBER is for the keyspace "".
 
 Without NUMBER, --replicas changes on how many controllers each shard is.`,
 		Example: "  attune shards 16 --replicas 3\n  attune shards --replicas 2",
@@ -38,18 +39,27 @@ Without NUMBER, --replicas changes on how many controllers each shard is.`,
 			} else if len(args) == 0 {
 				return errors.New("name a number of shards, or --replicas; attune show shards lists them")
 			}
-			var begun struct{ Resharding bool }
+			var begun struct {
+				Resharding bool
+				Change     uint64
+			}
 			if err := post(cmd.Context(), &at, "/shards", form, &begun); err != nil {
 				return err
 			}
 			done := "Replicas are added or removed as needed: see attune show shards."
+			var err error
 			if begun.Resharding {
-				if err := awaitResharding(cmd.Context(), &at, cmd.ErrOrStderr()); err != nil {
-					return err
-				}
+				err = awaitResharding(cmd.Context(), &at, cmd.ErrOrStderr())
+			} else if begun.Change != 0 {
+				_, err = awaitKeyspaces(cmd.Context(), &at, begun.Change, cmd.ErrOrStderr())
+			}
+			if err != nil {
+				return err
+			}
+			if begun.Resharding || begun.Change != 0 {
 				done = fmt.Sprintf("The cluster has %s shards. Set shards = %[1]s for the day that all controllers start without data.", args[0])
 			}
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), done)
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), done)
 			return err
 		},
 	}

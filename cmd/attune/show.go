@@ -75,7 +75,7 @@ queries at the controllers' addresses for clients.`,
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
-	cmd.AddCommand(newShowShardsCommand())
+	cmd.AddCommand(newShowShardsCommand(), showCommand[keyspaces]("/keyspaces", &cobra.Command{Use: "keyspaces", Short: "Show the keyspaces, as attune keyspace does"}))
 	return cmd
 }
 

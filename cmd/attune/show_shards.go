@@ -18,10 +18,10 @@ import (
 type placement struct {
 	Replicas int
 	Shards   []struct {
-		Shard        int
-		Leader       string
-		Items, Bytes int64
-		Replicas     []struct {
+		Shard            int
+		Keyspace, Leader string
+		Items, Bytes     int64
+		Replicas         []struct {
 			Controller, State string
 			Bytes             int64
 		}
@@ -35,39 +35,43 @@ type placement struct {
 
 // newShowShardsCommand returns `attune show shards`.
 func newShowShardsCommand() *cobra.Command {
-	var at admin.Client
-	var asJSON bool
-	cmd := &cobra.Command{
+	return showCommand[placement]("/shards", &cobra.Command{
 		Use:   "shards",
 		Short: "Show which controllers hold which part of the keys",
 		Long: `Shards prints each shard of a cluster that has several: who leads it, how much it has, and which
 controllers have a copy. A copy is filling while it does not have everything yet, leaving while
 another one takes its place, and failing while it cannot serve, mostly for lack of a quorum.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String())); err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
-			defer cancel()
-			d := new(placement)
-			raw, err := at.GetJSON(ctx, "/shards", nil, d)
-			if err != nil {
-				return err
-			}
-			if asJSON {
-				_, err = fmt.Fprintln(cmd.OutOrStdout(), string(raw))
-				return err
-			}
-			return d.print(cmd.OutOrStdout())
-		},
+	})
+}
+
+// showCommand has cmd print the response to a route, as text or as JSON.
+func showCommand[T interface{ print(io.Writer) error }](route string, cmd *cobra.Command) *cobra.Command {
+	var at admin.Client
+	var asJSON bool
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if _, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String())); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+		defer cancel()
+		var d T
+		raw, err := at.GetJSON(ctx, route, nil, &d)
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), string(raw))
+			return err
+		}
+		return d.print(cmd.OutOrStdout())
 	}
 	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 
-func (d *placement) print(out io.Writer) error {
+func (d placement) print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "SHARD\tLEADER\tITEMS\tSIZE\tCOPIES")
 	for _, sh := range d.Shards {
@@ -81,7 +85,7 @@ func (d *placement) print(out io.Writer) error {
 			}
 			copies = append(copies, text)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\n", sh.Shard, orDefault(sh.Leader, "-"), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), orDefault(sh.Leader, "-"), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
 	}
 	fmt.Fprintln(w, "\nCONTROLLER\tZONE\tCOPIES\tLEADS\tSIZE")
 	for _, c := range d.Controllers {

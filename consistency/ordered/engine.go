@@ -130,9 +130,20 @@ func (e *Engine) Write(c *attune.Call) bool {
 // applied what c.Session has seen, which mostly it has. The first of a session
 // there also waits a moment for a read index, so that a client that comes from
 // another controller does not go back.
-func (e *Engine) Barrier(c *attune.Call) bool {
+func (e *Engine) Barrier(c *attune.Call) bool { return e.barrier(c, e.o.Sequential) }
+
+// Latest is the Barrier of the linearizable level, at either.
+func (e *Engine) Latest(c *attune.Call) bool { return e.barrier(c, false) }
+
+// Recent is Latest, which needs no more than a majority.
+func (e *Engine) Recent(c *attune.Call) bool { return e.barrier(c, false) }
+
+// Monotonic is the Barrier of the sequential level, at either.
+func (e *Engine) Monotonic(c *attune.Call) bool { return e.barrier(c, true) }
+
+func (e *Engine) barrier(c *attune.Call, sequential bool) bool {
 	kind := kindBarrier
-	if e.o.Sequential && e.core.isServing.Load() {
+	if sequential && e.core.isServing.Load() {
 		kind = kindAnchor
 		if c.Session.Anchored {
 			if applied := e.core.applied.Load(); applied >= c.Session.Seen {

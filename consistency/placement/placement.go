@@ -11,24 +11,32 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+
+	"github.com/attunekv/attune/consistency/keyspace"
 )
 
 // Map says which controllers hold which shard. It is an item that all controllers agree on.
 type Map struct {
 	Epoch    uint64  `json:"epoch"`    // grows by one with each change
-	Replicas int     `json:"replicas"` // wanted of each shard
-	Shards   []Shard `json:"shards"`   // from number 1
+	Replicas int     `json:"replicas"` // wanted of each shard, unless its keyspace says
+	Shards   []Shard `json:"shards"`   // from number 1; zero where one is retired
 	// Leaving are the names of controllers that are to hold nothing any more.
 	Leaving []string `json:"leaving,omitempty"`
+
+	Spaces    Spaces     `json:"keyspaces"`
+	Version   uint64     `json:"version"` // of Spaces, from 1
+	History   []uint32   `json:"history"` // checksums of all settings that Spaces have matched
+	Migration *Migration `json:"migration,omitempty"`
+	Last      Outcome    `json:"last,omitzero"`
 }
 
 // Shard is a part of the keys.
 type Shard struct {
-	Seats    []Seat `json:"seats"`            // the first one should lead
-	Founders []Seat `json:"founders"`         // the first members of its group
-	Founded  int64  `json:"founded"`          // when that began, in unix milliseconds
-	Before   []Seat `json:"before,omitempty"` // seats that were given up: they serve until the others do
-	Lives    uint16 `json:"lives"`            // the newest Life
+	Seats    []Seat `json:"seats,omitempty"`    // the first one should lead
+	Founders []Seat `json:"founders,omitempty"` // the first members of its group
+	Founded  int64  `json:"founded,omitempty"`  // when that began, in unix milliseconds
+	Before   []Seat `json:"before,omitempty"`   // seats that were given up: they serve until the others do
+	Lives    uint16 `json:"lives,omitempty"`    // the newest Life
 	// Survivor is the Life of the seat that continues without a quorum, by [Map.Recover]; else 0.
 	Survivor uint16 `json:"survivor,omitempty"`
 }
@@ -49,7 +57,7 @@ type Controller struct {
 	Alive bool
 	// Gone says that its replicas are to be replaced: it has been away for long, or is leaving.
 	Gone bool
-	// Away says that it does not answer, where the replicas of a shard need a quorum. Then the other
+	// Away says that it does not answer. Where the replicas of a shard need a quorum, the other
 	// one of two cannot go on alone, and does not wait until this controller is Gone.
 	Away bool
 	// Takes says that it may get more replicas.
@@ -73,13 +81,13 @@ const (
 // concurrent is how many replicas a controller copies at a time.
 const concurrent = 4
 
-// New returns the Map of a new cluster, over the controllers that take replicas. It has no seats if
-// there are none. now is in unix milliseconds.
-func New(shards, replicas int, cs []Controller, now int64) *Map {
-	p := planner{m: &Map{Epoch: 1, Replicas: replicas, Shards: make([]Shard, shards)}, stateOf: func(int, Seat) State { return Serving }, now: now}
-	p.look(cs)
+// New returns the Map of a new cluster with a complete table, over the controllers that take replicas.
+// It has no seats if there are none. now is in unix milliseconds.
+func New(t keyspace.Table, replicas int, cs []Controller, now int64) *Map {
+	p := founder(&Map{Epoch: 1, Replicas: replicas}, cs, now)
+	p.m.adopt(p.m.allot(t))
 	for i := range p.m.Shards {
-		p.found(&p.m.Shards[i])
+		p.found(i)
 	}
 	p.spreadLeads()
 	return p.m
@@ -128,12 +136,11 @@ func (m *Map) clone() *Map {
 // survivors has, by the number of each such shard, the seat to continue with alone, or the zero Seat
 // if the shard is to begin empty. now is in unix milliseconds.
 func (m *Map) Recover(survivors map[int]Seat, cs []Controller, now int64) *Map {
-	p := planner{m: m.clone(), stateOf: func(int, Seat) State { return Serving }, now: now}
-	p.look(cs)
+	p := founder(m.clone(), cs, now)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
 		if s, lost := survivors[i+1]; lost && s == (Seat{}) {
-			p.found(sh)
+			p.found(i)
 		} else if lost {
 			sh.Seats, sh.Before, sh.Survivor = []Seat{s}, nil, s.Life
 		}
@@ -164,9 +171,14 @@ func (m *Map) Controllers() (seats []Seat) {
 }
 
 // Held returns how many replicas a controller has.
-func (m *Map) Held(name string) (n int) {
-	for i := range m.Shards {
-		for _, s := range m.Shards[i].Seats {
+func (m *Map) Held(name string) int { return held(m.Shards, name) }
+
+// HeldOf is Held of one keyspace.
+func (m *Map) HeldOf(s *Space, name string) int { return held(m.Shards[s.First-1:][:s.Shards], name) }
+
+func held(shards []Shard, name string) (n int) {
+	for i := range shards {
+		for _, s := range shards[i].Seats {
 			if s.Name == name {
 				n++
 			}
@@ -184,11 +196,14 @@ func (m *Map) Encode() []byte {
 	return b
 }
 
-// Decode reads what Encode returned.
-func Decode(b []byte) (*Map, error) {
+// Decode reads what Encode returned. A map without keyspaces gets one, at level.
+func Decode(b []byte, level string) (*Map, error) {
 	m := new(Map)
 	if err := json.Unmarshal(b, m); err != nil {
 		return nil, fmt.Errorf("map of shards: %w", err)
+	}
+	if len(m.Spaces) == 0 {
+		m.adopt(Spaces{{keyspace.Keyspace{Level: level, Shards: len(m.Shards)}, 1}})
 	}
 	return m, nil
 }

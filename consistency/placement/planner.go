@@ -16,6 +16,13 @@ type planner struct {
 	changed bool
 }
 
+// founder returns a planner for new shards, which wait for no copy.
+func founder(m *Map, cs []Controller, now int64) *planner {
+	p := &planner{m: m, stateOf: func(int, Seat) State { return Serving }, now: now}
+	p.look(cs)
+	return p
+}
+
 func (p *planner) look(cs []Controller) {
 	p.cs = slices.SortedFunc(slices.Values(cs), func(a, b Controller) int { return cmp.Compare(a.Name, b.Name) })
 	p.held, p.filling = make(map[string]int), make(map[string]int)
@@ -39,12 +46,13 @@ func (p *planner) controller(name string) *Controller {
 }
 
 // found gives a shard its first replicas, which have no data yet.
-func (p *planner) found(sh *Shard) {
+func (p *planner) found(i int) {
+	sh := &p.m.Shards[i]
 	for _, s := range sh.Seats {
 		p.held[s.Name]--
 	}
 	sh.Seats, sh.Before, sh.Founders, sh.Survivor = nil, nil, nil, 0
-	for len(sh.Seats) < p.m.Replicas {
+	for len(sh.Seats) < p.m.Wanted(i+1) {
 		c := p.best(sh, -1)
 		if c == nil {
 			break
@@ -73,9 +81,12 @@ func (p *planner) lost(i int) bool {
 // restore replaces the replicas that are lost, and adds those that lack.
 func (p *planner) restore() {
 	for i := range p.m.Shards {
-		sh := &p.m.Shards[i]
+		sh, space := &p.m.Shards[i], p.m.Space(i+1)
+		if space == nil {
+			continue
+		}
 		if p.lost(i) && p.best(&Shard{}, -1) != nil {
-			p.found(sh)
+			p.found(i)
 			continue
 		}
 		if len(sh.Seats) > 2 && !p.serves(i, sh.All()) {
@@ -90,7 +101,7 @@ func (p *planner) restore() {
 				if p.filling[s.Name] < concurrent {
 					p.put(sh, n, c)
 				}
-			case c == nil || c.Gone || c.Away && len(sh.Seats) == 2:
+			case c == nil || c.Gone || c.Away && !space.Gossips() && len(sh.Seats) == 2:
 				to, leaving := p.best(sh, n), c != nil && c.Alive
 				switch {
 				case leaving && !settled:
@@ -99,16 +110,16 @@ func (p *planner) restore() {
 				case !p.survives(sh, n):
 				case to != nil:
 					p.put(sh, n, to)
-				case settled && len(sh.Seats) > p.most():
+				case settled && len(sh.Seats) > p.most(i):
 					p.drop(sh, n)
 					n--
 				}
 			}
 		}
-		if len(sh.Seats) > p.m.Replicas && settled {
+		if len(sh.Seats) > p.m.Wanted(i+1) && settled {
 			p.drop(sh, p.spare(sh))
 		}
-		for settled && len(sh.Seats) < p.m.Replicas && p.add(sh) {
+		for settled && len(sh.Seats) < p.m.Wanted(i+1) && p.add(sh) {
 		}
 	}
 }
@@ -148,13 +159,13 @@ func (p *planner) survives(sh *Shard, n int) bool {
 }
 
 // most is how many replicas a shard can have now.
-func (p *planner) most() (n int) {
-	for i := range p.cs {
-		if p.cs[i].Takes && !p.cs[i].Gone {
+func (p *planner) most(i int) (n int) {
+	for _, c := range p.cs {
+		if c.Takes && !c.Gone {
 			n++
 		}
 	}
-	return max(min(n, p.m.Replicas), 1)
+	return max(min(n, p.m.Wanted(i+1)), 1)
 }
 
 // settled reports whether all replicas of a shard serve whose controllers are alive, and those that
@@ -269,8 +280,8 @@ func (p *planner) move() (shard, n int, to *Controller) {
 			if !c.Takes || c.Gone || p.filling[c.Name] >= concurrent {
 				continue
 			}
-			for i := range p.m.Shards {
-				sh := &p.m.Shards[i]
+			for _, number := range p.unevenFirst(from.Name, c.Name) {
+				i, sh := number-1, &p.m.Shards[number-1]
 				n := slices.IndexFunc(sh.Seats, func(s Seat) bool { return s.Name == from.Name })
 				if n >= 0 && p.settled(i) && p.fits(sh, n, &c) {
 					return i, n, &c
@@ -279,6 +290,16 @@ func (p *planner) move() (shard, n int, to *Controller) {
 		}
 	}
 	return 0, 0, nil
+}
+
+// unevenFirst returns the numbers of all shards, first of the keyspace of which one controller holds
+// most more than another: shards of different keyspaces differ in size.
+func (p *planner) unevenFirst(from, to string) (numbers []int) {
+	more := func(s Space) int { return p.m.HeldOf(&s, from) - p.m.HeldOf(&s, to) }
+	for _, s := range slices.SortedStableFunc(slices.Values(p.m.Spaces), func(a, b Space) int { return more(b) - more(a) }) {
+		numbers = append(numbers, s.Numbers()...)
+	}
+	return numbers
 }
 
 // fits reports whether c may have seat n of sh instead of its controller: it holds no other, and the

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -57,7 +58,7 @@ type Controller interface {
 	Route(key *attune.Key) (sh *Shard, number, of int)
 	// Sharding is nil while the cluster has one shard.
 	Sharding() Sharding
-	// Reshard begins to change the number of shards or of their replicas; 0 leaves one as it is.
+	// Reshard begins to divide a cluster without Sharding. In one with, it changes the replicas, unless 0.
 	Reshard(ctx context.Context, shards, replicas int) error
 	// Resharding is the last change from one shard to several that was begun here, or nil.
 	Resharding() *Resharding
@@ -76,6 +77,7 @@ type Controller interface {
 
 // Shard is an engine, its replica and the backend of that.
 type Shard struct {
+	Number  int // from 1, with Sharding
 	Engine  consistency.Engine
 	Replica *replica.Replica
 	Backend kvadapter.Backend
@@ -85,14 +87,25 @@ type Shard struct {
 
 // Directory is what the shards of a controller have in common.
 type Directory struct {
-	Past     replica.Stats   // counters of the replicas that have moved away
-	External bool            // the backend is outside this process
-	Fleet    kvadapter.Fleet // its servers; nil if it has none
+	Past     replica.Stats     // counters of the replicas that have moved away
+	External bool              // a backend is outside this process
+	Fleets   []kvadapter.Fleet // the backends that have servers
 }
 
 // Sharding is a cluster with several shards, which are numbered from 1.
 type Sharding interface {
-	Count() int
+	// Numbers returns those of the shards that have keys, in ascending order.
+	Numbers() []int
+	// Number returns that of the shard of a key.
+	Number(key []byte) int
+	// Keyspace returns that of a key; nil before the controller knows.
+	Keyspace(key []byte) *keyspace.Keyspace
+	// SetKeyspace adds or changes a keyspace, and RemoveKeyspace gives its keys to the next shorter
+	// prefix. They return the id of a [KeyspaceChange], which may not have ended.
+	SetKeyspace(ctx context.Context, prefix string, options []string) (id uint64, err error)
+	RemoveKeyspace(ctx context.Context, prefix string) (id uint64, err error)
+	// CancelMigration ends the change that is in progress, without effect.
+	CancelMigration(ctx context.Context) error
 	// Local returns the replica of a shard that clients use here, or nil.
 	Local(shard int) *Shard
 	// Holders returns the ids of the controllers that may have a replica, the best first.
@@ -104,12 +117,18 @@ type Sharding interface {
 	Recover(ctx context.Context) (string, error)
 }
 
-// backend returns the backend that has the values of clients; of the directory it may be nil.
-func (sh *Shard) backend() kvadapter.Backend {
-	if sh.Directory != nil {
-		return sh.Directory.Fleet
+// backends returns those that have the values of clients.
+func backends(shards []Shard) (all []kvadapter.Backend) {
+	for _, sh := range shards {
+		if sh.Directory == nil {
+			all = append(all, sh.Backend)
+			continue
+		}
+		for _, fleet := range sh.Directory.Fleets {
+			all = append(all, fleet)
+		}
 	}
-	return sh.Backend
+	return all
 }
 
 // remote reports whether the backend is outside this process.

@@ -33,6 +33,7 @@ const errElsewhere = "it does not hold this shard"
 // Explanation lists what the controllers have of a key, and what a get returns and why.
 type Explanation struct {
 	Key        string `json:"key"`
+	Keyspace   string `json:"keyspace,omitempty"` // the longest prefix of Key in the table
 	Level      string `json:"level"`
 	Controller string `json:"controller"`
 	Shard      int    `json:"shard"` // from 1
@@ -82,7 +83,8 @@ func (a *Server) serveExplain(w http.ResponseWriter, r *http.Request) {
 func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 	key := attune.Key{Text: text}
 	sh, number, of := a.c.Route(&key)
-	x := &Explanation{Key: string(text), Level: a.o.Level.String(), Controller: a.o.Name, Shard: number, Shards: of}
+	space := a.keyspace(text)
+	x := &Explanation{Key: string(text), Keyspace: space.Prefix, Level: space.Level, Controller: a.o.Name, Shard: number, Shards: of}
 	var refused error
 	if sh != nil {
 		if g, ok := sh.Engine.(consistency.Group); ok {
@@ -247,7 +249,7 @@ func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
 	case replica.Evicted:
 		return "miss", version + " was evicted, for lack of memory or because its value was lost"
 	case replica.Flushed:
-		return "miss", "removed by flush_all: " + version
+		return "miss", "removed by flush_all or flush_prefix: " + version
 	case replica.Freed:
 		return "miss", "expired; the value is freed"
 	}

@@ -103,7 +103,7 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
 		}
-		answerJSON(w, map[string]any{"status": done, "shards": shards.Count()})
+		answerJSON(w, map[string]any{"status": done, "shards": len(shards.Numbers())})
 	default:
 		if err := g.ForceNewCluster(); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/attunekv/attune"
@@ -44,7 +45,7 @@ func (a *Server) local(shard int) *Shard {
 	switch {
 	case s == nil && shard == 0 && all != nil:
 		return &all[0]
-	case s == nil || shard < 1 || shard > s.Count():
+	case s == nil:
 		return nil
 	}
 	return s.Local(shard)
@@ -98,7 +99,8 @@ func (a *Server) list(ctx context.Context, holder uint64, l listing, read func(*
 
 // eachShard passes a listing of each shard to read, from the first controller that begins one.
 func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read func(io.Reader) error) error {
-	for shard := 1; shard <= s.Count(); shard++ {
+	all := s.Numbers()
+	for _, shard := range all {
 		err, begun := errors.New("no controller holds it"), false
 		for _, holder := range s.Holders(shard) {
 			err = a.list(ctx, holder, listing{What: what, Shards: []int{shard}}, func(r *bufio.Reader) error {
@@ -116,7 +118,16 @@ func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read fu
 			return fmt.Errorf("shard %d: %w", shard, err)
 		}
 	}
+	if !slices.Equal(all, s.Numbers()) {
+		return errors.New("a keyspace has changed meanwhile: retry")
+	}
 	return nil
+}
+
+// hidden reports whether clients cannot reach an item of a replica: it is the controllers' own, or a
+// copy of a migration.
+func (a *Server) hidden(sh *Shard, key []byte) bool {
+	return a.o.Internal(key) || sh.Number > 0 && a.c.Sharding().Number(key) != sh.Number
 }
 
 // listed is an item without its value.
@@ -154,6 +165,6 @@ func (a *Server) Scan(ctx context.Context, fn func(key []byte, it attune.Item) b
 func (a *Server) scanShard(ctx context.Context, sh *Shard, fn func(key []byte, it attune.Item) bool) error {
 	now := sh.Engine.Now()
 	return sh.Replica.Scan(ctx, func(key []byte, it attune.Item) bool {
-		return !it.Live(now) || a.o.Internal(key) || fn(key, it)
+		return !it.Live(now) || a.hidden(sh, key) || fn(key, it)
 	})
 }

@@ -8,6 +8,7 @@ import (
 )
 
 var (
+	prefixesDesc = prometheus.NewDesc("attune_flushed_prefixes", "Flushed prefixes whose items are still being removed; at 100,000 in a shard further ones are rejected.", nil, nil)
 	itemsDesc    = prometheus.NewDesc("attune_items", "Items, including expired ones that are not collected yet.", nil, nil)
 	memoryDesc   = prometheus.NewDesc("attune_memory_bytes", "Memory of the index and of embedded values, including overhead.", []string{"part"}, nil)
 	limitDesc    = prometheus.NewDesc("attune_memory_limit_bytes", "Limit of that memory; 0 is none.", nil, nil)
@@ -104,7 +105,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	s.Flag(reloadDesc, last.Error == "")
 	s.Gauge(reloadAtDesc, float64(last.Time.UnixMilli())/1e3)
 	s.Gauge(faultDesc, float64(len(a.c.Cluster().Faults())))
-	s.Gauge(infoDesc, 1, a.o.Name, a.o.Version, a.o.Level.String())
+	s.Gauge(infoDesc, 1, a.o.Name, a.o.Version, a.keyspace(nil).Level)
 	s.Gauge(limitDesc, float64(a.c.Settings().MemoryLimit))
 	a.collectCluster(s)
 	if shards := a.c.Shards(); shards != nil {
@@ -119,6 +120,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 // collectShards collects the metrics of replicas and backends.
 func collectShards(s *Scrape, shards []Shard) {
 	r := ReplicaStats(shards)
+	s.Gauge(prefixesDesc, float64(r.Prefixes))
 	s.Gauge(itemsDesc, float64(r.Items))
 	s.Gauge(memoryDesc, float64(r.IndexBytes), "index")
 	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")

@@ -12,11 +12,13 @@ type Placement struct {
 	Replicas    int              `json:"replicas"`
 	Shards      []ShardPlacement `json:"shards"`
 	Controllers []ControllerLoad `json:"controllers"`
+	Keyspaces   Keyspaces        `json:"keyspaces"`
 }
 
 // ShardPlacement is one shard.
 type ShardPlacement struct {
-	Shard    int       `json:"shard"` // from 1
+	Shard    int       `json:"shard"`    // from 1
+	Keyspace string    `json:"keyspace"` // its prefix
 	Leader   string    `json:"leader,omitempty"`
 	Items    int64     `json:"items"`
 	Bytes    int64     `json:"bytes"`
@@ -80,12 +82,21 @@ func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	copies := a.c.Sharding() == nil
-	if err := a.c.Reshard(a.ctx, numbers[0], numbers[1]); err != nil {
+	var change uint64
+	var err error
+	s := a.c.Sharding()
+	// First, as other replicas would have shards move, and no keyspace changes meanwhile.
+	if s != nil && numbers[0] != 0 && numbers[0] != a.keyspace(nil).Shards {
+		change, err = s.SetKeyspace(r.Context(), "", []string{fmt.Sprint("shards=", numbers[0])})
+	}
+	if err == nil {
+		err = a.c.Reshard(a.ctx, numbers[0], numbers[1])
+	}
+	if err != nil {
 		http.Error(w, "not executed: "+err.Error(), http.StatusConflict)
 		return
 	}
-	answerJSON(w, map[string]bool{"resharding": copies})
+	answerJSON(w, map[string]any{"resharding": s == nil, "change": change})
 }
 
 // serveResharding answers GET /shards/progress.

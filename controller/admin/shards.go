@@ -20,8 +20,8 @@ func ReplicaStats(shards []Shard) (sum replica.Stats) {
 
 // backendStats lists the figures of all backends, added up by name.
 func backendStats(shards []Shard) (all []kvadapter.Stat) {
-	for _, sh := range shards {
-		st, ok := sh.backend().(kvadapter.Statter)
+	for _, b := range backends(shards) {
+		st, ok := b.(kvadapter.Statter)
 		if !ok {
 			continue
 		}
@@ -41,8 +41,8 @@ func backendStats(shards []Shard) (all []kvadapter.Stat) {
 
 // backendServers lists the servers of all backends.
 func backendServers(shards []Shard) (all []kvadapter.Server) {
-	for _, sh := range shards {
-		if fleet, ok := sh.backend().(kvadapter.Fleet); ok {
+	for _, b := range backends(shards) {
+		if fleet, ok := b.(kvadapter.Fleet); ok {
 			all = append(all, fleet.Servers()...)
 		}
 	}

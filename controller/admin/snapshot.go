@@ -65,7 +65,7 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 // header returns that of a snapshot of this moment, by the wall clock.
 func (a *Server) header() *snapshot.Header {
 	now := a.c.Cluster().WallClock().UnixMilli()
-	return &snapshot.Header{Node: a.o.Name, Level: a.o.Level.String(), Software: a.o.Version, Clock: now, Time: now}
+	return &snapshot.Header{Node: a.o.Name, Level: a.keyspace(nil).Level, Software: a.o.Version, Clock: now, Time: now}
 }
 
 // saveShards writes the snapshots of all shards as one. Each is of its own moment.
@@ -119,7 +119,7 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if a.o.Internal(key) {
+		if a.hidden(sh, key) {
 			return nil
 		}
 		return out.Add(&snapshot.Record{

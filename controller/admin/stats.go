@@ -16,6 +16,7 @@ func (a *Server) Stats(emit func(string, any)) {
 		emit("backend_"+st.Name, st.Value)
 	}
 	r := ReplicaStats(shards)
+	emit("flushed_prefixes", r.Prefixes)
 	emit("backend_missing", r.Gone-r.Strange)
 	emit("backend_stale", r.Strange)
 	if shards[0].remote() {

@@ -50,7 +50,7 @@ func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer t.End("")
-	out := Traced{Controller: a.o.Name, Level: a.o.Level.String(), Reply: reply, Lacks: a.notMeasured()}
+	out := Traced{Controller: a.o.Name, Level: a.keyspace(nil).Level, Reply: reply, Lacks: a.notMeasured()}
 	for _, step := range t.Steps() {
 		out.Steps = append(out.Steps, TracedStep{step.At.Microseconds(), step.Text})
 		if step.Text == "answered" {

@@ -96,8 +96,12 @@ func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 	byHolder := map[uint64][]int{0: shards} // 0 is this controller
 	if s := f.a.c.Sharding(); s != nil {
 		clear(byHolder)
+		all := s.Numbers()
+		if shards[0] == 0 {
+			f.running.Go(func() { f.followKeyspaces(ctx, s, all) })
+		}
 		at := f.servingAt(ctx, s)
-		for shard := 1; shard <= s.Count(); shard++ {
+		for _, shard := range all {
 			if shards[0] == 0 || slices.Contains(shards, shard) {
 				byHolder[at[shard]] = append(byHolder[at[shard]], shard)
 			}
@@ -111,6 +115,24 @@ func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 		err = cmp.Or(err, <-begun)
 	}
 	return err
+}
+
+// followKeyspaces subscribes to the shards that changes of keyspaces add to the known ones.
+func (f *feed) followKeyspaces(ctx context.Context, s Sharding, known []int) {
+	var events chan<- watched // set while the client is to learn that it may have missed some
+	for tick := time.Tick(movedEvery); ; {
+		select {
+		case <-tick:
+			if added := slices.DeleteFunc(s.Numbers(), func(n int) bool { return slices.Contains(known, n) }); len(added) > 0 {
+				_ = f.subscribe(ctx, added) // it goes on trying
+				known, events = slices.Concat(known, added), f.events
+			}
+		case events <- watched{Lost: 1}:
+			events = nil
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // follow watches shards at one controller, and wherever they are after that has ended.

@@ -175,7 +175,7 @@ type diskView struct {
 func (a *Server) view() View {
 	now, settings := time.Now(), a.c.Settings()
 	v := View{
-		Name: a.o.Name, Version: a.o.Version, Level: a.o.Level.String(),
+		Name: a.o.Name, Version: a.o.Version, Level: a.keyspace(nil).Level,
 		Now: now.UnixMilli(), Uptime: int64(now.Sub(a.started) / time.Second),
 		Listen: a.o.Listen, Connections: a.c.Counts().Connections,
 		MemoryLimit: settings.MemoryLimit, Backend: settings.Backend, Events: a.o.Events.List(), Unprotected: settings.Unprotected,

@@ -94,6 +94,7 @@ function draw(cluster) {
   document.title = `${bad.length === 0 ? "✓" : "✕"} attune ${asked.view.level}${id}`;
 
   drawControllers(nodes, best, seenBy, cluster.shards);
+  drawKeyspaces(cluster.shards);
   drawShards(cluster.shards);
   drawNow(nodes);
   drawCharts(nodes);
@@ -155,6 +156,15 @@ function drawControllers(nodes, best, seenBy, placed) {
   const open = nodes.filter((n) => n.view?.unprotected);
   if (open.length) notes.push(`Not encrypted, and reachable from other machines: ${open.map((n) => `${n.name} (${n.view.unprotected})`).join("; ")}.`);
   text("notes", notes.join(" "));
+}
+
+// drawKeyspaces has a row for each keyspace, if there are several.
+function drawKeyspaces(placed) {
+  const all = placed?.keyspaces?.all ?? [];
+  byId("spaced").hidden = all.length < 2;
+  byId("keyspaces").tHead.replaceChildren(element("tr", {}, ...["Prefix", "Level", "Backend", "Shards", "Replicas", "Memory", "Items", "Size"].map((name) => element("th", { scope: "col" }, name))));
+  rows("keyspaces", all.map((k) => row(head(k.prefix || "all other keys"), k.level + (k.fallback ? ", no quorum: reads fall back" : ""), k.backend ?? "default",
+    String(k.shards), String(k.replicas), `${k.memory} %`, short(k.items), bytes(k.bytes))));
 }
 
 // drawShards has a row for each shard, and a column for each controller.

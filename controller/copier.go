@@ -5,17 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -29,136 +26,37 @@ const (
 	shortPass  = 100 * time.Millisecond
 	longPass   = holdMost / 4
 	mostPasses = 20
+	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
+	// ends the attempt.
+	copyTimeout = 30 * time.Second
 	// changesRoom is how many changes may wait to be noted.
 	changesRoom = 1 << 18
 )
 
-// progress is how far the coordinator is.
-type progress struct {
-	items  int64
-	copied atomic.Int64
-	ended  chan struct{}
-	err    error // set before ended is closed
-}
-
-// start has this controller coordinate an attempt. It returns when all controllers take part.
-func (r *resharder) start(ctx context.Context, shards, replicas int) error {
-	if r.c == nil {
-		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
-	}
-	if err := r.n.Ready(); err != nil {
-		return err
-	}
-	old := r.n.root.Load()
-	a := &attempt{ID: rand.Uint64() | 1, Admission: old.leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
-	a.Admission.Gen++ // so the old shard takes the new records for those of another cluster
-	for _, m := range liveMembers(r.c) {
-		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
-	}
-	a.founding = founding{shards, replicas, len(a.Members)}
-	if _, err := r.ask(ctx, a.Members, stepCheck, a); errors.Is(err, cluster.ErrNotSent) {
-		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
-	} else if err != nil {
-		return err
-	}
-	_, err := r.ask(ctx, a.Members, stepOpen, a)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	p := r.current.Load()
-	if p == nil || p.ID != a.ID || p.ctx.Err() != nil {
-		return cmp.Or(err, errGivenUp)
-	}
-	if err != nil {
-		p.abort(err)
-		return err
-	}
-	c := &copier{p: p, old: old, progress: &progress{items: int64(old.replica.Len()), ended: make(chan struct{})}}
-	r.progress.Store(c.progress)
-	r.running.Go(func() {
-		defer close(c.ended)
-		if err := r.coordinate(c); err != nil {
-			p.abort(err)
-		}
-		for !p.keeper.live() && sleep(p.ctx, outcomeEvery) {
-		}
-		c.err = context.Cause(p.ctx)
-	})
-	return nil
-}
-
-// status returns the progress of the last attempt that this controller coordinated, nil for none.
-func (r *resharder) status() *admin.Resharding {
-	p := r.progress.Load()
-	if p == nil {
-		return nil
-	}
-	st := &admin.Resharding{Items: p.items, Copied: p.copied.Load()}
-	select {
-	case <-p.ended:
-		if st.Ended = true; p.err != nil {
-			st.Error = p.err.Error()
-		}
-	default:
-	}
-	return st
-}
-
-// coordinate copies, and proposes the commit. After an error it has not proposed it.
-func (r *resharder) coordinate(c *copier) error {
-	p := c.p
-	step := func(name string) func() error {
-		return func() error {
-			_, err := r.ask(p.ctx, p.Members, name, p.attempt)
-			return err
-		}
-	}
-	c.changes = watchChanges(c.old.replica)
-	defer c.changes.close()
-	// A write of one controller may be executed by another, so all hold before any syncs.
-	for i, next := range []func() error{
-		func() error { return r.awaitShards(p) }, c.catchUp,
-		step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
-	} {
-		if err := next(); err != nil {
-			return err
-		}
-		if r.n.cfg.resharded != nil {
-			r.n.cfg.resharded(i)
-		}
-	}
-	p.propose(committed)
-	return nil
-}
-
-// awaitShards returns when the new shards are served on all controllers.
-func (r *resharder) awaitShards(p *participation) error {
-	ctx, cancel := context.WithTimeoutCause(p.ctx, copyTimeout, errors.New("the new shards did not start: see the logs"))
-	defer cancel()
-	for sleep(ctx, lookEvery) {
-		all, _ := r.ask(ctx, p.Members, stepStatus, nil)
-		if !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }) {
-			return nil
-		}
-	}
-	return context.Cause(ctx)
-}
-
-// copier copies the old shard into the new ones, by writes like those of clients.
+// copier copies keys of a replica into other shards, by writes like those of clients.
 type copier struct {
-	*progress
-	p       *participation
+	k       *keeper
+	ctx     context.Context
 	old     *shard
-	changes *changes
-	// texts are the keys that were copied, if the backend is external: then an eviction names its key
-	// by the hash alone.
+	to      *placement.Space
+	selects func(key []byte) bool
+	copied  *atomic.Int64
+	changes *changes // which the caller closes
+	// inUse says that clients use to, so that a flush is executed there, too, in no order with copies.
+	inUse bool
+	// texts are the keys that were copied: a flush names none, and an eviction may name only a hash.
 	texts map[attune.KeyHash]string
 }
 
-// catchUp copies all items, and then those that have changed, until these are few.
-func (c *copier) catchUp() error {
-	if err := c.copyAll(); err != nil {
-		return err
+func (k *keeper) newCopier(ctx context.Context, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+	return &copier{
+		k: k, ctx: ctx, old: old, to: to, selects: selects, copied: copied,
+		changes: watchChanges(old.replica, changesRoom/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
 	}
+}
+
+// catchUp copies the items that have changed, until these are few.
+func (c *copier) catchUp() error {
 	for pass := 1; ; pass++ {
 		began := time.Now()
 		err := c.copyChanges()
@@ -175,10 +73,7 @@ func (c *copier) copyAll() error {
 	if r, ok := c.old.engine.(consistency.Repairing); ok && r.Repairs().Fill.From != "" {
 		return errors.New("the backend of this controller is being filled: retry later, or at another controller")
 	}
-	if c.old.remote {
-		c.texts = make(map[attune.KeyHash]string)
-	}
-	return c.pass(&c.p.keeper.n.repairRate, func(each func([]byte) bool) error { return c.old.replica.Keys(c.p.ctx, each) })
+	return c.pass(&c.k.n.repairRate, func(each func([]byte) bool) error { return c.old.replica.Keys(c.ctx, each) })
 }
 
 func (c *copier) copyChanges() error {
@@ -186,17 +81,21 @@ func (c *copier) copyChanges() error {
 	if changed.lost {
 		return errors.New("this controller could not follow the writes: retry at a quieter time")
 	}
-	if changed.flushed {
-		if err := c.p.keeper.executeAll(c.p.ctx, []attune.Op{{Verb: attune.Flush}}); err != nil {
-			return err
+	if len(changed.flushed) > 0 {
+		if c.inUse {
+			return errors.New("a client has flushed keys meanwhile: retry")
 		}
-		return c.copyAll()
+		for hash, text := range c.texts {
+			if changed.flushes(text) {
+				changed.keys[hash] = text
+			}
+		}
 	}
 	return c.pass(nil, func(each func([]byte) bool) error {
 		for hash, text := range changed.keys {
 			text = cmp.Or(text, c.texts[hash])
 			// Without a text it was never copied, which is right if it is gone.
-			if text == "" && (c.texts == nil || c.old.replica.Peek(attune.Key{Hash: hash}, false).Size > 0) {
+			if text == "" && c.old.replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
 				return errors.New("the replica of this controller was being repaired: retry")
 			}
 			if text != "" && !each([]byte(text)) {
@@ -215,18 +114,18 @@ const versionKey = reserved + "version"
 func (c *copier) raiseVersions() error {
 	key := c.old.key(versionKey)
 	ops := []attune.Op{{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}}, {Verb: attune.Delete, Key: key}}
-	res, err := c.old.write(c.p.ctx, holdMost, ops...)
+	res, err := c.old.write(c.ctx, holdMost, ops...)
 	if err != nil || res[0].Status != attune.Stored {
 		return errors.Join(errors.New("the old shard does not tell its newest version"), err)
 	}
 	ops[0].Compare = uint64(res[0].Item.Version)
-	return c.p.keeper.executeAll(c.p.ctx, ops)
+	return c.k.executeAll(c.ctx, c.to, ops)
 }
 
 // pass makes the keys that list names in the new shards what they are in the old one. Without
 // a rate it hurries.
 func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
-	group, ctx := errgroup.WithContext(c.p.ctx)
+	group, ctx := errgroup.WithContext(c.ctx)
 	if group.SetLimit(copiers); rate != nil && !c.old.remote {
 		group.SetLimit(1) // more would only take the CPU from clients
 	}
@@ -237,17 +136,18 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 		group.Go(func() error { return c.copy(ctx, rate, batch) })
 	}
 	err := list(func(text []byte) bool {
-		key := c.old.key(string(text))
-		if c.texts != nil {
-			c.texts[key.Hash] = string(text)
+		if !c.selects(text) || isReserved(text) {
+			return ctx.Err() == nil
 		}
+		key := c.old.key(string(text))
+		c.texts[key.Hash] = string(text)
 		if keys = append(keys, key); len(keys) == copyKeys {
 			send()
 		}
 		return ctx.Err() == nil
 	})
 	send()
-	return cmp.Or(group.Wait(), err, context.Cause(c.p.ctx))
+	return cmp.Or(group.Wait(), err, context.Cause(c.ctx))
 }
 
 func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []attune.Key) error {
@@ -263,7 +163,7 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 			continue
 		}
 		began := time.Now()
-		if err := c.p.keeper.executeAll(ctx, ops); err != nil {
+		if err := c.k.executeAll(ctx, c.to, ops); err != nil {
 			return err
 		}
 		c.copied.Add(int64(len(ops)))
@@ -304,22 +204,25 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 
 // executeAll executes writes of different keys, and returns an error if one fails. A flush and
 // versionKey go to every shard.
-func (k *keeper) executeAll(ctx context.Context, ops []attune.Op) error {
+func (k *keeper) executeAll(ctx context.Context, to *placement.Space, ops []attune.Op) error {
+	patient := *k.n.inUse()
+	patient.OpTimeout = copyTimeout
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
 	newest := make(map[int]*part)
 	for i := range ops {
-		first, last := 1, k.count
+		first, last := to.First, to.First+to.Shards-1
 		if ops[i].Verb != attune.Flush && string(ops[i].Key.Text) != versionKey {
-			first = k.number(&ops[i].Key)
+			first = k.routes.Load().numberIn(to, &ops[i].Key)
 			last = first
 		}
 		for number := first; number <= last; number++ {
 			if p := newest[number]; p == nil || len(p.ops) == batchSize {
 				newest[number] = k.newPart(number, attune.Session{}, sp.answered)
+				newest[number].conf = &patient
 				sp.parts = append(sp.parts, newest[number])
 			}
-			newest[number].add(&ops[i])
+			newest[number].add(&ops[i], readRule{})
 		}
 	}
 	k.send(sp)
@@ -346,22 +249,39 @@ type changes struct {
 
 // changed is what has, since it was last taken.
 type changed struct {
-	keys          map[attune.KeyHash]string // "" where the text is unknown
-	flushed, lost bool
+	keys    map[attune.KeyHash]string // "" where the text is unknown
+	flushed map[string]bool           // prefixes
+	lost    bool
 }
 
-func watchChanges(r *replica.Replica) *changes {
-	c := &changes{replica.NewWatch("", changesRoom, r), make(chan struct{}), make(chan changed)}
-	go c.run()
+func noChanges() changed {
+	return changed{keys: make(map[attune.KeyHash]string), flushed: make(map[string]bool)}
+}
+
+func (c *changed) flushes(key string) bool {
+	for n := range len(key) + 1 {
+		if c.flushed[key[:n]] {
+			return true
+		}
+	}
+	return false
+}
+
+func watchChanges(r *replica.Replica, room int, selects func([]byte) bool) *changes {
+	c := &changes{replica.NewWatch("", room, r), make(chan struct{}), make(chan changed)}
+	go c.run(selects)
 	return c
 }
 
-func (c *changes) run() {
+func (c *changes) run(selects func([]byte) bool) {
 	defer close(c.told)
-	all := changed{keys: make(map[attune.KeyHash]string)}
+	all := noChanges()
 	note := func(ev replica.Event) {
-		all.lost, all.flushed = all.lost || ev.Lost > 0, all.flushed || ev.Verb == replica.VerbFlush
-		all.keys[ev.Hash] = cmp.Or(ev.Key, all.keys[ev.Hash])
+		if all.lost = all.lost || ev.Lost > 0; ev.Verb == replica.VerbFlush {
+			all.flushed[ev.Key] = true
+		} else if ev.Key == "" || selects([]byte(ev.Key)) {
+			all.keys[ev.Hash] = cmp.Or(ev.Key, all.keys[ev.Hash])
+		}
 	}
 	for {
 		select {
@@ -376,7 +296,7 @@ func (c *changes) run() {
 			}
 			all.lost = all.lost || c.watch.Lost() > 0
 			c.told <- all
-			all = changed{keys: make(map[attune.KeyHash]string)}
+			all = noChanges()
 		}
 	}
 }

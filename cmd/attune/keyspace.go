@@ -1,0 +1,140 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/attunekv/attune/client/admin"
+)
+
+// keyspaces is the response to /keyspaces.
+type keyspaces struct {
+	Version uint64
+	Setting string
+	All     []struct {
+		Prefix, Level, Backend   string
+		Shards, Replicas, Memory int
+		Items, Bytes             int64
+		Fallback                 bool
+	}
+	Last struct {
+		ID            uint64
+		Prefix, Error string
+		Copied        int64
+		Ended         bool
+	} `json:"last_change"`
+}
+
+// newKeyspaceCommand returns `attune keyspace`.
+func newKeyspaceCommand() *cobra.Command {
+	cmd := showCommand[keyspaces]("/keyspaces", &cobra.Command{
+		Use:   "keyspace",
+		Short: "Show or change which prefixes have a level and limits of their own",
+		Long: `A key is in the keyspace with the longest prefix that it begins with; "" has all others. Without a
+subcommand this prints the keyspaces of the cluster.`,
+	})
+	cmd.AddCommand(keyspaceAction(&cobra.Command{
+		Use:   "set PREFIX [OPTION=VALUE...]",
+		Short: "Add a keyspace, or change its options, while clients work",
+		Long: `The options are level, backend, shards, replicas, memory, ttl, max-ttl, max-item-size, read-only,
+max-staleness, when-behind and fallback; an empty value is the default.
+
+For a new keyspace, and for another level, backend or number of shards, the items are copied, at
+repair-rate. Then their commands wait for a moment, and go to the new shards. All controllers must run;
+if one fails meanwhile, nothing changes.`,
+		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
+		Args:    cobra.MinimumNArgs(1),
+	}), keyspaceAction(&cobra.Command{
+		Use:   "remove PREFIX",
+		Short: "Give the items of a keyspace to that with the next shorter prefix",
+		Args:  cobra.ExactArgs(1),
+	}), keyspaceAction(&cobra.Command{
+		Use:   "cancel",
+		Short: "End the change that is in progress, without effect",
+		Args:  cobra.NoArgs,
+	}))
+	return cmd
+}
+
+// keyspaceAction has cmd request the action with its name, and wait for it.
+func keyspaceAction(cmd *cobra.Command) *cobra.Command {
+	var at admin.Client
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		first := min(len(args), 1)
+		var begun struct{ Change uint64 }
+		err := post(cmd.Context(), &at, "/keyspaces", url.Values{"action": {cmd.Name()}, "prefix": args[:first], "option": args[first:]}, &begun)
+		if err != nil || begun.Change == 0 {
+			return err
+		}
+		now, err := awaitKeyspaces(cmd.Context(), &at, begun.Change, cmd.ErrOrStderr())
+		if err != nil {
+			return err
+		}
+		return now.print(cmd.OutOrStdout())
+	}
+	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	return cmd
+}
+
+// awaitKeyspaces prints the progress of a change about every two seconds, and returns its outcome.
+func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progress io.Writer) (keyspaces, error) {
+	for i := 1; ; i++ {
+		time.Sleep(100 * time.Millisecond)
+		var now keyspaces
+		once, cancel := context.WithTimeout(ctx, adminTimeout)
+		_, err := at.GetJSON(once, "/keyspaces", nil, &now)
+		cancel()
+		switch last := &now.Last; {
+		case err != nil || last.ID > change:
+			return now, fmt.Errorf("outcome unknown, see attune keyspace: %w", cmp.Or(err, errors.New("another change has followed")))
+		case last.ID < change:
+		case last.Error != "":
+			return now, fmt.Errorf("nothing has changed: %s", last.Error)
+		case last.Ended:
+			return now, nil
+		case i%20 == 0:
+			fmt.Fprintf(progress, "copied %d items\n", last.Copied)
+		}
+	}
+}
+
+func (d keyspaces) print(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "PREFIX\tLEVEL\tBACKEND\tSHARDS\tREPLICAS\tMEMORY\tITEMS\tSIZE")
+	for _, k := range d.All {
+		if k.Fallback {
+			k.Level += " (no quorum: reads fall back)"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)))
+	}
+	if !d.Last.Ended && d.Last.Copied > 0 {
+		fmt.Fprintf(w, "\nKeyspace %q is being changed: %d items are copied.\n", d.Last.Prefix, d.Last.Copied)
+	}
+	fmt.Fprintf(w, "\nVersion %d. For the day that all controllers start without data:\nkeyspaces = %s\n", d.Version, d.Setting)
+	return w.Flush()
+}
+
+// namedBackends reads the setting keyspace-backends.
+func namedBackends(text string) (all map[string]string, err error) {
+	for word := range strings.FieldsSeq(text) {
+		name, spec, _ := strings.Cut(strings.TrimSuffix(word, ","), "=")
+		if spec == "" || strings.Contains(name, ":") || all[name] != "" {
+			return nil, errors.New("want name=URL with blanks between several, and each name once, such as disk=pebble:///var/lib/attune/disk")
+		}
+		if all == nil {
+			all = make(map[string]string)
+		}
+		all[name] = spec
+	}
+	return all, nil
+}

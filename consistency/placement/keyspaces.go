@@ -1,0 +1,207 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/consistency/keyspace"
+)
+
+// Space is a keyspace with its shards, whose numbers begin at First. A number is never used again, so
+// no file, record or frame of a former shard can be taken for one of a later one.
+type Space struct {
+	keyspace.Keyspace
+	First int `json:"first"`
+}
+
+// Numbers returns those of the shards.
+func (s *Space) Numbers() (numbers []int) {
+	for i := range s.Shards {
+		numbers = append(numbers, s.First+i)
+	}
+	return numbers
+}
+
+// Spaces are in the order of a complete [keyspace.Table].
+type Spaces []Space
+
+// Of returns the keyspace of a key.
+func (all Spaces) Of(key []byte) *Space {
+	for i := range len(all) - 1 {
+		if p := all[i].Prefix; len(key) >= len(p) && string(key[:len(p)]) == p {
+			return &all[i]
+		}
+	}
+	return &all[len(all)-1]
+}
+
+// Under returns the keyspaces that have keys with a prefix.
+func (all Spaces) Under(prefix []byte) Spaces {
+	own := all.Of(prefix)
+	return slices.DeleteFunc(slices.Clone(all), func(s Space) bool {
+		return s.First != own.First && !strings.HasPrefix(s.Prefix, string(prefix))
+	})
+}
+
+// Holding returns the keyspace that has a shard, or nil.
+func (all Spaces) Holding(shard int) *Space {
+	for i := range all {
+		if s := &all[i]; shard >= s.First && shard < s.First+s.Shards {
+			return s
+		}
+	}
+	return nil
+}
+
+// Numbers returns those of all shards, in ascending order.
+func (all Spaces) Numbers() (numbers []int) {
+	for i := range all {
+		numbers = append(numbers, all[i].Numbers()...)
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+// Table returns the keyspaces as operators see them.
+func (all Spaces) Table() (t keyspace.Table) {
+	for _, s := range all {
+		t = append(t, s.Keyspace)
+	}
+	return t
+}
+
+// Migration is a change of one keyspace for which keys are copied to other shards.
+type Migration struct {
+	ID      uint64   `json:"id"` // the Epoch in which it began
+	Prefix  string   `json:"prefix"`
+	Spaces  Spaces   `json:"keyspaces"` // after it
+	Members []uint64 `json:"members"`   // the ids of all controllers, in ascending order
+	Step    int      `json:"step"`      // that they are to take, from 0
+}
+
+// Outcome is the end of a change of the keyspaces.
+type Outcome struct {
+	ID    uint64 `json:"id"`              // the Epoch in which it began
+	Error string `json:"error,omitempty"` // why it has no effect
+}
+
+const (
+	maxNumber  = 16384 // of a shard
+	maxHistory = 1000
+)
+
+// Space returns the keyspace that has a shard, or will after the migration; nil if it is retired.
+func (m *Map) Space(shard int) *Space {
+	s := m.Spaces.Holding(shard)
+	if s == nil && m.Migration != nil {
+		return m.Migration.Spaces.Holding(shard)
+	}
+	return s
+}
+
+// Wanted returns how many replicas a shard should have.
+func (m *Map) Wanted(shard int) int {
+	if s := m.Space(shard); s != nil {
+		return cmp.Or(s.Replicas, m.Replicas)
+	}
+	return 0
+}
+
+// Migrates reports whether the migration of m takes a key to another shard.
+func (m *Map) Migrates(key []byte) bool {
+	return m.Spaces.Of(key).First != m.Migration.Spaces.Of(key).First
+}
+
+// Change returns the Map with a complete table that differs in the keyspace with a prefix: at once or,
+// if keys need other shards for it, with a Migration. now is in unix milliseconds.
+func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64) (*Map, error) {
+	next := m.clone()
+	next.Epoch++
+	next.Migration = &Migration{ID: next.Epoch, Prefix: prefix, Spaces: next.allot(t)}
+	if len(next.Shards) > maxNumber {
+		return nil, fmt.Errorf("a cluster can create %d shards in its life: restore a snapshot into a new one", maxNumber)
+	}
+	if !next.Migrates([]byte(prefix)) {
+		return next.End(nil), nil
+	}
+	for _, c := range cs {
+		next.Migration.Members = append(next.Migration.Members, c.ID)
+	}
+	slices.Sort(next.Migration.Members)
+	p := founder(next, cs, now)
+	for i := len(m.Shards); i < len(next.Shards); i++ {
+		p.found(i)
+	}
+	p.spreadLeads()
+	return next, nil
+}
+
+// allot gives the keyspaces of t their shards: the present ones if they fit, else new ones without seats.
+func (m *Map) allot(t keyspace.Table) Spaces {
+	all := make(Spaces, len(t))
+	for i, k := range slices.Backward(t) {
+		all[i] = Space{k, len(m.Shards) + 1}
+		if was := slices.IndexFunc(m.Spaces, func(s Space) bool {
+			return s.Prefix == k.Prefix && s.Level == k.Level && s.Backend == k.Backend && s.Shards == k.Shards
+		}); was >= 0 {
+			all[i].First = m.Spaces[was].First
+		} else {
+			m.Shards = append(m.Shards, make([]Shard, k.Shards)...)
+		}
+	}
+	return all
+}
+
+// End returns the Map after its migration, which takes effect unless it has failed.
+func (m *Map) End(failed error) *Map {
+	next := m.clone()
+	next.Epoch++
+	next.Migration, next.Last = nil, Outcome{ID: m.Migration.ID}
+	if failed != nil {
+		next.Last.Error = failed.Error()
+	} else {
+		next.adopt(m.Migration.Spaces)
+	}
+	for i := range next.Shards {
+		if next.Space(i+1) == nil {
+			next.Shards[i] = Shard{}
+		}
+	}
+	return next
+}
+
+func (m *Map) adopt(all Spaces) {
+	m.Spaces = all
+	m.Version++
+	for _, setting := range []any{all.Table(), all.Of(nil).Level, all.Of(nil).Shards} {
+		if !m.had(setting) {
+			m.History = append(slices.Clip(m.History), checksum(setting))
+		}
+	}
+	if over := len(m.History) - maxHistory; over > 0 { // the first are likely to be in files still
+		m.History = slices.Delete(m.History, maxHistory/2, maxHistory/2+over)
+	}
+}
+
+func checksum(setting any) uint32 { return crc32.ChecksumIEEE(fmt.Append(nil, setting)) }
+
+func (m *Map) had(setting any) bool { return slices.Contains(m.History, checksum(setting)) }
+
+// Admits returns why a controller with these settings was meant for another cluster, or nil. What the
+// cluster had earlier will do: else a change would keep controllers from restarting.
+func (m *Map) Admits(t keyspace.Table, level string, shards int) error {
+	const hint = "; attune keyspace shows and changes those of the cluster"
+	switch own, rest := t.Complete(level, shards), m.Spaces.Of(nil); {
+	case len(t) > 0 && !m.had(own):
+		return fmt.Errorf("keyspaces: %s"+hint, own.Diff(m.Spaces.Table()))
+	case len(t) > 0:
+	case !m.had(level):
+		return fmt.Errorf("the level of the cluster is %s: set consistency to that", rest.Level)
+	case shards > 1 && !m.had(shards):
+		return fmt.Errorf("the cluster has %d shards: set shards to that", rest.Shards)
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+package placement
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/attunekv/attune/consistency/keyspace"
+)
+
+func table(text string, shards int) keyspace.Table {
+	t, err := keyspace.ParseTable(text)
+	if err != nil {
+		panic(err)
+	}
+	return t.Complete("linearizable", shards)
+}
+
+func fleetOf(n int) *fleet {
+	f := &fleet{filled: make(map[replica]bool)}
+	for i := range n {
+		f.join(fmt.Sprint("n", i), "")
+	}
+	return f
+}
+
+func TestChangesOfKeyspaces(t *testing.T) {
+	f := fleetOf(3)
+	m := New(table("ab", 2), 3, f.cs, 0)
+	for _, c := range []struct {
+		table   string
+		failed  error
+		copies  bool
+		numbers []int
+	}{
+		{"ab, a shards=2", errors.New("no"), true, []int{1, 2, 3}},
+		{"ab, a", nil, true, []int{1, 2, 3, 6}},
+		{"ab, a ttl=1m replicas=2", nil, false, []int{1, 2, 3, 6}},
+		{"ab, a level=causal", nil, true, []int{1, 2, 3, 7}},
+		{"ab", nil, true, []int{1, 2, 3}},
+	} {
+		next, err := m.Change(table(c.table, 2), "a", f.cs, 0)
+		if err != nil || (next.Migration != nil) != c.copies {
+			t.Fatalf("%s: %+v, %v", c.table, next, err)
+		}
+		if m = next; c.copies {
+			if !m.Migrates([]byte("ac")) || m.Migrates([]byte("abc")) || m.Migrates([]byte("b")) {
+				t.Errorf("%s: the wrong keys migrate", c.table)
+			}
+			m = m.End(c.failed)
+		}
+		f.fill(m)
+		if m, _ = f.settle(t, m); !slices.Equal(m.Spaces.Numbers(), c.numbers) {
+			t.Errorf("%s: shards %v", c.table, m.Spaces.Numbers())
+		}
+		for i, sh := range m.Shards {
+			if len(sh.Seats) != m.Wanted(i+1) {
+				t.Errorf("%s: shard %d is on %v", c.table, i+1, sh.Seats)
+			}
+		}
+	}
+	for text, admitted := range map[string]bool{"ab": true, "a, ab": true, "ab, a shards=2": false} {
+		if err := m.Admits(table(text, 2), "linearizable", 2); (err == nil) != admitted {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
+func TestNewcomerGetsItsPartOfEachKeyspace(t *testing.T) {
+	f := fleetOf(3)
+	m := New(table("a shards=12", 12), 2, f.cs, 0)
+	f.fill(m)
+	f.join("new", "")
+	m, _ = f.settle(t, m)
+	for _, s := range m.Spaces {
+		if n := m.HeldOf(&s, "new"); n != 6 {
+			t.Errorf("%d replicas of %s, want 6", n, s.Name())
+		}
+	}
+}

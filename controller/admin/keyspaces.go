@@ -1,0 +1,108 @@
+package admin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/attunekv/attune/consistency/keyspace"
+)
+
+// Keyspaces is the table of a cluster.
+type Keyspaces struct {
+	Version uint64         `json:"version"`
+	Setting string         `json:"setting"` // with all options, as the setting keyspaces has them
+	All     []Keyspace     `json:"all"`     // the longest prefix first
+	Last    KeyspaceChange `json:"last_change"`
+}
+
+// Keyspace is the keys with a prefix.
+type Keyspace struct {
+	Prefix   string `json:"prefix"`
+	Level    string `json:"level"`
+	Backend  string `json:"backend,omitempty"`
+	Shards   int    `json:"shards"`
+	Replicas int    `json:"replicas"`
+	Memory   int    `json:"memory"` // percent of memory-limit
+	Items    int64  `json:"items"`
+	Bytes    int64  `json:"bytes"`
+	Fallback bool   `json:"fallback"` // a replica has no quorum, and serves reads all the same
+}
+
+// KeyspaceChange is the progress of a change of the table.
+type KeyspaceChange struct {
+	ID     uint64 `json:"id"`               // later ones have higher ids; 0: there was none
+	Prefix string `json:"prefix,omitempty"` // while keys are copied
+	Copied int64  `json:"copied"`           // an item that changes is copied again
+	Ended  bool   `json:"ended"`            // and all controllers that respond know it
+	Error  string `json:"error,omitempty"`  // why the table stays as it was
+}
+
+const noKeyspaces = "this cluster has one level for all keys; attune shards 1, or more, prepares it for keyspaces"
+
+// keyspace returns that of a key, in any cluster.
+func (a *Server) keyspace(key []byte) (k *keyspace.Keyspace) {
+	if s := a.c.Sharding(); s != nil {
+		k = s.Keyspace(key)
+	}
+	return cmp.Or(k, &keyspace.Keyspace{Level: a.o.Level.String(), Shards: 1})
+}
+
+// getKeyspaces answers GET /keyspaces.
+func (a *Server) getKeyspaces(w http.ResponseWriter, r *http.Request) {
+	if s := a.c.Sharding(); s == nil {
+		http.Error(w, noKeyspaces, http.StatusNotFound)
+	} else if d, err := s.Placement(r.Context()); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else {
+		answerJSON(w, d.Keyspaces)
+	}
+}
+
+// postKeyspaces answers POST /keyspaces, with an action, a prefix, and any number of option.
+func (a *Server) postKeyspaces(w http.ResponseWriter, r *http.Request) {
+	var change uint64
+	status := http.StatusConflict
+	k, err := keyspace.Named(r.PostFormValue("prefix"))
+	switch s, action := a.c.Sharding(), r.PostFormValue("action"); {
+	case s == nil:
+		err = errors.New(noKeyspaces)
+	case action == "cancel":
+		err = s.CancelMigration(r.Context())
+	case err != nil || !r.PostForm.Has("prefix") || action != "set" && action != "remove":
+		status, err = http.StatusBadRequest, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
+	case action == "set":
+		change, err = s.SetKeyspace(r.Context(), k.Prefix, r.PostForm["option"])
+	default:
+		change, err = s.RemoveKeyspace(r.Context(), k.Prefix)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), status)
+		return
+	}
+	answerJSON(w, map[string]uint64{"change": change})
+}
+
+// postFlush answers POST /flush, with a prefix.
+func (a *Server) postFlush(w http.ResponseWriter, r *http.Request) {
+	prefix := r.PostFormValue("prefix")
+	if prefix == "" || len(prefix) > maxKey || strings.ContainsFunc(prefix, func(c rune) bool { return c <= ' ' }) {
+		http.Error(w, fmt.Sprintf("prefix: want 1 to %d bytes without blanks and control characters", maxKey), http.StatusBadRequest)
+		return
+	}
+	reply, t, err := a.c.Execute([]byte("flush_prefix " + prefix + "\r\n"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	switch t.End(""); {
+	case reply == "OK\r\n":
+		answerJSON(w, map[string]string{"flushed": prefix})
+	case strings.HasPrefix(reply, "SERVER_ERROR"):
+		http.Error(w, strings.TrimSpace(reply), http.StatusServiceUnavailable)
+	default:
+		http.Error(w, strings.TrimSpace(reply), http.StatusForbidden)
+	}
+}

@@ -1,0 +1,62 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// sharded reports whether the cluster has a directory, as far as that is known at the start.
+func (c *Config) sharded() bool { return c.foundShards || c.Shards > 1 || len(c.Keyspaces) > 0 }
+
+// table returns the keyspaces of a new cluster.
+func (c *Config) table() keyspace.Table { return c.Keyspaces.Complete(c.Level.String(), c.Shards) }
+
+// backends returns the URLs of all backends, by the names that keyspaces use.
+func (c *Config) backends() map[string]string {
+	all := map[string]string{"": c.Backend, "embedded": "embedded"}
+	maps.Copy(all, c.KeyspaceBackends)
+	return all
+}
+
+func (c *Config) validateBackends() error {
+	for name, spec := range c.KeyspaceBackends {
+		if name == "" || name == "embedded" {
+			return fmt.Errorf("choose another name than %q", name)
+		}
+		if dir, _ := kvadapter.PebbleDir(spec); dir != "" && c.dataDir() == "" {
+			return fmt.Errorf("%s is on disk, and needs data-dir for its index", name)
+		}
+	}
+	return nil
+}
+
+// suits returns why this controller cannot hold the keyspaces of a complete table, or nil.
+func (c *Config) suits(t keyspace.Table, replicas int) error {
+	if err := t.Check(); err != nil {
+		return err
+	}
+	for _, k := range t {
+		switch replicas, need := cmp.Or(k.Replicas, replicas), (k.Shards*100-1)/t.Share(&k)+1; {
+		case c.backends()[k.Backend] == "":
+			return fmt.Errorf("keyspace-backends: it has no backend called %q, which keyspace %s uses", k.Backend, k.Name())
+		case k.Gossips() && c.WriteAcks > replicas && c.WriteAcks != consistency.AllAcks:
+			return fmt.Errorf("write-acks: want at most the %d replicas of a shard, or all, have %d", replicas, c.WriteAcks)
+		case c.MemoryLimit != 0 && c.MemoryLimit < int64(need)<<20:
+			return fmt.Errorf("memory-limit: %d shards with %d%% of it need at least %d MiB, have %d bytes", k.Shards, t.Share(&k), need, c.MemoryLimit)
+		case k.MaxItemSize > c.MaxItemSize:
+			return fmt.Errorf("max-item-size: want at least that of keyspace %s, %d bytes", k.Name(), k.MaxItemSize)
+		}
+	}
+	return nil
+}
+
+func levelOf(s *placement.Space) consistency.Level {
+	level, _ := consistency.ParseLevel(s.Level) // package keyspace has checked it
+	return level
+}

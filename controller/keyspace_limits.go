@@ -1,0 +1,55 @@
+package controller
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// enforce applies the limits of their keyspaces to the commands of the batch.
+func (s *session) enforce(routes *routes) {
+	if !routes.limits {
+		return
+	}
+	user := ""
+	if s.user != nil {
+		user = s.user.Name
+	}
+	for i := range s.n {
+		r := &s.work.batch[i]
+		if r.Kind != protocol.Op {
+			continue
+		}
+		switch op, space := &r.Op, routes.plan.Spaces.Of(r.Op.Key.Text); {
+		case op.Verb == attune.Flush:
+			if slices.ContainsFunc(routes.plan.Spaces.Under(op.Key.Text), func(s placement.Space) bool { return !s.MayWrite(user) }) {
+				r.Deny()
+			}
+		case !space.MayWrite(user) && !mayExecute(&users.User{ReadOnly: true}, op):
+			r.Deny()
+		case space.MaxItemSize != 0 && len(op.Value) > space.MaxItemSize:
+			r.RejectValue()
+		case space.TTL != 0 || space.MaxTTL != 0:
+			if op.Mode.Has(attune.Clear) { // else the item would lose its expiry
+				op.Mode |= attune.Retime
+			}
+			now := s.turn.UnixMilli()
+			op.Exptime, op.VivifyTTL = limitTTL(space, op.Exptime, now), limitTTL(space, op.VivifyTTL, now)
+		}
+	}
+}
+
+// limitTTL returns the exptime of an item for which a client has sent one. now is in unix milliseconds.
+func limitTTL(s *placement.Space, exptime, now int64) int64 {
+	switch {
+	case exptime == 0:
+		return int64(cmp.Or(s.TTL, s.MaxTTL).Seconds())
+	case s.MaxTTL != 0 && attune.Deadline(exptime, now)-now > s.MaxTTL.Milliseconds():
+		return int64(s.MaxTTL.Seconds())
+	}
+	return exptime
+}

@@ -1,0 +1,140 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+)
+
+// The decisions about keyspaces: what an operator changes, and when a migration goes on.
+
+// changeKeyspace replaces the table by what edit makes of it, which differs in the keyspace with a
+// prefix. It returns the id of the change, which may be a migration that has only begun.
+func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+	err = k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		if m.Migration != nil {
+			return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
+		}
+		t, err := edit(m.Spaces.Table())
+		if err != nil {
+			return nil, err
+		}
+		t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
+		if err := k.n.inUse().suits(t, m.Replicas); err != nil {
+			return nil, err
+		}
+		cs, unfit := k.participants(m, k.reports(ctx, liveMembers(k.c)))
+		id = m.Epoch + 1
+		next, err := m.Change(t, prefix, cs, k.c.WallClock().UnixMilli())
+		if err == nil && next.Migration != nil {
+			err = unfit
+		}
+		return next, err
+	})
+	return id, err
+}
+
+// participants returns the controllers, and why no migration can begin now.
+func (k *keeper) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
+	if m.Moving() || len(m.Leaving) > 0 {
+		err = errors.New("shards are moving: retry when attune show shards has all copies serving")
+	}
+	for id, name := range k.everybody(m) {
+		r, answers := reports[id]
+		if !answers {
+			err = fmt.Errorf("%s does not respond: all controllers must run", name)
+		}
+		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: true, Takes: true})
+	}
+	return cs, err
+}
+
+// everybody returns the names of the controllers that may be serving clients, by id.
+func (k *keeper) everybody(m *placement.Map) map[uint64]string {
+	all := make(map[uint64]string)
+	for _, of := range liveMembers(k.c) {
+		all[of.ID] = of.Name
+	}
+	for _, of := range k.directory.group.Status().Members {
+		all[of.ID] = of.Name
+	}
+	for _, of := range m.Controllers() {
+		all[of.ID] = of.Name
+	}
+	return all
+}
+
+// advance names the next step of the migration when all controllers have taken this one, or ends it.
+func (k *keeper) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
+	mig, taken := m.Migration, true
+	var failed error
+	all := k.everybody(m)
+	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
+		failed = errors.New("a controller has joined, left or restarted")
+	}
+	for id, name := range all {
+		switch r, answers := reports[id]; {
+		case !answers && time.Since(seen[id].since) > reportTimeout:
+			failed = fmt.Errorf("%s does not respond", name)
+		case r.Migration.ID == mig.ID && r.Migration.Error != "":
+			failed = fmt.Errorf("%s: %s", name, r.Migration.Error)
+		case r.Migration.ID != mig.ID || r.Migration.Done <= mig.Step:
+			taken = false
+		}
+	}
+	switch {
+	case failed == nil && !taken:
+		return nil
+	case failed == nil && mig.Step < migrateSteps-1:
+		mig.Step++
+		m.Epoch++
+		return k.store(k.ctx, m, it)
+	}
+	err := k.store(k.ctx, m.End(failed), it)
+	if err == nil && failed != nil {
+		k.n.log.Warn("a keyspace could not be changed, and stays as it was", zap.String("prefix", mig.Prefix), zap.Error(failed))
+	} else if err == nil {
+		k.n.log.Info("the keys of a keyspace have migrated", zap.String("prefix", mig.Prefix), zap.Stringer("keyspaces", mig.Spaces.Table()))
+	}
+	return err
+}
+
+func (k sharding) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
+	return k.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+		// A new one keeps the level and the backend that its keys have.
+		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
+		if of.Prefix != prefix {
+			of = keyspace.Keyspace{Prefix: prefix, Level: of.Level, Backend: of.Backend}
+		}
+		err := of.Apply(options...)
+		return t.With(of), err
+	})
+}
+
+func (k sharding) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
+	return k.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+		if prefix == "" || t.Find(prefix) == nil {
+			return nil, fmt.Errorf("there is no keyspace %q to remove", prefix)
+		}
+		return t.Without(prefix), nil
+	})
+}
+
+func (k sharding) CancelMigration(ctx context.Context) error {
+	return k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		if m.Migration == nil {
+			return nil, errors.New("no keyspace is being changed")
+		}
+		return m.End(errors.New("an operator has cancelled the change")), nil
+	})
+}

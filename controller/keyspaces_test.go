@@ -1,0 +1,266 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+func tableOf(t testing.TB, text string) keyspace.Table {
+	t.Helper()
+	table, err := keyspace.ParseTable(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table
+}
+
+// tryChange sets the options of a keyspace or, without any, removes it. It returns why that failed, or "".
+func tryChange(t *testing.T, n *Node, prefix string, options ...string) string {
+	t.Helper()
+	k := sharding{n.keeper.Load()}
+	var id uint64
+	var err error
+	if len(options) == 0 {
+		id, err = k.RemoveKeyspace(t.Context(), prefix)
+	} else {
+		id, err = k.SetKeyspace(t.Context(), prefix, options)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	var d *admin.Placement
+	attunetest.Eventually(t, "the change ends", func() bool {
+		time.Sleep(20 * time.Millisecond)
+		d, _ = k.Placement(t.Context())
+		return d.Keyspaces.Last.ID == id && d.Keyspaces.Last.Ended
+	})
+	return d.Keyspaces.Last.Error
+}
+
+// change is tryChange until it succeeds, which on a busy machine may not be at once.
+func change(t *testing.T, n *Node, prefix string, options ...string) {
+	t.Helper()
+	attunetest.Eventually(t, fmt.Sprint("keyspace ", prefix, options), func() bool {
+		why := tryChange(t, n, prefix, options...)
+		if why != "" {
+			t.Log(why)
+			time.Sleep(time.Second)
+		}
+		return why == ""
+	})
+}
+
+// dumped returns the keys of the cluster, in order.
+func (c *client) dumped() (keys []string) {
+	c.ask("lru_crawler mgdump all\r\n", "OK\r\n")
+	for line := c.line(); strings.HasPrefix(line, "mg "); line = c.line() {
+		keys = append(keys, line[3:])
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// Counters go through every kind of change while clients of all controllers count, and check each reply.
+func TestKeyspacesChangeUnderLoad(t *testing.T) {
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+		cfg.Replicas, cfg.Keyspaces = 2, tableOf(t, "c1-0 level=sequential")
+	})
+	load := startCounting(t, nodes...)
+	defer load.end()
+	change(t, nodes[0], "c", "level=eventual", "shards=2")
+	change(t, nodes[1], "c", "level=sequential", "shards=1")
+	change(t, nodes[2], "c")
+	change(t, nodes[0], "", "shards=3", "level=causal")
+	for key, want := range map[string]string{"c1-0-1": "c1-0 sequential", "c1-1-1": " causal"} {
+		if x := explain(t, nodes[1], key); x.Keyspace+" "+x.Level != want {
+			t.Errorf("%s is in %q at %s", key, x.Keyspace, x.Level)
+		}
+	}
+	attunetest.Eventually(t, "the former shards are closed", func() bool {
+		return !slices.ContainsFunc(nodes, func(n *Node) bool { return len(n.keeper.Load().report().Holds) != n.plan().Held(n.cfg.Name) })
+	})
+}
+
+// Items keep flags and cas from backend to backend, leave nothing behind, and what was deleted or flushed
+// on the way stays so.
+func TestMigrationKeepsItems(t *testing.T) {
+	t.Parallel()
+	memcached, values := attunetest.StartMemcached(t), t.TempDir()
+	var c *client
+	var once sync.Once
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Shards, cfg.DataDir = 2, t.TempDir()
+	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + "?timeout=5s", "disk": "pebble://" + values}
+	cfg.migrated = func(step int) {
+		if step == migrateCopy {
+			once.Do(func() { c.ask("flush_prefix a:f\r\nms a:f2 1\r\n2\r\n", "OK\r\nHD\r\n") })
+		}
+	}
+	n := start(t, cfg)
+	c = dial(t, n)
+	for _, key := range []string{"a:kept", "a:deleted", "a:f1", "b"} {
+		c.ask("ms "+key+" 1 F7 E42\r\n1\r\n", "HD\r\n")
+	}
+	check := func() {
+		t.Helper()
+		c.ask("mg a:kept v f c\r\nmg a:deleted\r\nmg a:f1\r\nmg a:f2\r\n", "VA 1 f7 c42\r\n1\r\nEN\r\nEN\r\nHD\r\n")
+		attunetest.Eventually(t, "each key is listed once", func() bool { return slices.Equal(c.dumped(), []string{"a:f2", "a:kept", "b"}) })
+	}
+	change(t, n, "a:", "backend=fleet")
+	c.ask("md a:deleted\r\n", "HD\r\n")
+	check()
+	server := behind(t, memcached)
+	attunetest.Eventually(t, "memcached has the values", func() bool { return server.stats("")["curr_items"] != "0" })
+	change(t, n, "a:", "backend=disk", "level=eventual")
+	attunetest.Eventually(t, "memcached is empty", func() bool { return server.stats("")["curr_items"] == "0" })
+	n.Close(t.Context())
+	n = start(t, cfg)
+	c = dial(t, n)
+	check()
+	change(t, n, "a:")
+	check()
+	attunetest.Eventually(t, "the files are gone", func() bool {
+		left, _ := filepath.Glob(filepath.Join(values, "shard-*"))
+		return len(left) == 0
+	})
+}
+
+// A migration that stops loses nothing, and holds only the commands for its own keys.
+func TestMigrationInterrupted(t *testing.T) {
+	t.Parallel()
+	var hook atomic.Pointer[func(step int)]
+	at := func(step int, fn func()) {
+		hook.Store(new(func(is int) {
+			if is == step {
+				fn()
+			}
+		}))
+	}
+	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
+		if cfg.DataDir, cfg.Keyspaces = t.TempDir(), tableOf(t, "n level=sequential"); i == 2 {
+			cfg.migrated = func(step int) { (*hook.Load())(step) }
+		}
+	})
+	dial(t, nodes[0]).set("n", []byte("0"))
+	count := 0
+	works := func() {
+		t.Helper()
+		for _, n := range nodes {
+			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool { return n.Ready() == nil && n.plan().Migration == nil && n.gate.state.Load() == gateOpen })
+			count++
+			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))
+		}
+	}
+
+	t.Log("an operator cancels while commands are held")
+	c := dial(t, nodes[2])
+	at(migrateCopyRest, func() {
+		c.ask("ms other 1\r\n1\r\n", "HD\r\n")
+		_ = sharding{nodes[1].keeper.Load()}.CancelMigration(t.Context()) // or it has timed out
+	})
+	if tryChange(t, nodes[0], "n", "level=linearizable") == "" {
+		t.Fatal("it was not cancelled")
+	}
+	works()
+
+	t.Log("a controller stops while commands are held")
+	var stopping sync.WaitGroup
+	at(migrateHold, func() {
+		n := nodes[2]
+		n.cancel(errors.New("stopped by the test"))
+		stopping.Go(func() { n.Close(t.Context()) })
+	})
+	if tryChange(t, nodes[0], "n", "level=linearizable") == "" {
+		t.Fatal("changed without n3")
+	}
+	stopping.Wait()
+	nodes[2].Close(t.Context())
+	if why := tryChange(t, nodes[0], "n", "level=linearizable"); why == "" {
+		t.Fatal("begun without n3")
+	}
+	at(-1, nil)
+	nodes[2] = start(t, nodes[2].cfg)
+	works()
+	change(t, nodes[0], "n", "level=linearizable")
+	works()
+}
+
+func TestAnotherTableIsRefused(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Keyspaces = tableOf(t, "a ttl=1s")
+	n := start(t, cfg)
+	change(t, n, "a", "ttl=2s")
+	for i, c := range []struct{ table, want string }{
+		{"a ttl=3s", "this controller has [a level=linearizable shards=1 ttl=3s], the cluster [a level=linearizable shards=1 ttl=2s]"},
+		{"a ttl=1s", ""}, // what the cluster had
+		{"", ""},
+	} {
+		other := clusterConfig(t, consistency.Linearizable)
+		other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
+		other.Log = zap.NewExample() //DBG
+		if c.want == "" {
+			if ttl := start(t, other).plan().Spaces[0].TTL; ttl != 2*time.Second {
+				t.Errorf("%q: ttl %v", c.table, ttl)
+			}
+		} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Fatalf("%q: %v", c.table, err)
+		}
+	}
+}
+
+func TestLimitsOfKeyspaces(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Eventual)
+	cfg.MemoryLimit, cfg.AuthFile = 64<<20, authFile(t, "ann:a", "bob:b")
+	cfg.Keyspaces = tableOf(t, "t: ttl=1000s max-ttl=2000s, s: max-item-size=4, r: read-only=ann, m: memory=10%")
+	n := start(t, cfg)
+	ann, c := dial(t, n), dial(t, n)
+	ann.ask(login("ann", "a"), "STORED\r\n")
+	c.ask(login("bob", "b"), "STORED\r\n")
+	for _, step := range []struct {
+		command string
+		ttl     int
+	}{
+		{"mg t:k N0", 1000}, {"ms t:k 1 T500\r\n1", 500}, {"ms t:k 1\r\n1", 1000}, {"touch t:k 9999", 2000}, {"md t:k x", 1000},
+		{fmt.Sprint("touch t:k ", time.Now().Unix()+9999), 2000}, {"mg t:k", 2000}, {"append t:k 0 0 1\r\n1", 2000},
+	} {
+		c.send(step.command + "\r\nmg t:k t\r\n")
+		c.line()
+		var ttl int
+		if fmt.Sscanf(c.line(), "HD t%d", &ttl); ttl > step.ttl || ttl < step.ttl-200 {
+			t.Errorf("after %q: %d s, want %d", step.command, ttl, step.ttl)
+		}
+	}
+	c.ask("set s:k 0 0 4\r\n1234\r\nappend s:k 0 0 1\r\n5\r\n", "STORED\r\nNOT_STORED\r\n")
+	c.ask("set s:k 0 0 5\r\n12345\r\nmg s:k\r\n", "SERVER_ERROR object too large for cache\r\nEN\r\n")
+
+	c.set("r:k", []byte("1"))
+	for _, command := range []string{"delete r:k", "gat 1 r:k", "mg r:new N1", "flush_all", "flush_prefix r"} {
+		ann.answers(command, "permission denied")
+	}
+	ann.ask("mg r:k\r\nflush_prefix s:\r\nms other 1\r\n1\r\n", "HD\r\nOK\r\nHD\r\n")
+
+	for i := range 100 {
+		c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
+	}
+	attunetest.Eventually(t, "m: keeps to its share", func() bool {
+		return n.route(&attune.Key{Text: []byte("m:")}).replica.Usage() <= cfg.MemoryLimit/10
+	})
+	c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
+}

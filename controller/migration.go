@@ -1,0 +1,274 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+)
+
+// Keys migrate when a keyspace is added or removed, or gets another level, backend or number of shards.
+// The map of shards names a step; every controller takes it and says so in its report; then the leader
+// of the directory names the next one, and after the last one stores the new keyspaces. Until then the
+// old shards have everything, so any failure only ends the migration. As the map is all the state, a new
+// leader goes on with it.
+const (
+	migrateOpen       = iota // the target serves, and has none of the keys
+	migrateSyncEmpty         // on any of its replicas
+	migrateCopy              // the first holder of each source shard has copied it, and follows its changes
+	migrateHold              // no command for the keys is in progress, on any controller
+	migrateSyncSource        // so all replicas of the source have all writes
+	migrateCopyRest
+	migrateSyncTarget
+	migrateSteps
+)
+
+// stepEvery is how often the map and the reports are looked at while commands are held.
+const stepEvery = 2 * time.Millisecond
+
+// migration is the part of this controller in a [placement.Migration].
+type migration struct {
+	k        *keeper
+	plan     *placement.Map // in which it was first seen
+	from, to *placement.Space
+	ctx      context.Context // ends, under k.mu, when the routes have no migration any more, or another
+	cancel   context.CancelFunc
+	ended    chan struct{} // closed when run has returned
+	copiers  []*copier
+	copied   atomic.Int64
+
+	// Guarded by k.mu.
+	done int // steps
+	err  error
+}
+
+type migrationReport struct {
+	ID     uint64 `json:"id"`
+	Done   int    `json:"done"` // steps
+	Copied int64  `json:"copied"`
+	Error  string `json:"error,omitempty"`
+}
+
+func (m *migration) reportLocked() (r migrationReport) {
+	if m == nil {
+		return r
+	}
+	if m.err != nil {
+		r.Error = m.err.Error()
+	}
+	r.ID, r.Done, r.Copied = m.plan.Migration.ID, m.done, m.copied.Load()
+	return r
+}
+
+// pace returns how long to wait before the next look at the map.
+func (k *keeper) pace(usual time.Duration) time.Duration {
+	switch plan := k.routes.Load().plan; {
+	case plan == nil || plan.Migration == nil:
+		return usual
+	case k.n.gate.state.Load() == gateHolding:
+		return stepEvery
+	}
+	return lookEvery / 2
+}
+
+// follow ends and begins migrations as the map of the routes says. k.mu is held.
+func (k *keeper) follow(plan *placement.Map) {
+	previous, next := k.migration, plan.Migration
+	if previous != nil && next != nil && previous.plan.Migration.ID == next.ID {
+		return
+	}
+	if previous != nil && previous.ctx.Err() == nil {
+		previous.cancel()
+		k.n.gate.set(gateOpen, nil)
+	}
+	if next == nil {
+		return
+	}
+	m := &migration{k: k, plan: plan, from: plan.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{})}
+	m.ctx, m.cancel = context.WithCancel(k.ctx)
+	last, _ := k.n.layout.migration(k.id)
+	late := last >= next.ID || !slices.Contains(next.Members, k.id)
+	if k.migration = m; late { // it may be committed without this process
+		m.err = errors.New("it has started meanwhile")
+		m.holdLocked(plan)
+	}
+	k.loops.Go(func() {
+		defer close(m.ended)
+		if previous != nil {
+			<-previous.ended
+		}
+		if !late {
+			m.run()
+		}
+	})
+}
+
+// locked calls fn with k.mu held, unless the migration is over.
+func (m *migration) locked(fn func()) {
+	m.k.mu.Lock()
+	defer m.k.mu.Unlock()
+	if m.ctx.Err() == nil {
+		fn()
+	}
+}
+
+func (m *migration) run() {
+	var err error
+	for step := 0; step < migrateSteps && err == nil; step++ {
+		if err = m.await(step); err == nil {
+			err = m.take(step)
+		}
+		if hook := m.k.n.cfg.migrated; hook != nil && err == nil {
+			hook(step)
+		}
+		m.locked(func() { m.done, m.err = step+1, cmp.Or(m.err, err) })
+	}
+	for _, c := range m.copiers {
+		c.changes.close()
+	}
+	<-m.ctx.Done()
+	// Keys that have left shards which stay are out of reach there, and would only take up memory.
+	if now := m.k.routes.Load().plan.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
+		for _, c := range m.copiers {
+			if _, err := c.old.do(m.k.ctx, m.flush()); err != nil {
+				m.k.n.log.Warn("items that have migrated stay in their former shard until they are evicted", zap.Error(err))
+			}
+		}
+	}
+	m.copiers = nil
+}
+
+func (m *migration) flush() attune.Op {
+	return attune.Op{Verb: attune.Flush, Key: attune.Key{Text: []byte(m.plan.Migration.Prefix)}}
+}
+
+// await returns when the map names a step.
+func (m *migration) await(step int) error {
+	for {
+		if now := m.k.routes.Load().plan.Migration; now != nil && now.Step >= step || !sleep(m.ctx, m.k.pace(lookEvery)) {
+			return m.ctx.Err()
+		}
+		if step == migrateHold { // others may take much longer
+			if err := m.each((*copier).copyChanges); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (m *migration) take(step int) error {
+	ctx, cancel := context.WithTimeoutCause(m.ctx, copyTimeout, errors.New("a shard does not serve: see attune show shards, and the logs"))
+	defer cancel()
+	switch step {
+	case migrateOpen:
+		return m.open(ctx)
+	case migrateCopy:
+		return m.copy()
+	case migrateHold:
+		m.locked(func() { m.holdLocked(nil) }) // the gate does not know the keys of commands in progress
+		err := m.k.n.awaitGate(ctx)
+		m.locked(func() { m.k.n.gate.set(m.k.n.gate.state.Load(), m.plan) })
+		return err
+	case migrateSyncSource:
+		return cmp.Or(m.k.sync(ctx, m.from), m.check())
+	case migrateCopyRest:
+		return cmp.Or(m.each((*copier).copyChanges), m.each((*copier).raiseVersions))
+	}
+	return cmp.Or(m.k.sync(ctx, m.to), m.check())
+}
+
+// merges reports whether the keys go to shards that clients use already.
+func (m *migration) merges() bool { return m.plan.Spaces.Holding(m.to.First) != nil }
+
+func (m *migration) open(ctx context.Context) error {
+	k, next := m.k, m.plan.Migration
+	err := cmp.Or(k.n.inUse().suits(next.Spaces.Table(), m.plan.Replicas), m.room(), k.n.layout.update(func(saved *savedLayout) {
+		saved.of(k.id)
+		saved.Migration = next.ID
+	}))
+	for err == nil && !k.servesAll() {
+		if !sleep(ctx, lookEvery/2) {
+			return context.Cause(ctx)
+		}
+	}
+	if err == nil && m.merges() && next.Members[0] == k.id { // they may have been there before
+		return k.executeAll(ctx, m.to, []attune.Op{m.flush()})
+	}
+	return err
+}
+
+// room returns an error unless the memory limit has room for a second copy of the keyspace. A new one
+// has its own share from the beginning.
+func (m *migration) room() error {
+	var need int64
+	for sh := range m.k.n.serving() {
+		if need += sh.replica.Usage(); m.plan.Migration.Spaces.Holding(sh.number) == nil {
+			need += sh.replica.Usage()
+		}
+	}
+	if limit := m.k.n.inUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.plan.Migration.Prefix {
+		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	}
+	return nil
+}
+
+// check returns why the target would not be what the source is.
+func (m *migration) check() error {
+	for sh := range m.k.n.serving() {
+		switch s := m.plan.Space(sh.number); {
+		case s == m.from && sh.leaver.FlushPending():
+			return errFlushPending
+		case s == m.to && sh.replica.Stats().Evicted > 0: // not after a merge, which has another Space
+			return errors.New("the items do not fit into the memory of the keyspace: raise its share, or memory-limit")
+		}
+	}
+	return nil
+}
+
+func (m *migration) copy() error {
+	for _, number := range m.from.Numbers() {
+		if m.plan.Shards[number-1].Seats[0].ID != m.k.id {
+			continue
+		}
+		sh := m.k.routes.Load().local[number]
+		if sh == nil {
+			return fmt.Errorf("shard %d is not served", number)
+		}
+		c := m.k.newCopier(m.ctx, sh, m.to, m.plan.Migrates, &m.copied)
+		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
+		if err := c.copyAll(); err != nil { // one at a time leaves CPU to clients
+			return err
+		}
+	}
+	return m.each((*copier).catchUp)
+}
+
+func (m *migration) each(fn func(*copier) error) error {
+	var all errgroup.Group
+	for _, c := range m.copiers {
+		all.Go(func() error { return fn(c) })
+	}
+	return all.Wait()
+}
+
+// holdLocked holds commands. After holdMost those for the keys that migrate are rejected: only the
+// directory knows where these are.
+func (m *migration) holdLocked(only *placement.Map) {
+	m.k.n.gate.set(gateHolding, only)
+	m.k.loops.Go(func() {
+		sleep(m.ctx, holdMost)
+		m.locked(func() {
+			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdMost))
+			m.k.n.gate.set(gateRejecting, m.plan)
+		})
+	})
+}

@@ -1,0 +1,145 @@
+package controller
+
+import (
+	"cmp"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/protocol"
+)
+
+// barrier is one of those of a [consistency.Engine], as a bit.
+type barrier uint8
+
+const (
+	ownBarrier barrier = 1 << iota
+	monotonicBarrier
+	recentBarrier
+	latestBarrier
+)
+
+// barriers are those of a session since it last received or wrote something. One that has failed is not
+// repeated: in a pipeline, each read would wait as long as the first.
+type barriers struct {
+	passed, failed, last barrier
+	err                  error
+}
+
+// ended notes the result of the last one.
+func (b *barriers) ended(err error) {
+	if err != nil {
+		b.failed, b.err = b.failed|b.last, err
+	} else {
+		b.passed |= b.last
+	}
+}
+
+// pass takes the session through a barrier, unless it has to wait: then it is called again. With
+// hurry it leaves half of its time for what follows a failure.
+func (s *session) pass(sh *shard, which barrier, hurry bool) error {
+	if b := &s.barriers; (b.passed|b.failed)&which != which {
+		if s.limit(sh); hurry && !s.call.Deadline.IsZero() {
+			s.call.Deadline = s.turn.Add(s.call.Deadline.Sub(s.turn) / 2)
+		}
+		var ended bool
+		switch b.last = which; which {
+		case ownBarrier:
+			ended = sh.engine.Barrier(&s.call)
+		case monotonicBarrier:
+			ended = sh.engine.Monotonic(&s.call)
+		case recentBarrier:
+			ended = sh.engine.Recent(&s.call)
+		case latestBarrier:
+			ended = sh.engine.Latest(&s.call)
+		}
+		if !ended {
+			s.asked = askedBarrier
+			return nil
+		}
+		if b.ended(s.call.Err); !sh.alone {
+			s.now = s.clock() // the barrier may have advanced it, and the replica
+		}
+	}
+	if s.barriers.failed&which != 0 {
+		return s.barriers.err
+	}
+	return nil
+}
+
+// barrierFor returns the barrier that a read at a level needs; 0 is none.
+func (sh *shard) barrierFor(level consistency.Level) barrier {
+	switch {
+	case level == consistency.Linearizable, level < sh.level:
+		return latestBarrier
+	case level == consistency.Eventual:
+		return 0
+	}
+	return monotonicBarrier
+}
+
+var errStale = errors.New("not ready: this replica is older than max-staleness")
+
+// basis is what a read is served from.
+type basis struct {
+	age      time.Duration // of the replica, at most
+	fallback bool          // it is older than promised
+	marked   bool          // and the response says so
+}
+
+// satisfy is pass for a read with a rule, or in a keyspace with a bound or a fallback.
+func (s *session) satisfy(sh *shard, key attune.Key) (b basis, err error) {
+	rule, policy := s.rule(s.next), cmp.Or(sh.fresh.policy.Load(), &keyspace.Reads{})
+	which := sh.barrierFor(sh.level)
+	if rule.flags&ruleLevel != 0 {
+		which = sh.barrierFor(rule.level)
+	}
+	if rule.after != 0 {
+		if it := sh.replica.Peek(key, false); it.CAS != rule.after && uint64(it.Version) < rule.after {
+			which = latestBarrier
+		}
+	}
+	b.age = sh.fresh.age(s.turn)
+	if rule.bound != 0 || rule.flags&ruleAge != 0 {
+		sh.fresh.want(s.turn)
+	}
+	if bound := cmp.Or(rule.bound, policy.MaxStaleness); bound != 0 && b.age > bound && which != latestBarrier {
+		which = recentBarrier
+	}
+	b.marked = policy.Fallback == keyspace.Stale && rule.flags&ruleMeta != 0
+	falls := !rule.demands() && (b.marked || policy.Fallback == keyspace.Local)
+	switch {
+	case which >= recentBarrier && falls && sh.fresh.cutOff.Load(),
+		which == recentBarrier && rule.bound == 0 && policy.WhenBehind == keyspace.Refuse && b.age != unknownAge:
+		err = errStale
+	default:
+		err = s.pass(sh, which, falls)
+	}
+	if b.fallback = err != nil && falls; b.fallback {
+		return b, nil
+	}
+	if which >= recentBarrier {
+		b.age = 0
+	}
+	return basis{age: b.age}, err
+}
+
+// fallBack prepares a read of a replica that is cut off.
+func (s *session) fallBack(sh *shard, b basis, op *attune.Op, item *attune.Item) {
+	s.node.fallbackReads.Add(1)
+	op.Mode &^= attune.Lease | attune.Vivify // it must not write
+	if sh.group != nil && b.age != unknownAge && !item.Live(s.now+b.age.Milliseconds()) {
+		*item = attune.Item{} // the clock of the log stands still
+	}
+}
+
+// tellAge adds the age to the response to the current command, if that asks for it. Results of reads
+// carry it as their Number: milliseconds plus 1, 0 if unknown.
+func (s *session) tellAge(r *protocol.Request, res *attune.Result) {
+	if s.rule(s.next).flags&ruleAge != 0 {
+		r.Extra = strconv.AppendInt([]byte(" Page="), int64(res.Number)-1, 10)
+	}
+}

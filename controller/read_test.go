@@ -1,0 +1,127 @@
+package controller
+
+import (
+	"bufio"
+	"net"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// answers checks a part of the response to a command, which has one line.
+func (c *client) answers(command, want string) {
+	c.t.Helper()
+	c.send(command + "\r\n")
+	if got := c.line(); !strings.Contains(got, want) {
+		c.t.Errorf("%s: %q, want %q", command, got, want)
+	}
+}
+
+// comesTo repeats a command until its response matches, and returns that.
+func (c *client) comesTo(command, want string) (got string) {
+	c.t.Helper()
+	attunetest.Eventually(c.t, command+" gives "+want, func() bool {
+		c.send(command + "\r\n")
+		got = c.line()
+		return regexp.MustCompile("^" + want + "$").MatchString(got)
+	})
+	return got
+}
+
+func inject(t *testing.T, n *Node, f cluster.Fault) {
+	t.Helper()
+	if _, err := n.cluster.Load().Inject(f, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(n.cluster.Load().ClearFaults)
+}
+
+// A replica that lags shows a write to each read that asks for it, also through another controller.
+func TestStrongerReads(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
+		cfg.Keyspaces = tableOf(t, "seq level=sequential, two level=causal replicas=2")
+	})
+	inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultDelay, Peers: []string{"n1", "n2"}, Delay: 20 * time.Millisecond})
+	clients := []*client{dial(t, nodes[0]), dial(t, nodes[1]), dial(t, nodes[2])}
+	for _, key := range []string{"any", "seq", "two"} {
+		for i, reader := range clients {
+			for _, hint := range []string{"read=linearizable", "after=CAS", "max-staleness=0s"} {
+				stored := clients[(i+1)%3].comesTo("ms "+key+" 1 c\r\n1", `HD c\d+`)
+				reader.answers("mg "+key+" c P"+strings.ReplaceAll(hint, "CAS", stored[4:]), stored)
+			}
+			reader.comesTo("mg "+key+" Page", `HD Page=\d+`)
+		}
+	}
+	c := clients[0]
+	c.ask("mg any P/for/a/proxy\r\n", "HD\r\n")
+	c.answers("mg any Pread=strong", "CLIENT_ERROR unknown consistency level")
+	c.answers("mg any T5 Pread=linearizable", "CLIENT_ERROR with T")
+}
+
+// What a controller that is cut off answers, by keyspace, port and request.
+func TestReadsWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+		cfg.Listen, cfg.OpTimeout = append(cfg.Listen, "127.0.0.1:0?read=sequential"), 500*time.Millisecond
+		cfg.Keyspaces = tableOf(t, "stale fallback=stale, local fallback=local, ev level=eventual, "+
+			"bound level=eventual max-staleness=1s, seq level=sequential max-staleness=1s when-behind=refuse")
+	})
+	c, keys := dial(t, nodes[2]), []string{"any", "stale", "local", "ev", "bound", "seq"}
+	for _, key := range keys {
+		c.comesTo("ms "+key+" 1\r\n1", "HD")
+		c.comesTo("mg "+key+" Pread=linearizable,age", "HD Page=0")
+		c.comesTo("mg "+key+" Pread=eventual,age", `HD Page=[1-9]\d*`)
+	}
+	c.comesTo("ms local:brief 1 T2\r\n1", "HD")
+	c.comesTo("mg local:brief", "(HD|EN)")
+	inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
+	const refused = "SERVER_ERROR no quorum.*"
+	for _, step := range [][2]string{
+		{"mg any", refused}, {"mg any Pread=eventual", "HD"},
+		{"mg stale", "HD X"}, {"get stale", refused}, {"mg stale Pread=linearizable", refused},
+		{"mg local", "HD"}, {"mg local:brief", "EN"}, {"md local:none", "SERVER_ERROR .*"},
+		{"mg ev", "HD"}, {"mg ev Pread=linearizable", refused}, {"mg ev Pafter=1", "HD"}, {"mg ev Pmax-staleness=1s", refused},
+		{"mg bound", refused}, {"mg bound Pmax-staleness=1h,age", `HD Page=\d{4,}`},
+		{"mg seq", "SERVER_ERROR " + errStale.Error()},
+	} {
+		c.comesTo(step[0], step[1])
+	}
+	conn, err := net.Dial("tcp", nodes[2].Addrs()[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	(&client{conn, bufio.NewReader(conn), t}).comesTo("mg any", "HD")
+	dial(t, nodes[0]).comesTo("mg bound", "HD") // the majority goes on
+
+	all := metrics(t, nodes[2])
+	if sample(t, all, "attune_fallback_reads_total").GetCounter().GetValue() < 3 ||
+		sample(t, all, "attune_replica_age_seconds", "bound").GetGauge().GetValue() < 1 ||
+		sample(t, all, "attune_fallback_replicas", "stale").GetGauge().GetValue() != 1 {
+		t.Error("the metrics do not show it")
+	}
+	nodes[2].cluster.Load().ClearFaults()
+	for _, key := range keys {
+		c.comesTo("mg "+key, "HD")
+	}
+}
+
+func FuzzReadRule(f *testing.F) {
+	f.Add("read=causal,after=7,max-staleness=2s,age,other")
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _ = portRule(":1?" + text)
+		rule, err := readRule{}.withHint([]byte(text))
+		if err != nil && strings.ContainsAny(err.Error(), "\r\n") {
+			t.Errorf("%q is more than one line", err)
+		}
+		if d := (decoder{b: appendRule(nil, &rule)}); err == nil && d.rule() != rule {
+			t.Errorf("%+v is another rule at a peer", rule)
+		}
+	})
+}

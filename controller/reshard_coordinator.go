@@ -1,0 +1,126 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+)
+
+// progress is how far the coordinator is.
+type progress struct {
+	items  int64
+	copied atomic.Int64
+	ended  chan struct{}
+	err    error // set before ended is closed
+}
+
+// start has this controller coordinate an attempt. It returns when all controllers take part.
+func (r *resharder) start(ctx context.Context, shards, replicas int) error {
+	if r.c == nil {
+		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
+	}
+	if err := r.n.Ready(); err != nil {
+		return err
+	}
+	old := r.n.root.Load()
+	a := &attempt{ID: rand.Uint64() | 1, Level: old.level, Admission: old.leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
+	a.Admission.Gen++ // so the old shard takes the new records for those of another cluster
+	for _, m := range liveMembers(r.c) {
+		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
+	}
+	a.founding = founding{shards, replicas, len(a.Members)}
+	if _, err := r.ask(ctx, a.Members, stepCheck, a); errors.Is(err, cluster.ErrNotSent) {
+		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
+	} else if err != nil {
+		return err
+	}
+	_, err := r.ask(ctx, a.Members, stepOpen, a)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.current.Load()
+	if p == nil || p.ID != a.ID || p.ctx.Err() != nil {
+		return cmp.Or(err, errGivenUp)
+	}
+	if err != nil {
+		p.abort(err)
+		return err
+	}
+	c := &progress{items: int64(old.replica.Len()), ended: make(chan struct{})}
+	r.progress.Store(c)
+	r.running.Go(func() {
+		defer close(c.ended)
+		if err := r.coordinate(p, old, &c.copied); err != nil {
+			p.abort(err)
+		}
+		for !p.keeper.live() && sleep(p.ctx, outcomeEvery) {
+		}
+		c.err = context.Cause(p.ctx)
+	})
+	return nil
+}
+
+// status returns the progress of the last attempt that this controller coordinated, nil for none.
+func (r *resharder) status() *admin.Resharding {
+	p := r.progress.Load()
+	if p == nil {
+		return nil
+	}
+	st := &admin.Resharding{Items: p.items, Copied: p.copied.Load()}
+	select {
+	case <-p.ended:
+		if st.Ended = true; p.err != nil {
+			st.Error = p.err.Error()
+		}
+	default:
+	}
+	return st
+}
+
+// coordinate copies, and proposes the commit. After an error it has not proposed it.
+func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int64) error {
+	step := func(name string) func() error {
+		return func() error {
+			_, err := r.ask(p.ctx, p.Members, name, p.attempt)
+			return err
+		}
+	}
+	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
+	c := p.keeper.newCopier(p.ctx, old, to, func([]byte) bool { return true }, copied)
+	defer c.changes.close()
+	// A write of one controller may be executed by another, so all hold before any syncs.
+	for i, next := range []func() error{
+		func() error { return r.awaitShards(p) }, c.copyAll, c.catchUp,
+		step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
+	} {
+		if err := next(); err != nil {
+			return err
+		}
+		if r.n.cfg.resharded != nil {
+			r.n.cfg.resharded(i)
+		}
+	}
+	p.propose(committed)
+	return nil
+}
+
+// awaitShards returns when the new shards are served on all controllers.
+func (r *resharder) awaitShards(p *participation) error {
+	ctx, cancel := context.WithTimeoutCause(p.ctx, copyTimeout, errors.New("the new shards did not start: see the logs"))
+	defer cancel()
+	for sleep(ctx, lookEvery) {
+		all, _ := r.ask(ctx, p.Members, stepStatus, nil)
+		if !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }) {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}

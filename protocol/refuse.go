@@ -1,0 +1,20 @@
+package protocol
+
+import "github.com/attunekv/attune"
+
+// RejectHint turns an mg into a Reply that says what is wrong with its Hint. why must have no line end.
+func (r *Request) RejectHint(why string) { r.setReply("CLIENT_ERROR " + why) }
+
+// RejectValue turns a command into what it would be if its value exceeded [Parser.MaxItem].
+func (r *Request) RejectValue() {
+	switch op := &r.Op; {
+	case r.dialect != binary:
+		r.rejectTooLarge(op.Key.Text, r.dialect == meta || op.Blind())
+	case op.Verb == attune.Set:
+		r.Op = attune.Op{Verb: attune.Delete, Key: op.Key}
+		r.binaryWire.status = binTooLarge
+	default:
+		r.rejectBinary(binTooLarge, 0)
+	}
+	r.TooLarge = true
+}
