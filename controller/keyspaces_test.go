@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -213,7 +211,6 @@ func TestAnotherTableIsRefused(t *testing.T) {
 	} {
 		other := clusterConfig(t, consistency.Linearizable)
 		other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
-		other.Log = zap.NewExample() //DBG
 		if c.want == "" {
 			if ttl := start(t, other).plan().Spaces[0].TTL; ttl != 2*time.Second {
 				t.Errorf("%q: ttl %v", c.table, ttl)

@@ -241,7 +241,8 @@ func (c *core) handOver() {
 
 // left reports whether a member that is leaving has nothing more to wait for.
 func (c *core) left() bool {
-	if len(c.conf.GetVoters()) <= 1 || !c.member(c.id) {
+	// A learner beside one voter waits: it may be about to become the second, without which there is no quorum.
+	if c.voter(c.id) && len(c.conf.GetVoters()) == 1 || !c.member(c.id) {
 		return true
 	}
 	return c.soft.RaftState != raft.StateLeader && (!c.memb.forget || c.memb.removed)
