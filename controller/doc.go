@@ -2,7 +2,7 @@
 // on an engine and a replica. Package admin, below it, is for operators.
 //
 //	controller.go    Node: opens its parts in order, and closes them in reverse
-//	config.go        its configuration; reload.go: what can change while it runs
+//	config*.go       its configuration; reload.go: what can change while it runs
 //	accept.go        connections of clients, up to the limits
 //	session.go       the commands of one connection: parse, batch, respond
 //	execute.go       requests to the engine, and their results
@@ -18,9 +18,14 @@
 //	cluster.go       the peer port; discovery.go: the list of controllers for clients
 //	shard.go         an engine with its replica and backend; layout.go: which of them are on disk
 //	shards.go        the keeper of several shards; shard_*.go: its replicas, reports, recovery and cleanup
-//	placement.go     changes of the map of shards
+//	placement.go     changes of the map of shards; routes.go: which shard has a key
 //	split.go         a batch, divided by shard; remote*.go: its parts for other controllers
-//	reshard.go       from one shard to several; reshard_copy.go: the copy; gate.go: held commands
+//	reshard.go       from one shard to several; reshard_coordinator.go: who leads it
+//	keyspaces.go     changes of their table; keyspace_*.go: their limits and reports
+//	migration.go     keys change over to other shards; copier.go: the copy; gate.go: held commands
+//	read_rule.go     what a port or request demands of a read; read_barrier.go: how that is met
+//	freshness.go     the age of replicas
+//	gateway.go       commands that come by HTTP
 //	fleet.go         servers of a backend
 //	oldfleet.go      memcached servers that this cluster takes over from; oldfleet_session.go: their sessions
 //	left.go          a controller that was removed from its cluster

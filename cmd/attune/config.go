@@ -199,7 +199,7 @@ var allSettings = []setting{
 			}
 			return nil
 		}},
-	{"disable-flush-all", "false", "reject flush_all",
+	{"disable-flush-all", "false", "reject flush_all and flush_prefix",
 		func(s *settings, v string) (err error) { s.DisableFlush, err = boolean(v); return }},
 	{"enable-shutdown", "false", "let clients stop the controller with the shutdown command",
 		func(s *settings, v string) (err error) { s.EnableShutdown, err = boolean(v); return }},
