@@ -195,7 +195,7 @@ func (s *session) restrict() {
 // mayExecute reports whether user may do that. A read of one who may change nothing does not
 // take part in leases: it would keep others from writing the value that it cannot write.
 func mayExecute(user *users.User, op *attune.Op) bool {
-	if op.Verb == attune.Flush {
+	if op.Verb == attune.Flush && !op.FlushesPrefix() {
 		return false
 	}
 	if user.ReadOnly {

@@ -18,6 +18,7 @@
 //	watch.go            changes of keys, as a stream; watch_feed.go: from all shards
 //	listing.go          reading one replica of each shard
 //	placement.go        where the shards are, and changing their numbers; shards.go: their figures, added up
+//	keyspaces.go        the table of keyspaces, and flushing a prefix
 //	trace.go            a command, with the time of each step
 //	snapshot.go         all items of one moment
 //	config.go           the settings in use

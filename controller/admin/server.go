@@ -108,6 +108,9 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("GET /shards", whileOpen(a.serveShards))
 	mux.HandleFunc("POST /shards", whileOpen(a.serveReshard))
 	mux.HandleFunc("GET /shards/progress", a.serveResharding)
+	mux.HandleFunc("GET /keyspaces", whileOpen(a.getKeyspaces))
+	mux.HandleFunc("POST /keyspaces", whileOpen(a.postKeyspaces))
+	mux.HandleFunc("POST /flush", whileOpen(a.postFlush))
 	mux.HandleFunc("/trace", whileOpen(a.serveTrace))
 	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
 	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster
