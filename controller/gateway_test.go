@@ -12,7 +12,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
@@ -268,4 +270,32 @@ func TestDrainFinishesGatewayRequests(t *testing.T) {
 	attunetest.Eventually(t, "the drain begins", n.draining.Load)
 	h.want(503, "PUT", "k", "w")
 	write.answer()
+}
+
+func TestGatewayKeepsTheRulesOfKeyspaces(t *testing.T) {
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+		cfg.Admin, cfg.OpTimeout = "127.0.0.1:0", time.Second
+		cfg.Keyspaces = tableOf(t, "small level=eventual max-item-size=1KiB max-ttl=1h, fixed read-only=*, stale fallback=stale")
+	})
+	h := dialKeys(t, nodes[2])
+	for _, key := range []string{"small", "stale", "any"} {
+		attunetest.Eventually(t, key+" is stored", func() bool {
+			return h.do("PUT", key, "v").status == 200 && h.do("GET", key+"?read=linearizable", "").status == 200
+		})
+	}
+	h.want(403, "PUT", "fixed", "v")
+	h.want(413, "PUT", "small", strings.Repeat("x", 1025))
+	r := h.want(200, "GET", "small", "")
+	if r.Get("Attune-TTL") == "0" {
+		t.Errorf("max-ttl does not apply: %v", r)
+	}
+	inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
+	for _, target := range []string{"any", "small?read=linearizable", "small?max-staleness=1ms", "small?after=9000000000000000000"} {
+		h.want(503, "GET", target, "")
+	}
+	h.has("any?read=eventual", "v")
+	h.has("small?after="+strings.Trim(r.Get("ETag"), `"`), "v")
+	if r := h.want(200, "GET", "stale", ""); r.Get("Attune-Stale") != "true" {
+		t.Errorf("not marked: %v", r)
+	}
 }

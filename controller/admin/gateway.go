@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,7 +106,7 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 	default:
 		return fmt.Errorf("not executed: %d HTTP requests are in progress; retry", cap(g.slots))
 	}
-	q, err := parseKeyRequest(r, g.keys.MaxValue(), time.Now())
+	q, err := parseKeyRequest(r, g.maxValue, time.Now())
 	if err != nil {
 		return err
 	}
@@ -121,6 +122,13 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout))
 	return q.respond(w, reply, receipt{Controller: g.a.o.Name, Shard: shard, Version: reply.cas})
+}
+
+// maxValue returns the size limit for a key. The session would reject a larger value, too, but delete
+// the previous one, as memcached does.
+func (g *gateway) maxValue(key []byte) int {
+	most := g.keys.MaxValue()
+	return min(most, cmp.Or(g.a.keyspace(key).MaxItemSize, most))
 }
 
 // statusError is an error with the status of its response.

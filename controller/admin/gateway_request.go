@@ -39,7 +39,7 @@ func badRequest(format string, args ...any) error {
 }
 
 // parseKeyRequest converts r into a command. No text of the client is copied into its flags.
-func parseKeyRequest(r *http.Request, maxValue int, now time.Time) (*keyRequest, error) {
+func parseKeyRequest(r *http.Request, maxValue func(key []byte) int, now time.Time) (*keyRequest, error) {
 	query, err := keyQuery(r)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func parseKeyRequest(r *http.Request, maxValue int, now time.Time) (*keyRequest,
 	switch r.Method {
 	case http.MethodPut:
 		if err = q.put(query, now); err == nil {
-			q.Value, err = readValue(r, q.json, maxValue)
+			q.Value, err = readValue(r, q.json, maxValue(q.Key))
 		}
 	case http.MethodDelete:
 		q.Verb = "md"

@@ -113,7 +113,7 @@ func FuzzKeyRequest(f *testing.F) {
 		if match != "" {
 			r.Header.Set("If-Match", match)
 		}
-		q, err := parseKeyRequest(r, 10, time.Unix(1.8e9, 0))
+		q, err := parseKeyRequest(r, func([]byte) int { return 10 }, time.Unix(1.8e9, 0))
 		if err == nil && (!valid.MatchString(q.Verb+" "+q.Flags) || len(q.Key) == 0 || len(q.Key) > maxKey || len(q.Value) > 10) {
 			t.Errorf("accepted: %q", q.Command)
 		}
