@@ -45,6 +45,7 @@ type verifyOptions struct {
 	selfTest   bool
 	shards     int
 	replicas   int
+	keyspaces  []string
 	tls        bool
 }
 
@@ -63,6 +64,9 @@ With --local N it starts a cluster of N processes on this machine and injects fa
 it kills, restarts and pauses controllers, partitions them, and adds latency and packet loss. --seed
 repeats the schedule of faults.
 
+With --keyspace the workloads also run in that keyspace, and are checked by its level. Then some
+clients choose a level for each read, and none may receive less than it asked for.
+
 Linearizable histories are checked by search (porcupine) and by versions; those of the other levels
 exactly, as versions give the order of writes; causal and eventual also for convergence of all
 replicas. A request without a reply may or may not have been executed, and both are allowed.
@@ -73,6 +77,7 @@ checkers: it runs them on servers with known defects, and every defect must be f
 		Example: `  attune verify --server 10.0.0.1:8000 --time 30s
   attune verify --local 3 --level causal --time 60s --html report.html
   attune verify --local 3 --store memcached --faults kill,backend --seed 7
+  attune verify --local 3 --keyspace 'feed: level=causal' --keyspace 'thumb: level=eventual'
   attune verify --self-test`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -112,15 +117,16 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	f.StringVar(&o.admin, "admin", "", "admin address of a controller, instead of --server")
 	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
 	f.DurationVar(&o.Time, "time", o.Time, "how long the clients run")
-	f.IntVar(&o.Conns, "conns", o.Conns, "number of connections")
-	f.StringSliceVar(&o.Workloads, "workloads", nil, "workloads of the clients, by default all: "+strings.Join(verify.Workloads(), ", "))
+	f.IntVar(&o.Conns, "conns", o.Conns, "number of connections, for each keyspace")
+	f.StringArrayVar(&o.keyspaces, "keyspace", nil, "also check the keyspace with this `prefix`; with --local, followed by its options; may be repeated")
+	f.StringSliceVar(&o.Workloads, "workloads", nil, "workloads of the clients, by default all (levels only with --keyspace): "+strings.Join(verify.Workloads(), ", "))
 	f.DurationVar(&o.Slack, "slack", o.Slack, "tolerance for the time of expiry")
 	f.Uint64Var(&o.Seed, "seed", 0, "random seed of commands and faults; by default a new one each time")
 	f.IntVar(&o.local.Nodes, "local", 0, "start a cluster of this many controllers, and inject faults")
 	f.StringVar(&o.local.Level, "level", o.local.Level, "with --local: consistency level")
 	f.StringVar(&o.local.Store, "store", o.local.Store, "with --local: backend: embedded, memcached, valkey, pebble, or a URL, in which {dir} is a directory per controller")
 	f.IntVar(&o.shards, "shards", 1, "with --local: parts into which the keys are divided")
-	f.IntVar(&o.replicas, "replicas", 3, "with --local and --shards: controllers that have a copy of each")
+	f.IntVar(&o.replicas, "replicas", 3, "with --local, and --shards or --keyspace: controllers that have a copy of each shard")
 	f.BoolVar(&o.local.Durable, "durable", false, "with --local: keep data on disk")
 	f.BoolVar(&o.tls, "tls", false, "with --local: encrypt everything, and have clients log in")
 	f.StringSliceVar(&o.local.Faults, "faults", o.local.Faults, "with --local: faults to inject: all, none, or some of "+strings.Join(verify.Faults(), ", "))
@@ -198,13 +204,17 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 				return err
 			}
 		}
-		if o.Sharded = o.shards > 1; o.Sharded {
+		o.Level, o.Sharded = o.local.Level, o.shards > 1
+		if err := o.localKeyspaces(); err != nil {
+			return err
+		}
+		if o.shards > 1 || len(o.keyspaces) > 0 {
 			o.local.Args = append(o.local.Args, "--shards", strconv.Itoa(o.shards), "--replicas", strconv.Itoa(o.replicas), "--replace-after", "5s")
 		}
 		if o.Local, err = verify.Start(ctx, o.local); err != nil {
 			return fmt.Errorf("start a cluster: %w", err)
 		}
-		o.Targets, o.Level, o.StableMembers = o.Local.Targets(), o.local.Level, true
+		o.Targets, o.StableMembers = o.Local.Targets(), true
 		o.Note = func(f verify.Fault) {
 			clear()
 			fmt.Fprintln(out, f)
@@ -215,8 +225,10 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		return err
 	} else if o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login); err != nil {
 		return err
+	} else if err := o.runningKeyspaces(); err != nil {
+		return err
 	}
-	fmt.Fprintf(out, "%s, %d controllers, seed %d\n", o.Level, len(o.Targets), o.Seed)
+	fmt.Fprintf(out, "%s, %d controllers, seed %d\n", o.Levels(), len(o.Targets), o.Seed)
 	report, err := verify.Run(ctx, o.Options)
 	clear()
 	if o.Local != nil {

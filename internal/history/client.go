@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -212,9 +211,6 @@ func (c *Client) metaAnswer(op Op, line string) (out Outcome, ok bool, err error
 		flags = flags[1:]
 	}
 	for _, f := range flags {
-		if f == "X" { // no workload invalidates items: the server admits that it has not kept its level
-			return Outcome{}, false, errors.New("marked as stale")
-		}
 		if f[0] == 'c' {
 			if out.Version, err = strconv.ParseUint(f[1:], 10, 64); err != nil {
 				return out, false, nil

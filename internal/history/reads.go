@@ -69,12 +69,15 @@ type ReadRules struct {
 	Slack  time.Duration // is added to MaxStaleness
 	Lossy  bool          // as in [Rules]
 	Losses []Loss
+	// Apart reports whether a minority may have been out of a controller's reach between two times; nil
+	// is never. Without a leader, MaxStaleness does not cover the writes of that minority.
+	Apart func(node string, from, to int64) bool
 }
 
 // fresh reports whether a read must return the newest version.
 func (r *ReadRules) fresh(o ReadOptions) bool {
 	level := cmp.Or(o.Level, r.Level)
-	return level == "linearizable" || level == "sequential" && Leaderless(r.Level)
+	return level == "linearizable" || Leaderless(r.Level) && level != r.Level && level != "eventual"
 }
 
 // mayLose reports whether the version of e may be lost with a killed controller: with any of them,
@@ -88,7 +91,7 @@ func (r *ReadRules) mayLose(e *Event) bool {
 // ReadsAsAsked returns an error for a read that returns less than its options demand:
 //
 //   - any read: a value that was not written, or not with this version;
-//   - a linearizable one, and a sequential one at a level without a leader: an older version than
+//   - a linearizable one, and any stronger one at a level without a leader: an older version than
 //     one that any client had received before the call;
 //   - with MaxStaleness: the same, for versions received that much earlier;
 //   - with After: an older version than that.
@@ -132,6 +135,9 @@ func (r *ReadRules) check(events History) error {
 		case r.fresh(o), o.MaxStaleness > 0:
 			if !r.fresh(o) {
 				earlier.Call -= int64(o.MaxStaleness + r.Slack)
+				if Leaderless(r.Level) && r.Apart != nil && r.Apart(e.Node, earlier.Call, e.Return) {
+					continue
+				}
 			}
 			bounded, original[&earlier] = append(bounded, &earlier), e
 		}

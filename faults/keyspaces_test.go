@@ -1,0 +1,110 @@
+package faults
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/verify"
+)
+
+// verified runs attune verify, wants the verdict held, and returns the report.
+func verified(t *testing.T, args ...string) (report verify.Report) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "report.json")
+	out, err := exec.CommandContext(t.Context(), attunetest.Binary(t), append([]string{"verify", "--json", file}, args...)...).CombinedOutput()
+	raw, _ := os.ReadFile(file)
+	if json.Unmarshal(raw, &report) != nil || report.Verdict == verify.Violated || report.Total.Answered == 0 {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if report.Verdict != verify.Held {
+		slow(t, "%s", out)
+	}
+	t.Log(report.Summary())
+	return report
+}
+
+// Keyspaces of all levels share a cluster and its faults, and clients mix the levels of their reads.
+func TestKeyspacesKeepTheirLevels(t *testing.T) {
+	beside(t)
+	for _, cluster := range [][]string{{"--local=3"}, {"--local=3", "--durable"}, {"--local=5"}}[:pick(1, 3)] {
+		report := verified(t, append(cluster, "--time", pick("6s", "60s"), "--level", sequential,
+			"--keyspace", "lock: level=linearizable", "--keyspace", "feed: level=causal", "--keyspace", "thumb: level=eventual shards=2")...)
+		if want := "sequential, thumb: eventual, feed: causal, lock: linearizable"; report.Level != want || len(report.Workloads) != 4*len(verify.Workloads()) || len(report.Faults) == 0 {
+			t.Errorf("%v: %d workloads: %s", cluster, len(report.Workloads), report.Summary())
+		}
+	}
+}
+
+// attune verify takes the level of a keyspace from the running cluster.
+func TestKeyspacesOfARunningCluster(t *testing.T) {
+	beside(t)
+	c := attunetest.StartCluster(t, attunetest.ClusterOptions{Level: eventual, Args: []string{"--keyspaces", "lock: level=linearizable shards=2, other:"}})
+	report := verified(t, "--server", c.Nodes[0].Listen, "--time", "1s", "--workloads", "register,levels", "--keyspace", "lock:")
+	if report.Level != "eventual, lock: linearizable" {
+		t.Error(report.Summary())
+	}
+}
+
+// Keyspaces change their level or shards back and forth. Each keeps the weaker of its two levels.
+func TestKeyspacesChangeUnderFaults(t *testing.T) {
+	onlyLong(t)
+	for name, o := range map[string]verify.LocalOptions{
+		"none": {}, "kill": {Faults: []string{"kill"}}, "durable": {Faults: []string{"kill", "restart"}, Durable: true}, "all": {Faults: []string{"all"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o.Binary, o.Nodes, o.Level, o.Seed = attunetest.Binary(t), 3, linearizable, rand.Uint64N(1e6)
+			o.Args = []string{"--keyspaces", "lock:, cart:, feed:, thumb:", "--replace-after", "5s"}
+			local, err := verify.Start(t.Context(), o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			run := verify.Defaults()
+			run.Local, run.Targets, run.Level, run.Seed, run.Time = local, local.Targets(), o.Level, o.Seed, 45*time.Second
+			run.Keyspaces = []verify.Keyspace{
+				{Prefix: "lock:", Level: linearizable, Sharded: true}, {Prefix: "cart:", Level: sequential},
+				{Prefix: "feed:", Level: causal}, {Prefix: "thumb:", Level: eventual},
+			}
+			// What read=sequential promises depends on the level of the moment.
+			run.Workloads = slices.DeleteFunc(verify.Workloads(), func(w string) bool { return w == "levels" })
+			ctx, cancel := context.WithTimeout(t.Context(), run.Time)
+			defer cancel()
+			changed := make(chan int)
+			go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin) }()
+			report, err := verify.Run(t.Context(), run)
+			changes := <-changed
+			if err = errors.Join(err, local.Cluster.Close()); err != nil {
+				t.Fatalf("%v\nlogs are in %s", err, local.Dir())
+			}
+			if t.Logf("%d changes; %s", changes, report.Summary()); report.Verdict != verify.Held || changes == 0 {
+				t.Fatalf("%s\n%v\nlogs are in %s", report.Reasons(), report.Faults, local.Dir())
+			}
+			os.RemoveAll(local.Dir())
+		})
+	}
+}
+
+// changeKeyspaces repeats each change until it succeeds, and returns their number when ctx ends.
+func changeKeyspaces(ctx context.Context, t *testing.T, binary, admin string) (done int) {
+	changes := [][2]string{
+		{"thumb:", "level=eventual"}, {"lock:", "shards=3"}, {"feed:", "level=causal"}, {"cart:", "level=sequential"},
+		{"thumb:", "level=linearizable"}, {"lock:", "shards=1"}, {"feed:", "level=linearizable"}, {"cart:", "level=linearizable"},
+	}
+	for began := time.Now(); ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
+		change := changes[done%len(changes)]
+		out, err := exec.CommandContext(ctx, binary, "keyspace", "set", change[0], change[1], "--admin", admin).CombinedOutput()
+		if err == nil {
+			done, out = done+1, []byte("done")
+		}
+		t.Logf("%.1f s: %v: %s", time.Since(began).Seconds(), change, out)
+	}
+	return done
+}
