@@ -67,3 +67,29 @@ func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
 		}
 	}
 }
+
+func TestAPrefixIsNotFlushedDuringAMove(t *testing.T) {
+	m, cfg := attunetest.StartMemcached(t), testConfig()
+	cfg.WarmFrom = "memcached://" + m.Addr + "?timeout=5s"
+	old, c := behind(t, m), dial(t, start(t, cfg))
+	old.set("b", []byte("1"))
+	c.ask("flush_prefix a\r\n", "SERVER_ERROR not executed: the servers of warm-from cannot flush a prefix")
+	if old.get("b") == nil {
+		t.Error("the old server was flushed")
+	}
+}
+
+// An incr that was decided before the flush must not store its result after it.
+func TestNoCounterSurvivesTheFlushOfItsPrefix(t *testing.T) {
+	eachDriver(t, func(t *testing.T, cfg Config) {
+		n := start(t, cfg)
+		c, other := dial(t, n), dial(t, n)
+		for range 50 {
+			c.set("a:n", []byte("1"))
+			other.send(strings.Repeat("incr a:n 1 noreply\r\n", 100) + "mn\r\n")
+			c.ask("flush_prefix a:\r\n", "OK\r\n")
+			other.want("MN\r\n")
+			c.ask("get a:n\r\n", "END\r\n")
+		}
+	})
+}

@@ -1,0 +1,109 @@
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// plainClient is an unmodified client of one controller.
+func plainClient(t *testing.T, n *attunetest.Controller) *memcache.Client {
+	c := memcache.New(n.Listen)
+	c.Timeout = attunetest.Patience
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// storeKeys returns when the keys are stored.
+func storeKeys(t *testing.T, c *memcache.Client, keys ...string) {
+	for _, key := range keys {
+		attunetest.Eventually(t, "set "+key, func() bool { return c.Set(&memcache.Item{Key: key, Value: []byte("v")}) == nil })
+	}
+}
+
+// awaitKeys returns when every controller has those of a:1, a:2 and b that are in want, and no other.
+func awaitKeys(t *testing.T, c *attunetest.Cluster, want ...string) {
+	for _, n := range c.Nodes {
+		mc := plainClient(t, n)
+		attunetest.Eventually(t, fmt.Sprint(n.Name, " has only ", want), func() bool {
+			items, err := mc.GetMulti([]string{"a:1", "a:2", "b"})
+			for _, key := range want {
+				if items[key] == nil {
+					return false
+				}
+			}
+			return err == nil && len(items) == len(want)
+		})
+	}
+}
+
+func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
+	beside(t)
+	for _, o := range []attunetest.ClusterOptions{
+		{Level: "linearizable", Durable: true, Memcached: true},
+		{Level: "sequential", Durable: true},
+		{Level: "causal", Pebble: true},
+		{Level: "eventual", Durable: true},
+	} {
+		t.Run(o.Level, func(t *testing.T) {
+			c := attunetest.StartCluster(t, o)
+			mc, away := plainClient(t, c.Nodes[0]), c.Nodes[2].Name
+			storeKeys(t, mc, "a:1", "a:2", "b")
+			awaitKeys(t, c, "a:1", "a:2", "b")
+			c.Net.Partition([]string{away}, c.Names(away))
+			attunetest.Eventually(t, "the flush", func() bool { return mc.Delete("attune:flush:a:") == nil })
+			storeKeys(t, mc, "a:2")
+			for _, n := range c.Nodes {
+				n.Kill()
+			}
+			c.Net.HealAll()
+			for _, n := range c.Nodes {
+				n.Start()
+			}
+			c.WaitReady(c.Nodes...)
+			awaitKeys(t, c, "a:2", "b")
+			for _, n := range c.Nodes {
+				attunetest.Eventually(t, "the flushed item is removed", func() bool {
+					stats, _ := n.Stats("")
+					return stats["curr_items"] == "2"
+				})
+			}
+		})
+	}
+}
+
+func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
+	beside(t)
+	released := attunetest.Released(t)
+	for _, level := range []string{"linearizable", "eventual"} {
+		t.Run(level, func(t *testing.T) {
+			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
+			mc := plainClient(t, c.Nodes[0])
+			storeKeys(t, mc, "a:1", "b")
+			if err := mc.Delete("attune:flush:a:"); !errors.Is(err, memcache.ErrCacheMiss) {
+				t.Skip("the last release has flush_prefix:", err)
+			}
+			for i, n := range c.Nodes {
+				awaitKeys(t, c, "a:1", "b")
+				n.Stop()
+				n.Binary = attunetest.Binary(t)
+				n.Start()
+				c.WaitReady(c.Nodes...)
+				mc = plainClient(t, n)
+				if i == len(c.Nodes)-1 {
+					break
+				}
+				if err := mc.Delete("attune:flush:a:"); err == nil || !strings.Contains(err.Error(), "release without flush_prefix") {
+					t.Fatalf("with %d upgraded: %v", i+1, err)
+				}
+			}
+			attunetest.Eventually(t, "the flush", func() bool { return mc.Delete("attune:flush:a:") == nil })
+			awaitKeys(t, c, "b")
+		})
+	}
+}
