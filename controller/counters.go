@@ -157,7 +157,7 @@ func (t *tally) op(r *protocol.Request, res *attune.Result) {
 	case attune.Get:
 		hit := res.Status == attune.Hit
 		switch {
-		case r.Meta() && !op.Mode.Has(attune.Lease): // me, which is no read
+		case r.Debug(): // it is no read
 		case op.Mode.Has(attune.Retime) && (hit || !r.Meta()):
 			// A get that sets the time is a touch; but a miss of mg counts as one of get.
 			t.add(cmdTouch, 1)

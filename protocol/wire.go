@@ -116,6 +116,9 @@ func (p *Parser) SetBody(r *Request, value, trailer []byte) {
 // Meta reports whether r is a meta command.
 func (r *Request) Meta() bool { return r.dialect == meta }
 
+// Debug reports whether r is the meta command me.
+func (r *Request) Debug() bool { return r.dialect == meta && r.verb == 'e' }
+
 // OfRead reports whether r is a key of a text read, whose responses end with an End. If one fails,
 // its error must replace all responses to the command, the End included: clients stop reading after
 // an error line.
