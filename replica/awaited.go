@@ -51,7 +51,16 @@ func (r *Replica) Await(key attune.Key) { r.awaited.add(key) }
 // Awaited returns the keys whose values are to be fetched from a peer, as they did not arrive with
 // the changes that name them, and forgets them.
 func (r *Replica) Awaited() []attune.Key {
-	a := &r.awaited
+	keys := r.awaited.takeAll()
+	for _, key := range keys {
+		if r.PrefixFloor(key.Text) != 0 { // the value of a flushed item is not fetched
+			r.rules.unlisted.add(key)
+		}
+	}
+	return keys
+}
+
+func (a *awaited) takeAll() []attune.Key {
 	if a.n.Load() == 0 {
 		return nil
 	}

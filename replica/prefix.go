@@ -104,6 +104,8 @@ type rules struct {
 	// newest is at least the version of every rule, and 0 if there is none.
 	newest atomic.Uint64
 	added  chan struct{} // has room for one: wakes the Purge
+	// unlisted are keys for the Purge that the backend may not have: a touch brings no bytes.
+	unlisted awaited
 
 	mu sync.RWMutex // guards the rest; taken under the lock of a segment
 	ruleSet
@@ -269,6 +271,7 @@ func (r *Replica) arrived(c *attune.Change) {
 		return
 	}
 	if c.Key.Text == nil || it.Stored <= r.prefixFloor(c.Key.Text) {
+		r.rules.unlisted.add(c.Key)
 		r.rules.mu.Lock()
 		r.rules.intact = min(r.rules.intact, it.Stored-1)
 		r.rules.mu.Unlock()

@@ -205,6 +205,12 @@ func TestATouchThatArrivesAfterThePurgeKeepsTheRule(t *testing.T) {
 	}
 	p.step()
 	mustMiss(t, p.Replica, touch.Key)
+	if !p.HasPrefixes() {
+		t.Error("the rule is removed before the peers have the second removal")
+	}
+	if p.step(); p.HasPrefixes() || p.Len() != 0 {
+		t.Errorf("left: %+v", p.Stats())
+	}
 }
 
 // scanned is a backend outside the process that lists its keys.

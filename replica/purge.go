@@ -42,7 +42,7 @@ type Purge struct {
 	// Active reports whether it is for this replica to purge now.
 	Active func() bool
 	// MayEvict reports whether items may be evicted because the backend here has lost them. That is
-	// done only when they keep half of [MaxPrefixes] rules.
+	// done only when they keep half of [MaxPrefixes] rules, and never over a durable backend.
 	MayEvict func() bool
 	// Now is the engine's clock, in unix milliseconds.
 	Now func() int64
@@ -121,7 +121,7 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 	r := p.Replica
 	listed = make([]uint64, 0, r.Len())
 	var batch []attune.Change
-	err = r.Keys(ctx, func(text []byte) bool {
+	visit := func(text []byte) bool {
 		h := r.Hash(text)
 		s := r.segment(h)
 		s.mu.Lock()
@@ -138,8 +138,18 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 			batch = batch[:0]
 		}
 		return ctx.Err() == nil
-	})
+	}
+	unlisted := r.rules.unlisted.takeAll()
+	for _, key := range unlisted {
+		visit(key.Text)
+	}
+	err = r.Keys(ctx, visit)
 	p.remove(ctx, batch)
+	for _, key := range unlisted {
+		if r.glance(key).State == Flushed { // its removal has failed
+			r.rules.unlisted.add(key)
+		}
+	}
 	slices.Sort(listed)
 	if err == nil {
 		err = context.Cause(ctx)
@@ -150,7 +160,7 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 // verify returns the version, at most newest, up to which all items in the index are among listed.
 func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Version) attune.Version {
 	r := p.Replica
-	evict := r.Forgets() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
+	evict := !r.Durable() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
 	clean, now := newest, since(p.Now())
 	for round := (&pass{pos: math.MaxUint32}); round.segment < segments; {
 		var lost []attune.Change

@@ -36,6 +36,15 @@ func mustFlushPrefix(t *testing.T, k *core, prefix string) {
 	}
 }
 
+// fetchAwaited stands in for that of the engine.
+func (n *simNode) fetchAwaited() {
+	for _, key := range n.replica.Awaited() {
+		if _, err := n.replica.Get(context.Background(), key, nil, false); err != nil {
+			n.replica.RestoreLater(key, attune.Item{Stored: n.replica.Peek(key, false).Stored, Value: []byte("v")})
+		}
+	}
+}
+
 // purge runs a Purge for this life of n.
 func (n *simNode) purge(t *testing.T) {
 	p := replica.Purge{Replica: n.replica, Now: n.wall, Active: n.core.serves}
@@ -46,6 +55,7 @@ func (n *simNode) purge(t *testing.T) {
 	}
 	var step func()
 	step = func() {
+		n.fetchAwaited()
 		if err := p.Step(context.Background()); err != nil {
 			t.Fatal(err)
 		}
