@@ -66,12 +66,6 @@ func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]
 	if n.pump(&reply, s, answered); reply.Len() == 0 {
 		return nil, errors.New("outcome unknown: the session has ended")
 	}
-	// The tally takes a meta read without a lease for me, which it does not count.
-	if c.Verb == "mg" && s.tally.classes[classGet] > 0 && s.tally.n[cmdGet] == 0 {
-		status := string(reply.Bytes()[:2])
-		s.tally.add(cmdGet, 1)
-		s.tally.either(status == "VA" || status == "HD", getHits, getMisses)
-	}
 	s.tally.flush(s.counts, time.Since(began))
 	return reply.Bytes(), nil
 }

@@ -75,10 +75,10 @@ func TestKeyspacesChangeUnderFaults(t *testing.T) {
 			}
 			// What read=sequential promises depends on the level of the moment.
 			run.Workloads = slices.DeleteFunc(verify.Workloads(), func(w string) bool { return w == "levels" })
-			ctx, cancel := context.WithTimeout(t.Context(), run.Time)
+			ctx, cancel := context.WithTimeout(t.Context(), run.Time+2*attunetest.Patience)
 			defer cancel()
 			changed := make(chan int)
-			go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin) }()
+			go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin, run.Time) }()
 			report, err := verify.Run(t.Context(), run)
 			changes := <-changed
 			if err = errors.Join(err, local.Cluster.Close()); err != nil {
@@ -92,13 +92,14 @@ func TestKeyspacesChangeUnderFaults(t *testing.T) {
 	}
 }
 
-// changeKeyspaces repeats each change until it succeeds, and returns their number when ctx ends.
-func changeKeyspaces(ctx context.Context, t *testing.T, binary, admin string) (done int) {
+// changeKeyspaces repeats each change until it succeeds, and returns their number. Faults may prevent
+// all of them, so it goes on until one has succeeded, or ctx ends.
+func changeKeyspaces(ctx context.Context, t *testing.T, binary, admin string, lasts time.Duration) (done int) {
 	changes := [][2]string{
 		{"thumb:", "level=eventual"}, {"lock:", "shards=3"}, {"feed:", "level=causal"}, {"cart:", "level=sequential"},
 		{"thumb:", "level=linearizable"}, {"lock:", "shards=1"}, {"feed:", "level=linearizable"}, {"cart:", "level=linearizable"},
 	}
-	for began := time.Now(); ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
+	for began := time.Now(); ctx.Err() == nil && (done == 0 || time.Since(began) < lasts); time.Sleep(200 * time.Millisecond) {
 		change := changes[done%len(changes)]
 		out, err := exec.CommandContext(ctx, binary, "keyspace", "set", change[0], change[1], "--admin", admin).CombinedOutput()
 		if err == nil {

@@ -249,7 +249,8 @@ func (b *injector) finish(ctx context.Context) error {
 }
 
 // waitRecovered waits until all controllers report each other as ready, as only then they agree on
-// the owners of keys; have a leader if their level needs one; and have filled their backends.
+// the owners of keys; have a leader if their level needs one; and have filled their backends and
+// their replicas of shards.
 func (l *Local) waitRecovered(ctx context.Context) (err error) {
 	filled := make(map[string]bool)
 	for end := time.Now().Add(testbed.Patience); ; time.Sleep(20 * time.Millisecond) {
@@ -282,7 +283,10 @@ func (l *Local) incomplete(filled map[string]bool) error {
 			filled[n.Name] = true
 		}
 	}
-	return l.Agree()
+	if err := l.Agree(); err != nil {
+		return err
+	}
+	return l.Replicated()
 }
 
 // kill kills a controller and starts it again.
