@@ -84,11 +84,13 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 		k := admin.Keyspace{Prefix: s.Prefix, Level: s.Level, Backend: s.Backend, Shards: s.Shards, Replicas: m.Wanted(s.First), Memory: table.Share(&s.Keyspace)}
 		for _, number := range s.Numbers() {
 			var items, bytes int64
+			served := false
 			for _, r := range reports {
 				h := r.Holds[number]
 				items, bytes, k.Fallback = max(items, h.Items), max(bytes, h.Bytes), k.Fallback || h.Fallback
+				served = served || h.State == placement.Serving
 			}
-			k.Items, k.Bytes = k.Items+items, k.Bytes+bytes
+			k.Items, k.Bytes, k.Failing = k.Items+items, k.Bytes+bytes, k.Failing || !served
 		}
 		d.All = append(d.All, k)
 	}

@@ -46,21 +46,26 @@ func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(ke
 
 // participants returns the controllers, and why no migration can begin now.
 func (k *keeper) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
-	if m.Moving() || len(m.Leaving) > 0 {
-		err = errors.New("shards are moving: retry when attune show shards has all copies serving")
+	complete := !m.Moving() && len(m.Leaving) == 0
+	for i, sh := range m.Shards { // none is repaired during a migration
+		complete = complete && len(sh.Seats) >= min(m.Wanted(i+1), len(reports)) &&
+			!slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
 	}
-	for id, name := range k.everybody(m) {
+	if !complete {
+		err = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+	}
+	for id, name := range k.members(m) {
 		r, answers := reports[id]
 		if !answers {
-			err = fmt.Errorf("%s does not respond: all controllers must run", name)
+			err = fmt.Errorf("%s does not respond, or has just restarted: all controllers must run", name)
 		}
 		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: true, Takes: true})
 	}
 	return cs, err
 }
 
-// everybody returns the names of the controllers that may be serving clients, by id.
-func (k *keeper) everybody(m *placement.Map) map[uint64]string {
+// members returns the names of the controllers that may be serving clients, by id.
+func (k *keeper) members(m *placement.Map) map[uint64]string {
 	all := make(map[uint64]string)
 	for _, of := range liveMembers(k.c) {
 		all[of.ID] = of.Name
@@ -78,7 +83,7 @@ func (k *keeper) everybody(m *placement.Map) map[uint64]string {
 func (k *keeper) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
 	mig, taken := m.Migration, true
 	var failed error
-	all := k.everybody(m)
+	all := k.members(m)
 	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
 		failed = errors.New("a controller has joined, left or restarted")
 	}
@@ -123,7 +128,10 @@ func (k sharding) SetKeyspace(ctx context.Context, prefix string, options []stri
 
 func (k sharding) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
 	return k.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
-		if prefix == "" || t.Find(prefix) == nil {
+		if prefix == "" {
+			return nil, errors.New(`keyspace "" has all other keys, and cannot be removed`)
+		}
+		if t.Find(prefix) == nil {
 			return nil, fmt.Errorf("there is no keyspace %q to remove", prefix)
 		}
 		return t.Without(prefix), nil

@@ -48,16 +48,18 @@ type keeper struct {
 	// replicas that an operator has given up for lost.
 	current atomic.Bool
 
-	mu        sync.Mutex       // guards the next group
-	version   attune.Version   // of the map that was read last
-	conf      *Config          // that the replicas have
-	held      map[int]*holding // by number of the shard
-	changed   bool             // held has, since the last look
-	tidied    map[int]bool     // shards that are not here, and whose directories were looked after
-	checked   bool             // the settings were compared with a current map
-	refused   error            // why they do not fit
-	migration *migration       // the newest; nil before the first
-	past      replica.Stats    // counters of the replicas that were given up
+	mu         sync.Mutex       // guards the next group
+	version    attune.Version   // of the map that was read last
+	conf       *Config          // that the replicas have
+	held       map[int]*holding // by number of the shard
+	changed    bool             // held has, since the last look
+	tidied     map[int]bool     // shards that are not here, and whose directories were looked after
+	checked    bool             // the settings were compared with a current map
+	refused    error            // why they do not fit
+	migration  *migration       // the newest; nil before the first
+	refilled   int64            // see refilling
+	refilledAt time.Time
+	past       replica.Stats // counters of the replicas that were given up
 
 	sweeper   sweeper
 	executing atomic.Int64 // requests of peers
@@ -284,11 +286,35 @@ func (k *keeper) health() error {
 			return nil
 		}
 	default:
+		if err := k.refilling(plan); err != nil {
+			return err
+		}
 		if bad == 0 || 2*bad <= all && time.Since(k.n.started) > startPatience {
 			return nil
 		}
 	}
 	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
+}
+
+// refilling returns an error while a controller that has restarted without its data gets it back: who
+// restarts one after the other takes the next when this one is ready. A shard whose other replicas are
+// gone must not keep it from starting, so it waits only while there is progress.
+func (k *keeper) refilling(plan *placement.Map) error {
+	lacks, progress := plan.Held(k.n.cfg.Name), int64(0)
+	for _, h := range k.held {
+		if h.served && !h.given {
+			lacks--
+		} else if h.sh != nil {
+			progress += h.sh.replica.Usage()
+		}
+	}
+	if progress += int64(lacks); progress != k.refilled {
+		k.refilled, k.refilledAt = progress, time.Now()
+	}
+	if lacks > 0 && time.Since(k.refilledAt) < startPatience {
+		return fmt.Errorf("waiting for %d of its shards", lacks)
+	}
+	return nil
 }
 
 // Health is health for other goroutines.

@@ -534,3 +534,17 @@ func TestValuesMoveWithTheirShard(t *testing.T) {
 		}
 	}
 }
+
+// A controller that has lost its memory is ready when it has its shards again, so that the next one may
+// be restarted.
+func TestReadyWhenRefilled(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 6 })
+	nodes[2].Close(t.Context())
+	k := start(t, nodes[2].cfg).keeper.Load()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !k.servesAll() && time.Since(k.refilledAt) < startPatience {
+		t.Error("it is ready without its shards")
+	}
+}

@@ -25,7 +25,7 @@ type keyspaces struct {
 		Prefix, Level, Backend   string
 		Shards, Replicas, Memory int
 		Items, Bytes             int64
-		Fallback                 bool
+		Failing, Fallback        bool
 	}
 	Last struct {
 		ID            uint64
@@ -114,6 +114,8 @@ func (d keyspaces) print(out io.Writer) error {
 	for _, k := range d.All {
 		if k.Fallback {
 			k.Level += " (no quorum: reads fall back)"
+		} else if k.Failing {
+			k.Level += " (failing)"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)))
 	}

@@ -182,10 +182,10 @@ func (k *Keyspace) Apply(options ...string) error {
 	for _, o := range options {
 		name, value, ok := strings.Cut(o, "=")
 		if !ok {
-			return fmt.Errorf("keyspace %s: want name=value, or a comma and a blank before the next keyspace, have %q", k.Name(), o)
+			return fmt.Errorf("keyspace %q: want name=value, or a comma and a blank before the next keyspace, have %q", k.Prefix, o)
 		}
 		if err := set(k.options(), name, value); err != nil {
-			return fmt.Errorf("keyspace %s: %s: %w", k.Name(), name, err)
+			return fmt.Errorf("keyspace %q: %s: %w", k.Prefix, name, err)
 		}
 	}
 	return nil

@@ -101,7 +101,7 @@ func (t Table) Check() error {
 		case k.Prefix == "" && k.Memory != 0:
 			return errors.New(`keyspace "": memory: it has what the others leave`)
 		case k.MaxTTL != 0 && k.TTL > k.MaxTTL:
-			return fmt.Errorf("keyspace %s: ttl is longer than max-ttl", k.Name())
+			return fmt.Errorf("keyspace %q: ttl is longer than max-ttl", k.Prefix)
 		}
 	}
 	switch left := t.Share(&Keyspace{}); {

@@ -28,6 +28,7 @@ type Keyspace struct {
 	Memory   int    `json:"memory"` // percent of memory-limit
 	Items    int64  `json:"items"`
 	Bytes    int64  `json:"bytes"`
+	Failing  bool   `json:"failing"`  // a shard has no replica that serves its level
 	Fallback bool   `json:"fallback"` // a replica has no quorum, and serves reads all the same
 }
 

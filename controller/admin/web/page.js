@@ -163,7 +163,7 @@ function drawKeyspaces(placed) {
   const all = placed?.keyspaces?.all ?? [];
   byId("spaced").hidden = all.length < 2;
   byId("keyspaces").tHead.replaceChildren(element("tr", {}, ...["Prefix", "Level", "Backend", "Shards", "Replicas", "Memory", "Items", "Size"].map((name) => element("th", { scope: "col" }, name))));
-  rows("keyspaces", all.map((k) => row(head(k.prefix || "all other keys"), k.level + (k.fallback ? ", no quorum: reads fall back" : ""), k.backend ?? "default",
+  rows("keyspaces", all.map((k) => row(head(k.prefix || "all other keys"), k.level + (k.fallback ? ", no quorum: reads fall back" : k.failing ? ", failing" : ""), k.backend ?? "default",
     String(k.shards), String(k.replicas), `${k.memory} %`, short(k.items), bytes(k.bytes))));
 }
 
