@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 func newReadyCommand() *cobra.Command {
 	var at admin.Client
 	var timeout time.Duration
+	var full bool
 	cmd := &cobra.Command{
 		Use:   "ready",
 		Short: "Check whether a controller serves its consistency level",
@@ -35,6 +37,9 @@ it. The same is available as /readyz of the admin address.`,
 			if err == nil {
 				answer, err = ready(ctx, &at)
 			}
+			if err == nil && full {
+				err = filled(ctx, &at)
+			}
 			if err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune:", err)
 				return exitCode(1)
@@ -45,6 +50,7 @@ it. The same is available as /readyz of the admin address.`,
 	}
 	addAddresses(cmd.Flags(), &at, "of the controller")
 	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the response")
+	cmd.Flags().BoolVar(&full, "filled", false, "also require that its shards and its backend are filled, so that the next controller may restart")
 	return cmd
 }
 
@@ -61,4 +67,41 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 	defer body.Close()
 	answer, err := io.ReadAll(io.LimitReader(body, 1<<10))
 	return strings.TrimSpace(string(answer)), err
+}
+
+// filled returns an error while a controller that serves still receives data from its peers.
+func filled(ctx context.Context, at *admin.Client) error {
+	var node struct {
+		Name    string
+		Repairs struct {
+			From string `json:"fill_from"`
+		}
+	}
+	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
+		return err
+	}
+	if node.Repairs.From != "" {
+		return fmt.Errorf("the backend of %s is being filled from %s", node.Name, node.Repairs.From)
+	}
+	var placement struct {
+		Shards []struct {
+			Shard    int
+			Replicas []struct{ Controller, State string }
+		}
+	}
+	_, err := at.GetJSON(ctx, "/shards", nil, &placement)
+	if refused, ok := errors.AsType[*admin.Refused](err); ok && refused.Status == http.StatusNotFound {
+		return nil // one shard
+	}
+	for _, shard := range placement.Shards {
+		var lacks, source bool // a shard without a source must not keep clients from the others
+		for _, r := range shard.Replicas {
+			has := r.State == "serving" || r.State == "leaving"
+			lacks, source = lacks || !has && r.Controller == node.Name, source || has
+		}
+		if lacks && source {
+			return fmt.Errorf("shard %d is being copied to %s", shard.Shard, node.Name)
+		}
+	}
+	return err
 }
