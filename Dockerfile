@@ -1,16 +1,19 @@
 # A static binary and nothing else: no shell, no libc, not root.
 #
 #   docker build -t attune --build-arg VERSION=$(git describe --tags --always) .
+#
+# For Kubernetes add --build-arg OPERATOR=yes, which takes some minutes more.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG VERSION=dev
-RUN make build VERSION=$VERSION && mkdir data
+ARG OPERATOR=no
+RUN make build $([ "$OPERATOR" = no ] || echo operator) VERSION=$VERSION && mkdir data
 
 FROM scratch
-COPY --from=build /src/bin/attune /attune
+COPY --from=build /src/bin/ /
 # A new volume on /data gets its owner from here.
 COPY --from=build --chown=65532:65532 /src/data /data
 # For a trace-endpoint with https.

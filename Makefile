@@ -2,6 +2,7 @@
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 FUZZTIME ?= 2s
 BINARY ?= bin/attune
+OPERATOR_BINARY ?= bin/attune-operator
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # The race detector needs a C compiler; the tests compare attune with a real
@@ -9,16 +10,23 @@ NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server chromium rpm
 VERIFY ?= --local 3 --faults all --time 60s
 
-.PHONY: build test told lint race fuzz faults verify screenshots release bench deps clean
+.PHONY: build operator test test-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults verify screenshots release bench deps clean
 .NOTPARALLEL:
 
 build:
 	CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
-test: told deps lint fuzz race
+# deploy/kubernetes is a module of its own. All of its commands have the same flags, so that the
+# libraries of Kubernetes are compiled once.
+KUBERNETES = cd deploy/kubernetes && export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false' PATH="$(CURDIR)/bin/tools:$$PATH"
+
+operator:
+	$(KUBERNETES) && go build -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
+
+test: told deps lint fuzz race test-kubernetes
 
 told:
-	@echo "all tests: 20 to 35 minutes on two cores"
+	@echo "all tests: 30 to 45 minutes on two cores"
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -57,6 +65,25 @@ fuzz:
 		tries=1; until out=$$(fuzz "$$1"); do [ $$((tries += 1)) -le 8 ] || { echo "$$0 $$1: $$out"; exit 1; }; done; \
 		echo "$$0 $$1: $$(echo "$$out" | grep execs: | tail -n 1)"'
 
+# helm, kube-apiserver and etcd, whose program is called server.
+kubernetes-tools:
+	$(KUBERNETES) && go build -ldflags '-s -w' -o ../../bin/tools/ tool
+
+# Chart and operator against an API server without nodes.
+test-kubernetes: kubernetes-tools
+	GOBIN="$(CURDIR)/bin/tools" $(subst go run,go install,$(STATICCHECK))
+	$(KUBERNETES) && go vet ./... && staticcheck ./... && go test -vet=off ./...
+
+# The files that are generated from the chart and from the definition of the resource.
+manifests: kubernetes-tools
+	$(KUBERNETES) && go test -vet=off -count 1 -run Generated . -rewrite
+
+# Clusters under load, in temporary namespaces of the Kubernetes that KUBECONFIG names. Needs kubectl,
+# helm, and an IMAGE with the operator that the nodes can get. RUN=Benchmark draws the graphs.
+kubernetes: build
+	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
+	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
+
 # The whole matrix of faults, a thousand simulated clusters, and attune verify, without
 # disks and with them; make race runs short ones.
 faults:
@@ -64,6 +91,7 @@ faults:
 	ATTUNE_FAULTS=long go test -count 1 -timeout 120m -v ./faults/
 	$(MAKE) verify
 	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
+	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
 # attune verify at every level over every store, a line each and all of it where it
 # fails: about 45 minutes.

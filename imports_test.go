@@ -91,6 +91,9 @@ func TestImportsGoDownOnly(t *testing.T) {
 		if d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") {
 			return filepath.SkipDir
 		}
+		if filepath.ToSlash(file) == "deploy/kubernetes" { // another module, which does not require this one
+			return filepath.SkipDir
+		}
 		if d.IsDir() || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
 			return nil
 		}

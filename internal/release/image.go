@@ -30,12 +30,20 @@ func (r *release) image(arch string, program []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	layer := tarOf([]file{
+	files := []file{
 		{"attune", program, 0o755, 0},
 		{"data/", nil, 0o755, 65532},
 		{"etc/ssl/certs/ca-certificates.crt", certs, 0o644, 0},
 		{"usr/share/doc/attune/copyright", terms, 0o644, 0},
-	}, r.made)
+	}
+	if r.operator {
+		more, err := r.operatorFiles(arch)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, more...)
+	}
+	layer := tarOf(files, r.made)
 	described, err := json.Marshal(map[string]any{
 		"architecture": arch, "os": "linux", "created": r.made.Format(time.RFC3339), "config": config,
 		"rootfs":  map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
@@ -50,6 +58,32 @@ func (r *release) image(arch string, program []byte) ([]byte, error) {
 		return nil, err
 	}
 	return compress(tarOf([]file{{name, described, 0o644, 0}, {"layer.tar", layer, 0o644, 0}, {"manifest.json", manifest, 0o644, 0}}, r.made)), nil
+}
+
+// operatorFiles returns the Kubernetes operator, with the licenses and the list of its libraries.
+func (r *release) operatorFiles(arch string) ([]file, error) {
+	binary := filepath.Join(r.stage, "operator_"+arch)
+	if _, err := output([]string{"GOOS=linux", "GOARCH=" + arch}, "make", "-s", "operator", "OPERATOR_BINARY="+binary); err != nil {
+		return nil, err
+	}
+	program, err := os.ReadFile(binary)
+	if err != nil {
+		return nil, err
+	}
+	inside, err := librariesOf("deploy/kubernetes", "./attune-operator", []string{"linux/" + arch})
+	if err != nil {
+		return nil, err
+	}
+	notices, err := inside.notices()
+	if err != nil {
+		return nil, err
+	}
+	bom, err := inside.bom(r)
+	return []file{
+		{"attune-operator", program, 0o755, 0},
+		{"usr/share/doc/attune/operator.copyright", notices, 0o644, 0},
+		{"usr/share/doc/attune/operator.cdx.json", bom, 0o644, 0},
+	}, err
 }
 
 // imageConfig parses the last stage of a Dockerfile. An unknown instruction is an error, and so

@@ -24,8 +24,8 @@ type libraries struct {
 // folders of a module have their own.
 var terms = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|copyright|patents)([.-].*)?$`)
 
-// librariesOf lists the modules of the program on all platforms.
-func librariesOf(targets []string) (*libraries, error) {
+// librariesOf lists the modules of a program of the module in dir, on all platforms.
+func librariesOf(dir, program string, targets []string) (*libraries, error) {
 	goRoot, err := output(nil, "go", "env", "GOROOT", "GOVERSION")
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func librariesOf(targets []string) (*libraries, error) {
 	}
 	for _, target := range targets {
 		system, arch, _ := strings.Cut(target, "/")
-		out, err := output([]string{"GOOS=" + system, "GOARCH=" + arch, "CGO_ENABLED=0"}, "go", "list", "-deps", "-json=Dir,Module", "./cmd/attune")
+		out, err := output([]string{"GOOS=" + system, "GOARCH=" + arch, "CGO_ENABLED=0"}, "go", "-C", dir, "list", "-deps", "-json=Dir,Module", program)
 		if err != nil {
 			return nil, err
 		}
@@ -47,6 +47,7 @@ func librariesOf(targets []string) (*libraries, error) {
 				Module *struct {
 					Path, Version, Dir string
 					Main               bool
+					Replace            *struct{ Version string }
 				}
 			}
 			if err := in.Decode(&p); errors.Is(err, io.EOF) {
@@ -56,6 +57,9 @@ func librariesOf(targets []string) (*libraries, error) {
 			}
 			if p.Module == nil || p.Module.Main {
 				continue
+			}
+			if p.Module.Replace != nil {
+				p.Module.Version = p.Module.Replace.Version
 			}
 			l.versions[p.Module.Path] = p.Module.Version
 			if err := l.read(p.Module.Path, p.Module.Dir, p.Dir); err != nil {

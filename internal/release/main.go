@@ -25,14 +25,15 @@ const targets = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/amd64
 
 // release is the state shared by all steps.
 type release struct {
-	tag     string // as printed by attune --version: v1.2.3
-	version string // as in packages: 1.2.3
-	made    time.Time
-	stage   string // a temporary folder
-	out     string
-	nfpm    []string // the command that makes packages
-	certs   string
-	formula []archived // for macOS and Linux
+	tag      string // as printed by attune --version: v1.2.3
+	version  string // as in packages: 1.2.3
+	made     time.Time
+	stage    string // a temporary folder
+	out      string
+	nfpm     []string // the command that makes packages
+	certs    string
+	operator bool       // whether images have it
+	formula  []archived // for macOS and Linux
 }
 
 // archived is an archive to which the Homebrew formula refers.
@@ -43,6 +44,7 @@ func main() {
 	flag.StringVar(&r.tag, "version", "dev", "version, as from git describe")
 	flag.StringVar(&r.out, "out", "dist", "folder to write to; what it holds is removed")
 	flag.StringVar(&r.certs, "certs", "/etc/ssl/certs/ca-certificates.crt", "CA certificates for the container images")
+	flag.BoolVar(&r.operator, "operator", true, "put the Kubernetes operator into the container images")
 	nfpm := flag.String("nfpm", "nfpm", "command that makes packages")
 	which := flag.String("targets", targets, "platforms, comma-separated")
 	flag.Parse()
@@ -121,7 +123,7 @@ func packageVersion(tag string, made time.Time) string {
 
 // shared makes the files that are equal on all platforms.
 func (r *release) shared(targets []string) error {
-	inside, err := librariesOf(targets)
+	inside, err := librariesOf(".", "./cmd/attune", targets)
 	if err != nil {
 		return err
 	}

@@ -16,11 +16,11 @@ import (
 
 const root = "../.."
 
-// released makes the files of a release for this machine.
+// released makes the files of a release for this machine, without the operator, which takes minutes.
 func released(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "dist")
-	cmd := exec.Command("make", "-s", "release", "VERSION=v1.2.3", "RELEASE=-targets linux/"+runtime.GOARCH+" -out "+dir)
+	cmd := exec.Command("make", "-s", "release", "VERSION=v1.2.3", "RELEASE=-operator=false -targets linux/"+runtime.GOARCH+" -out "+dir)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("make release: %v\n%s", err, out)

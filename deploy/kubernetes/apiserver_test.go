@@ -1,0 +1,164 @@
+package kubernetes_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-logr/logr"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/events"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/envtest"
+	"sigs.k8s.io/yaml"
+
+	"github.com/attunekv/attune/deploy/kubernetes"
+	"github.com/attunekv/attune/deploy/kubernetes/operator"
+)
+
+// patience only ends a test that hangs.
+const patience = 3 * time.Minute
+
+// TestAPIServer runs a real API server without controllers and nodes.
+func TestAPIServer(t *testing.T) {
+	ctrl.SetLogger(logr.Discard())
+	env := envtest.Environment{
+		UseExistingCluster: new(false),
+		ControlPlane: envtest.ControlPlane{
+			APIServer: &envtest.APIServer{Path: tool(t, "kube-apiserver")},
+			Etcd:      &envtest.Etcd{Path: tool(t, "server")},
+		},
+		CRDInstallOptions:        envtest.CRDInstallOptions{Paths: []string{"manifests/crd.yaml", "testdata/servicemonitor.yaml"}, MaxTime: patience},
+		ControlPlaneStartTimeout: patience, ControlPlaneStopTimeout: patience,
+	}
+	// Otherwise it needs a default route to find its address.
+	env.ControlPlane.APIServer.Configure().Set("advertise-address", "127.0.0.1").Set("endpoint-reconciler-type", "none")
+	config, err := env.Start()
+	defer env.Stop()
+	check(t, err)
+	for name, test := range map[string]func(server){"manifests": testManifests, "edits": testEdits, "operator": testOperator} {
+		t.Run(name, func(t *testing.T) {
+			s, config := server{t: t, namespace: name}, rest.CopyConfig(config)
+			config.WarningHandler = s
+			s.Client, err = client.New(config, client.Options{FieldValidation: "Strict"})
+			check(t, err)
+			labels := map[string]string{"pod-security.kubernetes.io/warn": "restricted"}
+			check(t, s.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}))
+			test(s)
+		})
+	}
+}
+
+// server is a namespace in which unknown fields and warnings fail the test.
+type server struct {
+	client.Client
+	t         *testing.T
+	namespace string
+}
+
+func (s server) HandleWarningHeader(_ int, _, text string) { s.t.Error("warning:", text) }
+
+func (s server) create(name string, spec values) *unstructured.Unstructured {
+	o := &unstructured.Unstructured{Object: values{
+		"apiVersion": "attunekv.github.io/v1alpha1", "kind": "Attune", "metadata": values{"name": name, "namespace": s.namespace}, "spec": spec,
+	}}
+	check(s.t, s.Create(s.t.Context(), o))
+	return o
+}
+
+func (s server) patch(text string) client.Patch {
+	raw, err := yaml.YAMLToJSON([]byte(text))
+	check(s.t, err)
+	return client.RawPatch(types.MergePatchType, raw)
+}
+
+func testManifests(s server) {
+	t := s.t
+	all := []string{helm(t, "template all chart -f testdata/all.yaml"), helm(t, "template files chart --set backend=pebble,storage=1Gi")}
+	for _, file := range []string{"manifests/cache", "manifests/rollout", "manifests/operator", "examples/cache", "examples/autoscaler"} {
+		all = append(all, read(t, file+".yaml"))
+	}
+	all = append(all, strings.ReplaceAll(read(t, "manifests/crd.yaml"), "attunekv.github.io", "example.com"))
+	objects, err := kubernetes.Parse(s.namespace, strings.Join(all, "\n---\n"))
+	check(t, err)
+	for _, o := range objects {
+		// A dry run, as the hooks share their names.
+		if err := s.Create(t.Context(), o, client.DryRunAll); err != nil {
+			t.Errorf("%s %s: %v", o.GetKind(), o.GetName(), err)
+		}
+	}
+	if len(objects) < 40 {
+		t.Errorf("found only %d objects", len(objects))
+	}
+}
+
+func testEdits(s server) {
+	t, ctx := s.t, s.t.Context()
+	o := s.create("cache", values{})
+	check(t, s.Patch(ctx, o, s.patch("spec: {shards: 8}")))
+	check(t, s.Status().Patch(ctx, o, s.patch("status: {shards: 8}")))
+	for edit, want := range map[string]string{
+		"controllers: 2, replicas: 2": "<nil>",
+		"controllers: 2":              "at least replicas",
+		"shards: 16":                  "<nil>",
+		"shards: 1":                   "no way back",
+		"level: eventual":             "is fixed",
+		"storage: 1Gi":                "is fixed",
+		"backend: sidecar":            "is fixed",
+		"tlsSecret: tls":              "is fixed",
+		"autoscaling: {minControllers: 3, maxControllers: 5}":                    "set latencyMicroseconds",
+		"autoscaling: {minControllers: 2, maxControllers: 5, memoryPercent: 80}": "at least replicas",
+	} {
+		if err := s.Patch(ctx, o.DeepCopy(), s.patch("spec: {"+edit+"}"), client.DryRunAll); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: have %v, want %s", edit, err, want)
+		}
+	}
+	for n, want := range map[string]string{"5": "<nil>", "2": "at least replicas", "0": "greater than or equal to 1"} {
+		if err := s.SubResource("scale").Patch(ctx, o.DeepCopy(), s.patch("spec: {replicas: "+n+"}")); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("scale to %s: have %v, want %s", n, err, want)
+		}
+	}
+}
+
+func testOperator(s server) {
+	t, ctx := s.t, s.t.Context()
+	r := operator.Reconciler{Client: s.Client, Events: new(events.FakeRecorder)}
+	reconcile := func(o *unstructured.Unstructured, want string) {
+		t.Helper()
+		_, err := r.Reconcile(ctx, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(o)})
+		check(t, err)
+		check(t, s.Get(ctx, client.ObjectKeyFromObject(o), o))
+		if status := fmt.Sprint(o.Object["status"]); !strings.Contains(status, want) {
+			t.Fatalf("want %q in the status %s", want, status)
+		}
+	}
+	reconcile(s.create("all", decode(t, read(t, "testdata/all.yaml"))), "phase:Starting")
+
+	o := s.create("cache", decode(t, "{controllers: 4, storage: 1Gi, networkPolicy: {enabled: true}}"))
+	key, set := client.ObjectKeyFromObject(o), new(appsv1.StatefulSet)
+	reconcile(o, "wanted:5")
+	check(t, s.Get(ctx, key, new(networkingv1.NetworkPolicy)))
+	check(t, s.Patch(ctx, o, s.patch("spec: {controllers: 3, networkPolicy: null}")))
+	reconcile(o, "phase:Scaling")
+	check(t, s.Get(ctx, key, set))
+	if *set.Spec.Replicas != 5 || set.Generation != 1 {
+		t.Errorf("the StatefulSet changed before data had moved: %d pods, generation %d", *set.Spec.Replicas, set.Generation)
+	}
+	if err := s.Get(ctx, key, new(networkingv1.NetworkPolicy)); !apierrors.IsNotFound(err) {
+		t.Errorf("the NetworkPolicy was not deleted: %v", err)
+	}
+	check(t, s.Patch(ctx, o, s.patch("spec: {settings: {join: elsewhere}}")))
+	reconcile(o, "phase:Refused")
+
+	check(t, s.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "taken"}}))
+	reconcile(s.create("taken", values{}), "does not belong to this Attune")
+}

@@ -1,0 +1,52 @@
+{{- define "attune.labels" -}}
+app.kubernetes.io/name: attune
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* A size in Mi or Gi, as a number of MiB. */}}
+{{- define "attune.mebibytes" -}}
+{{ mul (regexFind "[0-9]+" . | atoi) (hasSuffix "Gi" . | ternary 1024 1) }}
+{{- end }}
+
+{{- define "attune.image" -}}
+image: {{ printf "%s:%s" .Values.image .Values.version | quote }}
+imagePullPolicy: IfNotPresent
+{{- end }}
+
+{{- define "attune.unprivileged" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* What the pods of controllers and of jobs have in common. */}}
+{{- define "attune.pod" -}}
+# A Service called attune would add variables ATTUNE_..., which are taken for settings.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- range $name, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ $name }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A checksum of the settings that take effect only at a start. */}}
+{{- define "attune.startSettings" -}}
+{{ omit .Values.settings "write-acks" "max-skew" "tombstone-max-age" "repair-rate" "hot-cache" "max-item-size"
+  "max-conns" "max-conns-per-address" "idle-timeout" "op-timeout" "disable-flush-all" "enable-shutdown"
+  "max-staleness" "when-behind" "fallback" "trace-endpoint" "trace-sample" "log-level" "log-sample"
+  | toJson | sha256sum | trunc 16 }}
+{{- end }}
+
+{{/* The values in which old and new pods must not differ. */}}
+{{- define "attune.fixed" -}}
+{{ set (pick .Values "level" "storage" "storageClass" "tlsSecret" "gossipSecret") "backend" (regexFind "^[^:]*" .Values.backend) | toJson }}
+{{- end }}

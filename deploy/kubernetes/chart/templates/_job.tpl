@@ -1,0 +1,66 @@
+{{/* A hook that runs a command of the operator, and permissions that last as long as the job.
+All hooks have one name, so that each ends a job for which Helm has stopped waiting. */}}
+{{- define "attune.job" }}
+{{- $name := printf "%s-rollout" .Release.Name }}
+{{- $metadata := dict "name" $name "annotations" (dict "helm.sh/hook" .hooks "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded") -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- toYaml $metadata | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- toYaml $metadata | nindent 2 }}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ quote .Release.Name }}], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ quote .Release.Name }}], verbs: [update]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  {{- if .Values.storage }}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
+  {{- end }}
+  {{- with compact (list .Values.tlsSecret .Values.tokenSecret) }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- toYaml $metadata | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}}]
+---
+{{- $_ := set $metadata.annotations "helm.sh/hook-weight" "1" }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- toYaml $metadata | nindent 2 }}
+spec:
+  podFailurePolicy:
+    rules:
+      # The change was refused.
+      - {action: FailJob, onExitCodes: {operator: In, values: [1]}}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: attune-operator}
+    spec:
+      {{- include "attune.pod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}
+      restartPolicy: Never
+      containers:
+        - name: {{ .command }}
+          {{- include "attune.image" . | nindent 10 }}
+          args:
+            - operator
+            - {{ .command }}
+            - {{ quote .Release.Name }}
+            - --allow-data-loss={{ .Values.allowDataLoss }}
+            {{- range $flag, $value := .flags }}
+            - --{{ $flag }}={{ $value }}
+            {{- end }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
+          {{- include "attune.unprivileged" . | nindent 10 }}
+{{- end }}

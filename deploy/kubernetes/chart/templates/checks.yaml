@@ -1,0 +1,26 @@
+{{- /* What values.schema.json cannot express. */}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,26}$" .Release.Name) }}
+{{- fail "the name must begin with a letter, and have at most 27 letters, digits and hyphens" }}
+{{- end }}
+
+{{- if and (gt (int .Values.shards) 1) (gt (int .Values.replicas) (int .Values.controllers)) }}
+{{- fail "controllers must be at least replicas: each copy of a shard needs its own controller" }}
+{{- end }}
+
+{{- if and (eq .Values.backend "pebble") (not .Values.storage) }}
+{{- fail "the backend pebble requires storage" }}
+{{- end }}
+
+{{- range $name, $_ := pick .Values.settings "name" "listen" "admin" "peer" "peer-advertise" "gossip" "join" "expect"
+  "shards" "replicas" "zone" "data-dir" "consistency" "backend" "memory-limit" "drain-timeout" "after-leave" "auth-file"
+  "admin-token-file" "admin-read-token-file" "tls-cert" "tls-key" "tls-ca" "admin-tls" "peer-tls" "gossip-key-file" }}
+{{- fail (printf "settings.%s is managed by the chart: see values.yaml" $name) }}
+{{- end }}
+
+{{- $now := include "attune.fixed" . | fromJson }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- range $name, $was := dig "metadata" "annotations" "attunekv.github.io/fixed" "{}" $set | fromJson }}
+{{- if ne $was (get $now $name) }}
+{{- fail (printf "%s is fixed at %q: restore a snapshot into a new cluster instead" $name $was) }}
+{{- end }}
+{{- end }}

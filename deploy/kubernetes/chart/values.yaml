@@ -1,0 +1,69 @@
+# The values of the chart, which are also the spec of the resource Attune. The manual is
+# https://github.com/attunekv/attune/blob/HEAD/docs/kubernetes.md
+# "Fixed" values cannot be changed once the cluster exists.
+
+# The image, which must include the operator, and its tag.
+image: attune
+version: latest
+imagePullSecrets: []
+
+controllers: 3
+# Parts into which the keys are divided; with 1, every controller has all keys. There is no way back to 1.
+shards: 1
+# With several shards: the copies of each.
+replicas: 3
+# linearizable, sequential, causal or eventual. Fixed.
+level: linearizable
+# The memory-limit of each controller, in Mi or Gi.
+memory: 1Gi
+
+# embedded; pebble, which requires storage; sidecar, a memcached server in each pod; or the URL of
+# your servers, in which $(POD_INDEX) is 0, 1, 2 and so on. Its kind is fixed.
+backend: embedded
+sidecar:
+  image: memcached:1.6-alpine
+  memory: 1Gi
+
+# The size of a volume for each controller, such as 10Gi, and its class. Empty: no volumes. Fixed.
+storage: ""
+storageClass: ""
+
+# Further settings of attune, such as max-item-size: 4MiB. Pods are replaced only for those that
+# cannot be reloaded.
+settings:
+  drain-idle: 1s
+# How long a stopping controller serves its open connections at most.
+drainSeconds: 10
+# Accept changes that evict items, or restart a pod with their only copy.
+allowDataLoss: false
+
+# A Secret with tls.crt, tls.key and ca.crt, for clients, peers and the admin port. Fixed.
+tlsSecret: ""
+# A Secret with gossip.key. Fixed.
+gossipSecret: ""
+# A Secret with users, the auth-file.
+usersSecret: ""
+# A Secret with token, the admin token.
+tokenSecret: ""
+
+# Empty: a tenth of a core is requested, and 1.25 times memory plus 256Mi is request and limit.
+resources: {}
+# Whether a node for each pod, and equal numbers in all zones, are preferred or required.
+spreadNodes: preferred
+spreadZones: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+networkPolicy:
+  enabled: false
+  # Who may connect to the memcache port, and to the admin port: entries of "from".
+  clients:
+    - podSelector: {}
+  admins: []
+
+# Requires the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}

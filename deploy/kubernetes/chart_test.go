@@ -1,0 +1,168 @@
+package kubernetes_test
+
+import (
+	"encoding/json"
+	"flag"
+	"maps"
+	"os"
+	"os/exec"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/attunekv/attune/deploy/kubernetes"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the generated files")
+
+type values = map[string]any
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	raw, err := os.ReadFile(file)
+	check(t, err)
+	return string(raw)
+}
+
+func decode(t *testing.T, text string) (v values) {
+	t.Helper()
+	check(t, yaml.Unmarshal([]byte(text), &v))
+	return v
+}
+
+// tool returns the path of a program that make kubernetes-tools builds.
+func tool(t *testing.T, name string) string {
+	t.Helper()
+	path, err := exec.LookPath("../../bin/tools/" + name)
+	if err != nil {
+		t.Fatalf("run make kubernetes-tools first: %v", err)
+	}
+	return path
+}
+
+func tryHelm(t *testing.T, args string) (string, error) {
+	t.Helper()
+	cmd := exec.Command(tool(t, "helm"), strings.Fields(args+" --kube-version 1.30.0")...)
+	cmd.Env = []string{"HOME=" + t.TempDir()}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func helm(t *testing.T, args string) string {
+	t.Helper()
+	out, err := tryHelm(t, args)
+	if err != nil {
+		t.Fatalf("helm %s: %v\n%s", args, err, out)
+	}
+	return out
+}
+
+// specSchema returns the schema of the fields that resource and chart share.
+func specSchema(t *testing.T) values {
+	s := decode(t, read(t, "manifests/crd.yaml"))["spec"].(values)["versions"].([]any)[0].(values)
+	for _, key := range []string{"schema", "openAPIV3Schema", "properties", "spec"} {
+		s = s[key].(values)
+	}
+	delete(s["properties"].(values), "autoscaling")
+	return s
+}
+
+// strict turns a schema of Kubernetes into one for Helm that rejects unknown names.
+func strict(schema values) values {
+	maps.DeleteFunc(schema, func(key string, _ any) bool {
+		return strings.HasPrefix(key, "x-") || key == "description" || key == "default"
+	})
+	fields, _ := schema["properties"].(values)
+	for _, field := range fields {
+		schema["additionalProperties"] = false
+		strict(field.(values))
+	}
+	return schema
+}
+
+func TestGeneratedFiles(t *testing.T) {
+	compare := func(file, want string) {
+		if *rewrite {
+			check(t, os.WriteFile(file, []byte(want), 0o644))
+		} else if read(t, file) != want {
+			t.Errorf("%s is out of date: run make manifests", file)
+		}
+	}
+	schema := strict(specSchema(t))
+	// A chart that depends on this one passes these on.
+	maps.Copy(schema["properties"].(values), values{"global": values{}, "enabled": values{}})
+	raw, err := json.MarshalIndent(schema, "", "  ")
+	check(t, err)
+	compare("chart/values.schema.json", string(raw)+"\n")
+
+	const header = "# Generated from the chart: make manifests.\n"
+	compare("manifests/cache.yaml", header+helm(t, "template cache chart --no-hooks"))
+	compare("manifests/rollout.yaml", header+helm(t, "template cache chart --show-only templates/job-rollout.yaml"))
+}
+
+func TestLint(t *testing.T) {
+	helm(t, "lint --strict chart")
+	helm(t, "lint --strict chart -f testdata/all.yaml")
+}
+
+func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
+	defaults, all := decode(t, read(t, "chart/values.yaml")), decode(t, read(t, "testdata/all.yaml"))
+	with, err := kubernetes.Render("shop", "cache", all)
+	check(t, err)
+	for name, field := range specSchema(t)["properties"].(values) {
+		if d, ok := field.(values)["default"]; defaults[name] == nil || ok && d != defaults[name] {
+			t.Errorf("%s is %v in the chart, and %v in the resource", name, defaults[name], d)
+		}
+		rest := maps.Clone(all)
+		delete(rest, name)
+		without, err := kubernetes.Render("shop", "cache", rest)
+		check(t, err)
+		if reflect.DeepEqual(with, without) && name != "allowDataLoss" { // a flag of the hooks
+			t.Errorf("%s changes nothing", name)
+		}
+	}
+}
+
+func TestBadValuesAreRefused(t *testing.T) {
+	for set, want := range map[string]string{
+		"controlers=5":                 "controlers",
+		"memory=1GB":                   "memory",
+		"autoscaling.minControllers=3": "autoscaling",
+		"shards=4,controllers=2":       "at least replicas",
+		"backend=pebble":               "requires storage",
+		"settings.memory-limit=1GiB":   "managed by the chart",
+	} {
+		if out, err := tryHelm(t, "template cache chart --set "+set); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: want an error with %q, have %v: %.200s", set, want, err, out)
+		}
+	}
+}
+
+// A setting that the chart does not know replaces the pods, which is slow but correct.
+func TestSettingsThatNeedARestartReplacePods(t *testing.T) {
+	before, err := kubernetes.Render("shop", "cache", nil)
+	check(t, err)
+	reloaded, last := 0, len(before)-1
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|[^|]*\\| (yes)? \\|").FindAllStringSubmatch(read(t, "../../docs/settings.md"), -1) {
+		after, err := kubernetes.Render("shop", "cache", values{"settings": values{row[1]: 1}})
+		if err != nil || !reflect.DeepEqual(before[last], after[last]) {
+			continue
+		}
+		if reloaded++; row[2] != "yes" {
+			t.Errorf("%s needs a restart, but leaves the %s as it is", row[1], after[last].GetKind())
+		}
+	}
+	if reloaded < 10 {
+		t.Errorf("only %d settings are reloaded", reloaded)
+	}
+}

@@ -1,0 +1,240 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// Goal is what a cluster is to become. Numbers that are 0 stay as they are.
+type Goal struct {
+	Controllers, Shards, Replicas int
+	Memory                        int64 // bytes of each controller, once the pods are replaced
+	Replace                       bool  // outdated pods
+	AllowDataLoss                 bool
+}
+
+// Phase says what happens to a cluster.
+type Phase string
+
+// The phases.
+const (
+	Starting   Phase = "Starting"
+	Ready      Phase = "Ready"
+	Scaling    Phase = "Scaling"
+	Resharding Phase = "Resharding"
+	Upgrading  Phase = "Upgrading"
+	Degraded   Phase = "Degraded"
+	Refused    Phase = "Refused"
+)
+
+// Action is a change to a cluster.
+type Action int
+
+// The actions.
+const (
+	Wait     Action = iota
+	Grow            // add a pod
+	Reshard         // set the numbers of shards and replicas
+	Withdraw        // take a pod out of the Service
+	Restore         // put it back
+	Leave           // have a controller hand over its data and leave
+	Shrink          // remove the last pod and its volume
+	Evict           // replace a pod, if the disruption budget allows it
+	Delete          // replace a pod that does not run
+	Rejoin          // replace a pod and its volume
+)
+
+// Step is the next thing to do.
+type Step struct {
+	Phase   Phase
+	Action  Action
+	Pod     int // ordinal
+	Message string
+}
+
+// Next returns the next step. It adds capacity before it takes any away: first new pods, then
+// replaced ones, then shards and replicas, and last fewer pods.
+func Next(s *State, g Goal) Step {
+	g = g.complete(s)
+	if why := Refusal(s, g); why != "" {
+		return Step{Phase: Refused, Message: why}
+	}
+	size, outdated := len(s.Pods), -1
+	for i, p := range s.Pods {
+		// The leader goes last, which saves elections.
+		if g.Replace && p.Outdated && (outdated < 0 || p.View.Ordered.Role != "leader") {
+			outdated = i
+		}
+	}
+	phase := Degraded
+	switch {
+	case size != g.Controllers || s.Surplus > 0:
+		phase = Scaling
+	case outdated >= 0 || s.Stale:
+		phase = Upgrading
+	case g.reshards(s):
+		phase = Resharding
+	}
+	if why := s.busy(); why != "" {
+		return Step{Phase: phase, Message: why}
+	}
+	if step, ok := repair(s, g); ok {
+		return step
+	}
+	// One at a time, as several new controllers could bootstrap a cluster of their own. Those of a
+	// cluster that is down cannot become ready before they have a quorum.
+	if size < g.Controllers && (s.Layout == nil || s.Pods[size-1].Problem == "") {
+		return Step{Scaling, Grow, size, fmt.Sprintf("adding controller %d of %d", size+1, g.Controllers)}
+	}
+	if why := s.unhealthy(); why != "" {
+		return Step{Phase: phase, Message: why}
+	}
+	for _, p := range s.Pods {
+		// It would not start again. An older release may just not know a new setting.
+		if g.Replace && !p.Outdated && p.Rejected != "" {
+			return Step{Phase: Degraded, Message: fmt.Sprintf("%s rejects its settings: %s", p.Name, p.Rejected)}
+		}
+	}
+	if why := s.unbalanced(); why != "" && size == g.Controllers {
+		return Step{Phase: Scaling, Message: why}
+	}
+	onlyCopy := !s.Volumes && !g.AllowDataLoss &&
+		(size == 1 || slices.ContainsFunc(s.Layout.Shards, func(sh Shard) bool { return len(sh.Replicas) == 1 }))
+	switch {
+	// Fewer replicas make room for pods with less memory, and a second one makes a restart safe.
+	case g.reshards(s) && (outdated < 0 || onlyCopy || g.Memory < s.Pods[outdated].View.MemoryLimit):
+		message := fmt.Sprintf("changing to %d shards with %d replicas", g.Shards, g.Replicas)
+		last := s.Pods[0].Division
+		if s.Layout.divided() {
+			last = &s.Layout.Keyspaces.Migration.Division
+		}
+		if last != nil && last.Error != "" {
+			message += "; the last attempt failed: " + last.Error
+		}
+		return Step{Resharding, Reshard, 0, message}
+	case outdated >= 0 && onlyCopy:
+		return Step{Phase: Refused, Message: fmt.Sprintf("replacing %s would lose the only copy of its items: add a copy, or set allowDataLoss", s.Pods[outdated].Name)}
+	case outdated >= 0:
+		return Step{Upgrading, Evict, outdated, "replacing " + s.Pods[outdated].Name}
+	// A controller that leaves refuses connections before a probe can notice.
+	case size > g.Controllers && !s.Pods[size-1].Withdrawn:
+		return Step{Scaling, Withdraw, size - 1, "taking " + s.Pods[size-1].Name + " out of the Service"}
+	case size > g.Controllers:
+		return Step{Scaling, Leave, size - 1, s.Pods[size-1].Name + " hands over its data and leaves"}
+	}
+	if i := slices.IndexFunc(s.Pods, func(p Pod) bool { return p.Withdrawn }); i >= 0 {
+		return Step{Scaling, Restore, i, "putting " + s.Pods[i].Name + " back into the Service"}
+	}
+	return Step{Phase: Ready}
+}
+
+// busy returns the change that is in progress, or "".
+func (s *State) busy() string {
+	for _, p := range s.Pods {
+		if d := p.Division; d != nil && !d.Ended {
+			return fmt.Sprintf("dividing the cluster: copied %d of %d items", min(d.Copied, d.Items), d.Items)
+		}
+	}
+	switch {
+	case s.Layout != nil && s.Layout.Keyspaces.Migration.ID != 0 && !s.Layout.Keyspaces.Migration.Ended:
+		return fmt.Sprintf("migrating to other shards: copied %d items", s.Layout.Keyspaces.Migration.Copied)
+	case s.Stale:
+		return "waiting for Kubernetes to update the StatefulSet"
+	case s.Surplus > 0:
+		return "waiting for a removed pod to stop"
+	}
+	return ""
+}
+
+// repair returns a step for a pod that does not become ready by itself.
+func repair(s *State, g Goal) (Step, bool) {
+	for i, p := range slices.Backward(s.Pods) {
+		switch {
+		case i >= g.Controllers && i == len(s.Pods)-1 && s.outside(p):
+			return Step{Scaling, Shrink, i, "removing " + p.Name}, true
+		case p.Stopping:
+		case p.Left && s.spares(p):
+			return Step{Scaling, Rejoin, i, fmt.Sprintf("replacing %s, which has left the cluster", p.Name)}, true
+		case !g.Replace || !p.Outdated:
+		case !p.Running:
+			return Step{Upgrading, Delete, i, fmt.Sprintf("replacing %s, which does not run", p.Name)}, true
+		case p.Problem != "" && s.spares(p):
+			return Step{Upgrading, Evict, i, fmt.Sprintf("replacing %s, which is not ready", p.Name)}, true
+		}
+	}
+	return Step{}, false
+}
+
+// Refusal returns why g cannot be reached without losing data, or "". It is "" as well while the
+// cluster does not report its layout.
+func Refusal(s *State, g Goal) string {
+	if g = g.complete(s); s.Layout == nil {
+		return ""
+	}
+	if s.Shards() > 1 && g.Shards == 1 {
+		return "there is no way back to one shard: restore a snapshot into a new cluster instead"
+	}
+	for _, k := range s.Layout.Keyspaces.All {
+		if k.Replicas != s.Copies() && g.Controllers < min(k.Replicas, len(s.Pods)) {
+			return fmt.Sprintf("the keyspace %q needs %d controllers for its replicas", k.Prefix, k.Replicas)
+		}
+	}
+	var limit int64
+	for _, p := range s.Pods {
+		limit = max(limit, p.View.MemoryLimit)
+	}
+	memory := cmp.Or(g.Memory, limit)
+	if !g.Replace {
+		memory = min(memory, limit) // the running pods must hold the items, too
+	}
+	need, now := s.Need(g), s.Need(Goal{})
+	// A full cache may be slightly above its limit, which is no reason to refuse other changes.
+	if need > memory && (need > now || memory < limit) && !g.AllowDataLoss {
+		return fmt.Sprintf("items would be evicted: a controller would need %d MiB and have %d MiB; raise memory first, or set allowDataLoss", need>>20+1, memory>>20)
+	}
+	return ""
+}
+
+// Need estimates the memory-limit that today's items would require at g. Layout must not be nil.
+func (s *State) Need(g Goal) (bytes int64) {
+	if g = g.complete(s); !s.Layout.divided() {
+		for _, p := range s.Pods {
+			bytes = max(bytes, p.View.MemoryUsed)
+		}
+	}
+	// All shards of a keyspace have the same limit, so the largest one on the fullest controller decides.
+	for _, shard := range s.Layout.Shards {
+		k := s.Layout.keyspace(shard.Keyspace)
+		all := shard.Bytes * int64(k.Shards)
+		if k.Prefix == "" {
+			k.Shards = g.Shards
+		}
+		if k.Replicas == s.Copies() {
+			k.Replicas = g.Replicas
+		}
+		held := min((k.Shards*k.Replicas+g.Controllers-1)/g.Controllers, k.Shards)
+		bytes = max(bytes, all*int64(held)/int64(k.Shards)*100/max(k.Memory, 1))
+	}
+	return bytes
+}
+
+// Resizes reports whether the numbers of s differ from g, or are not known yet although it serves.
+func (g Goal) Resizes(s *State) bool {
+	g = g.complete(s)
+	return g.Controllers != len(s.Pods) || g.reshards(s) ||
+		s.Layout == nil && slices.ContainsFunc(s.Pods, func(p Pod) bool { return p.Problem == "" })
+}
+
+func (g Goal) reshards(s *State) bool {
+	return s.Layout != nil && (g.Shards > 1 || s.Layout.divided()) && (g.Shards != s.Shards() || g.Replicas != s.Copies())
+}
+
+// complete replaces zeros by the current numbers.
+func (g Goal) complete(s *State) Goal {
+	g.Controllers = cmp.Or(g.Controllers, len(s.Pods))
+	if s.Layout != nil {
+		g.Shards, g.Replicas = cmp.Or(g.Shards, s.Shards()), cmp.Or(g.Replicas, s.Copies())
+	}
+	return g
+}
