@@ -54,12 +54,11 @@ var ErrTimeout = errors.New("timed out waiting for the backend; see op-timeout")
 // An engine gives up at c.Deadline, and may do so as soon as c.Ctx ends, as the results are not
 // read any more.
 type Engine interface {
-	// Write decides c.Ops in order and makes them take effect, all of them in
-	// flight together; c.Res[i] answers c.Ops[i] (len(c.Res) == len(c.Ops)). The
-	// answer comes when the level lets the last of them be acknowledged. An op
-	// that fails has Status Failed, and may or may not have happened:
-	// SERVER_ERROR, nothing else. Values in c.Res may be in buffers of the
-	// engine, and are valid until the next request with the same Call.
+	// Write decides and applies c.Ops in order, all of them in flight together; c.Res[i] is
+	// the result of c.Ops[i] (len(c.Res) == len(c.Ops)). The Call completes when the level
+	// allows acknowledging the last op. A failed op has Status Failed, and its outcome may
+	// be unknown: the response is always SERVER_ERROR. Values in c.Res may be in buffers of
+	// the engine, and are valid until the next request with the same Call.
 	Write(c *attune.Call) bool
 	// Barrier answers once the local replica may answer any read begun before
 	// the call. c.Err: the level cannot be kept now.
@@ -77,9 +76,8 @@ type Engine interface {
 	// now. An engine whose clock may stand still has a method Due(expires int64) bool: an item
 	// that is due may be passed to Recover as well, which advances the clock.
 	Recover(c *attune.Call, key attune.Key, lost attune.Item) bool
-	// Now is the engine's clock for expiry, in unix milliseconds. It goes with
-	// what the replica holds: a Barrier may move both, so what is read behind one
-	// is judged by a Now from behind it, too.
+	// Now is the engine's clock for expiry, in unix milliseconds. A Barrier may advance both
+	// the replica and this clock, so a read after a Barrier must call Now after it, too.
 	Now() int64
 	// Ready is closed when the level is first served.
 	Ready() <-chan struct{}

@@ -16,39 +16,36 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Options say what an engine works on.
+// Options configure an engine.
 type Options struct {
-	// OpenReplica makes the shard's copy on this node, with what it is given and a
-	// backend. The engine calls it once, when it knows which data that is for, and
-	// alone applies changes to what it gets; the backend is closed by the caller,
-	// after the engine.
+	// OpenReplica opens the shard's local replica over a backend. The engine calls it once,
+	// when it knows the generation of the data, and is the only one to apply changes; the
+	// caller closes the backend after the engine.
 	OpenReplica func(replica.Options) (*replica.Replica, error)
 	// Node is this controller's name, unique in its cluster.
 	Node string
-	// MaxItem is the largest value that may come of an append, in bytes; 0 is no
-	// limit. (Larger ones are refused before they get here.)
+	// MaxItem limits the result of an append, in bytes; 0 is no limit. (Larger values of
+	// other commands are rejected earlier.)
 	MaxItem int
 
-	// Alone is a controller without a cluster, at the levels causal and eventual. The
-	// rest means nothing to it.
+	// Alone runs without a cluster, at the levels causal and eventual. Options for clusters
+	// and DataDir are then ignored.
 	Alone bool
-	// OpenCluster opens the Port, for a member that goes by id, of a cluster of
-	// that kind.
+	// OpenCluster opens the Port for member id, in a cluster of that kind.
 	OpenCluster func(id uint64, kind string) (*cluster.Port, error)
 	// Shard is set if the cluster has several, for each of them: the controller is a member
 	// already.
 	Shard *Shard
-	// Expect is how many controllers make a new cluster.
+	// Expect is how many controllers bootstrap a cluster.
 	Expect int
-	// DataDir keeps the log and the state, as Sync says: os or always. Empty: a
-	// controller that restarts is a new member, and is filled by the others.
+	// DataDir stores the log and the state; Sync is os or always. Empty: a restarted
+	// controller is a new member, and copies the data of its peers.
 	DataDir, Sync string
-	// Shares is among how many engines of this process the memory for what others may still need is
-	// divided: of the log, or of changes; 0 is 1.
+	// Shares is how many engines of this process share the memory for log entries or changes
+	// that peers may still need; 0 is 1.
 	Shares int
-	// Full says why nothing more may be written to the disks of this controller; nil
-	// that there is room, or that it writes to none. Deletions are carried out all the
-	// same.
+	// Full returns an error if the controller's disks are full; nil if they have space, or
+	// it uses none. Deletes are executed regardless.
 	Full func() error
 	// WriteAcks, MaxSkew and TombstoneMaxAge are for causal and eventual: see
 	// gossip.Options.
@@ -72,40 +69,40 @@ type Limiter = repair.Limiter
 // AllAcks is a WriteAcks of every controller that is alive.
 const AllAcks = gossip.All
 
-// Tuning is what of the Options may change while an engine runs.
+// Tuning is the Options that may change at run time.
 type Tuning = gossip.Tuning
 
-// Tune has e go over to t. What its level has no use for is ignored.
+// Tune applies t to e. Settings of other levels are ignored.
 func Tune(e Engine, t Tuning) {
 	switch e := e.(type) {
 	case *ordered.Engine:
 		e.Tune(t.MaxItem)
-	case spreading:
+	case gossipEngine:
 		e.e.Tune(t)
 	case Gossiping:
 		e.e.Tune(t)
 	}
 }
 
-// GossipStatus is what a [Gossiping] engine tells of itself, PeerStatus of another.
+// GossipStatus describes a [Gossiping] engine, PeerStatus one of its peers.
 type (
 	GossipStatus = gossip.Status
 	PeerStatus   = gossip.PeerStatus
 )
 
-// RepairStatus is how a store outside this process is.
+// RepairStatus describes an external backend.
 type RepairStatus = repair.Status
 
-// Repairing is an [Engine] that gets from others what its store has lost.
+// Repairing is an [Engine] with read repair and backfill.
 type Repairing interface {
 	Repairs() RepairStatus
-	// Seek gives to fn what others have of the items that save lacks, and returns how
-	// many. It takes its time, until ctx ends. Errors: fn's, which end it; the cause of
-	// ctx; why others did not answer.
+	// Seek fetches the items that save lacks from peers, passes them to fn, and returns
+	// their number. Only ctx limits its duration. Errors: fn's, which end it; the cause of
+	// ctx; failures of peers.
 	Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
 }
 
-// Status and MemberStatus are what a Group tells of itself.
+// Status and MemberStatus describe a Group.
 type (
 	Status       = ordered.Status
 	MemberStatus = ordered.MemberStatus
@@ -122,8 +119,8 @@ type Group interface {
 	// Force and Rename are its two parts, for clusters with several shards.
 	Force() error
 	Rename(cluster [16]byte) error
-	// Transfer makes the controller called to lead, or if that is empty one that is up
-	// to date, and returns its name.
+	// Transfer transfers leadership to the controller named to or, if that is empty, to an
+	// up-to-date one, and returns its name.
 	Transfer(ctx context.Context, to string) (leader string, err error)
 	// Origin is the name of the controller that decided a change; "" if it is not known.
 	Origin(v attune.Version) string
@@ -131,10 +128,10 @@ type Group interface {
 	Fatal() <-chan error
 }
 
-// Leaver is an [Engine] with others.
+// Leaver is an [Engine] with peers.
 type Leaver interface {
-	// LeaveForGood has Close make this controller no member any more, with a data-dir
-	// or without. Errors: why it must not.
+	// LeaveForGood makes Close remove this controller from the cluster, even with a
+	// data-dir. It fails if that is unsafe.
 	LeaveForGood() error
 	// Admission is what all members of the cluster have in common.
 	Admission() cluster.Admission
@@ -148,10 +145,9 @@ func ParseSync(s string) error {
 	return err
 }
 
-// Open starts the engine that keeps level. In a cluster it returns when this
-// controller has found it, or founded one, and ends early with ctx. The ordered
-// levels always are a cluster, if of one controller; the others are when more than
-// one is expected, or one is to be joined.
+// Open starts the engine for level. In a cluster it returns when this controller has
+// discovered or bootstrapped the cluster, or when ctx ends. The ordered levels always
+// form a cluster, even of one controller; the gossip levels do unless o.Alone is set.
 func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 	switch level {
 	case Linearizable, Sequential:
@@ -191,9 +187,9 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 			return nil, err
 		}
 		if o.Alone {
-			return spreading{e, gossip.NewFreshness(e)}, nil
+			return gossipEngine{e, gossip.NewFreshness(e)}, nil
 		}
-		return Gossiping{spreading{e, gossip.NewFreshness(e)}}, nil
+		return Gossiping{gossipEngine{e, gossip.NewFreshness(e)}}, nil
 	default:
 		return nil, fmt.Errorf("no level %d", level)
 	}
@@ -206,7 +202,7 @@ const kindOrdered = "ordered"
 var (
 	_ Engine    = (*ordered.Engine)(nil)
 	_ Group     = (*ordered.Engine)(nil)
-	_ Engine    = spreading{}
+	_ Engine    = gossipEngine{}
 	_ Engine    = Gossiping{}
 	_ Leaver    = (*ordered.Engine)(nil)
 	_ Leaver    = Gossiping{}
@@ -214,37 +210,37 @@ var (
 	_ Repairing = Gossiping{}
 )
 
-// spreading is the gossip engine with the names of [Engine].
-type spreading struct {
+// gossipEngine adapts the gossip engine to [Engine].
+type gossipEngine struct {
 	e *gossip.Engine
 	*gossip.Freshness
 }
 
-func (s spreading) Write(c *attune.Call) bool   { return s.e.Submit(c) }
-func (s spreading) Barrier(c *attune.Call) bool { return s.e.Barrier(c) }
-func (s spreading) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
+func (s gossipEngine) Write(c *attune.Call) bool   { return s.e.Submit(c) }
+func (s gossipEngine) Barrier(c *attune.Call) bool { return s.e.Barrier(c) }
+func (s gossipEngine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	return s.e.Find(c, key, lost)
 }
-func (s spreading) Now() int64             { return s.e.Now() }
-func (s spreading) Ready() <-chan struct{} { return s.e.Ready() }
-func (s spreading) Health() error          { return s.e.Health() }
-func (s spreading) Close() error           { return s.e.Close() }
+func (s gossipEngine) Now() int64             { return s.e.Now() }
+func (s gossipEngine) Ready() <-chan struct{} { return s.e.Ready() }
+func (s gossipEngine) Health() error          { return s.e.Health() }
+func (s gossipEngine) Close() error           { return s.e.Close() }
 
 // Gossiping is an [Engine] whose replicas converge.
-type Gossiping struct{ spreading }
+type Gossiping struct{ gossipEngine }
 
 // Fatal delivers the reason why this controller must stop, should there be one.
 func (g Gossiping) Fatal() <-chan error { return g.e.Fatal() }
 
-// Repairs tells how the store outside this process is.
+// Repairs returns the backend's status.
 func (g Gossiping) Repairs() RepairStatus { return g.e.Repairs() }
 
-// Seek gives to fn what others have of the items that save lacks.
+// Seek implements [Repairing].
 func (g Gossiping) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return g.e.Seek(ctx, save, fn)
 }
 
-// LeaveForGood says why this controller must not leave; it always leaves for good.
+// LeaveForGood implements [Leaver].
 func (g Gossiping) LeaveForGood() error { return g.e.LeaveForGood() }
 
 // Admission is what all members of the cluster have in common.
@@ -267,9 +263,9 @@ func (g Gossiping) Owner(key attune.KeyHash) string { return g.e.Owner(key) }
 // Origin is the name of the controller that issued a version; "" if that is not known.
 func (g Gossiping) Origin(v attune.Version) string { return g.e.Origin(v) }
 
-// CatchUp returns when this replica has what the others had when it was called. An error is the cause
-// of ctx.
+// CatchUp waits for all changes that the peers had when it was called. An error is the
+// cause of ctx.
 func (g Gossiping) CatchUp(ctx context.Context) error { return g.e.CatchUp(ctx) }
 
-// Status tells how this member and the others are.
+// Status describes this member and its peers.
 func (g Gossiping) Status() GossipStatus { return g.e.Status() }

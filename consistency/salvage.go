@@ -12,18 +12,18 @@ import (
 
 // Salvaged is what could be read of a data directory.
 type Salvaged struct {
-	Node    string // whose it was
+	Node    string // its controller
 	Gen     uint32 // the generation of the data, as in the stamps of a backend
 	Replica *replica.Replica
 	// Clock is that of the items, in unix milliseconds, when it was Time.
 	Clock int64
 	Time  time.Time
-	// Missing says of each damage where it is, and how much cannot be read for it.
+	// Missing lists each damage, with its position and the bytes lost.
 	Missing []string
 }
 
-// Salvage reads all that is whole in a data directory that no controller uses, and changes
-// nothing there. into opens a replica that keeps bytes in this process.
+// Salvage reads the intact parts of an unused data directory, without modifying it. into
+// opens a replica that keeps bytes in this process.
 func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged, error) {
 	s := new(Salvaged)
 	rest, err := disk.OpenRest(dir, disk.Raft)

@@ -15,6 +15,6 @@ type (
 	SimPoint     = gossip.SimPoint
 )
 
-// Simulate runs a cluster of controllers at the level causal or eventual in this
-// process, over a network and in time that are made up: see [gossip.Simulate].
+// Simulate runs a causal or eventual cluster in this process, with simulated network and
+// time: see [gossip.Simulate].
 func Simulate(ctx context.Context, o SimOptions) (SimReport, error) { return gossip.Simulate(ctx, o) }

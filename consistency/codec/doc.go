@@ -1,15 +1,12 @@
-// Package codec is how the members of an ordered cluster write down what they
-// tell each other: log entries (entry.go), ops on their way to the leader
-// (ops.go), and results on their way back (results.go); wire.go has the numbers
-// and strings they are made of.
+// Package codec encodes the messages of both engines: log entries and changes
+// (entry.go), forwarded ops (ops.go), and their results (results.go); wire.go has their
+// numbers and strings.
 //
-// Numbers are uvarints, signed ones zigzag, and fields that are mostly zero are
-// left out, which a bit set in front tells. What is mostly near something that
-// is known anyway is written as the distance from it. Each form begins with its
-// version.
+// Numbers are uvarints, signed ones zigzag. Fields that are mostly zero are omitted, as
+// a leading bit set indicates. Values that are mostly near a known one are
+// delta-encoded. Each form begins with its version.
 //
-// What is decoded aliases what it is decoded from. No length is believed before
-// that many bytes are there, and what cannot be read is an error, never a panic.
-// A thing has one encoding: what is accepted is what encoding it again would
-// give, so members that compare bytes compare meaning.
+// Decoded values alias the input. Lengths are checked against the input, and malformed
+// data is an error, never a panic. The encoding is canonical: accepted input encodes to
+// the same bytes again, so members can compare values by their bytes.
 package codec

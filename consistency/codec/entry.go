@@ -39,11 +39,11 @@ type Kind uint8
 const (
 	// KindChange: Record.Change, which is stamped.
 	KindChange Kind = iota
-	// KindFlush kills every item whose version is not newer than Record.Version.
+	// KindFlush invalidates every item with a version up to Record.Version.
 	KindFlush
-	// KindFlushAt has that happen when the log clock reaches Record.At; 0 cancels.
+	// KindFlushAt flushes when the log clock reaches Record.At; 0 cancels.
 	KindFlushAt
-	// KindFormed: the cluster has its first size.
+	// KindFormed: bootstrap is complete.
 	KindFormed
 )
 
@@ -98,8 +98,7 @@ func (b *Builder) Begin(h Header) {
 	b.header, b.count = h, 0
 }
 
-// BeginBare starts a run of records that nothing is written before, and that
-// share nothing: [Bare] reads it.
+// BeginBare starts a sequence of records without a header: [Bare] reads it.
 func (b *Builder) BeginBare() {
 	if cap(b.buf) > keepBuffer {
 		b.buf = nil
@@ -135,10 +134,9 @@ func (b *Builder) Mark(kind Kind, v attune.Version, at int64) {
 	}
 }
 
-// Change adds a stamped change. If Stored is its Version it has new bytes, and
-// Size is taken from Value; if not, Value is left out. Of a deletion there is
-// nothing but key, Prior and Version. What one replica alone remembers does not
-// travel. A key of more than 255 bytes is a panic.
+// Change adds a stamped change. If Stored is its Version it has new bytes, and Size is
+// taken from Value; if not, Value is omitted. A delete has only key, Prior and Version.
+// Replica-local fields are not encoded. It panics on a key of more than 255 bytes.
 func (b *Builder) Change(c *attune.Change) {
 	it := &c.Item
 	head, more := byte(KindChange), byte(0)
@@ -224,12 +222,12 @@ func Bare(data []byte) Reader { return Reader{d: decoder{data: data}} }
 // Rest is what follows the record that was read last.
 func (r *Reader) Rest() []byte { return r.d.data }
 
-// Err is [ErrCorrupt] if Next stopped early, or nil. An entry that was cut off
-// between two records is not noticed here: storage and network must tell.
+// Err is [ErrCorrupt] if Next stopped early, or nil. Truncation between two records is
+// not detected here: storage and network must do that.
 func (r *Reader) Err() error { return r.d.err() }
 
-// Next reads the next record. Its key and value alias the entry. It returns false
-// at the end, or at what cannot be read, see Err; then rec means nothing.
+// Next reads the next record. Its key and value alias the entry. It returns false at the
+// end, or on malformed data (see Err); rec is then undefined.
 func (r *Reader) Next(rec *Record) bool {
 	d := &r.d
 	if len(d.data) == 0 || d.bad {

@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// opsFormat is the version of ops on their way.
+// opsFormat is the version of encoded ops.
 const opsFormat = 1
 
 // What an op has besides verb, mode and key.

@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// resultsFormat is the version of results on their way.
+// resultsFormat is the version of encoded results.
 const resultsFormat = 1
 
 // What a result has besides its status. Those of most results come first.

@@ -56,7 +56,7 @@ func appendNonzero(buf []byte, v uint64) []byte {
 func zigzag(v int64) uint64   { return uint64(v)<<1 ^ uint64(v>>63) }
 func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 
-// decoder takes data apart. After a mistake it is bad, and everything is zero.
+// decoder parses data. After an error it is bad, and returns zeros.
 type decoder struct {
 	data []byte
 	bad  bool

@@ -14,7 +14,7 @@
 //	rest.go      reading what is left of a damaged directory
 //	supersede.go the directory of a controller with several shards
 //	record.go    the format of records in all files
-//	files.go     the lock, and all changes of the directory
+//	files*.go    the lock, and all changes of the directory
 //	disktest/    crashes and damage, for the tests of this package and of the engines
 //
 // A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the
@@ -25,10 +25,12 @@
 //
 //	lock          held by the process that uses the directory
 //	identity      the identity; a nonce that all other files contain; the conditions under
-//	              which they are valid (Sync), and the boot in which they were written
+//	              which they are valid (Sync), and their boot; identity-copy is for salvage
 //	log-NUMBER    segments of records; another is begun after 64 MiB
 //	state-NUMBER  the state with all records before NUMBER; normally one
-//	corrupt-TIME  damaged files, set aside for inspection
+//	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
+//	takeover      names the directory set aside, until it is replaced
+//	outdated      marks the directory as an older copy
 //
 // A NUMBER has 16 hexadecimal digits. Segments of a Raft log are counted from 1, and its states have the
 // index of their last entry. In a journal both are positions: bytes of records ever appended, over all
@@ -52,7 +54,7 @@
 //	segment   head   8 nonce; 8 NUMBER; the engine's own
 //	          then   the engine's own
 //	state     head   8 nonce; the engine's own
-//	          chunk  one Write of WriteState's write, or 256 KiB of it
+//	          chunk  one Write of SaveState's write, or 256 KiB of it
 //	          end    8 length of all chunks
 //
 // A string is 1 length and its bytes.

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Sync is what a memory must survive.
+// Sync is the durability of a log.
 type Sync uint8
 
 const (
@@ -50,17 +50,17 @@ func ParseSync(name string) (Sync, error) {
 	return None, fmt.Errorf("sync is %q: want none, os or always", name)
 }
 
-// Options say where a memory is.
+// Options configure a Log.
 type Options struct {
 	// Dir is the directory, made if it is not there. One process can use it.
 	Dir string
-	// Sync is what it must survive: OS or Always.
+	// Sync is OS or Always.
 	Sync Sync
 	// Log receives messages about what is found there; may be nil.
 	Log *zap.Logger
 	// BootID names this boot of the machine, for OS; "" asks Linux.
 	BootID string
-	// SegmentBytes is after how many another segment is begun; 0 is 64 MiB.
+	// SegmentBytes is the size at which a segment is rolled; 0 is 64 MiB.
 	SegmentBytes int64
 	// Hook is nil but in tests: it is called before each change, and by its error
 	// prevents it.
@@ -73,11 +73,11 @@ const (
 	lockName      = "lock"
 	identityName  = "identity"
 	copyName      = "identity-copy" // of it, for Rest alone
-	outdatedName  = "outdated"      // says that the rest is: see files.Outdated
+	outdatedName  = "outdated"      // marks an older copy: see files.Outdated
 	segmentPrefix = "log-"
 	statePrefix   = "state-"
-	// Directories of files that are not used any more: damaged ones, and those that
-	// a machine lost a part of when it stopped.
+	// Directories of files set aside: damaged ones, and possibly incomplete ones, as after a
+	// machine crash.
 	corruptPrefix  = "corrupt-"
 	unprovenPrefix = "unproven-"
 	tmpSuffix      = ".tmp"
@@ -100,20 +100,19 @@ func number(name, prefix string) (uint64, bool) {
 	return n, err == nil && numbered(prefix, n) == name
 }
 
-// ErrInUse is what Take fails with while another process has the directory.
+// ErrInUse is returned while another process has locked the directory.
 var ErrInUse = errors.New("in use by another process: stop that, or give this one another directory")
 
-// files is a directory that this process has taken, and all that changes in it.
+// files is a locked directory; its methods make all changes to it.
 type files struct {
 	Options
 	lock   *os.File
-	aside  string // the directory of what was set aside, as long as nothing has its place
-	taking bool   // that is being taken over
+	aside  string // directory of the files set aside, until they are replaced
+	taking bool   // they are being recovered
 	copied bool   // the identity file has a copy
 }
 
-// take takes the directory, until release. Errors: ErrInUse; of options that
-// mean nothing; those of the disk.
+// take locks the directory until release. Errors: ErrInUse, invalid options, I/O errors.
 func take(o Options) (*files, error) {
 	switch {
 	case o.Dir == "":
@@ -148,7 +147,7 @@ func take(o Options) (*files, error) {
 		}
 	}
 	var err error
-	// The lock file is opened for writing: that shows that this directory can be.
+	// Opening the lock file for writing checks for write access.
 	if f.lock, err = os.OpenFile(f.path(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
 	}
@@ -214,7 +213,7 @@ func bootedAt() time.Time {
 	return time.Now().Add(-time.Duration(up * float64(time.Second)))
 }
 
-// newNonce tells memories apart that were in one directory.
+// newNonce distinguishes successive logs in one directory.
 func newNonce() uint64 {
 	var b [8]byte
 	_, _ = crand.Read(b[:]) // it never fails
@@ -281,7 +280,7 @@ func (f *files) syncDir() error {
 	return nil
 }
 
-// syncAll syncs what was written without.
+// syncAll syncs all segments and states.
 func (f *files) syncAll() error {
 	l, err := f.list()
 	if err != nil {
@@ -331,7 +330,7 @@ func (f *files) remove(name string) error {
 	return nil
 }
 
-// listing is what of ours is in a directory.
+// listing is the log's files in a directory.
 type listing struct {
 	Segments []uint64 // ascending
 	States   []uint64 // ascending
@@ -379,7 +378,7 @@ func (f *files) list() (*listing, error) {
 func (l *listing) names() []string {
 	var names []string
 	if l.identity {
-		names = append(names, identityName) // first: without it the others are nothing
+		names = append(names, identityName) // first: without it the others are invalid
 	}
 	if l.copied {
 		names = append(names, copyName)

@@ -11,7 +11,7 @@ import (
 
 // Identity identifies the owner of the data. It is stored with the files, and lost with them.
 type Identity struct {
-	ID      uint64   // never 0, never used by two memories
+	ID      uint64   // never 0, never reused
 	Cluster [16]byte // the cluster
 	Gen     uint32   // generation of the cluster's data
 	Seed    uint64   // keys the hash of keys
@@ -32,8 +32,8 @@ func (id *Identity) Validate() error {
 	return nil
 }
 
-// Format is whose the files of a directory are, and the version of all their formats.
-// The engines refuse each other's directories, and leave them alone.
+// Format identifies a directory's engine and the version of its files. The engines
+// reject each other's directories, and leave them unchanged.
 type Format byte
 
 const (
@@ -43,7 +43,7 @@ const (
 	superseded Format = 0x40
 )
 
-// first is the number of the first segment of a memory.
+// first is the number of a log's first segment.
 func (f Format) first() uint64 {
 	if f == Raft {
 		return 1
@@ -76,7 +76,7 @@ func (f Format) segmentHead() int64 {
 }
 
 const (
-	// raftHead is what a Raft log has in the head of a segment of its own.
+	// raftHead is the length of Raft's part of a segment head.
 	raftHead = 40
 	// maxIdentity bounds an identity file's record.
 	maxIdentity = 1 << 10
@@ -85,24 +85,24 @@ const (
 	idLen       = 8 + 16 + 4 + 8 // from the boot to the name
 )
 
-// Charter is the identity file. It is always synced, so that what it says of the
-// other files never promises more than they keep.
+// Charter is the identity file. It is always synced, so that it never overstates the
+// durability of the other files.
 type Charter struct {
 	Format Format
-	Nonce  uint64 // of this memory: other files with another are not of it
-	Sync   Sync   // what the other files survive
-	Closed bool   // by Seal: until they are written again they survive anything
+	Nonce  uint64 // of this log: files with another are foreign
+	Sync   Sync   // durability of the other files
+	Closed bool   // by seal: they are synced until written again
 	End    uint64 // where the segments end, if closed, as their engine counts; else 0. Below 1<<63
 	boot   string // if Sync is OS: the boot of the machine in which all of them were written
 	ID     Identity
 }
 
-// sealedAt begins what a closed Raft charter has in place of a boot. With [Always] any
-// release takes such a directory for whole and ignores the boot, so releases that do not
-// know this seal open the directory on any machine, too.
+// sealedAt prefixes the boot field of a closed Raft charter. With [Always] every release
+// accepts the directory as complete and ignores the boot, so releases that do not know
+// this seal open it on any machine, too.
 const sealedAt = "sealed at "
 
-// found is the charter of a new memory.
+// found is the charter of a new log.
 func (f *files) found(format Format, id Identity) Charter {
 	return Charter{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
 }
@@ -217,9 +217,8 @@ func (f *files) readCharter(name string, format Format) (Charter, error) {
 	return c, c.decode(payload, format)
 }
 
-// seal writes down that the segments end at end, and that all files survive anything
-// until they are written again: adopt withdraws it. Nothing may write to the
-// directory meanwhile.
+// seal records that the segments end at end, and that all files are synced; adopt
+// revokes that before the next write. Nothing may write to the directory meanwhile.
 func (f *files) seal(c Charter, end uint64) error {
 	if f.Sync == OS {
 		if err := f.syncAll(); err != nil {

@@ -28,8 +28,7 @@ type Log struct {
 	behind  atomic.Int64  // bytes of the records behind it; after OpenLog up to a segment more
 	closing atomic.Bool   // ends SaveState
 
-	// one is held by what may take long, so that there is one at a time. It guards state, and is
-	// taken before mu.
+	// one serializes long operations. It guards state, and is taken before mu.
 	one   sync.Mutex
 	state bool // there is one, with number saved
 
@@ -56,10 +55,10 @@ var (
 	errClosed     = errors.New("the data directory is closed")
 )
 
-// Contents receives what is in a directory as it is read. Its methods return [ErrBad] for what was
-// not written by their engine, or [Damaged] for what contradicts the rest. end is as of [Log.Append].
+// Contents receives a directory's data as it is read. Its methods return [ErrBad] for data that
+// their engine did not write, or [Damaged] for inconsistent data. end is as in [Log.Append].
 type Contents interface {
-	// State receives the head of a state, the newest that is whole.
+	// State receives the head of the newest intact state.
 	State(number uint64, head []byte) error
 	// Segment receives the head of a segment, and Record the records in it.
 	Segment(number uint64, head []byte) (end uint64, err error)
@@ -118,7 +117,7 @@ func (l *Log) now() (Charter, error) {
 	return l.charter, l.usable()
 }
 
-// fail has everything that writes fail from now on. mu is held.
+// fail makes all later writes fail. mu is held.
 func (l *Log) fail(err error) error {
 	l.failed = fmt.Errorf("%w: %w", ErrUnknown, err)
 	return l.failed
@@ -145,7 +144,7 @@ func (l *Log) Start(id Identity) error {
 	return nil
 }
 
-// start writes the identity file last: without it the other files are nothing.
+// start writes the identity file last: without it the other files are invalid.
 func (l *Log) start(id Identity) error {
 	if l.charter.ID = id; l.files == nil {
 		return nil
@@ -156,8 +155,8 @@ func (l *Log) start(id Identity) error {
 	}
 	first := l.format.first()
 	if l.taking && l.format == Journal {
-		// What is taken over will be in the first state alone. Without that, a journal that does
-		// not begin at 0 is not complete.
+		// Recovered data will be in the first state only. Without that state, a journal that
+		// does not begin at 0 is incomplete.
 		first = 1
 		l.end.Store(first)
 	}
@@ -321,7 +320,7 @@ func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) erro
 	return nil
 }
 
-// begins says that a restart begins with the state of that number.
+// begins records that a restart begins with state n.
 func (l *Log) begins(n uint64) error {
 	l.state = true
 	l.saved.Store(n)

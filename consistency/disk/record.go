@@ -13,7 +13,7 @@ import (
 const (
 	typeIdentity byte = iota + 1
 	TypeHead          // of a segment
-	TypeBatch         // of what is remembered
+	TypeBatch         // of entries or updates
 	TypeOwn           // in segments, as their engine uses it
 	typeStateHead
 	typeChunk
@@ -35,8 +35,8 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seedOf begins the checksums of record heads in one file, so that a record of
-// another file, or of another life of this one, is none.
+// seedOf seeds the checksums of record heads in one file, so that records of another
+// file, or an earlier one of that name, are invalid.
 func seedOf(nonce uint64, kind byte, number uint64) uint32 {
 	b := le.AppendUint64(nil, nonce)
 	b = append(b, kind)

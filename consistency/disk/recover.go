@@ -10,15 +10,15 @@ import (
 	"go.uber.org/zap"
 )
 
-// Unproven is why a directory does not prove that it is whole.
+// Unproven is why a directory cannot be verified as complete.
 type Unproven struct {
 	Reason  string
-	Damaged bool // and people should look at it
+	Damaged bool // an operator should inspect it
 }
 
 func (e *Unproven) Error() string { return e.Reason }
 
-// Damaged is the [Unproven] of what contradicts itself.
+// Damaged returns an [Unproven] for corrupt data.
 func Damaged(format string, args ...any) error {
 	return &Unproven{fmt.Sprintf(format, args...), true}
 }
@@ -53,7 +53,7 @@ func (l *Log) recover(c Contents) error {
 			return err
 		}
 		if good == 0 {
-			run = run[:i] // made when the process died: it never had anything
+			run = run[:i] // created just before a crash, and empty
 			break
 		}
 		l.closed, size = append(l.closed, segment{n, end}), good
@@ -141,16 +141,15 @@ func (f *files) writtenBefore(l *listing, t time.Time) bool {
 	})
 }
 
-// Outdated notes that the others know more of this memory than it has itself: its directory
-// was replaced by an older copy. The next examine has it set aside. It returns why
-// this process must end.
+// Outdated marks the directory as an older copy: peers have writes of this controller
+// that it lacks. The next OpenLog sets it aside. It returns the error with which the
+// process must exit.
 func (f *files) Outdated() error {
 	err := os.WriteFile(f.path(outdatedName), nil, 0o600)
 	return errors.Join(fmt.Errorf("data-dir %s is an older copy of itself: it lacks writes that this controller has acknowledged. Restart the controller: it sets these files aside and rejoins as a new member", f.Dir), err)
 }
 
-// forsake has people told why what is on disk is not used, and moves it aside. Any other
-// error than an [Unproven] is returned.
+// forsake sets the files aside, and logs why. Any error but an [Unproven] is returned.
 func (f *files) forsake(err error) error {
 	lost, ok := errors.AsType[*Unproven](err)
 	if !ok {
@@ -194,8 +193,8 @@ func (f *files) removeNeedless(l *listing, segments, states []uint64) error {
 	return nil
 }
 
-// adopt brings a directory with that charter to this Sync, before anything is written
-// to it that survives less, or that its end is not the end of.
+// adopt unseals the charter and updates its Sync, before any write that is less durable
+// or extends the log.
 func (f *files) adopt(c *Charter) error {
 	if !c.Closed && c.Sync == f.Sync && f.copied {
 		return nil
@@ -209,8 +208,8 @@ func (f *files) adopt(c *Charter) error {
 	return f.writeCharter(c)
 }
 
-// clear removes everything but what is set aside. The identity goes first, and for
-// certain: without it the others are nothing.
+// clear removes all files but those set aside. The identity is removed first, with a
+// sync: without it the others are invalid.
 func (f *files) clear() error {
 	if !f.taking {
 		if err := f.dropTakeover(); err != nil {

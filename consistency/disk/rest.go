@@ -12,19 +12,18 @@ import (
 	"time"
 )
 
-// takeoverName is the file that names the directory of files that were set aside, as long
-// as nothing has taken their place: what is written meanwhile does not count.
+// takeoverName is the file that names the directory of files set aside, until they are
+// replaced: files written meanwhile are not valid.
 const takeoverName = "takeover"
 
-// Rest is what can be read of files that do not prove that they are whole. It is for a
-// controller alone, and for people: a member of a cluster gets everything from the others.
+// Rest is the readable part of a damaged or incomplete directory. It is for a controller
+// alone, and for operators: a cluster member copies the data of its peers.
 type Rest struct {
 	Charter Charter
 	Dir     string
-	// Beyond has what is behind damage read, too: with it, something may be missing in
-	// between.
+	// Beyond also reads records after damage, so the result may have gaps.
 	Beyond bool
-	// Missing says of each damage where it is, and how much cannot be read for it.
+	// Missing lists each damage, with its position and the bytes lost.
 	Missing []string
 	files   *files
 	list    *listing
@@ -133,7 +132,7 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 				return false, err
 			}
 			if bad.at == 0 && next == r.Charter.Format.segmentHead() {
-				in.seek(file, next) // the head has nothing that is missed
+				in.seek(file, next) // the head holds no data
 				continue
 			}
 			if whole = false; !r.Beyond {
@@ -160,10 +159,9 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 	}
 }
 
-// State calls read with the newest state that has anything to read, and its number. The
-// reader ends in front of each damage, and goes on behind it after [StateReader.Next]. If
-// read fails with [io.ErrUnexpectedEOF] it has no use for this state. It is not called if
-// there is none. Errors: those of reading; read's but that.
+// State calls read with the newest readable state, if any, and its number. The reader
+// ends before each damage, and continues after it with [StateReader.Next]. read skips a
+// state by returning [io.ErrUnexpectedEOF]. Errors: I/O errors; other errors of read.
 func (r *Rest) State(read func(n uint64, in *StateReader) error) error {
 	for _, n := range slices.Backward(r.list.States) {
 		in, err := r.files.openState(r.Charter.Nonce, n)
@@ -199,7 +197,7 @@ func (l *Log) Rest() (*Rest, error) {
 	return r, err
 }
 
-// tookOver is called when a state is on disk that has what was set aside.
+// tookOver is called when the recovered data is saved in a state.
 func (f *files) tookOver() error {
 	if !f.taking {
 		return nil
@@ -236,8 +234,8 @@ func (f *files) setAside(l *listing, kind string) (to string, err error) {
 	return f.path(f.aside), f.syncDir()
 }
 
-// interrupted sets aside what a start wrote that ended before it had taken over the files
-// that were set aside earlier: it has nothing of its own. Where there is a state, it had.
+// interrupted sets aside the files of a start that crashed while recovering earlier
+// files: they hold no new data. If there is a state, the recovery had finished.
 func (f *files) interrupted(l *listing) (bool, error) {
 	b, err := os.ReadFile(f.path(takeoverName))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -40,20 +40,20 @@ func (f *files) newSegment(nonce, n uint64, own []byte) (*active, error) {
 	return a, nil
 }
 
-// resume goes on with a segment that is good up to size. What is behind is cut off.
+// resume reopens a segment for appending, truncated to its valid size.
 func (f *files) resume(nonce, n uint64, size int64) (*active, error) {
 	file, err := os.OpenFile(f.path(segmentName(n)), os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
 	a := &active{number: n, size: size, files: f, file: file, seed: seedOf(nonce, 'l', n)}
-	if err := a.cut(); err != nil {
+	if err := a.truncate(); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return a, nil
 }
 
-func (a *active) cut() error {
+func (a *active) truncate() error {
 	was, err := a.file.Seek(0, io.SeekEnd)
 	if err != nil || was == a.size {
 		return err
@@ -87,9 +87,9 @@ func (a *active) close() error {
 	return a.file.Close()
 }
 
-// readSegment passes a segment to c. It returns how far it is good, and the end of the log there: a bad
-// record at the end of the newest segment is where that ends, and if that is its head, size is 0.
-// Errors: c's; ErrBad; those of reading.
+// readSegment passes a segment to c. It returns its valid size, and the end of the log
+// there. A torn record ends the newest segment; if that is its head, size is 0. Errors:
+// c's; ErrBad; I/O errors.
 func (f *files) readSegment(in *Charter, n uint64, newest bool, c Contents) (size int64, end uint64, err error) {
 	file, err := os.Open(f.path(segmentName(n)))
 	if err != nil {
@@ -131,9 +131,9 @@ func (f *files) readSegment(in *Charter, n uint64, newest bool, c Contents) (siz
 	}
 }
 
-// torn reports whether the last write before the end of a process can have left the
-// bad record, if that is in the newest file. While the machine runs a write can only
-// be short. After a loss of power it may be anything, but there is nothing behind.
+// torn reports whether the bad record, in the newest file, can be a torn write. After a
+// process crash a write can only be short. After a power loss it may contain anything,
+// but no record follows.
 func (e *badRecord) torn(s Sync, file io.ReaderAt, r *records) (bool, error) {
 	if e.short || s != Always {
 		return e.short, nil

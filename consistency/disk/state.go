@@ -17,9 +17,9 @@ const (
 	syncEvery = 16 << 20
 )
 
-// writeState writes what write writes to a file, which publishState makes a
-// state. Its head is the engine's own. Before each record may is asked, and ends it by
-// its error. Errors: these; write's; those of the disk. There is no file then.
+// writeState saves the engine's head and the output of write to a temporary file, for
+// publishState. may is called before each record, and its error aborts. Errors: may's,
+// write's, I/O errors; no file is left then.
 func (f *files) writeState(nonce, n uint64, head []byte, may func() error, write func(io.Writer) error) error {
 	if len(head) > chunkLen-8 {
 		return fmt.Errorf("head of %d bytes", len(head))
@@ -50,8 +50,8 @@ func (f *files) publishState(n uint64) error {
 	return err
 }
 
-// dropState forgets a file that was written. One that cannot be removed now is the
-// next time, or by the next Recover.
+// dropState removes the temporary file. If that fails, the next SaveState or OpenLog
+// does.
 func (f *files) dropState(n uint64) { _ = f.remove(stateName(n) + tmpSuffix) }
 
 // stateWriter gathers chunks.
@@ -80,8 +80,8 @@ func (w *stateWriter) writeAll(write func(io.Writer) error) error {
 	return w.files.durable(w.file)
 }
 
-// Write implements [io.Writer]. What is written at once begins a record of its own: so damage
-// costs little of it, and a reader goes on behind it where something begins.
+// Write implements [io.Writer]. Each call begins a new record, so damage loses little,
+// and a reader can resume at the start of a Write.
 func (w *stateWriter) Write(p []byte) (int, error) {
 	n := 0
 	for n < len(p) {
@@ -120,17 +120,17 @@ func (w *stateWriter) flush(typ byte) error {
 	return nil
 }
 
-// StateReader reads a state: exactly what write wrote. If the file is damaged, it
-// says so at the latest at its end.
+// StateReader returns exactly the bytes saved in a state. It reports damage at the
+// latest at the end.
 type StateReader struct {
 	Head  []byte // the engine's own
 	file  *os.File
 	recs  *records
 	rest  []byte // of the chunk
 	total uint64 // of the chunks
-	err   error  // for ever
+	err   error  // sticky
 
-	// missing is set to read what is whole of a damaged state, and called with what is not.
+	// missing, if set, allows reading a damaged state, and receives the damaged ranges.
 	missing func(at, bytes int64)
 	seed    uint32
 }
@@ -235,8 +235,8 @@ func (r *StateReader) next() error {
 	return &badRecord{at: r.recs.at}
 }
 
-// newestState finds, of the states of these numbers, the newest that is whole, and
-// whose head, the engine's own, is taken by read. Errors: those of reading.
+// newestState finds the newest intact one of states whose engine head read accepts.
+// Errors: I/O errors.
 func (f *files) newestState(nonce uint64, states []uint64, read func(n uint64, head []byte) error) (n uint64, found bool, err error) {
 	for _, n := range slices.Backward(states) {
 		r, err := f.openState(nonce, n)

@@ -1,5 +1,5 @@
-// Package forward has requests executed by another controller, each at most once. What requests
-// and their answers are about is up to the engines, and so is to whom they are sent.
+// Package forward executes requests on another controller, each at most once. The
+// engines define their content and choose the receiver.
 //
 // The sender gives each request a number that it never uses again. Its [Sender] keeps the request
 // until there is an answer; without one the outcome is unknown. The [Receiver] recognizes
@@ -8,5 +8,5 @@
 // repeats them, or states that a request never arrived: then it will not be executed, and may be
 // sent again.
 //
-// Neither side has a goroutine, a clock or a network. frame.go has the encoding.
+// Neither sender.go nor receiver.go has a goroutine, clock or network. frame.go has the encoding.
 package forward

@@ -19,7 +19,7 @@ const (
 	answerHead  = 8
 )
 
-// Kinds of records in a frame of requests that are none. The kinds below are up to the engine.
+// Kinds of control records in a frame of requests. Lower kinds are up to the engine.
 const (
 	// kindTrace precedes a request that is traced, and has the span that the request is part of.
 	// It has a number of its own: a release that does not know the kind rejects it, and nothing
@@ -64,8 +64,8 @@ func record(buf []byte, number uint64, kind byte, head []byte, body func([]byte)
 	return buf
 }
 
-// cut takes a record off the front of a frame.
-func cut(data []byte, headLen int) (number uint64, kind byte, head, body, rest []byte, ok bool) {
+// nextRecord takes a record off the front of a frame.
+func nextRecord(data []byte, headLen int) (number uint64, kind byte, head, body, rest []byte, ok bool) {
 	if len(data) < 9+headLen+4 {
 		return 0, 0, nil, nil, nil, false
 	}

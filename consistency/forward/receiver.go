@@ -93,13 +93,13 @@ type Request struct {
 	Body     []byte
 }
 
-// Requests yields the requests of a frame, without duplicates. clock is that of [AppendClock].
+// Requests yields the requests of a frame, without duplicates. clock is that of [Sender.Append].
 func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Request] {
 	return func(yield func(Request) bool) {
 		var span attune.SpanContext // of the next request
 		var age time.Duration       // of the frame, as far as it is known
 		for len(frame) > 0 {
-			number, kind, head, body, rest, ok := cut(frame, requestHead)
+			number, kind, head, body, rest, ok := nextRecord(frame, requestHead)
 			if !ok {
 				return
 			}
@@ -184,7 +184,7 @@ func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint6
 	}
 	for _, a := range r.sent {
 		for data := a.frame; a.to == from && len(data) > 0; {
-			number, _, _, _, rest, ok := cut(data, answerHead)
+			number, _, _, _, rest, ok := nextRecord(data, answerHead)
 			if !ok {
 				break
 			}

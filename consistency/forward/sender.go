@@ -58,7 +58,7 @@ func (s *Sender[R]) Take(to, number uint64) (req R, ok bool) {
 	return r.req, ok
 }
 
-// Answer is what became of a request.
+// Answer is the response to a request.
 type Answer struct {
 	Outcome  byte
 	Position uint64
@@ -69,7 +69,7 @@ type Answer struct {
 func (s *Sender[R]) Answers(from uint64, frame []byte) iter.Seq2[R, Answer] {
 	return func(yield func(R, Answer) bool) {
 		for len(frame) > 0 {
-			number, outcome, head, body, rest, ok := cut(frame, answerHead)
+			number, outcome, head, body, rest, ok := nextRecord(frame, answerHead)
 			if !ok {
 				return
 			}

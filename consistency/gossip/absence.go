@@ -23,21 +23,21 @@ const (
 	// returnMost is how long a controller waits for its peers before it is an owner again:
 	// they may be gone.
 	returnMost = 2 * time.Second
-	// returnTold is how long it takes until they know that it is, and what others executed
-	// on its keys until then is here.
+	// returnTold is the time for peers to learn that it is an owner again, and for their
+	// last writes to its keys to arrive.
 	returnTold = 3 * digestEvery
 	forEver    = time.Duration(1<<63 - 1)
 )
 
-// absence is what a member knows of its own.
+// absence tracks this member's own absence.
 type absence struct {
 	ticked atomic.Int64 // when tick was last called; 0 never
 	// until is when ops may be decided here again: 0 if they may, forEver while since is set.
 	until atomic.Int64
 
 	// Guarded by core.mu.
-	since time.Duration // when it ended, until this member has what its peers have; else 0
-	heard time.Duration // when a peer that serves was last heard; 0 never
+	since time.Duration // when the absence ended, while catching up; else 0
+	heard time.Duration // of the last digest of a serving peer; 0 never
 	began time.Duration // when since was last set
 }
 
@@ -81,13 +81,13 @@ func (k *core) noticeGap(p *peer, d *digest, now time.Duration) {
 	k.away.heard = max(now, 1)
 }
 
-// unheard reports whether no peer that serves was heard for so long that they have taken
-// over the keys of this one.
+// unheard reports whether no serving peer has sent a digest for so long that the peers
+// have taken over this member's keys.
 func (k *core) unheard(now time.Duration) bool {
 	return k.away.heard != 0 && now-k.away.heard > silence
 }
 
-// comeBack begins to ask all peers what they have.
+// comeBack requests full digests to catch up.
 func (k *core) comeBack(now time.Duration) {
 	if k.away.since != 0 || !k.synced {
 		return
@@ -101,8 +101,8 @@ func (k *core) comeBack(now time.Duration) {
 	k.askAll()
 }
 
-// CatchUp returns when this member has what the others had when it was called, as after an absence:
-// for a client that used one of them before. An error is the cause of ctx.
+// CatchUp waits for all changes that the peers had when it was called, as after an
+// absence: for a client that used a peer before. An error is the cause of ctx.
 func (e *Engine) CatchUp(ctx context.Context) error {
 	k := e.core
 	for began := k.clock.mono(); ; {
@@ -148,7 +148,7 @@ func (k *core) rejoin(now time.Duration) {
 	}
 	k.away.since = 0
 	k.away.until.Store(int64(now + returnTold))
-	k.digested = now - idleEvery // they are told at once
+	k.digested = now - idleEvery // send a digest at once
 }
 
 // lacks reports whether a live peer had updates when it answered that are not here yet.

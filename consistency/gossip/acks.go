@@ -13,14 +13,14 @@ var errAcks = errors.New("the change took effect here, and not enough other cont
 
 var errSlowDisk = errors.New("the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
 
-// acks are the Calls that wait until other members have what they wrote.
+// acks are the Calls that wait for write acknowledgements.
 type acks struct {
 	want  atomic.Int64 // members that must have a change, this one included; 0 and 1 are this one
 	queue []ack
 	ended bool // by close: there will be no more acknowledgements
 }
 
-// ack waits until all changes of this origin up to seq are where they must be.
+// ack waits until all changes of this origin up to seq are acknowledged.
 type ack struct {
 	seq  uint64
 	call *attune.Call
@@ -29,8 +29,8 @@ type ack struct {
 // waiting reports whether writes wait for acknowledgements of peers.
 func (a *acks) waiting() bool { return len(a.queue) > 0 }
 
-// await has c answered when enough members have what was written here so far. It
-// reports false if they have already, or none need to.
+// await completes c once enough members and the journal have all local writes so far. It
+// reports false if c need not wait.
 func (k *core) await(c *attune.Call) bool {
 	if k.acks.want.Load() <= 1 && !k.durable() {
 		return false
@@ -49,8 +49,7 @@ func (k *core) await(c *attune.Call) bool {
 	return true
 }
 
-// confirmed is up to where enough members have the changes of this origin, and the
-// journal does.
+// confirmed is the newest seq of this origin that enough members and the journal have.
 func (k *core) confirmed() uint64 {
 	want := int(k.acks.want.Load())
 	if want <= 1 {
@@ -64,7 +63,7 @@ func (k *core) confirmed() uint64 {
 	}
 	n := min(want-1, len(seqs))
 	if n < want-1 && want != All {
-		return 0 // there are not as many
+		return 0 // too few live peers
 	}
 	seq := k.own.told
 	for range n { // the n-th largest
@@ -116,7 +115,7 @@ func (a *acks) note(k *core) {
 	}
 }
 
-// expire fails those whose time is up.
+// expire fails timed-out Calls.
 func (a *acks) expire(now time.Time) {
 	err := errAcks
 	if a.want.Load() <= 1 {
@@ -134,7 +133,7 @@ func (a *acks) expire(now time.Time) {
 	a.queue = kept
 }
 
-// close fails all, and those that come later.
+// close fails waiting and future Calls.
 func (a *acks) close(k *core) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -149,7 +148,7 @@ func (w *ack) fail(err error) {
 	w.call.Done()
 }
 
-// refuse says SERVER_ERROR of every change that was made.
+// refuse fails every result that reports a change.
 func refuse(c *attune.Call, err error) {
 	for i := range c.Res {
 		if res := &c.Res[i]; res.Status.Changed() {

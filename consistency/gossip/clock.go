@@ -20,26 +20,25 @@ func versionAt(ms int64) attune.Version { return attune.Version(max(ms-epoch, 0)
 
 func millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
 
-// clock is a hybrid logical clock (Kulkarni et al., 2014, "Logical Physical
-// Clocks"). Its physical part is the wall clock as it was at start plus the
-// monotonic time since, and what it was set by: a stepped wall clock does not
-// reach it, so it does not jump over a TTL, and goes back by slewStep at most at a
-// time, when it is slewed; versions never do. It is set forward at once when it is far
-// behind the others, as after a pause of the machine, through which monotonic time stands
-// still. (A fault that was injected has it jump: so a clock goes wrong that was right at
-// start.) The price is that a wall clock that was ahead at start stays ahead here, as in
-// memcached, and that one which no two others contradict stays as it is. One that has not
-// been set at all counts from 2020.
+// clock is a hybrid logical clock (Kulkarni et al., 2014, "Logical Physical Clocks").
+// Its physical part is the wall clock at start, plus the monotonic time since, plus an
+// offset. A step of the wall clock does not affect it, so it does not skip a TTL.
+// Slewing sets it back by at most slewStep at a time; versions never decrease. It is
+// stepped forward when it lags behind the peers, as after a suspension of the machine,
+// which stops monotonic time. (An injected fault steps it, too, to simulate a clock that
+// goes wrong after start.) As in memcached, a wall clock that was ahead at start stays
+// ahead here; it is not corrected unless two peers contradict it. An unset wall clock
+// counts from 2020.
 type clock struct {
 	mono  func() time.Duration // since some moment
 	began int64                // unix milliseconds at that moment, of which they are a whole number
-	node  uint64               // ten bits that tell this clock from others
-	wrong func() time.Duration // what a fault has it ahead
+	node  uint64               // ten bits that identify this clock
+	wrong func() time.Duration // offset of an injected fault
 	wall  func() int64         // the machine's clock, which may have been set since
-	// ignored is the fault that the clock was set right in spite of: when that ends, the
+	// ignored is an injected offset that was already corrected: when the fault ends, the
 	// clock must not be wrong the other way.
 	ignored atomic.Int64
-	// offset is what the clock was set by, in milliseconds.
+	// offset is the total correction, in milliseconds.
 	offset atomic.Int64
 	// last is the newest version issued or observed, without the node: milliseconds
 	// since 2020 and the counter. A counter that overflows carries into the
@@ -69,12 +68,12 @@ func clockFrom(node uint64, start time.Time) *clock {
 // now is unix milliseconds.
 func (c *clock) now() int64 { return c.at(c.mono()) }
 
-// at is what now is when mono is that.
+// at converts mono to unix milliseconds.
 func (c *clock) at(mono time.Duration) int64 {
 	return c.began + mono.Milliseconds() + c.offset.Load() + c.fault().Milliseconds()
 }
 
-// fault is what a fault has the clock ahead, unless that is ignored.
+// fault is the injected offset, unless that is ignored.
 func (c *clock) fault() time.Duration {
 	if d := c.wrong(); d != time.Duration(c.ignored.Load()) {
 		return d
@@ -104,7 +103,7 @@ func (c *clock) issue(v uint64, prior attune.Version) attune.Version {
 	return attune.Version(v<<nodeBits | c.node)
 }
 
-// observe has all versions issued from now on be newer than v.
+// observe makes all future versions newer than v.
 func (c *clock) observe(v attune.Version) { c.raise(uint64(v)>>nodeBits, 0) }
 
 // reached reports whether a version as new as v was issued or observed: to observe it

@@ -50,9 +50,9 @@ const (
 	gcEvery   = 5 * time.Second
 	gcMembers = 16
 	// gcRare: with few tombstones, only one in so many intervals is used.
-	gcRare    = 12
-	fewDead   = 64 // few is less than one in so many entries
-	lookEvery = time.Second
+	gcRare            = 12
+	fewDead           = 64 // few is less than one in so many entries
+	checkMembersEvery = time.Second
 	// saidAgain is the time after which the frame of a step is sent again.
 	saidAgain = 500 * time.Millisecond
 	// gcPatience is how long the coordinator waits without progress, and vowFor how long a
@@ -91,9 +91,9 @@ type collector struct {
 	maxAge  time.Duration            // see maxAbsent
 	maxDead int64
 
-	looked time.Duration
-	known  uint64                   // a hash of all members
-	absent map[uint64]time.Duration // since when, as observed here
+	checked time.Duration
+	known   uint64                   // a hash of all members
+	absent  map[uint64]time.Duration // since when, as observed here
 	// expelled members are absent, and tombstones are not kept for them.
 	expelled map[uint64]bool
 	// covered is how many updates of an origin that takes no part all members have.
@@ -155,9 +155,9 @@ func (c *collector) init(k *core) {
 	}
 }
 
-// settled reports whether p and this member have dropped the same tombstones, so that a
-// difference between their sketches is one of data.
-func (c *collector) settled(p *peer) bool {
+// sameHorizon reports whether p and this member have dropped the same tombstones, so
+// that a difference between their sketches is one of data.
+func (c *collector) sameHorizon(p *peer) bool {
 	return !c.passing && !c.behind && p.horizon == c.k.replica.Collected()
 }
 
@@ -188,8 +188,8 @@ func (v *vow) takesPart(id uint64) bool {
 
 // tick is called about every digestEvery.
 func (c *collector) tick(now time.Duration) {
-	if now-c.looked >= lookEvery {
-		c.look(now)
+	if now-c.checked >= checkMembersEvery {
+		c.checkMembers(now)
 	}
 	c.pass(now)
 	if c.behind {
@@ -218,9 +218,9 @@ func (c *collector) interval() time.Duration {
 	return c.every * time.Duration(max(len(c.k.order)/gcMembers, 1))
 }
 
-// look notes changes of the membership, and which members are absent.
-func (c *collector) look(now time.Duration) {
-	c.looked = now
+// checkMembers notes membership changes, and which members are absent.
+func (c *collector) checkMembers(now time.Duration) {
+	c.checked = now
 	known := uint64(0)
 	for _, id := range c.k.order {
 		known ^= mix(id, 1)
@@ -255,7 +255,7 @@ func (c *collector) heard(p *peer, now time.Duration) {
 	switch own := k.replica.Collected(); {
 	case p.horizon > own:
 		c.committed(p.horizon, now)
-	case own != 0 && c.settled(p) && p.told == k.hash && p.floor == k.replica.Floor() && p.cell != k.sketch.Total():
+	case own != 0 && c.sameHorizon(p) && p.told == k.hash && p.floor == k.replica.Floor() && p.cell != k.sketch.Total():
 		// It may be an item that was deleted after the pass had visited it.
 		if now-c.swept >= resweepEvery {
 			c.resweep()
@@ -394,7 +394,7 @@ func (c *collector) say(to uint64, f gcFrame) {
 // prepare gives a vow, or not, and returns the response.
 func (c *collector) prepare(from uint64, f *gcFrame, now time.Duration) gcFrame {
 	k := c.k
-	c.look(now)
+	c.checkMembers(now)
 	v := c.vow
 	if v == nil || v.coordinator != from || v.horizon != f.horizon {
 		if why := c.refuses(from, f, now); why != refuseNothing {

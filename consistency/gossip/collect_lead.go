@@ -26,7 +26,7 @@ type agreement struct {
 // begin starts an agreement, if there are tombstones to collect and it can succeed.
 func (c *collector) begin(now time.Duration) {
 	k := c.k
-	c.look(now)
+	c.checkMembers(now)
 	first := c.coordinator()
 	st := k.replica.Stats()
 	worth := st.Tombstones > 0 && (st.Tombstones*fewDead >= st.Items || now-c.lastRun >= gcRare*c.every)

@@ -33,7 +33,7 @@ func newGCNet(t testing.TB, c simConfig, tune func(c *collector)) *gcNet {
 	for _, m := range n.nodes {
 		n.born(m)
 	}
-	n.simNet.watch = n.check
+	n.simNet.onChange = n.check
 	n.run(2 * time.Second)
 	return n
 }

@@ -14,38 +14,38 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// env is what a core needs of the outside. A core has no goroutine, network and
-// clock of its own, so that clusters of thousands can be simulated.
+// env is a core's interface to the outside. A core has no goroutine, network and clock
+// of its own, so that clusters of thousands can be simulated.
 type env interface {
 	// send queues a frame for a member and never blocks. False: certainly not sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
-	// stir has flush called soon: there is something to tell.
+	// stir schedules a flush: there are updates to send.
 	stir()
 }
 
 const (
-	// ringBytes is what is kept of the newest updates, to send and send again.
+	// ringBytes bounds the updates kept for sending and retransmission.
 	ringBytes = 16 << 20
 	// sketchCells is how many cells are maintained: enough for a difference of two
 	// thirds of that, without a pass over the index.
 	sketchCells = 1024
 )
 
-// core is one member of a gossip cluster: what it has, what the others have as far
-// as they told, and what to tell them. Everything but reading the replica goes
-// through its mutex, which is held for no longer than one batch takes.
+// core is the state machine of one member: its version vector, those reported by its
+// peers, and the updates to send. Everything but reading the replica takes its mutex,
+// which is held for one batch at most.
 type core struct {
-	id      uint64 // the origin of what is written here: names this memory, never reused
+	id      uint64 // origin of local writes; lost with the data, never reused
 	causal  bool
 	replica *replica.Replica
 	clock   *clock
 	env     env
 	log     *zap.Logger
-	// arrived is called with every change from elsewhere that took effect.
+	// arrived is called with every remote change that was applied.
 	arrived func(*attune.Change)
 
-	skewed  atomic.Bool // its clock is off: it must not write
-	crowded atomic.Bool // the store of a neighbour is slow
+	skewed       atomic.Bool // its clock is off: it must not write
+	backpressure atomic.Bool // a neighbour's backend is slow
 	// doubtful is len(doubts).
 	doubtful atomic.Int32
 
@@ -53,18 +53,18 @@ type core struct {
 	maxSkew time.Duration
 	vv      map[uint64]*progress
 	own     *progress // vv[id]
-	hash    uint64    // of vv, as digests tell it
+	hash    uint64    // of vv, as sent in digests
 	ring    ring
 	sketch  *sketch.Live
 	peers   map[uint64]*peer
 	near    []*peer // the neighbours among them, by id
-	// order are all members but this one, absent ones included, by id.
+	// order are all members by id, including this one and absent ones.
 	order []uint64
 	build codec.Builder
 	held  held
-	batch []heldUpdate // memory of updates, with deps
+	batch []heldUpdate // buffer of updates, with deps
 	deps  []dependency
-	data  []byte // memory of tell
+	data  []byte // buffer of tell
 	rec   reconciler
 	gc    collector
 	acks  acks
@@ -75,17 +75,17 @@ type core struct {
 
 	past      map[uint64]uint64 // vv a while ago, and when that was
 	pastAt    time.Duration
-	flushed   uint64         // the ring's end then
+	flushed   uint64         // ring position of the last flush
 	toldFlags byte           // of the last digests
 	digested  time.Duration  // when the last digest went out
-	synced    bool           // it has what another member had, or founded the cluster
-	newest    attune.Version // ever applied here, of others
+	synced    bool           // initial sync is complete, or it bootstrapped the cluster
+	newest    attune.Version // of remote changes received
 	skew      time.Duration  // the median of all clocks, seen from this one
 	forward   int64          // milliseconds that the clock was set forward at once
 	counters
 }
 
-// counters are for the operator.
+// counters are metrics.
 type counters struct {
 	sent, received, applied, duplicates, repaired uint64
 	resent, heldBack, overflowed                  uint64
@@ -93,16 +93,16 @@ type counters struct {
 	tooFar                                        uint64
 }
 
-// progress is how far the updates of one origin have come.
+// progress is one origin's entry in the version vector.
 type progress struct {
 	origin uint64
 	seq    uint64        // all up to it took effect
-	told   uint64        // and this is what digests tell
+	told   uint64        // the seq sent in digests
 	moved  time.Duration // when seq last grew
 	dirty  bool          // told grew since the last digest
 	fresh  bool          // it grew since the last update made here
-	// overtaken is since when later updates are here than those that come next, 0 if none
-	// are; asked when these were last asked for, and asks how often.
+	// overtaken is when a gap in the updates was noticed, 0 if there is none; asked is when
+	// the missing ones were last requested, and asks how often.
 	overtaken, asked time.Duration
 	asks             int
 }
@@ -122,7 +122,7 @@ func newCore(id uint64, causal bool, r *replica.Replica, c *clock, w env, log *z
 	return k
 }
 
-// reach returns how far the updates of an origin have come.
+// reach returns an origin's entry, creating it if needed.
 func (k *core) reach(origin uint64) *progress {
 	p := k.vv[origin]
 	if p == nil {
@@ -132,7 +132,7 @@ func (k *core) reach(origin uint64) *progress {
 	return p
 }
 
-// seqOf is 0 for an origin never heard of.
+// seqOf is 0 for an unknown origin.
 func (k *core) seqOf(origin uint64) uint64 {
 	if p := k.vv[origin]; p != nil {
 		return p.seq
@@ -163,7 +163,7 @@ func (k *core) advance(p *progress, seq uint64, now time.Duration) {
 	}
 }
 
-// tellOf has the next digest tell how far p is.
+// tellOf makes the next digest report seq.
 func (k *core) tellOf(p *progress, seq uint64) {
 	k.hash ^= mix(p.origin, p.told) ^ mix(p.origin, seq)
 	p.told, p.dirty = seq, true
@@ -178,7 +178,7 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 	defer k.mu.Unlock()
 	if v := c.Item.Version; v != 0 {
 		if vow := k.gc.vow; vow != nil && v <= vow.horizon {
-			return false, nil // it was promised that nothing as old is to come
+			return false, nil // the vow rules out versions this old
 		}
 		c.Stamp(v)
 		return k.take(c, true, k.clock.mono())
@@ -206,9 +206,9 @@ func (k *core) before() attune.Version {
 	return versionAt(k.clock.at(now)-margin.Milliseconds()) | attune.Version(fraction<<nodeBits|k.clock.node)
 }
 
-// evict kills exactly version v of a key, AnyVersion for whatever there is. That
-// it is dead gets no version of its own, so it can never beat a write, and members
-// that do the same agree.
+// evict removes exactly version v of a key, or any with AnyVersion. The tombstone gets
+// no version of its own, so it never wins over a write, and concurrent evictions
+// converge.
 func (k *core) evict(h attune.KeyHash, v attune.Version) bool {
 	return k.evictKey(attune.Key{Hash: h}, v)
 }
@@ -227,7 +227,7 @@ func (k *core) evictKey(key attune.Key, v attune.Version) bool {
 	return applied
 }
 
-// take applies a change of this origin and tells the others.
+// take applies a local change and queues it for the peers.
 func (k *core) take(c *attune.Change, guard bool, now time.Duration) (bool, error) {
 	was, is, applied, err := k.replica.Merge(c, guard, now)
 	if !applied {
@@ -243,12 +243,12 @@ func (k *core) take(c *attune.Change, guard bool, now time.Duration) (bool, erro
 	return true, err
 }
 
-// flushAll kills everything that is here, and what others wrote before now.
+// flushAll invalidates all local items, and earlier writes of peers.
 func (k *core) flushAll() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock.mono()
-	v := k.clock.stamp(now, k.newest) // nothing that is here survives, of whatever clock
+	v := k.clock.stamp(now, k.newest) // newer than every local item, despite clock skew
 	if k.beyond(v) {
 		return errBound
 	}
@@ -259,8 +259,8 @@ func (k *core) flushAll() error {
 	return nil
 }
 
-// raiseFloor kills everything up to v. What it kills the index counts as gone at
-// once, and so must the sketch.
+// raiseFloor invalidates all versions up to v. The index excludes them at once, and so
+// must the sketch.
 func (k *core) raiseFloor(v attune.Version) {
 	if v > k.replica.Floor() {
 		k.replica.Flush(v)
@@ -274,7 +274,7 @@ func (k *core) tell(record []byte, now time.Duration) {
 	var buf [8]dependency
 	deps := buf[:0]
 	if k.causal {
-		// What came since the last update made here; that one has the rest.
+		// Only entries that grew since the last local update, which implies the rest.
 		for _, p := range k.vv {
 			if p.fresh {
 				deps = append(deps, dependency{p.origin, p.seq})
@@ -286,7 +286,7 @@ func (k *core) tell(record []byte, now time.Duration) {
 	k.advance(k.own, k.own.seq+1, now)
 	k.ring.add(update{origin: k.id, seq: k.own.seq, data: data})
 	if k.data = data; len(data) >= ringOwn {
-		k.data = nil // it is the ring's
+		k.data = nil // the ring owns it
 	}
 	k.env.stir()
 }
@@ -319,8 +319,8 @@ func (k *core) resketch() {
 	}
 }
 
-// apply makes a change from elsewhere take effect. A key comes as its text, and is
-// hashed here; or, of what was evicted, as its hash alone.
+// apply applies a remote change. The key arrives as text, and is hashed here; an
+// eviction may carry only the hash.
 func (k *core) apply(rec *codec.Record, now time.Duration) {
 	if rec.Kind == codec.KindFlush {
 		k.observe(rec.Version, now)
@@ -332,7 +332,7 @@ func (k *core) apply(rec *codec.Record, now time.Duration) {
 		c.Key.Hash = k.replica.Hash(c.Key.Text)
 	}
 	k.observe(rec.Version, now)
-	was, is, applied, _ := k.replica.Merge(c, false, now) // bytes that did not fit are fetched when asked for
+	was, is, applied, _ := k.replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if !applied {
 		k.duplicates++
 		return

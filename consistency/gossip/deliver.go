@@ -14,11 +14,11 @@ import (
 // again later.
 const heldBytes = 16 << 20
 
-// held are updates that came before what they depend on, or before their turn.
+// held are updates that arrived out of order, or before their dependencies.
 type held struct {
 	bytes  int
 	origin map[uint64]map[uint64]heldUpdate
-	// passed says that there may be some that took effect otherwise.
+	// passed: some may have been applied by another path.
 	passed bool
 }
 
@@ -92,12 +92,12 @@ func (h *held) count() (n int) {
 // lookahead is how many changes are read before they take effect.
 const lookahead = 32
 
-// updates takes an UPDATES frame.
+// updates receives an UPDATES frame.
 func (k *core) updates(from uint64, body []byte) {
 	if k.peers[from] == nil {
 		return
 	}
-	if k.swamped() {
+	if k.journalBehind() {
 		k.overflowed++
 		return
 	}
@@ -124,7 +124,7 @@ func (k *core) updates(from uint64, body []byte) {
 			k.received++
 			c := &u.rec.Change
 			if n := len(c.Item.Value); n >= kvadapter.Large && n < len(body)/2 {
-				c.Item.Value = bytes.Clone(c.Item.Value) // the store keeps it, and would keep the frame
+				c.Item.Value = bytes.Clone(c.Item.Value) // the backend would retain the whole frame
 			}
 			if c.Key.Text != nil {
 				// Most of the time that a change takes goes to waiting for memory.
@@ -150,14 +150,14 @@ func (k *core) updates(from uint64, body []byte) {
 	switch {
 	case flags&wantDigest == 0:
 	case k.durable() && progress:
-		k.peers[from].owed = true // it is told when all of it is in the journal
+		k.peers[from].owed = true // the digest follows the journal write
 	default:
 		k.digestTo(from, now)
 	}
 }
 
-// deliver has an update take effect if it may, and reports whether its origin's
-// vector entry grew.
+// deliver applies an update or holds it back, and reports whether its origin's vector
+// entry grew.
 func (k *core) deliver(u *heldUpdate, now time.Duration) bool {
 	p := k.reach(u.origin)
 	switch {
@@ -168,8 +168,8 @@ func (k *core) deliver(u *heldUpdate, now time.Duration) bool {
 		k.accept(u, p, now)
 		return true
 	case !k.causal:
-		// Newest wins, so it may take effect before its turn. Its turn comes when the
-		// gap is filled; if there is no room to remember it, it is sent again then.
+		// Last writer wins, so it may be applied out of order. The vector advances when the gap
+		// is filled; if there is no room to hold it, it is retransmitted.
 		k.apply(&u.rec, now)
 		k.held.add(*u)
 		return false
@@ -205,11 +205,11 @@ func (k *core) covers(deps []dependency) bool {
 	return true
 }
 
-// release has what was held back take effect, as far as it may by now.
+// release applies the held updates whose dependencies are met.
 func (k *core) release(now time.Duration) {
 	for again := true; again; {
 		again = false
-		// In an order that all runs of a simulation share.
+		// Sorted, to keep simulations deterministic.
 		for _, origin := range slices.Sorted(maps.Keys(k.held.origin)) {
 			p, waiting := k.reach(origin), k.held.origin[origin]
 			for {

@@ -100,7 +100,7 @@ func (k *core) flags() (f byte) {
 
 // listen notes whether a live neighbour has an overloaded backend.
 func (k *core) listen(now time.Duration) {
-	k.crowded.Store(slices.ContainsFunc(k.near, func(p *peer) bool {
+	k.backpressure.Store(slices.ContainsFunc(k.near, func(p *peer) bool {
 		return p.slow && p.alive && now-p.heard < silence
 	}))
 }

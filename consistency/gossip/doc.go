@@ -3,7 +3,7 @@
 // received it, reads need no barrier, and concurrent writes are resolved by last-writer-wins.
 //
 //	engine.go      Open, Close, and the goroutine that sweeps and flushes
-//	write.go       decide, commit, make room; room.go: eviction, within the memory limit
+//	write.go       decide and commit; room.go: eviction; prefix.go: flushing a prefix
 //	clock.go       hybrid logical clock: versions, and the time by which items expire
 //
 // The rest is for clusters. Its center is the core, the state machine of one member, without
@@ -13,14 +13,14 @@
 //	wire.go        frames; dispatch.go: which part receives them
 //	peers.go       members and neighbours
 //	ring.go        the newest updates; spread.go: sending them, and sending them again
-//	digest.go      telling peers which updates have arrived
+//	digest.go      acknowledging updates; fresh.go: barriers of stronger read levels
 //	skew.go        keeping the clocks together
 //	deliver.go     applying updates in order, and after their causes; missing.go: requesting
 //	               those that do not arrive
 //	reconcile*.go  finding and copying the differences between two members
 //	collect*.go    tombstone collection
 //	acks.go        writes that wait for other members, or for the disk
-//	persist.go     the journal: a member with a data-dir has its state after a restart
+//	persist.go     the journal in the data-dir; rest.go: recovering a damaged one
 //	owner.go       read-modify-write by the owner of a key: selecting and reaching it, by
 //	               package forward; forward.go: the frames; serve.go: executing ops of others;
 //	               needs.go: waiting for the changes that they depend on
@@ -30,7 +30,7 @@
 //	open.go        a core with goroutines and a network: joining a cluster
 //	ready.go       from joining to serving clients
 //	store.go       an external backend: backfill, cleaning up, read repair
-//	status.go      metrics and status
+//	status.go      metrics, status; who.go: owner and origin by name; trace.go: tracing
 //	simnet.go      simulated clusters; simtime.go: their time; simstore.go: their backends;
 //	               simulate.go: attune simulate
 //

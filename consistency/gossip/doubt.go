@@ -6,16 +6,16 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// An op whose outcome a client was told to be unknown may have taken effect at the
-// owner of its key, and the change may arrive here at any time, as long as the network is
-// cut. What the client does next must win all the same: a write gets a newer version, and
-// a delete leaves a tombstone although there is nothing here to delete.
+// An op that failed with an unknown outcome may have been executed by the key's owner,
+// and during a partition its change may arrive arbitrarily late. The client's next
+// command must still win: a write gets a newer version, and a delete leaves a tombstone
+// even if the key is absent here.
 
 const (
 	// maxDoubts bounds the keys that are remembered.
 	maxDoubts = 1 << 16
-	// doubtMargin is how much longer than its deadline an op is given to be in its
-	// owner's journal, before which no digest tells of it.
+	// doubtMargin is the time after its deadline for an op to reach its owner's journal; no
+	// digest reports it earlier.
 	doubtMargin = 5 * time.Second
 	// doubtAhead is how far ahead of its owner's clock the version of such an op may be.
 	// The versions of later writes are, too, so there is no use in much more.
@@ -55,8 +55,8 @@ func (k *core) doubted(key attune.KeyHash) attune.Version {
 	return 0
 }
 
-// unsettled is how long writes must wait until what they may be preceded by is over.
-func (k *core) unsettled(ops []attune.Op) (wait time.Duration) {
+// doubtWait is how long ops must wait for earlier ops of unknown outcome.
+func (k *core) doubtWait(ops []attune.Op) (wait time.Duration) {
 	if k.doubtful.Load() == 0 {
 		return 0
 	}
@@ -71,7 +71,7 @@ func (k *core) unsettled(ops []attune.Op) (wait time.Duration) {
 	return wait
 }
 
-// inDoubt reports whether a key that is not here may be on its way.
+// inDoubt reports whether a write to key may still arrive.
 func (k *core) inDoubt(key attune.KeyHash) bool {
 	if k.doubtful.Load() == 0 {
 		return false
@@ -81,8 +81,8 @@ func (k *core) inDoubt(key attune.KeyHash) bool {
 	return k.doubted(key) != 0
 }
 
-// resolve forgets the doubts about owners of which all changes are here that were made in
-// time.
+// resolve drops a doubt once all changes have arrived that its owner made before the
+// deadline.
 func (k *core) resolve() {
 	for key, d := range k.doubts {
 		p := k.peers[d.owner]

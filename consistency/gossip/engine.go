@@ -20,59 +20,56 @@ import (
 )
 
 const (
-	// sweepEvery is how often dead items are looked for, a share of the index
-	// each time such that a whole round takes sweepRound.
+	// sweepEvery is the interval of the scan for expired and flushed items. Each covers a
+	// share of the index, so that a round takes sweepRound.
 	sweepEvery = 100 * time.Millisecond
 	sweepRound = 10 * time.Second
-	// sweepMin entries are looked at even in a small index; sweepBatch bounds
-	// the removals held at a time.
+	// sweepMin entries are scanned even in a small index; sweepBatch bounds the removals
+	// held at a time.
 	sweepMin   = 64
 	sweepBatch = 1024
-	// sweepMax bounds the time spent per tick when much is dead.
+	// sweepMax bounds the time per tick during mass expiry.
 	sweepMax = sweepEvery / 5
 )
 
-// Options say what an Engine works on.
+// Options configure an Engine.
 type Options struct {
-	// OpenReplica makes the shard's copy on this node, with what it is given and a
-	// backend. The engine must be the only one to apply changes to it, and the caller
-	// closes its backend after the engine.
+	// OpenReplica opens the shard's local replica over a backend. Only the engine may apply
+	// changes to it, and the caller closes the backend after the engine.
 	OpenReplica func(replica.Options) (*replica.Replica, error)
 	// Node is this controller's name, unique in its cluster.
 	Node string
-	// MaxItem is the largest value that may come of an append, in bytes; 0 is no
-	// limit.
+	// MaxItem limits the result of an append, in bytes; 0 is no limit.
 	MaxItem int
 
-	// OpenCluster opens the Port, for a member that goes by id; nil for a
-	// controller alone, to which the rest means nothing.
+	// OpenCluster opens the Port for member id. It is nil for a controller alone, which
+	// ignores DataDir and the options for clusters.
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard is set if the cluster has several shards, for each of them.
 	Shard *cluster.Replica
-	// Shares divides the bytes of changes that are kept in memory for others, 16 MiB; 0 is 1.
+	// Shares divides the 16 MiB of changes kept in memory for peers; 0 is 1.
 	Shares int
-	// Causal has a change take effect nowhere before what it depends on.
+	// Causal applies a change only after its dependencies.
 	Causal bool
 	// WriteAcks is how many members, this one included, must have a change before
 	// it is acknowledged; All for every one that is alive.
 	WriteAcks int
 	// MaxSkew is how far this clock may be from the others'.
 	MaxSkew time.Duration
-	// TombstoneMaxAge is how long an absent member keeps the others from forgetting
-	// what was deleted.
+	// TombstoneMaxAge is how long an absent member may block tombstone collection.
 	TombstoneMaxAge time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
-	// DataDir keeps the journal, as Sync says; empty for none: a controller that
-	// restarts is a new member.
+	// DataDir stores the journal, synced according to Sync; empty: a restarted controller is
+	// a new member.
 	DataDir string
 	Sync    disk.Sync
-	// Full is why the disks have no room for more, if they have not; nil: never.
+	// Full returns an error if the disks are full; it may be nil.
 	Full func() error
 	// Timeout is why an op failed that waited for a backend until its deadline.
 	Timeout error
-	// Trace begins to trace what another member asks for, as part of its span, or
-	// returns nil; nil: nothing is traced for others.
+	// Trace begins to trace forwarded ops as part of a peer's span, or returns nil; nil:
+	// they are never traced.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
 }
@@ -80,7 +77,7 @@ type Options struct {
 // All is a WriteAcks of every member that is alive.
 const All = math.MaxInt
 
-// Engine answers for one replica. Its methods may be called concurrently.
+// Engine serves one replica. Its methods may be called concurrently.
 type Engine struct {
 	o       Options
 	replica *replica.Replica
@@ -96,16 +93,15 @@ type Engine struct {
 		at         int64         // unix milliseconds of the pending flush, 0 if none
 		changed    chan struct{} // wakes the sweeper, which waits for that time
 	}
-	over      bool      // the sweeper found too much the last time
+	over      bool      // over the memory limit at the last sweep
 	scratches sync.Pool // of *scratch
 	closing   sync.Once
 
-	members // nothing of it is used alone
+	members // unused without a cluster
 }
 
-// Open starts an Engine. Alone, it is ready at once; else when Open has returned,
-// this controller knows its cluster, and it is ready when it has what the others
-// have. Ending ctx gives up.
+// Open starts an Engine. Alone, it is ready at once. Otherwise Open returns when the
+// cluster is known, or ctx ends, and the Engine is ready after its initial sync.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{
 		o: o, ready: make(chan struct{}), stop: make(chan struct{}),
@@ -134,7 +130,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	return e, nil
 }
 
-// Tuning is what of the Options may change while the engine runs.
+// Tuning is the Options that may change at run time.
 type Tuning struct {
 	MaxItem                  int
 	WriteAcks                int
@@ -155,16 +151,15 @@ func (e *Engine) Tune(t Tuning) {
 	k.acks.heard(k)
 }
 
-// Now is the clock that expiry goes by, in unix milliseconds: the wall clock at
-// Open plus the monotonic time since, and in a cluster slowly brought nearer to
-// the others'.
+// Now is the clock for expiry, in unix milliseconds: the wall clock at Open plus the
+// monotonic time since, in a cluster adjusted towards the peers' clocks.
 func (e *Engine) Now() int64 { return e.clock.now() }
 
 // Ready is closed when clients may be answered.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// Submit is Write for a Call: c.Res answers c.Ops. True: it has; false: c.Done will
-// be called when it does.
+// Submit is Write for a Call. It returns true if c.Res is complete, and otherwise calls
+// c.Done when it is.
 func (e *Engine) Submit(c *attune.Call) bool {
 	if !e.behind() && !e.waits(c.Ops) {
 		return e.submit(c)
@@ -181,18 +176,18 @@ func (e *Engine) Submit(c *attune.Call) bool {
 // controller. Each backend receives all writes, so clients of a controller with a fast one would
 // otherwise keep a slow one overloaded.
 func (e *Engine) behind() bool {
-	return e.core != nil && (e.replica.Queue().Behind() || e.core.crowded.Load())
+	return e.core != nil && (e.replica.Queue().Behind() || e.core.backpressure.Load())
 }
 
-// await waits until the stores have taken enough of what was written before. It reports
-// false if c is over with that.
+// await applies backpressure: it waits for the write-behind queues to drain enough. It
+// reports false if c has failed instead.
 func (e *Engine) await(c *attune.Call) bool {
 	if !e.behind() {
 		return true
 	}
 	ctx, cancel := e.bound(c)
 	defer cancel()
-	err := e.replica.Queue().Await(ctx, e.core.crowded.Load)
+	err := e.replica.Queue().Await(ctx, e.core.backpressure.Load)
 	if c.Trace != nil {
 		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer")
 	}
@@ -238,8 +233,8 @@ func (e *Engine) Barrier(c *attune.Call) bool {
 	return true
 }
 
-// bound gives c's context c's deadline, if anything may last that long: a context
-// of one's own costs more than an op on memory.
+// bound adds c's deadline to its context, if an op can block: a new context costs more
+// than an in-memory op.
 func (e *Engine) bound(c *attune.Call) (context.Context, context.CancelFunc) {
 	if e.replica.Immediate() || c.Deadline.IsZero() {
 		return c.Ctx, func() {}
@@ -247,14 +242,14 @@ func (e *Engine) bound(c *attune.Call) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(c.Ctx, c.Deadline, e.o.Timeout)
 }
 
-// Find answers in c.Res[0].Item and c.Err what Recover returns, for a read.
+// Find is read repair: it stores Recover's results in c.Res[0].Item and c.Err.
 func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	if e.core == nil && e.replica.Immediate() {
 		c.Res[0].Item, c.Err = e.Recover(c.Ctx, key, lost)
 		return true
 	}
 	key.Text = append([]byte(nil), key.Text...)
-	e.running.Go(func() { // others are asked, or the backend is once more
+	e.running.Go(func() { // waits for peers, or for the backend
 		ctx, cancel := context.WithCancelCause(c.Ctx)
 		defer cancel(nil)
 		if e.core != nil {
@@ -297,7 +292,7 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// sweep frees what expired or was flushed, and carries out delayed flushes.
+// sweep frees expired and flushed items, and executes delayed flushes.
 func (e *Engine) sweep() {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
@@ -319,9 +314,8 @@ func (e *Engine) sweep() {
 	}
 }
 
-// sweepTick looks at this tick's share of the index, and goes on while more
-// than a tenth of what it meets is dead and time allows. buf is kept for the
-// next tick.
+// sweepTick scans this tick's share of the index, and continues while more than a tenth
+// is expired or flushed and time allows. buf is reused by the next tick.
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	if e.core != nil {
 		e.trim()
@@ -362,8 +356,8 @@ func (e *Engine) remove(c *attune.Change, now int64) {
 	_, _ = e.replica.Apply(c)
 }
 
-// flushAll kills every item written before exptime comes, at once if that is
-// not in the future. It replaces a flush that is still pending.
+// flushAll invalidates every item written before exptime, at once if that is not in the
+// future. It replaces a pending flush.
 func (e *Engine) flushAll(exptime int64) {
 	now := e.Now()
 	at := attune.Deadline(exptime, now)
@@ -388,8 +382,8 @@ func (e *Engine) FlushPending() bool {
 	return e.flush.at != 0
 }
 
-// flushDue carries out the pending flush if its moment has come, else returns
-// how long that is off: 0 if none is pending.
+// flushDue executes the pending flush if it is due, else returns the time left: 0 if
+// none is pending.
 func (e *Engine) flushDue() time.Duration {
 	e.flush.Lock()
 	defer e.flush.Unlock()
@@ -405,7 +399,7 @@ func (e *Engine) flushDue() time.Duration {
 	return 0
 }
 
-// flushNowLocked kills every item written before now.
+// flushNowLocked invalidates all earlier writes.
 func (e *Engine) flushNowLocked(now int64) {
 	if e.core != nil {
 		if err := e.core.flushAll(); err == errBound {

@@ -328,11 +328,11 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 	store := func() kvadapter.Backend { return newRemote() }
 	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
 		a, b, c := g.list[0], g.list[1], g.list[2]
-		crowded := func(want bool) {
+		backpressure := func(want bool) {
 			t.Helper()
 			soon(t, func() error {
 				for _, s := range g.list {
-					if s != b && s.open && s.core.crowded.Load() != want {
+					if s != b && s.open && s.core.backpressure.Load() != want {
 						return fmt.Errorf("%s: somebody is behind: %t", s.o.Node, !want)
 					}
 				}
@@ -347,7 +347,7 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 		for i := range 300 { // 16 MiB are 256 of them
 			a.must(attune.Stored, a.op(attune.Set, fmt.Sprint("k", i), value))
 		}
-		crowded(true)
+		backpressure(true)
 		began, trace, done := time.Now(), attune.NewTrace("set", nil), make(chan struct{})
 		call := &attune.Call{Ctx: t.Context(), Ops: []attune.Op{c.op(attune.Set, "c", "v")}, Res: make([]attune.Result, 1), Trace: trace}
 		call.Done = func() { close(done) }
@@ -362,7 +362,7 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 		}
 		b.must(attune.Stored, b.op(attune.Set, "b", "v"))
 		takes()
-		crowded(false)
+		backpressure(false)
 		g.all("b", "v")
 		g.equal()
 	})

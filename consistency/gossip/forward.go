@@ -54,9 +54,9 @@ func (h *owners) encode(number uint64, hops []*hop, to uint64, size int) []byte 
 	patience := time.Duration(0)
 	for _, p := range hops {
 		for _, i := range p.ops {
-			h.ops = append(h.ops, p.trip.call.Ops[i])
+			h.ops = append(h.ops, p.routed.call.Ops[i])
 		}
-		if d := p.trip.deadline; !d.IsZero() {
+		if d := p.routed.deadline; !d.IsZero() {
 			if left := max(time.Until(d), time.Millisecond); patience == 0 || left < patience {
 				patience = left
 			}
@@ -108,8 +108,8 @@ func (h *owners) answered(from uint64, body []byte) {
 		if !ok {
 			break
 		}
-		if !p.done && p.trip.call.Trace != nil {
-			p.trip.call.Trace.Back(p.span, "answered by "+h.k.nameOf(from))
+		if !p.done && p.routed.call.Trace != nil {
+			p.routed.call.Trace.Back(p.span, "answered by "+h.k.nameOf(from))
 		}
 		switch outcomes[i] {
 		case hopDone:
@@ -133,10 +133,10 @@ func (h *owners) answered(from uint64, body []byte) {
 			h.elsewhere(p)
 		case p.done:
 			given++
-		case p.trip.deadline.IsZero():
+		case p.routed.deadline.IsZero():
 			forever = true
-		case until.Before(p.trip.deadline):
-			until = p.trip.deadline
+		case until.Before(p.routed.deadline):
+			until = p.routed.deadline
 		}
 	}
 	if forever {
@@ -148,7 +148,7 @@ func (h *owners) answered(from uint64, body []byte) {
 			for _, i := range p.ops {
 				op := attune.Op{}
 				if !p.done {
-					op.Key.Hash = p.trip.call.Ops[i].Key.Hash
+					op.Key.Hash = p.routed.call.Ops[i].Key.Hash
 				} else {
 					w.marks[len(w.ops)] = 0
 				}
@@ -191,7 +191,7 @@ func (h *owners) visible(from uint64, w *wait, where []dependency, until time.Ti
 			if h.k.causal {
 				where = w.deps
 			}
-			h.k.fetch(from, where)
+			h.k.requestUpdates(from, where)
 		}
 	}
 	if came {
@@ -221,9 +221,9 @@ func (h *owners) deliver(done []*hop, res []attune.Result) {
 	for _, p := range done {
 		if !p.done {
 			for j, i := range p.ops {
-				p.trip.call.Res[i] = res[j]
+				p.routed.call.Res[i] = res[j]
 			}
-			if t := p.trip.call.Trace; t != nil {
+			if t := p.routed.call.Trace; t != nil {
 				t.Ended("arrival", "received the changes that the answer depends on")
 			}
 			h.arrived(p)

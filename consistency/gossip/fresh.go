@@ -59,10 +59,10 @@ func (k *core) encodedVector() []byte {
 	return n.append(nil)
 }
 
-// Latest waits for what all members had when it was called.
+// Latest waits for the changes that any member had at the call.
 func (f *Freshness) Latest(c *attune.Call) bool { return f.await(freshRead{c, true}) }
 
-// Recent waits for what those had that respond, which must be a majority with this one.
+// Recent waits for the changes of the responding members: a quorum, with this one.
 func (f *Freshness) Recent(c *attune.Call) bool { return f.await(freshRead{c, false}) }
 
 // Monotonic waits for nothing: a replica never goes back, and has the writes of its connections.
@@ -112,7 +112,7 @@ func (f *Freshness) run() {
 	}
 }
 
-// round returns numbers of members, with this one, and nil if it has what those had that responded.
+// round returns member counts, including this one, and nil if it covers all vectors received.
 func (f *Freshness) round() (members, alive, responded int, err error) {
 	k := f.e.core
 	var peers []uint64

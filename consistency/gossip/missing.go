@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// missingAfter is how long updates that others overtook may still be on their way
-	// before they are asked for, and asked for again.
+	// missingAfter is how long a gap in the updates may last before it is requested, and the
+	// interval of retries.
 	missingAfter = 2 * digestEvery
-	// fetchAfter is how long the changes that an answer tells of may still be on their
-	// way before the owner is asked for them; twice as long the next time, and so on.
+	// fetchAfter is how long to wait for the changes that a response depends on before
+	// requesting them from the owner; it doubles with each retry.
 	fetchAfter = 10 * time.Millisecond
 	// missingBytes is the approximate size of a response to a request for updates.
 	missingBytes = 1 << 20
@@ -28,7 +28,7 @@ const (
 // span is updates of one origin.
 type span struct{ origin, first, last uint64 }
 
-// gaps are the updates of p's origin that did not come, though later ones did; none if the
+// gaps are the missing updates of p's origin before those that are held; none if the
 // next one is here, and waits for another origin.
 func (k *core) gaps(p *progress) (spans []span) {
 	next := p.seq + 1
@@ -44,12 +44,11 @@ func (k *core) gaps(p *progress) (spans []span) {
 	return spans
 }
 
-// askMissing has updates sent again that others overtook. The network lost them, or a
-// connection broke: a peer that hears nothing for a while would be sent everything again,
-// but that takes longer, and is more.
+// askMissing requests the updates in gaps, which packet loss or a broken connection
+// left. Retransmission by timeout would fill them, too, but later and with more traffic.
 func (k *core) askMissing(now time.Duration) {
 	asks := make(map[uint64][]span)
-	// In an order that all runs of a simulation share.
+	// Sorted, to keep simulations deterministic.
 	for _, origin := range slices.Sorted(maps.Keys(k.held.origin)) {
 		p := k.reach(origin)
 		switch {
@@ -82,13 +81,13 @@ func (k *core) askMissing(now time.Duration) {
 	}
 }
 
-// fetch asks a member for the changes up to deps that did not arrive here. What is on its
-// way is not asked for: of its origin others arrive.
-func (k *core) fetch(from uint64, deps []dependency) {
+// requestUpdates asks a member for the missing changes up to deps. It skips origins
+// whose updates are still arriving.
+func (k *core) requestUpdates(from uint64, deps []dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if p := k.peers[from]; len(deps) == 0 && p != nil {
-		deps = []dependency{{from, p.vv[from].seq}} // as far as it told
+		deps = []dependency{{from, p.vv[from].seq}} // by its last digest
 	}
 	now := k.clock.mono()
 	var spans []span
@@ -130,9 +129,9 @@ func (k *core) whoHas(s *span, turn int, now time.Duration) *peer {
 	return have[turn%len(have)]
 }
 
-// giveUp forgets what waits for updates that are lost with their origin: it cannot take
-// effect without them, and would be in the way of others for good. If the origin was only
-// out of reach, it sends them all again.
+// giveUp drops held updates whose predecessors were lost with their origin: they can
+// never be applied, and would occupy the buffer for ever. If the origin was only
+// unreachable, it retransmits them all.
 func (k *core) giveUp(p *progress) {
 	waiting := k.held.origin[p.origin]
 	k.log.Warn("dropped updates whose dependencies no reachable controller has: if their origin is gone, they are lost", zap.Int("updates", len(waiting)))

@@ -26,16 +26,16 @@ const (
 	streamBytes = framesEnd
 
 	enterEvery = 300 * time.Millisecond
-	// tellEvery is how often the log says what is waited for.
+	// tellEvery is how often a wait is logged.
 	tellEvery = 5 * time.Second
-	// lingering is how long changes are gathered while they come fast.
+	// lingering is how long changes are batched under load.
 	lingering = time.Millisecond
-	// few changes within that time, or so, are no reason to wait for more.
+	// With fewer than few changes in about that time, the wait is shorter.
 	few = 4
-	// reclaimRetry is how long after a failure the store is tidied up again.
+	// reclaimRetry is the delay after a failed cleanup of the backend.
 	reclaimRetry = 10 * time.Second
-	// leavePatience is how long Close waits until the others have everything, and
-	// goodPatience if this member never comes back.
+	// leavePatience is how long Close waits until a peer has all local writes; goodPatience
+	// applies if this member leaves permanently.
 	leavePatience = 2 * time.Second
 	goodPatience  = 30 * time.Second
 )
@@ -57,15 +57,15 @@ type members struct {
 	ident   disk.Identity
 	fatal   chan error
 	died    atomic.Bool // changes made here are not replicated any more
-	forGood atomic.Bool // this member never comes back once it is closed
-	belongs atomic.Bool // ident is settled
-	// returned says that this member was one before, and has what it had.
+	forGood atomic.Bool // Close leaves the cluster permanently
+	belongs atomic.Bool // ident is final
+	// returned: this member restarted with its identity and data.
 	returned bool
-	changed  chan struct{} // has room for one: members came or went
-	stirred  chan struct{} // has room for one: there is something to send
+	changed  chan struct{} // capacity 1: the membership changed
+	stirred  chan struct{} // capacity 1: there are updates to send
 }
 
-// enter finds the cluster, or founds it with others, and starts what a member does.
+// enter joins or bootstraps the cluster, and starts the member's goroutines.
 func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
@@ -177,7 +177,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	poke(e.changed)
 	e.running.Go(e.tickle)
 	e.running.Go(e.tell)
-	e.running.Go(e.settleIn)
+	e.running.Go(e.initialSync)
 	if e.replica.Immediate() {
 		e.running.Go(e.keepComplete)
 	} else {
@@ -193,8 +193,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	return nil
 }
 
-// openJournal opens the journal, if there is a directory for it, and says who this member is:
-// known, if it was one before.
+// openJournal opens the journal, if there is a data directory, and sets e.ident. known:
+// the identity was read from disk.
 func (e *Engine) openJournal() (known bool, err error) {
 	for {
 		e.ident = disk.Identity{ID: disk.NewID(), Name: e.o.Node}
@@ -258,10 +258,10 @@ func poke(ch chan struct{}) {
 	}
 }
 
-// tell sends what is new, at once if that is the first for a while, else with what
-// comes within lingering.
+// tell sends new updates: at once after an idle period, else in batches of up to
+// lingering.
 func (e *Engine) tell() {
-	recent, at := 0, time.Now() // changes sent until then, those of a lingering before half
+	recent, at := 0, time.Now() // changes sent; halved per lingering
 	for {
 		wait := lingering
 		select {
@@ -403,7 +403,7 @@ func (e *Engine) Replicated(ctx context.Context) error {
 	}
 }
 
-// leave waits until another member has everything that was written here.
+// leave waits until a peer has all local writes, and leaves the cluster.
 func (e *Engine) leave() {
 	k := e.core
 	patience := leavePatience

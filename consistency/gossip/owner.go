@@ -14,10 +14,10 @@ import (
 )
 
 // Read-modify-write commands, such as incr and cas, are executed by the key's owner: one
-// member, chosen by rendezvous hashing, so that all members which agree on the membership
-// agree on the owner. While they do, such commands on one key are executed one after the
-// other, and none is lost. This file selects the owner and routes ops to it; forward.go has
-// the frames, and what an owner does with them.
+// member, chosen by rendezvous hashing, so that all members which agree on the
+// membership agree on the owner. While they do, such commands on one key are executed
+// one after the other, and none is lost. This file selects the owner and routes ops to
+// it; forward.go has the frames, and serve.go the owner's side.
 //
 // The owner must have what the client wrote and read on this controller, and this
 // controller must have what the owner wrote before the client reads again. Neither requests
@@ -86,12 +86,12 @@ type owners struct {
 
 	mu     sync.Mutex // guards the rest; taken before core.mu, never after it
 	closed bool
-	over   []*trip                // their local execution has ended: unlock continues them
+	over   []*routedCall          // all hops are done: unlock continues them
 	queues map[uint64][]*hop      // for each owner, in order
 	sender forward.Sender[[]*hop] // of frames
 	ops    []attune.Op            // memory for encoding
 	waits  map[*wait]struct{}
-	// receiver recognizes the frames that were here before.
+	// receiver detects duplicate frames.
 	receiver forward.Receiver
 	busy     map[uint64]int // frames of each member that are being executed
 	// traced is the TRACE frame of each member, about the frame that it sends next.
@@ -107,8 +107,8 @@ type ownerCounts struct {
 	unknown   uint64 // outcome unknown
 }
 
-// trip is a Call with ops that other members execute.
-type trip struct {
+// routedCall is a Call with ops that other members execute.
+type routedCall struct {
 	call     *attune.Call
 	deadline time.Time
 	local    bool // some ops were executed here
@@ -118,13 +118,13 @@ type trip struct {
 
 // hop is the ops of a Call that are sent to one owner together.
 type hop struct {
-	trip  *trip
-	to    uint64
-	ops   []int    // of the Call
-	tried []uint64 // owners that certainly did not execute them
-	size  int
-	span  attune.SpanID // of a traced Call: the owner's part
-	done  bool
+	routed *routedCall
+	to     uint64
+	ops    []int    // of the Call
+	tried  []uint64 // owners that certainly did not execute them
+	size   int
+	span   attune.SpanID // of a traced Call: the owner's part
+	done   bool
 }
 
 // newOwners needs a nonce that no other process of this member was given.
@@ -211,11 +211,11 @@ func (k *core) owners() []uint64 {
 // returns true if c is complete, and otherwise calls c.Done when it is.
 func (h *owners) write(c *attune.Call) bool {
 	c.Err = nil
-	if h.local(c.Ops) == len(c.Ops) && h.k.unsettled(c.Ops) == 0 && !h.holds(c.Ops) {
+	if h.local(c.Ops) == len(c.Ops) && h.k.doubtWait(c.Ops) == 0 && !h.holds(c.Ops) {
 		h.decide(c, 0, len(c.Ops))
 		return !h.k.await(c)
 	}
-	t := &trip{call: c, deadline: c.Deadline}
+	t := &routedCall{call: c, deadline: c.Deadline}
 	return h.proceed(t) && h.complete(t)
 }
 
@@ -231,7 +231,7 @@ func (h *owners) local(ops []attune.Op) (n int) {
 // proceed continues a Call. False: some ops are in flight, and the last response continues it.
 // Neighbouring ops for other members are in flight together; those on one key go to one owner, in
 // order.
-func (h *owners) proceed(t *trip) bool {
+func (h *owners) proceed(t *routedCall) bool {
 	c := t.call
 	for t.next < len(c.Ops) {
 		if t.late() {
@@ -242,7 +242,7 @@ func (h *owners) proceed(t *trip) bool {
 		}
 		at := t.next
 		if end := at + h.local(c.Ops[at:]); end > at {
-			if wait := h.k.unsettled(c.Ops[at:end]); wait > 0 {
+			if wait := h.k.doubtWait(c.Ops[at:end]); wait > 0 {
 				h.postpone(t, wait, wait+2*digestEvery) // rather late than not at all
 				return false
 			}
@@ -267,8 +267,8 @@ func (h *owners) proceed(t *trip) bool {
 	return true
 }
 
-// postpone continues a Call after wait. Its deadline moves so that it has least at least.
-func (h *owners) postpone(t *trip, wait, least time.Duration) {
+// postpone continues a Call after wait, extending its time left to least.
+func (h *owners) postpone(t *routedCall, wait, least time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if end := time.Now().Add(least); least > 0 && !t.deadline.IsZero() && t.deadline.Before(end) {
@@ -284,7 +284,7 @@ func (h *owners) postpone(t *trip, wait, least time.Duration) {
 }
 
 // resume continues a Call, and ends it if it is complete.
-func (h *owners) resume(t *trip) {
+func (h *owners) resume(t *routedCall) {
 	if h.proceed(t) && h.complete(t) {
 		t.call.Done()
 	}
@@ -292,7 +292,7 @@ func (h *owners) resume(t *trip) {
 
 // complete reports whether a Call is complete, all ops of which have results. Write
 // acknowledgements are awaited for what was executed here; an owner awaits those of its own part.
-func (h *owners) complete(t *trip) bool { return !t.local || !h.k.await(t.call) }
+func (h *owners) complete(t *routedCall) bool { return !t.local || !h.k.await(t.call) }
 
 // weight is the approximate size of an op, or of its response, in a frame.
 func weight(op *attune.Op) int {
@@ -303,10 +303,10 @@ func weight(op *attune.Op) int {
 	return n
 }
 
-func (t *trip) late() bool { return !t.deadline.IsZero() && !time.Now().Before(t.deadline) }
+func (t *routedCall) late() bool { return !t.deadline.IsZero() && !time.Now().Before(t.deadline) }
 
 // dispatch sends ops of a Call to their owners.
-func (h *owners) dispatch(t *trip, ops []int, tried []uint64) {
+func (h *owners) dispatch(t *routedCall, ops []int, tried []uint64) {
 	live := *h.live.Load()
 	var hops []*hop
 	for _, i := range ops {
@@ -315,7 +315,7 @@ func (h *owners) dispatch(t *trip, ops []int, tried []uint64) {
 		at := slices.IndexFunc(hops, func(p *hop) bool { return p.to == to })
 		if at < 0 {
 			at = len(hops)
-			hops = append(hops, &hop{trip: t, to: to, tried: tried})
+			hops = append(hops, &hop{routed: t, to: to, tried: tried})
 		}
 		hops[at].ops = append(hops[at].ops, i)
 		hops[at].size += weight(op)
@@ -333,7 +333,7 @@ func (h *owners) dispatch(t *trip, ops []int, tried []uint64) {
 
 // doHere executes a hop's ops on this member.
 func (h *owners) doHere(p *hop) {
-	if !h.present(p.trip.deadline) {
+	if !h.present(p.routed.deadline) {
 		h.mu.Lock()
 		h.fail(p, errNotDone)
 		h.unlock()
@@ -343,10 +343,10 @@ func (h *owners) doHere(p *hop) {
 		from := i
 		for i++; i < len(p.ops) && p.ops[i] == p.ops[i-1]+1; i++ {
 		}
-		h.decide(p.trip.call, p.ops[from], p.ops[i-1]+1)
+		h.decide(p.routed.call, p.ops[from], p.ops[i-1]+1)
 	}
 	h.mu.Lock()
-	p.trip.local = true
+	p.routed.local = true
 	h.arrived(p)
 	h.unlock()
 }
@@ -376,7 +376,7 @@ func (h *owners) launch(to uint64) {
 		}
 		h.sender.Sent(to, number, 0, hops, 0)
 		for _, p := range hops {
-			if t := p.trip.call.Trace; t != nil {
+			if t := p.routed.call.Trace; t != nil {
 				t.Left(p.span, "forward", "sent to the owner of its key, "+h.k.nameOf(to))
 			}
 			h.counts.forwarded += uint64(len(p.ops))
@@ -389,7 +389,7 @@ func (h *owners) elsewhere(p *hop) {
 	if p.done {
 		return
 	}
-	h.dispatch(p.trip, p.ops, append(slices.Clip(p.tried), p.to))
+	h.dispatch(p.routed, p.ops, append(slices.Clip(p.tried), p.to))
 	h.arrived(p) // its ops belong to other hops now
 }
 
@@ -404,27 +404,27 @@ func (h *owners) lost(p *hop) {
 // unsure fails a hop that was, or may have been, executed.
 func (h *owners) unsure(p *hop, err error) {
 	left := time.Duration(0)
-	if err == errUnknown && !p.trip.late() {
+	if err == errUnknown && !p.routed.late() {
 		// The connection broke. The owner may have the op, and wait for changes that it needs.
 		left = behindMost + stuckAfter
-		if t := p.trip; !t.deadline.IsZero() {
+		if t := p.routed; !t.deadline.IsZero() {
 			left = min(left, time.Until(t.deadline))
 		}
 	}
-	h.k.doubt(p.trip.call.Ops, p.ops, p.to, left)
+	h.k.doubt(p.routed.call.Ops, p.ops, p.to, left)
 	h.fail(p, err)
 }
 
 func (h *owners) fail(p *hop, err error) {
 	for _, i := range p.ops {
-		p.trip.call.Res[i] = attune.Result{Status: attune.Failed, Err: err}
+		p.routed.call.Res[i] = attune.Result{Status: attune.Failed, Err: err}
 	}
 	h.arrived(p)
 }
 
 // arrived notes that a hop has its results.
 func (h *owners) arrived(p *hop) {
-	t := p.trip
+	t := p.routed
 	p.done = true
 	if t.open--; t.open == 0 {
 		h.over = append(h.over, t)
@@ -485,7 +485,7 @@ func (h *owners) tick() {
 	defer h.unlock()
 	h.sender.DeleteFunc(func(hops []*hop) bool {
 		for _, p := range hops {
-			if p.trip.late() {
+			if p.routed.late() {
 				h.lost(p)
 			}
 		}
@@ -493,7 +493,7 @@ func (h *owners) tick() {
 	})
 	for id, queue := range h.queues {
 		for _, p := range queue {
-			if !p.done && p.trip.late() {
+			if !p.done && p.routed.late() {
 				h.fail(p, errNotDone)
 			}
 		}

@@ -281,7 +281,7 @@ func forwardFrame(a, to *ownerNode, key string) []byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c := &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}
-	return h.encode(h.sender.Next(), []*hop{{trip: &trip{call: c}, ops: []int{0}}}, to.id, 0)
+	return h.encode(h.sender.Next(), []*hop{{routed: &routedCall{call: c}, ops: []int{0}}}, to.id, 0)
 }
 
 func FuzzForward(f *testing.F) {
@@ -291,7 +291,7 @@ func FuzzForward(f *testing.F) {
 	h := newOwners(k, 1, func(*attune.Call, int, int) {})
 	h.cancel(errClosed) // nobody waits
 	op := attune.Op{Verb: attune.Incr, Key: attune.Key{Text: []byte("k")}, Delta: 1}
-	good := h.encode(5, []*hop{{trip: &trip{call: &attune.Call{Ops: []attune.Op{op, op}}}, ops: []int{0, 1}}}, 2, 100)
+	good := h.encode(5, []*hop{{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{op, op}}}, ops: []int{0, 1}}}, 2, 100)
 	f.Add(good)
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -305,9 +305,9 @@ func FuzzForward(f *testing.F) {
 			}
 		}
 		c := &attune.Call{Ops: []attune.Op{op, op}, Res: make([]attune.Result, 2), Done: func() {}}
-		tr := &trip{call: c, next: 2, open: 1}
+		tr := &routedCall{call: c, next: 2, open: 1}
 		h.mu.Lock()
-		h.sender.Sent(2, 5, 0, []*hop{{trip: tr, ops: []int{0, 1}}}, 0)
+		h.sender.Sent(2, 5, 0, []*hop{{routed: tr, ops: []int{0, 1}}}, 0)
 		h.mu.Unlock()
 		h.answered(2, body)
 		h.running.Wait()
@@ -470,7 +470,7 @@ func TestALateOpOfAnEarlierRelease(t *testing.T) {
 		a.set(key, "0")
 		time.Sleep(time.Second)
 		former := func() []byte {
-			hops := []*hop{{trip: &trip{call: &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}, deadline: time.Now().Add(time.Second)}, ops: []int{0}}}
+			hops := []*hop{{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}, deadline: time.Now().Add(time.Second)}, ops: []int{0}}}
 			h := a.owners
 			h.mu.Lock()
 			defer h.mu.Unlock()

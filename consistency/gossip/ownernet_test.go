@@ -112,7 +112,7 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 		s.nodes = append(s.nodes, x)
 	}
 	for _, x := range s.nodes {
-		x.look()
+		x.updateMembers()
 		s.wg.Go(x.tell)
 		s.wg.Go(x.tick)
 	}
@@ -149,7 +149,7 @@ func bothLevels(t *testing.T, n int, test func(t *testing.T, s *ownerNet)) {
 	}
 }
 
-func (x *ownerNode) look() {
+func (x *ownerNode) updateMembers() {
 	var ms []member
 	x.mu.Lock()
 	for _, o := range x.net.nodes {
@@ -260,7 +260,7 @@ func (s *ownerNet) kill(at int) {
 			x.mu.Lock()
 			x.down[at] = true
 			x.mu.Unlock()
-			x.look()
+			x.updateMembers()
 		})
 	}
 }

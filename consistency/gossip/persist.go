@@ -24,27 +24,27 @@ import (
 // written are written together.
 
 const (
-	// boundAhead is how far ahead of its clock a member notes that it may have
-	// issued versions, and boundLeft how much of that must be left.
+	// boundAhead is how far ahead of the clock the journal's bound on versions is set; it is
+	// renewed when only boundLeft remains.
 	boundAhead = 4 * time.Second
 	boundLeft  = 2 * time.Second
 )
 
-// unsavedMost is how many bytes beyond the ring may wait for the journal, which may wait
-// for a store without room, until nothing is taken from others any more.
+// unsavedMost is how many bytes beyond the ring's limit may wait for the journal, which
+// a full backend can block, before updates of peers are dropped.
 var unsavedMost = 64 << 20
 
 // Kinds of records in the journal.
 const (
 	recordUpdate byte = iota + 3 // and an update, its origin and seq given
-	recordGC                     // and a version: what is dead up to it is forgotten
-	recordFloor                  // and a version: what is older is flushed
-	recordHeld                   // and what a member had of a key: see appendHeld
-	recordVector                 // and dependencies: everything of these is here now
+	recordGC                     // and a version: the GC horizon
+	recordFloor                  // and a version: the flush floor
+	recordHeld                   // and a reconciled entry: see appendHeld
+	recordVector                 // and dependencies: all are covered here
 )
 
 var (
-	// errBound: the clock is beyond what the journal notes; renew, and do it again.
+	// errBound: the clock has passed the journal's bound; renew and retry.
 	errBound = errors.New("this controller was stopped for some seconds; try again")
 	errState = errors.New("what is in the data directory was not written by this version of attune")
 )
@@ -57,15 +57,15 @@ type persisted struct {
 	outdated bool
 	// safe is the position in the ring up to which everything is in the journal.
 	safe uint64
-	// extra are records besides what is in the ring.
+	// extra are records that are not in the ring.
 	extra []extra
-	// behind are changes whose bytes a durable store gets when the journal has them.
+	// behind are changes whose bytes go to a durable backend once journaled.
 	behind []unsent
 
 	buf  []byte // of persist alone, as ends, recs and seqs
 	ends []int
 	recs [][]byte
-	// release has the bytes of a change sent to a durable store.
+	// release sends the bytes of a change to a durable backend.
 	release func(unsent)
 	// drain waits until it has them.
 	drain func(context.Context) error
@@ -87,16 +87,15 @@ type extra struct {
 // durable says that changes wait for the journal.
 func (k *core) durable() bool { return k.disk.journal != nil }
 
-// Bytes go to a durable store when the journal has the change that wrote them. Before,
-// they could take the place of others that a restart finds in the index: it would know
-// neither the change that is not in the journal, nor the bytes that it replaced. And a
-// state may take the place of the journal when the store has, synced, the bytes of all
-// that is in the state.
+// Bytes go to a durable backend only once their change is in the journal. Otherwise they
+// could overwrite bytes that the index names after a crash, losing both the new change
+// and the old bytes. A state may replace the journal once the backend has synced all
+// bytes that the state names.
 
-// logged says that the store's bytes follow the journal.
+// logged reports whether backend writes wait for the journal.
 func (k *core) logged() bool { return k.durable() && k.replica.Durable() }
 
-// follow has the bytes of a change brought to the store when it is in the journal.
+// follow queues a change's bytes for the backend until it is journaled.
 func (k *core) follow(c *attune.Change) {
 	if k.replica.Stages(c) {
 		k.disk.behind = append(k.disk.behind, unsent{c.Key.Hash, c.Item.Version})
@@ -112,7 +111,7 @@ func (k *core) sendable() uint64 {
 	return k.ring.next()
 }
 
-// note has a record written behind what is in the ring by now.
+// note queues a journal record after the ring's current updates.
 func (k *core) note(kind byte, fill func([]byte) []byte) {
 	if k.durable() {
 		k.disk.extra = append(k.disk.extra, extra{k.ring.next(), fill([]byte{kind})})
@@ -120,9 +119,9 @@ func (k *core) note(kind byte, fill func([]byte) []byte) {
 	}
 }
 
-// swamped reports whether so much waits for the journal that no more is taken from
-// others. They keep it, or can be compared with.
-func (k *core) swamped() bool {
+// journalBehind reports whether the journal is so far behind that updates of peers are
+// dropped. Retransmission or reconciliation recovers them.
+func (k *core) journalBehind() bool {
 	return k.durable() && k.ring.first >= k.ring.keep && k.ring.bytes > k.ring.limit+unsavedMost
 }
 
@@ -130,26 +129,26 @@ func (k *core) noteVersion(kind byte, v attune.Version) {
 	k.note(kind, func(b []byte) []byte { return binary.LittleEndian.AppendUint64(b, uint64(v)) })
 }
 
-// noteHeld is for a change that did not come as an update.
+// noteHeld journals a change received by reconciliation.
 func (k *core) noteHeld(c *attune.Change) {
 	k.note(recordHeld, func(b []byte) []byte {
 		return appendHeld(b, &replica.Held{Key: c.Key, Item: c.Item, Mark: markOf(c)}, false)
 	})
 }
 
-// noteVector is for updates that did not come, as all that they did is here.
+// noteVector journals a version vector adopted by reconciliation.
 func (k *core) noteVector(deps []dependency) {
 	k.note(recordVector, func(b []byte) []byte { return appendDeps(b, deps) })
 }
 
-// collected notes that all members agreed to forget what is dead up to c.
+// collected sets and journals the agreed GC horizon.
 func (k *core) collected(c attune.Version) {
 	k.replica.SetCollected(c)
 	k.noteVersion(recordGC, c)
 }
 
-// persist brings to the journal what it does not have yet. It is called by one
-// goroutine, which exits the process on an error.
+// persist appends the pending records to the journal. It is called by one goroutine,
+// which exits the process on an error.
 func (k *core) persist() error {
 	d := &k.disk
 	k.mu.Lock()
@@ -193,7 +192,7 @@ func (k *core) persist() error {
 	if cap(d.buf) > 4<<20 {
 		d.buf = nil
 	}
-	// A store that does not keep up is waited for, and so are writes here.
+	// Backpressure: a slow backend blocks this, and so local writes.
 	for i := range behind {
 		d.release(behind[i])
 	}
@@ -213,11 +212,11 @@ func (k *core) persist() error {
 	return nil
 }
 
-// beyond reports whether a version must not be issued: after a crash, one that is
-// older could be, for the same key.
+// beyond reports whether v exceeds the journal's bound: after a crash, the same key
+// could get an older version.
 func (k *core) beyond(v attune.Version) bool { return k.durable() && millis(v) > k.disk.limit }
 
-// renew notes ahead of time how far the clock may go.
+// renew extends the clock's bound ahead of time.
 func (k *core) renew() error {
 	now := k.clock.now()
 	k.mu.Lock()
@@ -248,33 +247,32 @@ func (k *core) save(ctx context.Context) error {
 func (k *core) saveNow(ctx context.Context) error {
 	d := &k.disk
 	k.mu.Lock()
-	cut, err := k.replica.Cut()
+	snapshot, err := k.replica.Cut()
 	if err != nil {
 		k.mu.Unlock()
 		return err
 	}
-	defer cut.Close()
+	defer snapshot.Close()
 	at := d.journal.Mark()
 	head := k.stateHead()
 	k.mu.Unlock()
 	return d.journal.Checkpoint(at, func(w io.Writer) error {
 		err := disk.WriteHead(w, head)
 		if err == nil {
-			err = cut.WriteState(ctx, w)
+			err = snapshot.WriteState(ctx, w)
 		}
 		if err != nil {
 			return err
 		}
-		// An item that was overwritten meanwhile went without its bytes: what has
-		// overwritten it must be in the journal before this state counts.
+		// An item overwritten meanwhile was saved without its bytes: the newer write must be in
+		// the journal before this state is valid.
 		if err := k.journaled(ctx); err != nil || !k.logged() {
 			return err
 		}
 		if err := d.drain(ctx); err != nil {
 			return err
 		}
-		// Of a key that was written meanwhile the store may have got the newest bytes, which take the
-		// place of those that this state names.
+		// For a key written meanwhile, the backend may have newer bytes than this state names.
 		if err := k.journaled(ctx); err != nil {
 			return err
 		}
@@ -282,7 +280,7 @@ func (k *core) saveNow(ctx context.Context) error {
 	})
 }
 
-// journaled returns when everything that is here now is in the journal.
+// journaled waits until the ring's current updates are in the journal.
 func (k *core) journaled(ctx context.Context) error {
 	k.mu.Lock()
 	next := k.ring.next()
@@ -316,7 +314,7 @@ func (k *core) stateHead() []byte {
 	return appendDeps(b, deps)
 }
 
-// load takes over what the journal has. It is called before anything else.
+// load restores the state from the journal. It is called first.
 func (k *core) load(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -350,7 +348,7 @@ func (k *core) load(ctx context.Context) error {
 		k.tellOf(p, p.seq)
 	}
 	d.safe, k.ring.keep = k.ring.next(), k.ring.next()
-	d.extra = nil // it was all read there
+	d.extra = nil // already journaled
 	k.resketch()
 	for i := range replica.Segments {
 		k.replica.Each(i, func(_ attune.KeyHash, m replica.Mark) { k.newest = max(k.newest, m.Version()) })

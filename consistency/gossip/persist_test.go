@@ -536,7 +536,7 @@ func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 	l.ring.limit = size / 2
 	l.frame(2, frameUpdates, frameOf(madeBy(77, n+1, "k", value)))
 	l.persists()
-	if l.swamped() {
+	if l.journalBehind() {
 		t.Error("swamped by what is in the journal")
 	}
 }

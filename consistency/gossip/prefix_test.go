@@ -95,7 +95,7 @@ func prefixStory(t *testing.T, seed uint64, causal bool) {
 	for _, n := range s.nodes {
 		s.born(n)
 	}
-	s.watch = func(n *simNode) {
+	s.onChange = func(n *simNode) {
 		had := floors[n.replica]
 		for i, key := range keys {
 			had[i] = max(had[i], n.replica.PrefixFloor([]byte(key)))

@@ -15,17 +15,17 @@ import (
 // and two clients could acquire one lock.
 
 const (
-	// orphanedAfter is how long a newcomer looks for a member that has the data
-	// before it concludes that there is none any more.
+	// orphanedAfter is how long a joining member waits for a peer with the data before it
+	// concludes that there is none.
 	orphanedAfter = 10 * time.Second
-	// reunion is how long one that has data looks for others that serve.
+	// reunion is how long a member with data waits for a serving peer.
 	reunion = 2 * time.Second
 	// knownAfter is how long a member waits at most until all know that it serves.
 	knownAfter = 5 * time.Second
 )
 
-// settleIn makes a newcomer a full member: it takes everything from one that is.
-func (e *Engine) settleIn() {
+// initialSync copies the data of a serving peer, and makes the engine ready.
+func (e *Engine) initialSync() {
 	k := e.core
 	began, told := time.Now(), time.Now()
 	for {
@@ -44,7 +44,7 @@ func (e *Engine) settleIn() {
 				select {
 				case err := <-done:
 					if err == nil {
-						e.fill()
+						e.backfill()
 						e.fetchAwaited()
 						k.mu.Lock()
 						k.join()
@@ -76,8 +76,7 @@ func (e *Engine) settleIn() {
 	}
 }
 
-// sync begins to take everything from a member that serves, and reports false if
-// there is none.
+// sync starts a state transfer from a serving peer, and reports false if there is none.
 func (e *Engine) sync(done chan error) bool {
 	k := e.core
 	k.mu.Lock()
@@ -91,7 +90,7 @@ func (e *Engine) sync(done chan error) bool {
 	return false
 }
 
-// unheard reports whether a live member has not told yet whether it serves.
+// unheard reports whether a live neighbour has sent no digest yet.
 func (e *Engine) unheard() bool {
 	k := e.core
 	k.mu.Lock()
@@ -140,14 +139,14 @@ func (e *Engine) known() bool {
 			expect = m.Expect
 		case !m.Alive:
 		case !slices.Contains(live, m.ID):
-			known = false // it is about to come
+			known = false // it is still joining
 		default:
 			asking.Go(func() { answers <- e.opinion(m.ID, live) })
 		}
 	}
 	asking.Wait()
 	close(answers)
-	// The first ones of a new cluster may not have heard of each other yet.
+	// During bootstrap, members may not have discovered each other yet.
 	all := e.returned || len(live) >= expect
 	for a := range answers {
 		known, all = known && a.agrees, all || a.serves
@@ -157,7 +156,7 @@ func (e *Engine) known() bool {
 
 // opinion is a member's response to the question which members own keys.
 type opinion struct {
-	agrees bool // they are those that this one takes for owners
+	agrees bool // it has the same list of owners
 	serves bool // clients, already
 }
 

@@ -43,12 +43,12 @@ const (
 	firstCells = 32
 	// wantKeys is how many records are asked for at once.
 	wantKeys = 2048
-	// askAgain is how long an answer may take, and askMost how often to ask.
+	// askAgain is the timeout of a request, askMost the limit of attempts.
 	askAgain = time.Second
 	askMost  = 12
 	// mostRounds is how often a difference is taken before the pull is given up.
 	mostRounds = 10
-	// roundAfter is how long the updates between may take to come.
+	// roundAfter is how long to wait for intermediate updates.
 	roundAfter = time.Second
 
 	// lagFor is how long this member must receive no updates of an origin of which a peer has
@@ -60,9 +60,9 @@ const (
 	calmMost = 16 * time.Second
 )
 
-// stagedBytes bounds the values kept aside. Beyond it entries are fetched without:
-// those bytes are fetched when asked for.
-var stagedBytes = 64 << 20
+// asideBytes bounds the values kept aside. Beyond it, entries are fetched without
+// values, which are left to read repair.
+var asideBytes = 64 << 20
 
 var (
 	errPulling    = errors.New("a transfer is already in progress")
@@ -74,8 +74,8 @@ var (
 	errPeerAhead  = errors.New("the source receives writes faster than they can be transferred")
 )
 
-// reconciler is a core's part in finding and mending differences. At any time it
-// pulls from one peer, or none.
+// reconciler finds and repairs differences between replicas. It pulls from at most one
+// peer at a time.
 type reconciler struct {
 	k      *core
 	secret sketch.Secret
@@ -87,24 +87,24 @@ type reconciler struct {
 	// When to pull.
 	turn    int            // index in k.near of the next peer to compare with
 	lags    map[uint64]lag // origins that a peer is ahead with
-	unequal map[uint64]int // peers that are as far and have something else: in how many digests
+	unequal map[uint64]int // per peer, digests with an equal vector but different data
 	source  uint64         // the next source, when it is due; 0: none
 	due     time.Duration
 	calm    time.Duration // not before
 	backoff time.Duration
 
-	serving map[uint64]time.Duration // sessions of others, and when they asked last
+	serving map[uint64]time.Duration // sessions of peers, and their last request
 
 	in, out uint64        // bytes of frames
-	doomed  uint64        // items dropped because all others had forgotten their key
+	doomed  uint64        // items dropped as peers had collected their tombstones
 	failed  uint64        // pulls
-	took    time.Duration // the last pull that did not
+	took    time.Duration // the last successful pull
 
 	items []sketch.Item
 	buf   []byte
 }
 
-// lag is how far this member was with an origin when a peer was found ahead.
+// lag is the local seq of an origin when a peer was found ahead.
 type lag struct {
 	seq   uint64
 	since time.Duration
@@ -117,37 +117,37 @@ type pull struct {
 	session uint64
 	began   time.Duration
 	done    func(error) // called at the end; or nil
-	apart   bool        // what comes is kept aside and installed in one step
+	apart   bool        // records are kept aside and installed atomically
 
-	// What was asked last. It is asked again until it is answered.
+	// The last request, repeated until there is a response.
 	asked    request
 	waits    bool
 	paused   bool // the next request waits for the rate
 	askedAt  time.Duration
 	tries    int
 	round    int
-	waiting  time.Duration // since when, for updates between; 0 for nothing
-	finished bool          // what does not need to wait for those was done
+	waiting  time.Duration // start of the wait for intermediate updates; 0: none
+	finished bool          // the records of this round are installed
 
-	// How far the round is.
+	// Progress of the round.
 	cells    int
-	parts    int    // that the index is cut into; 0: all is one
+	parts    int    // of the index; 0: undivided
 	next     int    // part
 	again    []redo // parts of which more cells are needed
 	wants    []uint64
-	ignorant bool // of how far the source was when it answered last
+	ignorant bool // the source's vector at its last response is unknown
 
-	// What the source told.
+	// Reported by the source.
 	floor, horizon attune.Version
-	vector         []dependency // at the moment the difference is to
-	need           []dependency // at the latest moment anything is of; causal only
+	vector         []dependency // when the comparison began
+	need           []dependency // when the last record was read; causal only
 
-	// What came.
+	// Records received.
 	changes   []attune.Change
 	at        map[attune.KeyHash]int // place in changes
 	inSegment [replica.Segments][]int
 	bytes     int
-	doomed    []sketch.Item // here, unknown there, and not above the horizon there
+	doomed    []sketch.Item // only here, and not above the source's horizon
 
 	differing, applied int
 	moved              bool
@@ -173,8 +173,8 @@ func (r *reconciler) upTo(d time.Duration) time.Duration {
 	return time.Duration(r.draw() % uint64(d))
 }
 
-// sync pulls from p at once. done is called under k.mu when this member has
-// everything p had, or with why not: at once, if a sync is under way already.
+// sync pulls from p at once. done is called under k.mu when this member has all of p's
+// data, or with an error: at once, if a sync is in progress.
 func (r *reconciler) sync(p *peer, done func(error)) {
 	switch {
 	case r.pull != nil && r.pull.done != nil:
@@ -186,11 +186,11 @@ func (r *reconciler) sync(p *peer, done func(error)) {
 	}
 }
 
-// heard takes note of a digest of p: two members that are equally far, and have not
-// the same twice in a row, differ for good.
+// heard processes a digest of p: equal vectors with different sketches or floors, twice
+// in a row, mean that the replicas have diverged.
 func (r *reconciler) heard(p *peer, now time.Duration) {
 	k := r.k
-	if !k.synced || p.told != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.gc.settled(p) {
+	if !k.synced || p.told != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.gc.sameHorizon(p) {
 		delete(r.unequal, p.id)
 		return
 	}
@@ -199,14 +199,14 @@ func (r *reconciler) heard(p *peer, now time.Duration) {
 	}
 }
 
-// tick is what time asks for.
+// tick does the periodic work.
 func (r *reconciler) tick(now time.Duration) {
 	k := r.k
 	if r.pull != nil {
 		r.wait(now)
 		return
 	}
-	if !k.synced || len(k.near) == 0 || k.swamped() {
+	if !k.synced || len(k.near) == 0 || k.journalBehind() {
 		return
 	}
 	r.turn = (r.turn + 1) % len(k.near)
@@ -218,7 +218,7 @@ func (r *reconciler) tick(now time.Duration) {
 	}
 	p := k.peers[r.source]
 	r.source = 0
-	// It may have mended itself.
+	// They may have converged.
 	if p != nil && r.usable(p, now) && (p.hash != k.hash || p.cell != k.sketch.Total() || p.floor != k.replica.Floor()) {
 		r.begin(p, nil, now)
 	}
@@ -240,7 +240,7 @@ func (r *reconciler) lagging(p *peer, now time.Duration) (long bool) {
 			continue
 		}
 		if h.seq-own > 2*r.k.ring.holds() {
-			long = true // more than p keeps, most likely: it has a ring as well
+			long = true // probably more than p's ring holds
 		} else if l, ok := r.lags[o]; !ok || l.seq != own {
 			r.lags[o] = lag{own, now}
 		} else if now-l.since >= lagFor {
@@ -278,14 +278,14 @@ func (r *reconciler) nextRound(now time.Duration) {
 	r.step(now)
 }
 
-// step asks for what is needed next.
+// step sends the next request.
 func (r *reconciler) step(now time.Duration) {
 	p := r.pull
 	q := request{kind: frameWant}
 	switch {
 	case len(p.wants) > 0:
 		q.keys = p.wants[:min(len(p.wants), wantKeys)]
-		if p.bytes > stagedBytes {
+		if p.bytes > asideBytes {
 			q.flags |= withoutBytes
 		}
 		if r.k.causal && p.compared() && len(q.keys) == len(p.wants) {
@@ -323,7 +323,7 @@ func (r *reconciler) ask(now time.Duration) {
 	r.send(p.from, p.asked.kind, p.asked.append(nil))
 }
 
-// wait goes on with a pull that nothing came for.
+// wait retries, resumes or ends a pull.
 func (r *reconciler) wait(now time.Duration) {
 	p := r.pull
 	source := r.k.peers[p.from]
@@ -355,7 +355,7 @@ func (r *reconciler) fail(err error, now time.Duration) {
 	}
 }
 
-// frame takes a frame of a pull, of this member's or of a peer's.
+// frame receives a request or response of a reconciliation.
 func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 	now := r.k.clock.mono()
 	if r.k.peers[from] == nil {
@@ -410,8 +410,8 @@ func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 	}
 }
 
-// forget makes room among the updates held back for those after the moment of v:
-// what was before comes by the pull.
+// forget drops held updates covered by v, to make room for later ones: the pull
+// transfers their effects.
 func (r *reconciler) forget(v []dependency) {
 	h := &r.k.held
 	if !r.pull.apart || h.bytes < heldBytes/2 {

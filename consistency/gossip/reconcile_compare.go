@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// difference takes the cells or lists that were asked for.
+// difference processes the requested cells or lists.
 func (r *reconciler) difference(rd *reader, horizon attune.Version) (ok bool) {
 	p, q := r.pull, r.pull.asked
 	if q.parts == 0 {
@@ -76,7 +76,7 @@ func (r *reconciler) whole(t *partOf, horizon attune.Version) {
 // cellsFor is how many cells nearly always suffice for so many items.
 func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells) }
 
-// wholeCells are the first n cells of what is here and kept aside.
+// wholeCells are the first n cells, including records kept aside.
 func (r *reconciler) wholeCells(n int) []sketch.Cell {
 	p, k := r.pull, r.k
 	cells := k.sketch.Cells()[:n]
@@ -111,8 +111,8 @@ func markOf(c *attune.Change) replica.Mark {
 	return replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)
 }
 
-// inCommon compares a part with what the source told of it, and reports in how much
-// they differ, and whether that could be told.
+// inCommon compares a part with the source's, and returns the size of the difference,
+// and whether it could be decoded.
 func (r *reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found int, done bool) {
 	own := r.own(at)
 	if t.cells != nil {
@@ -144,7 +144,7 @@ func (r *reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found
 	return len(theirs) + len(ours), true
 }
 
-// own is what of a part is here or kept aside.
+// own lists a part, including records kept aside.
 func (r *reconciler) own(at part) []sketch.Item {
 	p, items := r.pull, r.items[:0]
 	var aside map[uint64]replica.Mark
@@ -175,8 +175,8 @@ func (r *reconciler) own(at part) []sketch.Item {
 	return items
 }
 
-// compare takes a difference: what the source has newer is wanted. horizon is the
-// source's, when it told.
+// compare notes the keys of a difference that are newer at the source. horizon is that
+// of the source's response.
 func (r *reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version) {
 	p := r.pull
 	floor, ownHorizon := max(p.floor, r.k.replica.Floor()), r.k.replica.Collected()
@@ -189,14 +189,14 @@ func (r *reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 		m := replica.Mark(it.Mark)
 		own, known := here[it.Key]
 		delete(here, it.Key)
-		// What is refused for want of an entry need not come.
+		// Without a local entry, a version up to the horizon would be rejected.
 		if m.Version() > floor && (known && m.Newer(own) || !known && m.Version() > ownHorizon) {
 			p.wants = append(p.wants, it.Key)
 		}
 	}
 	p.differing += len(here)
-	// All others have what is not above their horizon, or had it, and dropped it when it
-	// was dead. What they do not know is from before this member was expelled.
+	// Up to its horizon, the source has every item, or has collected its tombstone. Items
+	// that it lacks date from before this member was expelled.
 	for _, it := range ours {
 		m := replica.Mark(it.Mark)
 		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= horizon {

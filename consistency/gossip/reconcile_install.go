@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// take takes the records that were asked for.
+// take processes the requested records.
 func (r *reconciler) take(rd *reader, horizon attune.Version) (ok bool) {
 	p := r.pull
 	var came []attune.Change
@@ -53,7 +53,7 @@ func (r *reconciler) take(rd *reader, horizon attune.Version) (ok bool) {
 	return true
 }
 
-// missing takes note that the source has nothing of a key any more.
+// missing notes that the source has no entry for a key any more.
 func (r *reconciler) missing(key uint64, horizon attune.Version) {
 	r.buf = r.k.replica.Fetch(key, r.buf, func(h replica.Held) {
 		if h.Item.Version <= horizon {
@@ -79,10 +79,10 @@ func (p *pull) keep(c *attune.Change) {
 	}
 }
 
-// merge has a record take effect.
+// merge applies a record.
 func (r *reconciler) merge(c *attune.Change, now time.Duration) bool {
 	k := r.k
-	was, is, applied, _ := k.replica.Merge(c, false, now) // bytes that do not fit are fetched when asked for
+	was, is, applied, _ := k.replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if applied {
 		k.sketched(c.Key.Hash, was, is)
 		k.noteHeld(c)
@@ -104,8 +104,8 @@ func (r *reconciler) conclude(now time.Duration) {
 		}
 		r.reached(nil, now)
 	}
-	// A newcomer to a causal cluster has installed records of many moments: it has
-	// what belongs together when it is as far as the last of them.
+	// A member joining a causal cluster has installed records of different times: it is
+	// consistent once it covers the vector of the last one.
 	if p.finished && r.k.covers(p.need) {
 		r.succeed(now)
 		return
@@ -117,7 +117,7 @@ func (r *reconciler) conclude(now time.Duration) {
 	}
 }
 
-// condemned are the evictions of what is doomed, if it has not changed since.
+// condemned returns evictions of the doomed items that are unchanged.
 func (r *reconciler) condemned() (cs []attune.Change) {
 	for _, it := range r.pull.doomed {
 		r.buf = r.k.replica.Fetch(it.Key, r.buf, func(h replica.Held) {
@@ -153,8 +153,8 @@ func (r *reconciler) succeed(now time.Duration) {
 	}
 }
 
-// reached notes that this member is as far as the source was, and after that took in
-// the updates between. What was before these it never had, and cannot send.
+// reached adopts the source's vector, then adds the intermediate updates. Earlier
+// updates never entered the ring, so this member cannot send them.
 func (r *reconciler) reached(between []heldUpdate, now time.Duration) {
 	k, p := r.k, r.pull
 	for _, d := range p.vector {
@@ -177,8 +177,8 @@ func (r *reconciler) reached(between []heldUpdate, now time.Duration) {
 	k.env.stir()
 }
 
-// between are the updates held back that lead from how far the source was first to
-// how far it was at last; ok if these are all.
+// between returns the held updates between the source's first and last vector; ok if
+// none is missing.
 func (r *reconciler) between() (us []heldUpdate, ok bool) {
 	k, p := r.k, r.pull
 	first := make(map[uint64]uint64, len(p.vector))
@@ -200,9 +200,9 @@ func (r *reconciler) between() (us []heldUpdate, ok bool) {
 	return us, true
 }
 
-// install has everything that was kept aside take effect in one step, with the
-// updates up to the moment of the last record. It reports false, and does nothing,
-// if one of these is missing.
+// install atomically applies the records kept aside, and the updates up to the time of
+// the last record. It reports false, and does nothing, if one of these updates is
+// missing.
 func (r *reconciler) install(now time.Duration) bool {
 	k, p := r.k, r.pull
 	between, ok := r.between()
@@ -224,8 +224,8 @@ func (r *reconciler) install(now time.Duration) bool {
 		}
 		changes = append(changes, c)
 	}
-	// A flush first: it kills what is older, wherever that comes from, and nothing
-	// can be written here in between.
+	// Flush first: it invalidates older versions of any origin, and no local write can
+	// intervene.
 	k.raiseFloor(floor)
 	applied := make([]bool, len(changes))
 	k.replica.MergeAll(changes, func(i int, was, is replica.Mark, ok bool, _ error) {

@@ -12,24 +12,23 @@ import (
 )
 
 const (
-	// servedAtOnce is how many pulls a member serves; more are told to come later.
-	// servedFor is how long one that went silent counts.
+	// servedAtOnce limits concurrent pulls; further ones are rejected as busy. servedFor is
+	// how long an idle one counts.
 	servedAtOnce = 4
 	servedFor    = 3 * time.Second
-	// scanMost is how many entries of the index are looked at for one answer, unless
-	// the first part has more: some milliseconds, for which writes wait.
+	// scanMost limits the index entries scanned per response, unless the first part has
+	// more: some milliseconds, during which writes wait.
 	scanMost = 16 << 10
-	// recordsBytes is how much of records goes into an answer, unless one is larger.
+	// recordsBytes limits the records of a response, unless one is larger.
 	recordsBytes = 256 << 10
 
 	cellBytes = 26 // on the wire, mostly
 	itemBytes = 16
 )
 
-// part is one of so many, a power of two, into which the index is cut: some of its
-// segments, or those entries of one that have some of the lowest bits of their keys
-// in common. Both sides can walk it without a word of where they are, which an index
-// that changes could not keep.
+// part is one of 2^n partitions of the index: some segments, or the entries of one
+// segment whose keys share their lowest bits. Both sides can scan it without a cursor,
+// which changes of the index would invalidate.
 type part struct {
 	first, end int // segments
 	sub, mask  uint64
@@ -43,7 +42,7 @@ func partAt(i, parts int) part {
 	return part{first: i / split, end: i/split + 1, sub: uint64(i % split), mask: uint64(split - 1)}
 }
 
-// partsOf is into how many parts to cut an index of so many entries.
+// partsOf is the number of parts for an index of that size.
 func partsOf(entries int64) int {
 	parts := 1
 	for entries/int64(parts) > scanMost/2 && parts < maxParts {
@@ -68,8 +67,7 @@ func (k *core) walk(p part, fn func(it sketch.Item)) (looked int) {
 	return looked
 }
 
-// vector is how far this member is, by origin; or as far as it may tell, so that
-// others count on it.
+// vector returns the version vector; with tells, only what digests may acknowledge.
 func (k *core) vector(tells bool) []dependency {
 	v := make([]dependency, 0, len(k.vv))
 	for o, p := range k.vv {
@@ -85,8 +83,8 @@ func (k *core) vector(tells bool) []dependency {
 	return v
 }
 
-// serve answers a request of a pull. Of pulls it keeps nothing but their number:
-// what is asked again, or for the first time much later, is answered as of then.
+// serve responds to a request of a pull. It keeps no state but the session ids: a
+// repeated or late request is served from the current data.
 func (r *reconciler) serve(from uint64, kind byte, body []byte, now time.Duration) {
 	k := r.k
 	q, ok := parseRequest(kind, body)
@@ -139,8 +137,8 @@ func (r *reconciler) admit(session uint64, now time.Duration) bool {
 	return true
 }
 
-// send is for frames of pulls. They do not go with the updates, or those would wait
-// behind them.
+// send sends a frame of a pull, on another connection than updates, so as not to delay
+// them.
 func (r *reconciler) send(to uint64, kind byte, body []byte) bool {
 	sent := r.k.env.send(to, cluster.Calls, kind, body)
 	if sent {

@@ -179,7 +179,7 @@ func TestSimPullIsOneMoment(t *testing.T) {
 			n.core.ring.limit = 200 << 10
 		}
 		seen, shown := 0, make(map[[2]int]int)
-		s.watch = func(n *simNode) {
+		s.onChange = func(n *simNode) {
 			for p := range pairs {
 				y, _ := n.get(fmt.Sprint("y", p))
 				x, _ := n.get(fmt.Sprint("x", p))
@@ -333,8 +333,8 @@ func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 
 // TestSimPullKeepsLittleAside: beyond a bound, values stay where they are.
 func TestSimPullKeepsLittleAside(t *testing.T) {
-	defer func(n int) { stagedBytes = n }(stagedBytes)
-	stagedBytes = 100 << 10
+	defer func(n int) { asideBytes = n }(asideBytes)
+	asideBytes = 100 << 10
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
 	s.run(time.Second)
 	s.partition(between(1))
@@ -364,7 +364,7 @@ func TestSimPullKeepsLittleAside(t *testing.T) {
 			t.Fatalf("%s: %+v, %v", key.Text, it, err)
 		}
 	}
-	if there*100 < stagedBytes || there*100 > stagedBytes+2*recordsBytes || gone+there != n {
+	if there*100 < asideBytes || there*100 > asideBytes+2*recordsBytes || gone+there != n {
 		t.Errorf("%d values came and %d did not", there, gone)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// What a pull asks for, and what it is answered. All frames begin with
+// Requests and responses of a pull. All frames begin with
 //
 //	session u64, number uvarint, flags u8
 //
@@ -20,7 +20,7 @@ import (
 //	CELLS    parts uvarint, first uvarint, count uvarint, cells of each uvarint
 //	WANT     u64 each key
 //
-// Answers go on, unless they say busy, with
+// Responses continue, unless isBusy is set, with
 //
 //	floor u64, horizon u64, with hasVector: uvarint count; each: origin u64, seq uvarint
 //
@@ -28,8 +28,8 @@ import (
 //	         cells, as sketch.AppendCells writes them; or a list: key u64, mark u64
 //	RECORDS  each key, as far as there was room: u8 count, as many records
 const (
-	tellVector   = 1 << iota // tell how far you are, too
-	withoutBytes             // entries will do
+	tellVector   = 1 << iota // include the version vector
+	withoutBytes             // omit the values
 	requestFlags = 1<<iota - 1
 )
 
@@ -39,10 +39,10 @@ const (
 	answerFlags = 1<<iota - 1
 )
 
-// maxParts is into how many parts an index may be cut.
+// maxParts limits the parts of an index.
 const maxParts = 1 << 24
 
-// maxCells is of how many cells of a part can be asked at all.
+// maxCells limits the cells requested per part.
 const maxCells = 1 << 24
 
 // request is a CELLS frame, or a WANT frame.
@@ -50,8 +50,8 @@ type request struct {
 	kind            byte
 	session, number uint64
 	flags           byte
-	parts           int // that the index is cut into, a power of two; 0: all is one
-	first, count    int // of these, what is asked for
+	parts           int // of the index, a power of two; 0: undivided
+	first, count    int // the requested parts
 	cells           int // how many of each
 	keys            []uint64
 }
@@ -145,7 +145,7 @@ func parseAnswer(r *reader) (a answer, ok bool) {
 	return a, !r.bad && a.flags&^answerFlags == 0
 }
 
-// partOf is what a source tells of one part: all it has there, or cells of that.
+// partOf is a source's response for one part: a list of items, or cells.
 type partOf struct {
 	items int64
 	list  []sketch.Item
@@ -195,12 +195,12 @@ func (r *reader) part() (p partOf, ok bool) {
 	return p, !r.bad
 }
 
-// A record is an entry as its holder has it:
+// A record is an index entry of the source:
 //
 //	head u8
 //	key: uvarint length and text, with heldText; else the hash, 2 u64
 //	version u64
-//	if it is not dead: uvarint version - stored, uvarint cas XOR stored,
+//	unless deleted: uvarint version - stored, uvarint cas XOR stored,
 //	uvarint flags, uvarint expires, uvarint size, with heldValue as many bytes
 //
 // Unlike an update's, the bytes may be missing, or be those of an older version
@@ -209,7 +209,7 @@ const (
 	heldText = 1 << iota
 	heldValue
 	heldDead
-	heldEvicted // dead, and its version is that of what was evicted
+	heldEvicted // a tombstone with the version of the evicted item
 	heldStale
 	heldLeased
 	heldBits = 1<<iota - 1
@@ -256,8 +256,8 @@ func appendHeld(b []byte, h *replica.Held, bare bool) []byte {
 	return b
 }
 
-// held reads a record, as the change that makes its reader have the same. A key
-// that came as a text has no hash yet. Text and value alias the frame.
+// held decodes a record into the change that reproduces the entry. A key sent as text
+// has no hash yet. Text and value alias the frame.
 func (r *reader) held() (c attune.Change, ok bool) {
 	head := r.u8()
 	it := &c.Item
@@ -292,6 +292,6 @@ func (r *reader) held() (c attune.Change, ok bool) {
 		valid(it.Version) && valid(it.Stored) && it.Stored <= it.Version && (c.Key.Text == nil || len(c.Key.Text) > 0)
 }
 
-// valid reports whether v can be the version of an entry: its highest bit is not
-// one of a time before 2089, and Mark needs it.
+// valid reports whether v can be the version of an entry: Mark needs the highest bit,
+// which is 0 until 2089.
 func valid(v attune.Version) bool { return v != 0 && v>>63 == 0 }

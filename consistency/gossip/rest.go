@@ -15,12 +15,11 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// A member whose directory does not prove that it is whole gets everything from the
-// others. One that has none founds a new cluster instead, and that begins with what can be
-// read of the directory.
+// A member with an incomplete directory copies all data from its peers. Without peers it
+// bootstraps a new cluster from the readable part of the directory.
 
-// rest is that, or nil. The new cluster has the generation and the seed of the old one, so
-// that what a backend has goes on being what the index names.
+// rest returns that part, or nil. The new cluster keeps the old generation and seed, so
+// that the backend's records still match the index.
 func (e *Engine) rest() *disk.Rest {
 	if e.journal == nil {
 		return nil
@@ -37,7 +36,7 @@ func (e *Engine) rest() *disk.Rest {
 	return rest
 }
 
-// takeOver begins with what rest has, and writes that down.
+// takeOver loads rest, and saves it as a state.
 func (k *core) takeOver(ctx context.Context, rest *disk.Rest) error {
 	k.mu.Lock()
 	err := readRest(ctx, rest, k.replica, func(rec *codec.Record) { k.apply(rec, k.clock.mono()) })
@@ -58,7 +57,7 @@ func (k *core) takeOver(ctx context.Context, rest *disk.Rest) error {
 	return err
 }
 
-// readRest reads the state of rest into r, and gives to apply what came after it.
+// readRest reads the state of rest into r, and passes later records to apply.
 func readRest(ctx context.Context, rest *disk.Rest, r *replica.Replica, apply func(*codec.Record)) error {
 	err := rest.State(func(_ uint64, in *disk.StateReader) error {
 		head, err := disk.ReadHead(in, 64<<20)

@@ -27,7 +27,7 @@ type ring struct {
 	chunk0  uint32 // number of chunks[0]
 	fill    uint32 // number of the one that is being filled,
 	filling bool   // if there is one
-	spare   []byte // for the next, of one that was let go; or nil
+	spare   []byte // a released chunk for reuse, or nil
 }
 
 // place is where an update is.
@@ -39,7 +39,7 @@ type place struct {
 
 // chunk is memory of one update that is large, or of many.
 type chunk struct {
-	data   []byte // nil if nothing of it is kept
+	data   []byte // nil once released
 	live   int    // updates in it that are kept
 	shared bool   // of many, and the ring's own
 }
@@ -116,7 +116,7 @@ func (r *ring) push(c chunk) uint32 {
 
 func (r *ring) chunk(number uint32) *chunk { return &r.chunks[number-r.chunk0] }
 
-// release lets go of a chunk if nothing is in it, nor comes.
+// release frees an empty chunk, unless it is being filled.
 func (r *ring) release(number uint32) {
 	c := r.chunk(number)
 	if c.live > 0 || r.filling && number == r.fill {
@@ -138,8 +138,7 @@ func (r *ring) drop() {
 	r.release(e.chunk)
 	r.head++
 	r.first++
-	// Half of it is gone: move what is left, which then costs no more than what
-	// was added since the last time.
+	// Compact once half is dropped, so that the amortized cost is constant.
 	if r.head > 1024 && r.head > len(r.entries)/2 {
 		n := copy(r.entries, r.entries[r.head:])
 		r.entries, r.head = r.entries[:n], 0

@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// simEpoch is what the wall shows when a simulation begins, in unix
-	// milliseconds.
+	// simEpoch is the wall clock at the start of a simulation, in unix milliseconds.
 	simEpoch = 1_800_000_000_000
 	// flushWithin is how soon after stir a simulated member flushes.
 	flushWithin = time.Millisecond
@@ -29,17 +28,17 @@ const (
 	simDirect = 512
 )
 
-// simConfig says what a simulated cluster is made of. Zero is the best of worlds.
+// simConfig configures a simulated cluster. Zero values mean no faults.
 type simConfig struct {
 	seed    uint64
 	nodes   int
 	causal  bool
 	maxSkew time.Duration // 0: 5 s
 
-	// A frame takes delay/2, and an exponential time of that mean besides. Frames
-	// from one member to another of one class arrive in the order they were sent,
-	// as over TCP, but for those that loss takes, dup sends twice at different
-	// times, and reorder lets be overtaken: shares of all frames.
+	// A frame takes delay/2, plus an exponential time of that mean. Frames of one sender,
+	// receiver and class arrive in order, as over TCP. loss, dup and reorder are the shares
+	// of all frames that are dropped, delivered twice at different times, and exempt from
+	// that order.
 	delay              time.Duration // 0: 1 ms
 	loss, dup, reorder float64
 
@@ -50,10 +49,10 @@ type simConfig struct {
 	log *zap.Logger // nil: nothing
 }
 
-// simNet is a cluster of cores, and nothing else of their engines, on a network and
-// with clocks that are made up. Time passes in run only. Everything that happens
-// follows from the seed, as long as a core sends the same frames to a peer in the
-// same order whatever the order of its maps; the order among peers is free.
+// simNet is a cluster of cores, and nothing else of their engines, with simulated
+// network and clocks. Time passes in run only. Everything that happens follows from the
+// seed, as long as a core sends the same frames to a peer in the same order whatever the
+// order of its maps; the order among peers is free.
 type simNet struct {
 	simConfig
 	rng    *rand.Rand // for the test that drives the simulation, and for new nodes
@@ -64,23 +63,23 @@ type simNet struct {
 	byID   map[uint64]*simNode
 	order  []uint64 // ids of all that are listed, sorted; never changed in place
 
-	// cut reports whether the way from a slot to another is broken; nil for never.
+	// blocked reports whether the link from one slot to another is broken; nil for never.
 	// Set it by partition.
-	cut func(from, to int) bool
-	// heard is called with a frame before its core is: true keeps it from it. A nil
-	// func does nothing; so with all that follow.
+	blocked func(from, to int) bool
+	// heard intercepts a frame before the core receives it: true drops it. This and the
+	// following hooks may be nil.
 	heard func(n *simNode, from uint64, kind byte, body []byte) bool
-	// watch is called after anything that may have changed what n has.
-	watch func(n *simNode)
-	// stored is called when a version's bytes come into the store of n.
+	// onChange is called after any event that may change n's data.
+	onChange func(n *simNode)
+	// stored is called when n's backend stores a version's bytes.
 	stored func(n *simNode, v attune.Version)
 	// down is called when n sees its connections to a peer end.
 	down func(n *simNode, id uint64)
-	// born is called with a core before it hears or sends anything, and synced when
-	// one that is new serves.
+	// born is called before a core receives or sends anything, and synced when a new one
+	// begins to serve.
 	born, synced func(n *simNode)
 
-	// trace sums up everything that was delivered, to compare runs by.
+	// trace is a hash of all deliveries, to compare runs.
 	trace uint64
 }
 
@@ -103,7 +102,7 @@ type simNode struct {
 	skew time.Duration // how far its wall clock is ahead
 	pace float64       // how fast its clock is
 
-	// The rest is of one life.
+	// The rest is per process.
 	life     int
 	id       uint64
 	born     time.Duration
@@ -113,8 +112,8 @@ type simNode struct {
 	paused   bool
 	gone     bool // left for good: no node lists it
 	stirred  bool
-	looking  bool
-	backlog  []simEvent // what happened while it was paused
+	updating bool
+	backlog  []simEvent // events queued while paused
 	streams  map[simStream]*simSent
 	draws    uint64
 	out      simTraffic
@@ -134,8 +133,7 @@ type simSent struct {
 	last time.Duration // when the newest arrives
 }
 
-// newSimNet makes a cluster of members that all know of each other, are synced, and
-// have nothing.
+// newSimNet makes a cluster of empty, synced members that all know each other.
 func newSimNet(c simConfig) *simNet {
 	c.delay = cmp.Or(c.delay, time.Millisecond)
 	c.detect = cmp.Or(c.detect, time.Second)
@@ -157,20 +155,20 @@ func newSimNet(c simConfig) *simNet {
 	}
 	s.list()
 	for _, n := range s.nodes {
-		n.look()
+		n.updateMembers()
 	}
 	return s
 }
 
-// boot makes a core that has nothing. One that does not found the cluster must
-// sync before it is.
+// boot makes an empty core. Unless it bootstraps the cluster, it must sync before it
+// serves.
 func (n *simNode) boot(founds bool) {
 	s := n.net
 	n.life++
 	n.id = s.newID()
 	s.byID[n.id] = n
 	n.born = s.now
-	n.paused, n.stirred, n.looking, n.gone = false, false, false, false
+	n.paused, n.stirred, n.updating, n.gone = false, false, false, false
 	n.backlog, n.streams, n.draws = nil, make(map[simStream]*simSent), 0
 	n.store = &simStore{node: n, recs: make(map[attune.KeyHash]simRecord)}
 	n.replica = replica.Open(replica.Options{Backend: n.store, Gen: 1, Seed: 1, Tombstones: true})
@@ -215,7 +213,7 @@ func (n *simNode) tick() {
 	if !n.core.synced {
 		n.sync()
 	}
-	n.watch()
+	n.onChange()
 	n.later(digestEvery, n.tick)
 }
 
@@ -243,9 +241,9 @@ func (n *simNode) serves() {
 	}
 }
 
-func (n *simNode) watch() {
-	if n.net.watch != nil && n.core != nil {
-		n.net.watch(n)
+func (n *simNode) onChange() {
+	if n.net.onChange != nil && n.core != nil {
+		n.net.onChange(n)
 	}
 }
 
@@ -301,18 +299,18 @@ func (s *simNet) resume(slot int) {
 	}
 }
 
-// partition breaks what cut reports broken, and only that; nil heals all.
-func (s *simNet) partition(cut func(from, to int) bool) {
-	s.cut = cut
+// partition breaks exactly the links that blocked reports; nil heals all.
+func (s *simNet) partition(blocked func(from, to int) bool) {
+	s.blocked = blocked
 	s.changed()
 }
 
-// between is a cut between the slots below n and the others.
+// between partitions the slots below n from the others.
 func between(n int) func(from, to int) bool {
 	return func(from, to int) bool { return (from < n) != (to < n) }
 }
 
-func (s *simNet) broken(from, to int) bool { return s.cut != nil && s.cut(from, to) }
+func (s *simNet) broken(from, to int) bool { return s.blocked != nil && s.blocked(from, to) }
 
 // list lists the members anew.
 func (s *simNet) list() {
@@ -328,25 +326,25 @@ func (s *simNet) list() {
 // changed tells every node of the new membership, after a delay of its own.
 func (s *simNet) changed() {
 	for _, n := range s.nodes {
-		if n.core != nil && !n.looking {
-			n.looking = true
+		if n.core != nil && !n.updating {
+			n.updating = true
 			n.later(s.detect/2+time.Duration(n.draw()*float64(s.detect)), func() {
-				n.looking = false
-				n.look()
-				n.watch()
+				n.updating = false
+				n.updateMembers()
+				n.onChange()
 			})
 		}
 	}
 }
 
-// look tells the core the membership.
-func (n *simNode) look() {
+// updateMembers passes the membership to the core.
+func (n *simNode) updateMembers() {
 	s, k := n.net, n.core
 	if len(s.order) <= simDirect {
 		k.setMembers(s.members(n))
 		return
 	}
-	k.order = nil // is that of all: not to be overwritten
+	k.order = nil // shared by all nodes: do not overwrite
 	k.setMembers(s.members(n))
 	k.order, k.near = s.order, k.near[:0]
 	for _, id := range slices.Sorted(maps.Keys(k.peers)) {
@@ -448,10 +446,9 @@ func (l *lot) draw() float64 {
 // exp is exponential, of mean 1.
 func (l *lot) exp() float64 { return -math.Log(1 - l.draw()) }
 
-// What clients do. Ops are decided here as the engine does, but for those of other
-// controllers' keys.
+// Client operations. They are decided as in the engine, but never forwarded to an owner.
 
-// do has op take effect and returns the change, which is none if it had no effect.
+// do executes op and returns the change, which is none if it had no effect.
 func (n *simNode) do(op attune.Op) (attune.Change, attune.Result) {
 	op.Key.Hash = n.replica.Hash(op.Key.Text)
 	for {
@@ -465,7 +462,7 @@ func (n *simNode) do(op attune.Op) (attune.Change, attune.Result) {
 			return c, res
 		}
 		if applied, _ := n.core.commit(&c); applied {
-			n.watch()
+			n.onChange()
 			return c, res
 		}
 	}
@@ -483,9 +480,9 @@ func (n *simNode) delete(key string) attune.Version {
 	return c.Item.Version
 }
 
-// evict kills whatever version of key is here.
+// evict removes the local version of key.
 func (n *simNode) evict(key string) bool {
-	defer n.watch()
+	defer n.onChange()
 	return n.core.evict(n.replica.Hash([]byte(key)), attune.AnyVersion)
 }
 

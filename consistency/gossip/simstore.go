@@ -8,8 +8,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// simStore is a store of little memory. Where very many nodes are in one process
-// they share the bytes, which a simulation never modifies.
+// simStore is a compact backend. In very large simulations the nodes share the bytes,
+// which are never modified.
 type simStore struct {
 	node *simNode
 	recs map[attune.KeyHash]simRecord

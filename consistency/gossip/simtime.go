@@ -17,8 +17,7 @@ type simEvent struct {
 // after has fn called d from now, whichever nodes are alive then.
 func (s *simNet) after(d time.Duration, fn func()) { s.push(simEvent{at: s.now + d, fn: fn}) }
 
-// later has fn called d from now if the node lives still; once it goes on, if it is
-// paused.
+// later calls fn after d if the node is still alive; if it is paused, when it resumes.
 func (n *simNode) later(d time.Duration, fn func()) {
 	n.net.push(simEvent{at: n.net.now + d, node: n, life: n.life, fn: fn})
 }
@@ -51,7 +50,7 @@ func (s *simNet) run(d time.Duration) {
 	s.now = end
 }
 
-// until runs until ok, looking every step, and reports whether that came within d.
+// until runs until ok, checking every step; false if that takes longer than d.
 func (s *simNet) until(d, step time.Duration, ok func() bool) bool {
 	for end := s.now + d; !ok(); s.run(step) {
 		if s.now >= end {
@@ -69,7 +68,7 @@ func (n *simNode) deliver(e *simEvent) {
 		return
 	}
 	n.core.frame(e.from, e.kind, e.body)
-	n.watch()
+	n.onChange()
 }
 
 // simEvents is a heap with four children per node, ordered by time, then by receiver and sender,

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// SimOptions say what cluster Simulate runs, and what goes wrong in it.
+// SimOptions configure the cluster and the faults of Simulate.
 type SimOptions struct {
 	Nodes  int  // controllers
 	Causal bool // else eventual
@@ -28,11 +28,11 @@ type SimOptions struct {
 	// Loss, Duplicate and Reorder are shares of frames, 0 to 1. TCP knows none of it:
 	// they stand for connections that break.
 	Loss, Duplicate, Reorder float64
-	// Churn is controllers per second that are killed while there are writes, those
-	// written to among them, and come back 2 s later without memory.
+	// Churn is controllers killed per second during the writes, writers included. They
+	// restart 2 s later without data.
 	Churn float64
-	// Partition is how long the two halves do not hear of each other, from the middle
-	// of the writes on.
+	// Partition is how long the cluster is split in halves, from the middle of the writes
+	// on.
 	Partition time.Duration
 	// Skew is how far wall clocks are off at the start, either way.
 	Skew time.Duration
@@ -44,14 +44,14 @@ type SimOptions struct {
 	Progress func(at time.Duration)
 }
 
-// SimReport is what a run of [Simulate] came to. Times are simulated.
+// SimReport is the result of [Simulate]. Times are simulated.
 type SimReport struct {
 	Nodes    int
 	Seed     uint64
 	Level    string
 	Writes   int           // made
 	Complete int           // that reached every live controller
-	Lost     int           // that no controller has, as theirs died before it told
+	Lost     int           // on no controller: their origin died before replicating
 	Agreed   bool          // all live controllers held the same at the end
 	Took     time.Duration // from the last write until then
 
@@ -61,14 +61,13 @@ type SimReport struct {
 	// Reach is the share of controllers that have a write, by the time since.
 	Reach []SimPoint
 
-	// Idle and Busy are what a controller sends per second before and during the
-	// writes: bytes of frames, without those of TCP. What follows the last write on
-	// account of them counts as sent during them, but for digests, which go on for
-	// ever. Busiest is Busy of the one that sends most.
+	// Idle and Busy are a controller's traffic per second before and during the writes,
+	// without TCP overhead. Traffic after the last write counts as Busy, except digests,
+	// which never stop. Busiest is Busy of the controller that sends most.
 	Idle, Busy []SimTraffic
 	Busiest    float64
-	// PerWrite is what all send for a write, by controller: bytes. Copies is how
-	// often a controller is sent it.
+	// PerWrite is the bytes sent per write and controller. Copies is how often a controller
+	// receives a write.
 	PerWrite, Copies float64
 
 	Resent, HeldBack, Overflowed, Reconciles uint64
@@ -103,7 +102,7 @@ var simPurposes = []struct {
 const (
 	simWarmup = 2 * time.Second
 	simIdle   = 3 * time.Second
-	simAway   = 2 * time.Second // how long one that was killed is away
+	simAway   = 2 * time.Second // downtime of a killed controller
 	simStep   = 20 * time.Millisecond
 )
 
@@ -131,10 +130,9 @@ func (o *SimOptions) check() error {
 
 func share(x float64) bool { return x >= 0 && x <= 1 }
 
-// Simulate runs a cluster of controllers in this process: their code for spreading,
-// repairing and reconciling changes, over a network, clocks and a membership that
-// are made up. It ends early, with the cause of ctx, when ctx ends. Other errors:
-// options that make no sense.
+// Simulate runs a cluster of controllers in this process: their replication, repair and
+// reconciliation, with simulated network, clocks and membership. It returns the cause of
+// ctx when ctx ends. Other errors: invalid options.
 func Simulate(ctx context.Context, o SimOptions) (SimReport, error) {
 	if err := o.check(); err != nil {
 		return SimReport{}, err
@@ -161,7 +159,7 @@ type simMeter struct {
 	toEach    simTimes
 	was       []simTraffic // of each slot, when counting began
 	mid       []simTraffic // and when the last write was made
-	dead      counters     // of cores that are no more
+	dead      counters     // of killed cores
 }
 
 type simWrite struct {
@@ -225,7 +223,7 @@ func (m *simMeter) run(ctx context.Context) error {
 			return err
 		}
 	}
-	for !m.settled() && m.s.now < last+m.o.Limit {
+	for !m.converged() && m.s.now < last+m.o.Limit {
 		if err := m.pass(ctx, simStep); err != nil {
 			return err
 		}
@@ -238,7 +236,7 @@ func (m *simMeter) run(ctx context.Context) error {
 	return nil
 }
 
-// pass lets time pass, and looks at ctx meanwhile.
+// pass advances the time by d, unless ctx ends.
 func (m *simMeter) pass(ctx context.Context, d time.Duration) error {
 	for end := m.s.now + d; m.s.now < end; {
 		if ctx.Err() != nil {
@@ -252,7 +250,7 @@ func (m *simMeter) pass(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// schedule plans the writes and what goes wrong.
+// schedule plans the writes and faults.
 func (m *simMeter) schedule() {
 	writers := m.s.rng.Perm(m.o.Nodes)[:m.o.Writers]
 	for i := range m.o.Writes {
@@ -309,7 +307,7 @@ func (m *simMeter) stored(n *simNode, v attune.Version) {
 
 func (m *simMeter) lacks(n *simNode, i int) bool { return m.has[n][i/64]&(1<<(i%64)) == 0 }
 
-// kill ends a controller, which comes back without memory.
+// kill ends a controller, which restarts without data.
 func (m *simMeter) kill(slot int) {
 	n := m.s.nodes[slot]
 	if !m.members[n] || len(m.members) <= 2 {
@@ -344,8 +342,8 @@ func (m *simMeter) joined(n *simNode) {
 	}
 }
 
-// settled reports whether replication has ended: each write is on all nodes or on none.
-func (m *simMeter) settled() bool {
+// converged reports whether replication has ended: each write is on all nodes or on none.
+func (m *simMeter) converged() bool {
 	if len(m.members) < m.o.Nodes {
 		return false
 	}
@@ -461,7 +459,7 @@ func (t *simTimes) quantiles() SimQuantiles {
 	return SimQuantiles{at(0.5), at(0.9), at(0.99), t.longest}
 }
 
-// curve is the share of all that came, by the time it took.
+// curve is the cumulative share of all, by latency.
 func (t *simTimes) curve(all int) (points []SimPoint) {
 	sum := uint64(0)
 	for i, n := range t.buckets {

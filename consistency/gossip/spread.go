@@ -18,7 +18,7 @@ const (
 	// reports that it receives nothing from some live members.
 	stuckAfter = 500 * time.Millisecond
 	relayFor   = 5 * time.Second
-	// offsetTurn: the most that clocks differed is of one to two such times.
+	// offsetTurn: a clock offset is the maximum over one to two such periods.
 	offsetTurn = 5 * time.Second
 	// slewStep is how many milliseconds a clock is set each stuckAfter: a twentieth.
 	slewStep = 25
@@ -48,7 +48,7 @@ func (k *core) flush() int {
 type sentFrame struct {
 	from, to uint64 // positions
 	body     []byte
-	after    uint64 // of this member's own changes it has those behind this one
+	after    uint64 // it has local changes after this seq
 	valid    bool
 }
 

@@ -197,14 +197,14 @@ func TestSimBehindTheRing(t *testing.T) {
 // way of a third, and then as fast as ever, for as long as it lasts.
 func TestSimRelayWhileTheDirectWayIsCut(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
-		for name, cut := range map[string]func(from, to int) bool{
+		for name, blocked := range map[string]func(from, to int) bool{
 			"both ways": func(from, to int) bool { return from+to == 2 && from != to },
 			"one way":   func(from, to int) bool { return from == 0 && to == 2 },
 		} {
 			t.Run(name, func(t *testing.T) {
 				s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal})
 				s.run(time.Second)
-				s.partition(cut)
+				s.partition(blocked)
 				a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
 				if d := arrives(t, s, "first", nil, a, c); d > 1300*time.Millisecond {
 					t.Errorf("the first change took %v", d)

@@ -16,12 +16,12 @@ type Status struct {
 	ID         uint64
 	Causal     bool
 	Seq        uint64 // changes made here
-	Tombstones int    // dead items that are remembered
+	Tombstones int    // not collected yet
 	RingBytes  int    // of changes kept to be sent again
-	Held       int    // changes that wait for what they depend on
+	Held       int    // changes that wait for dependencies
 	HeldBytes  int
-	Waiting    int           // requests that wait for acknowledgements of others
-	Collected  time.Time     // up to when what is dead was forgotten; zero: never
+	Waiting    int           // requests that wait for acknowledgements
+	Collected  time.Time     // the GC horizon; zero: none
 	Skew       time.Duration // of the median of all clocks to this one
 	Peers      []PeerStatus  // by name
 
@@ -31,20 +31,20 @@ type Status struct {
 	Duplicates   uint64
 	Resent       uint64 // times that a peer was stuck
 	HeldBack     uint64
-	Overflowed   uint64 // dropped for want of room while held back, and sent again
+	Overflowed   uint64 // dropped from full buffers, to be retransmitted
 	TooFar       uint64 // with a version far ahead of this clock
 	Reconciles   uint64
 	Differing    uint64 // keys, in the last of them
-	Repaired     uint64 // records taken over by all of them
+	Repaired     uint64 // records copied by all of them
 	ReconcileIn  uint64 // bytes
 	ReconcileOut uint64
-	Cuts         uint64 // times that all agreed to forget what is dead
-	Forgotten    uint64 // dead items dropped so
-	Expelled     uint64 // members given up
-	Waits        string // why the dead are not forgotten now; empty: they are
+	Cuts         uint64 // tombstone collections
+	Forgotten    uint64 // tombstones collected
+	Expelled     uint64 // members expelled
+	Waits        string // why tombstone collection is blocked; empty: it is not
 
-	// Ops that were sent to the owners of their keys, carried out for others, refused
-	// to others, and of unknown outcome.
+	// Ops forwarded to owners, executed for peers, rejected for peers, and of unknown
+	// outcome.
 	Forwarded, Served, Refused, Unknown uint64
 }
 
@@ -101,24 +101,23 @@ type PeerStatus struct {
 	Alive  bool
 	Ready  bool
 	Heard  time.Duration // since its last digest; negative: never
-	Lag    uint64        // changes that are here and not there, as far as it told
+	Lag    uint64        // changes here that it has not acknowledged
 	Behind uint64        // the other way round
-	Equal  bool          // it has exactly what is here
+	Equal  bool          // it has identical data
 	Offset time.Duration // of its clock to this one
 }
 
-// Repairs tells how the store is.
+// Repairs returns the backend's status.
 func (e *Engine) Repairs() repair.Status {
 	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
 }
 
-// Seek gives to fn what others have of the items that save lacks: see
-// [repair.Fetcher.Seek].
+// Seek fetches the items that save lacks from peers: see [repair.Fetcher.Seek].
 func (e *Engine) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return e.fetcher.Seek(ctx, save, fn)
 }
 
-// Status tells how this member and the others are.
+// Status describes this member and its peers.
 func (e *Engine) Status() Status {
 	k := e.core
 	owners := e.owners.counters()

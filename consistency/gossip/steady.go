@@ -6,19 +6,18 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// Clocks of different controllers agree on nothing but how fast time goes. So the deadline of
-// an op that is sent to its owner is told by the owner's steady clock, as far as its
-// digests tell of that.
+// Clocks of different controllers agree only on their rate. So the deadline of a
+// forwarded op is expressed in the owner's steady clock, as estimated from its digests.
 
 // steady is a clock that is neither set nor slewed: unix milliseconds as this process
 // began, and the time since.
 func (k *core) steady(mono time.Duration) int64 { return k.clock.began + mono.Milliseconds() }
 
-// deadlineAt is what the steady clock of a member will show when patience is over here,
-// or less by what its digests take to get here: never more, so a frame that arrives after
-// its sender gave up is recognized, however far apart the clocks are. A member that is
-// no neighbour tells its time when it is asked; until then its clock is taken to be
-// right within max-skew, as is that of any member that serves.
+// deadlineAt converts a timeout to a deadline by a member's steady clock. It may be
+// early by the delay of a digest, but never late, so a frame that arrives after its
+// sender timed out is recognized at any clock skew. A member that is no neighbour sends
+// its time on request; until then its clock is assumed to be within max-skew, like that
+// of any serving member.
 func (k *core) deadlineAt(to uint64, patience time.Duration) int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -38,12 +37,12 @@ func (k *core) deadlineAt(to uint64, patience time.Duration) int64 {
 	return at + p.steady.most
 }
 
-// strangeAfter is how long a member of an earlier release may be silent before what is
-// under way between it and this one may be too old to be carried out.
+// strangeAfter is how long a peer of an earlier release may be silent before ops in
+// transit to or from it may be too old to execute.
 const strangeAfter = 3 * idleEvery / 2
 
-// strange reports whether p neither tells its clock nor was heard for a while. The owner
-// cannot know then how old an op is. Called with k.mu.
+// strange reports whether p sends no steady clock and is silent for strangeAfter. The
+// age of an op is then unknown. Called with k.mu.
 func (p *peer) strange(now time.Duration) bool {
 	return !p.steady.known && p.heard != 0 && now-p.heard > strangeAfter
 }

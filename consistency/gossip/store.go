@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// reclaim has a durable store forget what is not in the index any more.
+// reclaim deletes records of a durable backend that the index does not name.
 func (e *Engine) reclaim() {
 	for {
 		err := e.replica.Reclaim(e.ctx, e.core.journaled)
@@ -30,12 +30,11 @@ func (e *Engine) reclaim() {
 	}
 }
 
-// fill gets a newcomer the bytes of what it took over, if its store keeps them: what
-// is not in a log travels without. Those that cannot be had are fetched when they are
-// asked for.
-func (e *Engine) fill() {
+// backfill copies the values to a joining member's durable backend, as reconciliation
+// transfers entries without them. Values that are unavailable are left to read repair.
+func (e *Engine) backfill() {
 	if e.o.Shard != nil && !e.replica.Immediate() {
-		e.fillShard()
+		e.backfillShard()
 		return
 	}
 	if !e.replica.Durable() || e.returned {
@@ -51,9 +50,9 @@ func (e *Engine) fill() {
 	}
 }
 
-// fillShard is fill for one of several shards. Its source may leave as soon as this replica serves, so a
-// newcomer tries until it has the values, or no peer serves any more.
-func (e *Engine) fillShard() {
+// backfillShard is backfill for one of several shards. The source may leave once this replica
+// serves, so a joining member retries until it has the values, or no peer serves.
+func (e *Engine) backfillShard() {
 	for {
 		var failed error
 		for _, p := range e.Status().Peers {
@@ -89,15 +88,15 @@ func (e *Engine) receiveBytes(id uint64) (int64, error) {
 	return n, errors.Join(err, e.replica.Sync(e.ctx))
 }
 
-// onItsWay is for how long what another controller has may not be here.
+// onItsWay is the replication lag that read repair waits for.
 const onItsWay = 500 * time.Millisecond
 
-// recoverTries is how often a key may change while its bytes are looked for.
+// recoverTries is how often a key may change during read repair.
 const recoverTries = 5
 
-// recover is Recover in a cluster. What this controller evicts is gone on all, so it
-// does only if all of them said that they do not have the bytes.
-func (e *Engine) recover(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
+// readRepair is Recover in a cluster. An eviction applies on all controllers, so it
+// evicts only if all peers respond that they lack the bytes.
+func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	began := time.Now()
 	for tries := 0; tries < recoverTries; tries++ {
 		a, err := e.fetcher.Fetch(ctx, key, lost)
@@ -115,14 +114,14 @@ func (e *Engine) recover(ctx context.Context, key attune.Key, lost attune.Item) 
 			return it, err
 		case it.Stored != lost.Stored: // it was written meanwhile
 		case a.Overtaken && time.Since(began) < onItsWay:
-			tries-- // what is there instead comes here, too
+			tries-- // the newer version is being replicated
 			select {
 			case <-time.After(time.Millisecond):
 			case <-ctx.Done():
 				return attune.Item{}, context.Cause(ctx)
 			}
 		case !gone:
-			return attune.Item{}, err // it may be in the store here
+			return attune.Item{}, err // the local backend may have it
 		case a.Sure:
 			if e.core.evict(key.Hash, it.Version) {
 				e.fetcher.Evicted()
@@ -160,7 +159,7 @@ func (e *Engine) everybody() (ms []cluster.Member, all bool) {
 			return ms, false
 		}
 	}
-	// One that was cut off when it started has not heard of the others.
+	// A member partitioned since its start does not know all peers.
 	return ms, known >= expect
 }
 
@@ -169,12 +168,12 @@ func (e *Engine) complete() bool {
 	return all
 }
 
-// heardOfAll tells what a replica has heard of.
+// heardOfAll reports a replica's progress per key.
 type heardOfAll struct{ r *replica.Replica }
 
 var _ repair.Progress = heardOfAll{}
 
-// Begun is 0: there is no one order.
+// Begun is 0: there is no total order.
 func (heardOfAll) Begun() uint64 { return 0 }
 
 // Behind reports whether a version of a key may be still to come.
@@ -188,10 +187,10 @@ func passed(r *replica.Replica, key attune.KeyHash, m replica.Mark) bool {
 }
 
 // awaitEvery is how often values are fetched that did not arrive with the changes that name them,
-// and awaitLanes how many at a time.
+// and awaitWorkers how many at a time.
 const (
-	awaitEvery = time.Second
-	awaitLanes = 16
+	awaitEvery   = time.Second
+	awaitWorkers = 16
 )
 
 // fetchAwaited gets the values that this controller should have in memory and does not: see
@@ -199,9 +198,9 @@ const (
 func (e *Engine) fetchAwaited() {
 	keys := e.replica.Awaited()
 	var wait sync.WaitGroup
-	for lane := range min(awaitLanes, len(keys)) {
+	for worker := range min(awaitWorkers, len(keys)) {
 		wait.Go(func() {
-			for i := lane; i < len(keys) && e.ctx.Err() == nil; i += awaitLanes {
+			for i := worker; i < len(keys) && e.ctx.Err() == nil; i += awaitWorkers {
 				it, err := e.replica.Get(e.ctx, keys[i], nil, false)
 				if !errors.Is(err, replica.ErrGone) {
 					continue // it has arrived, or is gone

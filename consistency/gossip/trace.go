@@ -18,7 +18,7 @@ const spanLen = 16 + 8
 func (h *owners) announce(number uint64, hops []*hop, to uint64) {
 	var b []byte
 	for i, p := range hops {
-		t := p.trip.call.Trace
+		t := p.routed.call.Trace
 		if t == nil {
 			continue
 		}
@@ -35,7 +35,7 @@ func (h *owners) announce(number uint64, hops []*hop, to uint64) {
 		copy(at[copy(at, span.Trace[:]):], span.Span[:])
 	}
 	if b != nil {
-		h.k.env.send(to, cluster.Calls, frameTrace, b) // if it is lost, so is what the owner does
+		h.k.env.send(to, cluster.Calls, frameTrace, b) // if it is lost, so is the owner's trace
 	}
 }
 
@@ -58,7 +58,7 @@ func (h *owners) spansOf(from uint64, f *forwarded) []byte {
 	return body[8:]
 }
 
-// traces are of the hops of a frame that is carried out; nil for one that is not traced.
+// traces has one trace per hop of a frame being executed; nil if not traced.
 type traces []*attune.Trace
 
 func (h *owners) tracesOf(f *forwarded) traces {
@@ -78,7 +78,7 @@ func (h *owners) tracesOf(f *forwarded) traces {
 	return ts
 }
 
-// accepted notes of which hops all that they need has come; the others are over.
+// accepted notes the hops whose dependencies arrived, and ends the other traces.
 func (ts traces) accepted(accepted []bool) {
 	for i, t := range ts {
 		switch {

@@ -6,14 +6,13 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Owner is the name of the member that now decides ops on a key which look at what is
-// there first, such as an incr.
+// Owner is the name of the member that now executes read-modify-write commands on a key.
 func (e *Engine) Owner(key attune.KeyHash) string {
 	return e.nameOf(ownerOf(*e.owners.live.Load(), e.core.id, key, nil))
 }
 
-// Origin is the name of the member that issued a version; "" if that is none of those
-// known, or if the ten bits that a version tells of it fit two of them.
+// Origin is the name of the member that issued a version; "" if the version's ten node
+// bits match no known member, or several.
 func (e *Engine) Origin(v attune.Version) string {
 	const bits = 1<<nodeBits - 1
 	k := e.core
@@ -52,8 +51,8 @@ func (k *core) nameOf(id uint64) string {
 	return ""
 }
 
-// LeaveForGood has Close take the time that it needs, as this member never comes back.
-// Errors: why it must not leave now.
+// LeaveForGood makes Close wait up to 30 s for replication, as this member never
+// returns. It fails if no peer serves.
 func (e *Engine) LeaveForGood() error {
 	k := e.core
 	k.mu.Lock()

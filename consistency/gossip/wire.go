@@ -15,17 +15,17 @@ import (
 const (
 	frameUpdates byte = 4*cluster.MinKind + iota
 	frameDigest
-	frameCells   // reconcile: asks for cells, and answers
+	frameCells   // reconcile: requests cells; the response follows
 	frameCellsOf //
 	frameWant    // asks for records
 	frameRecords // and answers
-	frameGC      // a step of the agreement on a cut
+	frameGC      // a step of tombstone collection
 	frameForward // ops for the owner of their keys
-	frameAnswer  // and what became of them
+	frameAnswer  // and their results
 	frameFull    // asks for a whole digest
-	_            // was that a member leaves: package cluster tells that now
+	_            // formerly a leave notice, now in package cluster
 	frameTrace   // the next FORWARD frame has ops that are traced
-	frameMissing // asks for updates that others overtook
+	frameMissing // requests the updates in gaps
 	framesEnd
 )
 
@@ -35,10 +35,10 @@ const (
 //	uvarint count of dependencies; each: origin u64, seq uvarint
 //	uvarint length; record               of codec, bare
 //
-// What comes after the seq is what the ring keeps.
-const wantDigest = 1 // tell at once how far you are: a client waits for it
+// The ring stores the part after the seq.
+const wantDigest = 1 // acknowledge at once: a client is waiting
 
-// update is one change on its way, as it was encoded where it was made.
+// update is one replicated change, as encoded by its origin.
 type update struct {
 	origin, seq uint64
 	data        []byte // dependencies and record
@@ -75,7 +75,7 @@ func appendDeps(b []byte, deps []dependency) []byte {
 	return b
 }
 
-// reader takes a frame apart. After a mistake it is bad, and everything is zero.
+// reader parses a frame. After an error it is bad, and returns zeros.
 type reader struct {
 	b   []byte
 	bad bool
@@ -191,25 +191,25 @@ func parseSpans(b []byte) (spans []span, ok bool) {
 	return spans, r.end()
 }
 
-// digest is what a member tells of how far it is. On the wire its steady clock comes
-// first among the entries, as the origin of one that has seq 0 and so tells of no update.
+// digest reports a member's version vector and state. On the wire its steady clock is
+// the origin of a first entry with seq 0, which names no update.
 type digest struct {
 	flags     byte
 	time      int64  // its clock, unix milliseconds
-	steady    int64  // see core.steady; 0: not told
+	steady    int64  // see core.steady; 0: not sent
 	node      uint16 // that clock's bits in its versions
 	hash      uint64 // of its whole vector
 	cell      sketch.Cell
 	floor     attune.Version // of its newest flush
-	collected attune.Version // its cut
+	collected attune.Version // its GC horizon
 	entries   []dependency   // what has changed in its vector, or all of it
 }
 
 const (
 	digestFull  = 1 << iota // entries is the whole vector
 	digestReady             // it serves clients
-	digestDeaf              // it hears of some only by way of others
-	digestSlow              // its store takes less than is written: write less
+	digestDeaf              // it receives nothing directly from some peers
+	digestSlow              // backpressure: its backend is overloaded
 	digestFlags = 1<<iota - 1
 )
 

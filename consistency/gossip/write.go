@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// lanes is how many ops of one Write wait for a backend at a time.
-const lanes = 8
+// writeWorkers is how many ops of one Write wait for a backend at a time.
+const writeWorkers = 8
 
 // builtSize is how long a built value may be without an allocation of its own.
 const builtSize = 4 << 10
@@ -37,7 +37,7 @@ func (e *Engine) Write(ctx context.Context, ops []attune.Op, res []attune.Result
 	for start := 0; start < len(ops); {
 		if ops[start].Verb == attune.Flush {
 			if e.core != nil && e.core.skewed.Load() {
-				// With a clock that is ahead it would kill what is written later, too.
+				// A clock that is ahead would invalidate later writes, too.
 				res[start] = attune.Result{Status: attune.Failed, Err: errSkewed}
 				start++
 				continue
@@ -63,19 +63,19 @@ func (e *Engine) Write(ctx context.Context, ops []attune.Op, res []attune.Result
 // run does ops none of which is a flush.
 func (e *Engine) run(ctx context.Context, ops []attune.Op, res []attune.Result) {
 	if !e.waits(ops) || len(ops) == 1 {
-		e.lane(ctx, ops, res, 0, 1)
+		e.runWorker(ctx, ops, res, 0, 1)
 		return
 	}
-	// A key is always in the same lane, so its ops keep their order.
+	// A key always has the same worker, so its ops keep their order.
 	var wait sync.WaitGroup
-	for n := range uint64(lanes) {
-		wait.Go(func() { e.lane(ctx, ops, res, n, lanes) })
+	for n := range uint64(writeWorkers) {
+		wait.Go(func() { e.runWorker(ctx, ops, res, n, writeWorkers) })
 	}
 	wait.Wait()
 }
 
-// lane does those of ops whose keys belong to lane n of m.
-func (e *Engine) lane(ctx context.Context, ops []attune.Op, res []attune.Result, n, m uint64) {
+// runWorker executes the ops whose keys belong to worker n of m.
+func (e *Engine) runWorker(ctx context.Context, ops []attune.Op, res []attune.Result, n, m uint64) {
 	var s *scratch
 	var now int64
 	for i := range ops {
@@ -85,7 +85,7 @@ func (e *Engine) lane(ctx context.Context, ops []attune.Op, res []attune.Result,
 		if s == nil {
 			s = e.scratches.Get().(*scratch)
 		}
-		if now == 0 || m > 1 { // those in one lane of one wait for nothing
+		if now == 0 || m > 1 { // a single worker reads the clock once
 			now = e.Now()
 		}
 		e.do(ctx, &ops[i], &res[i], s, now)
@@ -118,7 +118,7 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 	}
 	for ; ; now = e.Now() {
 		if ctx.Err() != nil {
-			// Not begun is better than begun and given up: that costs the item.
+			// Fail before starting: an abandoned write would lose the item.
 			*res = attune.Result{Status: attune.Failed, Err: context.Cause(ctx)}
 			return
 		}
@@ -149,14 +149,13 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 			return
 		}
 		if most := e.maxItem.Load(); most > 0 && int64(c.Item.Size) > most {
-			// Only an append can grow past what a client may send; memcached says
-			// no more than this, either.
+			// Only an append can exceed the size limit here; memcached gives the same response.
 			*res = attune.Result{Status: attune.NotStored}
 			return
 		}
 		if e.apply(ctx, op, &c, res, now) {
 			if op.Verb == attune.Get && res.Absent && !op.Mode.Has(attune.NoBump) {
-				e.replica.Peek(op.Key, true) // what a read creates has been read
+				e.replica.Peek(op.Key, true) // an item created by a read counts as read
 			}
 			return
 		}
@@ -179,7 +178,7 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 		c.Prior = cur.Version
 	}
 	*res = attune.Result{Status: attune.Stored, Item: c.Item}
-	// As an Add: should there be no room, nothing has to go that it was to replace.
+	// As an Add, so that a lack of space does not evict the current item.
 	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, res, now) {
 		*res = attune.Result{Status: attune.NotFound}
 	}
@@ -223,7 +222,7 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 // removed. [repair.ErrSilent]: a live member did not respond, and the Item is an expired one.
 func (e *Engine) Recover(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	if e.core != nil {
-		return e.recover(ctx, key, lost)
+		return e.readRepair(ctx, key, lost)
 	}
 	for {
 		e.evict(key.Hash, lost.Version, e.Now())
@@ -257,14 +256,14 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
 	if stores && !e.replica.Fits(len(c.Key.Text)+c.Item.Size) {
 		if op.Verb == attune.Set {
-			// What it was to replace must not be read any more, as in memcached.
+			// As in memcached, a failed set removes the old value.
 			e.evict(h, attune.AnyVersion, now)
 		}
 		*res = attune.Result{Status: attune.OutOfMemory}
 		return true
 	}
 	if stores && e.core != nil {
-		// Alone, Settle tells.
+		// Alone, Settle reports this.
 		if err := e.replica.Takes(c.Key, c.Item.Size); err != nil {
 			if op.Verb == attune.Set && errors.Is(err, kvadapter.ErrTooLarge) {
 				e.evict(h, attune.AnyVersion, now)
@@ -283,10 +282,9 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		return true
 	}
 	if !applied {
-		// It was decided on what is no more. A blind change has only lost to a
-		// newer version, but did not just precede it: that one may come of an add
-		// or a cas, which a set before it would have refused. So it goes again,
-		// after it.
+		// The item changed since the decision. Even a blind change cannot count as overwritten:
+		// the newer version may come from an add or cas that would have failed after this set.
+		// So it is retried with a newer version.
 		return false
 	}
 	if err == nil && e.core == nil {
@@ -294,7 +292,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 	}
 	switch {
 	case c.Item.Deleted:
-		// Gone from the index is gone, whatever the backend keeps.
+		// Removal from the index suffices, whatever the backend keeps.
 	case err != nil:
 		e.evict(h, c.Item.Version, now)
 		*res = failure(err)

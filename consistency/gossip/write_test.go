@@ -110,8 +110,8 @@ func TestABatchWaitsTogether(t *testing.T) {
 		ops[i].Verb = attune.Append
 	}
 	n.Write(context.Background(), ops, make([]attune.Result, len(ops)))
-	if f.most < 2 || f.most > lanes {
-		t.Errorf("%d calls at a time, want 2 to %d", f.most, lanes)
+	if f.most < 2 || f.most > writeWorkers {
+		t.Errorf("%d calls at a time, want 2 to %d", f.most, writeWorkers)
 	}
 }
 

@@ -30,7 +30,7 @@ const (
 	fetchPoll = time.Millisecond
 )
 
-// ErrSilent is why an item is neither shown nor removed whose bytes are lost here.
+// ErrSilent: a value is lost here, and the item can be neither served nor evicted.
 var ErrSilent = errors.New("the value is lost here, and a controller that may have it does not answer; try again")
 
 var errRequest = errors.New("malformed request for values")
@@ -38,8 +38,8 @@ var errRequest = errors.New("malformed request for values")
 // Progress is the position of a replica, so that a peer does not deny a value that it is about to
 // receive.
 type Progress interface {
-	// Begun is a position in the one order of all changes: this replica shows none
-	// beyond. It is 0 at a level that has no such order.
+	// Begun is a position in the total order of changes; this replica serves none beyond it.
+	// It is 0 at a level without such an order.
 	Begun() uint64
 	// Behind reports whether a change up to a position, or version v of a key, may be
 	// still to come here.
@@ -50,7 +50,7 @@ type Progress interface {
 // values which these lack.
 type Peers func() (ms []cluster.Member, all bool)
 
-// Fetcher gets bytes from other controllers, and gives them those they ask for.
+// Fetcher is read repair: it fetches values from peers, and serves theirs.
 type Fetcher struct {
 	cluster  *cluster.Port
 	replica  *replica.Replica
@@ -59,36 +59,35 @@ type Fetcher struct {
 
 	asked, found atomic.Int64
 	evicted      atomic.Int64
-	teller       atomic.Uint64 // the peer that had a value last
+	teller       atomic.Uint64 // the peer that last responded to held
 }
 
-// NewFetcher begins to answer the others.
+// NewFetcher begins to serve peers.
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
 	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress}
-	c.HandleCall(callFetch, f.serve) // the answer may be long, the question is not
+	c.HandleCall(callFetch, f.serve) // only the response may be large
 	r.Queue().Ask(f.held)
 	return f
 }
 
-// Missing reports whether err, of reading an item here, says no more than that the
-// store here does not give its bytes: others may. gone says that they are lost here,
-// and not just out of reach.
+// Missing reports whether a read error only means that the local backend does not return
+// the bytes, which peers may have. gone: they are lost here, not just unavailable.
 func Missing(err error) (missing, gone bool) {
 	gone = errors.Is(err, replica.ErrGone)
 	return gone || errors.Is(err, kvadapter.ErrUnavailable), gone
 }
 
-// Answer is what the others say of bytes that are lost here.
+// Answer is the result of [Fetcher.Fetch].
 type Answer struct {
-	Value []byte // nil: none of those that can be reached has them
-	Sure  bool   // a peer has them; or all [Peers] lack them, and these are all
+	Value []byte // nil: no reachable peer has it
+	Sure  bool   // a peer has it; or all [Peers] lack it, and none is absent
 	// Overtaken: a peer has another version of the key, which is newer than that in the index
 	// here.
 	Overtaken bool
 }
 
-// Fetch asks the others for the bytes of exactly one version, and has them brought to
-// the store here. It keeps key. Errors: the cause of ctx.
+// Fetch requests the bytes of exactly one version from peers, and queues them for the
+// local backend. It keeps key. Errors: the cause of ctx.
 func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
 	f.asked.Add(1)
 	ms, all := f.peers()
@@ -130,7 +129,7 @@ func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 // nil if none of them can tell.
 func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.Version) (has []bool) {
 	ms, _ := f.peers()
-	// One that does not answer is asked after one that does.
+	// Begin with the peer that responded last.
 	if i := slices.IndexFunc(ms, func(m cluster.Member) bool { return m.ID == f.teller.Load() }); i > 0 {
 		ms[0], ms[i] = ms[i], ms[0]
 	}
@@ -148,8 +147,8 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 		}
 		answer, err := f.call(ctx, m.ID, 0, question, fetchStride)
 		if err == nil && len(answer) == 1 && answer[0] == answerValue {
-			// An older release cannot tell, and gives up what its store does not take: so
-			// if it has the first of them, its store takes them.
+			// An older release does not support this, and drops values that its backend rejects: so
+			// if it has the first one, its backend stores them.
 			i := of[0]
 			answer, err = f.call(ctx, m.ID, stored[i], keys[i].Text, fetchStride)
 			if err == nil && len(answer) > 0 && answer[0] == answerValue {
@@ -170,7 +169,7 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 	return has
 }
 
-// An answer to Fetch is empty, for what is not there, or begins with one of these.
+// A response to Fetch is empty if the value is absent, or begins with one of these.
 const (
 	answerValue = iota // the bytes follow
 	answerOther        // there is another version
@@ -243,7 +242,7 @@ func other(it attune.Item) []byte {
 	return []byte{answerOther}
 }
 
-// answer is what the store here gives of an item whose bytes were asked for.
+// answer reads the requested value from the local backend.
 func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Version) ([]byte, error) {
 	answer := append(make([]byte, 0, 4<<10), answerValue)
 	it, err := f.replica.Get(ctx, key, answer[1:], false)
@@ -251,7 +250,7 @@ func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Vers
 	case errors.Is(err, replica.ErrGone):
 		return nil, nil
 	case err != nil:
-		return nil, err // the store may have it, and cannot say so
+		return nil, err // the backend may still have it
 	case it.Stored != stored: // it was written meanwhile
 		return other(it), nil
 	}

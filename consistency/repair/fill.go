@@ -23,15 +23,15 @@ const (
 	streamKeys   byte = 3*cluster.MinKind + 1
 	streamValues byte = streamKeys + 1
 
-	// fillBatch is how many keys are looked for in the store here at a time.
+	// fillBatch is how many keys are looked up in the backend at a time.
 	fillBatch = 256
-	// fillEvery is how often the store is asked how much it has.
+	// fillEvery is how often the backend's item count is polled.
 	fillEvery = 2 * time.Second
 	// fillPauseMost is the longest pause between two passes; the shortest is twice
 	// fillEvery.
 	fillPauseMost = 10 * time.Minute
-	// fillSlack is how many items the store may lack, and fillShare as a share of
-	// all, before they are looked for: each read of one finds it, too.
+	// The backend may lack fillSlack items, or one in fillShare if that is more, before a
+	// backfill starts: read repair covers those.
 	fillSlack = 16
 	fillShare = 100
 )
@@ -51,18 +51,18 @@ type Filler struct {
 	status FillStatus
 }
 
-// FillStatus is how far a Filler is.
+// FillStatus is a backfill's progress.
 type FillStatus struct {
 	From    string // the source of the current pass; empty: there is none
-	Looked  int64  // keys of this pass that were looked for here, of about Of
+	Looked  int64  // keys checked in this pass, of about Of
 	Of      int64
 	Lacking int64 // of these, not here: they are fetched
 	Fetched int64 // values, by all passes
-	Passes  int64 // that came to their end
+	Passes  int64 // completed
 }
 
-// NewFiller begins to answer the others, and sees to the store here once it is
-// [Filler.Run]. rate limits what is fetched.
+// NewFiller begins to serve peers; [Filler.Run] backfills the local backend. rate limits
+// the transfers.
 func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Filler {
 	f := &Filler{cluster: c, replica: r, peers: peers, rate: rate, every: fillEvery, log: log}
 	c.HandleStream(streamKeys, f.serveKeys)
@@ -70,16 +70,16 @@ func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Membe
 	return f
 }
 
-// Status tells how far it is.
+// Status returns the progress.
 func (f *Filler) Status() FillStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.status
 }
 
-// Run watches the store until ctx ends.
+// Run backfills as needed until ctx ends.
 func (f *Filler) Run(ctx context.Context) {
-	var seen watch
+	var seen backendState
 	pause, next, turn := 2*f.every, time.Time{}, 0
 	tick := time.NewTicker(f.every)
 	defer tick.Stop()
@@ -111,7 +111,7 @@ func (f *Filler) Run(ctx context.Context) {
 		case ctx.Err() == nil:
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
 		}
-		// One that is short still, perhaps for want of memory, is left in peace for longer.
+		// Back off if the backend still lacks values, perhaps for lack of memory.
 		if f.short(ctx, &seen) {
 			pause = min(2*pause, fillPauseMost)
 		} else {
@@ -121,19 +121,19 @@ func (f *Filler) Run(ctx context.Context) {
 	}
 }
 
-// watch is what was found the last time.
-type watch struct {
+// backendState is the result of the last poll.
+type backendState struct {
 	gone int64 // reads that found nothing
-	held int64 // by the store
+	held int64 // items in the backend
 	// restarts of its servers
 	restarts int64
-	damages  int64 // of the store
-	broke    bool  // there is a new one
-	owed     int   // passes that it takes since the last: one of each peer
+	damages  int64 // of the backend
+	broke    bool  // there is new damage
+	owed     int   // passes still due; after damage, one per peer
 }
 
-// short reports whether the store seems to lack something.
-func (f *Filler) short(ctx context.Context, last *watch) bool {
+// short reports whether the backend seems to lack values.
+func (f *Filler) short(ctx context.Context, last *backendState) bool {
 	st := f.replica.Stats()
 	slack := max(fillSlack, st.Items/fillShare)
 	last.broke = last.broke || st.Damages > last.damages
@@ -146,10 +146,10 @@ func (f *Filler) short(ctx context.Context, last *watch) bool {
 	case errors.Is(err, replica.ErrNoCount):
 		return is
 	case err != nil:
-		return false // there is no source
+		return false // the backend is unavailable
 	}
-	// It may have much that the index does not name, from before this cluster: so that
-	// it lost something tells more than how much it has.
+	// It may hold many records from before this cluster, which the index does not name: so a
+	// drop in the count matters more than the count.
 	expected, steady := f.replica.Expected()
 	is = is || held+slack < expected || steady && held+slack < last.held
 	if n := f.replica.Restarts(); n > last.restarts {
@@ -159,8 +159,7 @@ func (f *Filler) short(ctx context.Context, last *watch) bool {
 	return is
 }
 
-// Once makes one pass, from the first of the others that can give one. An error:
-// none of them can.
+// Once makes one pass, trying the peers in order. It fails if all of them do.
 func (f *Filler) Once(ctx context.Context) error {
 	failed := errors.New("no peer can list its keys")
 	for _, m := range f.peers() {
@@ -176,8 +175,8 @@ func (f *Filler) Once(ctx context.Context) error {
 	return failed
 }
 
-// Pass has m tell its keys, looks which of those that the index names the store here
-// lacks, and fetches them.
+// Pass lists m's keys, and fetches the values that the index names and the local backend
+// lacks.
 func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -185,7 +184,7 @@ func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
 	f.status.From, f.status.Looked, f.status.Lacking, f.status.Of = m.Name, 0, 0, int64(f.replica.Len())
 	f.mu.Unlock()
 	began := time.Now()
-	err := f.fill(ctx, m.ID)
+	err := f.backfill(ctx, m.ID)
 	f.mu.Lock()
 	st := f.status
 	f.status.From = ""
@@ -200,13 +199,13 @@ func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
 	return err
 }
 
-func (f *Filler) fill(ctx context.Context, from uint64) error {
+func (f *Filler) backfill(ctx context.Context, from uint64) error {
 	return eachKeys(ctx, f.cluster, f.replica, from, func(keys []attune.Key) error {
 		lacking, err := f.replica.Lacking(ctx, keys)
 		if err != nil {
 			return err
 		}
-		n, err := f.fetch(ctx, from, lacking)
+		n, err := f.importValues(ctx, from, lacking)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.status.Looked += int64(len(keys))
@@ -216,8 +215,8 @@ func (f *Filler) fill(ctx context.Context, from uint64) error {
 	})
 }
 
-// eachKeys calls fn with all keys that a peer tells, fillBatch at a time, which are valid
-// until it returns.
+// eachKeys calls fn with all keys of a peer, fillBatch at a time, which are valid until
+// it returns.
 func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
 	stream, err := c.Stream(ctx, from, streamKeys, nil)
 	if err != nil {
@@ -245,8 +244,8 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 	return nil
 }
 
-// fetch gets the values of keys.
-func (f *Filler) fetch(ctx context.Context, from uint64, keys []attune.Key) (n int64, err error) {
+// importValues copies the values of keys.
+func (f *Filler) importValues(ctx context.Context, from uint64, keys []attune.Key) (n int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}

@@ -9,11 +9,10 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Seek gives to fn what save lacks, if others have it: of exactly the versions of its
-// moment. It asks each of them for all its keys, as the index here has none, and for the
-// values one by one; so it may take long, and ends with ctx. found is how many there
-// were. Errors: fn's, which end it; the cause of ctx; why others, or the store here, did
-// not answer.
+// Seek fetches the exact versions that save lacks from peers, and passes them to fn. It
+// lists all keys of each peer, as the index has only hashes, and requests the values one
+// by one; so it may take long, and ends with ctx. found is their number. Errors: fn's,
+// which end it; the cause of ctx; failures of peers or the local backend.
 func (f *Fetcher) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, failed error) {
 	ms, _ := f.peers()
 	for _, m := range ms {

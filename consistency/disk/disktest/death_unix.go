@@ -13,18 +13,18 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// Step changes what is on disk at once or not at all; but if Nobody, there may be
-// nobody when it is interrupted.
+// Step is an atomic change on disk; with Nobody, an interruption may also leave no
+// identity.
 type Step[M any] struct {
 	Name   string
 	Nobody bool
 	Do     func(m M) error
 }
 
-// Death tells a story, whose process dies before any change of the directory, and
-// the machine with it if everything is synced: what is there then is what was before
-// the step that was interrupted, or after it. It returns the views of an empty
-// directory, and after each step.
+// Death runs the steps, crashing the process before each change of the directory in
+// turn, and with Always the machine, too. The directory must then be as before the
+// interrupted step, or after it. It returns the views of an empty directory, and after
+// each step.
 func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []string) {
 	t.Helper()
 	dir := NewDir(t)
@@ -77,14 +77,14 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 	return views
 }
 
-// power is what a disk has for certain: of files what was there when they were
-// synced, and of names what was there when the directory was.
+// power tracks what survives a power loss: the contents of files at their last sync, and
+// the names at the directory's.
 type power struct {
 	dir    string
 	last   struct{ op, name string }
 	synced map[uint64][]byte // by inode
 	names  map[string]uint64
-	held   []*os.File // all there ever were, so that no inode is used twice
+	held   []*os.File // kept open, so that no inode is reused
 }
 
 func newPower(t *testing.T, dir string) *power {
@@ -97,7 +97,7 @@ func newPower(t *testing.T, dir string) *power {
 	return p
 }
 
-// see is told of a change before it is made; what was announced before is done.
+// see is called before each change; the previous one is then complete.
 func (p *power) see(op, name string) {
 	switch path := filepath.Join(p.dir, p.last.name); p.last.op {
 	case "create":

@@ -1,6 +1,5 @@
-// Package disktest holds a memory in a directory to what its users rely on: that
-// whatever dies at whatever moment, and whatever becomes of the files, it is as it
-// was, or nobody's.
+// Package disktest checks that after any crash or damage a data directory is either
+// recovered intact or has no identity.
 package disktest
 
 import (
@@ -22,18 +21,18 @@ type T interface {
 	Fatal(...any)
 }
 
-// Nobody is how a memory that is nobody's looks.
+// Nobody is the view of a log without identity.
 const Nobody = "nobody"
 
-// Memory is how to use the memories of one kind.
+// Memory adapts one kind of log to the checks.
 type Memory[M any] struct {
 	Open func(t T, dir string, s disk.Sync) M
 	Log  func(m M) *disk.Log
-	View func(t T, m M) string // all that it knows, or Nobody
-	Add  func(m M) error       // adds something to what it remembers
+	View func(t T, m M) string // its contents, or Nobody
+	Add  func(m M) error       // appends a record
 }
 
-// Kill ends the use of l as the death of the process does: nothing is written.
+// Kill closes l like a crash: nothing is written.
 func Kill(t T, l *disk.Log) {
 	t.Helper()
 	dead := errors.New("dead")
@@ -140,14 +139,14 @@ func write(t testing.TB, path string, b []byte) {
 	}
 }
 
-// files are the paths of all files that a memory is read from.
+// files are the paths of all files that a log is read from.
 func files(t testing.TB, dir string) []string {
 	t.Helper()
 	return append(append([]string{filepath.Join(dir, "identity")}, Named(t, dir, "log-")...), Named(t, dir, "state-")...)
 }
 
-// TornWrite cuts the newest segment everywhere: a write that did not return is there
-// or not, and so is the segment. Views are those before each of its records but the
+// TornWrite truncates the newest segment at every offset: an interrupted write, or
+// segment creation, must be atomic. Views are those before each of its records but the
 // head, and at its end.
 func (k Memory[M]) TornWrite(t *testing.T, dir string, s disk.Sync, views []string) {
 	t.Helper()
@@ -187,10 +186,9 @@ func (k Memory[M]) TornWrite(t *testing.T, dir string, s disk.Sync, views []stri
 	}
 }
 
-// Damage damages every byte, and cuts files everywhere: nothing goes unnoticed, or
-// makes up something. With OS, and in a directory that was closed, no damage is
-// excused. With Always that of the last write before a crash is, which looks like a
-// torn one; before is the view without that.
+// Damage corrupts every byte, and truncates files at every offset: all of it must be
+// detected, and no data invented. The one exception, with Always in a directory that was
+// not closed, is the last write, which looks torn; before is the view without it.
 func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, before string) {
 	t.Helper()
 	last := Newest(t, dir, "log-")
@@ -201,7 +199,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 	excused := 0
 	for _, name := range names {
 		if closed && name != last {
-			continue // having been closed excuses nothing elsewhere
+			continue // closing affects only the last segment
 		}
 		whole := read(t, name)
 		for i := range 2 * len(whole) {
@@ -216,7 +214,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 			switch {
 			case got == Nobody:
 				aside := slices.DeleteFunc(Named(t, dir, "corrupt-*/"), func(name string) bool {
-					return strings.HasSuffix(name, "-copy") // of the identity: only for what is not whole
+					return strings.HasSuffix(name, "-copy") // of the identity: only for salvage
 				})
 				if len(aside) != len(names) {
 					t.Fatalf("%v: damage at %d of %s: moved aside are %v", s, i, name, aside)
@@ -245,8 +243,8 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 	}
 }
 
-// MissingFiles takes each file away: that is noticed, but for the newest segment of a
-// memory that was not closed, which without is one that ends earlier.
+// MissingFiles removes each file in turn. That must be detected, except for the newest
+// segment of an unclosed log, which then just ends earlier.
 func (k Memory[M]) MissingFiles(t *testing.T, dir string, s disk.Sync, closed bool) {
 	t.Helper()
 	for _, name := range files(t, dir) {
@@ -261,8 +259,8 @@ func (k Memory[M]) MissingFiles(t *testing.T, dir string, s disk.Sync, closed bo
 	}
 }
 
-// Golden reads testdata/name, which an earlier version wrote, and compares with how it
-// saw that.
+// Golden reads testdata/name, which an earlier version wrote, and compares with its
+// recorded view.
 func (k Memory[M]) Golden(t *testing.T, name string, s disk.Sync) {
 	t.Helper()
 	path := filepath.Join("testdata", name)

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// typeBound is a record of our own.
+// typeBound is a record of the clock's bound.
 const typeBound = disk.TypeOwn
 
 var le = binary.LittleEndian
@@ -75,26 +75,26 @@ func (j *Journal) SetBound(ms int64) error {
 	return nil
 }
 
-// Bound is the highest that SetBound was given, also before a restart: where a clock goes on from. 0
-// is none.
+// Bound is the highest value passed to SetBound, across restarts: the clock resumes from
+// it. 0 is none.
 func (j *Journal) Bound() int64 { return j.bound.Load() }
 
-// Checkpoint writes what write writes to disk, as a state that has all that was appended before at,
-// which Mark returned: see [disk.Log.SaveState].
+// Checkpoint saves the output of write as a state with all records before at, which Mark
+// returned: see [disk.Log.SaveState].
 func (j *Journal) Checkpoint(at uint64, write func(io.Writer) error) error {
-	// The bound of now is that of at, or higher: one that is before at is set when mu is free.
+	// Once mu is free, Bound includes every bound appended before at.
 	j.mu.Lock()
 	bound := j.Bound()
 	j.mu.Unlock()
 	return j.SaveState(at, le.AppendUint64(le.AppendUint64(nil, at), uint64(bound)), write)
 }
 
-// Replay calls fn with every record that was appended behind the newest state, in order, until it
-// fails. A record is fn's until it returns. It is for between Open and the first Append. Errors: fn's,
-// those of the disk.
+// Replay calls fn with every record after the newest state, in order, until it fails. A
+// record is valid until fn returns. Call it between Open and the first Append. Errors:
+// fn's, I/O errors.
 func (j *Journal) Replay(fn func(record []byte) error) error {
-	// OpenLog has found that nothing is missing. A journal that was begun to take over what is whole
-	// of a damaged one does not begin at 0, and has no state yet.
+	// OpenLog has verified completeness. A journal started to recover a damaged one does not
+	// begin at 0, and has no state yet.
 	return j.Log.Replay(&reading{from: j.Saved(), begun: true, each: fn})
 }
 

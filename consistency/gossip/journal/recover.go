@@ -71,8 +71,8 @@ func EachRest(r *disk.Rest, fn func(record []byte) error) error {
 	})
 }
 
-// eachRecord calls fn with the records of a batch, parts of b, until it fails.
-// Errors: fn's; disk.ErrBad, behind the records that are well.
+// eachRecord calls fn with the records of a batch, which alias b, until it fails.
+// Errors: fn's; disk.ErrBad, after the valid records.
 func eachRecord(b []byte, fn func(record []byte) error) error {
 	for len(b) > 0 {
 		n, used := binary.Uvarint(b)

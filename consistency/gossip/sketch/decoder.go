@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Errors of [Decoder.Add], which stay.
+// Sticky errors of [Decoder.Add].
 var (
 	// ErrInconsistent: the cells are not those of two sets. Either side's were
 	// taken while the set changed, or in different orders, or with another secret,
@@ -18,7 +18,7 @@ var (
 // Decoder finds out in what two sets differ, given the cells of both. It is for
 // one goroutine, and one difference.
 //
-// The cells may be anything: what it does and keeps is bounded by their number.
+// For any input, its time and memory are bounded by the number of cells.
 type Decoder struct {
 	secret Secret
 	limit  int
@@ -28,8 +28,8 @@ type Decoder struct {
 	// found has one item of each cell that was emptied, so never more than there
 	// are cells.
 	found []found
-	// look are the numbers of cells that may have come down to one item.
-	look []int
+	// candidates are the cells that may have one item left.
+	candidates []int
 
 	theirs, ours []Item
 	done         bool
@@ -82,11 +82,11 @@ func (d *Decoder) add(ours, theirs []Cell) (bool, error) {
 		}
 	}
 	for i := first; i < len(d.cells); i++ {
-		d.look = append(d.look, i)
-		for len(d.look) > 0 {
-			last := len(d.look) - 1
-			at := d.look[last]
-			d.look = d.look[:last]
+		d.candidates = append(d.candidates, i)
+		for len(d.candidates) > 0 {
+			last := len(d.candidates) - 1
+			at := d.candidates[last]
+			d.candidates = d.candidates[:last]
 			if err := d.peel(at); err != nil {
 				return false, err
 			}
@@ -95,7 +95,7 @@ func (d *Decoder) add(ours, theirs []Cell) (bool, error) {
 	if len(d.cells) == 0 || d.cells[0] != (Cell{}) {
 		return false, nil
 	}
-	// Nothing is left, so nothing may be left anywhere.
+	// Cell 0 is empty, so all cells must be.
 	for i := range d.cells {
 		if d.cells[i] != (Cell{}) {
 			return false, ErrInconsistent
@@ -111,8 +111,8 @@ func (d *Decoder) peel(i int) error {
 	if one.Count != 1 && one.Count != -1 || d.secret.sum(it) != one.Sum {
 		return nil
 	}
-	// A cell that was emptied stays empty, if all is well; if not, two items can
-	// bring each other back for ever.
+	// With valid input an emptied cell stays empty; otherwise two items can restore each
+	// other for ever.
 	if len(d.found) == len(d.cells) {
 		return ErrInconsistent
 	}
@@ -121,7 +121,7 @@ func (d *Decoder) peel(i int) error {
 		c := &d.cells[f.at]
 		c.subtract(&one)
 		if c.Count == 1 || c.Count == -1 {
-			d.look = append(d.look, int(f.at))
+			d.candidates = append(d.candidates, int(f.at))
 		}
 	}
 	if d.cells[i] != (Cell{}) { // it does not belong there
@@ -143,8 +143,8 @@ func (c *Cell) subtract(o *Cell) {
 // Len returns the number of cells added, which is the number of the next one.
 func (d *Decoder) Len() int { return len(d.cells) }
 
-// Theirs returns what only they have, in no order. Before Add said done it is
-// some of that, and may be wrong if the cells are.
+// Theirs returns the items only in their set, unordered. Before Add reports done it is
+// partial, and may be wrong if the cells are.
 func (d *Decoder) Theirs() []Item { return d.theirs }
 
 // Ours returns what only we have, like [Decoder.Theirs].

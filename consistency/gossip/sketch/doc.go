@@ -2,13 +2,12 @@
 // difference: two replicas that each hold millions of records, and differ in a
 // hundred, learn which hundred from about 150 cells of 26 bytes.
 //
-// A [Cell] is the XOR of many items, and how many there are. Every item is in
-// cell 0, and in cell i with probability 1/(1+i/2), so the cells that follow are
-// ever thinner. Subtract the cells of one set from those of another, and what
-// both hold is gone; in some cells one item is left, which a checksum shows. Take
-// it out of all its cells, and others are left with one. When cell 0 is empty
-// everything was found, as everything was in it. There is no size to guess
-// beforehand: who could not decode yet asks for the next cells.
+// A [Cell] is the XOR of many items, and how many there are. Every item is in cell 0,
+// and in cell i with probability 1/(1+i/2), so the cells that follow are ever thinner.
+// Subtract the cells of one set from those of another, and what both hold is gone; in
+// some cells one item is left, which a checksum shows. Take it out of all its cells, and
+// others are left with one. When cell 0 is empty everything was found, as everything was
+// in it. There is no size to guess beforehand: if decoding fails, request more cells.
 //
 // These are rateless invertible Bloom lookup tables: Lei Yang, Yossi Gilad,
 // Mohammad Alizadeh, "Practical Rateless Set Reconciliation", SIGCOMM 2024,

@@ -3,10 +3,9 @@ package sketch
 // Live is the first cells of a set that changes all the time, as the states of a
 // store's keys do. An item is a key and the mark of its state, which is not 0.
 //
-// Cell 0 is always up to date. The way through the others, most of what a change
-// costs, is put off until they are asked for, or until another key needs the
-// place. So a key that is overwritten over and over pays for its first and its
-// last state only.
+// Cell 0 is always up to date. Updating the others dominates the cost of a change, and
+// is deferred until they are read or another key needs the slot. So a frequently
+// overwritten key pays for its first and last state only.
 //
 // A Live has no lock: using it is for one goroutine at a time.
 type Live struct {
@@ -45,7 +44,7 @@ func (l *Live) Replace(key, was, is uint64) {
 			l.deferred = make([]deferred, 2*n)
 			d = l.place(key)
 		}
-		l.settle(d)
+		l.applyDeferred(d)
 		*d = deferred{key: key, was: was, is: was, sum: l.secret.sum(Item{key, was})}
 	}
 	if was != 0 {
@@ -64,7 +63,7 @@ func (l *Live) Total() Cell { return l.cells[0] }
 // Cells are all of them, as those of a [Sketch].
 func (l *Live) Cells() []Cell {
 	for i := range l.deferred {
-		l.settle(&l.deferred[i])
+		l.applyDeferred(&l.deferred[i])
 	}
 	return l.cells
 }
@@ -73,7 +72,7 @@ func (l *Live) place(key uint64) *deferred {
 	return &l.deferred[key&uint64(len(l.deferred)-1)]
 }
 
-func (l *Live) settle(d *deferred) {
+func (l *Live) applyDeferred(d *deferred) {
 	if d.was == d.is {
 		return
 	}

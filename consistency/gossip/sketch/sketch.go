@@ -2,8 +2,8 @@ package sketch
 
 import "fmt"
 
-// Item is a member of a set: a key's hash and what tells the states of the key
-// apart. A set has an item once, but may have several of one key.
+// Item is an element of a set: a key's hash and a mark of its state. Items are unique,
+// but several may have the same key.
 type Item struct{ Key, Mark uint64 }
 
 // Cell is the items of a set that fall into it, added up. The zero Cell is that
@@ -29,9 +29,8 @@ type Sketch struct {
 	cells  []Cell
 }
 
-// New returns the cells from, from+1, ..., to-1 of the empty set, 32 bytes each.
-// It panics unless 0 <= from <= to <= [MaxCells]: who takes the bounds from a
-// peer checks them first.
+// New returns the cells from, from+1, ..., to-1 of the empty set, 32 bytes each. It
+// panics unless 0 <= from <= to <= [MaxCells]: validate bounds received from a peer.
 func New(secret Secret, from, to int) *Sketch {
 	if from < 0 || from > to || to > MaxCells {
 		panic(fmt.Sprintf("sketch: cells %d to %d", from, to))
@@ -58,7 +57,6 @@ func (s *Sketch) add(it Item, n int64) {
 	}
 }
 
-// Cells returns the cells, the first of which is cell from of the set. They are
-// the Sketch's own: not to be changed, and to be copied by who needs them as they
-// are now.
+// Cells returns the cells, starting with cell from. They alias the Sketch: do not modify
+// them, and copy them to keep their current values.
 func (s *Sketch) Cells() []Cell { return s.cells }

@@ -10,9 +10,9 @@ import (
 // MaxCells is how many cells a set has, at most, in this software: 8 GiB of them.
 const MaxCells = 1 << 28
 
-// Secret is what keys the checksum of items. Sketches with different ones have
-// nothing in common, so it is the same on all nodes of a cluster; and who does
-// not know it cannot choose items that hide each other.
+// Secret keys the checksum of items. Sketches with different secrets cannot be compared,
+// so all controllers of a cluster share one. Without it an attacker cannot choose items
+// that cancel out.
 type Secret uint64
 
 // sum is the checksum of an item, which also decides on the cells it is in.
@@ -23,7 +23,7 @@ func (s Secret) sum(it Item) uint64 {
 	return xxh3.HashSeed(b[:], uint64(s))
 }
 
-// walk is the way of one item through the cells it is in, from cell 0 up.
+// walk iterates over the cells of one item, from cell 0 up.
 type walk struct {
 	at    uint64 // the cell it is in now
 	state uint64 // of splitmix64, seeded with the item's checksum
