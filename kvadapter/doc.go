@@ -3,17 +3,18 @@
 // only if it has the expected stamp. So a backend may lose records, restart empty, or return
 // with old data.
 //
-// [Backend] is the interface; [Batcher], [BatchWriter], [Bounded], [Scanner], [Lister],
-// [Counter], [Keeper], [Statter], [Fleet], [Memory], [Loader], [Syncer] and [Mender] are optional
+// [Backend] is the interface; [Batcher], [BatchWriter], [Bounded], [Scanner], [Lister], [Counter],
+// [Keeper], [Statter], [Fleet], [Spread], [Memory], [Loader], [Syncer] and [Mender] are optional
 // capabilities. [Open] opens a backend by its URL:
 //
-//	embedded    the memory of this process
-//	memcached   one or many memcached servers, through gomemcache
-//	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels
-//	pebble      files on this machine, through Pebble: pebble.go; pebble_events.go for
+//	embedded    the memory of this process: embedded*.go
+//	memcached   one or many memcached servers, through gomemcache: memcached*.go
+//	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels: valkey*.go
+//	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
 //	            full disks and damaged files, pebble_seal.go for a damaged list of files
 //
-// [Shards] divides a backend among the shards of a controller.
+// [Shards] divides a backend among the shards of a controller. server_health.go and errands.go
+// serve memcached and valkey; left_out.go has stubs for builds without pebble and valkey.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.
@@ -26,7 +27,7 @@
 // the old record if the new one fits the same chunk, else writes it to a chunk of its size, and
 // links that into the shard's table. A get appends the value to the caller's buffer.
 //
-// # The embedded store
+// # The embedded backend
 //
 // Only the replica may evict or expire an item, and no cache library leaves that to
 // its caller. freecache and bigcache keep a ring that overwrites the oldest when it is

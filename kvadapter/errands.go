@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// errands are short tasks beside the calls, such as asking a server for its limits.
+// errands are short background tasks, such as asking a server for its limits.
 type errands struct {
 	mu      sync.Mutex // held while one is added, and by close
 	ctx     context.Context

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// memcachedTimeout is the timeout of a URL that names none.
+	// memcachedTimeout is the default timeout.
 	memcachedTimeout = 500 * time.Millisecond
-	// memcachedMaxIdle is the max_idle of a URL that names none.
+	// memcachedMaxIdle is the default max_idle.
 	memcachedMaxIdle = 64
 	// memcachedBatch is the most keys of one request. memcached reads a whole
 	// request before it answers, so the line should stay within its buffers.
@@ -107,7 +107,7 @@ func newMemcached(spec string, o *options) (Backend, error) {
 }
 
 // Reconfigure implements Fleet. A server that is in both URLs, with the same options, keeps its
-// connections and figures.
+// connections and counters.
 func (m *memcached) Reconfigure(spec string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,7 +133,7 @@ func (m *memcached) Reconfigure(spec string) error {
 	return nil
 }
 
-// newFleet takes from old what stays.
+// newFleet reuses old's unchanged servers.
 func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	if scheme += "://"; scheme != memcachedScheme && scheme != memcachedTLSScheme {

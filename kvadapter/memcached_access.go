@@ -30,7 +30,7 @@ type denied string
 
 func (d denied) Error() string { return string(d) }
 
-// enter has a new connection served, before ctx ends.
+// enter sets up TLS and SASL, by the deadline of ctx.
 func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, err error) {
 	defer func() {
 		if err != nil {
@@ -84,7 +84,7 @@ func (s *memcachedServer) secure(ctx context.Context, nc net.Conn) (net.Conn, er
 	return &tlsConn{conn}, nil
 }
 
-// opening is a connection that remembers how what is read begins.
+// opening is a connection that records the first bytes read.
 type opening struct {
 	net.Conn
 	text []byte
@@ -102,13 +102,12 @@ func (o *opening) Read(p []byte) (int, error) {
 // NetConn is the connection below.
 func (o *opening) NetConn() net.Conn { return o.Conn }
 
-// tlsConn closes without TLS's goodbye, for which it would have to wait for a server that
-// takes nothing.
+// tlsConn closes without close_notify, which would block if the server does not read.
 type tlsConn struct{ *tls.Conn }
 
 func (c *tlsConn) Close() error { return c.NetConn().Close() }
 
-// memcachedSocket is what package net has of a connection, or nil.
+// memcachedSocket returns the underlying TCP connection, or nil.
 func memcachedSocket(c net.Conn) *net.TCPConn {
 	for {
 		c = rawio.Unwrap(c)
@@ -158,7 +157,7 @@ func (s *memcachedServer) authenticate(nc net.Conn) error {
 	}
 }
 
-// printableText is text of a server that fits a line.
+// printableText makes a server's text fit on one line.
 func printableText(b []byte) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {

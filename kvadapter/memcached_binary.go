@@ -25,7 +25,7 @@ const (
 	binaryDelete  = 0x04
 	binaryNoop    = 0x0a
 	binaryVersion = 0x0b
-	binaryGet     = 0x0d // quiet, and tells the key
+	binaryGet     = 0x0d // quiet, returns the key
 	binaryStat    = 0x10
 	binaryTouch   = 0x1c
 	binaryAuth    = 0x21
@@ -45,13 +45,12 @@ func appendBinaryHead(b []byte, command byte, key, extras, value int, opaque uin
 	return binary.BigEndian.AppendUint64(b, 0)
 }
 
-// binaryConn is a connection that speaks memcached's binary protocol, and the text protocol
-// with this package: those commands of it that are sent here. memcached takes no text where
-// it wants SASL. Keys cannot be listed so.
+// binaryConn translates the text commands that this package sends to memcached's binary protocol,
+// and the responses back. With SASL memcached rejects the text protocol, so keys cannot be listed.
 type binaryConn struct {
 	net.Conn
 
-	line  []byte // a command of which the end was not written yet
+	line  []byte // an incomplete command line
 	block int    // bytes of a data block that are to be written yet, line end included
 
 	in    *bufio.Reader
@@ -163,7 +162,7 @@ func (c *binaryConn) next() error {
 	}
 	command, status := head[1], binary.BigEndian.Uint16(head[6:])
 	key, extras, body := int(binary.BigEndian.Uint16(head[2:])), int(head[4]), int(binary.BigEndian.Uint32(head[8:]))
-	before := body // of what is no value
+	before := body // bytes before the value
 	if command == binaryGet && status == 0 {
 		before = key + extras
 	}

@@ -12,10 +12,9 @@ var _ Keeper = (*memcached)(nil)
 // larger one is unix time, by the server's clock.
 const longestRelative = 60 * 60 * 24 * 30
 
-// exptime is that of an item which is needed for keep, or a little less than two seconds
-// more, as memcached's clock ticks in seconds. Where it has to be unix time, it is that
-// of the server: by another clock the item might be dead on arrival. An item stays for
-// ever while a server has not told its time, and if it is beyond what memcached reads.
+// exptime converts keep to an exptime, adding up to two seconds, as memcached's clock ticks in
+// seconds. A unix time is computed from the server's clock: by another one the item might expire on
+// arrival. It is 0 (never) instead while the server's time is unknown, or beyond memcached's range.
 func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	if keep <= 0 {
 		return 0
@@ -38,11 +37,10 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	return int32(seconds)
 }
 
-// clockUnknown is the clock of a server that was asked, and has not told it yet, or does
-// not, as a proxy.
+// clockUnknown marks a server that was queried and has not reported its time; a proxy may never.
 const clockUnknown = -1
 
-// told takes note of a server's unix time, which is now.
+// told records the server's current unix time.
 func (s *memcachedServer) told(unix int64) {
 	s.clock.Store(unix - int64(time.Since(s.made)/time.Second))
 }
@@ -50,12 +48,12 @@ func (s *memcachedServer) told(unix int64) {
 // reclaimRest is how long after one search for expired records the next may begin.
 const reclaimRest = time.Second
 
-// reclaim has a server that is full free the memory of what has expired there. By itself it
-// looks at the least recently used items only: if these have not expired, one that does not
-// evict (-M) stays full, and it lists no keys of expired items that could be deleted.
+// reclaim makes a full server free its expired items. By itself it checks only the least recently
+// used ones: if these have not expired, a server without eviction (-M) stays full, and expired keys
+// are not listed, so they cannot be deleted.
 func (s *memcachedServer) reclaim() {
 	s.errands.run(&s.reclaiming, func(ctx context.Context) {
-		// Busy with a list, it is asked again when it refuses the next record.
+		// If the crawler is busy, the next rejected record triggers a retry.
 		_ = s.ask(ctx, "lru_crawler crawl all", s.timeout, func([]byte) (more bool, err error) { return false, nil })
 		select {
 		case <-time.After(reclaimRest):

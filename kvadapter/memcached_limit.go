@@ -19,27 +19,26 @@ const (
 	memcachedItemHead = 48 + 8 + 3 + 16
 )
 
-// memcachedLimit is how large an item a server takes, if somebody wants to know. Then
-// it is asked whenever a connection to it is made, beside what the connection is for:
-// it may be another by now, or the same with another -I.
+// memcachedLimit is a server's item size limit. Once wanted, it is queried in the background at
+// every new connection: the server may have been replaced, or restarted with another -I.
 type memcachedLimit struct {
-	most   atomic.Int64 // bytes of an item, all included; 0: the server has not said
+	most   atomic.Int64 // bytes of an item, all included; 0: unknown
 	wanted atomic.Bool
 	asking atomic.Bool
 }
 
-// fits reports whether an item of that size is surely no larger than may be: a server
-// that has not said counts as one without -I.
+// fits reports whether an item of that size is within the limit; if that is unknown, within
+// memcached's default.
 func (l *memcachedLimit) fits(size int) bool {
 	most := l.most.Load()
 	return int64(size) <= most || most == 0 && size <= memcachedItemSize
 }
 
-// learn has a goroutine ask the server for its limit and its time, unless one does.
+// learn starts a background query of the server's limit and time, unless one runs.
 func (s *memcachedServer) learn() {
 	l := &s.limit
 	s.errands.run(&l.asking, func(ctx context.Context) {
-		most := int64(memcachedItemSize) // of one that answers, and does not say: a proxy
+		most := int64(memcachedItemSize) // if not reported, as by a proxy
 		err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
 			if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
 				n, err := strconv.ParseInt(string(digits), 10, 64)
@@ -53,12 +52,11 @@ func (s *memcachedServer) learn() {
 		if err == nil {
 			l.most.Store(most)
 		}
-		_, _ = s.items(ctx) // which tells the time as well; a proxy may not
+		_, _ = s.items(ctx) // also reads the time; a proxy may omit it
 	})
 }
 
-// wantLimit has the server asked, now if it has not said and may answer, and from
-// then on.
+// wantLimit queries an unknown limit unless the server is down, and enables later queries.
 func (s *memcachedServer) wantLimit() {
 	if s.limit.most.Load() == 0 && s.health.down.Load() == nil {
 		s.limit.wanted.Store(true)

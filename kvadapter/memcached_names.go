@@ -16,18 +16,18 @@ const lookUpEvery = 5 * time.Second
 // errMoved ends a connection before its next request.
 var errMoved = errors.New("the server's name has another address")
 
-// memcachedNames notices that a server's name leads elsewhere, though the one that it led
-// to lives on. Then each connection ends before its next request, which goes by a new
-// one. A name that cannot be looked up leads where it did.
+// memcachedNames detects that a server's name resolves to a new address while the old one still
+// responds. Each connection is then replaced before its next request. If a lookup fails, the old
+// addresses stay valid.
 type memcachedNames struct {
 	resolver *net.Resolver // nil: the system's
-	next     atomic.Int64  // when to look, unix nanoseconds
+	next     atomic.Int64  // next lookup, unix nanoseconds
 	looking  atomic.Bool
 	addrs    atomic.Pointer[[]netip.Addr] // sorted; nil before the first answer
-	last     atomic.Pointer[string]       // where the newest connection leads, port included
+	last     atomic.Pointer[string]       // address and port of the newest connection
 }
 
-// lookUp has the name looked up if it is time to.
+// lookUp starts a DNS lookup if one is due.
 func (s *memcachedServer) lookUp(now time.Time) {
 	n := &s.names
 	next := n.next.Load()
@@ -58,7 +58,7 @@ func (s *memcachedServer) lookUp(now time.Time) {
 	})
 }
 
-// moved reports whether c leads to an address that its name does not have any more.
+// moved reports whether the name no longer resolves to c's address.
 func (n *memcachedNames) moved(c *memcachedConn) bool {
 	addrs := n.addrs.Load()
 	if addrs == c.known {

@@ -22,7 +22,7 @@ import (
 // Commands without a response when an idle connection turns out dead are sent again.
 type memcachedPipe struct {
 	server *memcachedServer
-	turn   chan struct{} // has room for one: whoever uses what follows
+	turn   chan struct{} // capacity 1: locks the following fields
 
 	nc  net.Conn // nil before the first request, and after a failure
 	in  *bufio.Reader
@@ -36,7 +36,7 @@ type memcachedWrite struct {
 	err     error // the outcome
 }
 
-// memcachedCommand is what a pipe knows.
+// memcachedCommand is a kind of write.
 type memcachedCommand uint8
 
 const (
@@ -126,7 +126,7 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	large.Wait()
 }
 
-// putLarge has the client put a record: it takes one slice.
+// putLarge stores a record by the client, which needs one slice.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
 	s.puts.Add(1)
 	raw := make([]byte, 0, memcachedOverhead(w.Key.Text)+len(w.Record.Value))
@@ -229,7 +229,7 @@ func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrit
 		return batch, err
 	}
 	if rest, err = p.server.readOutcomes(p.in, batch); err == nil && p.in.Buffered() > 0 {
-		p.hangUp() // what else it says would be taken for the next answers
+		p.hangUp() // extra data would be mistaken for the next responses
 	}
 	return rest, err
 }
@@ -257,7 +257,7 @@ func (p *memcachedPipe) connect() error {
 	return nil
 }
 
-// rest closes the connection unless it is in use: something else needs its place.
+// rest closes the connection if it is idle, to free a slot on the server.
 func (p *memcachedPipe) rest() {
 	select {
 	case p.turn <- struct{}{}:
@@ -270,14 +270,13 @@ func (p *memcachedPipe) rest() {
 // hangUp closes the connection, if there is one.
 func (p *memcachedPipe) hangUp() {
 	if p.nc != nil {
-		_ = p.nc.Close() // nothing is left to be said on it
+		_ = p.nc.Close() // nothing is left to send
 		p.nc = nil
 	}
 }
 
-// readOutcomes reads the answers to commands. It returns those that were not
-// answered, and why the connection is of no more use: answers that nobody expects end it,
-// as what they belong to cannot be told.
+// readOutcomes reads the responses to commands. It returns the unanswered ones, and why the
+// connection is unusable: after an unexpected response, later ones cannot be matched to commands.
 func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
 	for i, w := range batch {
 		line, err := in.ReadSlice('\n')
@@ -300,8 +299,8 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 			w.err = s.full()
 			s.errors.Add(1)
 		case strings.HasPrefix(answer, "SERVER_ERROR "):
-			// It lacks memory for this one, and may close the connection, or have lost what
-			// came behind.
+			// It lacks memory for this one, and may close the connection, or have lost later
+			// commands.
 			w.err = s.unavailable(fmt.Sprintf("it answered %.80q", line))
 			s.errors.Add(1)
 			return batch[i+1:], &diedIdleError{w.err}

@@ -7,19 +7,19 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// A record in memcached is a stamp and then the value, all numbers little
-// endian. If the key's text cannot be had from the stored key, it is in between:
+// A record in memcached is a stamp and then the value, all numbers little endian. If the key's text
+// cannot be derived from the stored key, it is in between:
 //
 //	magic 2 | format 2 | generation 4 | version 8 | value
 //	magic 2 | format 2 | generation 4 | version 8 | text length 4 | text | value
 //
-// There is no checksum: TCP and memcached keep bytes whole, and a foreign write
-// is told by the magic.
+// There is no checksum: TCP and memcached keep bytes intact, and a foreign write is detected by the
+// magic.
 const memcachedStampSize = 16
 
 const (
-	// memcachedMagic opens every record. It is no text, and no opening of what
-	// clients commonly store (gzip, zstd, pickle, Java and PHP objects).
+	// memcachedMagic starts every record. It is no text, and no prefix of what clients commonly
+	// store (gzip, zstd, pickle, Java and PHP objects).
 	memcachedMagic = 0x54a7
 	// memcachedPlain and memcachedTexted are the layouts above. A record of any
 	// other is foreign, so that a release may change the layout and read the older
@@ -28,7 +28,7 @@ const (
 	memcachedTexted = 2
 )
 
-// memcachedOverhead is what a record costs more than its value.
+// memcachedOverhead is a record's size without its value.
 func memcachedOverhead(text []byte) int {
 	if verbatim(text) {
 		return memcachedStampSize
@@ -49,7 +49,7 @@ func appendMemcachedRecord(dst, text []byte, rec Record) []byte {
 	return append(dst, rec.Value...)
 }
 
-// appendStamp appends what is before the value, and before its text, if there is one.
+// appendStamp appends the header, which precedes the text, if any, and the value.
 func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
 	dst = binary.LittleEndian.AppendUint16(dst, memcachedMagic)
 	dst = binary.LittleEndian.AppendUint16(dst, format)
@@ -91,9 +91,9 @@ func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
 // memcachedHashed opens the stored key of a text that cannot be one itself.
 const memcachedHashed = 0xff
 
-// memcachedKey returns the key that a record is stored under: the text itself
-// where the text protocol carries it, else memcachedHashed and the hash in hex.
-// A text that starts with memcachedHashed is hashed too, so the two never meet.
+// memcachedKey returns the key that a record is stored under: the text itself where the text
+// protocol carries it, else memcachedHashed and the hash in hex. A text that starts with
+// memcachedHashed is hashed too, so the two never collide.
 func memcachedKey(key attune.Key) string {
 	if verbatim(key.Text) {
 		return string(key.Text)

@@ -9,20 +9,19 @@ import (
 // errNoRoom is why a call failed that found no connection: the server is busy, not down.
 var errNoRoom = errors.New("it has too many connections; raise memcached's limit (-c)")
 
-// noRoom is what memcached says on a connection beyond its limit, and closes it.
+// noRoom is what memcached sends before closing a connection beyond its limit.
 var noRoom = []byte("ERROR Too many open connections")
 
 const (
 	// roomRest is how long no connection is tried after one was refused, if there are
 	// others.
 	roomRest = 100 * time.Millisecond
-	// roomPause is the longest time between two looks for one that is free.
+	// roomPause is the longest pause between checks for a free one.
 	roomPause = 8 * time.Millisecond
 )
 
-// memcachedRoom shares what connections a server has left. Calls wait for one that is
-// open already, and the client opens no further ones for a while. A single one is handed
-// on: to who has none, by who does not use it now.
+// memcachedRoom shares the connections of a server at its limit. Calls wait for an open one, and
+// the client opens no more for a while. An idle connection is closed for a caller that has none.
 type memcachedRoom struct {
 	open   atomic.Int64 // connections of the client
 	until  atomic.Int64 // no further one before this time, unix nanoseconds
@@ -37,7 +36,7 @@ func (r *memcachedRoom) may() bool {
 	return until == 0 || r.open.Load() == 0 && r.claims.Load() == 0 || time.Now().UnixNano() > until
 }
 
-// pause waits before another try for a connection: the longer the more there were.
+// pause backs off exponentially before the next attempt to connect.
 func (r *memcachedRoom) pause(tries int) {
 	time.Sleep(min(time.Millisecond<<min(tries, 10), roomPause))
 }

@@ -25,7 +25,7 @@ const (
 	memcachedListBound = 32 << 20
 	// memcachedListBytes is about the most that is fetched in one request.
 	memcachedListBytes = 1 << 20
-	// memcachedListPatience is how long a server may say nothing while it lists.
+	// memcachedListPatience is the read timeout during a listing.
 	memcachedListPatience = 10 * time.Second
 	// memcachedListBusy is how long it may be busy with another listing, or with
 	// enlarging its hash table, which takes a loaded server with many items that long;
@@ -34,23 +34,21 @@ const (
 	memcachedListPause = 20 * time.Millisecond
 )
 
-// Scan implements Scanner: memcached lists its keys (lru_crawler metadump), and
-// their records are fetched in batches for stamp and size. It needs memcached
-// 1.6.9. Records on a server that their key does not belong to, and items that are
-// no records, are passed over; so are records under a hash that were written
-// before those had their text with them.
+// Scan implements Scanner: memcached lists its keys (lru_crawler metadump), and their records are
+// fetched in batches for stamp and size. It needs memcached 1.6.9. Records on a server that their
+// key does not belong to, and items that are no records, are skipped; so are records under a hash
+// that were written before those included their text.
 //
-// The listing is by memcached's hash table: the one by its LRU lists, as they are
-// reordered, passes over items that are read or written meanwhile. memcached holds
-// a lock while it writes a listing (before 1.6.19), so all keys are read before
-// the first record is fetched, and if there are too many, those of a range of
-// hashes; then it is asked again.
+// The listing is by memcached's hash table: the one by its LRU lists, as they are reordered, skips
+// items that are read or written meanwhile. memcached holds a lock while it writes a listing
+// (before 1.6.19), so all keys are read before the first record is fetched, and if there are too
+// many, those of a range of hashes; then it is asked again.
 func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.scan(ctx, &memcachedScan{each: fn})
 }
 
-// Keys implements Lister: what Scan fetches it needs for those keys only that cannot
-// be read from the listing.
+// Keys implements Lister. It fetches records only for hashed keys, whose text is not in the
+// listing.
 func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	return m.scan(ctx, &memcachedScan{
 		each:  func(key []byte, _ Stamp, _ int) bool { return fn(key) },
@@ -58,20 +56,19 @@ func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	})
 }
 
-// Sift is Scan of those keys that wanted tells: of the others no record is fetched.
+// Sift is Scan of the keys that wanted selects: other records are not fetched.
 func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.scan(ctx, &memcachedScan{wanted: wanted, each: func(key []byte, stamp Stamp, size int) bool {
-		return !wanted(key) || fn(key, stamp, size) // it may be one that the listing did not tell
+		return !wanted(key) || fn(key, stamp, size) // a hashed key was not filtered yet
 	}})
 }
 
-// memcachedScan is what is listed, and for whom.
+// memcachedScan is the callbacks of a scan.
 type memcachedScan struct {
-	// wanted tells of keys that are told by the listing whether their records are; nil:
-	// all are.
+	// wanted filters the keys that are not hashed; nil selects all.
 	wanted func(key []byte) bool
-	// each is told of every record; but those whose key is told by the listing go to
-	// plain, and are not fetched, unless that is nil. Both report whether they want more.
+	// each is called for every record; but if plain is set, keys that are not hashed go to it, and
+	// are not fetched. Both return whether to continue.
 	each  func(key []byte, stamp Stamp, size int) bool
 	plain func(key []byte) bool
 }
@@ -109,7 +106,7 @@ func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, sca
 	}
 }
 
-// visit tells scan of what is listed. It reports whether more is wanted.
+// visit passes the listed keys to scan, and reports whether to continue.
 func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, list *memcachedList, scan *memcachedScan) (bool, error) {
 	for rest := list.entries; len(rest) > 0; {
 		var batch []string
@@ -168,7 +165,7 @@ func (m *memcached) Items(ctx context.Context) (int64, error) {
 	return sum, nil
 }
 
-// items is how many a server has. It takes note of the server's time, and of its start.
+// items returns a server's item count, and records its clock and start time.
 func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 	figures := map[string]int64{"curr_items": -1, "time": 0, "uptime": -1}
 	err := s.ask(ctx, "stats", s.timeout, func(line []byte) (bool, error) {
@@ -235,11 +232,10 @@ func cutListEntry(b []byte) (entry, rest []byte) {
 	return b[:n], b[n:]
 }
 
-// begin empties the list for a listing: of what is left, until that is too much.
+// begin empties the list, and extends its range to all remaining checksums.
 func (l *memcachedList) begin() { l.to, l.entries = listEnd, l.entries[:0] }
 
-// next moves on to what the listing before left out, and reports whether that is
-// anything.
+// next advances to the remaining range, and reports whether there is one.
 func (l *memcachedList) next() bool {
 	l.from = l.to
 	return l.to != listEnd
@@ -371,9 +367,8 @@ func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
 	return nil, 0, false
 }
 
-// ask sends a command that gomemcache does not have, on a connection of its own,
-// and hands each line of the answer to fn until that wants no more. patience is
-// how long the server may be silent.
+// ask sends a command that gomemcache does not have, on a connection of its own, and passes each
+// response line to fn until it returns false. patience is the timeout of each read and write.
 func (s *memcachedServer) ask(ctx context.Context, command string, patience time.Duration, fn func(line []byte) (more bool, err error)) error {
 	place := claim{server: s}
 	defer place.end()
@@ -425,7 +420,7 @@ const memcachedLine = 64 << 10
 var errLongLine = fmt.Errorf("it answered with a line longer than %d bytes", memcachedLine)
 
 func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err error)) error {
-	_, failed := io.WriteString(nc, command+"\r\n") // perhaps after the server has said why
+	_, failed := io.WriteString(nc, command+"\r\n") // the server may have sent a reason
 	in := bufio.NewReaderSize(nc, memcachedLine)
 	for more := true; more; {
 		line, err := in.ReadSlice('\n')
@@ -458,7 +453,7 @@ type patientConn struct {
 
 // Read implements net.Conn.
 func (c *patientConn) Read(p []byte) (int, error) {
-	_ = c.SetDeadline(time.Now().Add(c.patience)) // fails if closed, as what follows then does
+	_ = c.SetDeadline(time.Now().Add(c.patience)) // fails if closed, as the read will
 	return c.Conn.Read(p)
 }
 

@@ -17,18 +17,17 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// memcachedServer is one server: its client, what is known of its health, and its
-// figures.
+// memcachedServer is one server: its client, health and counters.
 type memcachedServer struct {
 	addr    string
 	options memcachedOptions
 	access  memcachedAccess
 	timeout time.Duration
-	client  *memcache.Client // for what is read, and records of Large or more
+	client  *memcache.Client // for reads, and records of Large or more
 	pipe    memcachedPipe    // for the other records, and deletions
-	// busy has a token for each call on its way, but those of pipe. Without
-	// a bound, a thousand sessions would dial a thousand connections, and close all
-	// but max_idle of them a moment later, again and again.
+	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
+	// sessions would dial a thousand connections, and close all but max_idle of them a moment
+	// later, again and again.
 	busy chan struct{}
 
 	health  serverHealth
@@ -47,11 +46,11 @@ type memcachedServer struct {
 	gets     atomic.Int64 // keys asked for
 	hits     atomic.Int64 // records found
 	foreign  atomic.Int64 // found, but no record of ours
-	puts     atomic.Int64 // asked
-	deletes  atomic.Int64 // asked
-	renewals atomic.Int64 // asked
+	puts     atomic.Int64 // requests
+	deletes  atomic.Int64 // requests
+	renewals atomic.Int64 // requests
 	errors   atomic.Int64 // calls that failed, timeouts included
-	timedOut atomic.Int64 // calls that failed for want of an answer
+	timedOut atomic.Int64 // calls that timed out
 	retries  atomic.Int64 // calls repeated since an idle connection had died
 	dials    atomic.Int64 // connections tried
 	restarts atomic.Int64 // noticed
@@ -105,7 +104,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := s.refused(1); err != nil { // without waiting for those who wait for the server
+	if err := s.refused(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
 	if err := s.acquire(ctx); err != nil {
@@ -153,14 +152,12 @@ func (s *memcachedServer) refused(n int) error {
 	return fmt.Errorf("%w; trying again every %v", *why, probeEvery)
 }
 
-// finish takes note of n calls that began together and came to err, and returns the
-// error of each.
+// finish records n calls that began together and ended with err, and returns the error of each.
 func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	took := time.Since(start)
 	s.latency.add(n, took)
-	// Connections to a host that is gone give no error, only silence: the next call
-	// should not find out on another one. But a server may leave one connection without
-	// an answer, and not others, as one that has too many and accepts no more.
+	// Connections to a dead host only time out, so idle ones are dropped to spare the next call.
+	// But a live server may ignore a single connection, as when it is at its connection limit.
 	lives := s.health.since(start)
 	if noAnswer(err) {
 		s.timedOut.Add(int64(n))
@@ -186,12 +183,12 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	return why
 }
 
-// speaks reports whether err is what the server itself says of its state: then it is up.
+// speaks reports whether err is a response of the server, which is therefore up.
 func speaks(err error) bool {
 	return errors.Is(err, errNoRoom) || strings.Contains(err.Error(), `"SERVER_ERROR `)
 }
 
-// ping asks the server whether it answers, on a new connection.
+// ping probes the server on a new connection.
 func (s *memcachedServer) ping() error {
 	s.dropIdle()
 	if err := s.client.Ping(); err != nil && !speaks(err) {
@@ -205,7 +202,7 @@ func (s *memcachedServer) close() {
 	s.health.close()
 	s.errands.close()
 	s.retired.Store(true)
-	s.pipe.rest() // or whoever uses it does
+	s.pipe.rest() // or its current user does
 	s.dropIdle()
 }
 
@@ -259,7 +256,7 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 				return err
 			})
 		}
-		// A call that failed has the items that came before it did.
+		// A failed call returns the items received so far.
 		for _, i := range part {
 			switch item := items[names[i]]; {
 			case item != nil:
@@ -386,7 +383,7 @@ func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn
 	return nc, nil
 }
 
-// connect makes a connection that the server serves.
+// connect connects, with TLS and SASL if configured.
 func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
 	nc, err := s.reach(ctx)
 	if err != nil || s.access == (memcachedAccess{}) {
@@ -396,7 +393,7 @@ func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
 }
 
 // reach connects to the server. The dialer looks names up, each time, and tries all their
-// addresses. If that fails, the server is where it was.
+// addresses. If the lookup fails, the last address is used.
 func (s *memcachedServer) reach(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
 	dialer := net.Dialer{Resolver: s.names.resolver}
@@ -433,9 +430,9 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 // bytes now and then should not hold a call for ever.
 const memcachedStride = 1 << 20
 
-// memcachedConn keeps the time of a request. gomemcache moves the deadline with
-// each value of an answer, and gives a dial a timeout of its own; here a request
-// has one deadline, which for the first of a connection began with the dial.
+// memcachedConn enforces a request's timeout. gomemcache moves the deadline with each value of an
+// answer, and gives a dial a timeout of its own; here a request has one deadline, which for the
+// first of a connection began with the dial.
 type memcachedConn struct {
 	net.Conn
 	server   *memcachedServer
@@ -452,7 +449,7 @@ func (c *memcachedConn) SetDeadline(time.Time) error { return nil }
 
 func (c *memcachedConn) restart() {
 	c.moved = 0
-	_ = c.Conn.SetDeadline(time.Now().Add(c.timeout)) // fails if closed, as what follows then does
+	_ = c.Conn.SetDeadline(time.Now().Add(c.timeout)) // fails if closed, as the next I/O will
 }
 
 func (c *memcachedConn) progress(n int) {

@@ -8,8 +8,7 @@ import (
 
 var _ Spread = (*memcached)(nil)
 
-// Server implements Spread. Servers are numbered as in Stats, and anew when the fleet
-// is another.
+// Server implements Spread. Servers are numbered as in Stats, and anew when the fleet changes.
 func (m *memcached) Server(key attune.Key) int {
 	f := m.fleet.Load()
 	if len(f.servers) == 1 {

@@ -19,8 +19,7 @@ type options struct {
 	shard, held int // see Shards.Part
 }
 
-// Log has the backend tell l what an operator should know. Without it nobody is
-// told.
+// Log sets the backend's logger. By default nothing is logged.
 func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
 
 // TLSFiles has the backend take TLS files from open, whose caller closes them. Without it,
@@ -37,9 +36,8 @@ func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
 //	valkey://host:port[,host:port...][/db][?master=..]  Valkey or Redis: one, a Cluster, or Sentinels; valkeys:// by TLS
 //	pebble:///dir[?cache=..&reserve=..]                 files on this machine
 //
-// It reaches for no server, so it fails only on a spec that makes no sense, or a
-// directory that cannot be used: a server that is down now may be up when it is
-// first needed.
+// It contacts no server, so it fails only on an invalid spec, or a directory that cannot be used: a
+// server that is down now may be up when it is first needed.
 func Open(spec string, opts ...Option) (Backend, error) {
 	o := options{log: zap.NewNop(), tlsFiles: func(names tlsfiles.Names) (*tlsfiles.Files, error) {
 		f, err := tlsfiles.Open(names, func(error) {})

@@ -25,16 +25,16 @@ import (
 )
 
 const (
-	// pebbleMemTable is how much is gathered in memory before it is written to a
-	// file, and pebbleMemTables how often that may be waiting to be written.
+	// pebbleMemTable is the size of a memtable in bytes, and pebbleMemTables how many may wait to
+	// be flushed.
 	pebbleMemTable  = 16 << 20
 	pebbleMemTables = 4
 	// pebbleLeast is the smallest cache and memtable of a shard.
 	pebbleLeast = 1 << 20
-	// pebbleBits per record in the filters that tell which files need not be read.
+	// pebbleBits is the bits per record of the Bloom filters.
 	pebbleBits = 10
-	// pebbleScan is how many records Scan takes between two looks at the files,
-	// which could not be deleted while it looks.
+	// pebbleScan is how many records Scan reads per iterator, as an open one keeps files from being
+	// deleted.
 	pebbleScan = 1024
 	// pebbleFiles is the format of the files that stores are brought to at their start,
 	// from which there is no way back. A Pebble that knows a newer one is released
@@ -50,12 +50,11 @@ const (
 // pebbleStore keeps records in the files of a directory, with Pebble, a log
 // structured merge tree.
 //
-// It writes no log of its own. Whoever needs a record after a crash has it in a log
-// already, as every engine that keeps anything on disk does, until Sync says that it
-// is in a file here. Without a crash Close writes all to files.
+// It has no write-ahead log: every engine with a data directory keeps a record in its own log until
+// Sync has flushed it here. Close flushes, too.
 //
-// A key is the record's hash, so Delete and Load need no text. What comes of a disk
-// that fills up, and of files that are damaged, is in pebble_events.go.
+// A key is the record's hash, so Delete and Load need no text. Full disks and damaged files are
+// handled in pebble_events.go.
 type pebbleStore struct {
 	dir  string
 	fs   vfs.FS
@@ -64,7 +63,7 @@ type pebbleStore struct {
 	log  *zap.Logger
 	room *room.Watch
 
-	sealing sync.Mutex // guards what is next to it, and the file
+	sealing sync.Mutex // guards sealed and its file
 	sealed  seal
 
 	using  sync.RWMutex // held for reading during a read of db; guards closed
@@ -73,10 +72,10 @@ type pebbleStore struct {
 	mending   sync.RWMutex  // writes hold it for reading
 	closing   chan struct{} // closed when Close begins
 	damages   chan damage
-	mended    chan struct{} // closed when the mending of damages ended
-	corrupt   atomic.Int64  // times that a damaged file was met
-	dropped   atomic.Int64  // and what is damaged of it given up
-	aside     atomic.Int64  // times that all files were
+	mended    chan struct{} // closed when mend has returned
+	corrupt   atomic.Int64  // times that corruption was detected
+	dropped   atomic.Int64  // damaged ranges dropped
+	aside     atomic.Int64  // rebuilds of all files
 	waits     atomic.Int64  // times that writes had to wait for compaction
 	waited    atomic.Int64  // and for how long, nanoseconds
 	waitBegan atomic.Int64  // unix nanoseconds
@@ -91,7 +90,7 @@ var (
 	_ Syncer  = (*pebbleStore)(nil)
 )
 
-// pebbleOptions are what a URL says, and where its directory is.
+// pebbleOptions are a parsed URL and its file system.
 type pebbleOptions struct {
 	pebbleURL
 	fs vfs.FS // tests have others
@@ -102,9 +101,8 @@ func newPebble(u pebbleURL, log *zap.Logger) (Backend, error) {
 	return openPebble(pebbleOptions{u, vfs.Default}, log)
 }
 
-// openPebble opens the directory, and makes it if it is not there. Files that
-// contradict themselves are moved beside it, to corrupt-TIME, and a store with all records
-// that can be read in them takes their place.
+// openPebble opens or creates the directory. If it is corrupt, it is moved to corrupt-TIME beside
+// it, and rebuilt from all readable records.
 func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	if _, err := takePlace(o); err != nil { // it was interrupted
 		return nil, err
@@ -158,8 +156,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
 		CacheSize:          max(o.cache/max(o.shares, 1), pebbleLeast),
-		// A file that is missing or too short costs what was in it, as any that is
-		// damaged, and not all others.
+		// A missing or truncated file loses only its own records, like any damaged file.
 		DisableConsistencyCheck: true,
 		Logger:                  pebbleLogger{s},
 		EventListener:           s.events(),
@@ -191,7 +188,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	return s, nil
 }
 
-// unlock lets go of the directory, if s has locked it and not Pebble.
+// unlock unlocks the directory, if s has locked it and not Pebble.
 func (s *pebbleStore) unlock() error {
 	if s.lock == nil {
 		return nil
@@ -261,7 +258,7 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 	return text[:n], rec, nil
 }
 
-// judge is what a failed read means. What is damaged is lost.
+// judge maps a read error. Corruption is ErrNotFound.
 func (s *pebbleStore) judge(err error) error {
 	if errors.Is(err, pebble.ErrNotFound) || pebble.IsCorruptionError(err) {
 		return ErrNotFound
@@ -269,8 +266,7 @@ func (s *pebbleStore) judge(err error) error {
 	return fmt.Errorf("%w: %s cannot be read: %w", ErrUnavailable, s.dir, err)
 }
 
-// Put implements Backend. It waits, whatever becomes of ctx meanwhile, if the disk
-// is slower than what is put.
+// Put implements Backend. It blocks during a write stall, even if ctx ends.
 func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -316,7 +312,7 @@ func (s *pebbleStore) apply(b *pebble.Batch) error {
 	return nil
 }
 
-// Sync implements Syncer: it has what is in memory written to a file.
+// Sync implements Syncer: it flushes the memtables.
 func (s *pebbleStore) Sync(ctx context.Context) error {
 	written, err := s.db.AsyncFlush()
 	if err != nil {
@@ -415,8 +411,7 @@ func (s *pebbleStore) Stats() []Stat {
 // Damages implements Mender.
 func (s *pebbleStore) Damages() int64 { return s.dropped.Load() + s.aside.Load() }
 
-// Close implements Backend. What is in memory only is written, if the disk has
-// room.
+// Close implements Backend. It flushes the memtables if the disk has space.
 func (s *pebbleStore) Close() error {
 	close(s.closing)
 	<-s.mended

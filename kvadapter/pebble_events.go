@@ -20,20 +20,18 @@ import (
 	"go.uber.org/zap"
 )
 
-// What Pebble makes of trouble, and what is made of that here.
+// Handling of disk faults.
 //
-// A disk without room: a flush or compaction that meets it is tried again at once
-// and for ever, and a manifest that meets it ends the process. So Put refuses while
-// there still is some room, and should the disk fill up all the same, every write
-// of Pebble's waits in awaitRoom until there is room again. Reads go on.
+// Full disk: Pebble retries a flush or compaction at once and for ever, and exits if it cannot
+// write the manifest. So Put rejects writes while a reserve is left. If the disk still fills up,
+// all of Pebble's writes wait in awaitRoom for free space. Reads continue.
 //
-// A disk that cannot be written or read: a flush would be tried again for ever, and
-// what a failed sync left is unknown. The process ends, and says why.
+// I/O errors: a flush would be retried for ever, and the content after a failed sync is unknown.
+// The process logs the reason and exits.
 //
-// A damaged file: a read that meets it finds nothing, and a compaction of it fails
-// again and again. So all that can be read in the file's range of keys is written to
-// another one, which takes its place. To the replica the other records are lost, and it
-// fetches them from others.
+// Damaged file: reads of it miss, and its compaction keeps failing. So it is replaced by a file
+// with all readable records in its key range. The other records are lost, and the replica fetches
+// them from peers.
 
 // damage is a range of keys in a damaged file; both ends are in it.
 type damage struct {
@@ -41,7 +39,7 @@ type damage struct {
 	path        string
 }
 
-// events are what Pebble tells.
+// events handles Pebble's events.
 func (s *pebbleStore) events() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {
@@ -51,8 +49,8 @@ func (s *pebbleStore) events() *pebble.EventListener {
 			case s.isClosing():
 				s.log.Warn("closing the backend failed", zap.Error(err))
 			case errors.Is(err, syscall.ENOSPC):
-				// Room was found, and taken by somebody else before the write was tried
-				// again. Pebble begins anew, and waits for room anew.
+				// Another writer used up the free space before the retry. Pebble starts over, and
+				// waits again.
 				s.log.Warn("the disk is full again", zap.String("dir", s.dir), zap.Error(err))
 			default:
 				s.log.Fatal("the store's directory cannot be written or read; this controller stops, as nothing is known about what is on disk then. See to the disk, and start it again",
@@ -65,7 +63,7 @@ func (s *pebbleStore) events() *pebble.EventListener {
 			case s.damages <- damage{bytes.Clone(info.Bounds.Start), bytes.Clone(info.Bounds.End.Key), info.Path}:
 				s.log.Error("a backend file is damaged; the values in the damaged part are dropped, and fetched from peers that have them",
 					zap.String("file", info.Path), zap.Error(info.Details))
-			default: // it will be met again
+			default: // it will recur
 			}
 		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
@@ -125,9 +123,8 @@ func (s *pebbleStore) mend() {
 	}
 }
 
-// replace writes what can be read in the range of a damaged file to a new one, and has
-// that take the place of the range. Writes wait, as what they write there meanwhile would
-// be lost. It returns false if nothing is damaged there any more.
+// replace rewrites the range of a damaged file as a new file with the readable records. Writes
+// wait, as those to the range would be lost. It returns false if the range is no longer damaged.
 func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	s.mending.Lock()
 	defer s.mending.Unlock()
@@ -139,11 +136,11 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = s.fs.Remove(path) }() // it may have been taken
+	defer func() { _ = s.fs.Remove(path) }() // ingestion may move it
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{
 		TableFormat: s.db.TableFormat(), FilterPolicy: bloom.FilterPolicy(pebbleBits),
 	})
-	end := append(d.last, 0) // what is excised does not have its end
+	end := append(d.last, 0) // an excised range excludes its end
 	least := (hashHead(end)-hashHead(d.first))>>14 + 1
 	records, dropped, err := whole(d.first, end, least, w.Set, s.readRange)
 	if err = errors.Join(err, w.Close()); err != nil || !dropped {
@@ -212,8 +209,8 @@ func hashHead(key []byte) uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// pebbleLogger passes on what Pebble logs. It reports much, and nothing that an
-// operator must know but what [pebbleStore.events] and Fatalf are told.
+// pebbleLogger forwards Pebble's verbose log. All that an operator needs goes through
+// [pebbleStore.events] and Fatalf.
 type pebbleLogger struct{ s *pebbleStore }
 
 func (l pebbleLogger) Infof(format string, args ...any)  { l.s.log.Debug(fmt.Sprintf(format, args...)) }

@@ -40,8 +40,7 @@ func encodePebble(b []byte, rec Record, text []byte) {
 	copy(b[pebbleHead+len(text):], rec.Value)
 }
 
-// decodePebble is the reverse, without copying. ok is false for what is no record
-// of this format.
+// decodePebble is the reverse, without copying. ok is false if b is no record of this format.
 func decodePebble(b []byte) (stamp Stamp, text, value []byte, ok bool) {
 	if len(b) < pebbleHead || b[0] != pebbleFormat || b[13] == 0 || b[13] > maxKey || len(b) < pebbleHead+int(b[13]) {
 		return Stamp{}, nil, nil, false

@@ -171,7 +171,7 @@ func eachRest(fs vfs.FS, dir string, fn func(key, raw []byte) error) (missing []
 	return missing, nil
 }
 
-// tableNumber counts the tables of a store. It is 0 for other files.
+// tableNumber parses a table's file name. It is 0 for other files.
 func tableNumber(name string) (n int) {
 	if number, ok := strings.CutSuffix(name, ".sst"); ok {
 		_, _ = fmt.Sscanf(number, "%d", &n) // Pebble has no others

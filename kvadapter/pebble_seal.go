@@ -15,19 +15,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 )
 
-// Pebble lists its files, and what each is for, in a log of changes, the manifest. It
-// takes the first record there that is damaged for the end of it, as after a crash it
-// mostly is; and what was listed behind is no more, without a word. So what a manifest
-// has when everything in it was synced is noted in a file of our own: its name, its
-// length, and the checksum of that. At the next start that must be there. What is behind
-// is of later than the last Sync, and the engine's log has it.
+// Pebble lists its files in a log of changes, the manifest. It takes the first damaged record for
+// the end, as is usual after a crash, and silently drops the files listed later. So a seal file
+// records the name, length and checksum of the synced manifest, which must match at the next start.
+// Later records are newer than the last Sync, and the engine's log has their data.
 
 const sealName = "attune-seal"
 
-// errSeal is why a directory's files are not what they were when they were synced.
+// errSeal means that the manifest does not match its seal.
 var errSeal = errors.New("the list of the store's files is damaged")
 
-// seal is what is noted of a manifest: the first size bytes of it.
+// seal describes the first size bytes of a manifest.
 type seal struct {
 	manifest string // without a directory
 	size     int64
@@ -41,8 +39,8 @@ func (s *seal) encode() []byte {
 	return fmt.Appendf(nil, "%s %08x\n", line, crc32.Checksum([]byte(line), sealTable))
 }
 
-// readSeal returns nil if there is none, or none that can be read: then nothing can be
-// said, as of a store that was never sealed.
+// readSeal returns nil if the seal is missing or invalid: the directory then counts as never
+// sealed.
 func readSeal(fs vfs.FS, dir string) (*seal, error) {
 	f, err := fs.Open(fs.PathJoin(dir, sealName))
 	if errors.Is(err, os.ErrNotExist) {
@@ -87,7 +85,7 @@ func (s *seal) write(fs vfs.FS, dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// extend goes on to size bytes of f, the manifest.
+// extend checksums the manifest f up to size bytes.
 func (s *seal) extend(f io.ReaderAt, size int64) error {
 	b := make([]byte, min(max(size-s.size, 0), 64<<10))
 	for s.size < size {
@@ -154,10 +152,9 @@ func compareSeal(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// restoreSmall sees to it that a store with all of its data does not fail for files without
-// any. Two are empty, as their names say all, and some programs that copy directories leave
-// such out. The options are only compared with those of now, and a damaged file of them is an
-// error where a missing one is none.
+// restoreSmall keeps files without data from failing an intact directory. It recreates the two
+// markers, empty files that some copying programs skip. It removes the OPTIONS files: Pebble only
+// compares them with the current options, and fails on a damaged one, but not on a missing one.
 func restoreSmall(fs vfs.FS, dir string, was *seal) error {
 	names, err := fs.List(dir)
 	if err != nil {
@@ -192,13 +189,13 @@ func restoreSmall(fs vfs.FS, dir string, was *seal) error {
 	return nil
 }
 
-// manifestNumber counts the manifests of a store.
+// manifestNumber parses a manifest's file name.
 func manifestNumber(name string) (n int64) {
 	_, _ = fmt.Sscanf(name, "MANIFEST-%d", &n) // Pebble has no others; 0 is less than any
 	return n
 }
 
-// sealFiles notes what the manifest has by now, and syncs that.
+// sealFiles syncs the manifest, and updates its seal.
 func (s *pebbleStore) sealFiles() error {
 	s.sealing.Lock()
 	defer s.sealing.Unlock()

@@ -15,23 +15,23 @@ import (
 const (
 	// pebbleBytes is the directory of the store, in that of the URL.
 	pebbleBytes = "bytes"
-	// pebbleCache is the cache of a URL that names none, in bytes.
+	// pebbleCache is the default cache size, in bytes.
 	pebbleCache = 64 << 20
-	// pebbleReserve is the least that reserve may be: who waits for room goes on when
-	// there is so much, and must get somewhere with it.
+	// pebbleReserve is the minimum reserve: a blocked write resumes with that much free space, and
+	// must make progress.
 	pebbleReserve = 16 << 20
 )
 
-// pebbleURL is what a URL of a pebble store says.
+// pebbleURL is a parsed pebble URL.
 type pebbleURL struct {
 	dir            string
 	cache, reserve int64
 	shares         int64 // among how many stores the memory is divided; 0 is 1
 }
 
-// PebbleDir is the directory that a backend's URL names, and how many bytes are to be
-// left free on its disk: Put refuses when they are not, and who decides writes should
-// before. dir is "" if the URL is not of that kind, or makes no sense.
+// PebbleDir is the directory that a backend's URL names, and how many bytes are to be left free on
+// its disk: Put fails below that, and engines should reject writes first. dir is "" if the URL is
+// not of that kind, or is invalid.
 func PebbleDir(spec string) (dir string, reserve uint64) {
 	rest, ok := strings.CutPrefix(spec, "pebble://")
 	if !ok {
@@ -48,8 +48,8 @@ func PebbleDir(spec string) (dir string, reserve uint64) {
 //
 //	pebble:///dir[?cache=64MiB&reserve=128MiB]
 //
-// cache is the memory for what was read; reserve the room that is left free on the
-// disk: with less, nothing is put (at least 16MiB).
+// cache is the size of the block cache; reserve the disk space to leave free: with less, Put fails
+// (at least 16MiB).
 func parsePebble(rest string) (o pebbleURL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
 	o = pebbleURL{cache: pebbleCache, reserve: room.Reserve}

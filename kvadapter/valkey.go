@@ -26,10 +26,9 @@ import (
 // Cluster. A record is the stamp and the value in a string, under the key's text behind a
 // prefix.
 //
-// The client library sends what is called at the same time together, follows redirections
-// and promotions, and repeats commands whose connection broke: a Put or Delete made twice is
-// the same as made once. One that timed out may still happen later; its stamp is old then,
-// so the record counts as missing.
+// The client library pipelines concurrent calls, follows redirections and promotions, and repeats
+// commands whose connection broke: a Put or Delete made twice is the same as made once. One that
+// timed out may still happen later; its stamp is old then, so the record counts as missing.
 type valkeyStore struct {
 	open *options
 	site atomic.Pointer[valkeySite]
@@ -312,7 +311,7 @@ func (s *valkeySite) key(words *valkeyWords, text []byte) string {
 	return valkey.BinaryString((*words)[start:])
 }
 
-// valkeyStride is the bytes that are written within the timeout, before more of it is given.
+// valkeyStride is the number of bytes for which a batch gets one more timeout.
 const valkeyStride = 1 << 20
 
 // run sends commands together, with size bytes of values. It returns their results, or why
@@ -401,7 +400,7 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 		SelectDB:    o.database,
 		ClientName:  "attune",
 		Dialer:      net.Dialer{Timeout: o.timeout},
-		// Commands have deadlines; this is for connections that nobody waits on.
+		// Commands have deadlines; this is for idle connections.
 		ConnWriteTimeout:    10 * o.timeout,
 		DisableCache:        true,
 		PipelineMultiplex:   1,
@@ -503,7 +502,7 @@ func (s *valkeySite) unavailable(why string) error {
 	return fmt.Errorf("backend %s: %w: %s", s.options.name, ErrUnavailable, why)
 }
 
-// ping asks whether there is an answer.
+// ping probes the server.
 func (s *valkeySite) ping() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.options.timeout)
 	defer cancel()

@@ -25,7 +25,7 @@ const (
 // valkeyNode is a server that accepts writes.
 type valkeyNode struct {
 	client valkey.Client
-	run    string // another one after each start
+	run    string // run_id: changes at each start
 }
 
 // primaries returns the servers that have all records: one, or those of a Cluster.
@@ -114,9 +114,9 @@ func (v *valkeyStore) Keys(ctx context.Context, fn func(key []byte) bool) error 
 	})
 }
 
-// list calls fn with the names of all records, a page at a time, until it wants no more. A
-// server that enlarges its table lists some twice: the hashes of all are kept to leave these
-// out, 8 bytes and the table's overhead for each.
+// list calls fn with the names of all records, a page at a time, until it returns false. A server
+// that resizes its table lists some twice: the hashes of all are kept to leave these out, 8 bytes
+// and the table's overhead for each.
 func (s *valkeySite) list(ctx context.Context, fn func(c valkey.Client, names []string) (more bool, err error)) error {
 	nodes, err := s.primaries(ctx)
 	if err != nil {
@@ -154,8 +154,7 @@ func globEscape(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(text)
 }
 
-// valkeyCensus tells records from keys of others, so that DBSIZE, which costs nothing, can
-// be used for counting.
+// valkeyCensus counts foreign keys, so that DBSIZE, which costs nothing, can be used for counting.
 type valkeyCensus struct {
 	running  atomic.Bool
 	restarts atomic.Int64
@@ -191,7 +190,7 @@ func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
 	return max(all-s.census.foreign, 0), err
 }
 
-// size is the number of keys, of whomever.
+// size counts all keys, foreign ones too.
 func (s *valkeySite) size(ctx context.Context, nodes []valkeyNode) (all int64, err error) {
 	for _, node := range nodes {
 		n, err := node.client.Do(ctx, node.client.B().Dbsize().Build()).AsInt64()

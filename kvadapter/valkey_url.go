@@ -15,16 +15,16 @@ import (
 // valkeySchemes are those of Valkey and Redis, which are the same here; true: by TLS.
 var valkeySchemes = map[string]bool{"valkey": false, "valkeys": true, "redis": false, "rediss": true}
 
-// valkeyPrefix is the prefix of a URL that names none.
+// valkeyPrefix is the default key prefix.
 const valkeyPrefix = "attune:"
 
-// valkeyOptions is what a URL says:
+// valkeyOptions is a parsed URL:
 //
 //	valkey://[user@]host:port[,host:port...][/database][?master=..&prefix=..&timeout=..]
 //	valkeys://...[?password_file=..&ca=..&cert=..&key=..]  by TLS
 //
-// Several servers are members of a Cluster or, with master, the name of what they watch,
-// Sentinels. The port is 6379 by default, and 26379 that of Sentinels.
+// Several servers are members of a Cluster or, with master, the name of their primary, Sentinels.
+// The port is 6379 by default, and 26379 that of Sentinels.
 type valkeyOptions struct {
 	name               string // for messages: the servers as written
 	servers            string // host:port,host:port

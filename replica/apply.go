@@ -8,14 +8,13 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Apply makes a stamped change take effect, if what it was decided on still
-// holds and its version is newer than the key's: then applied is true. Applying
-// a change again does nothing, and an older version never replaces a newer one.
+// Apply makes a stamped change take effect, if its Prior still holds and its version is newer than
+// the key's: then applied is true. Applying a change again does nothing, and an older version never
+// replaces a newer one.
 //
-// It decides nothing and waits for nothing. A [kvadapter.Memory] has the bytes
-// when Apply returns, or err says why it would not take them; then the entry
-// names bytes that do not exist, and the engine evicts that version. For any
-// other backend the bytes are queued.
+// It decides nothing and waits for nothing. A [kvadapter.Memory] has the bytes when Apply returns,
+// or err says why it rejected them; then the entry names bytes that do not exist, and the engine
+// evicts that version. For any other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
@@ -123,7 +122,7 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	switch {
 	case r.dead(e, r.now()) || r.hidden(e, c.Key.Text):
 		s.expire(e)
-	case c.Key.Text == nil: // only the index's own doing lacks the text
+	case c.Key.Text == nil: // only eviction and expiry lack the text
 		s.evicted++
 		if e.meta&metaFetched == 0 {
 			s.evictedUnfetched++
@@ -143,7 +142,7 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	}
 }
 
-// mortal counts an entry in or out, by, if it has an expiry.
+// mortal adds by to r.expiring if e has an expiry.
 func (r *Replica) mortal(e *entry, by int64) {
 	if e.expires() != 0 {
 		r.expiring.Add(by)
@@ -158,14 +157,13 @@ func (r *Replica) account(s *segment) {
 	}
 }
 
-// dead reports whether e is expired or flushed, for statistics and for choosing
-// what goes first.
+// dead reports whether e is expired or flushed, for statistics and for eviction.
 func (r *Replica) dead(e *entry, now uint64) bool {
 	return r.expired(e, now) || uint64(e.version) <= r.floor.Load()
 }
 
-// Flush kills every item whose version is floor or older. Entries of the dead
-// stay until [Replica.Dead] or a write meets them. The floor never sinks.
+// Flush invalidates all items up to version floor. Their entries stay until [Replica.Dead] or a
+// write finds them. The floor never decreases.
 func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
 	r.rules.flush(floor)
@@ -175,9 +173,9 @@ func (r *Replica) Flush(floor attune.Version) {
 	}
 }
 
-// FlushNow kills every item there is. It asks next for the floor while nothing
-// else happens here: all that was applied by then must be older than the answer.
-// So no touch carries a dead item over the floor, and nothing written later dies.
+// FlushNow flushes all items. It calls next for the floor under all locks: all applied changes must
+// be older than the result. So no touch lifts a flushed item above the floor, and no later write is
+// flushed.
 func (r *Replica) FlushNow(next func() attune.Version) {
 	r.lockAll()
 	defer r.unlockAll()
@@ -194,5 +192,5 @@ func raise(a *atomic.Uint64, v uint64) {
 	}
 }
 
-// Floor is the version up to which items are dead, as Flush or Install left it.
+// Floor is the version up to which items are flushed, set by Flush or Install.
 func (r *Replica) Floor() attune.Version { return attune.Version(r.floor.Load()) }

@@ -34,9 +34,9 @@ func (r *Replica) put(c *attune.Change) {
 func (r *Replica) HoldBytes() { r.held.Store(true) }
 
 // Settle returns once the backend has the bytes of an applied change, or newer ones of its key, or
-// has been told of its deletion. It returns at once if the change moves no bytes or the backend is
-// in this process. Errors: the backend's, or the cause of ctx; the bytes may be there or not. The
-// caller then evicts exactly that version, or they are sent again. After a failed deletion there is
+// has deleted the key. It returns at once if the change moves no bytes or the backend is in this
+// process. Errors: the backend's, or the cause of ctx; the bytes may be there or not. The caller
+// then evicts exactly that version, or they are sent again. After a failed deletion there is
 // nothing to do: the index has no entry, and no stamp will match.
 func (r *Replica) Settle(ctx context.Context, c *attune.Change) error {
 	if !r.Stages(c) {
@@ -45,12 +45,11 @@ func (r *Replica) Settle(ctx context.Context, c *attune.Change) error {
 	return r.queue.Wait(ctx, c.Key.Hash, c.Item.Version)
 }
 
-// Stages reports whether c, when it was applied, had something to bring to a backend outside this
-// process.
+// Stages reports whether applying c queues a write for an external backend.
 func (r *Replica) Stages(c *attune.Change) bool { return r.memory == nil && r.stages(c) }
 
-// stages reports whether c, applied over a backend elsewhere, is sent there. An
-// eviction is not: the store makes room as it likes.
+// stages reports whether c is sent to an external backend. An eviction is not: the backend evicts
+// on its own.
 func (r *Replica) stages(c *attune.Change) bool {
 	switch {
 	case c.Key.Text == nil:
@@ -67,8 +66,7 @@ func (r *Replica) carries(it *attune.Item) bool {
 	if !r.tombs {
 		return it.Stored == it.Version
 	}
-	// A peer may have the entry and not, or no more, the bytes; and it may send
-	// the bytes along with what was a mere touch.
+	// A peer may have the entry without the bytes; and it may send the bytes along with a touch.
 	return it.Value != nil || it.Size == 0 && it.Stored == it.Version
 }
 
@@ -113,7 +111,7 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 	}
 }
 
-// sent takes note of the outcome of a write. What was stored last takes the place of what is hot.
+// sent records the outcome of a write. The newest stored value updates the hot cache.
 func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 	switch {
 	case errors.Is(err, kvadapter.ErrFull):
@@ -129,9 +127,8 @@ func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 	}
 }
 
-// deleteUnnamed has the records of keys deleted in the backend that the index does not name, and
-// returns their number. What is written meanwhile comes after it. Errors: the backend's, the cause of
-// ctx.
+// deleteUnnamed deletes the records of those keys that the index does not name, and returns their
+// number. Concurrent writes are ordered after it. Errors: the backend's, the cause of ctx.
 func (r *Replica) deleteUnnamed(ctx context.Context, keys []attune.Key) (n int64, failed error) {
 	all := newOutcomes(len(keys))
 	for _, key := range keys {
@@ -150,7 +147,7 @@ func (r *Replica) deleteUnnamed(ctx context.Context, keys []attune.Key) (n int64
 	return n, cmp.Or(err, failed)
 }
 
-// outcomes are those of several writes that are under way.
+// outcomes collects the results of writes in flight.
 type outcomes struct {
 	came  chan error
 	owing int
@@ -158,7 +155,7 @@ type outcomes struct {
 
 func newOutcomes(most int) *outcomes { return &outcomes{came: make(chan error, most)} }
 
-// next returns what the next write is to call with its outcome.
+// next returns the callback for the next write.
 func (o *outcomes) next() func(error) {
 	o.owing++
 	return func(err error) { o.came <- err }

@@ -11,19 +11,18 @@ import (
 // segment's lock: each may cost a deletion of bytes.
 const collectChunk = 128
 
-// collectable reports whether a cut makes e superfluous. It goes by the cut
-// alone, and never by a clock of this node: all replicas drop the same.
+// collectable reports whether e may be dropped at the GC horizon cut. It uses no local clock, so
+// all replicas drop the same entries.
 func (e *entry) collectable(cut attune.Version) bool {
 	return e.version <= cut && (e.dead() || e.expired(uint64(cut)>>timeShift))
 }
 
-// SetCollected says that all replicas have what has a version of at most cut, so
-// that an entry of the dead up to there need not be kept: whatever comes with
-// such a version, for a key that has no entry, is dead and refused. The cut
-// never sinks.
+// SetCollected sets the GC horizon: all replicas have all changes up to version cut, so tombstones
+// up to it may be dropped. A change with such a version, for a key without an entry, is rejected.
+// The horizon never decreases.
 func (r *Replica) SetCollected(cut attune.Version) { raise(&r.collected, uint64(cut)) }
 
-// Collected is the cut as it was last set; 0 if it never was.
+// Collected is the GC horizon; 0 if it was never set.
 func (r *Replica) Collected() attune.Version { return attune.Version(r.collected.Load()) }
 
 // Collect continues, for n entries, a pass over the index that drops entries with a version up to
@@ -53,11 +52,9 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 	return p.segment == segments
 }
 
-// Free goes on, for n entries, with an endless round over the index that frees
-// the bytes of what is expired at now (unix milliseconds), and drops what a
-// flush killed. An expired item's entry stays: nothing that is replicated
-// changes. It returns how many items it met that still had bytes, and ends early
-// after one round.
+// Free continues, for n entries, a cyclic pass over the index that frees the bytes of items expired
+// at now (unix milliseconds), and drops flushed entries. An expired item's entry stays: no
+// replicated state changes. It returns the number of items freed, and ends early after one round.
 func (r *Replica) Free(now int64, n int) (met int) {
 	p := &r.sweep
 	p.Lock()
@@ -104,8 +101,8 @@ func (r *Replica) walk(p *pass, n int, fn func(s *segment, e *entry, i uint32)) 
 	return int(pos - stop)
 }
 
-// free gives the bytes of an expired or flushed item back, and keeps its entry.
-// It changes nothing that is replicated, so no Cut needs to know.
+// free releases the bytes of an expired or flushed item, and keeps its entry. No replicated state
+// changes, so a Cut is not affected.
 func (r *Replica) free(s *segment, e *entry) {
 	s.leaves(e)
 	if ws := r.watches.Load(); ws != nil {
@@ -123,7 +120,7 @@ func (r *Replica) free(s *segment, e *entry) {
 	r.loosen(e.hash, r.litterOf(e))
 }
 
-// discard forgets the entry at position i, and its bytes if there are any.
+// discard removes the entry at position i, and its bytes if there are any.
 func (r *Replica) discard(s *segment, e *entry, i uint32) {
 	if !e.bare() {
 		r.free(s, e)

@@ -8,16 +8,15 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// cutPages is how many pages WriteTo takes down under one hold of a segment's
-// lock: ten microseconds' work.
+// cutPages is how many pages WriteTo encodes under one hold of a segment's lock: ten microseconds'
+// work.
 const cutPages = 8
 
-// Cut is the index as it was at one moment, to be written out while it changes.
+// Cut is a snapshot of the index, to be written out while it changes.
 //
-// It costs nothing until it must: a page of the index is copied when it is about
-// to change and was not written out yet. Pages, and not whole segments: a
-// segment of a large index is megabytes, and the copy is made between a client
-// and its answer.
+// It is copy-on-write: a page of the index is copied when it is about to change and was not written
+// out yet. Pages, and not whole segments: a segment of a large index is megabytes, and the copy
+// delays a client's response.
 type Cut struct {
 	replica *Replica
 	floor   attune.Version
@@ -26,8 +25,8 @@ type Cut struct {
 	closed  atomic.Bool
 }
 
-// shadow is a segment as a Cut sees it, guarded by the segment's lock. It is
-// the segment's as long as pages are wanted of it.
+// shadow is a segment as a Cut sees it, guarded by the segment's lock. It is attached to the
+// segment until the Cut is closed.
 type shadow struct {
 	n    uint32 // entries at the cut
 	done uint32 // pages before it are written out
@@ -40,7 +39,7 @@ type shadow struct {
 // pages is how many pages there were at the cut.
 func (sh *shadow) pages() uint32 { return (sh.n + pageLen - 1) / pageLen }
 
-// wants reports whether page p would be missed if it changed.
+// wants reports whether page p must be copied before a change.
 func (sh *shadow) wants(p uint32) bool {
 	return sh.done <= p && p < sh.pages() && (sh.saved == nil || sh.saved[p] == nil)
 }
@@ -85,9 +84,9 @@ func (r *Replica) unlockAll() {
 	}
 }
 
-// Cut marks this moment: every Apply and Flush that returned is in the Cut, none
-// that begins later is. It takes some ten microseconds, whatever the index holds.
-// The caller must Close it. Errors: [ErrCutting].
+// Cut takes a snapshot: every Apply and Flush that returned is in the Cut, none that begins later
+// is. It takes some ten microseconds, whatever the index holds. The caller must Close it. Errors:
+// [ErrCutting].
 func (r *Replica) Cut() (*Cut, error) {
 	if !r.cutting.CompareAndSwap(false, true) {
 		return nil, ErrCutting
@@ -104,10 +103,9 @@ func (r *Replica) Cut() (*Cut, error) {
 	return c, nil
 }
 
-// WriteTo writes the index as [Replica.Install] reads it, once, from any
-// goroutine, while the replica is used. It implements [io.WriterTo]. Of what one
-// replica alone remembers the last access goes along, so that a new one knows
-// what to evict first. Errors: [ErrCutDone], w's.
+// WriteTo writes the index as [Replica.Install] reads it, once, from any goroutine, while the
+// replica is used. It implements [io.WriterTo]. Of the local state it includes the access time, so
+// that a new replica knows what to evict first. Errors: [ErrCutDone], w's.
 func (c *Cut) WriteTo(w io.Writer) (int64, error) {
 	if c.taken.Swap(true) {
 		return 0, ErrCutDone

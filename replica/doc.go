@@ -14,8 +14,8 @@
 //	collect.go  Collect, Free: dropping tombstones and expired items
 //	prefix.go   PrefixRule: the flush of a prefix; purge.go: removing its items
 //	behind.go   what package writebehind needs of the index, and Settle
-//	hot.go      a cache of frequently read values of one; keep.go: their expiry there
-//	tidy.go     deleting what an external backend keeps needlessly
+//	hot.go      a cache of frequently read values; keep.go: expiry in an external backend
+//	tidy.go     deleting orphaned records from an external backend
 //	durable.go  what is different if the backend survives a restart
 //	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
 //	index.go    the index: 256 segments of dense pages
@@ -23,8 +23,8 @@
 //	install.go  Install: replacing the index by a peer's; Digest compares them
 //	rest.go     installing what is left of a damaged state
 //	save.go     Save: a snapshot of all items, read while they change
-//	export.go   Export, Import, Restore: copying values between replicas; WriteState, ReadState: what a
-//	            restart begins with
+//	export.go   Export, WriteState: values for a peer, the state for a restart
+//	import.go   Import, Restore, ReadState: reading them; awaited.go: values to fetch
 //	watch.go    NewWatch: a stream of events; look.go: Look, everything about a key
 //	stats.go    counters; scan.go lists items
 //

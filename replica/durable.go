@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// reclaimChunk records are looked at, then there is a pause of reclaimPause, so
-	// that a sweep of the store is no burden to it.
+	// A sweep pauses for reclaimPause after every reclaimChunk records, to limit the load on the
+	// backend.
 	reclaimChunk = 1024
 	reclaimPause = 5 * time.Millisecond
 	// reclaimQueue is how many keys may wait for their bytes to be deleted. More are
@@ -21,10 +21,9 @@ const (
 	sweepAgain   = time.Minute
 )
 
-// durable is what a replica does over a store whose bytes outlive this process: one
-// that is a [kvadapter.Syncer]. Bytes that are given up there are lost for good if
-// this controller is the only one, so its queue drops nothing; and what is left behind in it would
-// stay for ever, so Reclaim deletes it.
+// durable is the state for a backend that survives restarts, a [kvadapter.Syncer]. Dropped bytes
+// are lost for good if this controller is the only one, so its queue drops nothing; and orphaned
+// records would stay for ever, so Reclaim deletes them.
 type durable struct {
 	store  kvadapter.Syncer // nil if the backend is none
 	loose  chan attune.KeyHash
@@ -34,23 +33,23 @@ type durable struct {
 func (d *durable) init(b kvadapter.Backend) {
 	if d.store, _ = b.(kvadapter.Syncer); d.store != nil {
 		d.loose = make(chan attune.KeyHash, reclaimQueue)
-		d.missed.Store(true) // from a life before
+		d.missed.Store(true) // by an earlier run
 	}
 }
 
 // Durable reports whether the bytes outlive this process.
 func (r *Replica) Durable() bool { return r.durable.store != nil }
 
-// Forgets reports whether the backend may lose bytes though nothing is wrong with it: it
-// is a cache outside this process. What another one lacks is damaged, or on its way here.
+// Forgets reports whether the backend may lose bytes in normal operation: it is an external cache.
+// In other backends missing bytes are damaged, or still in transit.
 func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }
 
 // Sync returns when the bytes that the backend has by now survive loss of power.
 // It is for a Durable replica. Errors: the backend's, the cause of ctx.
 func (r *Replica) Sync(ctx context.Context) error { return r.durable.store.Sync(ctx) }
 
-// loosen has the bytes of a key deleted that nothing names any more, if the store
-// would keep them for ever. until is when one that is a [kvadapter.Keeper] forgets them.
+// loosen schedules the deletion of an orphaned record, if the backend would keep it for ever. until
+// is when it expires in a [kvadapter.Keeper].
 func (r *Replica) loosen(h attune.KeyHash, until uint64) {
 	r.leave(until)
 	if r.durable.store == nil {
@@ -63,10 +62,9 @@ func (r *Replica) loosen(h attune.KeyHash, until uint64) {
 	}
 }
 
-// Reclaim deletes from a durable store what the index does not name: of items that
-// expired or were evicted, and what a crash or another generation left behind. It
-// goes on until ctx ends. settled returns when what the index says by then is what
-// it will say after a crash, too: until then, the bytes may be needed again.
+// Reclaim deletes orphaned records from a durable backend until ctx ends: those of expired or
+// evicted items, and those left by a crash or another generation. settled returns once the current
+// index would survive a crash: until then, the bytes may be needed again.
 func (r *Replica) Reclaim(ctx context.Context, settled func(context.Context) error) error {
 	d := &r.durable
 	again := time.NewTimer(0)
@@ -94,7 +92,7 @@ func (r *Replica) Reclaim(ctx context.Context, settled func(context.Context) err
 	}
 }
 
-// SweepStore is one look of Reclaim at all that the store has.
+// SweepStore is one pass of Reclaim over the whole backend.
 func (r *Replica) SweepStore(ctx context.Context, settled func(context.Context) error) error {
 	scanner, ok := r.backend.(kvadapter.Scanner)
 	if !ok {

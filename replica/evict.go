@@ -12,26 +12,25 @@ const (
 	// samples is how many entries Victim compares. On zipf reads the hit rate then
 	// is 0.1 points below exact LRU, without a list that every read must relink.
 	samples = 8
-	// sampleReach is how many entries Victim looks at, where some are of the dead,
-	// until one is a sample.
+	// sampleReach is how many entries Victim tries per sample, to skip tombstones.
 	sampleReach = 32
 	// sweepChunk is how many entries Dead looks at per locking.
 	sweepChunk = 512
 )
 
-// pass is how far a round over the index has come.
+// pass is the position of a scan of the index.
 type pass struct {
 	sync.Mutex
 	segment uint32
 	pos     uint32 // entries at and above it were looked at in this round
 }
 
-// Resize sets Options.MemoryLimit and HotCache anew. Over a smaller limit, the engine
-// evicts as ever; a smaller cache lets go at once. Calls must not overlap.
+// Resize changes Options.MemoryLimit and HotCache. Above a smaller limit the engine evicts as
+// usual; the cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
 	r.limit.Store(memoryLimit)
 	switch h := r.hot.Load(); {
-	case r.memory != nil: // every value is at hand
+	case r.memory != nil: // needs no cache
 	case h == nil || hotCache <= 0:
 		r.hot.Store(newHot(hotCache))
 	default:
@@ -39,9 +38,8 @@ func (r *Replica) Resize(memoryLimit, hotCache int64) {
 	}
 }
 
-// Over reports whether index and bytes together exceed the memory limit. Entries of
-// the dead do not count: no eviction would make room by adding one, and their number
-// has a bound of its own.
+// Over reports whether index and bytes together exceed the memory limit. Tombstones do not count:
+// an eviction adds one, so it cannot free them, and their number has a bound of its own.
 func (r *Replica) Over() bool {
 	limit := r.limit.Load()
 	return limit > 0 && r.Usage() > limit
@@ -67,8 +65,8 @@ func (r *Replica) Fits(n int) bool {
 	return limit == 0 || r.memory == nil || int64(n) <= limit
 }
 
-// Takes says whether the backend would take a value of size bytes, before it is
-// decided that it will. Errors: those of [kvadapter.Bounded] and of [writebehind.Queue.Rejects].
+// Takes checks that the backend would accept a value of size bytes, before the write is decided.
+// Errors: those of [kvadapter.Bounded] and of [writebehind.Queue.Rejects].
 func (r *Replica) Takes(key attune.Key, size int) error {
 	if err := r.queue.Rejects(key); err != nil {
 		return err
@@ -79,12 +77,11 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 	return r.bounded.Takes(key, size)
 }
 
-// Victim proposes the removal of one item: a dead one if it meets one, else the
-// least recently used of a random few, or of all if there are few; but not that of
-// the key spared, for which room is being made. ok is false when there is none.
-// The change names the version it saw, so an item that was written meanwhile
-// stays. With tombstones it is an eviction as [Replica.Merge] has it, not to be
-// stamped, and the bytes of dead items that were met are freed besides.
+// Victim proposes the removal of one item: an expired or flushed one if found, else the least
+// recently used of a random few, or of all if there are few; but not spare, for which space is
+// being freed. ok is false when there is none. The change names the version it saw, so an item that
+// was written meanwhile stays. With tombstones it is an eviction as in [Replica.Merge], not to be
+// stamped, and the bytes of such items are freed on the way.
 func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	now := r.now()
 	if r.tombs {
@@ -103,8 +100,8 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 			best, c, ok = used, removal(e), true
 		}
 	}
-	// Each from a segment of its own: those of one segment are compared with each
-	// other over and over, so where few old items came lately, used ones would go.
+	// One sample per segment: within one, the same entries are compared again and again, so a
+	// segment with few old items would lose recently used ones.
 	sampled := r.Len() >= segments
 	if sampled {
 		for range samples {
@@ -132,7 +129,7 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	return c, ok
 }
 
-// prey is Victim where most entries may be of the dead.
+// prey is Victim for an index with tombstones.
 func (r *Replica) prey(spare attune.KeyHash, now uint64) (c attune.Change, ok bool) {
 	best := ^uint64(0)
 	look := func(s *segment, e *entry) (live bool) {
@@ -169,8 +166,8 @@ func (r *Replica) prey(spare attune.KeyHash, now uint64) (c attune.Change, ok bo
 	if ok && !few {
 		return c, ok
 	}
-	// Where the living are far between, on from where the last search ended, so
-	// that to find all of them costs one round; where there are few, all of it.
+	// If live items are sparse, resume the last search, so that finding all of them costs one
+	// round; if entries are few, search all.
 	p := &r.hunt
 	p.Lock()
 	defer p.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// Records on their way to another replica, in little endian:
+// The format of exported records, in little endian:
 //
 //	1   recordFormat
 //	    records: 1 key length, 1 to maxKey; 8 stored; 4 value length;
@@ -32,13 +32,11 @@ const (
 	recordBuffer    = 64 << 10
 )
 
-// Export writes the bytes there are, for [Replica.Import], key by key while the
-// replica is used: of every item that has its bytes here, though one that is
-// written or evicted meanwhile may be missing. Expired items are among them, for
-// when that takes effect is not for one replica to say. So are those of flushed
-// prefixes, as a [Purge] needs their keys: it reads by hash. Memory does not grow with
-// the number of items; no lock is held while w writes. Errors: [ErrNoScan], the
-// backend's, w's.
+// Export writes the values, for [Replica.Import], key by key while the replica is used: of every
+// item that has its bytes here, though one that is written or evicted meanwhile may be missing.
+// Expired items are among them, as no single replica decides when expiry takes effect. So are those
+// of flushed prefixes, as a [Purge] needs their keys: it reads by hash. Memory does not grow with
+// the number of items; no lock is held while w writes. Errors: [ErrNoScan], the backend's, w's.
 func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
 }
@@ -52,11 +50,11 @@ func (c *Cut) WriteState(ctx context.Context, w io.Writer) error {
 	return c.replica.Export(ctx, w)
 }
 
-// Keys calls fn for the keys that have their bytes here, or others that the store did
-// not forget, in no order, some twice, and those that come or go meanwhile perhaps,
-// until it returns false. The text is valid during the call. Errors: [ErrNoScan], the backend's.
+// Keys calls fn, until it returns false, for the keys with current or stale bytes here, in no
+// order, some twice. Keys added or removed meanwhile may be missed. The text is valid during the
+// call. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
-	// What leaves the queue meanwhile the backend has when it is scanned.
+	// Records that leave the queue meanwhile are found by the scan.
 	if !r.eachQueued(fn) {
 		return nil
 	}
@@ -68,8 +66,8 @@ func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	return r.scan(ctx, func(text []byte, _ attune.Item) bool { return fn(text) })
 }
 
-// ExportKeys is [Replica.Export] for the keys named, and needs no list of them. Those
-// whose bytes are not here are passed over.
+// ExportKeys is [Replica.Export] for the keys named, and needs no list of them. Those whose bytes
+// are not here are skipped.
 func (r *Replica) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error {
 		for _, text := range texts {
@@ -81,7 +79,7 @@ func (r *Replica) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) e
 	})
 }
 
-// export writes the bytes of the keys that list tells until each returns false.
+// export writes the bytes of the keys that list yields until each returns false.
 func (r *Replica) export(ctx context.Context, w io.Writer, list func(each func(text []byte) bool) error) error {
 	buffer := bufio.NewWriterSize(w, recordBuffer)
 	out := exporter{r: r, ctx: ctx, w: sumWriter{w: buffer}}
@@ -109,8 +107,8 @@ func (r *Replica) export(ctx context.Context, w io.Writer, list func(each func(t
 }
 
 const (
-	// recordBatch is how many records are asked of a store outside this process in one
-	// round trip, or brought to it together, unless they have recordBytes.
+	// recordBatch and recordBytes limit the records read from or written to an external backend in
+	// one round trip.
 	recordBatch = 256
 	recordBytes = 1 << 20
 )
@@ -127,10 +125,10 @@ type exporter struct {
 	texts []byte // of keys
 	keys  []attune.Key
 	got   []Got
-	size  int // of what got asks for
+	size  int // of the values to fetch
 }
 
-// add writes the bytes of a key, or takes note of it.
+// add writes the bytes of a key, or batches it.
 func (x *exporter) add(text []byte) error {
 	key := attune.Key{Text: text, Hash: x.r.Hash(text)}
 	if x.r.memory != nil {
@@ -148,7 +146,7 @@ func (x *exporter) add(text []byte) error {
 	return x.flush()
 }
 
-// flush writes the bytes of the keys noted.
+// flush writes the batched keys' bytes.
 func (x *exporter) flush() error {
 	var keys []attune.Key
 	var ask []*Got
@@ -169,7 +167,7 @@ func (x *exporter) flush() error {
 			return err
 		}
 	}
-	clear(x.got) // or it keeps the values
+	clear(x.got) // release the values
 	x.texts, x.keys, x.got, x.size = x.texts[:0], x.keys[:0], x.got[:0], 0
 	return nil
 }
@@ -199,8 +197,8 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	return x.w.sum()
 }
 
-// eachQueued calls fn for the keys that have bytes on their way to the backend,
-// with no lock held, until it returns false, as it then does.
+// eachQueued calls fn for the keys with bytes in the write-behind queue, with no lock held, until
+// it returns false, as it then does.
 func (r *Replica) eachQueued(fn func(text []byte) bool) bool {
 	for i := range r.segs {
 		var texts [][]byte

@@ -31,11 +31,11 @@ type hot struct {
 	evicted evictions
 }
 
-// evictions counts them, and nothing else that the cache would have counted.
+// evictions records only the cache's evictions.
 type evictions struct {
 	stats.NoopRecorder
 	n    atomic.Int64
-	full atomic.Bool // there was one since the cache had its size
+	full atomic.Bool // there was one since the last resize
 }
 
 // RecordEviction implements stats.Recorder.
@@ -62,14 +62,14 @@ func newHot(bytes int64) *hot {
 	return h
 }
 
-// resize makes the cache larger or smaller; what is in it stays, if there is room.
+// resize changes the capacity; cached values stay if they fit.
 func (h *hot) resize(bytes int64) {
 	h.most.Store(bytes / hotShare)
 	h.evicted.full.Store(false)
 	h.cache.SetMaximum(uint64(bytes))
 }
 
-// get returns what is kept for a key, of whatever version.
+// get returns a key's cached record, of any version.
 func (h *hot) get(key attune.KeyHash) (kvadapter.Record, bool) {
 	if h == nil {
 		return kvadapter.Record{}, false
@@ -89,11 +89,11 @@ func (h *hot) add(key attune.KeyHash, rec kvadapter.Record) {
 	h.cache.Set(key, rec)
 }
 
-// roomy reports whether nothing had to go for another value yet.
+// roomy reports whether nothing was evicted since the last resize.
 func (h *hot) roomy() bool { return h != nil && !h.evicted.full.Load() }
 
-// replace puts rec, whose Value is never modified, in the place of what is kept
-// for a key, if anything is or there is room.
+// replace caches rec, whose Value is never modified, if the key is cached already or there is
+// space.
 func (h *hot) replace(key attune.KeyHash, rec kvadapter.Record) {
 	if h == nil {
 		return
@@ -111,7 +111,7 @@ func (h *hot) replace(key attune.KeyHash, rec kvadapter.Record) {
 	})
 }
 
-// drop makes room. That the bytes are of no use any more is said by the index.
+// drop only frees memory: the index decides whether bytes are valid.
 func (h *hot) drop(key attune.KeyHash) {
 	if h != nil {
 		h.cache.Invalidate(key)
@@ -126,7 +126,7 @@ func (h *hot) size() int64 {
 	return int64(h.cache.WeightedSize())
 }
 
-// evictions is how many values went for others.
+// evictions is the number of evicted values.
 func (h *hot) evictions() int64 {
 	if h == nil {
 		return 0

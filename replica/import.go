@@ -14,18 +14,15 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// Import reads what [Replica.Export] wrote and keeps, as Restore does, those
-// bytes that the index names by then and the backend does not have; n is their
-// number. It may be called while the replica is used. A record that the backend
-// refuses as too large is passed over: a read will find it missing. So is one for which
-// a store outside this process has no room, which may have some for others; but a
-// durable store is waited for until it has, as all of them are to be there. What was
-// kept before an error stays, and is right.
+// Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index
+// names by then and the backend does not have; n is their number. It may be called while the
+// replica is used. A record that the backend rejects as too large is skipped: a read will find it
+// missing. So is one for which an external backend has no space, as others may fit; but a durable
+// backend must store all, so Import waits for space. Records stored before an error remain valid.
 //
-// rd is read ahead, save for a [bufio.Reader] of at least 64 KiB, which is left
-// at the end of the stream. Errors: [ErrCorrupt], rd's, the backend's, the cause
-// of ctx, which does not interrupt a read of rd; [io.ErrUnexpectedEOF] if it
-// ended early.
+// rd is read ahead, except for a [bufio.Reader] of at least 64 KiB, which is left at the end of the
+// stream. Errors: [ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a
+// read of rd; [io.ErrUnexpectedEOF] if it ended early.
 func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
 	in := r.importer(ctx, rd)
 	err = in.read()
@@ -51,8 +48,8 @@ func (r *Replica) importer(ctx context.Context, rd io.Reader) *importer {
 	return &importer{r: r, ctx: ctx, src: sumReader{r: bufio.NewReaderSize(rd, recordBuffer)}, skip: make([]byte, kvadapter.Large)}
 }
 
-// importer keeps records many at a time, as a round trip to a backend outside this
-// process for each would take far longer than they took to come.
+// importer stores records in batches, as a round trip to an external backend for each would take
+// far longer than receiving them.
 type importer struct {
 	r   *Replica
 	ctx context.Context
@@ -74,7 +71,7 @@ type content struct {
 	value  []byte
 }
 
-// read reads the records, and keeps all but the last.
+// read reads all records, and stores all but the last batch.
 func (in *importer) read() error {
 	src := &in.src
 	if err := src.read(in.head[:1]); err != nil {
@@ -133,7 +130,7 @@ func (in *importer) record() (more bool, err error) {
 	return true, nil
 }
 
-// take reads a value, and takes it if the index names it. Only then is memory made for it.
+// take reads a value, and takes it if the index names it. Only then does it allocate.
 func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	rec := content{key: attune.Key{Text: text, Hash: in.r.Hash(text)}, stored: stored, size: size}
 	s := in.r.segment(rec.key.Hash)
@@ -167,7 +164,7 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	return nil
 }
 
-// flush keeps what was taken.
+// flush stores the batch.
 func (in *importer) flush() (err error) {
 	if in.r.memory != nil {
 		for i := 0; i < len(in.recs) && err == nil; i++ {
@@ -176,7 +173,7 @@ func (in *importer) flush() (err error) {
 	} else {
 		err = in.send()
 	}
-	clear(in.recs) // or it keeps large values
+	clear(in.recs) // release large values
 	in.recs, in.memory, in.size = in.recs[:0], in.memory[:0], 0
 	return err
 }
@@ -198,7 +195,7 @@ func (in *importer) keepHere(rec *content) error {
 	return err
 }
 
-// send brings the records that a backend outside this process lacks there.
+// send writes the records that an external backend lacks.
 func (in *importer) send() error {
 	lacking, failed := in.r.lacking(in.ctx, in.recs)
 	all := newOutcomes(len(lacking))
@@ -224,8 +221,8 @@ func (r *Replica) names(s *segment, key attune.Key, stored attune.Version, size 
 	return e != nil && !e.bare() && e.stored == stored && int(e.size) == size
 }
 
-// Lacking returns those of keys that the index names bytes of which the backend does
-// not have. Nothing counts as read. Errors: the backend's, the cause of ctx.
+// Lacking returns the keys whose bytes the index names and the backend lacks. Nothing counts as
+// read. Errors: the backend's, the cause of ctx.
 func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, err error) {
 	var named []content
 	for _, key := range keys {
@@ -243,9 +240,9 @@ func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []att
 	return lacking, err
 }
 
-// InBackend reports for each of keys whether the backend has the bytes of version
-// stored[i], or need not have them, as the index names others or none. It has not what is
-// still on its way there. An error is the backend's, for those keys that it did not answer for.
+// InBackend reports for each of keys whether the backend has the bytes of version stored[i], or
+// need not have them, as the index names others or none. Queued bytes do not count. An error is the
+// backend's, for those keys that it did not answer for.
 func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []attune.Version) (in []bool, failed error) {
 	in = make([]bool, len(keys))
 	var recs []content
@@ -291,7 +288,7 @@ func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []conten
 	return lacking, nil
 }
 
-// has reports whether what the backend answered for rec is it.
+// has reports whether the backend's response matches rec.
 func (r *Replica) has(rec *content, found *kvadapter.Record, err error) (bool, error) {
 	if err != nil {
 		if errors.Is(err, kvadapter.ErrNotFound) {
@@ -302,10 +299,9 @@ func (r *Replica) has(rec *content, found *kvadapter.Record, err error) (bool, e
 	return r.wrote(&attune.Item{Stored: rec.stored, Size: rec.size}, found), nil
 }
 
-// Restore keeps it.Value, the bytes of it.Stored, which a peer had and the
-// backend here did not, if the index still names them. It returns when the
-// backend has them. A Value of [kvadapter.Large] or more is handed over. Errors:
-// the backend's, the cause of ctx.
+// Restore is read repair: it stores it.Value, a peer's bytes of version it.Stored, if the index
+// still names them. It returns when the backend has them. A Value of [kvadapter.Large] or more is
+// handed over. Errors: the backend's, the cause of ctx.
 func (r *Replica) Restore(ctx context.Context, key attune.Key, it attune.Item) error {
 	one := newOutcomes(1)
 	kept, err := r.restore(&content{key, it.Stored, len(it.Value), it.Value}, one.next())
@@ -344,8 +340,8 @@ func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kep
 	if r.memory != nil {
 		return true, r.memory.Put(context.Background(), key, record)
 	}
-	// They count as being as new as the change that names them now, or bytes of a version between,
-	// which that change replaced, would count as newer.
+	// Queue them under the entry's current version, or the bytes of a superseded version in between
+	// would count as newer.
 	r.queue.Put(writebehind.Entry{Key: key, Version: e.version, Record: record, Spare: true}, done)
 	return true, nil
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// An index on its way to another replica, in little endian:
+// The format of an index snapshot, in little endian:
 //
 //	1   indexFormat
 //	8   floor
@@ -24,14 +24,14 @@ import (
 //
 //	entry: 16 hash  8 version  8 stored  8 cas  8 meta  4 flags  4 size  4 used
 //
-// Counts are of a block, so that a reader allocates for what it has read and
-// never for what it is told. Nothing depends on how the index is divided.
+// Counts are of a block, so that a reader allocates for data it has read, never for a claimed
+// length. Nothing depends on how the index is divided.
 const (
 	indexFormat = 1
 	entryLen    = 64 - 4 // without the link
 	blockLen    = cutPages * pageLen
 
-	// What Decide and the protocols let into an index at all.
+	// The limits that Decide and the protocols enforce.
 	maxKey   = 250
 	maxValue = 128 << 20
 )
@@ -49,7 +49,7 @@ func (e *entry) encode(b *[entryLen]byte) {
 	le.PutUint64(b[32:], e.cas)
 	meta := e.meta &^ metaFetched
 	if !e.dead() {
-		meta &^= metaBare // freed here is not freed there
+		meta &^= metaBare // freeing is not replicated
 	}
 	le.PutUint64(b[40:], meta)
 	le.PutUint32(b[48:], e.flags)
@@ -57,7 +57,7 @@ func (e *entry) encode(b *[entryLen]byte) {
 	le.PutUint32(b[56:], e.used)
 }
 
-// decode takes dead entries only if told that there may be some.
+// decode accepts tombstones only if tombs is set.
 func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 	*e = entry{
 		hash:    attune.KeyHash{le.Uint64(b[0:]), le.Uint64(b[8:])},
@@ -91,7 +91,7 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 	return nil
 }
 
-// sumWriter and sumReader keep the checksum of what passed.
+// sumWriter and sumReader keep a running checksum.
 type sumWriter struct {
 	w   io.Writer
 	n   int64
@@ -119,8 +119,8 @@ type sumReader struct {
 	r       io.Reader
 	crc     uint32
 	own     bool    // checksums are part of the next: see recordFormatOwn
-	trusted bool    // what was before may be missing, and others have checked what is here
-	sum     [4]byte // here, for a slice of it on the stack would be one of the heap
+	trusted bool    // earlier data may be missing; the rest was verified already
+	sum     [4]byte // a field, as a local array would escape to the heap
 }
 
 // read fills b. An end of the stream is never expected.
@@ -150,15 +150,14 @@ func (s *sumReader) check() error {
 	return nil
 }
 
-// Install replaces the whole index, and the floor, by what [Cut.WriteTo] wrote,
-// and reads no byte more. To readers that is one moment, after all was read and
-// verified; until then, and if it fails, nothing changes.
+// Install replaces the whole index, and the floor, by what [Cut.WriteTo] wrote, and reads no byte
+// more. To readers that is atomic, after all was read and verified; until then, and if it fails,
+// nothing changes.
 //
-// The index must be newer than every change applied here: a log's snapshot is.
-// Bytes stay, in the backend and on their way to it, and are answers where the
-// new index names their version; Settle ends as it would have. A
-// [kvadapter.Memory] loses those of keys that are no longer indexed, which
-// nothing would ever remove. An open Cut stays what it is.
+// The index must be newer than every change applied here: a log's snapshot is. Bytes stay, in the
+// backend and its queue, and are served where the new index names their version; Settle ends as it
+// would have. A [kvadapter.Memory] loses those of keys that are no longer indexed, which nothing
+// would ever remove. An open Cut is not affected.
 //
 // Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's;
 // [io.ErrUnexpectedEOF] if it ended early.
@@ -170,8 +169,8 @@ func (r *Replica) Install(rd io.Reader) error {
 	return err
 }
 
-// Prepared is an index that was read and is not the replica's yet; afterwards,
-// the one that was. Of its segments it uses what makes the index, and bytes.
+// Prepared is an index that was read and not installed yet; after Swap, the previous one. Its
+// segments use only the index fields and bytes.
 type Prepared struct {
 	segs     []segment
 	tombs    bool // Options.Tombstones of the reader
@@ -182,7 +181,7 @@ type Prepared struct {
 	rules    ruleSet
 }
 
-// Prepare is the part of Install that takes its time, and changes nothing.
+// Prepare is the slow part of Install, and changes nothing.
 func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
 	in, err := r.readIndex(rd)
 	if err != nil {
@@ -263,7 +262,7 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 	if old, _ := s.find(e.hash); old != nil {
 		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, e.hash)
 	}
-	// A peer's clock that is ahead would make its items the last to go for good.
+	// If a peer's clock is ahead, its items would always be evicted last.
 	e.use(min(e.usedAt(), now))
 	if e.rule() {
 		e.meta = e.meta&^(0xff<<keyShift) | metaBare // an older release keeps the length of its key
@@ -284,8 +283,8 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 	return nil
 }
 
-// Swap is the rest of Install, once for an index. It is quick but for a
-// [kvadapter.Memory] that has bytes of many keys to forget.
+// Swap is the rest of Install, once for an index. It is quick except for a [kvadapter.Memory] that
+// must delete many records.
 func (r *Replica) Swap(in *Prepared) {
 	r.swap(in)
 	if r.memory != nil {
@@ -345,13 +344,13 @@ func (r *Replica) forget(s, old *segment) {
 	}
 }
 
-// Expiring is the number of entries that have an expiry, dead ones included.
+// Expiring is the number of entries that have an expiry, expired ones included.
 func (r *Replica) Expiring() int64 { return r.expiring.Load() }
 
-// Digest sums up all that is replicated: the floor, and of every entry above it
-// everything but Fetched and Accessed, and with tombstones the key's length. It is equal on replicas that applied the
-// same changes, in whatever order their indexes have them. It goes through the
-// whole index, and means nothing if changes are applied meanwhile.
+// Digest hashes the replicated state: the floor, and of every entry above it everything but Fetched
+// and Accessed, and with tombstones the key's length. It is equal on replicas that applied the same
+// changes, in whatever order their indexes have them. It goes through the whole index, and means
+// nothing if changes are applied meanwhile.
 func (r *Replica) Digest() uint64 {
 	var b [entryLen]byte
 	floor := r.floor.Load()

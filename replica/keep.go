@@ -34,10 +34,9 @@ const (
 	usedTurn = 16
 )
 
-// keeping is what a replica does over a backend that forgets a record when its time has
-// come, a [kvadapter.Keeper]: without it, the bytes of expired items push out those of
-// live ones there. Bytes are sent with the time that the index says they are needed for.
-// When an item gets more time, and not its bytes anew, that is renewed.
+// keeping is the state for a backend whose records expire, a [kvadapter.Keeper]: without expiry,
+// the bytes of expired items would evict those of live ones there. Records are sent with a TTL
+// derived from the index, which is renewed when an item's expiry is extended without new bytes.
 type keeping struct {
 	keeper kvadapter.Keeper // nil if the backend is none
 
@@ -45,7 +44,7 @@ type keeping struct {
 
 	mu      sync.Mutex // taken under the lock of a segment
 	waiting map[attune.KeyHash][]byte
-	stirred chan struct{} // has room for one: something waits
+	stirred chan struct{} // capacity 1: renewals are waiting
 }
 
 func (k *keeping) init(b kvadapter.Backend) {
@@ -56,15 +55,14 @@ func (k *keeping) init(b kvadapter.Backend) {
 	}
 }
 
-// forever is an item's time that never comes.
+// forever means no expiry.
 const forever = math.MaxUint64
 
-// keptUntil is the time until which a backend is to keep e's bytes at least. It is later
-// than the expiry, so that a renewal may be late, as when the backend is out of reach
-// for a while. And it moves in steps, so that an item which is touched all the time is
-// renewed once in a while.
+// keptUntil is the time until which a backend is to keep e's bytes at least. It is later than the
+// expiry, so that a renewal may be late, as when the backend is unreachable for a while. And it
+// moves in steps, so that an item which is touched all the time is renewed once in a while.
 //
-// It follows from the entry alone: what the backend was last told is known by that.
+// It follows from the entry alone, so the TTL last sent need not be stored.
 func (e *entry) keptUntil() uint64 {
 	x := e.expires()
 	if x == 0 {
@@ -84,7 +82,7 @@ func (r *Replica) keep(e *entry) time.Duration {
 	return max(time.Duration(until-min(until, r.reached()))*time.Millisecond, orphanKeep)
 }
 
-// reached is how late it is by the clock that items expire by, as far as that is known.
+// reached is the latest known time of the clock that items expire by.
 func (r *Replica) reached() uint64 {
 	if told := max(r.passed.Load(), r.freed.Load()); told != 0 {
 		return told
@@ -114,8 +112,8 @@ func (r *Replica) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 	return r.keep(e)
 }
 
-// renew has the backend keep what it has of a key for as long as the index says when it
-// is asked, which is soon. The text may be nil.
+// renew queues a renewal of a record's TTL, which is read from the index when it is sent. The text
+// may be nil.
 func (r *Replica) renew(key attune.Key) {
 	k := &r.keeping
 	if k.keeper == nil || key.Text == nil {
@@ -129,7 +127,7 @@ func (r *Replica) renew(key attune.Key) {
 	poke(k.stirred)
 }
 
-// poke says that there is something to do.
+// poke signals c without blocking.
 func poke(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -146,9 +144,8 @@ func (r *Replica) used(key attune.Key, e *entry) {
 	}
 }
 
-// Tend keeps a backend up to date that is neither in this process nor durable, until ctx
-// ends: it renews what has got more time, and deletes what the index does not name. It
-// returns at once for any other.
+// Tend keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
+// renews extended TTLs, and deletes orphaned records. It returns at once for any other.
 func (r *Replica) Tend(ctx context.Context) {
 	k := &r.keeping
 	if k.keeper == nil {
@@ -175,13 +172,13 @@ func (r *Replica) Tend(ctx context.Context) {
 	}
 }
 
-// renewal is one on its way to the backend.
+// renewal is a TTL update in flight.
 type renewal struct {
 	key   attune.Key
 	until uint64
 }
 
-// renewAll makes the renewals that wait. It reports whether none has to wait on.
+// renewAll sends the queued renewals. It reports whether none needs a retry.
 func (r *Replica) renewAll(ctx context.Context) bool {
 	k := &r.keeping
 	k.mu.Lock()
@@ -212,7 +209,7 @@ func (r *Replica) renewAll(ctx context.Context) bool {
 		e := r.lookup(s, h)
 		switch {
 		case e == nil || e.bare():
-		case r.queue.Version(h) != 0: // bytes on their way may have the time from before
+		case r.queue.Version(h) != 0: // a queued write may carry the old TTL
 			all = false
 			r.renew(key)
 		default:
@@ -228,8 +225,8 @@ func (r *Replica) renewAll(ctx context.Context) bool {
 	return all
 }
 
-// outdated reports whether the backend is to keep an item for longer by now than it was
-// told: whatever it was told meanwhile, it may have heard of that first.
+// outdated reports whether the item now needs a longer TTL than n set: n may have overwritten that
+// of a concurrent write.
 func (r *Replica) outdated(n *renewal) bool {
 	s := r.segment(n.key.Hash)
 	s.mu.Lock()

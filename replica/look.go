@@ -8,17 +8,17 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// State is what the index has of a key.
+// State is a key's state in the index.
 type State string
 
 // States of a key.
 const (
 	Absent  State = "absent"  // no entry
 	Present State = "present" // an item, which may be expired
-	Freed   State = "freed"   // an expired item whose bytes were given back
-	Deleted State = "deleted" // the entry of a deletion, kept until all have heard of it
-	Evicted State = "evicted" // the same of an eviction
-	Flushed State = "flushed" // an entry that a flush killed
+	Freed   State = "freed"   // an expired item whose bytes were freed
+	Deleted State = "deleted" // a tombstone, kept until all replicas have it
+	Evicted State = "evicted" // tombstone of an eviction
+	Flushed State = "flushed" // an entry of a flushed item
 )
 
 // Where says where the bytes of an item are.
@@ -28,14 +28,14 @@ type Where string
 const (
 	Nowhere  Where = ""         // there are none to look for
 	InMemory Where = "memory"   // in this process
-	Staged   Where = "staged"   // in this process, on their way to the store
-	InHot    Where = "hot"      // in the cache of what is read often
-	InStore  Where = "store"    // in the store outside this process, which was asked
-	Lost     Where = "missing"  // the store has none, or those of another version
-	Unknown  Where = "no reply" // the store did not say
+	Staged   Where = "staged"   // in the write-behind queue
+	InHot    Where = "hot"      // in the hot cache
+	InStore  Where = "store"    // in the external backend, which was queried
+	Lost     Where = "missing"  // the backend has none, or another version
+	Unknown  Where = "no reply" // the backend failed
 )
 
-// Look is what a replica has of a key, for people.
+// Look describes a key on a replica, for operators.
 type Look struct {
 	Item  attune.Item // as indexed, without Value; with Present and Freed all of it, else the Version at most
 	State State
@@ -43,8 +43,8 @@ type Look struct {
 	Err   error // why Bytes is Unknown
 }
 
-// Look tells what this replica has of a key. It counts as no read. A backend outside
-// this process is asked, for as long as ctx lasts, if that has the bytes.
+// Look describes a key, and does not count as a read. An external backend is queried for the bytes,
+// until ctx ends.
 func (r *Replica) Look(ctx context.Context, key attune.Key) Look {
 	l := r.glance(key)
 	if l.State != Present || l.Bytes != Nowhere {
@@ -65,7 +65,7 @@ func (r *Replica) Look(ctx context.Context, key attune.Key) Look {
 	return l
 }
 
-// glance is Look as far as it can be said without the backend.
+// glance is Look without querying the backend.
 func (r *Replica) glance(key attune.Key) Look {
 	s := r.segment(key.Hash)
 	s.mu.Lock()

@@ -10,10 +10,9 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Mark sums up what is replicated of a key in one word: the version of its
-// entry, and in the highest bit, which versions do not reach before 2089,
-// whether exactly that version was evicted. Zero is no entry. Of two marks of a
-// key the one that is Newer wins on every replica.
+// Mark encodes a key's replicated state in one word: the version of its entry, and in the highest
+// bit, which versions do not reach before 2089, whether exactly that version was evicted. Zero is
+// no entry. Of two marks of a key the one that is Newer wins on every replica.
 type Mark uint64
 
 const markEvicted Mark = 1 << 63
@@ -32,13 +31,12 @@ func (m Mark) Version() attune.Version { return attune.Version(m &^ markEvicted)
 // Evicted reports whether it is the mark of a version that was evicted.
 func (m Mark) Evicted() bool { return m&markEvicted != 0 }
 
-// Newer reports whether m wins over o: by version, and of one version what says
-// that it is gone.
+// Newer reports whether m wins over o: by version, and at equal versions an eviction wins.
 func (m Mark) Newer(o Mark) bool {
 	return bits.RotateLeft64(uint64(m), 1) > bits.RotateLeft64(uint64(o), 1)
 }
 
-// mark is that of e, zero if there is no such entry or a flush killed it.
+// mark is that of e, zero if there is no such entry or it is flushed.
 func (e *entry) mark(floor attune.Version) Mark {
 	if e == nil || e.version <= floor {
 		return 0
@@ -46,12 +44,12 @@ func (e *entry) mark(floor attune.Version) Mark {
 	return MarkOf(e.version, e.dead() && e.flags == evicted)
 }
 
-// key64 is what a peer calls a key by: the byte that picks its segment here, and
-// as much of the word that picks the bucket.
+// key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the
+// word that picks the bucket.
 func key64(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 
-// evicts reports whether c is the eviction of exactly one version: no write of
-// its own, so wherever that version is the newest, and there alone, it is gone.
+// evicts reports whether c is the eviction of exactly one version. It is no write: it removes the
+// item only where that version is the newest.
 func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == c.Prior }
 
 // eviction is the change that evicts exactly e's version.
@@ -63,29 +61,27 @@ func eviction(e *entry) attune.Change {
 	}
 }
 
-// Merge is Apply for an engine whose replicas see changes in different orders,
-// and needs [Options.Tombstones]. Of two changes of a key the one with the newer
-// mark wins; once all have all of them, however often, all are equal. A removed
-// item leaves an entry with the version of its removal; c.Item.Deleted with
-// c.Item.Version == c.Prior is the eviction of that version, and leaves it
-// marked as dead. Nothing that a flush or the horizon of [Replica.SetCollected]
-// deleted comes back.
+// Merge is Apply for an engine whose replicas see changes in different orders, and needs
+// [Options.Tombstones]. Of two changes of a key the one with the newer mark wins; replicas converge
+// once they have all changes, even with duplicates. A removed item leaves a tombstone with the
+// version of its removal; c.Item.Deleted with c.Item.Version == c.Prior is the eviction of that
+// version, and leaves it marked as dead. Nothing that a flush or the horizon of
+// [Replica.SetCollected] deleted comes back.
 //
-// With guard, for changes decided here, also c.Prior must hold, as for Apply: a
-// dead entry counts as none, an expired one by its version, and an eviction is
-// for a live version only. A change that keeps bytes which were freed since is
-// refused too: by now, it would be decided differently. Without guard, for
-// changes from elsewhere, Prior says no more than whether it is an eviction.
+// With guard, for changes decided here, also c.Prior must hold, as for Apply: a tombstone counts as
+// none, an expired one by its version, and an eviction is for a live version only. A change that
+// keeps bytes which were freed since is refused too: by now, it would be decided differently.
+// Without guard, for changes from peers, Prior says no more than whether it is an eviction.
 //
 // at is the time since [Options.Start], for recency and statistics, so that a caller with many
 // changes reads the clock once.
 //
-// was and is are the entry's mark before and after, equal if nothing was
-// applied; an entry that a flush killed is none.
+// was and is are the entry's mark before and after, equal if nothing was applied; a flushed entry
+// has none.
 //
-// An item without a Value whose bytes are not here either (see [Held.Change])
-// is taken in all the same: reading it is [ErrGone], and [Replica.Restore] brings
-// the bytes. As to bytes, err and Settle all is as with Apply.
+// An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted:
+// reading it is [ErrGone], and [Replica.Restore] brings the bytes. As to bytes, err and Settle all
+// is as with Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is Mark, applied bool, err error) {
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
@@ -179,7 +175,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	switch is := e.bare(); {
 	case added:
 		r.number(is).Add(1)
-	case is != bare: // an overwritten item leaves alone what all cores count in
+	case is != bare: // an overwrite avoids these contended counters
 		r.number(bare).Add(-1)
 		r.number(is).Add(1)
 	}
@@ -237,13 +233,13 @@ func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool
 	}
 }
 
-// count counts an entry in or out, by.
+// count adds (1) or subtracts (-1) e in the totals.
 func (r *Replica) count(s *segment, e *entry, by int64) {
 	r.weigh(s, e, by)
 	r.number(e.bare()).Add(by)
 }
 
-// weigh is count without how many there are.
+// weigh is count without the entry count.
 func (r *Replica) weigh(s *segment, e *entry, by int64) {
 	s.bytes += by * e.bytes()
 	r.mortal(e, by)
@@ -257,7 +253,7 @@ func (r *Replica) number(bare bool) *atomic.Int64 {
 	return &r.items
 }
 
-// end counts, for statistics, an item whose bytes go.
+// end counts an item whose bytes are removed.
 func (c *counters) end(e *entry, dead, evicted bool) {
 	switch {
 	case dead:
@@ -270,7 +266,7 @@ func (c *counters) end(e *entry, dead, evicted bool) {
 	}
 }
 
-// MarkOf is the mark of a key's entry, dead or not; 0 if there is none.
+// MarkOf is the mark of a key's entry or tombstone; 0 if there is none.
 func (r *Replica) MarkOf(h attune.KeyHash) Mark {
 	s := r.segment(h)
 	s.mu.Lock()
@@ -279,9 +275,8 @@ func (r *Replica) MarkOf(h attune.KeyHash) Mark {
 	return e.mark(r.Floor())
 }
 
-// Each calls fn for every entry of one of the [Segments] parts of the index,
-// dead ones included, while that part stands still: fn must not call r. Entries
-// that a flush killed are none.
+// Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
+// under that part's lock: fn must not call r. Flushed entries are skipped.
 func (r *Replica) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
 	s := &r.segs[segment]
 	s.mu.Lock()
@@ -297,12 +292,12 @@ func (r *Replica) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
 
 // Held is an entry as it goes to a peer.
 type Held struct {
-	Key  attune.Key  // without a Text if the backend does not tell, or has no bytes
-	Item attune.Item // Deleted if it is dead; without a Value if that is not at hand
+	Key  attune.Key  // without a Text unless the backend has and returns it
+	Item attune.Item // Deleted for a tombstone; without a Value if unavailable
 	Mark Mark
 }
 
-// Change is what makes a peer that merges it have the entry, too.
+// Change returns the change that replicates the entry to a peer.
 func (h Held) Change() attune.Change {
 	c := attune.Change{Key: h.Key, Item: h.Item, Prior: attune.AnyVersion}
 	if h.Mark.Evicted() {
@@ -311,11 +306,10 @@ func (h Held) Change() attune.Change {
 	return c
 }
 
-// Fetch calls fn for each entry whose hash goes by key: nearly always one, or
-// none. Text and Value come with it only from a [kvadapter.Loader]. They are put
-// in buf, growing it if they must, and valid until fn returns; a Value of
-// [kvadapter.Large] or more is shared and must not be modified. fn must not call
-// r. Fetch returns buf, for the next call.
+// Fetch calls fn for each entry whose hash matches key: nearly always one, or none. Text and Value
+// come with it only from a [kvadapter.Loader]. They are put in buf, growing it if they must, and
+// valid until fn returns; a Value of [kvadapter.Large] or more is shared and must not be modified.
+// fn must not call r. Fetch returns buf, for the next call.
 //
 // key is of h[0] the highest byte, and of h[1] all others.
 func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {

@@ -103,7 +103,7 @@ type rules struct {
 	secret uint64
 	// newest is at least the version of every rule, and 0 if there is none.
 	newest atomic.Uint64
-	added  chan struct{} // has room for one: wakes the Purge
+	added  chan struct{} // capacity 1: wakes the Purge
 	// unlisted are keys for the Purge that the backend may not have: a touch brings no bytes.
 	unlisted awaited
 
@@ -183,8 +183,8 @@ func (r *Replica) PrefixRule(prefix []byte) (attune.Change, error) {
 	return attune.Change{Key: key, Item: item, Prior: attune.AnyVersion}, nil
 }
 
-// FlushPrefixNow stamps and applies a change of PrefixRule while nothing else happens here, as
-// [Replica.FlushNow] does.
+// FlushPrefixNow stamps and applies a change of PrefixRule under all locks, as [Replica.FlushNow]
+// does.
 func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
 	r.lockAll()
 	defer r.unlockAll()

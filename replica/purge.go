@@ -106,7 +106,7 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 	return err
 }
 
-// recheck takes back what rules and items that have arrived since its last call put in doubt.
+// recheck lowers clean and due for rules and items that arrived since its last call.
 func (p *Purge) recheck() {
 	t := &p.Replica.rules
 	t.mu.Lock()

@@ -10,20 +10,20 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Torn is a state of which parts are missing. Its reader ends in front of each gap; Next goes
-// on behind it, and returns false at the end.
+// Torn is a state with gaps. Its reader ends before each gap; Next continues after it, and returns
+// false at the end.
 type Torn interface {
 	io.Reader
 	Next() bool
 }
 
-// InstallRest is [Replica.Install] for all that is whole of an index, and [Replica.Import]
-// for what follows it, if the backend is memory in this process. Errors: those of reading,
+// InstallRest is [Replica.Install] for the intact parts of an index, and [Replica.Import] for what
+// follows it, if the backend is memory in this process. Errors: those of reading,
 // [io.ErrUnexpectedEOF] if the beginning is missing.
 //
-// Behind a gap mostly a block of the index or a record of bytes begins. In a state of an
-// earlier release that may be anywhere, so it is searched for. What is no entry does no harm,
-// as no client has a key of that hash; and bytes count only if an entry names them.
+// After a gap usually a block of the index or a record of bytes begins. In a state of an earlier
+// release that may be anywhere, so it is searched for. A false entry does no harm, as no client has
+// a key of that hash; and bytes count only if an entry names them.
 func (r *Replica) InstallRest(ctx context.Context, rd Torn) error {
 	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
 	in, src := r.prepared(), &sumReader{r: t.buf}
@@ -34,7 +34,7 @@ func (r *Replica) InstallRest(ctx context.Context, rd Torn) error {
 	for more, damaged := true, false; more; {
 		n, err := in.readBlock(src, b, r.now())
 		more = n > 0
-		// Behind damage, a 0 may be anything.
+		// After damage, a 0 may be anything.
 		if damaged = damaged || missing(err); missing(err) || damaged && n == 0 && err == nil && !r.valuesFollow(in, t.buf) {
 			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
 				more = in.blockAt(b)
@@ -81,7 +81,7 @@ func (r *Replica) RemoveLost(ctx context.Context) error {
 		for at := s.n; at > 0; at-- {
 			e := s.at(at - 1)
 			rec := content{key: attune.Key{Hash: e.hash}, stored: e.stored, size: int(e.size)}
-			if e.bare() || r.queue.Value(e.hash, e.stored) != nil { // on the way to the backend
+			if e.bare() || r.queue.Value(e.hash, e.stored) != nil { // queued for the backend
 				continue
 			}
 			found, err := r.backend.Get(ctx, rec.key, buf)
@@ -101,7 +101,7 @@ func (r *Replica) RemoveLost(ctx context.Context) error {
 	return nil
 }
 
-// missing reports whether err is that of a gap, or of what was taken for something else.
+// missing reports whether err comes from a gap, or from misidentified data.
 func missing(err error) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, ErrCorrupt)
 }
@@ -111,8 +111,8 @@ type torn struct {
 	buf *bufio.Reader
 }
 
-// seek discards what is in front of the first place that is wanted, by the next most bytes,
-// of which there are fewer in front of a gap. It returns false at the end.
+// seek skips to the first position where wanted accepts the next most bytes (fewer before a gap).
+// It returns false at the end.
 func (t *torn) seek(most int, wanted func([]byte) bool) (bool, error) {
 	for {
 		b, err := t.buf.Peek(most)

@@ -16,12 +16,11 @@ var (
 	// ErrSaving is returned by Save while an earlier one is open. Close that
 	// first, or try again later.
 	ErrSaving = errors.New("the items are being saved already")
-	// ErrSaveBehind is returned by Each when items were overwritten or deleted
-	// faster than they were taken, so that more of them had to be kept than the
-	// limit allows. Take them faster, or when less is written.
+	// ErrSaveBehind is returned by Each when items were overwritten or deleted faster than they
+	// were read, so that their copies exceeded the limit. Read them faster, or when less is
+	// written.
 	ErrSaveBehind = errors.New("items are overwritten faster than they are saved")
-	// ErrSaveReplaced is returned by Each when Install replaced the index. A new
-	// Save can be.
+	// ErrSaveReplaced is returned by Each when Install replaced the index. Start a new Save.
 	ErrSaveReplaced = errors.New("the index was replaced by that of another controller")
 )
 
@@ -48,18 +47,18 @@ type Save struct {
 	replica *Replica
 	loader  kvadapter.Loader // nil if bytes are outside this process
 	scanner kvadapter.Scanner
-	now     uint64 // an entry's time: items that expired by then are none
+	now     uint64 // an entry's time: items that expired by then are skipped
 	floor   uint64
 	rules   *ruleSet
 	limit   int64
 	parts   [segments]part
 
 	counted atomic.Bool  // over is final
-	indexed int64        // items there were, expired and flushed ones included
-	over    atomic.Int64 // those of them that were met
-	given   int64        // items that fn got; the taker's alone
+	indexed int64        // items at the start, expired and flushed ones included
+	over    atomic.Int64 // expired or flushed ones found
+	given   int64        // items passed to fn; reader only
 
-	held   atomic.Int64 // bytes that what is aside takes, and the sets of parts
+	held   atomic.Int64 // bytes of aside, and of the sets of parts
 	failed atomic.Bool  // err is set
 
 	mu    sync.Mutex // guards the rest; taken under the lock of a segment
@@ -72,7 +71,7 @@ type Save struct {
 type saved struct {
 	text []byte
 	item attune.Item
-	buf  []byte // what both are in, to be used again
+	buf  []byte // backs both; reused
 }
 
 func (s *saved) bytes() int64 { return int64(len(s.text)+len(s.item.Value)) + 128 }
@@ -80,20 +79,19 @@ func (s *saved) bytes() int64 { return int64(len(s.text)+len(s.item.Value)) + 12
 // part is a segment as a Save sees it, guarded by the segment's lock.
 type part struct {
 	save *Save
-	// pos: entries at and above it were given out, or are in touched.
+	// pos: entries at and above it were emitted, or are in touched.
 	pos uint32
-	// touched are keys that changed since the moment, or that need not be given out
-	// for another reason.
+	// touched are keys that changed since the snapshot, or that need not be emitted for another
+	// reason.
 	touched map[attune.KeyHash]struct{}
-	// owed are touched items whose bytes are still in the store, and are to be read
-	// before others take their place. Only if the store is outside this process.
+	// owed are touched items whose bytes are still in an external backend, and must be read before
+	// they are overwritten.
 	owed map[attune.KeyHash]attune.Item
 }
 
-// Save marks this moment: every change that was applied before is in the Save, none
-// that comes later is. now, in unix milliseconds, says what has expired. limit, in
-// bytes, bounds what must be kept of items that change before they are taken. The
-// caller must Close it. Errors: [ErrSaving], [ErrNoScan].
+// Save takes a snapshot: every change that was applied before is in the Save, none that comes later
+// is. now, in unix milliseconds, says what has expired. limit, in bytes, bounds the copies of items
+// that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
 	sv := &Save{replica: r, now: since(now), limit: limit}
 	sv.loader, _ = r.memory.(kvadapter.Loader)
@@ -114,7 +112,7 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 	for i := range r.segs {
 		s, p := &r.segs[i], &sv.parts[i]
 		p.pos, s.part = s.n, p
-		// What is queued may arrive in the backend behind the back of a scan.
+		// A scan may miss queued records that reach the backend meanwhile.
 		var queued []attune.KeyHash
 		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
 			if e, _ := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == e.stored {
@@ -137,7 +135,7 @@ func (sv *Save) Close() {
 	sv.replica.saving.Store(false)
 }
 
-// end says that no more is wanted of segment i.
+// end detaches the Save from segment i.
 func (sv *Save) end(i int) {
 	s := &sv.replica.segs[i]
 	s.mu.Lock()
@@ -154,10 +152,10 @@ func (sv *Save) end(i int) {
 // Each has returned, and changes as they are fetched.
 func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given, 0) }
 
-// Each calls fn for every item of the moment that has its bytes here, in no order.
-// Of a store outside this process one may come more than once; it is the same
-// then. Key and Value are valid until fn returns. Each ends with fn's error, and is
-// called once. Errors: [ErrSaveBehind], [ErrSaveReplaced], the backend's, fn's.
+// Each calls fn for every item of the snapshot that has its bytes here, in no order. With an
+// external backend there may be identical duplicates. Key and Value are valid until fn returns.
+// Each ends with fn's error, and is called once. Errors: [ErrSaveBehind], [ErrSaveReplaced], the
+// backend's, fn's.
 func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) error) error {
 	give := func(s *saved) error { return sv.give(s.text, s.item, fn) }
 	var err error
@@ -235,7 +233,7 @@ func (sv *Save) lose(h attune.KeyHash, it attune.Item) {
 	}
 }
 
-// giveAside gives out what had to be put aside.
+// giveAside emits the copied items.
 func (sv *Save) giveAside(give func(*saved) error) error {
 	sv.mu.Lock()
 	aside, err := sv.aside, sv.err
@@ -252,7 +250,7 @@ func (sv *Save) giveAside(give func(*saved) error) error {
 	return err
 }
 
-// walk goes through the index, as the store finds bytes by a hash.
+// walk iterates the index, for a backend that loads by hash.
 func (sv *Save) walk(give func(*saved) error) error {
 	var batch [saveItems]saved
 	for i := range sv.parts {
@@ -305,8 +303,8 @@ func (sv *Save) take(i int, batch *[saveItems]saved) (n int, more bool) {
 	return n, p.pos > 0
 }
 
-// gone reports whether e was no item any more at the moment, and counts it. A backend
-// that forgets what expires may have forgotten what did since.
+// gone reports whether e was not live at the snapshot, and counts it. That includes items that may
+// have expired in the backend since.
 func (sv *Save) gone(e *entry) bool {
 	switch {
 	case e.bare():
@@ -321,8 +319,7 @@ func (sv *Save) gone(e *entry) bool {
 	return false
 }
 
-// countGone counts the items that were none, or are none by now, and that the store did
-// not list, as it had forgotten them.
+// countGone counts the expired and flushed items that the backend had dropped, and so did not list.
 func (sv *Save) countGone() {
 	for i := range sv.parts {
 		s := &sv.replica.segs[i]
@@ -339,7 +336,7 @@ func (sv *Save) countGone() {
 	sv.counted.Store(true)
 }
 
-// load copies an item of a store in this process.
+// load copies an item of an in-process backend.
 func (sv *Save) load(e *entry, to *saved) bool {
 	text, rec, ok := sv.loader.Load(e.hash, to.buf)
 	if text != nil {
@@ -354,7 +351,7 @@ func (sv *Save) load(e *entry, to *saved) bool {
 	return true
 }
 
-// scan goes through a store outside this process, as the index has no key's text.
+// scan lists an external backend, as the index has no key texts.
 func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
 	var to saved
 	var failed error
@@ -369,7 +366,7 @@ func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
 		}
 		rec, err := sv.replica.backend.Get(ctx, key, to.buf)
 		if errors.Is(err, kvadapter.ErrNotFound) || err == nil && !sv.replica.wrote(&it, &rec) {
-			return true // others took their place, after these were put aside
+			return true // overwritten, after they were copied
 		}
 		if failed = err; failed != nil {
 			return false
@@ -390,7 +387,7 @@ func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
 	return err
 }
 
-// wanted returns the item of the moment, if its bytes are still to be read.
+// wanted returns the snapshot's item, if its bytes are still to be read.
 func (sv *Save) wanted(h attune.KeyHash) (it attune.Item, ok bool) {
 	s := sv.replica.segment(h)
 	s.mu.Lock()
@@ -412,7 +409,7 @@ func (sv *Save) wanted(h attune.KeyHash) (it attune.Item, ok bool) {
 	return e.full(), true
 }
 
-// paid says that the bytes of an item were read.
+// paid records that the bytes of an item were read.
 func (sv *Save) paid(h attune.KeyHash) {
 	s := sv.replica.segment(h)
 	s.mu.Lock()
@@ -428,7 +425,7 @@ func (sv *Save) put(it saved) {
 	sv.mu.Unlock()
 }
 
-// fail ends the Save for a reason: the first counts.
+// fail aborts the Save; the first error is kept.
 func (sv *Save) fail(err error) {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
@@ -456,7 +453,7 @@ func (p *part) leave(s *segment, e *entry) {
 		return
 	}
 	if here, i := s.find(e.hash); here == nil || i >= p.pos {
-		return // given out; or unlinked already, and looked at before that
+		return // emitted; or already unlinked, and visited before
 	}
 	p.touch(e.hash)
 	if sv.gone(e) {
@@ -485,7 +482,7 @@ func (p *part) leave(s *segment, e *entry) {
 	sv.put(aside)
 }
 
-// touch says that a key is not to be given out from the index any more.
+// touch excludes a key from the pass over the index.
 func (p *part) touch(h attune.KeyHash) {
 	if _, touched := p.touched[h]; touched {
 		return
@@ -516,13 +513,13 @@ func (s *segment) moves(i uint32) {
 	}
 }
 
-// owed is what a Save wants of the bytes that the backend has for a key.
+// owed is an item whose bytes a Save still needs from the backend.
 type owed struct {
 	save *Save
 	item attune.Item
 }
 
-// owing returns what a Save wants of the bytes that w is about to replace or delete.
+// owing returns the owed item, if any, whose bytes w will replace or delete.
 func (s *segment) owing(w *kvadapter.Write) (o owed, ok bool) {
 	if s.part == nil {
 		return o, false
@@ -531,8 +528,7 @@ func (s *segment) owing(w *kvadapter.Write) (o owed, ok bool) {
 	return owed{s.part.save, it}, ok && (w.Delete || w.Record.Stamp.Version != it.Stored)
 }
 
-// rescued puts aside rec, what the store has, if it is what an owed item wrote. The
-// lock of s is held.
+// rescued keeps rec, the backend's record, if it matches the owed item. The lock of s is held.
 func (sv *Save) rescued(s *segment, key attune.Key, it attune.Item, rec kvadapter.Record) {
 	if s.part == nil || s.part.save != sv {
 		return

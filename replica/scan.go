@@ -17,10 +17,9 @@ var ErrNoCount = errors.New("the backend does not tell how many records it has")
 // index knows hashes only.
 var ErrNoScan = errors.New("the backend cannot list its keys")
 
-// Scan calls fn for the items there are, without their Value, in no order and
-// without a consistent cut, until fn returns false. Expired items that were not
-// removed yet are among them. The key is valid during the call of fn. Errors:
-// [ErrNoScan], the backend's.
+// Scan calls fn for all items, without their Value, in no order and without a snapshot, until fn
+// returns false. Expired items that were not removed yet are among them. The key is valid during
+// the call of fn. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	return r.scan(ctx, func(text []byte, it attune.Item) bool {
 		if r.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {
@@ -48,9 +47,9 @@ func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 // expectSample is how many entries of each segment Expected looks at.
 const expectSample = 16
 
-// Expected is about how many records the backend should have at least. steady reports
-// whether it has fewer only if some are lost: else it forgets those that expired, which
-// the index may still name.
+// Expected is about how many records the backend should have at least. steady reports whether it
+// has fewer only if some are lost: else it drops those that expired, which the index may still
+// name.
 func (r *Replica) Expected() (n int64, steady bool) {
 	n = r.items.Load()
 	if r.keeping.keeper == nil || r.expiring.Load() == 0 {

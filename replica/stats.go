@@ -19,7 +19,7 @@ type counters struct {
 	hotMisses        int64
 }
 
-// expire counts a dead entry whose place is taken back.
+// expire counts a reclaimed expired or flushed item.
 func (c *counters) expire(e *entry) {
 	c.expired++
 	if e.meta&metaFetched == 0 {
@@ -35,34 +35,34 @@ func (c *counters) lost(others bool) {
 	}
 }
 
-// Stats are figures of a Replica. Those named in the past tense count since Open.
+// Stats are metrics of a Replica. Those named in the past tense count since Open.
 type Stats struct {
-	Items      int64 // in the index, dead ones that were not met yet included
-	Tombstones int64 // entries of the dead besides, with Options.Tombstones, and of Prefixes
-	Bytes      int64 // keys and values of these
+	Items      int64 // in the index, expired and flushed ones until removed
+	Tombstones int64 // entries without bytes: with Options.Tombstones, and of Prefixes
+	Bytes      int64 // keys and values of Items
 	IndexBytes int64 // memory the index takes
-	UsedBytes  int64 // IndexBytes, and what a backend in this process uses
+	UsedBytes  int64 // IndexBytes without tombstones, plus an in-process backend
 	Limit      int64 // on UsedBytes; 0 is none
-	Staged     int64 // keys whose bytes are on their way to the backend
+	Staged     int64 // keys in the write-behind queue
 	HotBytes   int64 // memory the hot values take, besides UsedBytes
 	Prefixes   int64 // flushed ones whose rules are not removed yet
 
 	Stored           int64 // items written with new bytes
 	Evicted          int64 // live items removed, for room or because their bytes were lost
 	EvictedUnfetched int64 // of these, never read
-	Expired          int64 // expired or flushed items whose memory was taken back
+	Expired          int64 // expired or flushed items whose memory was reclaimed
 	ExpiredUnfetched int64 // of these, never read
-	Flushed          int64 // lookups that found an item killed by a flush
+	Flushed          int64 // lookups that found a flushed item
 	Gone             int64 // reads that found the index entry and not its bytes
 	Strange          int64 // of these, the backend had others, with another stamp or size
-	Damages          int64 // times that the backend gave up what was damaged of it
+	Damages          int64 // times that the backend dropped damaged data
 
-	HotHits    int64 // reads whose bytes were among the hot
+	HotHits    int64 // reads served by the hot cache
 	HotMisses  int64 // reads whose bytes had to be fetched
-	HotEvicted int64 // values no longer among the hot, for want of room
+	HotEvicted int64 // values evicted from the hot cache
 }
 
-// Stats adds up the figures. They are not of one moment.
+// Stats sums the counters, not atomically.
 func (r *Replica) Stats() Stats {
 	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Staged: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.Mender); ok {
@@ -89,11 +89,10 @@ func (r *Replica) Stats() Stats {
 	return st
 }
 
-// Len is the number of items in the index, dead ones that were not met yet
-// included, tombstones not.
+// Len is the number of items in the index, expired and flushed ones included, tombstones not.
 func (r *Replica) Len() int { return int(r.items.Load()) }
 
-// Add adds the figures of another replica.
+// Add adds the metrics of another replica.
 func (st *Stats) Add(o Stats) {
 	st.Items += o.Items
 	st.Tombstones += o.Tombstones
@@ -118,7 +117,7 @@ func (st *Stats) Add(o Stats) {
 	st.HotEvicted += o.HotEvicted
 }
 
-// Counters returns the figures that count since Open, without the others.
+// Counters returns the metrics that count since Open, without the others.
 func (st Stats) Counters() Stats {
 	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Staged, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
 	st.Prefixes = 0

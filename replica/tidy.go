@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// A record that is left behind in the backend matters if that keeps it for longer than
-	// litterSoon. So many of them, and such a part of all items, are looked for.
+	// An orphaned record counts if the backend keeps it longer than litterSoon. A search needs
+	// litterLeast of them, and 1/litterShare of all items.
 	litterSoon  = uint64(10 * time.Minute / time.Millisecond)
 	litterLeast = 10_000
 	litterShare = 8
-	// litterAge is how old a record has to be of which the index knows nothing: another
-	// controller with the same servers may know it already.
+	// litterAge is the minimum age for deleting a record unknown to the index: another controller
+	// with the same servers may know it already.
 	litterAge = uint64(time.Minute / time.Millisecond)
 	// tidyRest is how long after one search the next begins, at least and, if they find
 	// nothing, at most; and tidyShare times as long as it took. A flush does not wait.
@@ -28,12 +28,11 @@ const (
 	tidyShare = 10
 )
 
-// tidying deletes records from a backend that the index does not name, where they would
-// stay for long or for ever: flushed and evicted ones, those whose deletion failed, and
-// those of a life before. They cannot be found but by a list of all keys, so it takes a
-// reason to look: a flush, a backend that is full, or many that were left behind.
+// tidying deletes orphaned records that a backend would keep for long or for ever: flushed and
+// evicted ones, failed deletions, and those of an earlier run. Finding them requires listing all
+// keys, so it needs a trigger: a flush, a full backend, or many orphans.
 type tidying struct {
-	littered chan struct{} // has room for one: there is a reason
+	littered chan struct{} // capacity 1: triggers a search
 	flushed  chan struct{} // the same, which does not wait
 	litter   atomic.Int64  // records left behind since the last search
 	full     atomic.Bool   // the backend had no room since then
@@ -53,7 +52,7 @@ func (r *Replica) litterOf(e *entry) uint64 {
 	return e.keptUntil()
 }
 
-// leave takes note of a record that the backend has until some time, and nothing names.
+// leave counts an orphaned record that the backend keeps until that time.
 func (r *Replica) leave(until uint64) {
 	t := &r.keeping.tidying
 	if until == 0 || until != forever && until < r.reached()+litterSoon {
@@ -106,10 +105,10 @@ func (r *Replica) tidy(ctx context.Context) {
 	}
 }
 
-// Tidy deletes the records from a [kvadapter.Keeper] that the index does not name; n is
-// their number. Items that others wrote stay, and so do records of another cluster's
-// generation, unless the backend is full of them and none is new: then they are of a life
-// before. Errors: the backend's, the cause of ctx; [ErrSaving], as a Save may need them.
+// Tidy deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
+// number. Foreign items stay, and so do records of another cluster's generation, unless the backend
+// is full of them and none is new: then they are of an earlier run. Errors: the backend's, the
+// cause of ctx; [ErrSaving], as a Save may need them.
 func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
 	t := &r.keeping.tidying
 	t.litter.Store(0)
@@ -131,7 +130,7 @@ func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
 	})
 }
 
-// discardRecords deletes those records that the index does not name and litter tells.
+// discardRecords deletes those records that the index does not name and litter selects.
 func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stamp) bool) (n int64, err error) {
 	var batch []attune.Key
 	var failed error

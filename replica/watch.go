@@ -9,17 +9,16 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Verb is what became of a key, as a replica sees it: an incr is a set of what it
-// came to.
+// Verb is the kind of a change, as a replica sees it: an incr is a set of its result.
 type Verb string
 
-// What a [Watch] tells.
+// Verbs of a [Watch].
 const (
 	VerbSet    Verb = "set"
 	VerbTouch  Verb = "touch" // anything that leaves the bytes as they are
 	VerbDelete Verb = "delete"
 	VerbEvict  Verb = "evict"  // for room, or because its bytes are lost
-	VerbExpire Verb = "expire" // told when the item is cleared away, some time after it expired
+	VerbExpire Verb = "expire" // sent when the item is removed, some time after it expired
 	VerbFlush  Verb = "flush"  // every item up to Version whose key begins with Key
 )
 
@@ -59,13 +58,13 @@ func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
 	return w
 }
 
-// Events is where they come. It is never closed.
+// Events returns the channel, which is never closed.
 func (w *Watch) Events() <-chan Event { return w.events }
 
-// Lost is how many were lost since it was last asked, and no event told of.
+// Lost returns and resets the count of drops that no event has reported.
 func (w *Watch) Lost() uint64 { return w.lost.Swap(0) }
 
-// Close ends it. An event may come still.
+// Close unsubscribes. An event may still arrive.
 func (w *Watch) Close() {
 	for _, r := range w.rs {
 		r.setWatches(func(all []*Watch) []*Watch {
@@ -109,7 +108,7 @@ func (r *Replica) tell(ws *[]*Watch, ev Event) {
 	}
 }
 
-// tellChange tells of c, which is about to take effect over e, nil for none.
+// tellChange reports c, which is about to take effect over e, nil for none.
 func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
 	if there && c.Item.Deleted && r.hidden(e, c.Key.Text) {

@@ -7,20 +7,20 @@
 //	open.go      Open: which cluster, which member; bootstrap, joining, restarting
 //	core.go      core: one turn, Raft's Ready, applying entries
 //	request.go   requests in progress, of clients here or at another controller
-//	decide.go    the leader decides ops on replica and overlay
+//	decide.go    the leader decides ops on replica and overlay; prefix.go: prefix flushes
 //	propose.go   changes become log entries; completing their requests
 //	forward.go   requests to the leader, by package forward; broken connections
 //	messages.go  the frames of a turn: Raft's messages, with responses in them
 //	lost.go      sending lost messages again; relay.go: a path by a third member
 //	read.go      read-index rounds
-//	member.go    learners, voters, leaving: one change at a time
+//	member.go    learners, voters, leaving: one change at a time; lead.go: leader transfer
 //	snapshot.go  snapshots of the index for members whose log is too short, states on disk
 //	rest.go      what is left of a damaged directory
 //	bytes.go     read repair: values from a peer, of exactly one version
 //	state.go     the state of a log prefix besides the replica; the log clock
 //	origin.go    which leader issued a version
 //	trace.go     traces of forwarded requests
-//	status.go    metrics and status
+//	status.go    metrics and status; logger.go: Raft's logger
 //
 // A write, on a follower: Engine.Write adds the Call to the inbox and wakes the core's goroutine →
 // accept → forward sends all waiting requests to the leader in one frame → there decide finds each

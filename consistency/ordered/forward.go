@@ -20,23 +20,22 @@ const (
 	frameRaft       byte = cluster.MinKind + iota // messages of Raft: each length and protobuf
 	frameForward                                  // requests for the leader
 	frameAnswer                                   // answers to these
-	frameFull                                     // a learner has everything and wants to vote
-	frameLeave                                    // a member wants to be removed
-	frameLeft                                     // and was
+	frameFull                                     // a learner has all data and requests promotion
+	frameLeave                                    // a member requests its removal
+	frameLeft                                     // the removal is done
 	frameSnapFailed                               // a snapshot could not be fetched
-	frameRelay                                    // a frame that a third member passes on: see relay.go
-	frameUnheard                                  // and one in such a frame: nothing comes from you
-	frameAsk                                      // what became of requests: see lost.go
+	frameRelay                                    // a frame that a third member relays: see relay.go
+	frameUnheard                                  // in a relayed frame: no direct frames arrive
+	frameAsk                                      // queries the outcome of requests: see lost.go
 )
 
 // maxForward bounds a frame of requests, unless one request alone is larger.
 const maxForward = 1 << 20
 
 const (
-	// answerBytes is about the most of a frame of answers, unless one alone is larger.
+	// answerBytes roughly bounds a frame of answers, unless one alone is larger.
 	answerBytes = 1 << 20
-	// lateEvery is how often answers are tried again that wait for room on the connection to
-	// their receiver.
+	// lateEvery is the retry interval for answers that wait for space in a connection's send queue.
 	lateEvery = 10 * time.Millisecond
 )
 
@@ -86,8 +85,8 @@ func (c *core) receive(f *inFrame) {
 	c.take(f)
 }
 
-// take takes a frame, relayed or not. What cannot be read was not made by this
-// software, or is of another version: it is dropped, and counts as lost.
+// take handles a frame, relayed or not. A malformed one comes from another program or version: it
+// is dropped, and counts as lost.
 func (c *core) take(f *inFrame) {
 	switch f.kind {
 	case frameRaft:
@@ -101,7 +100,7 @@ func (c *core) take(f *inFrame) {
 	case frameFull:
 		c.memb.full[f.from] = c.now
 	case frameLeave:
-		if c.soft.RaftState == raft.StateLeader { // else it asks for the leader
+		if c.soft.RaftState == raft.StateLeader { // else it retries at the leader
 			c.memb.leaves[f.from] = true
 		}
 	case frameLeft:
@@ -111,8 +110,8 @@ func (c *core) take(f *inFrame) {
 	}
 }
 
-// forward sends what waits to the leader, in as few frames as are sensible. What
-// is certainly not sent goes on waiting.
+// forward sends waiting writes to the leader, in few frames. Those that were certainly not sent
+// stay queued.
 func (c *core) forward() {
 	leader := c.soft.Lead
 	if leader == raft.None || leader == c.id || c.path(leader).silent > unheardTicks {
@@ -155,7 +154,7 @@ func (c *core) forward() {
 	}
 }
 
-// encode appends what a request is about.
+// encode appends the request's payload.
 func (r *request) encode(buf []byte) []byte {
 	if r.kind != kindEvict {
 		return codec.AppendOps(buf, r.ops)
@@ -165,7 +164,7 @@ func (r *request) encode(buf []byte) []byte {
 	return binary.LittleEndian.AppendUint64(buf, uint64(r.lost.version))
 }
 
-// decode reads what a request is about.
+// decode reads the request's payload.
 func (c *core) decode(r *request, body []byte) (ok bool) {
 	switch {
 	case r.kind == kindEvict && len(body) == 24:
@@ -220,8 +219,7 @@ func (c *core) receiveForward(f *inFrame) {
 	}
 }
 
-// answer tells a follower what became of its request, at the end of this turn at the
-// latest.
+// answer sends a follower the outcome of its request, at the end of this turn at the latest.
 func (c *core) answer(r *request, index uint64, outcome byte) {
 	to := c.outTo(r.from, cluster.Calls, frameAnswer)
 	to.body = forward.AppendAnswer(to.body, r.id, outcome, index, func(buf []byte) []byte {
@@ -268,7 +266,7 @@ func (c *core) peerDown(id uint64, class cluster.Class) {
 		c.raft.ReportUnreachable(id)
 	case cluster.Control:
 		if c.relayTo(id) != 0 {
-			return // it has not been of use for a while
+			return // already replaced by a relay
 		}
 		for _, r := range c.sender.TakeAll(id) {
 			c.fail(r, errUnknown) // it may have been executed, and that process is gone
@@ -288,13 +286,13 @@ func (c *core) peerDown(id uint64, class cluster.Class) {
 // before it stands for election.
 const hasteMost = 300 * time.Millisecond
 
-// hasten stands for election if the leader hung up, and is not back.
+// hasten campaigns if the leader disconnected, and is not back.
 func (c *core) hasten() {
 	if c.campaignAt == 0 || c.now < c.campaignAt {
 		return
 	}
 	c.campaignAt = 0
 	if c.soft.Lead == raft.None && c.voter(c.id) && !c.memb.leaving {
-		_ = c.raft.Campaign() // that it cannot now is no matter: there is the timeout
+		_ = c.raft.Campaign() // on failure the election timeout applies
 	}
 }

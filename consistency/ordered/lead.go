@@ -10,12 +10,12 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// transferLook is how often Transfer looks whether it is done.
+// transferLook is the polling interval of Transfer.
 const transferLook = 10 * time.Millisecond
 
-// Transfer makes the voter called to lead, or if that is empty the one that has most
-// of the log, and returns its name when it does. Only the leader can do that. Errors
-// say what to do instead; and that ctx ended: then this controller mostly leads still.
+// Transfer transfers leadership to the voter named to, or if that is empty to the one with the
+// longest log, and returns its name once it leads. Only the leader can do that. Errors say what to
+// do; if ctx ended, this controller usually still leads.
 func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err error) {
 	var target uint64
 	if err := e.do(ctx, func(c *core) (err error) {
@@ -47,7 +47,7 @@ func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err er
 	}
 }
 
-// successor is the voter that is to lead.
+// successor picks the target of a transfer.
 func (c *core) successor(to string) (uint64, error) {
 	switch {
 	case c.soft.Lead == raft.None:
@@ -92,8 +92,8 @@ func (c *core) best() (best uint64) {
 	return best
 }
 
-// LeaveForGood has Close make this controller no member any more, also one with a
-// data-dir. Errors: why it must not.
+// LeaveForGood makes Close remove this member from the group, even with a data-dir. It fails if
+// that is unsafe.
 func (e *Engine) LeaveForGood() error {
 	ctx, cancel := context.WithTimeout(e.ctx, time.Second)
 	defer cancel()
@@ -114,8 +114,8 @@ func (e *Engine) LeaveForGood() error {
 	})
 }
 
-// quorumWithout returns an error if those that live, but this one, would be no quorum of
-// the voters that are left when it has gone: nothing could be decided any more.
+// quorumWithout returns an error if, without this member, the live voters would be no quorum:
+// nothing could be committed any more.
 func (e *Engine) quorumWithout(c *core) error {
 	left, away := 0, []string(nil)
 	for _, id := range c.conf.GetVoters() {

@@ -2,8 +2,8 @@ package ordered
 
 import "go.uber.org/zap"
 
-// raftLogger is how Raft speaks: its Info is our Debug, because the core tells
-// what matters of it in its own words. Panicf must panic, and does.
+// raftLogger demotes Raft's Info and Warning to Debug, because the core logs the relevant events
+// itself. Panicf must panic, and does.
 type raftLogger struct{ *zap.SugaredLogger }
 
 func (l raftLogger) Info(v ...any)                 { l.SugaredLogger.Debug(v...) }

@@ -14,10 +14,10 @@ import (
 // heartbeats, which takes four messages, and a vote after an election timeout, which takes seconds.
 // So messages without a response are sent again on every tick.
 
-// repeatBytes is how many bytes of log are sent again: more may be on its way still.
+// repeatBytes limits the bytes of log that are resent: more may still be in flight.
 const repeatBytes = 64 << 10
 
-// repeat sends again what is overdue.
+// repeat resends overdue messages.
 func (c *core) repeat() {
 	switch c.soft.RaftState {
 	case raft.StateLeader:
@@ -32,16 +32,15 @@ func (c *core) repeat() {
 	c.askAgain()
 }
 
-// canvass keeps a request for a vote as long as the campaign lasts that it is part of.
+// canvass keeps a vote request for resending during its campaign.
 func (c *core) canvass(m *pb.Message) {
 	c.ballots = append(slices.DeleteFunc(c.ballots, func(old *pb.Message) bool {
 		return old.GetTerm() != m.GetTerm() || old.GetType() != m.GetType() || old.GetTo() == m.GetTo()
 	}), m)
 }
 
-// repeatAppends sends the followers that answer, and have acknowledged nothing since the
-// last tick, the entries once more that were there by then, or word of the snapshot that
-// they are to fetch.
+// repeatAppends serves responsive followers that have acknowledged nothing since the last tick: it
+// resends the entries up to that tick, or the snapshot announcement.
 func (c *core) repeatAppends() {
 	last, _ := c.store.LastIndex() // never fails
 	status := c.raft.BasicStatus()
@@ -53,7 +52,7 @@ func (c *core) repeatAppends() {
 		match, sent := p.match, p.sent
 		p.match, p.sent = pr.Match, last
 		if pr.State == tracker.StateSnapshot {
-			// One that has it already says so again; one that is fetching it ignores this.
+			// A follower that has it acknowledges again; one still fetching ignores this.
 			if told := c.snaps.told[id].m; told.GetTerm() == status.GetTerm() {
 				c.queueRaft(told, cluster.Control)
 			}
@@ -82,7 +81,7 @@ func (c *core) askAgain() {
 	c.sender.Ask(c.now, tickEvery, func(to uint64, body []byte) { c.send(to, cluster.Calls, frameAsk, body) })
 }
 
-// receiveAsk answers again what was answered, and rejects what never arrived here.
+// receiveAsk resends answers, and rejects requests that never arrived here.
 func (c *core) receiveAsk(f *inFrame) {
 	term := uint64(0)
 	if c.soft.RaftState == raft.StateLeader {

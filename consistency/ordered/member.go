@@ -18,28 +18,27 @@ import (
 const (
 	// maxVoters is how many members vote; more than that are replicas that do not.
 	maxVoters = 7
-	// changePatience is how long a proposed change of members is waited for.
+	// changePatience is the timeout of a proposed membership change.
 	changePatience = 2 * time.Second
-	// fullPatience is how long a learner's word that it is full counts.
+	// fullPatience is how long a learner's frameFull is valid.
 	fullPatience = 2 * time.Second
-	// idleTicks is how many ticks a member does not answer before it counts as gone.
+	// idleTicks is after how many ticks without a response a member counts as down.
 	idleTicks = 30
 	// nearly is how many entries a learner may be behind when it becomes a voter.
 	nearly = 1000
 )
 
-// membership is what is going on among the members. The leader changes one thing
-// at a time.
+// membership tracks membership changes. The leader makes one at a time.
 type membership struct {
-	removed bool // this member was: it serves no more
-	// removedAt is when it read that.
+	removed bool // this member no longer serves
+	// removedAt is when removed was set.
 	removedAt time.Duration
 	joins     map[uint64]string        // controllers that request to become learners, and their names
-	full      map[uint64]time.Duration // learners that have everything, and when they said so
+	full      map[uint64]time.Duration // learners with all data, and when they reported it
 	leaves    map[uint64]bool          // members that request to be removed
-	until     time.Duration            // a change is under way until then at most
+	until     time.Duration            // deadline of the change in progress
 	elected   time.Duration            // when this member last became the leader while it was leaving; 0: never
-	leaving   bool                     // this member wants to be removed, or to lead no more
+	leaving   bool                     // this member wants to be removed, or to step down
 	forget    bool                     // and never comes back under this id
 	// holders are the members that the group should have, of a shard of several; else nil.
 	holders map[uint64]bool
@@ -65,14 +64,13 @@ func (c *core) member(id uint64) bool {
 		slices.Contains(c.conf.GetVotersOutgoing(), id) || slices.Contains(c.conf.GetLearnersNext(), id)
 }
 
-// formable reports whether it is time to write down that the cluster has its
-// first size.
+// formable reports whether the leader should now log that bootstrap is complete.
 func (c *core) formable() bool {
 	voters := len(c.conf.GetVoters())
 	return !c.st.formed && !c.lead.formed && voters >= min(c.expect, maxVoters) && voters+len(c.conf.GetLearners()) >= c.expect
 }
 
-// manage is what the leader does about members, ten times a second.
+// manage makes the leader's membership changes, ten times a second.
 func (c *core) manage() {
 	if len(c.conf.GetVotersOutgoing()) > 0 || c.now < c.memb.until {
 		return // one change at a time
@@ -104,8 +102,8 @@ func (c *core) manage() {
 // wanted reports whether the group should have a member.
 func (c *core) wanted(id uint64) bool { return c.memb.holders == nil || c.memb.holders[id] }
 
-// dismiss removes a member that gave the shard up and does not say so itself, as it does not run
-// any more, once the group is complete without it.
+// dismiss removes a member that gave up the shard, but is down and cannot request removal, once the
+// group is complete without it.
 func (c *core) dismiss() {
 	if c.now < c.memb.until {
 		return
@@ -146,10 +144,9 @@ func (e *Engine) SetHolders(ids []uint64) {
 	e.post(func() { e.core.memb.holders = holders })
 }
 
-// promote makes a voter of a learner that has everything. If its name had a
-// voter before, which lost its memory, that one goes in the same step: there is
-// no moment at which the new one votes and the old one counts. The same is true of one that
-// the group should not have, and that does not answer.
+// promote makes a voter of a learner that has all data. A previous member of that name, which lost
+// its state, is removed in the same joint change: the new one never votes while the old one counts.
+// So is an unresponsive member that the group should not have.
 func (c *core) promote() {
 	idle := c.idle()
 	last, _ := c.store.LastIndex() // of a log in memory: no error
@@ -205,7 +202,7 @@ func (c *core) applyConfChange(e *pb.Entry) {
 			delete(c.memb.full, id)
 		}
 		if id == c.id {
-			// A member that was away may read of its removal, and then of its return.
+			// A member that was down may apply its removal, and then its readmission.
 			c.memb.removed, c.memb.removedAt = ch.GetType() == pb.ConfChangeRemoveNode, c.now
 		}
 		c.log.Info("members changed", zap.Stringer("change", ch.GetType()), zap.String("member", name),
@@ -216,7 +213,7 @@ func (c *core) applyConfChange(e *pb.Entry) {
 	c.memb.until = 0
 }
 
-// retryMembership is what a member does about itself, ten times a second.
+// retryMembership repeats this member's own requests, ten times a second.
 func (c *core) retryMembership() {
 	leader := c.soft.Lead
 	switch {
@@ -230,9 +227,9 @@ func (c *core) retryMembership() {
 	}
 }
 
-// handOver makes the voter lead that has most of the log.
-// If all stop together they would pass the leadership round. So one that gets it while leaving first
-// hears which others leave, and removes these.
+// handOver transfers leadership to the voter with the longest log. If all stop together they would
+// pass it in a circle. So one elected while leaving first waits for leave requests, and removes
+// their senders.
 func (c *core) handOver() {
 	if best := c.best(); best != 0 && (c.memb.elected == 0 || c.now-c.memb.elected > 2*tickEvery) {
 		c.raft.TransferLeader(best)
@@ -248,7 +245,7 @@ func (c *core) left() bool {
 	return c.soft.RaftState != raft.StateLeader && (!c.memb.forget || c.memb.removed)
 }
 
-// mayForce is why this member must not be made the only one.
+// mayForce returns why force is not allowed, or nil.
 func (c *core) mayForce() error {
 	if c.soft.Lead != raft.None {
 		return fmt.Errorf("%s leads a quorum of this cluster, so nothing is lost: no new one is needed", c.nameOf(c.soft.Lead))
@@ -259,11 +256,10 @@ func (c *core) mayForce() error {
 	return nil
 }
 
-// force makes this member the only one, because an operator says that a quorum of
-// the others is lost for good. What is not applied here is gone; what the others
-// may have acknowledged since is, too. That the others go is written behind the log as
-// if they had agreed to it, in one record: so a process that dies meanwhile finds its
-// data and the former members, or its data and none but itself.
+// force makes this member the only one, after an operator declared the quorum lost for good. Writes
+// that are not in the log here are lost, even if peers acknowledged them. The removals are appended
+// as committed entries, in one record: so after a crash the process has its data, with either all
+// former members or only itself.
 func (c *core) force() error {
 	c.failAll(errUnknown)
 	c.writes, c.lead.inflight = nil, nil
@@ -285,11 +281,11 @@ func (c *core) force() error {
 	if c.raft, err = c.newRaft(); err != nil {
 		return err
 	}
-	c.drive() // the others are none any more
+	c.drive() // applies the removals
 	return c.raft.Campaign()
 }
 
-// alone are the entries behind the last one applied that leave no member but this.
+// alone returns entries, following the last applied, that remove all other members.
 func (c *core) alone(term uint64) (entries []*pb.Entry) {
 	add := func(names []byte, changes ...*pb.ConfChangeSingle) {
 		data, err := proto.Marshal(&pb.ConfChangeV2{Changes: changes, Context: names})
@@ -301,7 +297,7 @@ func (c *core) alone(term uint64) (entries []*pb.Entry) {
 		})
 	}
 	if len(c.conf.GetVotersOutgoing()) > 0 {
-		add(nil) // first a change that is under way ends
+		add(nil) // first complete the joint change
 	}
 	if !c.voter(c.id) {
 		add(appendMember(nil, c.id, c.name), &pb.ConfChangeSingle{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(c.id)})
@@ -338,5 +334,5 @@ func (c *core) applyRest() error {
 	return nil
 }
 
-// restChunk is how much of the log applyRest looks at in one go, in bytes.
+// restChunk is how many bytes of log applyRest reads at a time.
 const restChunk = 1 << 20

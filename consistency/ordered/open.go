@@ -37,11 +37,10 @@ const (
 	lostAfter = 5 * time.Second
 )
 
-// Open becomes a member of the cluster: of the one that the data directory
-// remembers, or of the one that others belong to already, or of a new one as soon
-// as Expect controllers have found each other. It returns when that is settled;
-// the level is served later, when Ready is closed. Ending ctx gives up. With o.Shard
-// the controller is a member already, and the engine joins a group of it.
+// Open joins the cluster recorded in the data directory, or an existing one, or bootstraps a new
+// one once Expect controllers are connected. It returns when that is decided; clients are served
+// later, when Ready is closed. Ending ctx aborts. With o.Shard the controller is a member already,
+// and the engine joins one of its groups.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{
 		o: o, log: o.Log, start: time.Now(),
@@ -57,7 +56,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	return e, nil
 }
 
-// abandon closes what open got to.
+// abandon undoes a failed open.
 func (e *Engine) abandon() error {
 	var errs []error
 	if e.cluster != nil {
@@ -87,7 +86,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		mayFlushPrefix: e.cluster.Cluster().MayFlushPrefix,
 	}
 	e.handle()
-	var founders map[uint64]string // nil: others have founded the group
+	var founders map[uint64]string // nil: the group exists already
 	var rest *raftlog.Rest
 	if !known {
 		if founders, err = e.enter(ctx); err != nil {
@@ -142,7 +141,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// openStore opens the log, and says who this member is: known, if it was one before.
+// openStore opens the log and sets the identity; known reports that it was on disk.
 func (e *Engine) openStore() (known bool, err error) {
 	for {
 		e.store, err = raftlog.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log})
@@ -152,7 +151,7 @@ func (e *Engine) openStore() (known bool, err error) {
 		e.ident, known = e.store.Identity()
 		switch sh := e.o.Shard; {
 		case known && sh != nil && e.ident.ID != sh.ID:
-			// It is of a replica that was given up, and that the others have removed.
+			// The log is of an abandoned replica, which its peers have removed.
 			if err := e.store.Forget(); err != nil {
 				return false, err
 			}
@@ -170,9 +169,9 @@ func (e *Engine) openStore() (known bool, err error) {
 	}
 }
 
-// found makes this controller a member of a new group: the only one of a cluster that others
-// enter one by one, and that is not served before they are Expect; or one of a shard's first
-// members, which all begin with this state. It begins with what rest has, if that is not nil.
+// found bootstraps a group: as the only member of a cluster that peers join one by one, and that
+// serves once it has Expect members; or as one of a shard's initial members, which all begin with
+// this state. It begins with the data of rest, if that is not nil.
 func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
 	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(founders))}
 	if err := e.store.Install(1, 1, conf); err != nil {
@@ -192,8 +191,7 @@ func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
 	c.st.members = maps.Clone(founders)
 	c.snaps.hydrated = true
 	if c.durable {
-		// From now on this disk is the log: it must be a whole before anything is
-		// acknowledged on its word.
+		// The data directory must be complete before any write is acknowledged.
 		meta := &pb.SnapshotMetadata{Index: new(c.st.applied), Term: new(c.st.term), ConfState: conf}
 		cut, err := e.replica.Cut()
 		if err != nil {
@@ -210,8 +208,8 @@ func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
 	return nil
 }
 
-// load takes the state from disk. The log behind it is applied again as far as it
-// is known to be committed.
+// load reads the state from disk. Later log entries are replayed as far as they are known to be
+// committed.
 func (e *Engine) load() error {
 	c := e.core
 	err := e.store.LoadState(func(meta *pb.SnapshotMetadata, r *disk.StateReader) error {
@@ -235,8 +233,8 @@ func (e *Engine) load() error {
 	return nil
 }
 
-// enter finds out which cluster to belong to. It returns the first members if this controller is
-// to found a group.
+// enter determines the cluster to join. It returns the initial members if this controller
+// bootstraps a group.
 func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err error) {
 	var a cluster.Admission
 	if sh := e.o.Shard; sh != nil {
@@ -257,9 +255,9 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 // application is the request of callJoin.
 func (e *Engine) application() []byte { return appendMember(nil, e.ident.ID, e.o.Name) }
 
-// join asks for admission whenever this controller is not a member, as far as it
-// knows, and when it knows of no leader for long: then it may be one that was
-// removed while it was away. Its log is whole, so its id is still good.
+// join requests admission while this controller is not in its own member list, and after lostAfter
+// without a leader: it may have been removed while it was down. Its log is complete, so its id is
+// still valid.
 func (e *Engine) join() {
 	for {
 		wanted := make(chan bool, 1)
@@ -270,7 +268,7 @@ func (e *Engine) join() {
 		select {
 		case now := <-wanted:
 			if now {
-				_, _ = e.cluster.Ask(e.ctx, callJoin, e.application()) // the next time, perhaps
+				_, _ = e.cluster.Ask(e.ctx, callJoin, e.application()) // retried by the loop
 			}
 		case <-e.ctx.Done():
 			return
@@ -285,7 +283,7 @@ func (e *Engine) join() {
 
 var errNoLeaderHere = errors.New("not the leader")
 
-// handle takes what other members say and ask, from the beginning: it waits for the core.
+// handle registers the handlers for peers early: messages queue until the core runs.
 func (e *Engine) handle() {
 	for _, kind := range []byte{frameRaft, frameForward, frameAnswer, frameFull, frameLeave, frameLeft, frameSnapFailed, frameRelay, frameAsk} {
 		e.cluster.Handle(kind, func(from uint64, body []byte) { e.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
@@ -332,8 +330,8 @@ func (e *Engine) handle() {
 	})
 }
 
-// serve gives others what this replica has, when it has what it will begin with: before,
-// they would take a part of it for the whole.
+// serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
+// would take partial data for complete.
 func (e *Engine) serve() {
 	e.cluster.HandleStream(streamCut, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
 		if len(request) != 8 {

@@ -35,7 +35,7 @@ func (r *terms) of(term uint64) *termEntry {
 	i, found := slices.BinarySearchFunc(r.all, term, func(x termEntry, term uint64) int { return cmp.Compare(x.term, term) })
 	if !found {
 		if len(r.all) == maxTerms && i == 0 {
-			return new(termEntry) // older than all there is room for
+			return new(termEntry) // older than all kept terms
 		}
 		if len(r.all) == maxTerms {
 			r.all, i = slices.Delete(r.all, 0, 1), i-1
@@ -73,8 +73,8 @@ func (r *terms) origin(v attune.Version) string {
 	return ""
 }
 
-// Origin is the name of the controller that led when a version was issued; "" if this
-// one has not seen it lead, as of what it reads from the log of a time when it was away.
+// Origin is the name of the leader that issued a version; "" if unknown, as for entries from a time
+// when this controller was down.
 func (e *Engine) Origin(v attune.Version) string { return e.core.terms.origin(v) }
 
 // noteLeader notes the present leader, if that is known.

@@ -8,14 +8,14 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// leadership is what a leader knows beyond the replica: what it has proposed and
-// not applied yet. All of it is void when it leads no more.
+// leadership is a leader's state beyond the replica: proposals that are not applied yet. It is void
+// once leadership is lost.
 type leadership struct {
 	// overlay is the newest pending change of each key.
 	overlay map[attune.KeyHash]pending
 	promises
 
-	issued   attune.Version // the newest version given out
+	issued   attune.Version // the newest version issued
 	inflight []*proposal    // oldest first
 	number   uint64         // of the newest proposal
 	proposed int64          // pace when the newest was made
@@ -32,17 +32,17 @@ type pending struct {
 	rec  int
 }
 
-// proposal is one log entry on its way.
+// proposal is one log entry in flight.
 type proposal struct {
 	number      uint64
-	index, term uint64 // 0 until Raft has given it a place
+	index, term uint64 // 0 until Raft has appended it
 	data        []byte
 	waiters     []*request // answered when it is applied
-	noted       bool       // in their traces, that it is in the log here
+	noted       bool       // their traces record the local append
 	evicting    int64
 }
 
-// promises are what a leader goes by though it is not applied yet.
+// promises are unapplied decisions that the leader builds on.
 type promises struct {
 	// floor is the version of a flush_all that is pending; 0 is none.
 	floor attune.Version
@@ -59,13 +59,13 @@ func (l *leadership) init() {
 	l.batch.read = make([]byte, 0, 4<<10)
 }
 
-// lost forgets what was decided on what may never be.
+// lost drops decisions that may never be committed.
 func (l *leadership) lost() {
 	clear(l.overlay)
 	l.promises, l.evicting = promises{}, 0
 }
 
-// leaderTime is the log clock as the leader tells it.
+// leaderTime estimates the leader's log clock.
 func (c *core) leaderTime() int64 { return max(c.pace.now(c.mono()), c.st.time) }
 
 // nextVersion issues a version above every other.
@@ -121,8 +121,8 @@ func (c *core) propose() {
 		clear(l.inflight[first:])
 		l.inflight = l.inflight[:first]
 		l.promises = b.before
-		// Leadership is being handed over, or too much is under way already: they
-		// wait, and have their deadlines.
+		// A leader transfer is in progress, or too much is in flight: the requests wait until their
+		// deadlines.
 		c.writes = append(b.waiters, c.writes...)
 		return
 	}
@@ -149,8 +149,8 @@ func (c *core) propose() {
 	}
 }
 
-// numbered notes the place that Raft gave to proposals of ours. While one has
-// none, this member leads, and all entries it appends are its own.
+// numbered records the index and term of local proposals. While one has none, this member leads,
+// and all entries it appends are its own.
 func (l *leadership) numbered(entries []*pb.Entry) {
 	if len(l.inflight) == 0 || l.inflight[len(l.inflight)-1].index != 0 {
 		return
@@ -205,7 +205,7 @@ func (c *core) settleProposals(e *pb.Entry) {
 	}
 }
 
-// forgetPending takes what is applied out of the overlay.
+// forgetPending removes applied changes from the overlay.
 func (c *core) forgetPending(p *proposal) {
 	if len(c.lead.overlay) == 0 {
 		return
@@ -229,7 +229,7 @@ func (c *core) forgetPending(p *proposal) {
 	}
 }
 
-// again has a request decided once more that was certainly not executed.
+// again requeues a request that was certainly not executed.
 func (c *core) again(r *request) {
 	if r.done {
 		return

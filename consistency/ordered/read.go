@@ -17,10 +17,10 @@ import (
 // for the next one, as a round can only confirm reads that began before it.
 type reads struct {
 	next    []*request // for the next round
-	seen    []*request // that need no round, but to see their own writes here
+	seen    []*request // need no round, only their own writes applied
 	asked   []*request // of the round under way
 	id      uint64     // of the round under way; 0 is none
-	last    uint64     // the number under which that was asked for last
+	last    uint64     // its most recent request number
 	issued  time.Duration
 	counter uint64    // of rounds; it begins where no process of this member did
 	applied []awaited // rounds that are confirmed, and wait for this replica; oldest first
@@ -45,7 +45,7 @@ func (r *reads) add(q *request) {
 	r.next = append(r.next, q)
 }
 
-// moveReads begins a round if there is something to ask.
+// moveReads begins a round if barriers are waiting.
 func (c *core) moveReads() {
 	c.releaseSeen()
 	if c.reads.id != 0 || len(c.reads.next) == 0 || c.soft.Lead == raft.None {
@@ -115,8 +115,7 @@ func (c *core) retryReads() {
 	}
 }
 
-// restartReads gives up the round under way, and joins its requests with those
-// that wait for the next.
+// restartReads abandons the current round, and moves its requests to the next.
 func (c *core) restartReads() {
 	r := &c.reads
 	if r.id == 0 {
@@ -127,8 +126,7 @@ func (c *core) restartReads() {
 	r.asked = nil
 }
 
-// forget lets go of those that were answered without their round, or before this
-// replica was as far.
+// forget drops requests that completed before their round, or before its index was applied.
 func (r *reads) forget() {
 	r.next = unanswered(r.next)
 	for i := range r.applied {
@@ -161,7 +159,7 @@ func (c *core) readStates(states []raft.ReadState) {
 	}
 }
 
-// releaseReads lets those go on whose index is applied.
+// releaseReads completes reads whose index is applied.
 func (c *core) releaseReads() {
 	r := &c.reads
 	n := 0
@@ -186,7 +184,7 @@ func (c *core) release(reqs []*request) {
 	}
 }
 
-// releaseSeen lets those go on whose own writes are applied here.
+// releaseSeen completes reads whose session's writes are applied.
 func (c *core) releaseSeen() {
 	r := &c.reads
 	if len(r.seen) == 0 {
@@ -218,10 +216,10 @@ func (e *Engine) Due(expires int64) bool {
 		expires-dueSlack <= e.core.origin.Load()+time.Since(e.start).Milliseconds() && e.Status().Leader != ""
 }
 
-// expire has the log clock go on for an item that is due, and returns what is there then.
-// All controllers miss an item from the same entry on, so a read that finds it due waits
-// for one. To a leader it is an eviction of what is not there, which those of older
-// releases know, too. What answers without a quorum does so with what is here.
+// expire advances the log clock for an item that is due, and returns the item as of then. It
+// expires at the same entry on all controllers, so the read waits for an entry. The request is the
+// eviction of a nonexistent version, which leaders of older releases support, too. At sequential,
+// without a quorum, the local item is returned.
 func (e *Engine) expire(ctx context.Context, c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
 	call := attune.Call{Ctx: c.Ctx, Deadline: c.Deadline}
 	if limit := time.Now().Add(anchorPatience); e.o.Sequential && (c.Deadline.IsZero() || limit.Before(c.Deadline)) {

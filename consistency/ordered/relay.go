@@ -18,10 +18,10 @@ import (
 // that reaches both relays their frames then: Raft's messages, requests and answers, so
 // that a follower without a connection to its leader goes on serving.
 //
-// The receiver asks for it. It knows that it should receive something on every tick, and
-// has others tell the sender that it does not. That request has passed both connections
-// that a relay needs, and shows that all three controllers know of relays: those of older
-// releases drop frames of a kind that they do not know.
+// The receiver asks for it. It knows that it should receive something on every tick, and notifies
+// the sender through other members. That request has passed both connections that a relay needs,
+// and shows that all three controllers know of relays: those of older releases drop frames of a
+// kind that they do not know.
 
 const (
 	// unheardTicks is how many ticks a member receives nothing from a peer that sends
@@ -29,8 +29,8 @@ const (
 	unheardTicks = 3
 	// relayFor is how long a relay is used that is not asked for again.
 	relayFor = 5 * tickEvery
-	// relayHead is the length of what comes before a relayed body: sender, receiver,
-	// class of connection, kind of frame.
+	// relayHead is the length of the header of a relayed body: sender, receiver, class of
+	// connection, kind of frame.
 	relayHead = 8 + 8 + 1 + 1
 )
 
@@ -39,15 +39,15 @@ type path struct {
 	id      uint64
 	unheard int // ticks without a frame from it, while it should send some
 	silent  int // ticks without one, relayed ones included
-	// relay is the member that relays to it what it does not receive directly, 0 for
-	// none, and until when that holds unless it is asked for again.
+	// relay is the member that relays frames to the peer, 0 for none; it expires at until unless
+	// requested again.
 	relay uint64
 	until time.Duration
-	// Of a follower, on the last tick: how much of the log it had, and how much there was.
+	// At the last tick: the follower's match index, and the leader's last index.
 	match, sent uint64
 }
 
-// path returns that of a peer, which is entered if it is not there.
+// path returns a peer's path, creating it if needed.
 func (c *core) path(id uint64) *path {
 	for i := range c.paths {
 		if c.paths[i].id == id {
@@ -58,7 +58,7 @@ func (c *core) path(id uint64) *path {
 	return &c.paths[len(c.paths)-1]
 }
 
-// relayTo is the member that relays what is for a peer, 0 for none.
+// relayTo is the member that relays frames to a peer, 0 for none.
 func (c *core) relayTo(id uint64) uint64 {
 	for i := range c.paths {
 		if c.paths[i].id == id {
@@ -68,8 +68,8 @@ func (c *core) relayTo(id uint64) uint64 {
 	return 0
 }
 
-// send queues a frame for a peer. False is certainly not sent. What is urgent and small
-// takes both ways if there is a relay: so the peer notices when it needs none any more.
+// send queues a frame for a peer; false means certainly not sent. With a relay, control frames are
+// also sent directly, so the peer notices when that works again.
 func (c *core) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	relay := c.relayTo(to)
 	if relay == 0 {
@@ -89,7 +89,7 @@ func appendRelay(from, to uint64, class cluster.Class, kind byte, body []byte) [
 	return append(buf, body...)
 }
 
-// receiveRelay passes on a frame for another member, or takes one that another passed on.
+// receiveRelay relays a frame for another member, or handles a relayed one.
 func (c *core) receiveRelay(f *inFrame) {
 	if len(f.body) < relayHead {
 		return
@@ -118,8 +118,8 @@ func (e *Engine) announced(id uint64) string {
 	return m.Name
 }
 
-// relayBy notes that a peer does not receive what is sent to it directly, and which member
-// relays. The first one to say so does as long as it can.
+// relayBy records that direct frames do not reach a peer, and which member relays. The first relay
+// is kept as long as it works.
 func (c *core) relayBy(id, relay uint64) {
 	p := c.path(id)
 	if p.relay == 0 {
@@ -137,7 +137,7 @@ func (c *core) relayBy(id, relay uint64) {
 	}
 }
 
-// watchPaths is what a member does about its connections on every tick.
+// watchPaths checks the connections to peers on every tick.
 func (c *core) watchPaths() {
 	for _, ids := range [][]uint64{c.conf.GetVoters(), c.conf.GetVotersOutgoing(), c.conf.GetLearners(), c.conf.GetLearnersNext()} {
 		for _, id := range ids {
@@ -170,7 +170,7 @@ func (c *core) expects(p *path) bool {
 		c.soft.Lead == raft.None && c.voter(p.id)
 }
 
-// askRelays has others tell a peer that nothing comes from it.
+// askRelays asks a silent peer, through other members, to use a relay.
 func (c *core) askRelays(p *path) {
 	for i := range c.paths {
 		if by := c.paths[i].id; by != p.id && (by == p.relay || c.voter(by)) {
@@ -193,7 +193,7 @@ func (e *Engine) stream(id uint64, kind byte, request []byte) (io.ReadCloser, er
 	return e.cluster.Stream(e.ctx, others[rand.IntN(len(others))].ID, streamRelay, append(body, request...))
 }
 
-// relayStream passes on what a member asks a third one for.
+// relayStream relays a stream between two other members.
 func (e *Engine) relayStream(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
 	if len(request) < 9 || request[8] == streamRelay {
 		return errState

@@ -15,19 +15,19 @@ var (
 	errUnknown = errors.New("outcome unknown: the controller that was to carry it out is gone")
 	// errTimeout: the same, at the op deadline.
 	errTimeout = errors.New("timed out; the outcome is unknown")
-	// errFetching: nothing was done.
+	// errFetching: not executed.
 	errFetching = errors.New("timed out while the value was fetched from the store or another controller; see op-timeout")
-	// errNoQuorum: nothing was done.
+	// errNoQuorum: not executed.
 	errNoQuorum = errors.New("no quorum: too few controllers can reach each other")
-	// errBusy: nothing was done.
+	// errBusy: not executed.
 	errBusy = errors.New("busy: too many writes are waiting, try again")
-	// errFull: nothing was done.
+	// errFull: not executed.
 	errFull = errors.New("a disk is full: see the log of the controller that leads")
-	// errNoValue: nothing was done, as what the op is decided on is out of reach.
+	// errNoValue: not executed, as the current value is unavailable.
 	errNoValue = errors.New("nothing was done: the value this goes by is out of reach; try again")
-	// errLate: nothing was done.
+	// errLate: not executed.
 	errLate = errors.New("nothing was done: its time was over before it could be carried out; see op-timeout")
-	// errNotReady: nothing was done.
+	// errNotReady: not executed.
 	errNotReady = errors.New("not ready: this controller is not a full member of its cluster yet")
 	// errClosed: this controller stops.
 	errClosed = errors.New("controller is stopping")
@@ -50,10 +50,10 @@ type request struct {
 	last     time.Duration // with kindAnchor: the deadline after this one
 
 	trace *attune.Trace // of the call, or of the peer's request; nil for nearly all
-	sent  attune.SpanID // what the leader does for it, once that was asked
+	sent  attune.SpanID // the leader's span, once forwarded
 
 	done  bool // complete: call, ops and res belong to the caller again
-	begun bool // it may have been executed, should the answer never come
+	begun bool // without an answer its outcome is unknown
 
 	// Bytes fetched for ops that are decided on values not in this process.
 	fetched  map[attune.KeyHash]fetched
@@ -95,8 +95,8 @@ func (c *core) fail(r *request, err error) {
 	c.finish(r, 0, err)
 }
 
-// finish answers a request whose results are filled in. index is the newest log
-// index it has to do with.
+// finish answers a request whose results are filled in. index is the newest log index it depends
+// on.
 func (c *core) finish(r *request, index uint64, err error) {
 	if r.done {
 		return
@@ -131,8 +131,8 @@ func (c *core) expire() {
 		case r.deadline > c.now:
 			kept = append(kept, r)
 		case r.kind == kindAnchor:
-			// A level that serves what is here serves it also without a quorum, if
-			// the connection's own writes are among it.
+			// Sequential serves local data even without a quorum, once the connection's own writes
+			// are applied.
 			c.unanchored.Add(1)
 			r.call.Session.Anchored = true // it is not tried again
 			if r.kind, r.deadline = kindSeen, r.last; r.deadline != 0 {
@@ -151,7 +151,7 @@ func (c *core) expire() {
 	clear(c.timed[len(kept):])
 	c.timed = kept
 	if failed {
-		// Without a quorum, what waits may wait for days, and an answer that was lost never comes.
+		// Drop them: a quorum may be missing for days, and a lost answer never arrives.
 		c.writes = unanswered(c.writes)
 		c.sender.DeleteFunc(func(r *request) bool { return r.done })
 		c.reads.forget()
@@ -178,7 +178,7 @@ func unanswered(reqs []*request) []*request {
 	return slices.DeleteFunc(reqs, func(r *request) bool { return r.done })
 }
 
-// why says what kept this controller from carrying r out in time.
+// why returns the reason that r was not executed in time.
 func (c *core) why(r *request) error {
 	decides := c.leads() && (r.kind == kindWrite || r.kind == kindEvict)
 	switch {
@@ -189,7 +189,7 @@ func (c *core) why(r *request) error {
 	case decides && c.env.behind():
 		return repair.ErrBehind
 	case decides && len(c.lead.inflight) < maxInflight:
-		return errLate // this process stood still
+		return errLate // this process was paused
 	}
 	return errNoQuorum
 }

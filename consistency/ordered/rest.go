@@ -14,12 +14,11 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// A member whose directory does not prove that it is whole gets everything from the
-// others. One that never had others founds a new cluster instead, and that begins with
-// what can be read of the directory.
+// A member with a damaged or incomplete directory gets a state transfer from its peers. One without
+// peers bootstraps a new cluster from the readable part of the directory.
 
-// rest is that, or nil. The new cluster has the generation and the seed of the old one, so
-// that what a backend has goes on being what the index names.
+// rest returns that part, or nil. The new cluster keeps the old generation and seed, so that the
+// backend's records still match the index.
 func (e *Engine) rest() *raftlog.Rest {
 	rest, err := e.store.Rest()
 	if err == nil && rest == nil {
@@ -37,21 +36,21 @@ func (e *Engine) rest() *raftlog.Rest {
 	return rest
 }
 
-// takeOver begins with what rest has.
+// takeOver loads the data of rest.
 func (e *Engine) takeOver(rest *raftlog.Rest) error {
 	c := e.core
 	err := readRest(e.ctx, rest, e.replica, &c.st, func(rec *codec.Record, size int) { c.applyRecord(rec, size) })
 	if !e.replica.Forgets() {
 		err = errors.Join(err, e.replica.RemoveLost(e.ctx))
 	}
-	// Versions above all that were issued, also by what cannot be read.
+	// Exceed all issued versions, including those of unreadable entries.
 	c.st.version = max(c.st.version, attune.Version(max(e.wall()-epoch, 0))<<versionShift)
 	e.log.Error("recovered the readable part of a damaged or incomplete data directory",
 		zap.Int("items", e.replica.Len()), zap.Strings("missing", rest.Missing), zap.String("kept in", rest.Dir), zap.Error(err))
 	return err
 }
 
-// readRest reads the state of rest into r, and gives to apply what the log has behind it.
+// readRest reads the state of rest into r, and passes the later log records to apply.
 func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *state, apply func(*codec.Record, int)) error {
 	last := uint64(0)
 	err := rest.State(func(meta *pb.SnapshotMetadata, in *disk.StateReader) error {
@@ -86,7 +85,7 @@ func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *s
 			if ch.Key.Text != nil {
 				ch.Key.Hash = r.Hash(ch.Key.Text)
 			}
-			if !ch.Item.Deleted || ch.Item.Version != ch.Prior { // what it was decided on may be missing
+			if !ch.Item.Deleted || ch.Item.Version != ch.Prior { // its prior version may be missing
 				ch.Prior = attune.AnyVersion
 			}
 			apply(&rec, len(e.GetData()))

@@ -22,13 +22,13 @@ import (
 const (
 	// snapshotPatience is how long a snapshot may be announced and not fetched.
 	snapshotPatience = 5 * time.Second
-	// saveRetry is how long after a failure it is tried again.
+	// saveRetry is the delay after a failed state write.
 	saveRetry = 10 * time.Second
 )
 
-// snapshots are what this member does about logs that are too short: its own, or
-// that of a follower. What Raft calls a snapshot is a few bytes here, with the
-// number of a cut; the index is fetched aside, and the values after it.
+// snapshots tracks state transfers to or from this member, for entries that were compacted. Raft's
+// snapshot is only a few bytes, with the number of a Cut; the index is fetched separately, then the
+// values.
 type snapshots struct {
 	rec codec.Record // scratch of apply
 
@@ -119,7 +119,7 @@ func (c *core) takeCut(number uint64) (*replica.Cut, error) {
 	return o.cut, nil
 }
 
-// closeCut ends a cut that was sent, as far as that went.
+// closeCut closes a cut after its stream has ended.
 func (c *core) closeCut(number uint64) { c.endCut(number, true) }
 
 // dropCut ends a cut, unless a stream has taken it.
@@ -144,8 +144,7 @@ func (c *core) snapshotFailed(id uint64) {
 	c.raft.ReportSnapshot(id, raft.SnapshotFailure)
 }
 
-// pinned is the index behind which the log must stay for a follower that is
-// about to install a cut.
+// pinned is the index after which the log is kept for a follower that is about to install a cut.
 func (c *core) pinned() uint64 {
 	o := &c.snaps.open
 	o.Lock()
@@ -156,8 +155,8 @@ func (c *core) pinned() uint64 {
 	return ^uint64(0)
 }
 
-// snapshotAnnounced has the index of a snapshot fetched before Raft hears of the
-// snapshot, because Raft believes that it is here when it does.
+// snapshotAnnounced fetches a snapshot's index before passing the message to Raft, which assumes
+// that the data is here.
 func (c *core) snapshotAnnounced(m *pb.Message) {
 	snap := m.GetSnapshot()
 	if index := snap.GetMetadata().GetIndex(); c.snaps.fetching == 0 && index > c.st.applied && len(snap.GetData()) >= 8 {
@@ -168,10 +167,10 @@ func (c *core) snapshotAnnounced(m *pb.Message) {
 	} else if c.snaps.fetching != 0 {
 		return // it will be asked for again
 	}
-	_ = c.raft.Step(m) // it is old: Raft says how far we are
+	_ = c.raft.Step(m) // stale: Raft responds with our index
 }
 
-// indexFetched goes on with a snapshot whose index is here, or failed to come.
+// indexFetched handles the result of fetching a snapshot's index.
 func (c *core) indexFetched(m *pb.Message, cut *replica.Prepared, err error) {
 	c.snaps.fetching = 0
 	if err != nil {
@@ -183,8 +182,8 @@ func (c *core) indexFetched(m *pb.Message, cut *replica.Prepared, err error) {
 	_ = c.raft.Step(m)
 }
 
-// install replaces all state by that of a snapshot. The values follow: until
-// they are here, this member may vote, but answers nothing.
+// install replaces all state by that of a snapshot. The values follow: until they are here, this
+// member may vote, but does not serve.
 func (c *core) install(snap *pb.Snapshot) {
 	meta := snap.GetMetadata()
 	p := c.snaps.prepared
@@ -206,7 +205,7 @@ func (c *core) install(snap *pb.Snapshot) {
 	c.conf = meta.GetConfState()
 	c.pace = logClock{}
 	c.pace.heard(st.time, c.mono())
-	// What was proposed here before may be among what the snapshot sums up.
+	// The snapshot may include earlier local proposals.
 	for _, p := range c.lead.inflight {
 		for _, r := range p.waiters {
 			c.fail(r, errUnknown)
@@ -222,8 +221,8 @@ func (c *core) install(snap *pb.Snapshot) {
 	c.publish()
 }
 
-// bytesHere is called when the values of the snapshot with that index are here. Those
-// of one that another has replaced meanwhile do not make this replica whole.
+// bytesHere is called when the values of the snapshot with that index have arrived. Those of a
+// superseded snapshot do not complete the replica.
 func (c *core) bytesHere(index uint64) {
 	if index != c.snaps.installed {
 		return
@@ -233,8 +232,8 @@ func (c *core) bytesHere(index uint64) {
 	c.log.Info("all values received", zap.Uint64("applied", c.st.applied), zap.Int("items", c.replica.Len()))
 }
 
-// compact forgets what the log need not have any more, has the state written to
-// disk when the log there is long, and looks after announced snapshots.
+// compact trims the log, writes the state to disk when the log there is long, and times out
+// announced snapshots.
 func (c *core) compact() {
 	budget := c.store.IndexFor(c.logBudget)
 	c.store.Compact(min(budget, c.st.applied, c.pinned()))
@@ -250,7 +249,7 @@ func (c *core) compact() {
 	if !busy && c.soft.RaftState == raft.StateLeader {
 		for _, id := range slices.Sorted(maps.Keys(c.snaps.told)) {
 			if c.now-c.snaps.told[id].at > snapshotPatience {
-				// Lost on the way, or so was its answer: Raft would wait for ever.
+				// The message or its response was lost: Raft would wait for ever.
 				delete(c.snaps.told, id)
 				c.raft.ReportSnapshot(id, raft.SnapshotFailure)
 			}
@@ -276,7 +275,7 @@ func (c *core) saveState() {
 	c.env.saveState(snap, cut)
 }
 
-// stateSaved ends what saveState began.
+// stateSaved completes saveState.
 func (c *core) stateSaved(err error) {
 	c.snaps.saving = false
 	if errors.Is(err, disk.ErrUnknown) {

@@ -17,7 +17,7 @@ type state struct {
 	time    int64          // the log clock, unix milliseconds: never goes back
 	version attune.Version // the newest issued
 	flushAt int64          // when a delayed flush_all is due by the log clock; 0 is none
-	formed  bool           // the cluster had its first size once: before, nothing is served
+	formed  bool           // bootstrap is complete: before, nothing is served
 	members map[uint64]string
 }
 
@@ -87,17 +87,16 @@ func cutMember(data []byte) (id uint64, name string, rest []byte, err error) {
 	return binary.LittleEndian.Uint64(data), string(data[leastMember:end]), data[end:], nil
 }
 
-// logClock tells the time by the log: the leader stamps every entry with it,
-// expiry goes by it, and no wall clock steps it. Between entries it goes on by
-// this process's monotonic clock.
+// logClock is the time of the log: the leader stamps every entry with it, expiry uses it, and wall
+// clock steps do not affect it. Between entries it advances by this process's monotonic clock.
 type logClock struct {
 	time int64 // of the log, at mono
 	mono int64 // milliseconds of this process
 }
 
-// rebase is how long an anchor is kept, in milliseconds. Of the entries of that
-// time the one that came with the least delay sets the clock; after it, the
-// difference in pace of two machines' clocks begins to matter.
+// rebase is how long an anchor is kept, in milliseconds. Of the entries of that time the one that
+// came with the least delay sets the clock; after it, clock drift between machines begins to
+// matter.
 const rebase = 10_000
 
 func (c *logClock) now(mono int64) int64 { return c.time + mono - c.mono }

@@ -18,8 +18,7 @@ type trackerProgress = tracker.Progress
 
 const controlClass = cluster.Control
 
-// Status is what an operator may want to know of one member of the group. It is
-// at most a tick old.
+// Status describes one member of the group for operators. It is at most a tick old.
 type Status struct {
 	Role     string // leader, follower, candidate, learner
 	Leader   string // by name; empty if none is known
@@ -30,7 +29,7 @@ type Status struct {
 	LastTerm uint64 // and its term
 	LogBytes int64  // of entries in memory
 	Voters   int
-	Formed   bool // the cluster had its first size once
+	Formed   bool // bootstrap is complete
 	Serving  bool // this replica is complete
 	Members  []MemberStatus
 
@@ -38,7 +37,7 @@ type Status struct {
 	Leaderless time.Duration // how long no leader has been known; 0 if one is
 
 	// Since start.
-	Completed  uint64 // requests answered, of this controller's clients and for others
+	Completed  uint64 // requests answered, of this controller's clients and of peers
 	Proposals  uint64 // log entries proposed here
 	Records    uint64 // changes in these
 	Forwards   uint64 // requests sent to a leader
@@ -61,12 +60,12 @@ func (st *Status) Add(o Status) {
 	st.Refused += o.Refused
 }
 
-// MemberStatus is a member as the group has it.
+// MemberStatus describes a group member.
 type MemberStatus struct {
 	Name  string
 	ID    uint64
 	Voter bool
-	// What only a leader knows of the others.
+	// Known only on the leader.
 	Match  uint64
 	Active bool
 }
@@ -76,7 +75,7 @@ func (e *Engine) Admission() cluster.Admission {
 	return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}
 }
 
-// Status tells how this member is.
+// Status returns this member's status.
 func (e *Engine) Status() Status {
 	if st := e.status.Load(); st != nil {
 		return *st
@@ -84,13 +83,12 @@ func (e *Engine) Status() Status {
 	return Status{}
 }
 
-// Repairs tells how the store is.
+// Repairs reports read repair and backfill.
 func (e *Engine) Repairs() repair.Status {
 	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
 }
 
-// Seek gives to fn what others have of the items that save lacks: see
-// [repair.Fetcher.Seek].
+// Seek passes fn the peers' copies of the items that save lacks: see [repair.Fetcher.Seek].
 func (e *Engine) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return e.fetcher.Seek(ctx, save, fn)
 }

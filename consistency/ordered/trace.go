@@ -8,10 +8,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// The steps of requests that are traced: those of this controller's clients, and, at
-// the leader, those of others' that say so. Requests of one entry or round share what
-// is noted, so it is looked for where they are kept together, and only while c.traces
-// says that there are any.
+// Tracing of requests: of local clients and, at the leader, forwarded ones with a span. Requests of
+// one entry or round share their steps, so these are recorded per entry or round, and only while
+// c.traces is not zero.
 
 // spanOf begins the leader's part of a traced request. It is zero if the leader need not trace it.
 func (r *request) spanOf() (span attune.SpanContext) {
@@ -51,7 +50,7 @@ func noteAll(reqs []*request, phase, text string) {
 	}
 }
 
-// noteLogged notes what of the traced is in the log here.
+// noteLogged traces the append to the local log.
 func (c *core) noteLogged() {
 	if c.traces == 0 {
 		return
@@ -64,7 +63,7 @@ func (c *core) noteLogged() {
 	}
 }
 
-// noteAck notes that a follower has the entries of the traced.
+// noteAck traces a follower's acknowledgement.
 func (c *core) noteAck(m *pb.Message) {
 	if c.traces == 0 || m.GetType() != pb.MsgAppResp || m.GetReject() {
 		return
@@ -77,7 +76,7 @@ func (c *core) noteAck(m *pb.Message) {
 	}
 }
 
-// noteCommitted notes that a quorum has the entries of the traced.
+// noteCommitted traces the commit by a quorum.
 func (c *core) noteCommitted(entries []*pb.Entry) {
 	if c.traces == 0 || len(entries) == 0 {
 		return

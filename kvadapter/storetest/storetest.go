@@ -1,6 +1,5 @@
-// Package storetest holds every kvadapter.Backend to its interface. A backend's
-// own test calls [Run] with a way to open it; what a backend promises beyond
-// the interface, it tests itself.
+// Package storetest is the conformance suite of kvadapter.Backend. A backend's own test calls [Run]
+// with a way to open it; what a backend promises beyond the interface, it tests itself.
 package storetest
 
 import (
@@ -21,7 +20,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Options says what may be asked of a backend.
+// Options describes a backend's limits.
 type Options struct {
 	// MaxValue is the longest value the backend must take, in bytes. 0 means
 	// 1 MiB, what a memcache client may store by default.
@@ -298,7 +297,7 @@ func (s *suite) buffers() {
 		key := s.key("%d", n)
 		s.put(key, record(n, 1))
 		for _, room := range []int{0, 1, n - 1, n, n + 1000} {
-			buf := bytes.Repeat([]byte{'x'}, room) // what stood there before
+			buf := bytes.Repeat([]byte{'x'}, room) // stale content
 			got, err := s.b.Get(s.Context(), key, buf)
 			if err != nil {
 				s.Fatal(err)
@@ -334,8 +333,8 @@ func (s *suite) contexts() {
 	s.want(key, record(10, 1))
 }
 
-// concurrent lets writers of all sizes meet on few keys. A value is made from
-// its version, so a reader can tell one that was never put.
+// concurrent writes values of all sizes to a few keys. A value is made from its version, so a
+// reader can detect one that was never put.
 func (s *suite) concurrent() {
 	const writers, rounds, keys = 6, 150, 4
 	sizes := []int{0, 10, 90, 1000, 2500, 9000, kvadapter.Large, 40000}
@@ -458,7 +457,7 @@ func (s *suite) multi() {
 	}
 	keys = append(keys, keys[1], keys[3], keys[1]) // asked for again
 	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	for i := range keys { // what is in them from before must not stay
+	for i := range keys { // stale content must be overwritten
 		recs[i], errs[i] = record(5, 99), errors.New("left over")
 	}
 	batcher.GetMulti(s.Context(), keys, recs, errs)

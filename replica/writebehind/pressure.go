@@ -13,16 +13,15 @@ import (
 )
 
 const (
-	// waitingMost is how many bytes are to wait for a backend that is slow: from an eighth of it on
-	// other controllers write less, from a quarter on writes here wait, and from half of it on they
-	// are rejected.
+	// waitingMost scales backpressure, in queued bytes: above an eighth peers write less, above a
+	// quarter local writes wait, and above half they are rejected.
 	waitingMost = 64 << 20
 	// rejectedMost is how many bytes a backend may have rejected before writes for the failing
 	// servers are rejected.
 	rejectedMost = 32 << 20
 	// mostShares keeps the bounds of a queue above the size of a batch.
 	mostShares = 4
-	// most is how many bytes are queued at all, as other controllers decide writes, too.
+	// most is the hard limit of queued bytes, as peers decide writes, too.
 	most = 128 << 20
 	// poll is how often a write that waits for room checks for it, othersPoll the same for the
 	// backend of another controller, whose state is updated less often, and patience the longest
@@ -50,11 +49,11 @@ var (
 	errStuck   = errors.New("what the others decide waits for the store here, which does not take it")
 )
 
-// pressure is how much a Queue has, and whether the backend takes it.
+// pressure is the backpressure state of a Queue.
 type pressure struct {
 	shares   int64        // divides waitingMost and rejectedMost
-	waiting  atomic.Int64 // bytes of what was not sent, or not to a durable backend with success
-	rejected atomic.Int64 // bytes of what any other backend did not store
+	waiting  atomic.Int64 // bytes not sent yet, or rejected by a durable backend
+	rejected atomic.Int64 // bytes rejected by any other backend
 	lost     atomic.Int64 // records that were dropped
 	failing  atomic.Int64 // servers that store nothing
 
@@ -69,7 +68,7 @@ type refusal struct {
 	why error
 }
 
-// Log sets where it is logged that the backend rejects records, before the first Put.
+// Log sets the logger for rejected records. Call it before the first Put.
 func (p *pressure) Log(log *zap.Logger) { p.log = log }
 
 // Bytes is what the backend has not stored yet, overhead included.
@@ -99,9 +98,9 @@ func (p *pressure) Slow() bool {
 	return (p.waiting.Load() > waitingMost/8/p.shares || p.Behind()) && p.refuses() == nil
 }
 
-// Wait returns when the backend is not Behind, nor, as others tells, that of another controller; or
-// after a while if this one is not Full at least, as what others write may keep it behind for ever,
-// and they slow down as well. It returns [ErrBehind] when ctx ends.
+// Await applies backpressure: it returns when neither this backend nor, by others, a peer's is
+// Behind; or after patience unless this one is Full, as the writes of peers may keep it behind for
+// ever, and they slow down as well. It returns [ErrBehind] when ctx ends.
 func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	for began := time.Now(); ; {
 		pause := poll
@@ -144,7 +143,7 @@ func (q *Queue) Rejects(key attune.Key) error {
 }
 
 // Stuck returns why a durable backend stores nothing, if so much waits for it that the replica
-// cannot follow the others; else nil.
+// cannot follow its peers; else nil.
 func (q *Queue) Stuck() error {
 	if r := q.refuses(); r != nil && q.durable && q.Full() {
 		return fmt.Errorf("%w: %w", errStuck, r.why)
@@ -152,7 +151,7 @@ func (q *Queue) Stuck() error {
 	return nil
 }
 
-// fails takes note of why the server of a lane stores nothing, or, with nil, that it does.
+// fails records why the server of a lane stores nothing, or, with nil, that it does.
 func (q *Queue) fails(l *lane, why error) {
 	var p *error
 	if why != nil {
@@ -166,7 +165,7 @@ func (q *Queue) fails(l *lane, why error) {
 	}
 }
 
-// told takes note that the backend rejects records, so that writes wait or fail. The log says so the
+// told records that the backend rejects records, so that writes wait or fail. It logs that the
 // first time, and then rarely.
 func (p *pressure) told(err error) {
 	now := time.Now()

@@ -14,8 +14,7 @@ import (
 
 // Queue is the write-behind queue of a backend. It has the newest record of each key that the
 // backend does not have yet, and readers find it there. Each server of the backend has one sender,
-// so the writes of a key keep their order, and what gathers while a batch is under way is the next
-// batch.
+// so the writes of a key keep their order, and writes queued during a batch form the next batch.
 //
 // A record that the backend rejects stays, and is sent again until it is stored, the index does not
 // need it any more, or the backend of another controller has it. So a write that was acknowledged
@@ -57,7 +56,7 @@ type Options struct {
 // returns nil if none can tell.
 type Elsewhere func(ctx context.Context, keys []attune.Key, stored []attune.Version) []bool
 
-// Entry is the newest of a key.
+// Entry is a key's newest write.
 type Entry struct {
 	Key     attune.Key
 	Version attune.Version   // of the change; the record may be older
@@ -110,15 +109,15 @@ func New(o Options) *Queue {
 	return q
 }
 
-// Ask sets who tells what the backends of other controllers have, before the first Put. Without it
+// Ask sets the function that queries the backends of peers, before the first Put. Without it
 // nothing is dropped.
 func (q *Queue) Ask(elsewhere Elsewhere) { q.elsewhere = elsewhere }
 
 func (q *Queue) shard(h attune.KeyHash) *shard { return &q.shards[h[0]>>56] }
 
-// Put has e sent, in place of what is queued for its key, if that is older. It does not wait, and
-// copies the key and a Value shorter than [kvadapter.Large]. done, which may be nil, is called with
-// the outcome, unless q is closed first. After an error the record may be sent again.
+// Put queues e, replacing an older entry of its key. It does not wait, and copies the key and a
+// Value shorter than [kvadapter.Large]. done, which may be nil, is called with the outcome, unless
+// q is closed first. After an error the record may be sent again.
 func (q *Queue) Put(e Entry, done func(error)) { q.put(e, e.Version, done) }
 
 // Hold is Put of a record that is not sent before [Queue.Release].
@@ -136,7 +135,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 		s.entries[n.Key.Hash] = e
 	}
 	if n.Spare && !e.Delete && e.Record.Stamp == n.Record.Stamp {
-		n.Version = e.Version // they are the same bytes, and perhaps nobody else has them
+		n.Version = e.Version // the same bytes, and perhaps the only copy
 	}
 	if e.Version < n.Version {
 		q.uncount(e)
@@ -178,7 +177,7 @@ func (q *Queue) bytes(e *entry) *atomic.Int64 {
 	return &q.waiting
 }
 
-// drop gives e up, as a peer has it. What it returns is to be called without the lock.
+// drop discards e, as a peer has it. Call the result without the lock.
 func (q *Queue) drop(s *shard, e *entry) func() {
 	q.lost.Add(1)
 	q.remove(s, e)
@@ -192,7 +191,7 @@ func (q *Queue) remove(s *shard, e *entry) {
 	delete(s.entries, e.hash)
 }
 
-// outcome returns those who wait for version v or an older one, and forgets them.
+// outcome removes and returns the waiters for versions up to v.
 func (e *entry) outcome(v attune.Version) (waiters []waiter) {
 	rest := e.waiters[:0]
 	for _, w := range e.waiters {
@@ -338,7 +337,7 @@ func (q *Queue) owes(h attune.KeyHash, v attune.Version) bool {
 	return e != nil && e.stored < v
 }
 
-// GiveUp ends all waiting. Nothing is sent any more, and what is queued can be read.
+// GiveUp ends all waiting and sending. Queued records remain readable.
 func (q *Queue) GiveUp() { q.cancel(errClosed) }
 
 // Close gives up, and returns when no call of the backend is under way.

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// readKeys and readBytes are what one round trip is for; more would make those that came first
-	// wait. A larger value goes alone.
+	// readKeys and readBytes limit one round trip; more would delay the earliest reads. A larger
+	// value is fetched alone.
 	readKeys  = 64
 	readBytes = 1 << 20
 	// readTrips is how many round trips to a server are under way at most. Beyond the first there is
@@ -33,7 +33,7 @@ type Read struct {
 	Keys     []attune.Key
 	Got      []Got
 	Deadline time.Time // zero is never
-	Timeout  error     // the Err of what was not fetched by then
+	Timeout  error     // the Err of values not fetched by then
 	Done     func()
 
 	left atomic.Int32
@@ -62,8 +62,8 @@ func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) 
 	}
 }
 
-// reading is the reads of a lane. What is asked for while a round trip is under way shares the next
-// one, so that under load a read costs a share of it.
+// reading is the reads of a lane. Reads that arrive during a round trip share the next one, so that
+// under load a read costs a share of it.
 type reading struct {
 	readers sync.Mutex // guards the rest
 	wanted  []wanted
@@ -119,8 +119,7 @@ func (q *Queue) read(l *lane) {
 	trips.Put(t)
 }
 
-// next moves what the next round trip is for to t. False: there is none, and the caller is not one
-// of the trips any more.
+// next moves the next batch of reads to t. If there is none, it decrements trips and returns false.
 func (r *reading) next(t *trip) bool {
 	r.readers.Lock()
 	defer r.readers.Unlock()
@@ -144,8 +143,7 @@ func (r *reading) next(t *trip) bool {
 	return true
 }
 
-// fetch makes one round trip, for those whose time is not up. It has the time that the last of them
-// has.
+// fetch makes one round trip for the reads that have not timed out, with their latest deadline.
 func (q *Queue) fetch(t *trip) {
 	var last time.Time
 	now, n, endless := time.Now(), 0, false

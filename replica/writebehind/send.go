@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// pace is the time between two batches if fewer than many records wait, and nobody waits for
+	// pace is the time between two batches if fewer than many records wait, and no caller waits for
 	// their outcome: system calls for a few records cost controller and backend more than the
 	// records do, and of a key that is written often the backend gets one.
 	pace = 32 * time.Millisecond
@@ -30,15 +30,15 @@ const (
 	retryMost  = time.Second
 )
 
-// lane is what waits for a server. One goroutine sends its records while there are any.
+// lane is the queue of one server. One goroutine sends its records while there are any.
 type lane struct {
 	failing atomic.Pointer[error] // why the server rejects all that is sent again, or nil
-	stirred chan struct{}         // has room for one
+	stirred chan struct{}         // capacity 1
 
 	mu       sync.Mutex // taken under the lock of a shard
 	fresh    []*entry
 	rejected []*entry
-	urgent   bool // somebody waits for an outcome
+	urgent   bool // an entry has a waiter
 	running  bool
 
 	reading
@@ -56,10 +56,10 @@ func (q *Queue) lane(key attune.Key) *lane {
 	return l.(*lane)
 }
 
-// list has e sent if it may be. Its shard is locked.
+// list schedules e if it is due. Its shard is locked.
 func (q *Queue) list(e *entry) {
 	if e.due <= e.stored || e.sending || q.ctx.Err() != nil {
-		return // if it is being sent, what is newer follows
+		return // if it is being sent, a newer write follows
 	}
 	l := q.lane(e.Key)
 	l.mu.Lock()
@@ -81,7 +81,7 @@ func (q *Queue) list(e *entry) {
 	}
 }
 
-// serve sends what is in a lane until there is nothing.
+// serve sends a lane's entries until it is empty.
 func (q *Queue) serve(l *lane) {
 	var departure, retry time.Time
 	for {
@@ -126,8 +126,8 @@ func (q *Queue) serve(l *lane) {
 	}
 }
 
-// retry sends rejected records again, as long as the server stores some. What is left the backend
-// of another controller may have.
+// retry sends rejected records again, as long as the server stores some. The rest is looked up in
+// the backends of peers.
 func (q *Queue) retry(l *lane) {
 	l.mu.Lock()
 	all := l.rejected
@@ -156,8 +156,8 @@ func (q *Queue) retry(l *lane) {
 	}
 }
 
-// send sends entries in batches, again if they were rejected. It returns how many the backend has,
-// and why it has not the others.
+// send sends entries in batches, again if they were rejected. It returns how many the backend
+// stored, and why the rest failed.
 func (q *Queue) send(l *lane, all []*entry, again bool) (stored int, why error) {
 	for len(all) > 0 && q.ctx.Err() == nil {
 		var batch []*entry
@@ -187,7 +187,7 @@ func (q *Queue) send(l *lane, all []*entry, again bool) (stored int, why error) 
 
 func (q *Queue) write(writes []kvadapter.Write, errs []error) {
 	ctx := q.ctx
-	if !q.durable { // which may take its time
+	if !q.durable { // durable: no timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, sendTimeout)
 		defer cancel()
@@ -202,7 +202,7 @@ func (q *Queue) write(writes []kvadapter.Write, errs []error) {
 	}
 }
 
-// begin makes the caller the only one who sends e. ok is false if it need not be sent.
+// begin makes the caller the only sender of e. ok is false if it need not be sent.
 func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version, ok bool) {
 	s := q.shard(e.hash)
 	s.mu.Lock()
@@ -230,7 +230,7 @@ func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version
 	return w, 0, false
 }
 
-// end takes note of the outcome of a write.
+// end records the outcome of a write.
 func (q *Queue) end(l *lane, e *entry, w *kvadapter.Write, v attune.Version, err error) {
 	if err != nil && q.durable {
 		q.told(err)

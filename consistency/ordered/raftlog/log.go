@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// Log is the log of one member of one Raft group. One goroutine uses it, save
-// where a method says otherwise.
+// Log is the log of one member of one Raft group. One goroutine uses it, except where a method says
+// otherwise.
 type Log struct {
 	*disk.Log // without a directory: in memory
 	memory    memory
@@ -25,8 +25,8 @@ type Log struct {
 
 var _ raft.Storage = (*Log)(nil)
 
-// Open opens the log in o.Dir, with all its entries behind the state there, or an empty one: see
-// [disk.OpenLog]. It reads all the files, so it takes as long as that does.
+// Open opens the log in o.Dir, with all its entries after the state there, or an empty one: see
+// [disk.OpenLog]. It reads all the files, which may be slow.
 func Open(o disk.Options) (*Log, error) {
 	l := new(Log)
 	l.memory.reset(0, 0)
@@ -86,18 +86,16 @@ func (l *Log) append(h hard, ents []*pb.Entry) error {
 	return nil
 }
 
-// position is where the log is.
+// position returns the log's end.
 func (l *Log) position() position {
 	return position{l.hard, l.memory.last, l.memory.term(l.memory.last)}
 }
 
-// Install empties the log: it goes on behind a snapshot that came from a peer, of the
-// entry with that index and term, and with those members. On disk it waits for a
-// state at least that new: if the process ends before the next SaveState returned,
-// Open finds that what it has is not whole. So SaveState should follow at once, and
-// where this member's acknowledgement decides, before that is given. Errors:
-// [raft.ErrSnapOutOfDate] if the log begins there or later; those of Save, with the
-// same consequence.
+// Install empties the log, which continues after a peer's snapshot with that index, term and
+// members. The directory then needs a state at least that new: if the process ends before the next
+// SaveState returns, Open finds it incomplete. So SaveState should follow at once, and precede any
+// acknowledgement that a quorum depends on. Errors: [raft.ErrSnapOutOfDate] if the log begins there
+// or later; those of Save, with the same consequence.
 func (l *Log) Install(index, term uint64, cs *pb.ConfState) error {
 	if index <= l.memory.base {
 		return raft.ErrSnapOutOfDate
@@ -141,7 +139,7 @@ func withMeta(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) 
 	}
 }
 
-// decodeMeta returns disk.ErrBad for what is none, or of another index.
+// decodeMeta returns disk.ErrBad for invalid data, or another index.
 func decodeMeta(index uint64, head []byte) (*pb.SnapshotMetadata, error) {
 	meta := new(pb.SnapshotMetadata)
 	if proto.Unmarshal(head, meta) != nil || meta.GetIndex() != index {

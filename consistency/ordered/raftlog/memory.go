@@ -14,14 +14,14 @@ const blockLen = 256
 // slot is one entry.
 type slot struct {
 	entry *pb.Entry
-	end   uint64 // bytes of all entries up to and with this one, since the last reset
+	end   uint64 // bytes of all entries through this one, since the last reset
 }
 
 type block [blockLen]slot
 
-// memory is the log as Raft reads it: the entries behind base, in blocks, so that
-// neither end ever moves the rest. Callers receive copies of the pointers, as a slot
-// may be cleared or reused meanwhile.
+// memory is the log as Raft reads it: the entries after base, in blocks, so that neither end ever
+// moves the rest. Callers receive copies of the pointers, as a slot may be cleared or reused
+// meanwhile.
 type memory struct {
 	base     uint64 // the newest entry that is not here; 0 before the first
 	baseTerm uint64
@@ -32,7 +32,7 @@ type memory struct {
 	start  uint64 // index of the first slot of blocks[0]; at most base+1
 }
 
-// reset makes it empty behind an entry.
+// reset empties the log after an entry.
 func (m *memory) reset(index, term uint64) {
 	*m = memory{base: index, baseTerm: term, last: index, start: index + 1}
 }
@@ -61,8 +61,8 @@ func (m *memory) term(i uint64) uint64 {
 	return m.at(i).entry.GetTerm()
 }
 
-// put appends entries, and before that drops those from the first one's index on.
-// They must follow each other, and join on to what is here.
+// put appends entries, and before that drops those from the first one's index on. They must be
+// consecutive, and leave no gap.
 func (m *memory) put(ents []*pb.Entry) {
 	if len(ents) == 0 {
 		return
@@ -92,7 +92,7 @@ func (m *memory) truncate(index uint64) {
 	}
 }
 
-// compact drops the entries up to and with to, which must be here.
+// compact drops the entries through index to, which must be here.
 func (m *memory) compact(to uint64) {
 	m.baseTerm, m.baseEnd = m.term(to), m.end(to)
 	for m.base < to {
@@ -187,8 +187,8 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 	return l.snapshot()
 }
 
-// OnSnapshot sets what [Log.Snapshot] returns. Raft calls it, on its goroutine,
-// when a follower needs what is not in the log any more.
+// OnSnapshot sets what [Log.Snapshot] returns. Raft calls it, on its goroutine, when a follower
+// needs compacted entries.
 func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = snapshot }
 
 // SetConfState sets the members that [Log.InitialState] returns, and keeps cs. It
@@ -196,13 +196,12 @@ func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = s
 // from that.
 func (l *Log) SetConfState(cs *pb.ConfState) { l.conf = cs }
 
-// Bytes is the length of the entries in memory, encoded. What Go needs around
-// them, some 150 bytes each, is not counted.
+// Bytes is the length of the entries in memory, encoded. Go's overhead, some 150 bytes each, is not
+// counted.
 func (l *Log) Bytes() int64 { return int64(l.memory.bytes()) }
 
-// IndexFor is the oldest entry that [Log.Compact] can forget up to so that the rest
-// takes at most budget bytes, as Bytes counts: the smallest i, from the one before
-// FirstIndex on, such that the entries behind i take that.
+// IndexFor returns the index to pass to [Log.Compact] so that at most budget bytes remain, as Bytes
+// counts: the smallest such index, at least FirstIndex-1.
 func (l *Log) IndexFor(budget int64) uint64 {
 	m := &l.memory
 	all := m.end(m.last)
@@ -211,10 +210,9 @@ func (l *Log) IndexFor(budget int64) uint64 {
 	}))
 }
 
-// Compact forgets the entries up to and with to, in memory. [Log.Term] of to stays
-// known. What was forgotten before is passed over; forgetting more than there is
-// would make a gap, so that panics. It takes time for what it forgets, not for
-// what it keeps.
+// Compact drops the entries through index to from memory. [Log.Term] of to stays known. An index
+// that is compacted already is ignored; one beyond the last would leave a gap, and panics. The cost
+// is linear in the dropped entries.
 func (l *Log) Compact(to uint64) {
 	if to > l.memory.last {
 		panic(fmt.Sprintf("raftlog: compact to %d, behind the last entry %d", to, l.memory.last))

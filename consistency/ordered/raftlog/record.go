@@ -26,7 +26,7 @@ func hardOf(hs *pb.HardState) hard {
 	return hard{hs.GetTerm(), hs.GetVote(), hs.GetCommit()}
 }
 
-// state is what Raft takes, nil for none.
+// state converts h for Raft; nil if empty.
 func (h hard) state() *pb.HardState {
 	if h == (hard{}) {
 		return nil
@@ -44,7 +44,7 @@ func (h *hard) decode(b []byte) {
 	*h = hard{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}
 }
 
-// position is where a log is.
+// position is the end of a log.
 type position struct {
 	hard  hard
 	index uint64 // of the last entry

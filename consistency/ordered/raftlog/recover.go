@@ -11,12 +11,12 @@ import (
 
 // replay is a log being read from disk.
 type replay struct {
-	memory                         // behind the state
+	memory                         // after the state
 	meta      *pb.SnapshotMetadata // of the state, or nil
 	begun     bool
-	at        position // what was read reaches to here; commit is a lower bound
+	at        position // end of the records read; commit is a lower bound
 	joint     uint64   // term of the entry that the state ends with, if it was read; else 0
-	restarted uint64   // the newest index that the log began again at
+	restarted uint64   // index of the newest restart record
 }
 
 func (r *replay) State(index uint64, head []byte) (err error) {
@@ -26,8 +26,8 @@ func (r *replay) State(index uint64, head []byte) (err error) {
 	return err
 }
 
-// Segment receives where the log was. The first that is read says so; the others must agree with what
-// was read before.
+// Segment checks a segment's start position. The first one sets it; later ones must continue the
+// previous segment.
 func (r *replay) Segment(_ uint64, head []byte) (uint64, error) {
 	at, err := decodePosition(head)
 	switch {
@@ -58,7 +58,7 @@ func (r *replay) Record(typ byte, payload []byte) (uint64, error) {
 	return r.at.index, err
 }
 
-// batch takes what one Save wrote.
+// batch replays one Save.
 func (r *replay) batch(payload []byte) error {
 	h, ents, err := decodeBatch(payload)
 	if err != nil {
@@ -84,7 +84,7 @@ func (r *replay) batch(payload []byte) error {
 			r.joint = e.GetTerm()
 		}
 		if index > r.base {
-			e.Data = bytes.Clone(e.Data) // not all of the batch for one of its entries
+			e.Data = bytes.Clone(e.Data) // so that one entry does not pin the batch
 			r.put(ents[i : i+1])
 		}
 	}
@@ -93,7 +93,7 @@ func (r *replay) batch(payload []byte) error {
 	return nil
 }
 
-// restart takes what one Install wrote.
+// restart replays one Install.
 func (r *replay) restart(payload []byte) (err error) {
 	if r.at, err = decodePosition(payload); err != nil {
 		return err
@@ -117,7 +117,7 @@ func (r *replay) Complete() error {
 	case r.at.hard.commit > r.at.index:
 		return disk.Damaged("entry %d is committed, and the log ends at %d", r.at.hard.commit, r.at.index)
 	}
-	// What is in the state was committed, even if no Save said so yet.
+	// The state's entries are committed, even if no Save recorded it.
 	r.at.hard.commit = max(r.at.hard.commit, r.base)
 	return nil
 }

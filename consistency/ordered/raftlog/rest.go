@@ -10,15 +10,15 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// Rest is what can be read of a log that does not prove that it is whole.
+// Rest is the readable part of a damaged or incomplete log.
 type Rest struct {
 	*disk.Rest
 	// Entries are those that could be read, ascending; there may be gaps.
 	Entries []*pb.Entry
 }
 
-// Rest is what can be read of the log that Open set aside, or nil. Until the next
-// SaveState returned a restart begins with it again.
+// Rest is the readable part of the log that Open set aside, or nil. Until the next SaveState
+// returned a restart begins with it again.
 func (l *Log) Rest() (*Rest, error) {
 	r, err := l.Log.Rest()
 	if r == nil || err != nil {
@@ -36,7 +36,7 @@ func ReadRest(r *disk.Rest) (*Rest, error) {
 		}
 		_, ents, err := decodeBatch(bytes.Clone(payload))
 		if err != nil || len(ents) == 0 {
-			return nil // it is whole, and of another version
+			return nil // intact, but of another version
 		}
 		// The first replaces the one of its index and all behind.
 		at, _ := slices.BinarySearchFunc(rest.Entries, ents[0].GetIndex(), func(e *pb.Entry, i uint64) int {
