@@ -1,11 +1,13 @@
 package controller
 
 import (
+	"fmt"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // What has expired is not read any more, also where items expire by the clock of a log in
@@ -41,4 +43,15 @@ func TestExpiryWhileNobodyWrites(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Flushed items give their memory back without further writes.
+func TestFlushedItemsAreFreedWhileIdle(t *testing.T) {
+	t.Parallel()
+	c := dial(t, start(t, clusterConfig(t, consistency.Linearizable)))
+	for i := range 200 {
+		c.set(fmt.Sprint("k", i), []byte("v"))
+	}
+	c.ask("flush_all\r\n", "OK\r\n")
+	attunetest.Eventually(t, "no item is left", func() bool { return c.stats("")["curr_items"] == "0" })
 }

@@ -185,6 +185,9 @@ func (s *shown) print(out io.Writer, asJSON, again bool) error {
 func (s *shown) text(out *strings.Builder) {
 	stats := s.Stats
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], orDefault(stats["health"], "ok"))
+	if stats["keyspace_1"] != "" {
+		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
+	}
 	if n := orDefault(stats["shards"], "1"); n != "1" {
 		fmt.Fprintf(out, "%s shards: see attune show shards. Leader and roles below are those of their directory.\n", n)
 	}

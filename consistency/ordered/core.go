@@ -147,6 +147,8 @@ type core struct {
 	commits  []commit // that are put off, one per follower
 	// out is what this turn has to say, per peer and connection; the order is that
 	// in which it came up, so that a simulation can be repeated.
+	sweeping bool // since a flush, every sweep has found items to remove
+
 	out []outFrame
 }
 
@@ -502,6 +504,7 @@ func (c *core) applyRecord(rec *codec.Record, entrySize int) {
 		c.applyChange(&rec.Change, entrySize)
 	case codec.KindFlush:
 		c.replica.Flush(rec.Version)
+		c.sweeping = true
 	case codec.KindFlushAt:
 		c.st.flushAt = rec.At
 	case codec.KindFormed:

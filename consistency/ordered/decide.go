@@ -80,8 +80,8 @@ func (c *core) due() bool {
 	if at := c.flushTime(); at != 0 && at <= now || c.formable() || c.replica.Over() && c.lead.evicting == 0 {
 		return true
 	}
-	// Replicas expire items by the clock of the log, so it must go on.
-	return now-c.lead.proposed >= clockGrain && c.replica.Expiring() > 0
+	// Replicas expire items by the clock of the log, so it must go on; and only entries free flushed items.
+	return now-c.lead.proposed >= clockGrain && (c.replica.Expiring() > 0 || c.sweeping)
 }
 
 // clockGrain is how far behind the log clock may be without writes, in milliseconds.
@@ -466,7 +466,9 @@ const (
 func (c *core) sweep() {
 	b := &c.lead.batch
 	n := min(max(c.replica.Len()/sweepShare, sweepLeast), sweepMost)
-	for _, ch := range c.replica.Dead(b.now, n, nil) {
+	dead := c.replica.Dead(b.now, n, nil)
+	c.sweeping = len(dead) > 0
+	for _, ch := range dead {
 		if c.untouched(ch.Key.Hash) {
 			c.add(ch, -1)
 		}
