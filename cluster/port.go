@@ -299,6 +299,17 @@ func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 	return l.send(frame{to: p.address(to), kind: kind, body: body})
 }
 
+// Backlog returns the bytes that are queued for a peer, by all shards.
+func (p *Port) Backlog(to uint64, class Class) int {
+	l := p.cluster.link(p.controller(to), class)
+	if l == nil {
+		return 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
 // address says for which replica a frame is, and of which. It is zero on the Port of shard 0, and
 // not sent.
 type address struct{ shard, from, to uint16 } // from and to are lives

@@ -181,10 +181,14 @@ func (e *Engine) wakeLocked() {
 	e.awake = true
 	e.mu.Unlock()
 	if tell {
-		select {
-		case e.wake <- struct{}{}:
-		default: // it was told before, and has not listened yet
-		}
+		e.rouse()
+	}
+}
+
+func (e *Engine) rouse() {
+	select {
+	case e.wake <- struct{}{}:
+	default: // it was told before, and has not listened yet
 	}
 }
 
@@ -220,16 +224,16 @@ func (e *Engine) frame(from uint64, kind byte, body []byte) {
 // run is the core's goroutine.
 func (e *Engine) run() {
 	defer e.loops.Done()
-	timer := time.NewTimer(tickEvery)
+	timer, alarm := time.AfterFunc(tickEvery, e.rouse), time.Duration(0)
 	defer timer.Stop()
 	var in inbox
 	for {
+		<-e.wake
 		select {
-		case <-e.wake:
-		case <-timer.C:
 		case <-e.stop:
 			e.drainCore()
 			return
+		default:
 		}
 		// Yield so that runnable goroutines can add requests to this turn.
 		runtime.Gosched()
@@ -237,11 +241,6 @@ func (e *Engine) run() {
 		in, e.in = e.in, in
 		e.bytes, e.awake = 0, false
 		e.room.Broadcast()
-		// What woke the loop is taken; a second word of it is not needed.
-		select {
-		case <-e.wake:
-		default:
-		}
 		e.mu.Unlock()
 		e.core.turn(time.Since(e.start), &in)
 		clear(in.tasks)
@@ -249,7 +248,11 @@ func (e *Engine) run() {
 		clear(in.calls)
 		in.tasks, in.frames, in.calls = in.tasks[:0], in.frames[:0], in.calls[:0]
 		e.noteState()
-		timer.Reset(e.core.wait())
+		// An alarm that is early costs one idle turn; to move it would cost something in each.
+		if now, wait := e.core.now, e.core.wait(); alarm <= now || now+wait < alarm {
+			alarm = now + wait
+			timer.Reset(wait)
+		}
 	}
 }
 
@@ -470,6 +473,7 @@ func (e *Engine) end() {
 	e.cancel(errClosed)
 	e.replica.Queue().GiveUp()
 	close(e.stop)
+	e.rouse()
 }
 
 func (e *Engine) ended() error {

@@ -45,7 +45,8 @@ func (c *core) sendRaft(m *pb.Message) {
 
 func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	to := c.outTo(m.GetTo(), class, frameRaft)
-	buf := binary.AppendUvarint(to.body, uint64(proto.Size(m)))
+	size := proto.Size(m)
+	buf := binary.AppendUvarint(slices.Grow(to.body, size+binary.MaxVarintLen32), uint64(size))
 	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
 	if err != nil {
 		panic(err) // it is Raft's own
@@ -197,6 +198,17 @@ func (c *core) flushOut() {
 	c.out = c.out[:0]
 }
 
+// newMessage returns a message whose usual fields have memory already: one allocation instead of eight.
+func newMessage() *pb.Message {
+	m := new(struct {
+		pb.Message
+		kind pb.MessageType
+		n    [6]uint64
+	})
+	m.Type, m.To, m.From, m.Term, m.LogTerm, m.Index, m.Commit = &m.kind, &m.n[0], &m.n[1], &m.n[2], &m.n[3], &m.n[4], &m.n[5]
+	return &m.Message
+}
+
 // receiveRaft takes the messages of a frame; stepRaft gives them to Raft when the
 // turn has all of them.
 func (c *core) receiveRaft(f *inFrame) {
@@ -205,12 +217,12 @@ func (c *core) receiveRaft(f *inFrame) {
 		if used <= 0 || n > uint64(len(data)-used) {
 			return
 		}
-		m := new(pb.Message)
-		if err := proto.Unmarshal(data[used:used+int(n)], m); err != nil {
+		m := newMessage()
+		if err := (proto.UnmarshalOptions{Merge: true}).Unmarshal(data[used:used+int(n)], m); err != nil {
 			return
 		}
 		data = data[used+int(n):]
-		if m.GetFrom() != f.from || m.GetTo() != c.id || m.Type == nil {
+		if m.GetFrom() != f.from || m.GetTo() != c.id || raft.IsLocalMsg(m.GetType()) {
 			continue
 		}
 		if !c.wanted(f.from) && !c.member(f.from) && len(c.conf.GetVoters()) > 0 {
