@@ -166,7 +166,10 @@ func (r *Rest) State(read func(n uint64, in *StateReader) error) error {
 	for _, n := range slices.Backward(r.list.States) {
 		in, err := r.files.openState(r.Charter.Nonce, n)
 		if errors.Is(err, ErrBad) {
-			info, _ := os.Stat(r.files.path(stateName(n)))
+			info, err := os.Stat(r.files.path(stateName(n)))
+			if err != nil {
+				return err
+			}
 			r.missing(stateName(n), 0, info.Size())
 			continue
 		}

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -611,5 +612,12 @@ func BenchmarkReconcile(b *testing.B) {
 			b.ReportMetric(float64(n*itemBytes), "list-B")
 			b.ReportMetric(float64(d)*levels*16*8+float64(d*itemBytes), "merkle-B")
 		})
+	}
+}
+
+func TestPartWithOverflowingCountIsMalformed(t *testing.T) {
+	r := reader{b: append(binary.AppendUvarint(nil, 1<<60), 1)}
+	if _, ok := r.part(); ok {
+		t.Error("2^60 items in no bytes were accepted")
 	}
 }

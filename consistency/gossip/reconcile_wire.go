@@ -183,7 +183,7 @@ func (r *reader) part() (p partOf, ok bool) {
 		if p.cells, err = sketch.ParseCells(body.b, 0, int64(items)); err != nil || len(p.cells) == 0 {
 			r.bad = true
 		}
-	case uint64(len(body.b)) != items*16:
+	case len(body.b)%16 != 0 || uint64(len(body.b)/16) != items:
 		r.bad = true
 	default:
 		p.list = make([]sketch.Item, items)

@@ -19,11 +19,15 @@ func (e *Engine) Origin(v attune.Version) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	name := ""
-	if uint64(v)&bits == k.id&bits {
+	if uint64(v)&bits == k.clock.node {
 		name = e.o.Node
 	}
 	for id, p := range k.peers {
-		if uint64(v)&bits != id&bits {
+		node := id & bits
+		if p.heard != 0 { // it may have chosen others after a collision
+			node = uint64(p.node)
+		}
+		if uint64(v)&bits != node {
 			continue
 		}
 		if name != "" {
