@@ -137,7 +137,7 @@ func (m *memcached) Reconfigure(spec string) error {
 func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	if scheme += "://"; scheme != memcachedScheme && scheme != memcachedTLSScheme {
-		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", spec)
+		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", withoutPassword(spec))
 	}
 	u, err := parseServers(rest)
 	if err != nil {

@@ -74,5 +74,5 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		}
 		return s, nil
 	}
-	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", spec)
+	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", withoutPassword(spec))
 }

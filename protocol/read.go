@@ -1,6 +1,10 @@
 package protocol
 
-import "github.com/attunekv/attune"
+import (
+	endian "encoding/binary"
+
+	"github.com/attunekv/attune"
+)
 
 // reading is the state of a text read: get, gets, gat or gats. Each key becomes a Request, and the
 // line may be longer than any buffer.
@@ -49,6 +53,13 @@ func scan(buf []byte, at, max int) (start, stop int, f scanResult) {
 		at++
 	}
 	start = at
+	// Eight bytes at a time, while none of them is a blank or below.
+	for ; at+8 <= len(buf) && at-start+8 <= max; at += 8 {
+		const each = 0x0101010101010101
+		if w := endian.LittleEndian.Uint64(buf[at:]); (w-(' '+1)*each)&^w&(0x80*each) != 0 {
+			break
+		}
+	}
 	// One byte more than max: it may be the CR of the line end.
 	for ; at < len(buf) && at-start <= max+1; at++ {
 		switch buf[at] {
