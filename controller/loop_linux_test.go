@@ -2,7 +2,10 @@ package controller
 
 import (
 	"errors"
+	"fmt"
+	"runtime"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -57,4 +60,19 @@ func TestParkedIsNotWatched(t *testing.T) {
 	if err := l.ctl(unix.EPOLL_CTL_ADD, lc.fd, unix.EPOLLIN); err != nil {
 		t.Errorf("%v: the loop watches it still", err)
 	}
+}
+
+// A loop that waits for its clients itself still lets the garbage collector and new connections in.
+func TestLoopWithOneThread(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	n := start(t, testConfig())
+	c := dial(t, n)
+	c.set("n", []byte("0"))
+	time.Sleep(150 * time.Millisecond)
+	for i := 1; i <= 100; i++ {
+		if c.ask("incr n 1\r\n", fmt.Sprint(i, "\r\n")); i%25 == 0 {
+			runtime.GC()
+		}
+	}
+	dial(t, n).ask("incr n 1\r\n", "101\r\n")
 }

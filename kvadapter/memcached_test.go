@@ -518,7 +518,7 @@ func TestPartHoldsToBackend(t *testing.T) {
 }
 
 func TestMisspeltSchemeShowsNoPassword(t *testing.T) {
-	if _, err := Open("memcache://ann:s3cret@127.0.0.1:1"); err == nil || strings.Contains(err.Error(), "s3cret") {
+	if _, err := kvadapter.Open("memcache://ann:s3cret@127.0.0.1:1"); err == nil || strings.Contains(err.Error(), "s3cret") {
 		t.Error(err)
 	}
 }

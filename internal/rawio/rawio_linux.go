@@ -11,8 +11,12 @@ import (
 )
 
 // Poll is epoll_wait(2) without waiting.
-func Poll(epfd int, events []unix.EpollEvent) (int, syscall.Errno) {
-	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epfd), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), 0, 0, 0)
+func Poll(epfd int, events []unix.EpollEvent) (int, syscall.Errno) { return Wait(epfd, events, 0) }
+
+// Wait is epoll_wait(2) for up to so many milliseconds, in which no other goroutine gets the processor.
+// A signal, as the garbage collector sends, ends it with EINTR.
+func Wait(epfd int, events []unix.EpollEvent, ms int) (int, syscall.Errno) {
+	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epfd), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), uintptr(ms), 0, 0)
 	return result(n, errno)
 }
 
