@@ -32,14 +32,15 @@ var allowed = map[string][]string{
 	"consistency/gossip":  {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
 	"consistency/ordered": {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/raftlog"},
 	"consistency":         {"", "replica", "cluster", "consistency/disk", "consistency/repair", "consistency/gossip", "consistency/ordered"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 
-	"controller/admin": {"", "consistency", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
+	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 
 	"consistency/codec":           {""},
 	"consistency/forward":         {""},
 	"consistency/repair":          {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
-	"consistency/placement":       {},
+	"consistency/keyspace":        {"internal/typed"},
+	"consistency/placement":       {"consistency/keyspace"},
 	"consistency/gossip/sketch":   {},
 	"consistency/disk":            {},
 	"consistency/disk/disktest":   {"consistency/disk"}, // for tests only
@@ -69,7 +70,7 @@ var allowed = map[string][]string{
 	"internal/attunetest":     {"internal/testbed"}, // for tests only
 	"internal/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "controller", "internal/bench", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/bench", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

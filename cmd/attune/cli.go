@@ -124,7 +124,7 @@ func newShellCommands() (all []*cobra.Command) {
 		}
 		all = append(all, cmd)
 	}
-	return append(all, newKeyspaceCommand())
+	return all
 }
 
 // splitFlags separates the flags of own, each of which has a value, from the words of a command.

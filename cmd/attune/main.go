@@ -67,7 +67,7 @@ func newRootCommand() *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
-	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
+	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
 	root.AddCommand(newShellCommands()...)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	help := root.HelpFunc()
