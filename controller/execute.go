@@ -112,7 +112,7 @@ func (s *session) read(r *protocol.Request) {
 		return
 	}
 	if s.basis.fallback {
-		s.fallBack(sh, s.basis, op, &item)
+		s.fallBack(sh, op, &item)
 	}
 	change, res := op.Decide(&item, s.now, nil)
 	if !change.None() {
@@ -128,7 +128,7 @@ func (s *session) read(r *protocol.Request) {
 		s.tally.add(getExpired, 1)
 	}
 	if res.Stale = res.Stale || s.basis.marked; (s.ruled || r.Hint != nil) && s.basis.age != unknownAge {
-		res.Number = uint64(s.basis.age.Milliseconds()) + 1 // see tellAge
+		res.Number = uint64(s.basis.age.Milliseconds()) + 1 // see annotate
 	}
 	s.tell(r, &res)
 }

@@ -25,13 +25,18 @@ const (
 )
 
 // freshness knows how old a replica is at most: it has what its peers had when the last successful
-// Recent began. That needs no common clock, and is the same at all levels.
+// barrier began. That needs no common clock, and is the same at all levels.
 type freshness struct {
-	policy    atomic.Pointer[keyspace.Reads] // nil: no bound, no fallback
-	at        atomic.Pointer[time.Time]      // nil: never measured
-	wanted    atomic.Int64                   // until this unix second
-	cutOff    atomic.Bool                    // the last measurement has failed
-	measuring atomic.Bool
+	policy atomic.Pointer[keyspace.Reads] // nil: no bound, no fallback
+	recent measurement                    // for the policy, which must survive a failed peer
+	latest measurement                    // for requests, which must get what they ask for
+	wanted atomic.Int64                   // latest is, until this unix second
+}
+
+// measurement is a barrier that is repeated.
+type measurement struct {
+	at              atomic.Pointer[time.Time] // when the last success began; nil: there was none
+	failed, running atomic.Bool
 }
 
 func (f *freshness) configure(r keyspace.Reads) {
@@ -45,8 +50,8 @@ func (f *freshness) configure(r keyspace.Reads) {
 	}
 }
 
-func (f *freshness) age(now time.Time) time.Duration {
-	if at := f.at.Load(); at != nil {
+func (m *measurement) age(now time.Time) time.Duration {
+	if at := m.at.Load(); at != nil {
 		return max(now.Sub(*at), 0)
 	}
 	return unknownAge
@@ -60,13 +65,13 @@ func (f *freshness) want(now time.Time) {
 
 func (f *freshness) due(now time.Time) bool {
 	p := f.policy.Load()
-	return now.Unix() < f.wanted.Load() || p != nil && f.age(now) > min(cmp.Or(p.MaxStaleness/4, measureRarely), measureRarely)
+	return p != nil && f.recent.age(now) > min(cmp.Or(p.MaxStaleness/4, measureRarely), measureRarely)
 }
 
 // degraded reports whether the replica is cut off, and serves reads all the same.
 func (f *freshness) degraded() bool {
 	p := f.policy.Load()
-	return p != nil && p.Fallback != "" && f.cutOff.Load()
+	return p != nil && p.Fallback != "" && f.recent.failed.Load()
 }
 
 // Health is that of the engine, but a replica that falls back is still of use to clients.
@@ -100,25 +105,29 @@ func (n *Node) measureAges() {
 			return
 		case now := <-tick:
 			for sh := range n.serving() {
-				if sh.fresh.due(now) && !sh.fresh.measuring.Swap(true) {
-					n.watching.Go(func() { n.measure(sh) })
+				f := &sh.fresh
+				if f.due(now) && !f.recent.running.Swap(true) {
+					n.watching.Go(func() { n.measure(sh, &f.recent, sh.engine.Recent) })
+				}
+				if now.Unix() < f.wanted.Load() && !f.latest.running.Swap(true) {
+					n.watching.Go(func() { n.measure(sh, &f.latest, sh.engine.Latest) })
 				}
 			}
 		}
 	}
 }
 
-func (n *Node) measure(sh *shard) {
+func (n *Node) measure(sh *shard, m *measurement, barrier func(*attune.Call) bool) {
 	f, c, began := &sh.fresh, new(attune.Call), time.Now()
-	defer f.measuring.Store(false)
-	if await(n.ctx, cmp.Or(n.inUse().OpTimeout, measureRarely), c, sh.engine.Recent) != nil {
+	defer m.running.Store(false)
+	if await(n.ctx, cmp.Or(n.inUse().OpTimeout, measureRarely), c, barrier) != nil {
 		return
 	}
 	if c.Err == nil {
-		f.at.Store(&began)
+		m.at.Store(&began)
 	}
 	was := f.degraded()
-	switch f.cutOff.Store(c.Err != nil); {
+	switch m.failed.Store(c.Err != nil); {
 	case f.degraded() == was:
 	case was:
 		n.log.Info("the quorum is back: reads no longer fall back", zap.Int("shard", sh.number))

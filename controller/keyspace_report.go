@@ -39,7 +39,7 @@ func (n *Node) collectKeyspaces(s *admin.Scrape) {
 				continue
 			}
 			items, bytes = items+float64(sh.replica.Len()), bytes+float64(sh.replica.Usage())
-			if of := sh.fresh.age(time.Now()); sh.fresh.policy.Load() != nil && of != unknownAge {
+			if of := sh.fresh.recent.age(time.Now()); sh.fresh.policy.Load() != nil && of != unknownAge {
 				age = max(age, of)
 			}
 			if sh.fresh.degraded() {

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// barrier is one of those of a [consistency.Engine], as a bit.
+// barrier is one of those of a [consistency.Engine], as a bit; the stronger, the higher.
 type barrier uint8
 
 const (
@@ -102,18 +102,20 @@ func (s *session) satisfy(sh *shard, key attune.Key) (b basis, err error) {
 			which = latestBarrier
 		}
 	}
-	b.age = sh.fresh.age(s.turn)
-	if rule.bound != 0 || rule.flags&ruleAge != 0 {
+	if b.age = sh.fresh.latest.age(s.turn); rule.bound != 0 || rule.flags&ruleAge != 0 {
 		sh.fresh.want(s.turn)
 	}
-	if bound := cmp.Or(rule.bound, policy.MaxStaleness); bound != 0 && b.age > bound && which != latestBarrier {
-		which = recentBarrier
+	recent := sh.fresh.recent.age(s.turn)
+	if rule.bound != 0 && b.age > rule.bound {
+		which = latestBarrier
+	} else if rule.bound == 0 && policy.MaxStaleness != 0 && recent > policy.MaxStaleness {
+		which = max(which, recentBarrier)
 	}
 	b.marked = policy.Fallback == keyspace.Stale && rule.flags&ruleMeta != 0
 	falls := !rule.demands() && (b.marked || policy.Fallback == keyspace.Local)
 	switch {
-	case which >= recentBarrier && falls && sh.fresh.cutOff.Load(),
-		which == recentBarrier && rule.bound == 0 && policy.WhenBehind == keyspace.Refuse && b.age != unknownAge:
+	case which >= recentBarrier && falls && sh.fresh.recent.failed.Load(),
+		which == recentBarrier && policy.WhenBehind == keyspace.Refuse && recent != unknownAge:
 		err = errStale
 	default:
 		err = s.pass(sh, which, falls)
@@ -121,25 +123,28 @@ func (s *session) satisfy(sh *shard, key attune.Key) (b basis, err error) {
 	if b.fallback = err != nil && falls; b.fallback {
 		return b, nil
 	}
-	if which >= recentBarrier {
+	if which == latestBarrier {
 		b.age = 0
 	}
 	return basis{age: b.age}, err
 }
 
 // fallBack prepares a read of a replica that is cut off.
-func (s *session) fallBack(sh *shard, b basis, op *attune.Op, item *attune.Item) {
+func (s *session) fallBack(sh *shard, op *attune.Op, item *attune.Item) {
 	s.node.fallbackReads.Add(1)
 	op.Mode &^= attune.Lease | attune.Vivify // it must not write
-	if sh.group != nil && b.age != unknownAge && !item.Live(s.now+b.age.Milliseconds()) {
+	if age := sh.fresh.recent.age(s.turn); sh.group != nil && age != unknownAge && !item.Live(s.now+age.Milliseconds()) {
 		*item = attune.Item{} // the clock of the log stands still
 	}
 }
 
-// tellAge adds the age to the response to the current command, if that asks for it. Results of reads
-// carry it as their Number: milliseconds plus 1, 0 if unknown.
-func (s *session) tellAge(r *protocol.Request, res *attune.Result) {
+// annotate adds to the response to the current command what memcached has no flags for. Results of
+// reads carry the age as their Number: milliseconds plus 1, 0 if unknown.
+func (s *session) annotate(r *protocol.Request, res *attune.Result) {
+	if res.Stale && res.Status == attune.Miss {
+		r.Extra = []byte(" X")
+	}
 	if s.rule(s.next).flags&ruleAge != 0 {
-		r.Extra = strconv.AppendInt([]byte(" Page="), int64(res.Number)-1, 10)
+		r.Extra = strconv.AppendInt(append(r.Extra, " Page="...), int64(res.Number)-1, 10)
 	}
 }

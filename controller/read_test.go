@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,13 +79,18 @@ func TestReadsWithoutQuorum(t *testing.T) {
 		c.comesTo("mg "+key+" Pread=linearizable,age", "HD Page=0")
 		c.comesTo("mg "+key+" Pread=eventual,age", `HD Page=[1-9]\d*`)
 	}
+	attunetest.Eventually(t, "the ages are measured", func() bool {
+		return !slices.ContainsFunc(slices.Collect(nodes[2].serving()), func(sh *shard) bool {
+			return sh.fresh.policy.Load() != nil && sh.fresh.recent.at.Load() == nil
+		})
+	})
 	c.comesTo("ms local:brief 1 T2\r\n1", "HD")
 	c.comesTo("mg local:brief", "(HD|EN)")
 	inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
 	const refused = "SERVER_ERROR no quorum.*"
 	for _, step := range [][2]string{
 		{"mg any", refused}, {"mg any Pread=eventual", "HD"},
-		{"mg stale", "HD X"}, {"get stale", refused}, {"mg stale Pread=linearizable", refused},
+		{"mg stale", "HD X"}, {"mg stale:none", "EN X"}, {"get stale", refused}, {"mg stale Pread=linearizable", refused},
 		{"mg local", "HD"}, {"mg local:brief", "EN"}, {"md local:none", "SERVER_ERROR .*"},
 		{"mg ev", "HD"}, {"mg ev Pread=linearizable", refused}, {"mg ev Pafter=1", "HD"}, {"mg ev Pmax-staleness=1s", refused},
 		{"mg bound", refused}, {"mg bound Pmax-staleness=1h,age", `HD Page=\d{4,}`},
@@ -98,7 +104,8 @@ func TestReadsWithoutQuorum(t *testing.T) {
 	}
 	defer conn.Close()
 	(&client{conn, bufio.NewReader(conn), t}).comesTo("mg any", "HD")
-	dial(t, nodes[0]).comesTo("mg bound", "HD") // the majority goes on
+	dial(t, nodes[0]).comesTo("mg bound", "HD")                      // the majority goes on
+	dial(t, nodes[0]).comesTo("mg bound Pmax-staleness=1s", refused) // but promises no request that it has everything
 
 	all := metrics(t, nodes[2])
 	if sample(t, all, "attune_fallback_reads_total").GetCounter().GetValue() < 3 ||

@@ -466,8 +466,8 @@ func (s *session) tell(r *protocol.Request, res *attune.Result) {
 			s.out.undo(s.reply)
 		}
 	}
-	if r.Hint != nil {
-		s.tellAge(r, res)
+	if r.Hint != nil || res.Stale {
+		s.annotate(r, res)
 	}
 	buf, value := r.AppendHead(s.out.buf, res, s.now)
 	r.Op.Value, res.Item.Value = nil, nil // as in execute

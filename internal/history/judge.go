@@ -21,9 +21,8 @@ type Trial struct {
 	// Rules are for the levels causal and eventual, Expiry for the workload Expiring.
 	Rules  Rules
 	Expiry ExpiryRules
-	// Losses and Apart are for the workload MixedLevels, which also uses the Slack of Expiry.
+	// Losses are for the workload MixedLevels, which also uses the Slack of Expiry.
 	Losses []Loss
-	Apart  func(node string, from, to int64) bool
 	// Process defines the program order for the levels linearizable and sequential; nil is
 	// BySession.
 	Process Process
@@ -63,7 +62,7 @@ func (t *Trial) Judge() []Finding {
 	}
 	mixed := t.Workload.Name == MixedLevelsName
 	if mixed {
-		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses, t.Apart}))
+		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses}))
 		// All other reads keep the order of their connection.
 		h = slices.DeleteFunc(slices.Clone(h), func(e Event) bool { return e.Op.Read.Level == "eventual" })
 	}

@@ -69,9 +69,6 @@ type ReadRules struct {
 	Slack  time.Duration // is added to MaxStaleness
 	Lossy  bool          // as in [Rules]
 	Losses []Loss
-	// Apart reports whether a minority may have been out of a controller's reach between two times; nil
-	// is never. Without a leader, MaxStaleness does not cover the writes of that minority.
-	Apart func(node string, from, to int64) bool
 }
 
 // fresh reports whether a read must return the newest version.
@@ -135,9 +132,6 @@ func (r *ReadRules) check(events History) error {
 		case r.fresh(o), o.MaxStaleness > 0:
 			if !r.fresh(o) {
 				earlier.Call -= int64(o.MaxStaleness + r.Slack)
-				if Leaderless(r.Level) && r.Apart != nil && r.Apart(e.Node, earlier.Call, e.Return) {
-					continue
-				}
 			}
 			bounded, original[&earlier] = append(bounded, &earlier), e
 		}

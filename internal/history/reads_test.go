@@ -9,7 +9,6 @@ import (
 func TestReadsAsAsked(t *testing.T) {
 	const second = int64(time.Second)
 	strong := ReadOptions{Level: "linearizable"}
-	apart := func(string, int64, int64) bool { return true }
 	killed := []Loss{{Node: "n1", At: 5 * second / 2}}
 	for name, c := range map[string]struct {
 		read      ReadOptions
@@ -27,8 +26,6 @@ func TestReadsAsAsked(t *testing.T) {
 		"after the older":           {ReadOptions{After: 1}, ReadRules{Level: "eventual"}, true, false},
 		"after the newer":           {ReadOptions{After: 2}, ReadRules{Level: "eventual"}, false, false},
 		"too stale":                 {ReadOptions{MaxStaleness: 2 * time.Second}, ReadRules{Level: "eventual"}, false, false},
-		"minority":                  {ReadOptions{MaxStaleness: 1}, ReadRules{Level: "eventual", Apart: apart}, true, true},
-		"minority with a leader":    {ReadOptions{MaxStaleness: 1}, ReadRules{Level: "sequential", Apart: apart}, false, false},
 		"within the slack":          {ReadOptions{MaxStaleness: 2 * time.Second}, ReadRules{Level: "eventual", Slack: time.Second}, true, false},
 	} {
 		for out, allowed := range map[Outcome]bool{

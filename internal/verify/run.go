@@ -401,7 +401,7 @@ func (r *run) judge(lossy bool, faults []Fault) {
 				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
 				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
 				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name, Patience: time.Minute,
-				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: losses, Apart: apart(faults),
+				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: losses,
 			}
 			j.findings = trial.Judge()
 			if j.final == nil && j.rec.Workload.Name != history.Expiring.Name {
@@ -419,17 +419,6 @@ func (r *run) excused(level string, faults []Fault) func(from, to int64) bool {
 	return func(from, to int64) bool {
 		return slices.ContainsFunc(faults, func(f Fault) bool {
 			return (f.Kind != "clock" || history.Leaderless(level)) && int64(f.At) <= to && int64(f.Until+r.Slack) >= from
-		})
-	}
-}
-
-// apart returns when a controller may be in a majority that does not reach all others: during any fault
-// but its own partition or pause, and a wrong clock.
-func apart(faults []Fault) func(node string, from, to int64) bool {
-	return func(node string, from, to int64) bool {
-		return slices.ContainsFunc(faults, func(f Fault) bool {
-			own := f.Node == node && (f.Kind == "partition" || f.Kind == "pause")
-			return !own && f.Kind != "clock" && int64(f.At) <= to && int64(f.Until) >= from
 		})
 	}
 }
