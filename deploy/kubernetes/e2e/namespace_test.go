@@ -112,7 +112,7 @@ func (n namespace) install(controllers int, more string) {
 // create starts the operator and a cluster.
 func (n namespace) create(spec string) {
 	n.Helper()
-	n.apply("crd.yaml")
+	n.await("created|configured|unchanged", "kubectl apply -f ../manifests/crd.yaml") // tests race to create it
 	n.await("True", "kubectl get crd attunes.attunekv.github.io -o jsonpath={.status.conditions[?(@.type=='Established')].status}")
 	n.apply("operator.yaml")
 	n.pipe("apiVersion: attunekv.github.io/v1alpha1\nkind: Attune\nmetadata: {name: cache}\nspec: "+values(spec), "kubectl apply -f -")
