@@ -275,6 +275,7 @@ func TestLoginsAreIntroduced(t *testing.T) {
 		reader.ask(packet(0x21, "PLAIN", "\x00reader\x00x"), answer(0x21, 0, "Authenticated"))
 		reader.ask(packet(0x04, "a", ""), answer(0x04, 0x20, "Auth failure."))
 		wrong.ask(packet(0x21, "PLAIN", "\x00user\x00wrong")+noop, answer(0x21, 0x20, "Auth failure.")+answer(0x0a, 0, ""))
+		before := n.inUse() // open connections notice a change when this is replaced
 		if err := os.WriteFile(cfg.AuthFile, []byte(hashed(t, "user", "secret", "")), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -283,7 +284,7 @@ func TestLoginsAreIntroduced(t *testing.T) {
 			defer c.Close()
 			c.send("get a\r\n")
 			line, _ := c.r.ReadString('\n') // one that came before the change is closed
-			return line == "CLIENT_ERROR unauthenticated\r\n"
+			return line == "CLIENT_ERROR unauthenticated\r\n" && n.inUse() != before
 		})
 		old.send("get a\r\n")
 		old.end()

@@ -56,7 +56,9 @@ Without NUMBER, --replicas changes on how many controllers each shard is.`,
 			if err != nil {
 				return err
 			}
-			if begun.Resharding || begun.Change != 0 {
+			if begun.Resharding && args[0] == "1" {
+				done = "The cluster can have keyspaces now: see attune keyspace set --help."
+			} else if begun.Resharding || begun.Change != 0 {
 				done = fmt.Sprintf("The cluster has %s shards. Set shards = %[1]s for the day that all controllers start without data.", args[0])
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), done)

@@ -25,13 +25,14 @@ type Trace struct {
 
 	done func(*Trace)
 
-	mu    sync.Mutex // guards the rest
-	steps []Step
-	away  []away
-	phase time.Duration // end of the newest phase
-	ended bool
-	took  time.Duration
-	err   string
+	mu        sync.Mutex // guards the rest
+	steps     []Step
+	announced time.Duration // of the last NewSpan: the peer may begin before Left is called
+	away      []away
+	phase     time.Duration // end of the newest phase
+	ended     bool
+	took      time.Duration
+	err       string
 }
 
 // SpanID identifies a span in a trace, as in W3C Trace Context. 0 is none.
@@ -117,14 +118,19 @@ func (t *Trace) addLocked(s Step, from time.Duration) {
 }
 
 // NewSpan returns the id of a phase on another controller.
-func (t *Trace) NewSpan() SpanContext { return SpanContext{t.ID.Trace, newSpanID()} }
+func (t *Trace) NewSpan() SpanContext {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.announced = time.Since(t.Began)
+	return SpanContext{t.ID.Trace, newSpanID()}
+}
 
 // Left is Note for the beginning of that phase. It runs concurrently with others, until Back.
 func (t *Trace) Left(span SpanID, phase, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.addLocked(Step{Text: text}, 0)
-	t.away = append(t.away, away{span, phase, time.Since(t.Began)})
+	t.away = append(t.away, away{span, phase, t.announced})
 }
 
 // Back is Note for its end. Unknown spans are ignored.
