@@ -50,8 +50,8 @@ subcommand this prints the keyspaces of the cluster.`,
 max-staleness, when-behind and fallback; an empty value is the default.
 
 For a new keyspace, and for another level, backend or number of shards, the items are copied, at
-repair-rate. Then their commands wait for a moment, and go to the new shards. All controllers must run;
-if one fails meanwhile, nothing changes.`,
+repair-rate. Then their commands wait for a moment, and go to the new shards. All controllers
+must run; if one fails meanwhile, nothing changes.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
 	}), keyspaceAction(&cobra.Command{

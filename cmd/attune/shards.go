@@ -26,8 +26,8 @@ items are copied, at repair-rate; then commands wait for a moment, and go to the
 then the cluster has each item twice, so memory-limit and backends need room for that. If a
 controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
 
-All controllers must run. The first call, also with NUMBER 1, makes keyspaces possible; there is no
-way back from it to a release without shards. NUMBER is for the keyspace "".
+All controllers must run. The first call, also with NUMBER 1, makes keyspaces possible; there
+is no way back from it to a release without shards. NUMBER is for the keyspace "".
 
 Without NUMBER, --replicas changes on how many controllers each shard is.`,
 		Example: "  attune shards 16 --replicas 3\n  attune shards --replicas 2",
