@@ -18,9 +18,9 @@ func TestPhases(t *testing.T) {
 			time.Sleep(d)
 			note()
 		}
-		answered, lost := tr.NewSpan(), tr.NewSpan()
-		after(1, func() { tr.Left(answered.Span, "forward", "sent to n2") })
-		after(2, func() { tr.Left(lost.Span, "forward", "sent to n3") })
+		var answered, lost attune.SpanContext
+		after(1, func() { answered = tr.NewSpan(); tr.Left(answered.Span, "forward", "sent to n2") })
+		after(2, func() { lost = tr.NewSpan(); tr.Left(lost.Span, "forward", "sent to n3") })
 		after(4, func() { tr.Ended("decide", "decided") })
 		after(8, func() { tr.Note("written"); tr.Note("written") })
 		after(16, func() { tr.Back(answered.Span, "answered by n2"); tr.Back(answered.Span, "again") })
