@@ -129,7 +129,7 @@ func TestShardsRejectTheRelease(t *testing.T) {
 		n := s.Nodes[2]
 		s.reads(n, values)
 		n.Stop()
-		for want, args := range map[string][]string{"written by another version": {"--data-dir", filepath.Join(s.Dir(), n.Name)}, "4-shard": nil} {
+		for want, args := range map[string][]string{"written by another version": {"--data-dir", filepath.Join(s.Dir(), n.Name)}, "sharded cluster": nil} {
 			log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 			if err != nil {
 				t.Fatal(err)
