@@ -126,7 +126,10 @@ func (k *keeper) tend(h *holding, sh *placement.Shard) {
 				k.n.log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", h.number), zap.Error(err))
 			}
 		})
-	case h.seat != sh.Seats[0] && time.Since(h.offered) > offerEvery && h.sh.group.Status().Role == "leader":
+	case h.sh.group.Status().Role != "leader":
+		// A replica that stops hands over first, and must not get the leadership back before it has left.
+		h.offered = time.Now().Add(-offerEvery / 2)
+	case h.seat != sh.Seats[0] && time.Since(h.offered) > offerEvery:
 		h.offered = time.Now()
 		k.loops.Go(func() { k.offer(h, sh.Seats[0].Name) })
 	}

@@ -88,7 +88,11 @@ func TestTraceWhereALeaderDecides(t *testing.T) {
 
 func TestTraceWhereEachDecides(t *testing.T) {
 	nodes := startThree(t, consistency.Causal, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
-	steps := trace(t, nodes[0], "set k 0 0 1\r\n1\r\n", "STORED\r\n")
+	var steps string
+	attunetest.Eventually(t, "a write waits for its peers, which may be faster", func() bool {
+		steps = trace(t, nodes[0], "set k 0 0 1\r\n1\r\n", "STORED\r\n")
+		return strings.Contains(steps, "acknowledged")
+	})
 	wantSteps(t, steps, "decided and applied here", " has it", "answered")
 	away := nodes[0]
 	attunetest.Eventually(t, "all have it, and know each other as homes", func() bool {

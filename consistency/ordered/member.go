@@ -175,7 +175,9 @@ func (c *core) promote() {
 func (c *core) change(names []byte, changes ...*pb.ConfChangeSingle) {
 	c.memb.until = c.now + changePatience
 	err := c.raft.ProposeConfChange(&pb.ConfChangeV2{Changes: changes, Context: names})
-	if err != nil && !errors.Is(err, raft.ErrProposalDropped) {
+	if errors.Is(err, raft.ErrProposalDropped) {
+		c.memb.until = c.now + 1 // during a leader transfer: retry on the next tick, as a member that stops waits briefly
+	} else if err != nil {
 		c.log.Warn("membership change rejected", zap.Error(err))
 	}
 }
