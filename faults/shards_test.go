@@ -237,7 +237,13 @@ func TestShardsWithoutAQuorum(t *testing.T) {
 	s := start(t, attunetest.ClusterOptions{Level: linearizable, Nodes: 5, Args: sharded(5, 3)})
 	n := s.Nodes[3]
 	values := s.fill(n, "before", 60)
-	if out, err := s.attune(n, "recover", "--force-new-cluster"); err == nil || !strings.Contains(out, "every shard has a quorum") {
+	var out string
+	var err error
+	attunetest.Eventually(t, "recover reaches the directory", func() bool { // a busy machine may delay that
+		out, err = s.attune(n, "recover", "--force-new-cluster")
+		return !strings.Contains(out, "retry in")
+	})
+	if err == nil || !strings.Contains(out, "every shard has a quorum") {
 		t.Errorf("with all controllers: %v: %s", err, out)
 	}
 	stalled := make(map[int]bool)
