@@ -363,6 +363,7 @@ func (n *Node) Close(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
+		began := time.Now()
 		for _, l := range n.loops {
 			l.wake()
 		}
@@ -371,7 +372,8 @@ func (n *Node) Close(ctx context.Context) error {
 			<-l.done
 		}
 		n.background.Wait()
-		for k := n.keeper.Load(); k != nil && k.executing.Load() > 0 && sleep(n.ctx, time.Millisecond); {
+		// Peers that forward commands get a last call like clients, and so learn to use another holder.
+		for k := n.keeper.Load(); k != nil && (k.executing.Load() > 0 || time.Since(began) < lastCall) && sleep(n.ctx, time.Millisecond); {
 		}
 	}()
 	for expired := false; ; {

@@ -18,7 +18,10 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The Shutdown of memberlist does not wait for a probe of a dead peer, which times out by itself.
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+}
 
 const patience = attunetest.Patience
 
