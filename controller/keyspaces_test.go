@@ -3,6 +3,7 @@ package controller
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -260,4 +261,22 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 		return n.route(&attune.Key{Text: []byte("m:")}).replica.Usage() <= cfg.MemoryLimit/10
 	})
 	c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
+}
+
+func TestKeyspacesByAdminAndInBinary(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Admin, cfg.Keyspaces = "127.0.0.1:0", tableOf(t, "ab max-item-size=4")
+	n := start(t, cfg)
+	c := dial(t, n)
+	for _, key := range []string{"a", "ab", "b"} {
+		c.set(key, []byte("1"))
+	}
+	dial(t, n).ask(packet(0x0e, "ab", "12345"), answer(0x0e, 0x03, "Too large."))
+	for prefix, want := range map[string]int{"a": 200, "": 400, "b\r\nflush_all": 400} {
+		if code, body := post(t, n, "/flush", url.Values{"prefix": {prefix}}); code != want {
+			t.Errorf("%q: %d %s", prefix, code, body)
+		}
+	}
+	c.ask("mg a\r\nmg ab\r\nmg b\r\n", "EN\r\nEN\r\nHD\r\n")
 }

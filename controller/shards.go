@@ -202,20 +202,22 @@ func (k *keeper) look() {
 // accept reports whether this controller may act on a map. Before the directory is current, that is
 // one from its disk: causal and eventual are served by it without a quorum.
 func (k *keeper) accept(m *placement.Map, current bool) bool {
+	if k.checked { // without the lock of the layout, which is held while that is written
+		return k.refused == nil
+	}
 	last, returns := k.n.layout.migration(k.id)
 	if !current {
 		return returns && m.Epoch >= last
 	}
-	if c := k.n.inUse(); !k.checked {
-		k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.suits(m.Spaces.Table(), m.Replicas))
-		if k.refused != nil {
-			if !returns {
-				_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
-			}
-			k.n.mustStop(k.refused)
-		} else if diff := c.table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {
-			k.n.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
+	c := k.n.inUse()
+	k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.suits(m.Spaces.Table(), m.Replicas))
+	if k.refused != nil {
+		if !returns {
+			_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
 		}
+		k.n.mustStop(k.refused)
+	} else if diff := c.table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {
+		k.n.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
 	}
 	return k.refused == nil
 }

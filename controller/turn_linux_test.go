@@ -70,7 +70,7 @@ func (w *turning) attach(fd int) *loopConn {
 func (w *turning) turnOnce() {
 	w.t.Helper()
 	events := make([]unix.EpollEvent, maxTurn)
-	n, errno := rawio.Poll(w.epfd, events)
+	n, errno := rawio.Wait(w.epfd, events, 0)
 	if errno != 0 {
 		w.t.Fatal(errno)
 	}
@@ -184,7 +184,7 @@ func TestAClientThatLeavesInATurn(t *testing.T) {
 		w.send(i, "mn\r\n")
 	}
 	events := make([]unix.EpollEvent, maxTurn)
-	n, _ := rawio.Poll(w.epfd, events)
+	n, _ := rawio.Wait(w.epfd, events, 0)
 	w.turn.open = true
 	w.readAhead(events[:n])
 	unix.Close(w.clients[1])

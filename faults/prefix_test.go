@@ -85,8 +85,10 @@ func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
 			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
 			mc := plainClient(t, c.Nodes[0])
 			storeKeys(t, mc, "a:1", "b")
-			if err := mc.Delete("attune:flush:a:"); !errors.Is(err, memcache.ErrCacheMiss) {
-				t.Skip("the last release has flush_prefix:", err)
+			if err := mc.Delete("attune:flush:a:"); err == nil {
+				t.Skip("the last release has flush_prefix")
+			} else if !errors.Is(err, memcache.ErrCacheMiss) {
+				t.Fatal(err)
 			}
 			for i, n := range c.Nodes {
 				awaitKeys(t, c, "a:1", "b")

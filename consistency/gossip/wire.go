@@ -23,7 +23,7 @@ const (
 	frameForward // ops for the owner of their keys
 	frameAnswer  // and their results
 	frameFull    // asks for a whole digest
-	_            // formerly a leave notice, now in package cluster
+	_            // reserved: the later kinds keep their numbers
 	frameTrace   // the next FORWARD frame has ops that are traced
 	frameMissing // requests the updates in gaps
 	framesEnd

@@ -10,9 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Poll is epoll_wait(2) without waiting.
-func Poll(epfd int, events []unix.EpollEvent) (int, syscall.Errno) { return Wait(epfd, events, 0) }
-
 // Wait is epoll_wait(2) for up to so many milliseconds, in which no other goroutine gets the processor.
 // A signal, as the garbage collector sends, ends it with EINTR.
 func Wait(epfd int, events []unix.EpollEvent, ms int) (int, syscall.Errno) {
