@@ -527,8 +527,10 @@ func (s *valkeySite) close() {
 		(*c).Close()
 	}
 	s.retired.Store(true)
-	s.conns.Range(func(c, _ any) bool {
-		_ = c.(*valkeyConn).SetDeadline(time.Now().Add(s.options.timeout)) // for calls in progress; fails if closed
-		return true
+	// Calls in progress get their time. A deadline would not do: the client library clears it.
+	time.AfterFunc(s.options.timeout, func() {
+		for c := range s.conns.Range {
+			c.(*valkeyConn).Close()
+		}
 	})
 }

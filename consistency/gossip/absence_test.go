@@ -3,6 +3,7 @@ package gossip
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -29,6 +30,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 				for heard := s.nodes[2].got[frameDigest].Load(); s.nodes[2].got[frameDigest].Load() == heard; {
 					time.Sleep(time.Millisecond)
 				}
+				synctest.Wait() // a frame is counted before it is handled
 			}
 		},
 	} {
