@@ -13,13 +13,14 @@ import (
 const (
 	enterEvery = 300 * time.Millisecond
 	askTimeout = time.Second
-	// enterLogEvery is how often the log says why this controller is not admitted yet.
+	// enterLogEvery is the interval of warnings while this controller is not admitted.
 	enterLogEvery = 5 * time.Second
 	// admissionLen is the length of an Admission on the wire.
 	admissionLen = 16 + 4 + 8
 )
 
-// Admission is what a controller learns when it enters a cluster: the same for all members.
+// Admission has the parameters that a controller receives when it joins a cluster. They are the
+// same for all members.
 type Admission struct {
 	Cluster [16]byte // the id of the cluster, random
 	Gen     uint32   // the generation of its data, part of every stamp in a backend

@@ -19,7 +19,7 @@
 //	leave.go      leaving on purpose, and its propagation
 //	address.go    changes of this machine's address
 //	conflict.go   two controllers with the same name: the younger one stops
-//	bootstrap.go  who bootstraps the cluster: AwaitBootstrap
+//	bootstrap.go  choice of the founder: AwaitBootstrap
 //	meta.go       metadata in gossip
 //	wire.go       frames and handshake
 //	link.go       sending end of a connection: queue, dial, write
@@ -27,8 +27,8 @@
 //	secure.go     TLS and certificate checks
 //	keys.go       gossip encryption keys
 //	port.go       the part of one shard: its handlers and replicas
-//	kind.go       which controllers fit together
-//	admission.go  entering a cluster, or founding one
+//	kind.go       which controllers are compatible
+//	admission.go  joining a cluster, or bootstrapping one
 //	abort.go      aborting a connection, with its unread data
 //	call.go       request and response
 //	stream.go     long responses

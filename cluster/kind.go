@@ -9,7 +9,8 @@ const shardedKind = "sharded"
 // Sharded reports whether the cluster has a directory, and shards behind ports of their own.
 func (c *Cluster) Sharded() bool { return c.sharded.Load() }
 
-// SetSharded announces that it has from now on. Peers adopt that, and so do controllers that join.
+// SetSharded announces that the cluster is sharded from now on. Peers adopt that, and so do
+// controllers that join.
 func (c *Cluster) SetSharded() { c.adoptShards(c.hash.Load()) }
 
 func (c *Cluster) adoptShards(cluster uint64) {
@@ -23,8 +24,8 @@ func (c *Cluster) adoptShards(cluster uint64) {
 // WhenSharded is closed when Sharded becomes true.
 func (c *Cluster) WhenSharded() <-chan struct{} { return c.whenSharded }
 
-// OwnShards reports whether that was adopted from the cluster of [Cluster.SetCluster]. Before that
-// call, any cluster is believed.
+// OwnShards reports whether Sharded was adopted from the cluster of [Cluster.SetCluster]. Before
+// that call, it is adopted from any cluster.
 func (c *Cluster) OwnShards() bool { return c.shardsOf.Load() == c.hash.Load() }
 
 // kind is the kind that this controller announces.
@@ -35,8 +36,8 @@ func (c *Cluster) kind() string {
 	return c.o.Kind
 }
 
-// meetKind returns why a controller of a kind cannot be a peer, or nil. hash is that of its cluster,
-// and adopts says that its release follows a change to shards.
+// meetKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
+// cluster; adopts means that its release supports the change to shards.
 func (c *Cluster) meetKind(name, kind string, hash uint64, adopts bool) error {
 	own := c.hash.Load()
 	if kind == shardedKind && hash != 0 && !foreign(hash, own) {

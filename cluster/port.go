@@ -39,8 +39,9 @@ type Port struct {
 	running sync.WaitGroup
 }
 
-// Ids of replicas. A controller that gives a shard up and receives it again has forgotten what
-// its former replica acknowledged, so the new one needs another id.
+// Ids of replicas. A controller that gives a shard up and receives it again has lost the writes
+// that its previous replica acknowledged, so the new replica needs another id. Its incarnation
+// number, called life, is part of that id.
 const (
 	lifeShift = 48
 	maxLife   = 1<<15 - 1
@@ -54,8 +55,7 @@ const directoryShard = 1<<16 - 1
 // shard 0. Engines use the kinds below.
 const MinOwnKind = 8 * MinKind
 
-// ReplicaID returns the id of a replica: of the controller with an id, which holds the shard in that
-// life, from 1.
+// ReplicaID returns the id of a controller's replica in an incarnation (life), counted from 1.
 func ReplicaID(controller uint64, life uint16) uint64 {
 	return uint64(life)<<lifeShift | controller&shortMask
 }
@@ -80,8 +80,8 @@ func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, err
 	return c.addPort(p)
 }
 
-// OpenDirectory opens the Port of the engine that knows where the shards are. Its members are all
-// controllers, under their own ids. The caller closes it.
+// OpenDirectory opens the Port of the engine that stores the placement of shards. Its members are
+// all controllers, under their own ids. The caller closes it.
 func (c *Cluster) OpenDirectory() (*Port, error) { return c.addPort(newPort(c, directoryShard, 0)) }
 
 func (c *Cluster) addPort(p *Port) (*Port, error) {
@@ -111,11 +111,11 @@ func (p *Port) sole() bool { return p.shard == 0 && !p.cluster.Sharded() }
 // or retired.
 func (p *Port) Obsolete() bool { return p.retired.Load() || (p.shard == 0) == p.cluster.Sharded() }
 
-// Retire says that the shard has no keys any more, and all of its replicas are closed.
+// Retire records that the shard has no keys any more, and all of its replicas are closed.
 func (p *Port) Retire() { p.retired.Store(true) }
 
-// Leave is [Cluster.Leave] in a cluster with one shard. In others it tells the other replicas that
-// this one leaves, while its controller stays.
+// Leave is [Cluster.Leave] in a cluster with one shard. Otherwise it notifies the other replicas
+// that this one leaves, while its controller stays.
 func (p *Port) Leave(ctx context.Context) error {
 	switch {
 	case p.sole():
@@ -126,7 +126,7 @@ func (p *Port) Leave(ctx context.Context) error {
 	var telling sync.WaitGroup
 	for _, m := range p.Members() {
 		if m.Alive && !m.Self {
-			telling.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // one that misses it hears nothing more from here
+			telling.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // not retried if a peer misses it
 		}
 	}
 	telling.Wait()
@@ -140,8 +140,8 @@ func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, er
 	return nil, nil
 }
 
-// Close has no handler run any more, and returns when none does. The owner must release those
-// that wait for it. In a cluster with one shard it is [Cluster.Close].
+// Close stops calling handlers, and waits for running ones. The caller must unblock handlers that
+// wait for it. In a cluster with one shard it is [Cluster.Close].
 func (p *Port) Close() error {
 	switch {
 	case p.sole():
@@ -188,8 +188,8 @@ func (p *Port) SetReady(ready bool) {
 	}
 }
 
-// SetReplicas says which controllers hold the shard, this one included, and in which life. A
-// replica that is not among them can send, and is answered, but is not a Member.
+// SetReplicas sets the controllers that hold the shard, this one included, and their lives. Any
+// other replica can send and gets responses, but is not a Member.
 func (p *Port) SetReplicas(lives map[uint64]uint16) {
 	lives = maps.Clone(lives)
 	for id := range lives {
@@ -199,7 +199,7 @@ func (p *Port) SetReplicas(lives map[uint64]uint16) {
 	p.cluster.members.changed()
 }
 
-// Cluster returns the controllers.
+// Cluster returns the cluster that p belongs to.
 func (p *Port) Cluster() *Cluster { return p.cluster }
 
 // WallClock is [Cluster.WallClock].
@@ -218,7 +218,7 @@ func (p *Port) Members() []Member {
 		if life := (*lives)[m.ID]; life != 0 {
 			since := p.cluster.members.aliveSince(m.ID)
 			m.ID = ReplicaID(m.ID, life)
-			// One that keeps its data returns with its controller.
+			// A replica that keeps its data rejoins when its controller restarts.
 			if at, left := p.left.Load(m.ID); left && at.(time.Time).After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
 			}
@@ -310,8 +310,8 @@ func (p *Port) Backlog(to uint64, class Class) int {
 	return l.bytes
 }
 
-// address says for which replica a frame is, and of which. It is zero on the Port of shard 0, and
-// not sent.
+// address identifies the sending and the receiving replica of a frame. On the Port of shard 0 it is
+// zero, and not sent.
 type address struct{ shard, from, to uint16 } // from and to are lives
 
 // addressLen is the length of an address on the wire, with the kind that follows it.
@@ -368,7 +368,7 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 	return p, ReplicaID(controller, life), b[6], n - len(b), nil
 }
 
-// begin reports whether a handler may run, until its end calls p.running.Done.
+// begin reports whether a handler may run. If so, the caller calls p.running.Done afterwards.
 func (p *Port) begin() bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -434,18 +434,18 @@ func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(p.ctx, time.Duration(timeout)*time.Millisecond)
 }
 
-// Replica says which replica of a shard an engine is, where the cluster has several. The controllers
-// decide which of them hold it.
+// Replica identifies an engine's replica in a cluster with several shards. The controllers decide
+// which of them hold a shard.
 type Replica struct {
 	ID        uint64    // see [ReplicaID]
 	Admission Admission // of the controller
-	// Founders are the names of the first replicas, by id, if this one is among them; nil if it is
-	// to join. All of them begin with the time Founded, in unix milliseconds, and where a replica
-	// leads, the First one stands for election.
+	// Founders are the names of the initial replicas, by id, if this one is among them; nil if it
+	// joins later. All of them start at the time Founded, in unix milliseconds. At levels with a
+	// leader, the First one campaigns.
 	Founders map[uint64]string
 	Founded  int64
 	First    bool
-	// Returns says that this replica has run before: it must not start without its data.
+	// Returns means that this replica has run before: it must not start without its data.
 	Returns bool
 }
 

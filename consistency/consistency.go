@@ -81,7 +81,7 @@ type Engine interface {
 	Now() int64
 	// Ready is closed when the level is first served.
 	Ready() <-chan struct{}
-	// Health says why the level is not served now; nil if it is.
+	// Health returns why the level is not served now; nil if it is.
 	Health() error
 	// Close stops what Open started and waits for it. Calls in progress fail, or are never
 	// completed.

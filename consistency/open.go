@@ -112,7 +112,7 @@ type (
 type Group interface {
 	Leaver
 	Status() Status
-	// SetHolders says which replicas a shard of several should have, by id; nil admits any.
+	// SetHolders sets the replicas that one of several shards should have, by id; nil admits any.
 	SetHolders(ids []uint64)
 	// ForceNewCluster goes on with this replica alone: see attune recover.
 	ForceNewCluster() error
@@ -249,7 +249,7 @@ func (g Gossiping) Admission() cluster.Admission { return g.e.Admission() }
 // FlushPending reports whether a flush_all of a client here is not due yet.
 func (g Gossiping) FlushPending() bool { return g.e.FlushPending() }
 
-// Replicated returns when all members have what was written here before the call. An error is the
+// Replicated returns when all members have the local writes made before the call. An error is the
 // cause of ctx.
 func (g Gossiping) Replicated(ctx context.Context) error { return g.e.Replicated(ctx) }
 

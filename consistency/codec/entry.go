@@ -33,7 +33,7 @@ func issued(time int64) attune.Version {
 	return attune.Version(time-epoch) << 22
 }
 
-// Kind says what a Record is.
+// Kind is the type of a Record.
 type Kind uint8
 
 const (
@@ -47,7 +47,7 @@ const (
 	KindFormed
 )
 
-// Record is one thing an entry does.
+// Record is one operation of an entry.
 type Record struct {
 	Kind Kind
 	// Version is also that of Change.Item.
@@ -58,7 +58,7 @@ type Record struct {
 	At     int64 // with KindFlushAt, in unix milliseconds
 }
 
-// The first byte of a record: its kind in two bits, and of a change what it has.
+// The first byte of a record: its kind in two bits and, for a change, which fields are present.
 const (
 	kindBits   = 3
 	hasText    = 1 << 2 // the key's text; else its hash
@@ -106,7 +106,7 @@ func (b *Builder) BeginBare() {
 	b.buf, b.header, b.count = b.buf[:0], Header{}, 0
 }
 
-// Raw returns what was built, in the Builder's memory.
+// Raw returns the encoded bytes, in the Builder's memory.
 func (b *Builder) Raw() []byte { return b.buf }
 
 // Len is the bytes of the entry so far.
@@ -119,7 +119,7 @@ func (b *Builder) Count() int { return b.count }
 // Builder begins the next.
 func (b *Builder) Bytes() []byte { return append(make([]byte, 0, len(b.buf)), b.buf...) }
 
-// start appends what all records begin with.
+// start appends the common prefix of all records.
 func (b *Builder) start(head byte, v attune.Version) {
 	b.buf = append(b.buf, head)
 	b.buf = binary.AppendUvarint(b.buf, uint64(v-b.header.Base))
@@ -216,7 +216,7 @@ func Open(data []byte) (Reader, error) {
 	return r, nil
 }
 
-// Bare begins to read what was built after BeginBare, or some whole records of it.
+// Bare reads the records encoded after BeginBare, or some complete records of them.
 func Bare(data []byte) Reader { return Reader{d: decoder{data: data}} }
 
 // Rest is what follows the record that was read last.

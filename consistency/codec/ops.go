@@ -11,7 +11,7 @@ import (
 // opsFormat is the version of encoded ops.
 const opsFormat = 1
 
-// What an op has besides verb, mode and key.
+// Optional fields of an op, besides verb, mode and key.
 const (
 	opValue = 1 << iota
 	opFlags

@@ -11,7 +11,7 @@ import (
 // resultsFormat is the version of encoded results.
 const resultsFormat = 1
 
-// What a result has besides its status. Those of most results come first.
+// Optional fields of a result, besides its status. The most common come first.
 const (
 	resSize = 1 << iota
 	resVersion

@@ -5,14 +5,13 @@ import (
 	"io"
 )
 
-// WriteHead writes what the state of either engine begins with: a head of the engine's own. The
-// replica's state follows.
+// WriteHead writes the engine's header at the start of a state. The replica's state follows.
 func WriteHead(w io.Writer, head []byte) error {
 	_, err := w.Write(append(le.AppendUint32(nil, uint32(len(head))), head...))
 	return err
 }
 
-// ReadHead reads it, if it has at most so many bytes.
+// ReadHead reads that header, and rejects one that is longer than most bytes.
 func ReadHead(r io.Reader, most uint32) ([]byte, error) {
 	var n [4]byte
 	if _, err := io.ReadFull(r, n[:]); err != nil {

@@ -32,7 +32,7 @@ const (
 
 var syncNames = [...]string{None: "none", OS: "os", Always: "always"}
 
-// String is what ParseSync takes.
+// String returns the name that ParseSync accepts.
 func (s Sync) String() string {
 	if int(s) < len(syncNames) {
 		return syncNames[s]
@@ -52,18 +52,17 @@ func ParseSync(name string) (Sync, error) {
 
 // Options configure a Log.
 type Options struct {
-	// Dir is the directory, made if it is not there. One process can use it.
+	// Dir is the directory, created if needed. Only one process can use it at a time.
 	Dir string
 	// Sync is OS or Always.
 	Sync Sync
-	// Log receives messages about what is found there; may be nil.
+	// Log receives messages about recovery; may be nil.
 	Log *zap.Logger
 	// BootID names this boot of the machine, for OS; "" asks Linux.
 	BootID string
 	// SegmentBytes is the size at which a segment is rolled; 0 is 64 MiB.
 	SegmentBytes int64
-	// Hook is nil but in tests: it is called before each change, and by its error
-	// prevents it.
+	// Hook is for tests: it is called before each change, and an error prevents the change.
 	Hook func(op, name string) error
 }
 
@@ -157,7 +156,7 @@ func take(o Options) (*files, error) {
 	return f, nil
 }
 
-// syncAbove is syncDir but in tests.
+// syncAbove is syncDir; tests replace it.
 var syncAbove = syncDir
 
 // syncWay syncs the names of a directory and of those above it, as they may have just been created.
@@ -179,7 +178,7 @@ func syncWay(dir string) error {
 	return err
 }
 
-// release lets another process have the directory.
+// release unlocks the directory.
 func (f *files) release() error { return f.lock.Close() }
 
 // advise adds to an error what the operator can do, where that is known.
@@ -237,7 +236,7 @@ func (f *files) create(name string) (*os.File, error) {
 	return os.OpenFile(f.path(name), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// write is one write, if the system lets it be.
+// write writes b, in one system call if possible.
 func (f *files) write(file *os.File, b []byte) error {
 	if err := f.before("write", file.Name()); err != nil {
 		return err
@@ -246,7 +245,7 @@ func (f *files) write(file *os.File, b []byte) error {
 	return err
 }
 
-// durable syncs a file if that is what Sync asks for.
+// durable syncs a file if Sync requires it.
 func (f *files) durable(file *os.File) error {
 	if f.Sync != Always {
 		return nil
@@ -299,7 +298,7 @@ func (f *files) syncAll() error {
 	return f.syncDir()
 }
 
-// truncate cuts file, and goes to its end.
+// truncate truncates file, and seeks to its end.
 func (f *files) truncate(file *os.File, size int64) error {
 	if err := f.before("truncate", file.Name()); err != nil {
 		return err
@@ -373,8 +372,8 @@ func (f *files) list() (*listing, error) {
 	return l, nil
 }
 
-// names are all the files but the lock, in an order to remove them in: no state is
-// left without the segments that belong behind it.
+// names returns all files but the lock, in a safe order for removal: no state is left without the
+// segments that follow it.
 func (l *listing) names() []string {
 	var names []string
 	if l.identity {

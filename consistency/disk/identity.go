@@ -15,13 +15,13 @@ type Identity struct {
 	Cluster [16]byte // the cluster
 	Gen     uint32   // generation of the cluster's data
 	Seed    uint64   // keys the hash of keys
-	Name    string   // for people; at most 255 bytes
+	Name    string   // for display; at most 255 bytes
 }
 
 // NewID draws the ID of an Identity: random, and at most 48 bits long, see cluster.ReplicaID.
 func NewID() uint64 { return max(newNonce()>>16, 1) }
 
-// Validate is why id cannot be one, or nil.
+// Validate returns why id is invalid, or nil.
 func (id *Identity) Validate() error {
 	if id.ID == 0 {
 		return errors.New("id is 0: draw another")
@@ -51,7 +51,7 @@ func (f Format) first() uint64 {
 	return 0
 }
 
-// next is the number of the segment behind one with that number and size.
+// next returns the number of the segment after one with that number and size.
 func (f Format) next(number uint64, size int64) uint64 {
 	if f == Raft {
 		return number + 1
@@ -85,7 +85,7 @@ const (
 	idLen       = 8 + 16 + 4 + 8 // from the boot to the name
 )
 
-// Charter is the identity file. It is always synced, so that it never overstates the
+// Charter is the content of the identity file. It is always synced, so that it never overstates the
 // durability of the other files.
 type Charter struct {
 	Format Format
@@ -102,7 +102,7 @@ type Charter struct {
 // this seal open it on any machine, too.
 const sealedAt = "sealed at "
 
-// found is the charter of a new log.
+// found returns the charter of a new log.
 func (f *files) found(format Format, id Identity) Charter {
 	return Charter{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
 }

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// keepBuffer is how large the encoding buffer may be and be kept.
+// keepBuffer is the largest encoding buffer that is reused.
 const keepBuffer = 4 << 20
 
 // Log is the data directory of an engine: its identity, a state, and the records appended since.
@@ -25,7 +25,7 @@ type Log struct {
 	end     atomic.Uint64 // see Mark
 	saved   atomic.Uint64 // number of the newest state, or 0
 	size    atomic.Int64  // of its file
-	behind  atomic.Int64  // bytes of the records behind it; after OpenLog up to a segment more
+	behind  atomic.Int64  // bytes of the records after it; after OpenLog up to a segment more
 	closing atomic.Bool   // ends SaveState
 
 	// one serializes long operations. It guards state, and is taken before mu.
@@ -67,10 +67,10 @@ type Contents interface {
 	Complete() error
 }
 
-// OpenLog opens the directory o.Dir, and passes to c what is in it. If that is not complete, it is set
-// aside, and what c received is void: see [Log.Identity]. head returns what the engine has in the
-// head of a segment that begins now; it may be nil. Without a directory, and with [None], the log is
-// in memory. Errors: those of the disk, which say nothing about its content; ErrInUse; ErrFormat.
+// OpenLog opens the directory o.Dir, and passes its contents to c. An incomplete directory is set
+// aside, and the data that c received is invalid: see [Log.Identity]. head returns the engine's
+// header for a new segment; it may be nil. Without a directory, and with [None], the log is in
+// memory. Errors: I/O errors, which do not imply damage; ErrInUse; ErrFormat.
 func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, error) {
 	if o.Dir == "" && o.Sync == None {
 		return new(Log), nil
@@ -97,7 +97,7 @@ func (l *Log) Identity() (Identity, bool) {
 	return l.charter.ID, l.known
 }
 
-// usable is why nothing can be written, or nil. mu is held.
+// usable returns why the log cannot be written, or nil. mu is held.
 func (l *Log) usable() error {
 	switch {
 	case l.shut:
@@ -110,7 +110,7 @@ func (l *Log) usable() error {
 	return nil
 }
 
-// now is the charter, and why nothing can be written.
+// now returns the charter, and the error of usable.
 func (l *Log) now() (Charter, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -249,18 +249,18 @@ func (l *Log) Mark() uint64 { return l.end.Load() }
 // Saved is the number of the newest state, or 0.
 func (l *Log) Saved() uint64 { return l.saved.Load() }
 
-// Outgrown reports whether a new state is due: more was appended behind the newest than it is large, and
-// than one segment. So a restart reads little more than it must, and little is written only for that.
+// Outgrown reports whether a new state is due: the records after the newest state exceed both its
+// size and one segment. This bounds replay at a restart as well as write amplification.
 func (l *Log) Outgrown() bool {
 	return l.files != nil && l.behind.Load() > max(l.SegmentBytes, l.size.Load())
 }
 
-// SaveState writes what write writes to disk, as the state of that number, with a head of the engine's
-// own. It must have all records appended before the log ended there. When SaveState returns, a restart
-// begins with this state and the records behind it, and files that are not needed any more are removed:
-// older states, and segments that end there or before. Appends continue meanwhile. After an error the
-// last state is still valid, and the caller may try again later, save after [ErrUnknown]. Errors:
-// write's; those of the disk; that a newer state is there.
+// SaveState saves the output of write as the state of that number, with the engine's header. The
+// state must include all records up to that position. When SaveState returns, a restart begins with
+// this state and the records after it, and obsolete files are removed: older states, and segments
+// that end there or before. Appends continue meanwhile. After an error the last state is still
+// valid, and the caller may retry later, except after [ErrUnknown]. It fails with write's error, an
+// I/O error, or if a newer state exists.
 func (l *Log) SaveState(number uint64, head []byte, write func(io.Writer) error) error {
 	if l.files == nil {
 		return nil
@@ -331,7 +331,7 @@ func (l *Log) begins(n uint64) error {
 	return err
 }
 
-// drop removes what is in ls and not needed behind the newest state.
+// drop removes the files in ls that the newest state makes obsolete.
 func (l *Log) drop(ls *listing) error {
 	l.mu.Lock()
 	for len(l.closed) > 0 && l.closed[0].end <= l.Saved() {
@@ -356,9 +356,9 @@ func (l *Log) segments() []uint64 {
 	return append(all, l.active.number)
 }
 
-// LoadState calls read with the newest state: its number, its head, and a reader of what write wrote.
-// It does not call it if there is none. If the file is damaged, the reader returns an error at the latest at
-// its end, and LoadState does; what was read then is void. Errors: read's, those of the disk.
+// LoadState calls read with the number, header and content of the newest state, if there is one. If
+// the file is damaged, the reader returns an error at the latest at its end, and so does LoadState;
+// the data read is then invalid. Errors: read's, I/O errors.
 func (l *Log) LoadState(read func(number uint64, in *StateReader) error) error {
 	l.one.Lock()
 	defer l.one.Unlock()

@@ -23,8 +23,7 @@ const (
 const (
 	// HeadLen is the length of a record's head.
 	HeadLen = 13
-	// MaxRecord bounds what is written at once: far above what a client may store, or
-	// Raft hands out.
+	// MaxRecord limits a record, in bytes: far above the largest value or Raft batch.
 	MaxRecord = 1 << 30
 	// readAhead is the buffer files are read through.
 	readAhead = 256 << 10
@@ -58,10 +57,10 @@ func seal(rec []byte, typ byte, seed uint32, at int64) {
 	le.PutUint32(rec[9:], check(rec, seed, at))
 }
 
-// ErrBad is a record that is not what was written. It is never an I/O error.
+// ErrBad reports a corrupt record. It is never an I/O error.
 var ErrBad = errors.New("bad record")
 
-// badRecord is an ErrBad, and where.
+// badRecord is an ErrBad with its offset.
 type badRecord struct {
 	at    int64
 	short bool // the file ends within it
@@ -87,9 +86,8 @@ func newRecords(r io.ReaderAt, size int64, seed uint32, limit int) *records {
 	return &records{r: bufio.NewReaderSize(io.NewSectionReader(r, 0, size), buffer), size: size, seed: seed, limit: limit}
 }
 
-// next returns a record's payload, valid until the next call. At the end the error
-// is [io.EOF]; at something that is no record it is a [badRecord], for ever;
-// others are those of reading.
+// next returns a record's payload, valid until the next call. Errors: [io.EOF] at the end; a
+// [badRecord] at corrupt data, also from all later calls; I/O errors.
 func (r *records) next() (typ byte, payload []byte, err error) {
 	left := r.size - r.at
 	switch {
@@ -144,8 +142,8 @@ func (r *records) seek(file io.ReaderAt, at int64) {
 	r.at, r.bad = at, nil
 }
 
-// headFrom finds the first record that begins at offset from or behind; size is none. Its
-// head is enough: that proves that there was one.
+// headFrom returns the offset of the first record at or after from, or size if there is none. A
+// valid header is enough to prove that a record was written.
 func headFrom(r io.ReaderAt, from, size int64, seed uint32) (int64, error) {
 	b := make([]byte, max(0, min(size-from, readAhead)))
 	for from+HeadLen <= size {

@@ -66,7 +66,7 @@ func (l *Log) recover(c Contents) error {
 	}
 	newest := l.closed[len(run)-1]
 	l.closed = l.closed[:len(run)-1]
-	// Releases that do not know the seal of a Raft log may have gone on behind it.
+	// Releases that do not know the seal of a Raft log may have appended after it.
 	if end := l.format.end(newest.number, size); charter.Closed && (end < charter.End || end > charter.End && l.format == Journal) {
 		return Damaged("the log ends at %x, and was closed at %x", end, charter.End)
 	}
@@ -178,7 +178,7 @@ func (f *files) newAside(kind string) (name string, err error) {
 	return name, os.Mkdir(f.path(name), 0o700)
 }
 
-// removeNeedless removes what is in l and neither of these segments and states.
+// removeNeedless removes the files in l, except these segments and states.
 func (f *files) removeNeedless(l *listing, segments, states []uint64) error {
 	needless := listing{tmps: l.tmps}
 	kept := func(all, keep []uint64) []uint64 {

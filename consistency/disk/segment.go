@@ -9,8 +9,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// plainHead is the length of a segment's first record, without what its engine has
-// in it.
+// plainHead is the length of a segment's first record, without the engine's header.
 const plainHead = HeadLen + 16
 
 // active is the segment that is appended to.

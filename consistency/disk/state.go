@@ -169,8 +169,8 @@ func (r *StateReader) open(nonce, n uint64) error {
 	return nil
 }
 
-// Use calls read with r, and closes it. Errors: read's; ErrBad, also if read did not
-// look at it; those of reading.
+// Use calls read with r, and closes it. Errors: read's; ErrBad, even if read did not notice the
+// damage; I/O errors.
 func (r *StateReader) Use(read func(io.Reader) error) error {
 	err := read(r)
 	if r.err != nil && r.err != io.EOF {
@@ -197,7 +197,7 @@ func (r *StateReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Next goes on behind damage, if that is what ended the reading; see [Rest.State].
+// Next resumes reading after damage, if damage ended it; see [Rest.State].
 func (r *StateReader) Next() bool {
 	if r.missing == nil || !errors.Is(r.err, ErrBad) {
 		return false

@@ -30,10 +30,10 @@ const (
 	kindClock
 )
 
-// Append appends a request to a frame, and returns its number. clock is one that the receiver has,
-// too, and that is not ahead of the receiver's, in milliseconds: what is left of a request's time
-// says little if the frame was delayed, in a connection while the network was partitioned or by a
-// suspended process. left is 0 for no limit, and span is zero if the request is not traced.
+// Append appends a request to a frame, and returns its number. clock, in milliseconds, is shared
+// with the receiver and must not be ahead of the receiver's. The remaining time alone is not
+// enough, as a partition or a suspended process may delay the frame. left is 0 for no limit, and
+// span is zero if the request is not traced.
 func (s *Sender[R]) Append(frame []byte, clock int64, kind byte, left time.Duration, span attune.SpanContext, body func([]byte) []byte) ([]byte, uint64) {
 	var head [requestHead]byte
 	if frame == nil {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// overtaken is how many later requests may arrive before one, for its sender to be told
-	// that it was not executed.
+	// overtaken is by how many later requests one may be overtaken and still be reported to its
+	// sender as not executed.
 	overtaken = 1 << 10
 	// sentBytes is how many bytes of answers are kept in case they are lost, and frameCost what a
 	// frame costs besides them, roughly.
@@ -23,7 +23,9 @@ const (
 	latePatience = 5 * time.Second
 )
 
-// Receiver is the side that executes requests. Its zero value has received none.
+// Receiver is the side that executes requests. Its zero value is ready for use. It keeps about 200
+// bytes per sending process and never drops them: it cannot know that a process has ended, and
+// without the entry it would execute a duplicate, or report an executed request as not executed.
 type Receiver struct {
 	numbers map[process]*numbers
 	// late are answers that could not be sent yet, and sent are the newest of the others.
@@ -31,26 +33,26 @@ type Receiver struct {
 	lateSize, sentSize int
 }
 
-// process is one of a controller, by the upper bits of its numbers.
+// process identifies one run of a controller, by the upper bits of its request numbers.
 type process struct{ id, nonce uint64 }
 
-// numbers are those that a process has used: the newest, and which of those shortly before it
-// were received.
+// numbers is the deduplication window of a process: its newest request number, and which of the
+// preceding ones were received.
 type numbers struct {
 	newest   uint64
 	received [overtaken / 64]uint64 // bit n%overtaken is number n
 }
 
-// answers is a frame.
+// answers is a frame of responses.
 type answers struct {
 	to    uint64
 	frame []byte
 	until time.Duration // then its receiver has given up
 }
 
-// Take notes the number of a request. A sender uses them in ascending order: fresh says that this
-// one is larger than all before. Any other is a duplicate or was overtaken, and must not be
-// executed; missed says that it was not received before.
+// Take records the number of a request. A sender uses them in ascending order: fresh means that
+// this one is the largest so far. Any other is a duplicate or was overtaken, and must not be
+// executed; missed means that it was not received before.
 func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
 	who := process{from, number >> numberBits}
 	n := r.numbers[who]
@@ -81,15 +83,15 @@ func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
 	return true, false
 }
 
-// Request is one that has arrived.
+// Request is a received request.
 type Request struct {
 	Number uint64
 	Kind   byte
-	// Rejected: it was overtaken, or arrived when its time was over. It is not executed now or
-	// later, and may be sent again.
+	// Rejected: it was overtaken, or arrived after its deadline. It is not executed now or later, and
+	// may be sent again.
 	Rejected bool
 	Left     time.Duration      // until its sender gives up; 0: it never does
-	Span     attune.SpanContext // it is part of, if it is traced
+	Span     attune.SpanContext // the parent span, if it is traced
 	Body     []byte
 }
 
@@ -130,8 +132,8 @@ func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Req
 	}
 }
 
-// Answered keeps a frame of answers: one that was sent for a while, in case it is lost, and one for
-// which the connection to its receiver has no room, as values may be large, until it is sent.
+// Answered retains a frame of answers. A sent frame is kept for a while, in case it is lost. A
+// frame that did not fit into the send queue, as values may be large, is kept for SendLate.
 func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Duration) {
 	switch {
 	case !wasSent && (r.lateSize == 0 || r.lateSize+len(frame) <= lateBytes):
@@ -164,8 +166,9 @@ func (r *Receiver) SendLate(now time.Duration, send func(to uint64, frame []byte
 }
 
 // Asked responds to a frame of [Sender.Ask]: with the answers that were sent, and with the numbers
-// of the requests that never arrived. These are not executed if they do now. Only the process to
-// which they were sent can say so, in the same term; term is 0 if this one executes none.
+// of the requests that never arrived. Those are not executed if they arrive later. Only the process
+// to which they were sent can guarantee that, in the same term; term is 0 if this one executes no
+// requests.
 func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint64, again []byte) {
 	if len(frame) < 8 {
 		return nil, nil

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// numberBits are the low bits of a number, which count. Those above are random for each process: a
-// controller that restarts with its data has the same id, and must neither take answers to what its
-// predecessor sent, nor be taken for repeating it.
+// numberBits is the width of the counter in a request number. The bits above it are random per
+// process: a controller that restarts with its data keeps its id, and must neither accept responses
+// meant for its previous process, nor have its requests dropped as duplicates.
 const numberBits = 44
 
 // maxAsk is how many requests a receiver is asked about at a time.
@@ -50,8 +50,8 @@ func (s *Sender[R]) Sent(to, number, term uint64, req R, now time.Duration) {
 	s.open[to][number] = sent[R]{req, term, now}
 }
 
-// Take returns a request that has an answer, or is not waited for any more. It is there once, and
-// only for the receiver it was sent to.
+// Take removes and returns a request that was answered or abandoned. It succeeds only once, and
+// only for the receiver that the request was sent to.
 func (s *Sender[R]) Take(to, number uint64) (req R, ok bool) {
 	r, ok := s.open[to][number]
 	delete(s.open[to], number)

@@ -57,9 +57,9 @@ func (e *Engine) receiveCut(m *pb.Message) (*replica.Prepared, error) {
 	return e.replica.Prepare(r)
 }
 
-// hydrate fetches the values that an installed snapshot lacks. A store outside this
-// process may still have them, so it is asked first; and if the others cannot list
-// theirs, as their stores are out of order, each is fetched when it is asked for.
+// hydrate fetches the values that an installed snapshot lacks. An external backend may still have
+// them, so it is checked first. If peers cannot list their keys because their backends fail, read
+// repair fetches each value on demand.
 func (e *Engine) hydrate(index uint64) {
 	here := func() { e.core.bytesHere(index) }
 	if !e.replica.Immediate() && !e.replica.Durable() {
@@ -86,7 +86,7 @@ func (e *Engine) hydrate(index uint64) {
 			for _, m := range e.sources() {
 				n, err := e.receiveData(m.ID)
 				if err == nil && e.replica.Durable() {
-					err = e.replica.Sync(e.ctx) // a voter's bytes survive what it does
+					err = e.replica.Sync(e.ctx) // a voter's values must be as durable as its log
 				}
 				if err == nil {
 					e.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
@@ -116,7 +116,7 @@ func (e *Engine) receiveData(id uint64) (int64, error) {
 	return e.replica.Import(e.ctx, e.o.RepairRate.Reader(e.ctx, r))
 }
 
-// peers are the other members of this cluster, those that are whole first.
+// peers returns the other live members, those with all data first.
 func (e *Engine) peers() []cluster.Member {
 	whole, others := sorted(e.cluster.Members(), e.Status().Leader)
 	return append(whole, others...)
@@ -132,8 +132,8 @@ func (e *Engine) sources() []cluster.Member {
 	return others
 }
 
-// sorted are the other members that live: the leader, because it has everything, and
-// those that are ready; and the rest.
+// sorted splits the other live members into those with all data (the leader, then ready members)
+// and the rest.
 func sorted(members []cluster.Member, leader string) (whole, others []cluster.Member) {
 	for _, m := range members {
 		switch {
@@ -149,7 +149,7 @@ func sorted(members []cluster.Member, leader string) (whole, others []cluster.Me
 	return whole, others
 }
 
-// place is the position in the log, for requests for bytes.
+// place implements [repair.Progress] with the log index.
 type place struct{ *core }
 
 var _ repair.Progress = place{}
@@ -168,7 +168,7 @@ func (e *Engine) saveState(snap *pb.Snapshot, cut *replica.Cut) {
 	})
 }
 
-// writeState puts a state on disk: what load reads.
+// writeState writes a state to disk, for load.
 func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *replica.Cut) error {
 	return e.store.SaveState(meta, func(w io.Writer) error {
 		err := disk.WriteHead(w, header)
@@ -178,7 +178,7 @@ func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *repli
 		if err != nil || !e.replica.Durable() {
 			return err
 		}
-		// The log may be forgotten when the store has what it says.
+		// The log may be truncated only after the backend has stored its changes.
 		if err := e.replica.Queue().Drain(e.ctx); err != nil {
 			return err
 		}
@@ -186,7 +186,7 @@ func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *repli
 	})
 }
 
-// until is the use of e, to a deadline; zero is none.
+// until returns the engine's context with a deadline; zero means none.
 func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc) {
 	if deadline.IsZero() {
 		return context.WithCancel(e.ctx)
@@ -194,7 +194,7 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 	return context.WithDeadlineCause(e.ctx, deadline, errFetching)
 }
 
-// fetchBytes gets what requests are decided on from the store, or from a peer.
+// fetchBytes fetches the values that a request's ops depend on, from the backend or a peer.
 func (e *Engine) fetchBytes(r *request, wants []wanted) {
 	for i := range wants {
 		// The request may end meanwhile, and its memory be reused.
@@ -222,7 +222,7 @@ func (e *Engine) fetchBytes(r *request, wants []wanted) {
 				}
 				f.value = a.Value
 			case missing:
-				err = nil // it has changed: it will be looked for again
+				err = nil // the item has changed: it will be fetched again
 				f.stored = 0
 			default:
 				f.stored, f.value = it.Stored, it.Value
@@ -234,8 +234,8 @@ func (e *Engine) fetchBytes(r *request, wants []wanted) {
 	})
 }
 
-// reclaim has a durable store forget what is not in the index any more. The index
-// says nothing that is not in the log on this disk.
+// reclaim deletes records from a durable backend that are no longer in the index. That is safe
+// because the index reflects only entries that are in the log on this disk.
 func (e *Engine) reclaim() {
 	for {
 		err := e.replica.Reclaim(e.ctx, func(context.Context) error { return nil })
@@ -264,11 +264,10 @@ func (e *Engine) behind() bool { return e.replica.Queue().Behind() }
 // swamped implements env.
 func (e *Engine) swamped() bool { return e.replica.Queue().Full() }
 
-// Recover finds the bytes of an item that this replica has in its index and not
-// in its store: at a peer, of exactly that version. If no peer that can be reached
-// has them, the item is evicted, by the log and so everywhere: the miss that
-// c.Res[0] is then holds for all. It is not while a member that is alive, or the store
-// here, may have them and does not say. It always answers later.
+// Recover is read repair: it fetches from a peer the exact version of an item that is in the index
+// but not in the backend. If no reachable peer has the value, the item is evicted through the log,
+// so the miss in c.Res[0] holds on all replicas. It is not evicted while a live member, or the
+// local backend, may have the value and does not respond. The call always completes asynchronously.
 func (e *Engine) Recover(c *attune.Call, key attune.Key, item attune.Item) bool {
 	key.Text = append([]byte(nil), key.Text...)
 	e.tasks.Go(func() {
@@ -278,7 +277,7 @@ func (e *Engine) Recover(c *attune.Call, key attune.Key, item attune.Item) bool 
 	return false
 }
 
-// recoverTries is how often a key may change while its bytes are looked for.
+// recoverTries is how often a key may change during its read repair.
 const recoverTries = 5
 
 func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
@@ -291,7 +290,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 		}
 		item = it
 	}
-	var caught attune.Version // what the index still named when this replica had caught up
+	var caught attune.Version // the version in the index after this replica caught up
 	for range recoverTries {
 		a, err := e.fetcher.Fetch(ctx, key, item)
 		if err != nil {
@@ -332,8 +331,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 	return attune.Item{}, replica.ErrBusy
 }
 
-// await has the core do something by the deadline of c, and returns when that is
-// applied here.
+// await submits a request with the deadline of c, and returns when it is applied locally.
 func (e *Engine) await(c *attune.Call, in localCall) error {
 	call := &attune.Call{Ctx: c.Ctx, Deadline: c.Deadline}
 	for {
@@ -349,8 +347,8 @@ func (e *Engine) await(c *attune.Call, in localCall) error {
 	}
 }
 
-// out is why bytes are out of reach and not lost: here is what the store here said,
-// sure whether all others said that they do not have them. Nil: they are lost.
+// out returns why a value is unavailable, or nil if it is lost. here is the error of the local
+// backend; sure means that all peers have confirmed that they lack the value.
 func out(here error, sure bool) error {
 	switch {
 	case !errors.Is(here, replica.ErrGone):

@@ -23,53 +23,50 @@ import (
 const (
 	tickEvery     = 100 * time.Millisecond
 	electionTicks = 10
-	// readRetry is when a read index that was not answered is asked for again.
+	// readRetry is the delay before an unanswered read index request is resent.
 	readRetry = tickEvery / 2
-	// expireEvery is how exactly deadlines are kept.
+	// expireEvery is the interval at which deadlines are checked.
 	expireEvery = 20 * time.Millisecond
 	// anchorPatience is how long the first read of a connection waits for a read
 	// index at the sequential level.
 	anchorPatience = 200 * time.Millisecond
-	// maxWaiting bounds the requests that wait or are under way on a controller.
+	// maxWaiting limits the requests that are queued or in progress on a controller.
 	maxWaiting = 100_000
-	// maxInflight is how many proposals are under way at a time: what comes
-	// meanwhile shares the next.
+	// maxInflight limits the proposals in flight. Writes that arrive meanwhile are batched into the
+	// next one.
 	maxInflight = 2
 	// defaultLogBudget is the bytes of log that are kept in memory for followers.
 	defaultLogBudget = 64 << 20
 )
 
-// env is what the core needs of its surroundings. What takes time is done
-// elsewhere, and the result comes back by post; in simulations all of it is made
-// of paper.
+// env is the core's interface to the network, clock and storage. Slow operations run on other
+// goroutines and deliver their results by post. Simulations implement it with fakes.
 type env interface {
-	// send queues a frame for a peer. False is certainly not sent.
+	// send queues a frame for a peer. False means that it will certainly not be sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
-	// reconnect has what is sent to a peer next go over new connections.
+	// reconnect makes the next frames to a peer use new connections.
 	reconnect(to uint64)
-	// announced is the name of a peer by membership gossip, "" if that does not know it.
+	// announced returns a peer's name according to gossip, "" if it is unknown.
 	announced(id uint64) string
 	// nonce is a random number.
 	nonce() uint64
 	// wall is the wall clock, unix milliseconds.
 	wall() int64
-	// fetchIndex gets the index of the snapshot that a peer announced in m, and has
-	// core.indexFetched called with it.
+	// fetchIndex fetches the index of the snapshot that a peer announced in m, and then calls
+	// core.indexFetched.
 	fetchIndex(m *pb.Message)
-	// hydrate fills in the bytes of index entries from peers, after a snapshot with
-	// that index was installed, and has core.bytesHere called when all are there.
+	// hydrate fetches the values from peers after the snapshot with that index was installed, and
+	// calls core.bytesHere when all have arrived.
 	hydrate(index uint64)
-	// fetchBytes gets values from the store or a peer, and has core.bytesFetched
-	// called.
+	// fetchBytes fetches values from the backend or a peer, and then calls core.bytesFetched.
 	fetchBytes(r *request, wanted []wanted)
-	// awaitRoom waits, at the start, until a durable backend has stored most of what was applied.
+	// awaitRoom waits, during startup, until a durable backend has stored most applied changes.
 	awaitRoom()
-	// behind reports whether so much waits for the backend that writes must wait, too.
+	// behind reports backpressure: the write-behind queue is so long that writes must wait.
 	behind() bool
-	// swamped reports whether it is so much that nothing more is taken from the leader.
+	// swamped reports whether that queue is full, so that the leader's appends are dropped.
 	swamped() bool
-	// saveState writes cut and the values to disk, closes cut, and has
-	// core.stateSaved called.
+	// saveState writes cut and the values to disk, closes cut, and then calls core.stateSaved.
 	saveState(snap *pb.Snapshot, cut *replica.Cut)
 }
 
@@ -93,7 +90,7 @@ type core struct {
 	closing   bool
 	durable   bool         // the state is written to disk
 	syncs     bool         // and the log with fsync
-	full      func() error // why the disk has no room, if it has not; nil: never
+	full      func() error // returns an error if the disk is full; may be nil
 
 	mayFlushPrefix func() error // nil: always
 
@@ -103,7 +100,7 @@ type core struct {
 	applied    atomic.Uint64
 	begun      atomic.Uint64 // at least st.applied; the replica has nothing of later entries
 	clock      atomic.Int64  // st.time
-	origin     atomic.Int64  // what the log clock was, by pace, when this process's was 0
+	origin     atomic.Int64  // the log clock, according to pace, at monotonic time 0
 	isServing  atomic.Bool
 	unanchored atomic.Uint64
 	counts     counts
@@ -117,7 +114,7 @@ type core struct {
 	terms                 terms
 	newestTerm, notedTerm uint64
 	since                 time.Duration // when the leader was last found missing
-	// campaignAt is when to stand for election because the leader hung up; 0 is not.
+	// campaignAt is when to campaign because the leader disconnected; 0 means never.
 	campaignAt time.Duration
 
 	// Requests.
@@ -126,7 +123,7 @@ type core struct {
 	timed      []*request // those with a deadline
 	nextExpiry time.Duration
 	sender     forward.Sender[*request] // of requests to the leader
-	receiver   forward.Receiver         // of those of followers
+	receiver   forward.Receiver         // of requests from followers
 
 	traces  int                                                 // requests that are traced and not answered
 	traceOf func(attune.SpanContext, []attune.Op) *attune.Trace // nil: ops of peers are not traced
@@ -138,21 +135,21 @@ type core struct {
 	memb  membership
 	snaps snapshots
 
-	paths   []path        // to the others
+	paths   []path        // to peers
 	ballots []*pb.Message // requests for votes in the current campaign
-	came    []*pb.Message // of Raft, in this turn
+	came    []*pb.Message // Raft messages received in this turn
 	acked   acked
-	// outdated says that this log lacks what this member has acknowledged.
+	// outdated means that the log lacks entries that this member has acknowledged.
 	outdated bool
-	commits  []commit // that are put off, one per follower
-	// out is what this turn has to say, per peer and connection; the order is that
-	// in which it came up, so that a simulation can be repeated.
+	commits  []commit // deferred commit announcements, one per follower
+	// out holds the outgoing frames of this turn, per peer and connection. They are in order of
+	// creation, so that simulations are deterministic.
 	sweeping bool // since a flush, every sweep has found items to remove
 
 	out []outFrame
 }
 
-// outFrame gathers what is to be sent over one connection to a peer.
+// outFrame collects the messages for one connection to a peer.
 type outFrame struct {
 	to    uint64
 	class cluster.Class
@@ -160,16 +157,16 @@ type outFrame struct {
 	body  []byte
 }
 
-// counts are figures for metrics.
+// counts are counters for metrics.
 type counts struct {
 	completed, proposals, records, forwards, rounds, refused, terms atomic.Uint64
 }
 
-// start makes the Raft node on what store and st say.
+// start creates the Raft node from store and st.
 func (c *core) start() error {
 	var err error
 	c.sender = forward.NewSender[*request](c.env.nonce())
-	// An answer to a former process of this member must be none to this one.
+	// A response to a previous process of this member must not match a request of this one.
 	c.reads.counter = c.env.nonce()
 	c.lead.init()
 	c.memb.init()
@@ -220,8 +217,8 @@ func (c *core) turn(now time.Duration, in *inbox) {
 		in.tasks[i]()
 	}
 	if c.ticked = c.now >= c.nextTick; c.ticked {
-		// One tick, however late: a process that was stopped has not heard
-		// nothing for so long, it has not listened.
+		// Only one tick, however late: the time for which this process was suspended is no evidence
+		// that its peers were silent.
 		c.nextTick = c.now + tickEvery
 		c.tick()
 	}
@@ -235,12 +232,12 @@ func (c *core) turn(now time.Duration, in *inbox) {
 	}
 	c.hasten()
 	c.drive()
-	c.snaps.prepared = nil // what Raft has not taken by now it needs no more: the log was faster
+	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
 	c.expire()
 	c.flushOut()
 }
 
-// drive goes on until nothing follows from anything any more.
+// drive runs until there is no more work.
 func (c *core) drive() {
 	for {
 		c.moveWrites()
@@ -254,9 +251,8 @@ func (c *core) drive() {
 	}
 }
 
-// ready carries out what Raft wants done, in the order that makes it safe: a
-// leader's appends and heartbeats may leave before this disk has them; votes and
-// acknowledgements may not.
+// ready processes Raft's Ready in a safe order: a leader may send appends and heartbeats before the
+// local disk write; votes and acknowledgements must wait for it.
 func (c *core) ready() {
 	rd := c.raft.Ready()
 	if rd.SoftState != nil {
@@ -273,7 +269,7 @@ func (c *core) ready() {
 			}
 		}
 		if c.syncs && len(rd.Entries) > 0 {
-			c.flushOut() // the others' disks work while this one does
+			c.flushOut() // followers write to disk in parallel with the leader
 		}
 	}
 	if snap := rd.Snapshot; !raft.IsEmptySnap(snap) {
@@ -353,7 +349,7 @@ func (c *core) serving() bool {
 	return c.st.formed && c.snaps.hydrated && !c.memb.removed
 }
 
-// tick is ten times a second.
+// tick runs ten times a second.
 func (c *core) tick() {
 	c.raft.Tick()
 	c.watchPaths()
@@ -366,7 +362,7 @@ func (c *core) tick() {
 	c.isServing.Store(c.serving())
 }
 
-// accept takes a request of this controller's.
+// accept turns a local call into a request.
 func (c *core) accept(in localCall) {
 	r := &request{
 		call: in.call, kind: in.kind, ops: in.call.Ops, res: in.call.Res[:min(len(in.call.Res), len(in.call.Ops))],
@@ -393,7 +389,7 @@ func (c *core) accept(in localCall) {
 	c.admit(r)
 }
 
-// admit queues a request, of whomever.
+// admit queues a local or forwarded request.
 func (c *core) admit(r *request) {
 	switch {
 	case c.closing:
@@ -412,9 +408,9 @@ func (c *core) admit(r *request) {
 	}
 }
 
-// refused fails a request that would fill this disk up: that of the leader, which
-// decides it, or of the controller that was asked. What others decided must be
-// written, or this controller end.
+// refused fails a request that needs space on a full disk: that of the leader, or of the controller
+// that received it. Entries that a peer decided cannot be rejected: this controller must write them
+// or exit.
 func (c *core) refused(r *request) bool {
 	if c.full == nil {
 		return false
@@ -427,7 +423,7 @@ func (c *core) refused(r *request) bool {
 	return true
 }
 
-// nameOf is a member's name for people. A new member knows its peers by gossip before it has the
+// nameOf returns a member's display name. A new member knows its peers by gossip before it has the
 // state that lists them.
 func (c *core) nameOf(id uint64) string {
 	if id == 0 {
@@ -456,8 +452,8 @@ func (c *core) apply(e *pb.Entry) {
 	c.settleProposals(e)
 }
 
-// lookahead is how many changes, or requests, are seen before the first takes effect:
-// most of the time that one takes goes to waiting for memory.
+// lookahead is how many changes or requests are prefetched before the first is processed: cache
+// misses dominate their cost.
 const lookahead = 32
 
 func (c *core) applyRecords(e *pb.Entry) {
@@ -513,11 +509,11 @@ func (c *core) applyRecord(rec *codec.Record, entrySize int) {
 	}
 }
 
-// applyChange gives a change to the replica. It holds, because the leader decided
-// it on everything that is before it in the log; the replica checks once more.
+// applyChange applies a change to the replica. Its precondition holds, because the leader decided
+// it on all preceding log entries; the replica verifies that.
 func (c *core) applyChange(ch *attune.Change, entrySize int) {
 	if len(ch.Item.Value) >= large && entrySize > 2*len(ch.Item.Value) {
-		// A large value is kept, and would keep all of the entry.
+		// The replica retains a large value, which would pin the whole entry in memory.
 		ch.Item.Value = append(make([]byte, 0, len(ch.Item.Value)), ch.Item.Value...)
 	}
 	applied, err := c.replica.Apply(ch)
@@ -526,8 +522,8 @@ func (c *core) applyChange(ch *attune.Change, entrySize int) {
 		return
 	}
 	if err != nil {
-		// The bytes do not fit here. A read will find them missing, and get them
-		// from a peer or have the item evicted everywhere.
+		// The value does not fit here. Read repair will fetch it from a peer, or evict the item on all
+		// replicas.
 		c.log.Warn("a value could not be stored", zap.Error(err))
 		return
 	}

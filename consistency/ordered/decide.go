@@ -20,27 +20,27 @@ const (
 	// the latter.
 	maxRecords    = 1024
 	maxEntryBytes = 256 << 10
-	// maxBatchBytes bounds what is decided in one turn.
+	// maxBatchBytes limits the bytes decided in one turn.
 	maxBatchBytes = 4 << 20
-	// epoch and versionShift make the upper part of a version milliseconds since
-	// 2020, as everywhere; the lower 22 bits count.
+	// epoch and versionShift define a version as at all levels: milliseconds since 2020 in the upper
+	// bits, and a counter in the lower 22.
 	epoch = 1577836800000
 	// longestTTL is the largest exptime, in seconds, that is not unix time.
 	longestTTL   = 60 * 60 * 24 * 30
 	versionShift = 22
 )
 
-// batch is what is decided in one turn.
+// batch holds the decisions of one turn.
 type batch struct {
 	now     int64 // the log clock
 	base    attune.Version
 	changes []attune.Change
-	// bytes says for each change which one of the batch has the item's bytes, -1
-	// if none has.
+	// bytes is, for each change, the index of the change in this batch that has the item's value, or
+	// -1.
 	bytes []int
-	// at is where a key's newest change is.
+	// at is the index of each key's newest change.
 	at map[attune.KeyHash]int
-	// marks are the records that are no changes, each before changes[i].
+	// marks are the records other than changes, each before changes[i].
 	marks   []mark
 	size    int
 	waiters []*request
@@ -50,7 +50,7 @@ type batch struct {
 	builder codec.Builder
 	entries []*pb.Entry
 
-	before promises // in case it is not proposed
+	before promises // restored if the proposal fails
 }
 
 type mark struct {
@@ -68,7 +68,7 @@ func (c *core) moveWrites() {
 			c.decide()
 		}
 	case len(c.writes) == 0:
-	case c.soft.RaftState == raft.StateLeader: // soon
+	case c.soft.RaftState == raft.StateLeader: // elected, but may not decide yet
 	default:
 		c.forward()
 	}
@@ -94,7 +94,7 @@ func (c *core) flushTime() int64 {
 	return c.st.flushAt
 }
 
-// prefetch has the processor fetch what will be looked at to decide r.
+// prefetch loads the memory needed to decide r into the CPU cache.
 func (c *core) prefetch(r *request, step int) {
 	if !r.done { // else its ops belong to the caller again
 		for i := range r.ops[:min(len(r.ops), lookahead)] {
@@ -103,9 +103,8 @@ func (c *core) prefetch(r *request, step int) {
 	}
 }
 
-// decide turns the writes that wait into changes, and proposes them. They are
-// decided in the order they came, on what the replica holds and what is pending;
-// several on one key share a record where they can.
+// decide turns the queued writes into changes, and proposes them. They are decided in order of
+// arrival, on the replica and the pending changes. Writes to one key share a record where possible.
 func (c *core) decide() {
 	b := &c.lead.batch
 	b.now = c.leaderTime()
@@ -179,9 +178,8 @@ func (c *core) current(key attune.Key, bump bool) (it attune.Item, from int) {
 	return it, from
 }
 
-// value finds the bytes of an item that current returned: in the batch, among
-// what is pending, in what was fetched for r, or in the replica if that is in
-// this process. ok is false if they must be fetched.
+// value looks up the value of an item that current returned: in the batch, the pending changes, the
+// values fetched for r, or an in-process backend. ok is false if it must be fetched.
 func (c *core) value(r *request, key attune.Key, it *attune.Item, from int) (v []byte, ok bool) {
 	if from >= 0 {
 		return c.lead.batch.changes[from].Item.Value, true
@@ -205,11 +203,11 @@ func (c *core) value(r *request, key attune.Key, it *attune.Item, from int) (v [
 	return got.Value, true
 }
 
-// valueOf is the value of record n of an entry of ours.
+// valueOf returns the value of record n of a locally proposed entry.
 func valueOf(data []byte, n int) []byte {
 	rd, err := codec.Open(data)
 	if err != nil {
-		panic(err) // it was made here
+		panic(err) // this process encoded it
 	}
 	var rec codec.Record
 	for ; n >= 0; n-- {
@@ -226,8 +224,8 @@ type wanted struct {
 	item attune.Item
 }
 
-// fetchFirst reports whether r must wait for values to be fetched. It looks at
-// all ops before any is decided, because they are decided together, in order.
+// fetchFirst reports whether r must wait for values to be fetched. It checks all ops before any is
+// decided, because they are decided together, in order.
 func (c *core) fetchFirst(r *request) bool {
 	var missing []wanted
 	now := c.lead.batch.now
@@ -256,7 +254,7 @@ func (c *core) fetchFirst(r *request) bool {
 	return true
 }
 
-// bytesFetched has the request go on that waited for them.
+// bytesFetched resumes a request that waited for values.
 func (c *core) bytesFetched(r *request, got map[attune.KeyHash]fetched) {
 	r.fetching, r.fetched = false, got
 	if !r.done {
@@ -297,14 +295,13 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 				c.decideEvict(lost{hash: op.Key.Hash, version: cur.Version})
 				cur = attune.Item{}
 			} else if cur.Value, ok = c.value(r, op.Key, &cur, from); !ok {
-				// An earlier op of the same request has made it so, and fetching did
-				// not foresee it.
+				// An earlier op of this request changed the item, which fetchFirst did not foresee.
 				*res = attune.Result{Status: attune.Failed, Err: replica.ErrBusy}
 				return
 			}
 		}
 	}
-	own := op.Mode.Has(attune.WantValue) // the result shows the value, when the batch is long gone
+	own := op.Mode.Has(attune.WantValue) // the result references the value, and outlives the batch
 	if own && cur.Value != nil && len(cur.Value) < large {
 		cur.Value = append(make([]byte, 0, len(cur.Value)), cur.Value...)
 	}
@@ -323,13 +320,13 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 		return
 	}
 	if c.maxItem > 0 && ch.Item.Size > c.maxItem {
-		*res = attune.Result{Status: attune.NotStored} // as memcached says it
+		*res = attune.Result{Status: attune.NotStored} // as in memcached
 		return
 	}
 	stores := !ch.Item.Deleted && ch.Item.Stored == 0
 	if stores && !c.replica.Fits(len(ch.Key.Text)+ch.Item.Size) {
 		if op.Verb == attune.Set {
-			// What it was to replace must not be read any more, as in memcached.
+			// As in memcached, the old value must not be served any more.
 			c.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
 		}
 		*res = attune.Result{Status: attune.OutOfMemory}
@@ -346,8 +343,8 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 	c.addStamped(ch, from)
 }
 
-// taken reports whether the store here would take what ch puts there. It is written
-// aside, when all is said; what none of the stores took would then be lost.
+// taken reports whether the local backend would accept the value of ch. It is written behind, after
+// the decision, so a value that all backends reject would be lost.
 func (c *core) taken(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
 	err := c.replica.Takes(ch.Key, ch.Item.Size)
 	switch {
@@ -357,18 +354,18 @@ func (c *core) taken(ch *attune.Change, op *attune.Op, res *attune.Result) bool 
 		*res = attune.Result{Status: attune.Failed, Err: err}
 		return false
 	case op.Verb == attune.Set:
-		// As above.
+		// Delete the old value, as in decideOp.
 		c.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
 	}
 	*res = attune.Result{Status: attune.TooLarge}
 	return false
 }
 
-// room is memory for a value to be built, at the end of the arena.
+// room returns memory at the end of the arena, to build a value in.
 func (c *core) room(n int) []byte {
 	b := &c.lead.batch
 	if cap(b.arena)-len(b.arena) < n {
-		b.arena = make([]byte, 0, max(64<<10, n)) // what is in the old one stays where it is
+		b.arena = make([]byte, 0, max(64<<10, n)) // values in the old arena stay valid
 	}
 	return b.arena[len(b.arena):len(b.arena):cap(b.arena)]
 }
@@ -412,16 +409,16 @@ func (c *core) addStamped(ch attune.Change, from int) {
 	b.size += len(ch.Key.Text) + len(ch.Item.Value) + 40
 }
 
-// flushNow kills every item there is.
+// flushNow invalidates all items.
 func (c *core) flushNow() {
 	b := &c.lead.batch
 	v := c.nextVersion(b.now)
 	b.marks = append(b.marks, mark{before: len(b.changes), kind: codec.KindFlush, v: v})
 	c.lead.floor = v
-	clear(b.at) // what was before is dead; what comes after has records of its own
+	clear(b.at) // earlier changes are flushed; later ones need new records
 }
 
-// flushLater has every item die at a moment of the log clock; 0 is never.
+// flushLater schedules a flush at a time of the log clock; 0 cancels it.
 func (c *core) flushLater(at int64) {
 	if c.flushTime() == at {
 		return
@@ -431,8 +428,8 @@ func (c *core) flushLater(at int64) {
 	c.lead.flushAt, c.lead.hasFlushAt = at, true
 }
 
-// exptime turns one that is unix time, by the wall clocks of clients, into the
-// time of the log, which may differ.
+// exptime converts an absolute exptime from the clients' wall clock to the log clock, which may
+// differ.
 func (c *core) exptime(exptime, now int64) int64 {
 	if exptime <= longestTTL {
 		return exptime
@@ -454,15 +451,15 @@ func (c *core) decideEvict(l lost) {
 	}
 }
 
-// A sweep looks at this share of the index, and at least and at most at so many
-// entries: ten a second make ten seconds.
+// A sweep scans this share of the index, within these bounds on the entries. At ten sweeps a
+// second, a full pass takes ten seconds.
 const (
 	sweepShare = 100
 	sweepLeast = 64
 	sweepMost  = 16 << 10
 )
 
-// sweep proposes the removal of what expired or was flushed.
+// sweep proposes the removal of expired and flushed items.
 func (c *core) sweep() {
 	b := &c.lead.batch
 	n := min(max(c.replica.Len()/sweepShare, sweepLeast), sweepMost)
@@ -475,19 +472,19 @@ func (c *core) sweep() {
 	}
 }
 
-// untouched reports whether nothing is pending about a key.
+// untouched reports whether a key has no pending change.
 func (c *core) untouched(h attune.KeyHash) bool {
 	_, overlaid := c.lead.overlay[h]
 	_, batched := c.lead.batch.at[h]
 	return !overlaid && !batched
 }
 
-// Evictions of one batch are bounded, and so is the search for victims that are
-// not busy.
+// maxEvictions limits the evictions of one batch, and the search for victims without pending
+// changes.
 const maxEvictions = 256
 
-// makeRoom proposes evictions until what is here, less what is being evicted,
-// is within the memory limit. Every replica holds the same, so all are.
+// makeRoom proposes evictions until memory use, less pending evictions, is within the limit. All
+// replicas hold the same items, so this limits them too.
 func (c *core) makeRoom() {
 	b := &c.lead.batch
 	if c.now >= c.nextSweep {
@@ -514,5 +511,5 @@ func (c *core) makeRoom() {
 	}
 }
 
-// entryCost is what an item costs besides its value, roughly.
+// entryCost is the approximate overhead of an item, in bytes.
 const entryCost = 100

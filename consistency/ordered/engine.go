@@ -21,27 +21,26 @@ import (
 )
 
 const (
-	// inboxBytes is what may wait for the core of what peers sent; more makes them
-	// wait.
+	// inboxBytes limits the frames from peers that are queued for the core. Above it, backpressure
+	// blocks their connections.
 	inboxBytes = 64 << 20
-	// leavePatience is how long Close waits for the others to take over, and goodPatience
-	// if this member never comes back: as a voter that is gone it would be missed for ever.
+	// leavePatience is how long Close waits for peers to take over. goodPatience applies if this
+	// member never returns: unless it is removed, it counts as a missing voter for ever.
 	leavePatience = 2 * time.Second
 	goodPatience  = 30 * time.Second
 )
 
-// Options say what an Engine works on.
+// Options configure an Engine.
 type Options struct {
 	// Sequential answers reads from the local replica, in one order of all writes;
 	// else they are linearizable.
 	Sequential bool
 	// Name is this controller's, unique in its cluster.
 	Name string
-	// Expect is how many controllers make a cluster, which is founded once they
-	// have found each other and not served before they are members.
+	// Expect is the number of controllers required to bootstrap a cluster. Clients are not served
+	// until that many are members.
 	Expect int
-	// MaxItem is the largest value that may come of an append, in bytes; 0 is no
-	// limit.
+	// MaxItem limits the result of an append, in bytes; 0 is no limit.
 	MaxItem int
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
@@ -49,7 +48,7 @@ type Options struct {
 	// controller that restarts is a new member.
 	DataDir string
 	Sync    disk.Sync
-	// Full is why the disks have no room for more, if they have not; nil: never.
+	// Full returns an error if the disks are full. It may be nil.
 	Full func() error
 	// OpenCluster opens the Port for a member with this Raft id.
 	OpenCluster func(id uint64) (*cluster.Port, error)
@@ -57,17 +56,16 @@ type Options struct {
 	Shard *cluster.Replica
 	// Shares divides the bytes of log that are kept in memory for followers, 64 MiB; 0 is 1.
 	Shares int
-	// OpenReplica makes the shard's copy on this node: with the generation and seed
-	// that it is given, which are the same on all members, and a backend.
+	// OpenReplica opens the shard's local replica over a backend, with the given generation and seed,
+	// which are the same on all members.
 	OpenReplica func(replica.Options) (*replica.Replica, error)
-	// Trace begins to trace what another member asks for, as part of its span, or
-	// returns nil; nil: nothing is traced for others.
+	// Trace begins to trace a forwarded request as part of the sender's span, or returns nil. If
+	// Trace is nil, forwarded requests are not traced.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
 }
 
-// Engine answers for one replica, as a member of one Raft group. Its methods may
-// be called concurrently.
+// Engine serves one replica, as a member of one Raft group. Its methods may be called concurrently.
 type Engine struct {
 	o       Options
 	log     *zap.Logger
@@ -85,10 +83,9 @@ type Engine struct {
 	ready  chan struct{} // closed by the loop when the level is first served
 	status atomic.Pointer[Status]
 	fatal  chan error
-	// forGood has Close make this member none any more, as it does with those without
-	// a data-dir.
+	// forGood makes Close remove this member from the group, as it does without a data-dir.
 	forGood atomic.Bool
-	gone    bool // and the others have confirmed it; set by Close
+	gone    bool // peers have confirmed the removal; set by Close
 	loops   sync.WaitGroup
 	tasks   sync.WaitGroup // goroutines that post
 
@@ -96,21 +93,21 @@ type Engine struct {
 	in      inbox
 	bytes   int        // of in.frames
 	room    *sync.Cond // of inboxBytes
-	awake   bool       // the loop was told, and has not looked yet
-	stopped bool       // the loop takes no more
+	awake   bool       // the loop was woken, and has not read the inbox yet
+	stopped bool       // the loop accepts no more input
 	wake    chan struct{}
 	stop    chan struct{}
 	closing sync.Once
 }
 
-// inbox is what has come for the core since its last turn.
+// inbox is the core's input since its last turn.
 type inbox struct {
 	tasks  []func()
 	frames []inFrame
 	calls  []localCall
 }
 
-// localCall is a Call of this controller's.
+// localCall is a Call made on this controller.
 type localCall struct {
 	call     *attune.Call
 	kind     requestKind
@@ -118,27 +115,26 @@ type localCall struct {
 	deadline time.Duration
 }
 
-// Write decides c.Ops, in order, at the leader, and has them committed by a
-// quorum and applied there. It always answers later. c.Session then knows of them.
+// Write has the leader decide c.Ops in order, commit them with a quorum, and apply them. It always
+// completes asynchronously. c.Session then includes the writes.
 func (e *Engine) Write(c *attune.Call) bool {
 	return e.submit(localCall{call: c, kind: kindWrite})
 }
 
-// Barrier returns when this replica may answer reads begun before the call: at
-// the linearizable level when it has applied everything that was committed then
-// (a read index, confirmed by a quorum); at the sequential one when it has
-// applied what c.Session has seen, which mostly it has. The first of a session
-// there also waits a moment for a read index, so that a client that comes from
-// another controller does not go back.
+// Barrier completes when this replica may serve reads begun before the call. At linearizable it
+// must have applied all entries committed by then (a read index, confirmed by a quorum). At
+// sequential it must have applied those that c.Session has seen, which it usually has. A session's
+// first barrier at sequential also waits briefly for a read index, so that a client that switches
+// controllers does not read older data.
 func (e *Engine) Barrier(c *attune.Call) bool { return e.barrier(c, e.o.Sequential) }
 
-// Latest is the Barrier of the linearizable level, at either.
+// Latest is the linearizable Barrier, whatever the engine's level.
 func (e *Engine) Latest(c *attune.Call) bool { return e.barrier(c, false) }
 
 // Recent is Latest, which needs no more than a majority.
 func (e *Engine) Recent(c *attune.Call) bool { return e.barrier(c, false) }
 
-// Monotonic is the Barrier of the sequential level, at either.
+// Monotonic is the sequential Barrier, whatever the engine's level.
 func (e *Engine) Monotonic(c *attune.Call) bool { return e.barrier(c, true) }
 
 func (e *Engine) barrier(c *attune.Call, sequential bool) bool {
@@ -175,7 +171,7 @@ func (e *Engine) submit(in localCall) bool {
 	return false
 }
 
-// wakeLocked has the loop take a turn, and releases the lock.
+// wakeLocked wakes the loop, and releases the lock.
 func (e *Engine) wakeLocked() {
 	tell := !e.awake
 	e.awake = true
@@ -188,11 +184,11 @@ func (e *Engine) wakeLocked() {
 func (e *Engine) rouse() {
 	select {
 	case e.wake <- struct{}{}:
-	default: // it was told before, and has not listened yet
+	default: // a wakeup is already pending
 	}
 }
 
-// post has fn run by the core's goroutine, unless the engine has stopped.
+// post runs fn on the core's goroutine, unless the engine has stopped.
 func (e *Engine) post(fn func()) {
 	e.mu.Lock()
 	if e.stopped {
@@ -203,10 +199,10 @@ func (e *Engine) post(fn func()) {
 	e.wakeLocked()
 }
 
-// Tune sets MaxItem of the Options anew.
+// Tune changes Options.MaxItem.
 func (e *Engine) Tune(maxItem int) { e.post(func() { e.core.maxItem = maxItem }) }
 
-// frame takes what a peer sent.
+// frame queues a frame from a peer.
 func (e *Engine) frame(from uint64, kind byte, body []byte) {
 	e.mu.Lock()
 	for e.bytes > inboxBytes && !e.stopped {
@@ -248,7 +244,7 @@ func (e *Engine) run() {
 		clear(in.calls)
 		in.tasks, in.frames, in.calls = in.tasks[:0], in.frames[:0], in.calls[:0]
 		e.noteState()
-		// An alarm that is early costs one idle turn; to move it would cost something in each.
+		// A timer that fires early costs one idle turn; resetting it would cost time in every turn.
 		if now, wait := e.core.now, e.core.wait(); alarm <= now || now+wait < alarm {
 			alarm = now + wait
 			timer.Reset(wait)
@@ -256,7 +252,7 @@ func (e *Engine) run() {
 	}
 }
 
-// wait is how long the core needs no turn if nothing comes.
+// wait returns how long the core may sleep without input.
 func (c *core) wait() time.Duration {
 	next := c.nextTick
 	if len(c.timed) > 0 {
@@ -277,7 +273,7 @@ func (c *core) wait() time.Duration {
 	return max(next-c.now, time.Millisecond)
 }
 
-// drainCore fails what is left when the engine stops.
+// drainCore fails the remaining requests when the engine stops.
 func (e *Engine) drainCore() {
 	e.mu.Lock()
 	e.stopped = true
@@ -293,7 +289,7 @@ func (e *Engine) drainCore() {
 	c.failAll(errClosed)
 }
 
-// failAll answers every request of this controller's with err.
+// failAll fails all local requests with err.
 func (c *core) failAll(err error) {
 	for _, r := range c.writes {
 		c.fail(r, err)
@@ -326,7 +322,7 @@ func (r *reads) each(fn func(*request)) {
 	}
 }
 
-// noteState tells others what changed for them.
+// noteState publishes changes of the core's state.
 func (e *Engine) noteState() {
 	c := e.core
 	if c.ticked || e.status.Load() == nil {
@@ -350,7 +346,7 @@ func (e *Engine) noteState() {
 	}
 }
 
-// mustStop has Fatal say why; one reason will do.
+// mustStop sends err to Fatal. The first error is kept.
 func (e *Engine) mustStop(err error) {
 	select {
 	case e.fatal <- err:
@@ -358,7 +354,7 @@ func (e *Engine) mustStop(err error) {
 	}
 }
 
-// Fatal says why this controller must stop, if it must.
+// Fatal receives an error when this controller must stop.
 func (e *Engine) Fatal() <-chan error { return e.fatal }
 
 // Now is the log clock, by which items expire: that of the newest entry this
@@ -368,7 +364,7 @@ func (e *Engine) Now() int64 { return e.core.clock.Load() }
 // Ready is closed when the level is first served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// Health says why the level is not served now, or nil. It is at most a tick old.
+// Health returns why the level is not served now, or nil. It is at most a tick old.
 func (e *Engine) Health() error {
 	st := e.status.Load()
 	switch {
@@ -457,8 +453,8 @@ func (e *Engine) FlushPending() bool {
 	}) != nil
 }
 
-// Close hands over leadership, has a member without a data-dir removed for good,
-// stops what Open started and waits for it. Requests that are still here fail.
+// Close transfers leadership, removes a member without a data-dir from the group, stops what Open
+// started and waits for it. Pending requests fail.
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
 		if !e.cluster.Obsolete() {
@@ -487,7 +483,7 @@ func (e *Engine) ended() error {
 	return errors.Join(e.cluster.Close(), end())
 }
 
-// leave makes room for the others, within leavePatience or goodPatience.
+// leave waits for peers to take over, at most leavePatience or goodPatience.
 func (e *Engine) leave() {
 	patience, forget := leavePatience, e.o.DataDir == ""
 	if e.forGood.Load() {
@@ -512,5 +508,5 @@ func (e *Engine) leave() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = e.cluster.Leave(ctx) // that others are told late is no harm
+	_ = e.cluster.Leave(ctx) // harmless if peers find out later
 }

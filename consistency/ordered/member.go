@@ -130,9 +130,9 @@ func (c *core) idle() (ids []uint64) {
 	return ids
 }
 
-// SetHolders says which replicas the shard should have, by id. Others are not admitted; members
-// that are not among them are to leave, and are removed if they do not run any more. With nil
-// any replica is admitted, and none is removed.
+// SetHolders sets the replicas that the shard should have, by id. No other replica is admitted;
+// other members must leave, and are removed if they are down. With nil any replica is admitted, and
+// none is removed.
 func (e *Engine) SetHolders(ids []uint64) {
 	var holders map[uint64]bool
 	if ids != nil {
@@ -292,7 +292,7 @@ func (c *core) alone(term uint64) (entries []*pb.Entry) {
 	add := func(names []byte, changes ...*pb.ConfChangeSingle) {
 		data, err := proto.Marshal(&pb.ConfChangeV2{Changes: changes, Context: names})
 		if err != nil {
-			panic(err) // it was made here
+			panic(err) // this process created it
 		}
 		entries = append(entries, &pb.Entry{
 			Type: pb.EntryConfChangeV2.Enum(), Term: new(term), Index: new(c.st.applied + 1 + uint64(len(entries))), Data: data,

@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// sendRaft queues a message for the end of the turn. Only appends carry values
-// and go by a connection of their own, so that no heartbeat waits for them; all
-// appends do, or the commit index would overtake what it is about.
+// sendRaft queues a message for the end of the turn. Only appends carry values; they use their own
+// connection, so that they do not delay heartbeats. Empty appends use it too, or a commit index
+// would overtake its entries.
 func (c *core) sendRaft(m *pb.Message) {
 	class := cluster.Control
 	switch m.GetType() {
@@ -49,7 +49,7 @@ func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	buf := binary.AppendUvarint(slices.Grow(to.body, size+binary.MaxVarintLen32), uint64(size))
 	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
 	if err != nil {
-		panic(err) // it is Raft's own
+		panic(err) // Raft created the message
 	}
 	to.body = buf
 	if len(buf) > maxEntryBytes {
@@ -57,24 +57,23 @@ func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	}
 }
 
-// ackAgain is how long a follower does not say again what it has. It is less than the
-// time between two heartbeats, by which a leader that has not heard it asks again.
+// ackAgain is how long a follower suppresses duplicate acknowledgements. It is below the heartbeat
+// interval, after which a leader that missed the acknowledgement retries.
 const ackAgain = tickEvery / 5
 
-// acked is what a follower said last that it has.
+// acked is a follower's last acknowledgement.
 type acked struct {
 	to, term, index uint64
 	at              time.Duration
 }
 
-// repeats reports whether m acknowledges only what another did a moment ago. As soon as
-// an entry is committed the leader says so, in an append without entries; to answer that
-// as Raft does would be every second message of a follower that is up to date, and every
-// second wake of the leader.
+// repeats reports whether m duplicates a recent acknowledgement. The leader announces each commit
+// in an empty append. Acknowledging those, as Raft does, would double the messages of an up-to-date
+// follower, and the wakeups of the leader.
 func (c *core) repeats(m *pb.Message) bool {
 	a := acked{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
 	if m.GetReject() {
-		a = acked{} // it learns from where on to send, and expects a response to that
+		a = acked{} // the leader will probe from another index, and needs that response
 	} else if w := c.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackAgain {
 		return true
 	}
@@ -82,21 +81,20 @@ func (c *core) repeats(m *pb.Message) bool {
 	return false
 }
 
-// commitLater is how long a follower that waits for no answer need not hear that an
-// entry is committed, as long as nothing else is said to it.
+// commitLater is how long a commit announcement may be deferred, if the follower waits for no
+// response and is sent nothing else.
 const commitLater = time.Millisecond
 
-// commit is an append without entries, and when the first of those to a follower was put
-// off.
+// commit is a deferred empty append, with the time at which the first one to that follower was
+// deferred.
 type commit struct {
 	m  *pb.Message
 	at time.Duration
 }
 
-// putsOff keeps an append without entries for later. Mostly all it says is what is
-// committed, and so does the next one: while there is one soon, that saves each follower
-// that asked for nothing a message for each entry. Raft takes one that never comes for
-// lost, so any may be.
+// putsOff defers an empty append. Usually it carries only the commit index, which the next append
+// has too. Under load this saves one message per entry for each follower without requests. Raft
+// tolerates lost appends, so any of them may be dropped.
 func (c *core) putsOff(m *pb.Message) bool {
 	i := slices.IndexFunc(c.commits, func(w commit) bool { return w.m.GetTo() == m.GetTo() })
 	empty := len(m.GetEntries()) == 0
@@ -124,21 +122,20 @@ func (c *core) sendCommits() {
 	})
 }
 
-// smallAnswers is up to how many bytes of answers travel with an append that goes to the
-// same controller anyway, to be one message with it, and keptUp how many entries that
-// one may lack: answers must not wait for what a slow one is still to be sent.
+// Up to smallAnswers bytes of responses are piggybacked on an append to the same follower, if that
+// lags by at most keptUp entries: responses must not queue behind the backlog of a slow follower.
 const (
 	smallAnswers = 4 << 10
 	keptUp       = 8
 )
 
-// rides reports whether answers travel with an append of this turn.
+// rides reports whether answers are piggybacked on an append of this turn.
 func (c *core) rides(answers *outFrame) bool {
 	return answers.kind == frameAnswer && len(answers.body) <= smallAnswers &&
 		c.says(func(o *outFrame) bool { return o.to == answers.to && o.class == cluster.Log }) && c.keepsUp(answers.to)
 }
 
-// says reports whether this turn has something to say in such a frame.
+// says reports whether this turn has output in a matching frame.
 func (c *core) says(such func(*outFrame) bool) bool {
 	for i := range c.out {
 		if o := &c.out[i]; len(o.body) > 0 && such(o) {
@@ -157,7 +154,7 @@ func (c *core) keepsUp(id uint64) (does bool) {
 	return does
 }
 
-// outTo returns the frame that gathers what is to be sent there.
+// outTo returns this turn's outgoing frame for a peer, class and kind.
 func (c *core) outTo(to uint64, class cluster.Class, kind byte) *outFrame {
 	for i := range c.out {
 		if o := &c.out[i]; o.to == to && o.class == class && o.kind == kind {
@@ -183,7 +180,7 @@ func (c *core) sendOut(o *outFrame) {
 	}
 }
 
-// flushOut sends what the turn had to say.
+// flushOut sends the frames of this turn.
 func (c *core) flushOut() {
 	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.send(to, cluster.Calls, frameAnswer, body) })
 	c.sendCommits()
@@ -209,8 +206,8 @@ func newMessage() *pb.Message {
 	return &m.Message
 }
 
-// receiveRaft takes the messages of a frame; stepRaft gives them to Raft when the
-// turn has all of them.
+// receiveRaft decodes the messages of a frame. stepRaft passes them to Raft once all frames of the
+// turn are decoded.
 func (c *core) receiveRaft(f *inFrame) {
 	for data := f.body; len(data) > 0; {
 		n, used := binary.Uvarint(data)
@@ -258,7 +255,7 @@ func (c *core) stepRaft() {
 				continue
 			}
 		}
-		// A leader says that what this member has acknowledged is committed.
+		// A heartbeat's commit index never exceeds what this member has acknowledged.
 		if last, _ := c.store.LastIndex(); m.GetType() == pb.MsgHeartbeat && m.GetCommit() > last {
 			c.outdated = true
 		}
@@ -269,8 +266,7 @@ func (c *core) stepRaft() {
 			c.reads.quickest = m.GetFrom()
 		}
 		c.noteAck(m)
-		// An error means that the message is of no use now: its sender is no member any
-		// more, or not yet.
+		// An error means that the sender is not a member, or not yet: ignore the message.
 		_ = c.raft.Step(m)
 	}
 	c.came = c.came[:0]

@@ -161,7 +161,7 @@ func (l *leadership) numbered(entries []*pb.Entry) {
 		}
 		rd, err := codec.Open(e.GetData())
 		if err != nil {
-			panic(err) // it was made here
+			panic(err) // this process encoded it
 		}
 		for _, p := range l.inflight {
 			if p.index == 0 && p.number == rd.Header.Batch {
@@ -212,7 +212,7 @@ func (c *core) forgetPending(p *proposal) {
 	}
 	rd, err := codec.Open(p.data)
 	if err != nil {
-		panic(err) // it was made here
+		panic(err) // this process encoded it
 	}
 	rec := &c.snaps.rec
 	for rd.Next(rec) {

@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// state is what a log prefix makes besides the replica: a pure function of it,
-// so equal on all members that applied the same prefix.
+// state is the replicated state besides the replica. It is a pure function of the log prefix, so it
+// is equal on all members that applied the same prefix.
 type state struct {
 	applied uint64         // index of the newest entry applied
 	term    uint64         // its term

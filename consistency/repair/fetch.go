@@ -122,7 +122,7 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 	return f.cluster.Call(ctx, id, callFetch, append(body, what...))
 }
 
-// Evicted takes note that the engine evicts an item everywhere, as no backend has its value.
+// Evicted counts an item that the engine evicts everywhere, as no backend has its value.
 func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 
 // held reports for each of keys whether the backend of another controller has that version. It is

@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// streamKeys asks for all keys whose bytes a controller has, streamValues for
-	// the bytes of those named. 3 * cluster.MinKind was a call without a position, and is
-	// given to nothing else.
+	// streamKeys requests all keys whose values a controller has, streamValues the values of given
+	// keys. 3 * cluster.MinKind was a call without a position, and must not be reused.
 	streamKeys   byte = 3*cluster.MinKind + 1
 	streamValues byte = streamKeys + 1
 
