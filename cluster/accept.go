@@ -235,7 +235,7 @@ func (c *Cluster) checkHello(h *hello) string {
 		return "" // asks for the identity only
 	}
 	// Gossip rejects releases without shards before they learn of this port.
-	if err := c.meetKind(h.name, h.kind, h.cluster, true); err != nil {
+	if err := c.checkPeerKind(h.name, h.kind, h.cluster, true); err != nil {
 		return err.Error()
 	}
 	switch own := c.hash.Load(); {

@@ -28,9 +28,9 @@ const (
 	searchFailed = 200 * time.Millisecond
 	// searchGroup is the number of members that share the search: with more, each searches less often.
 	searchGroup = 16
-	// searchMost is how many failed members are contacted at a time. One that responds knows
+	// maxSearched is how many failed members are contacted at a time. One that responds knows
 	// the other members.
-	searchMost = 3
+	maxSearched = 3
 
 	resolveTimeout = 2 * time.Second
 )
@@ -141,7 +141,7 @@ func (c *Cluster) search() (all bool) {
 	}
 	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || c.isSelf(a) })
 	rand.Shuffle(len(dead), func(i, j int) { dead[i], dead[j] = dead[j], dead[i] })
-	for _, addr := range dead[:min(len(dead), searchMost)] {
+	for _, addr := range dead[:min(len(dead), maxSearched)] {
 		c.contact(addr, false)
 	}
 	if all {

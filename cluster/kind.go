@@ -36,9 +36,9 @@ func (c *Cluster) kind() string {
 	return c.o.Kind
 }
 
-// meetKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
+// checkPeerKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
 // cluster; adopts means that its release supports the change to shards.
-func (c *Cluster) meetKind(name, kind string, hash uint64, adopts bool) error {
+func (c *Cluster) checkPeerKind(name, kind string, hash uint64, adopts bool) error {
 	own := c.hash.Load()
 	if kind == shardedKind && hash != 0 && !foreign(hash, own) {
 		c.adoptShards(hash)

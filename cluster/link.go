@@ -37,8 +37,8 @@ const (
 	copyBelow = 4 << 10
 	// tlsRecord is the most that TLS encrypts and writes at a time.
 	tlsRecord = 16 << 10
-	// mostYields bounds how often a link yields before it writes.
-	mostYields = 4
+	// maxYields bounds how often a link yields before it writes.
+	maxYields = 4
 	// keepScratch is the largest write buffer that a link keeps.
 	keepScratch = 256 << 10
 )
@@ -196,7 +196,7 @@ func (l *link) run() {
 // gather yields while that adds frames to the queue, so that the shards that are about to send share
 // one write.
 func (l *link) gather() {
-	for had, left := 0, mostYields; l.c.Sharded() && left > 0; left-- {
+	for had, left := 0, maxYields; l.c.Sharded() && left > 0; left-- {
 		l.mu.Lock()
 		has := len(l.queue)
 		l.mu.Unlock()

@@ -436,7 +436,7 @@ func (c *Cluster) checkNode(n *memberlist.Node) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
 	}
-	if err := c.meetKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
+	if err := c.checkPeerKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
 		return err
 	}
 	switch own := c.hash.Load(); {

@@ -123,13 +123,13 @@ func (p *Port) Leave(ctx context.Context) error {
 	case p.life == 0:
 		return nil // its members are the controllers
 	}
-	var telling sync.WaitGroup
+	var notifying sync.WaitGroup
 	for _, m := range p.Members() {
 		if m.Alive && !m.Self {
-			telling.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // not retried if a peer misses it
+			notifying.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // not retried if a peer misses it
 		}
 	}
-	telling.Wait()
+	notifying.Wait()
 	return context.Cause(ctx)
 }
 

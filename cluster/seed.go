@@ -14,11 +14,12 @@ import (
 )
 
 const (
-	// meetDial is the timeout of a test connection, and meetProbe that of each test request.
-	meetDial  = 2 * time.Second
-	meetProbe = time.Second
-	// meetSoon is how long a controller searches for peers before it logs that there are none.
-	meetSoon = 3 * time.Second
+	// seedDialTimeout is the timeout of a test connection, and seedProbeTimeout that of each test
+	// request.
+	seedDialTimeout  = 2 * time.Second
+	seedProbeTimeout = time.Second
+	// seedWarnAfter is how long a controller searches for peers before it logs that there are none.
+	seedWarnAfter = 3 * time.Second
 )
 
 // AddSeed exchanges members now with the controller at addr, as happens automatically with those
@@ -100,7 +101,7 @@ func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
 	if text == errFault.Error() {
 		return fmt.Errorf("%s: %s", addr, text)
 	}
-	dialer := net.Dialer{Timeout: meetDial}
+	dialer := net.Dialer{Timeout: seedDialTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return fmt.Errorf("%s: %w: does a controller run there, with this as its gossip address, and does a firewall let it through?", addr, err)
@@ -115,7 +116,7 @@ func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
 // warnUnreachable logs why there is no controller at an address in Join, once this controller
 // has searched for longer than it takes to start its peers.
 func (c *Cluster) warnUnreachable(addr string, err error) {
-	if c.hash.Load() != 0 || time.Since(c.opened) < meetSoon || !c.warnings.fresh(addr, "join") {
+	if c.hash.Load() != 0 || time.Since(c.opened) < seedWarnAfter || !c.warnings.fresh(addr, "join") {
 		return
 	}
 	if err := c.explain(c.ctx, addr, err); c.ctx.Err() == nil {
@@ -135,7 +136,7 @@ func (c *Cluster) otherPort(ctx context.Context, addr string, conn net.Conn) str
 	}
 	const instead = "give the gossip address of that controller, port 7946 by default"
 	// Both protocols respond to this: it is a command of memcache, and an invalid HTTP request.
-	_ = conn.SetDeadline(time.Now().Add(meetProbe))
+	_ = conn.SetDeadline(time.Now().Add(seedProbeTimeout))
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	answer := make([]byte, len("VERSION"))
 	_, _ = io.WriteString(conn, "version\r\n\r\n")
@@ -145,7 +146,7 @@ func (c *Cluster) otherPort(ctx context.Context, addr string, conn net.Conn) str
 	case strings.HasPrefix(string(answer[:n]), "HTTP/"):
 		return "it is an HTTP address (setting admin); " + instead
 	}
-	ctx, cancel := context.WithTimeout(ctx, meetProbe)
+	ctx, cancel := context.WithTimeout(ctx, seedProbeTimeout)
 	defer cancel()
 	peer, other, err := c.handshake(ctx, endpoint{addr, c.o.TLS.Required}, 0, Calls)
 	if err == nil {

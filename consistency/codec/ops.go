@@ -26,8 +26,8 @@ const (
 )
 
 const (
-	// leastOp is the bytes of the smallest op.
-	leastOp = 1 + 1 + 1 + 1
+	// minOpLen is the bytes of the smallest op.
+	minOpLen = 1 + 1 + 1 + 1
 	// trustedOps is how many ops get memory before they are read. An op in
 	// memory is forty times the smallest encoded one.
 	trustedOps = 1024
@@ -78,7 +78,7 @@ func appendOp(buf []byte, op *attune.Op) []byte {
 // have their text only, nil if empty; it and values alias data. After an error
 // the ops returned mean nothing. Errors: [ErrFormat], [ErrCorrupt].
 func DecodeOps(data []byte, ops []attune.Op) ([]attune.Op, error) {
-	d, n, err := list(data, opsFormat, leastOp)
+	d, n, err := list(data, opsFormat, minOpLen)
 	if err != nil {
 		return ops, fmt.Errorf("ops: %w", err)
 	}

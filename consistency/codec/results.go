@@ -35,8 +35,8 @@ const (
 	resFields = 1<<19 - 1
 )
 
-// leastResult is the bytes of the smallest result.
-const leastResult = 1 + 1
+// minResultLen is the bytes of the smallest result.
+const minResultLen = 1 + 1
 
 // AppendResults appends res to buf.
 func AppendResults(buf []byte, res []attune.Result) []byte {
@@ -84,7 +84,7 @@ func appendResult(buf []byte, r *attune.Result) []byte {
 // many. Values alias data; an Err has the text of the one that was sent, and no
 // identity. After an error, res means nothing. Errors: [ErrFormat], [ErrCorrupt].
 func DecodeResults(data []byte, res []attune.Result) error {
-	d, n, err := list(data, resultsFormat, leastResult)
+	d, n, err := list(data, resultsFormat, minResultLen)
 	if err != nil {
 		return fmt.Errorf("results: %w", err)
 	}

@@ -141,7 +141,7 @@ func take(o Options) (*files, error) {
 		return nil, err
 	}
 	if f.Sync == Always {
-		if err := syncWay(f.Dir); err != nil {
+		if err := syncParents(f.Dir); err != nil {
 			return nil, err
 		}
 	}
@@ -159,9 +159,9 @@ func take(o Options) (*files, error) {
 // syncAbove is syncDir; tests replace it.
 var syncAbove = syncDir
 
-// syncWay syncs the names of a directory and of those above it, as they may have just been created.
-// It skips directories that this process may not read, or that are on a read-only disk.
-func syncWay(dir string) error {
+// syncParents syncs the names of a directory and of those above it, as they may have just been
+// created. It skips directories that this process may not read, or that are on a read-only disk.
+func syncParents(dir string) error {
 	at, err := filepath.Abs(dir)
 	for err == nil && at != filepath.Dir(at) {
 		at = filepath.Dir(at)

@@ -114,7 +114,7 @@ func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 		if lost, ok := errors.AsType[*Unproven](err); !ok || !lost.Damaged {
 			t.Fatal(err)
 		}
-		if err := f.forsake(err); err != nil {
+		if err := f.quarantine(err); err != nil {
 			t.Fatal(err)
 		}
 		if _, l, err := f.examine(Raft); l != nil || err != nil {
@@ -127,7 +127,7 @@ func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 			t.Errorf("kept: %v", aside)
 		}
 	}
-	if err := f.forsake(io.ErrUnexpectedEOF); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if err := f.quarantine(io.ErrUnexpectedEOF); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Error("not what is on disk:", err)
 	}
 }

@@ -81,7 +81,7 @@ func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, er
 	}
 	l := &Log{files: f, format: format, head: head}
 	if err := l.recover(c); err != nil {
-		if err = errors.Join(l.active.close(), f.forsake(err)); err != nil {
+		if err = errors.Join(l.active.close(), f.quarantine(err)); err != nil {
 			return nil, fmt.Errorf("data-dir %s: %w", o.Dir, advise(errors.Join(err, f.release())))
 		}
 		l = &Log{files: f, format: format, head: head}
@@ -186,7 +186,7 @@ func (l *Log) Rename(id Identity) error {
 	c := l.charter
 	err := errors.Join(l.usable(), id.Validate())
 	if err == nil && c.ID.ID != id.ID {
-		err = fmt.Errorf("%x cannot become %x: another ID is another memory, for Start", c.ID.ID, id.ID)
+		err = fmt.Errorf("%x cannot become %x: a new ID needs a new log, see Start", c.ID.ID, id.ID)
 	}
 	if c.ID = id; err == nil && l.files != nil {
 		err = l.writeCharter(&c)
@@ -281,7 +281,7 @@ func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) erro
 	case n > l.Mark():
 		return fmt.Errorf("the log ends at %d", l.Mark())
 	case n < l.Saved():
-		return fmt.Errorf("a newer one is there: %d", l.Saved())
+		return fmt.Errorf("a newer one exists: %d", l.Saved())
 	}
 	covered := l.behind.Load() // or a little less
 	may := func() error {
@@ -344,7 +344,7 @@ func (l *Log) drop(ls *listing) error {
 		states = append(states, l.Saved())
 	}
 	// Not under mu: to remove a large file takes a while.
-	return l.removeNeedless(ls, segments, states)
+	return l.removeObsolete(ls, segments, states)
 }
 
 // segments are the numbers of those in use. mu is held.

@@ -149,8 +149,8 @@ func (f *files) Outdated() error {
 	return errors.Join(fmt.Errorf("data-dir %s is an older copy of itself: it lacks writes that this controller has acknowledged. Restart the controller: it sets these files aside and rejoins as a new member", f.Dir), err)
 }
 
-// forsake sets the files aside, and logs why. Any error but an [Unproven] is returned.
-func (f *files) forsake(err error) error {
+// quarantine sets the files aside, and logs why. Any error but an [Unproven] is returned.
+func (f *files) quarantine(err error) error {
 	lost, ok := errors.AsType[*Unproven](err)
 	if !ok {
 		return err
@@ -178,8 +178,8 @@ func (f *files) newAside(kind string) (name string, err error) {
 	return name, os.Mkdir(f.path(name), 0o700)
 }
 
-// removeNeedless removes the files in l, except these segments and states.
-func (f *files) removeNeedless(l *listing, segments, states []uint64) error {
+// removeObsolete removes the files in l, except these segments and states.
+func (f *files) removeObsolete(l *listing, segments, states []uint64) error {
 	needless := listing{tmps: l.tmps}
 	kept := func(all, keep []uint64) []uint64 {
 		return slices.DeleteFunc(slices.Clone(all), func(n uint64) bool { return slices.Contains(keep, n) })
@@ -229,5 +229,5 @@ func (f *files) clear() error {
 	if err := f.remove(copyName); err != nil {
 		return err
 	}
-	return f.removeNeedless(l, nil, nil)
+	return f.removeObsolete(l, nil, nil)
 }

@@ -46,7 +46,7 @@ func OpenRest(dir string, format Format) (*Rest, error) {
 		r.Charter, err = r.files.readCharter(copyName, format)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: who it belonged to cannot be read: %w", dir, err)
+		return nil, fmt.Errorf("%s: its identity cannot be read: %w", dir, err)
 	}
 	return r, nil
 }

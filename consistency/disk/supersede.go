@@ -29,7 +29,7 @@ func Supersede(dir string) error {
 		err = f.writeCharter(&c)
 	}
 	if err == nil {
-		err = f.removeNeedless(l, nil, nil)
+		err = f.removeObsolete(l, nil, nil)
 	}
 	return errors.Join(err, f.release())
 }

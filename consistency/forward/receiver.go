@@ -18,9 +18,9 @@ const (
 	sentBytes = 1 << 20
 	frameCost = 64
 	// lateBytes bounds the answers that wait for room on the connection to their receiver, unless
-	// one frame alone is larger. They wait for latePatience at most.
-	lateBytes    = 64 << 20
-	latePatience = 5 * time.Second
+	// one frame alone is larger. They wait for lateTimeout at most.
+	lateBytes   = 64 << 20
+	lateTimeout = 5 * time.Second
 )
 
 // Receiver is the side that executes requests. Its zero value is ready for use. It keeps about 200
@@ -54,14 +54,14 @@ type answers struct {
 // this one is the largest so far. Any other is a duplicate or was overtaken, and must not be
 // executed; missed means that it was not received before.
 func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
-	who := process{from, number >> numberBits}
-	n := r.numbers[who]
+	key := process{from, number >> numberBits}
+	n := r.numbers[key]
 	if n == nil {
 		if r.numbers == nil {
 			r.numbers = make(map[process]*numbers)
 		}
 		n = new(numbers)
-		r.numbers[who] = n
+		r.numbers[key] = n
 	}
 	word, bit := &n.received[number%overtaken/64], uint64(1)<<(number%64)
 	switch {
@@ -137,7 +137,7 @@ func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Req
 func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Duration) {
 	switch {
 	case !wasSent && (r.lateSize == 0 || r.lateSize+len(frame) <= lateBytes):
-		r.late = append(r.late, answers{to, frame, now + latePatience})
+		r.late = append(r.late, answers{to, frame, now + lateTimeout})
 		r.lateSize += len(frame)
 	case wasSent && len(frame) <= sentBytes/4:
 		r.sent = append(r.sent, answers{to: to, frame: frame})

@@ -61,7 +61,7 @@ func (e *Engine) receiveCut(m *pb.Message) (*replica.Prepared, error) {
 // them, so it is checked first. If peers cannot list their keys because their backends fail, read
 // repair fetches each value on demand.
 func (e *Engine) hydrate(index uint64) {
-	here := func() { e.core.bytesHere(index) }
+	here := func() { e.core.valuesReceived(index) }
 	if !e.replica.Immediate() && !e.replica.Durable() {
 		e.tasks.Go(func() {
 			err := e.filler.Once(e.ctx)
@@ -118,23 +118,23 @@ func (e *Engine) receiveData(id uint64) (int64, error) {
 
 // peers returns the other live members, those with all data first.
 func (e *Engine) peers() []cluster.Member {
-	whole, others := sorted(e.cluster.Members(), e.Status().Leader)
+	whole, others := splitPeers(e.cluster.Members(), e.Status().Leader)
 	return append(whole, others...)
 }
 
 // sources are the members to copy all values from. One that is not ready may still be copying
 // them itself, and is used only if there is no other.
 func (e *Engine) sources() []cluster.Member {
-	whole, others := sorted(e.cluster.Members(), e.Status().Leader)
+	whole, others := splitPeers(e.cluster.Members(), e.Status().Leader)
 	if len(whole) > 0 {
 		return whole
 	}
 	return others
 }
 
-// sorted splits the other live members into those with all data (the leader, then ready members)
+// splitPeers splits the other live members into those with all data (the leader, then ready members)
 // and the rest.
-func sorted(members []cluster.Member, leader string) (whole, others []cluster.Member) {
+func splitPeers(members []cluster.Member, leader string) (whole, others []cluster.Member) {
 	for _, m := range members {
 		switch {
 		case m.Self || !m.Alive || m.Cluster == 0:
@@ -149,14 +149,14 @@ func sorted(members []cluster.Member, leader string) (whole, others []cluster.Me
 	return whole, others
 }
 
-// place implements [repair.Progress] with the log index.
-type place struct{ *core }
+// logProgress implements [repair.Progress] with the log index.
+type logProgress struct{ *core }
 
-var _ repair.Progress = place{}
+var _ repair.Progress = logProgress{}
 
-func (p place) Begun() uint64 { return p.begun.Load() }
+func (p logProgress) Begun() uint64 { return p.begun.Load() }
 
-func (p place) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
+func (p logProgress) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
 	return p.applied.Load() < position
 }
 
@@ -216,7 +216,7 @@ func (e *Engine) fetchBytes(r *request, wants []wanted) {
 				here := err
 				var a repair.Answer
 				if a, err = e.fetcher.Fetch(ctx, w.key, it); err == nil && a.Value == nil {
-					if f.gone, err = a.Sure && gone, out(here, a.Sure); f.gone {
+					if f.gone, err = a.Sure && gone, unavailable(here, a.Sure); f.gone {
 						e.fetcher.Evicted()
 					}
 				}
@@ -261,8 +261,8 @@ func (e *Engine) awaitRoom() {
 // behind implements env.
 func (e *Engine) behind() bool { return e.replica.Queue().Behind() }
 
-// swamped implements env.
-func (e *Engine) swamped() bool { return e.replica.Queue().Full() }
+// overloaded implements env.
+func (e *Engine) overloaded() bool { return e.replica.Queue().Full() }
 
 // Recover is read repair: it fetches from a peer the exact version of an item that is in the index
 // but not in the backend. If no reachable peer has the value, the item is evicted through the log,
@@ -309,7 +309,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 			item = it
 			continue
 		}
-		if why := out(err, a.Sure); why != nil {
+		if why := unavailable(err, a.Sure); why != nil {
 			// Peers that have dropped it may be ahead of this replica.
 			if !a.Sure || caught == it.Stored || e.await(c, localCall{kind: kindBarrier}) != nil {
 				return attune.Item{}, why
@@ -347,9 +347,9 @@ func (e *Engine) await(c *attune.Call, in localCall) error {
 	}
 }
 
-// out returns why a value is unavailable, or nil if it is lost. here is the error of the local
-// backend; sure means that all peers have confirmed that they lack the value.
-func out(here error, sure bool) error {
+// unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
+// local backend; sure means that all peers have confirmed that they lack the value.
+func unavailable(here error, sure bool) error {
 	switch {
 	case !errors.Is(here, replica.ErrGone):
 		return here

@@ -101,7 +101,7 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 		}
 	}
 	for _, m := range g.members {
-		repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, place{m.core}) // it answers again
+		repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, logProgress{m.core}) // it answers again
 	}
 	leader.want("n", "7")
 	if res := leader.do(leader.op(attune.Incr, "n", "")); res[0].Number != 8 {
@@ -152,7 +152,7 @@ func TestValuesAreTakenFromThoseWhoHaveThem(t *testing.T) {
 	all := []cluster.Member{member("a", false), member("b", true), member("c", true), member("d", false)}
 	all = append(all, cluster.Member{Name: "e", Alive: true, Cluster: 1, Self: true}, cluster.Member{Name: "f", Cluster: 1}, cluster.Member{Name: "g", Alive: true})
 	for leader, want := range map[string][2]string{"": {"bc", "ad"}, "c": {"cb", "ad"}, "d": {"dbc", "a"}, "x": {"bc", "ad"}} {
-		if whole, others := sorted(all, leader); names(whole) != want[0] || names(others) != want[1] {
+		if whole, others := splitPeers(all, leader); names(whole) != want[0] || names(others) != want[1] {
 			t.Errorf("%q leads: %q and %q, want %q", leader, names(whole), names(others), want)
 		}
 	}

@@ -27,9 +27,9 @@ const (
 	readRetry = tickEvery / 2
 	// expireEvery is the interval at which deadlines are checked.
 	expireEvery = 20 * time.Millisecond
-	// anchorPatience is how long the first read of a connection waits for a read
+	// anchorTimeout is how long the first read of a connection waits for a read
 	// index at the sequential level.
-	anchorPatience = 200 * time.Millisecond
+	anchorTimeout = 200 * time.Millisecond
 	// maxWaiting limits the requests that are queued or in progress on a controller.
 	maxWaiting = 100_000
 	// maxInflight limits the proposals in flight. Writes that arrive meanwhile are batched into the
@@ -56,7 +56,7 @@ type env interface {
 	// core.indexFetched.
 	fetchIndex(m *pb.Message)
 	// hydrate fetches the values from peers after the snapshot with that index was installed, and
-	// calls core.bytesHere when all have arrived.
+	// calls core.valuesReceived when all have arrived.
 	hydrate(index uint64)
 	// fetchBytes fetches values from the backend or a peer, and then calls core.bytesFetched.
 	fetchBytes(r *request, wanted []wanted)
@@ -64,8 +64,8 @@ type env interface {
 	awaitRoom()
 	// behind reports backpressure: the write-behind queue is so long that writes must wait.
 	behind() bool
-	// swamped reports whether that queue is full, so that the leader's appends are dropped.
-	swamped() bool
+	// overloaded reports whether that queue is full, so that the leader's appends are dropped.
+	overloaded() bool
 	// saveState writes cut and the values to disk, closes cut, and then calls core.stateSaved.
 	saveState(snap *pb.Snapshot, cut *replica.Cut)
 }
@@ -135,10 +135,10 @@ type core struct {
 	memb  membership
 	snaps snapshots
 
-	paths   []path        // to peers
-	ballots []*pb.Message // requests for votes in the current campaign
-	came    []*pb.Message // Raft messages received in this turn
-	acked   acked
+	paths     []path        // to peers
+	ballots   []*pb.Message // requests for votes in the current campaign
+	raftInbox []*pb.Message // Raft messages received in this turn
+	acked     acked
 	// outdated means that the log lacks entries that this member has acknowledged.
 	outdated bool
 	commits  []commit // deferred commit announcements, one per follower
@@ -181,7 +181,7 @@ func (c *core) start() error {
 	if err != nil {
 		return err
 	}
-	c.pace.heard(c.st.time, c.mono())
+	c.pace.observe(c.st.time, c.mono())
 	c.publish()
 	return nil
 }
@@ -230,7 +230,7 @@ func (c *core) turn(now time.Duration, in *inbox) {
 	for _, call := range in.calls {
 		c.accept(call)
 	}
-	c.hasten()
+	c.campaignEarly()
 	c.drive()
 	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
 	c.expire()
@@ -378,7 +378,7 @@ func (c *core) accept(in localCall) {
 	}
 	if r.kind == kindAnchor {
 		r.last = r.deadline
-		limit := c.now + anchorPatience
+		limit := c.now + anchorTimeout
 		if r.deadline == 0 || r.deadline > limit {
 			r.deadline = limit
 		}
@@ -449,7 +449,7 @@ func (c *core) apply(e *pb.Entry) {
 			c.applyRecords(e)
 		}
 	}
-	c.settleProposals(e)
+	c.completeProposals(e)
 }
 
 // lookahead is how many changes or requests are prefetched before the first is processed: cache
@@ -459,12 +459,12 @@ const lookahead = 32
 func (c *core) applyRecords(e *pb.Entry) {
 	rd, err := codec.Open(e.GetData())
 	if err != nil {
-		panic(fmt.Sprintf("log entry %d cannot be read, so this controller cannot stay equal to the others: %v", e.GetIndex(), err))
+		panic(fmt.Sprintf("log entry %d cannot be read, so this controller would diverge from its peers: %v", e.GetIndex(), err))
 	}
 	c.st.time = max(c.st.time, rd.Header.Time)
 	c.replica.Passed(c.st.time)
 	if c.soft.RaftState != raft.StateLeader {
-		c.pace.heard(c.st.time, c.mono())
+		c.pace.observe(c.st.time, c.mono())
 	}
 	for more := true; more; {
 		recs := c.ahead[:0]
@@ -489,7 +489,7 @@ func (c *core) applyRecords(e *pb.Entry) {
 		clear(recs)
 	}
 	if err := rd.Err(); err != nil {
-		panic(fmt.Sprintf("log entry %d is damaged, so this controller cannot stay equal to the others: %v", e.GetIndex(), err))
+		panic(fmt.Sprintf("log entry %d is damaged, so this controller would diverge from its peers: %v", e.GetIndex(), err))
 	}
 }
 

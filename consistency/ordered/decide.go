@@ -50,7 +50,7 @@ type batch struct {
 	builder codec.Builder
 	entries []*pb.Entry
 
-	before promises // restored if the proposal fails
+	before pendingFlushes // restored if the proposal fails
 }
 
 type mark struct {
@@ -112,7 +112,7 @@ func (c *core) decide() {
 	b.changes, b.bytes, b.marks = b.changes[:0], b.bytes[:0], b.marks[:0]
 	b.waiters, b.arena, b.size, b.evicted = nil, b.arena[:0], 0, 0
 	clear(b.at)
-	b.before = c.lead.promises
+	b.before = c.lead.pendingFlushes
 	if at := c.flushTime(); at != 0 && at <= b.now {
 		c.flushNow()
 		c.flushLater(0)
@@ -332,7 +332,7 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 		*res = attune.Result{Status: attune.OutOfMemory}
 		return
 	}
-	if stores && !c.taken(&ch, op, res) {
+	if stores && !c.backendAccepts(&ch, op, res) {
 		return
 	}
 	ch.Stamp(c.nextVersion(b.now))
@@ -343,9 +343,9 @@ func (c *core) decideOp(r *request, op *attune.Op, res *attune.Result) {
 	c.addStamped(ch, from)
 }
 
-// taken reports whether the local backend would accept the value of ch. It is written behind, after
-// the decision, so a value that all backends reject would be lost.
-func (c *core) taken(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
+// backendAccepts reports whether the local backend would accept the value of ch. It is written
+// behind, after the decision, so a value that all backends reject would be lost.
+func (c *core) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
 	err := c.replica.Takes(ch.Key, ch.Item.Size)
 	switch {
 	case err == nil:
@@ -455,14 +455,14 @@ func (c *core) decideEvict(l lost) {
 // second, a full pass takes ten seconds.
 const (
 	sweepShare = 100
-	sweepLeast = 64
-	sweepMost  = 16 << 10
+	sweepMin   = 64
+	sweepMax   = 16 << 10
 )
 
 // sweep proposes the removal of expired and flushed items.
 func (c *core) sweep() {
 	b := &c.lead.batch
-	n := min(max(c.replica.Len()/sweepShare, sweepLeast), sweepMost)
+	n := min(max(c.replica.Len()/sweepShare, sweepMin), sweepMax)
 	dead := c.replica.Dead(b.now, n, nil)
 	c.sweeping = len(dead) > 0
 	for _, ch := range dead {

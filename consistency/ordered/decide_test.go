@@ -27,11 +27,11 @@ func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 		waiting = append(waiting, r)
 		c.lead.inflight = append(c.lead.inflight, &proposal{index: c.st.applied + 10 + i, term: term, waiters: []*request{r}})
 	}
-	c.settleProposals(&pb.Entry{Index: new(c.st.applied + 1), Term: new(term)})
+	c.completeProposals(&pb.Entry{Index: new(c.st.applied + 1), Term: new(term)})
 	if len(c.lead.inflight) != 5 {
 		t.Fatal("an entry of the same term settled proposals behind it")
 	}
-	c.settleProposals(&pb.Entry{Index: new(c.st.applied + 2), Term: new(term + 1)})
+	c.completeProposals(&pb.Entry{Index: new(c.st.applied + 2), Term: new(term + 1)})
 	if len(c.lead.inflight) != 0 || len(c.writes) != len(waiting) {
 		t.Fatalf("%d are still under way, %d wait to be decided", len(c.lead.inflight), len(c.writes))
 	}
@@ -54,7 +54,7 @@ func TestSimAProposalWhosePlaceWasTakenWasNotDone(t *testing.T) {
 	r := &request{call: &attune.Call{Done: func() { t.Error("answered") }}, begun: true}
 	at := c.st.applied + 1
 	c.lead.inflight = []*proposal{{index: at, term: c.st.term, waiters: []*request{r}}}
-	c.settleProposals(&pb.Entry{Index: new(at), Term: new(c.st.term + 1)})
+	c.completeProposals(&pb.Entry{Index: new(at), Term: new(c.st.term + 1)})
 	if r.done || r.begun || len(c.writes) != 1 || len(c.lead.inflight) != 0 {
 		t.Errorf("%+v, %d wait to be decided, %d are under way", r, len(c.writes), len(c.lead.inflight))
 	}
@@ -93,9 +93,9 @@ func TestSimADroppedProposalLeavesNothingBehind(t *testing.T) {
 	c.raft.TransferLeader(s.nodes[1].id) // Raft drops what is proposed meanwhile
 	call := &attune.Call{Ops: []attune.Op{{Verb: attune.Flush}, {Verb: attune.Flush, Key: attune.Key{Text: []byte("k")}}}, Res: make([]attune.Result, 2), Done: func() {}}
 	leader.in.calls = append(leader.in.calls, localCall{call: call})
-	was := c.lead.promises
+	was := c.lead.pendingFlushes
 	leader.turn()
-	if len(c.writes) != 1 || !reflect.DeepEqual(c.lead.promises, was) || len(c.lead.inflight) != 0 {
-		t.Errorf("%d wait, %+v is promised and was %+v, %d under way", len(c.writes), c.lead.promises, was, len(c.lead.inflight))
+	if len(c.writes) != 1 || !reflect.DeepEqual(c.lead.pendingFlushes, was) || len(c.lead.inflight) != 0 {
+		t.Errorf("%d wait, %+v is promised and was %+v, %d under way", len(c.writes), c.lead.pendingFlushes, was, len(c.lead.inflight))
 	}
 }

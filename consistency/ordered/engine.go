@@ -24,10 +24,10 @@ const (
 	// inboxBytes limits the frames from peers that are queued for the core. Above it, backpressure
 	// blocks their connections.
 	inboxBytes = 64 << 20
-	// leavePatience is how long Close waits for peers to take over. goodPatience applies if this
+	// leaveTimeout is how long Close waits for peers to take over. removalTimeout applies if this
 	// member never returns: unless it is removed, it counts as a missing voter for ever.
-	leavePatience = 2 * time.Second
-	goodPatience  = 30 * time.Second
+	leaveTimeout   = 2 * time.Second
+	removalTimeout = 30 * time.Second
 )
 
 // Options configure an Engine.
@@ -177,11 +177,11 @@ func (e *Engine) wakeLocked() {
 	e.awake = true
 	e.mu.Unlock()
 	if tell {
-		e.rouse()
+		e.wakeLoop()
 	}
 }
 
-func (e *Engine) rouse() {
+func (e *Engine) wakeLoop() {
 	select {
 	case e.wake <- struct{}{}:
 	default: // a wakeup is already pending
@@ -220,7 +220,7 @@ func (e *Engine) frame(from uint64, kind byte, body []byte) {
 // run is the core's goroutine.
 func (e *Engine) run() {
 	defer e.loops.Done()
-	timer, alarm := time.AfterFunc(tickEvery, e.rouse), time.Duration(0)
+	timer, alarm := time.AfterFunc(tickEvery, e.wakeLoop), time.Duration(0)
 	defer timer.Stop()
 	var in inbox
 	for {
@@ -243,7 +243,7 @@ func (e *Engine) run() {
 		clear(in.frames)
 		clear(in.calls)
 		in.tasks, in.frames, in.calls = in.tasks[:0], in.frames[:0], in.calls[:0]
-		e.noteState()
+		e.publishState()
 		// A timer that fires early costs one idle turn; resetting it would cost time in every turn.
 		if now, wait := e.core.now, e.core.wait(); alarm <= now || now+wait < alarm {
 			alarm = now + wait
@@ -265,7 +265,7 @@ func (c *core) wait() time.Duration {
 		next = min(next, c.reads.issued+readRetry)
 	}
 	for _, w := range c.commits {
-		next = min(next, w.at+commitLater)
+		next = min(next, w.at+commitDelay)
 	}
 	if c.receiver.Late() {
 		next = min(next, c.now+lateEvery)
@@ -322,8 +322,8 @@ func (r *reads) each(fn func(*request)) {
 	}
 }
 
-// noteState publishes changes of the core's state.
-func (e *Engine) noteState() {
+// publishState publishes changes of the core's state.
+func (e *Engine) publishState() {
 	c := e.core
 	if c.ticked || e.status.Load() == nil {
 		st := c.describe()
@@ -400,7 +400,7 @@ func (e *Engine) force() error {
 	if err := e.rename(id); err != nil {
 		return err
 	}
-	if err := e.unwritten(e.core.force()); err != nil {
+	if err := e.stopIfFailed(e.core.force()); err != nil {
 		return err
 	}
 	e.log.Warn("FORCED a new cluster: writes that only lost members had are gone, and the old members are refused from now on",
@@ -414,7 +414,7 @@ func (e *Engine) Force() error {
 		if err := c.mayForce(); err != nil {
 			return err
 		}
-		return e.unwritten(c.force())
+		return e.stopIfFailed(c.force())
 	})
 }
 
@@ -427,17 +427,17 @@ func (e *Engine) rename(cluster [16]byte) error {
 	ident := e.ident
 	ident.Cluster = cluster
 	if err := e.store.Rename(ident); err != nil {
-		return e.unwritten(err)
+		return e.stopIfFailed(err)
 	}
 	e.ident.Cluster = cluster
 	e.cluster.Cluster().ChangeCluster(cluster)
 	return nil
 }
 
-// unwritten stops the controller if a step of ForceNewCluster has failed.
-func (e *Engine) unwritten(err error) error {
+// stopIfFailed stops the controller if a step of ForceNewCluster has failed.
+func (e *Engine) stopIfFailed(err error) error {
 	if err != nil {
-		err = fmt.Errorf("the new cluster could not be written down: restart this controller, and force it again: %w", err)
+		err = fmt.Errorf("the new cluster could not be saved to disk: restart this controller, and force it again: %w", err)
 		e.mustStop(err)
 	}
 	return err
@@ -469,7 +469,7 @@ func (e *Engine) end() {
 	e.cancel(errClosed)
 	e.replica.Queue().GiveUp()
 	close(e.stop)
-	e.rouse()
+	e.wakeLoop()
 }
 
 func (e *Engine) ended() error {
@@ -483,11 +483,11 @@ func (e *Engine) ended() error {
 	return errors.Join(e.cluster.Close(), end())
 }
 
-// leave waits for peers to take over, at most leavePatience or goodPatience.
+// leave waits for peers to take over, at most leaveTimeout or removalTimeout.
 func (e *Engine) leave() {
-	patience, forget := leavePatience, e.o.DataDir == ""
+	patience, forget := leaveTimeout, e.o.DataDir == ""
 	if e.forGood.Load() {
-		patience, forget = goodPatience, true
+		patience, forget = removalTimeout, true
 	}
 	e.post(func() { e.core.memb.leaving, e.core.memb.forget = true, forget })
 	left := make(chan bool, 1)

@@ -246,7 +246,7 @@ func (c *core) receiveAnswer(f *inFrame) {
 		switch {
 		case a.Outcome == outcomeNotLeader:
 			if now := int64(a.Position); now > c.leaderTime() {
-				c.pace.heard(now, c.mono())
+				c.pace.observe(now, c.mono())
 			}
 			c.again(r)
 		case int(a.Outcome) >= len(outcomes), a.Outcome == outcomeDone && codec.DecodeResults(a.Body, r.res) != nil:
@@ -276,18 +276,18 @@ func (c *core) peerDown(id uint64, class cluster.Class) {
 			// no need to wait for an election timeout; if it is alive, the others reject the
 			// pre-vote. Members begin after a random delay.
 			if err := c.raft.ForgetLeader(); err == nil {
-				c.campaignAt = c.now + time.Duration(c.env.nonce()%uint64(hasteMost))
+				c.campaignAt = c.now + time.Duration(c.env.nonce()%uint64(maxCampaignDelay))
 			}
 		}
 	}
 }
 
-// hasteMost is how long a member that lost its leader's connection waits at most
+// maxCampaignDelay is how long a member that lost its leader's connection waits at most
 // before it stands for election.
-const hasteMost = 300 * time.Millisecond
+const maxCampaignDelay = 300 * time.Millisecond
 
-// hasten campaigns if the leader disconnected, and is not back.
-func (c *core) hasten() {
+// campaignEarly campaigns if the leader disconnected, and is not back.
+func (c *core) campaignEarly() {
 	if c.campaignAt == 0 || c.now < c.campaignAt {
 		return
 	}

@@ -133,7 +133,7 @@ func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 		if i == 49 {
 			m.Term = new(term - 1)
 		}
-		c.came = append(c.came, m)
+		c.raftInbox = append(c.raftInbox, m)
 	}
 	c.stepRaft()
 	c.drive()
@@ -155,7 +155,7 @@ func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 	if !slices.Equal(answers, []uint64{48}) {
 		t.Errorf("answered %v", answers)
 	}
-	if len(c.came) != 0 {
+	if len(c.raftInbox) != 0 {
 		t.Error("took what is for another member")
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// transferLook is the polling interval of Transfer.
-const transferLook = 10 * time.Millisecond
+// transferPoll is the polling interval of Transfer.
+const transferPoll = 10 * time.Millisecond
 
 // Transfer transfers leadership to the voter named to, or if that is empty to the one with the
 // longest log, and returns its name once it leads. Only the leader can do that. Errors say what to
@@ -40,7 +40,7 @@ func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err er
 			return name, nil
 		}
 		select {
-		case <-time.After(transferLook):
+		case <-time.After(transferPoll):
 		case <-ctx.Done():
 			return "", fmt.Errorf("%s did not take over in time", name)
 		}

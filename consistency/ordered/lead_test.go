@@ -39,7 +39,7 @@ func TestSimALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
 			began := s.now
 			leader.crash(false)
 			for led := false; !led; s.run(s.now + time.Millisecond) {
-				if s.now-began > hasteMost+200*time.Millisecond {
+				if s.now-began > maxCampaignDelay+200*time.Millisecond {
 					t.Fatal("nobody leads: " + s.describe())
 				}
 				for _, n := range s.nodes {
@@ -114,7 +114,7 @@ func TestSimCommitsAreToldWithWhatFollows(t *testing.T) {
 	if got := s.empty - empty; got > 4 {
 		t.Errorf("%d appends without entries, of %d writes one after the other", got, writes)
 	}
-	s.run(s.now + commitLater + 3*time.Millisecond)
+	s.run(s.now + commitDelay + 3*time.Millisecond)
 	for _, n := range s.nodes {
 		if n.core.st.applied != leader.core.st.applied {
 			t.Errorf("%s has applied %d, the leader %d", n.name(), n.core.st.applied, leader.core.st.applied)
@@ -169,7 +169,7 @@ func TestLeaveForGoodIsConfirmed(t *testing.T) {
 		}
 		return leaver.LeaveForGood()
 	})
-	if _, err := leaver.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}}, leavePatience+3*time.Second); err != nil {
+	if _, err := leaver.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}}, leaveTimeout+3*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	leaver.close()

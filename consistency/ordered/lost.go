@@ -32,8 +32,8 @@ func (c *core) repeat() {
 	c.askAgain()
 }
 
-// canvass keeps a vote request for resending during its campaign.
-func (c *core) canvass(m *pb.Message) {
+// keepVoteRequest keeps a vote request for resending during its campaign.
+func (c *core) keepVoteRequest(m *pb.Message) {
 	c.ballots = append(slices.DeleteFunc(c.ballots, func(old *pb.Message) bool {
 		return old.GetTerm() != m.GetTerm() || old.GetType() != m.GetType() || old.GetTo() == m.GetTo()
 	}), m)
@@ -53,8 +53,8 @@ func (c *core) repeatAppends() {
 		p.match, p.sent = pr.Match, last
 		if pr.State == tracker.StateSnapshot {
 			// A follower that has it acknowledges again; one still fetching ignores this.
-			if told := c.snaps.told[id].m; told.GetTerm() == status.GetTerm() {
-				c.queueRaft(told, cluster.Control)
+			if snapMsg := c.snaps.announcements[id].m; snapMsg.GetTerm() == status.GetTerm() {
+				c.queueRaft(snapMsg, cluster.Control)
 			}
 			return
 		}

@@ -18,14 +18,14 @@ import (
 const (
 	// maxVoters is how many members vote; more than that are replicas that do not.
 	maxVoters = 7
-	// changePatience is the timeout of a proposed membership change.
-	changePatience = 2 * time.Second
-	// fullPatience is how long a learner's frameFull is valid.
-	fullPatience = 2 * time.Second
+	// confChangeTimeout is the timeout of a proposed membership change.
+	confChangeTimeout = 2 * time.Second
+	// fullValidFor is how long a learner's frameFull is valid.
+	fullValidFor = 2 * time.Second
 	// idleTicks is after how many ticks without a response a member counts as down.
 	idleTicks = 30
-	// nearly is how many entries a learner may be behind when it becomes a voter.
-	nearly = 1000
+	// maxPromotionLag is how many entries a learner may be behind when it becomes a voter.
+	maxPromotionLag = 1000
 )
 
 // membership tracks membership changes. The leader makes one at a time.
@@ -96,15 +96,15 @@ func (c *core) manage() {
 		return
 	}
 	c.promote()
-	c.dismiss()
+	c.removeIdle()
 }
 
 // wanted reports whether the group should have a member.
 func (c *core) wanted(id uint64) bool { return c.memb.holders == nil || c.memb.holders[id] }
 
-// dismiss removes a member that gave up the shard, but is down and cannot request removal, once the
-// group is complete without it.
-func (c *core) dismiss() {
+// removeIdle removes a member that gave up the shard, but is down and cannot request removal, once
+// the group is complete without it.
+func (c *core) removeIdle() {
 	if c.now < c.memb.until {
 		return
 	}
@@ -152,7 +152,7 @@ func (c *core) promote() {
 	last, _ := c.store.LastIndex() // of a log in memory: no error
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr trackerProgress) {
 		at, full := c.memb.full[id]
-		if typ != raft.ProgressTypeLearner || !full || c.now-at > fullPatience || pr.Match+nearly < last || c.now < c.memb.until {
+		if typ != raft.ProgressTypeLearner || !full || c.now-at > fullValidFor || pr.Match+maxPromotionLag < last || c.now < c.memb.until {
 			return
 		}
 		changes := []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(id)}}
@@ -173,7 +173,7 @@ func (c *core) promote() {
 
 // change proposes a change of members. names are of those it adds.
 func (c *core) change(names []byte, changes ...*pb.ConfChangeSingle) {
-	c.memb.until = c.now + changePatience
+	c.memb.until = c.now + confChangeTimeout
 	err := c.raft.ProposeConfChange(&pb.ConfChangeV2{Changes: changes, Context: names})
 	if errors.Is(err, raft.ErrProposalDropped) {
 		c.memb.until = c.now + 1 // during a leader transfer: retry on the next tick, as a member that stops waits briefly

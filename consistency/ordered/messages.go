@@ -19,16 +19,16 @@ func (c *core) sendRaft(m *pb.Message) {
 	class := cluster.Control
 	switch m.GetType() {
 	case pb.MsgApp:
-		if c.putsOff(m) {
+		if c.deferCommit(m) {
 			return
 		}
 		class = cluster.Log
 	case pb.MsgAppResp:
-		if c.repeats(m) {
+		if c.duplicateAck(m) {
 			return
 		}
 	case pb.MsgHeartbeat:
-		if c.spares(m) {
+		if c.skipsHeartbeat(m) {
 			return
 		}
 	case pb.MsgReadIndex:
@@ -38,7 +38,7 @@ func (c *core) sendRaft(m *pb.Message) {
 	case pb.MsgSnap:
 		c.snaps.announced(m, c.now)
 	case pb.MsgPreVote, pb.MsgVote:
-		c.canvass(m)
+		c.keepVoteRequest(m)
 	}
 	c.queueRaft(m, class)
 }
@@ -57,9 +57,9 @@ func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	}
 }
 
-// ackAgain is how long a follower suppresses duplicate acknowledgements. It is below the heartbeat
-// interval, after which a leader that missed the acknowledgement retries.
-const ackAgain = tickEvery / 5
+// ackSuppression is how long a follower suppresses duplicate acknowledgements. It is below the
+// heartbeat interval, after which a leader that missed the acknowledgement retries.
+const ackSuppression = tickEvery / 5
 
 // acked is a follower's last acknowledgement.
 type acked struct {
@@ -67,23 +67,23 @@ type acked struct {
 	at              time.Duration
 }
 
-// repeats reports whether m duplicates a recent acknowledgement. The leader announces each commit
-// in an empty append. Acknowledging those, as Raft does, would double the messages of an up-to-date
-// follower, and the wakeups of the leader.
-func (c *core) repeats(m *pb.Message) bool {
+// duplicateAck reports whether m duplicates a recent acknowledgement. The leader announces each
+// commit in an empty append. Acknowledging those, as Raft does, would double the messages of an
+// up-to-date follower, and the wakeups of the leader.
+func (c *core) duplicateAck(m *pb.Message) bool {
 	a := acked{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
 	if m.GetReject() {
 		a = acked{} // the leader will probe from another index, and needs that response
-	} else if w := c.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackAgain {
+	} else if w := c.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackSuppression {
 		return true
 	}
 	c.acked = a
 	return false
 }
 
-// commitLater is how long a commit announcement may be deferred, if the follower waits for no
+// commitDelay is how long a commit announcement may be deferred, if the follower waits for no
 // response and is sent nothing else.
-const commitLater = time.Millisecond
+const commitDelay = time.Millisecond
 
 // commit is a deferred empty append, with the time at which the first one to that follower was
 // deferred.
@@ -92,10 +92,10 @@ type commit struct {
 	at time.Duration
 }
 
-// putsOff defers an empty append. Usually it carries only the commit index, which the next append
+// deferCommit defers an empty append. Usually it carries only the commit index, which the next append
 // has too. Under load this saves one message per entry for each follower without requests. Raft
 // tolerates lost appends, so any of them may be dropped.
-func (c *core) putsOff(m *pb.Message) bool {
+func (c *core) deferCommit(m *pb.Message) bool {
 	i := slices.IndexFunc(c.commits, func(w commit) bool { return w.m.GetTo() == m.GetTo() })
 	empty := len(m.GetEntries()) == 0
 	switch {
@@ -114,7 +114,7 @@ func (c *core) putsOff(m *pb.Message) bool {
 func (c *core) sendCommits() {
 	c.commits = slices.DeleteFunc(c.commits, func(w commit) bool {
 		to := w.m.GetTo()
-		due := c.now >= w.at+commitLater || c.says(func(o *outFrame) bool { return o.to == to })
+		due := c.now >= w.at+commitDelay || c.hasOutput(func(o *outFrame) bool { return o.to == to })
 		if due {
 			c.queueRaft(w.m, cluster.Log)
 		}
@@ -122,23 +122,24 @@ func (c *core) sendCommits() {
 	})
 }
 
-// Up to smallAnswers bytes of responses are piggybacked on an append to the same follower, if that
-// lags by at most keptUp entries: responses must not queue behind the backlog of a slow follower.
+// Up to maxPiggybackBytes bytes of responses are piggybacked on an append to the same follower, if
+// that lags by at most maxPiggybackLag entries: responses must not queue behind the backlog of a
+// slow follower.
 const (
-	smallAnswers = 4 << 10
-	keptUp       = 8
+	maxPiggybackBytes = 4 << 10
+	maxPiggybackLag   = 8
 )
 
-// rides reports whether answers are piggybacked on an append of this turn.
-func (c *core) rides(answers *outFrame) bool {
-	return answers.kind == frameAnswer && len(answers.body) <= smallAnswers &&
-		c.says(func(o *outFrame) bool { return o.to == answers.to && o.class == cluster.Log }) && c.keepsUp(answers.to)
+// piggybacks reports whether answers are piggybacked on an append of this turn.
+func (c *core) piggybacks(answers *outFrame) bool {
+	return answers.kind == frameAnswer && len(answers.body) <= maxPiggybackBytes &&
+		c.hasOutput(func(o *outFrame) bool { return o.to == answers.to && o.class == cluster.Log }) && c.keepsUp(answers.to)
 }
 
-// says reports whether this turn has output in a matching frame.
-func (c *core) says(such func(*outFrame) bool) bool {
+// hasOutput reports whether this turn has output in a matching frame.
+func (c *core) hasOutput(matches func(*outFrame) bool) bool {
 	for i := range c.out {
-		if o := &c.out[i]; len(o.body) > 0 && such(o) {
+		if o := &c.out[i]; len(o.body) > 0 && matches(o) {
 			return true
 		}
 	}
@@ -149,7 +150,7 @@ func (c *core) says(such func(*outFrame) bool) bool {
 func (c *core) keepsUp(id uint64) (does bool) {
 	last, _ := c.store.LastIndex() // never fails
 	c.raft.WithProgress(func(other uint64, _ raft.ProgressType, pr trackerProgress) {
-		does = does || other == id && pr.Match+keptUp >= last
+		does = does || other == id && pr.Match+maxPiggybackLag >= last
 	})
 	return does
 }
@@ -185,7 +186,7 @@ func (c *core) flushOut() {
 	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.send(to, cluster.Calls, frameAnswer, body) })
 	c.sendCommits()
 	for i := range c.out {
-		if o := &c.out[i]; c.rides(o) {
+		if o := &c.out[i]; c.piggybacks(o) {
 			o.class = cluster.Log
 		}
 	}
@@ -225,7 +226,7 @@ func (c *core) receiveRaft(f *inFrame) {
 		if !c.wanted(f.from) && !c.member(f.from) && len(c.conf.GetVoters()) > 0 {
 			continue // a former member of a shard: this one must not vote for it
 		}
-		c.came = append(c.came, m)
+		c.raftInbox = append(c.raftInbox, m)
 	}
 }
 
@@ -238,10 +239,10 @@ func (c *core) receiveRaft(f *inFrame) {
 // A member whose backend is overloaded drops appends, which the leader sends again. It still
 // responds, and votes.
 func (c *core) stepRaft() {
-	swamped := len(c.came) > 0 && c.env.swamped()
-	for i, m := range c.came {
-		c.came[i] = nil
-		if t := m.GetType(); swamped && (t == pb.MsgApp || t == pb.MsgSnap) {
+	overloaded := len(c.raftInbox) > 0 && c.env.overloaded()
+	for i, m := range c.raftInbox {
+		c.raftInbox[i] = nil
+		if t := m.GetType(); overloaded && (t == pb.MsgApp || t == pb.MsgSnap) {
 			continue
 		}
 		switch m.GetType() {
@@ -249,7 +250,7 @@ func (c *core) stepRaft() {
 			c.snapshotAnnounced(m)
 			continue
 		case pb.MsgHeartbeat, pb.MsgHeartbeatResp:
-			if slices.ContainsFunc(c.came[i+1:], func(o *pb.Message) bool {
+			if slices.ContainsFunc(c.raftInbox[i+1:], func(o *pb.Message) bool {
 				return o.GetType() == m.GetType() && o.GetFrom() == m.GetFrom() && o.GetTerm() >= m.GetTerm()
 			}) {
 				continue
@@ -269,5 +270,5 @@ func (c *core) stepRaft() {
 		// An error means that the sender is not a member, or not yet: ignore the message.
 		_ = c.raft.Step(m)
 	}
-	c.came = c.came[:0]
+	c.raftInbox = c.raftInbox[:0]
 }

@@ -105,7 +105,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.core.replica = e.replica
 	e.replica.Queue().Log(e.log)
 	// An absent member is not waited for: it is a quorum that evicts.
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, place{e.core})
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, logProgress{e.core})
 	e.filler = repair.NewFiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()
@@ -241,7 +241,7 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 		a, founders = sh.Admission, sh.Founders
 	} else {
 		var founded bool
-		if a, founded, err = e.cluster.Enter(ctx, callJoin, e.application()); err != nil {
+		if a, founded, err = e.cluster.Enter(ctx, callJoin, e.joinRequest()); err != nil {
 			return nil, err
 		}
 		if founded {
@@ -252,8 +252,8 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 	return founders, nil
 }
 
-// application is the request of callJoin.
-func (e *Engine) application() []byte { return appendMember(nil, e.ident.ID, e.o.Name) }
+// joinRequest is the request of callJoin.
+func (e *Engine) joinRequest() []byte { return appendMember(nil, e.ident.ID, e.o.Name) }
 
 // join requests admission while this controller is not in its own member list, and after lostAfter
 // without a leader: it may have been removed while it was down. Its log is complete, so its id is
@@ -268,7 +268,7 @@ func (e *Engine) join() {
 		select {
 		case now := <-wanted:
 			if now {
-				_, _ = e.cluster.Ask(e.ctx, callJoin, e.application()) // retried by the loop
+				_, _ = e.cluster.Ask(e.ctx, callJoin, e.joinRequest()) // retried by the loop
 			}
 		case <-e.ctx.Done():
 			return

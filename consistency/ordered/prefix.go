@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// purgePatience is how long a batch of removals may take. The next pass repeats those that failed.
-const purgePatience = 5 * time.Second
+// purgeTimeout is how long a batch of removals may take. The next pass repeats those that failed.
+const purgeTimeout = 5 * time.Second
 
 // pendingPrefix is the flush of a prefix that is decided and not applied.
 type pendingPrefix struct {
@@ -87,7 +87,7 @@ func (e *Engine) purge() {
 // removeAll is [replica.Purge.Remove].
 func (e *Engine) removeAll(ctx context.Context, removals []attune.Change) {
 	done := make(chan struct{})
-	call := &attune.Call{Ctx: ctx, Deadline: time.Now().Add(purgePatience), Done: func() { close(done) }}
+	call := &attune.Call{Ctx: ctx, Deadline: time.Now().Add(purgeTimeout), Done: func() { close(done) }}
 	if !e.submit(purgeCall(call, removals)) {
 		<-done
 	}

@@ -13,7 +13,7 @@ import (
 type leadership struct {
 	// overlay is the newest pending change of each key.
 	overlay map[attune.KeyHash]pending
-	promises
+	pendingFlushes
 
 	issued   attune.Version // the newest version issued
 	inflight []*proposal    // oldest first
@@ -42,8 +42,8 @@ type proposal struct {
 	evicting    int64
 }
 
-// promises are unapplied decisions that the leader builds on.
-type promises struct {
+// pendingFlushes are unapplied decisions that the leader builds on.
+type pendingFlushes struct {
 	// floor is the version of a flush_all that is pending; 0 is none.
 	floor attune.Version
 	// flushAt is state.flushAt as it will be, if hasFlushAt.
@@ -62,7 +62,7 @@ func (l *leadership) init() {
 // lost drops decisions that may never be committed.
 func (l *leadership) lost() {
 	clear(l.overlay)
-	l.promises, l.evicting = promises{}, 0
+	l.pendingFlushes, l.evicting = pendingFlushes{}, 0
 }
 
 // leaderTime estimates the leader's log clock.
@@ -120,7 +120,7 @@ func (c *core) propose() {
 		// Nothing was appended.
 		clear(l.inflight[first:])
 		l.inflight = l.inflight[:first]
-		l.promises = b.before
+		l.pendingFlushes = b.before
 		// A leader transfer is in progress, or too much is in flight: the requests wait until their
 		// deadlines.
 		c.writes = append(b.waiters, c.writes...)
@@ -171,10 +171,10 @@ func (l *leadership) numbered(entries []*pb.Entry) {
 	}
 }
 
-// settleProposals completes the requests of this entry, and has those decided again whose place
+// completeProposals completes the requests of this entry, and has those decided again whose place
 // another entry took. An entry of a later term replaces all that were proposed before, as terms are
 // ascending in the log.
-func (c *core) settleProposals(e *pb.Entry) {
+func (c *core) completeProposals(e *pb.Entry) {
 	l := &c.lead
 	for len(l.inflight) > 0 && (l.inflight[0].index <= e.GetIndex() || l.inflight[0].term < e.GetTerm()) {
 		p := l.inflight[0]

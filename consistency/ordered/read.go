@@ -80,9 +80,9 @@ func (c *core) answersAtOnce(m *pb.Message) bool {
 	return true
 }
 
-// spares reports whether a heartbeat is needless: a round of the leader's own needs the response of
-// one voter of three. Ticks and repeated rounds go to all.
-func (c *core) spares(heartbeat *pb.Message) bool {
+// skipsHeartbeat reports whether a heartbeat is needless: a round of the leader's own needs the
+// response of one voter of three. Ticks and repeated rounds go to all.
+func (c *core) skipsHeartbeat(heartbeat *pb.Message) bool {
 	r := &c.reads
 	if c.ticked || !r.begun {
 		r.quickest = 0
@@ -222,7 +222,7 @@ func (e *Engine) Due(expires int64) bool {
 // without a quorum, the local item is returned.
 func (e *Engine) expire(ctx context.Context, c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
 	call := attune.Call{Ctx: c.Ctx, Deadline: c.Deadline}
-	if limit := time.Now().Add(anchorPatience); e.o.Sequential && (c.Deadline.IsZero() || limit.Before(c.Deadline)) {
+	if limit := time.Now().Add(anchorTimeout); e.o.Sequential && (c.Deadline.IsZero() || limit.Before(c.Deadline)) {
 		call.Deadline = limit
 	}
 	err := e.await(&call, localCall{kind: kindEvict, lost: lost{key.Hash, attune.AnyVersion}})

@@ -89,7 +89,7 @@ func TestSimAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
 	}
 	old, known := read(n.core.st.applied)
 	ahead, shown := read(n.core.st.applied + 10)
-	s.run(s.now + anchorPatience - 10*time.Millisecond)
+	s.run(s.now + anchorTimeout - 10*time.Millisecond)
 	if *known || *shown {
 		t.Error("answered before anybody could have said anything")
 	}

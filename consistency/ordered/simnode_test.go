@@ -371,7 +371,7 @@ func (n *simNode) hydrate(index uint64) {
 			n.hydrate(index)
 			return
 		}
-		n.core.bytesHere(index)
+		n.core.valuesReceived(index)
 	})
 }
 
@@ -423,4 +423,4 @@ func (n *simNode) reconnect(uint64)        {}
 func (n *simNode) announced(uint64) string { return "" }
 func (n *simNode) awaitRoom()              {}
 func (n *simNode) behind() bool            { return n.choked }
-func (n *simNode) swamped() bool           { return n.full }
+func (n *simNode) overloaded() bool        { return n.full }

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// snapshotPatience is how long a snapshot may be announced and not fetched.
-	snapshotPatience = 5 * time.Second
+	// snapshotTimeout is how long a snapshot may be announced and not fetched.
+	snapshotTimeout = 5 * time.Second
 	// saveRetry is the delay after a failed state write.
 	saveRetry = 10 * time.Second
 )
@@ -39,9 +39,9 @@ type snapshots struct {
 	hydrated  bool         // it has all values that its peers have
 
 	// Of a leader, or of one that writes its state to disk.
-	number uint64
-	open   openCut
-	told   map[uint64]announcement // of a snapshot, by follower
+	number        uint64
+	open          openCut
+	announcements map[uint64]announcement // of a snapshot, by follower
 
 	saving   bool // a state is being written to disk
 	saveWhen time.Duration
@@ -71,10 +71,10 @@ type announcement struct {
 }
 
 func (s *snapshots) announced(m *pb.Message, now time.Duration) {
-	if s.told == nil {
-		s.told = make(map[uint64]announcement)
+	if s.announcements == nil {
+		s.announcements = make(map[uint64]announcement)
 	}
-	s.told[m.GetTo()] = announcement{m, now}
+	s.announcements[m.GetTo()] = announcement{m, now}
 }
 
 // snapshot is what Raft sends to a follower whose next entries are gone from the
@@ -138,7 +138,7 @@ func (c *core) endCut(number uint64, taken bool) {
 // snapshotFailed has Raft try again with a follower that could not fetch its snapshot, and closes
 // the snapshot if no other follower is fetching it.
 func (c *core) snapshotFailed(id uint64) {
-	if data := c.snaps.told[id].m.GetSnapshot().GetData(); len(data) >= 8 {
+	if data := c.snaps.announcements[id].m.GetSnapshot().GetData(); len(data) >= 8 {
 		c.dropCut(binary.LittleEndian.Uint64(data))
 	}
 	c.raft.ReportSnapshot(id, raft.SnapshotFailure)
@@ -204,7 +204,7 @@ func (c *core) install(snap *pb.Snapshot) {
 	c.st = st
 	c.conf = meta.GetConfState()
 	c.pace = logClock{}
-	c.pace.heard(st.time, c.mono())
+	c.pace.observe(st.time, c.mono())
 	// The snapshot may include earlier local proposals.
 	for _, p := range c.lead.inflight {
 		for _, r := range p.waiters {
@@ -221,9 +221,9 @@ func (c *core) install(snap *pb.Snapshot) {
 	c.publish()
 }
 
-// bytesHere is called when the values of the snapshot with that index have arrived. Those of a
+// valuesReceived is called when the values of the snapshot with that index have arrived. Those of a
 // superseded snapshot do not complete the replica.
-func (c *core) bytesHere(index uint64) {
+func (c *core) valuesReceived(index uint64) {
 	if index != c.snaps.installed {
 		return
 	}
@@ -239,7 +239,7 @@ func (c *core) compact() {
 	c.store.Compact(min(budget, c.st.applied, c.pinned()))
 	o := &c.snaps.open
 	o.Lock()
-	stale := o.cut != nil && !o.taken && c.now-o.made > snapshotPatience
+	stale := o.cut != nil && !o.taken && c.now-o.made > snapshotTimeout
 	number := o.number
 	busy := o.cut != nil
 	o.Unlock()
@@ -247,10 +247,10 @@ func (c *core) compact() {
 		c.dropCut(number)
 	}
 	if !busy && c.soft.RaftState == raft.StateLeader {
-		for _, id := range slices.Sorted(maps.Keys(c.snaps.told)) {
-			if c.now-c.snaps.told[id].at > snapshotPatience {
+		for _, id := range slices.Sorted(maps.Keys(c.snaps.announcements)) {
+			if c.now-c.snaps.announcements[id].at > snapshotTimeout {
 				// The message or its response was lost: Raft would wait for ever.
-				delete(c.snaps.told, id)
+				delete(c.snaps.announcements, id)
 				c.raft.ReportSnapshot(id, raft.SnapshotFailure)
 			}
 		}

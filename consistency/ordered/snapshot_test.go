@@ -50,10 +50,10 @@ func TestSimValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
 	}
 	former := c.snaps.installed
 	c.snaps.installed, c.snaps.hydrated = former+10, false
-	if c.bytesHere(former); c.snaps.hydrated {
+	if c.valuesReceived(former); c.snaps.hydrated {
 		t.Error("it counts as whole")
 	}
-	if c.bytesHere(former + 10); !c.snaps.hydrated {
+	if c.valuesReceived(former + 10); !c.snaps.hydrated {
 		t.Error("it does not count as whole")
 	}
 }
@@ -146,7 +146,7 @@ func TestSimTheLogBehindACutIsKept(t *testing.T) {
 		t.Errorf("the cut is at %d, and the log begins at %d", at, first)
 	}
 	// Nobody comes for it: it is not kept for good.
-	s.run(s.now + snapshotPatience)
+	s.run(s.now + snapshotTimeout)
 	if write(); c.store.Bytes() > 2*c.logBudget || c.snaps.open.cut != nil {
 		t.Errorf("%d bytes of log are kept, and a cut: %v", c.store.Bytes(), c.snaps.open.cut != nil)
 	}

@@ -23,8 +23,8 @@ type state struct {
 
 const stateFormat = 1
 
-// leastMember is the bytes of a member with the shortest name.
-const leastMember = 8 + 1
+// minMemberLen is the bytes of a member with the shortest name.
+const minMemberLen = 8 + 1
 
 // encode is s without applied and term, which a snapshot's metadata has.
 func (s *state) encode(buf []byte) []byte {
@@ -56,7 +56,7 @@ func (s *state) decode(data []byte) (rest []byte, err error) {
 	s.flushAt = int64(binary.LittleEndian.Uint64(data[17:]))
 	s.formed = data[25] == 1
 	n, used := binary.Uvarint(data[26:])
-	if used <= 0 || n > uint64(len(data)-26-used)/leastMember {
+	if used <= 0 || n > uint64(len(data)-26-used)/minMemberLen {
 		return nil, errState
 	}
 	data = data[26+used:]
@@ -80,11 +80,11 @@ func appendMember(buf []byte, id uint64, name string) []byte {
 
 // cutMember takes a member off the front of data.
 func cutMember(data []byte) (id uint64, name string, rest []byte, err error) {
-	if len(data) < leastMember || len(data) < leastMember+int(data[8]) {
+	if len(data) < minMemberLen || len(data) < minMemberLen+int(data[8]) {
 		return 0, "", nil, errState
 	}
-	end := leastMember + int(data[8])
-	return binary.LittleEndian.Uint64(data), string(data[leastMember:end]), data[end:], nil
+	end := minMemberLen + int(data[8])
+	return binary.LittleEndian.Uint64(data), string(data[minMemberLen:end]), data[end:], nil
 }
 
 // logClock is the time of the log: the leader stamps every entry with it, expiry uses it, and wall
@@ -101,8 +101,8 @@ const rebase = 10_000
 
 func (c *logClock) now(mono int64) int64 { return c.time + mono - c.mono }
 
-// heard anchors the clock to a leader's entry.
-func (c *logClock) heard(time, mono int64) {
+// observe anchors the clock to a leader's entry.
+func (c *logClock) observe(time, mono int64) {
 	if time > c.now(mono) || mono-c.mono > rebase {
 		c.time, c.mono = time, mono
 	}

@@ -42,7 +42,7 @@ func TestLogClock(t *testing.T) {
 		{1_000_400, 810 + rebase, 810 + rebase, 1_000_400 + rebase},               // not later than rebase
 		{1_000_400 + rebase - 50, 811 + rebase, 811 + rebase, 1_000_350 + rebase}, // later
 	} {
-		c.heard(step.time, step.mono)
+		c.observe(step.time, step.mono)
 		if got := c.now(step.at); got != step.want {
 			t.Errorf("step %d: %d, want %d", i, got, step.want)
 		}

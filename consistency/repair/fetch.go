@@ -57,9 +57,9 @@ type Fetcher struct {
 	peers    Peers
 	progress Progress
 
-	asked, found atomic.Int64
-	evicted      atomic.Int64
-	teller       atomic.Uint64 // the peer that last responded to held
+	asked, found  atomic.Int64
+	evicted       atomic.Int64
+	lastResponder atomic.Uint64 // the peer that last responded to held
 }
 
 // NewFetcher begins to serve peers.
@@ -130,7 +130,7 @@ func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.Version) (has []bool) {
 	ms, _ := f.peers()
 	// Begin with the peer that responded last.
-	if i := slices.IndexFunc(ms, func(m cluster.Member) bool { return m.ID == f.teller.Load() }); i > 0 {
+	if i := slices.IndexFunc(ms, func(m cluster.Member) bool { return m.ID == f.lastResponder.Load() }); i > 0 {
 		ms[0], ms[i] = ms[i], ms[0]
 	}
 	for _, m := range ms {
@@ -158,7 +158,7 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 		if err != nil || len(answer) != 1+len(of) || answer[0] != answerHeld {
 			continue
 		}
-		f.teller.Store(m.ID)
+		f.lastResponder.Store(m.ID)
 		if has == nil {
 			has = make([]bool, len(keys))
 		}

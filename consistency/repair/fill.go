@@ -26,9 +26,9 @@ const (
 	fillBatch = 256
 	// fillEvery is how often the backend's item count is polled.
 	fillEvery = 2 * time.Second
-	// fillPauseMost is the longest pause between two passes; the shortest is twice
+	// maxFillPause is the longest pause between two passes; the shortest is twice
 	// fillEvery.
-	fillPauseMost = 10 * time.Minute
+	maxFillPause = 10 * time.Minute
 	// The backend may lack fillSlack items, or one in fillShare if that is more, before a
 	// backfill starts: read repair covers those.
 	fillSlack = 16
@@ -112,7 +112,7 @@ func (f *Filler) Run(ctx context.Context) {
 		}
 		// Back off if the backend still lacks values, perhaps for lack of memory.
 		if f.short(ctx, &seen) {
-			pause = min(2*pause, fillPauseMost)
+			pause = min(2*pause, maxFillPause)
 		} else {
 			pause = 2 * f.every
 		}

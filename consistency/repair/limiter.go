@@ -40,8 +40,8 @@ func (l *Limiter) Take(n int) time.Duration {
 	return wait
 }
 
-// leastWait is the shortest wait of a reader: shorter ones add up.
-const leastWait = 5 * time.Millisecond
+// minWait is the shortest wait of a reader: shorter ones add up.
+const minWait = 5 * time.Millisecond
 
 // Reader returns r within the limit. A read that waits when ctx ends returns its cause.
 func (l *Limiter) Reader(ctx context.Context, r io.Reader) io.Reader { return &limited{l, ctx, r} }
@@ -54,7 +54,7 @@ type limited struct {
 
 func (l *limited) Read(b []byte) (int, error) {
 	// In steps, as the rate may be raised meanwhile.
-	for wait := l.Take(0); wait > leastWait; wait = l.Take(0) {
+	for wait := l.Take(0); wait > minWait; wait = l.Take(0) {
 		select {
 		case <-time.After(min(wait, time.Second)):
 		case <-l.ctx.Done():

@@ -19,7 +19,7 @@ func (f *Fetcher) Seek(ctx context.Context, save *replica.Save, fn func(key []by
 		if save.Missing() == 0 {
 			break
 		}
-		var gave error // by fn
+		var fnErr error // by fn
 		err := eachKeys(ctx, f.cluster, f.replica, m.ID, func(keys []attune.Key) error {
 			lacking, items, err := save.Lacking(ctx, keys)
 			for i, key := range lacking {
@@ -30,14 +30,14 @@ func (f *Fetcher) Seek(ctx context.Context, save *replica.Save, fn func(key []by
 				if items[i].Value = a.Value; a.Value == nil {
 					continue
 				}
-				if gave = save.Give(key, items[i], fn); gave != nil {
-					return gave
+				if fnErr = save.Give(key, items[i], fn); fnErr != nil {
+					return fnErr
 				}
 				found++
 			}
 			return err
 		})
-		if gave != nil || ctx.Err() != nil {
+		if fnErr != nil || ctx.Err() != nil {
 			return found, err
 		}
 		if err != nil {

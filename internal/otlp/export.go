@@ -29,8 +29,8 @@ const (
 	longPause   = 30 * time.Second
 	// closeTimeout is how long Close continues to send queued traces.
 	closeTimeout = 2 * time.Second
-	// answerMost limits how much of a response is read.
-	answerMost = 64 << 10
+	// maxResponse limits how much of a response is read.
+	maxResponse = 64 << 10
 )
 
 // Counts counts the traces of all exporters that share it.
@@ -178,7 +178,7 @@ func (x *Exporter) post(body []byte) (after time.Duration, err error) {
 		return 0, err
 	}
 	defer resp.Body.Close()
-	said, err := io.ReadAll(io.LimitReader(resp.Body, answerMost))
+	said, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // a date is ignored
