@@ -87,7 +87,7 @@ func (n operated) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	if k := n.keeper.Load(); k != nil {
 		number, of = k.routes.Load().number(key), n.shardCount()
 	}
-	return n.route(key).shown(), number, of
+	return n.route(key).adminView(), number, of
 }
 
 func (n operated) Sharding() admin.Sharding {
@@ -135,7 +135,7 @@ func (k sharding) Keyspace(key []byte) *keyspace.Keyspace {
 	return nil
 }
 
-func (k sharding) Local(shard int) *admin.Shard { return k.routes.Load().here(shard).shown() }
+func (k sharding) Local(shard int) *admin.Shard { return k.routes.Load().here(shard).adminView() }
 
 func (k sharding) Holders(shard int) []uint64 { return k.holders(shard) }
 

@@ -109,7 +109,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 	}
 	n.admin.AnswerPeers(c)
 	n.cluster.Store(c)
-	n.watch(c.Fatal())
+	n.monitorFatal(c.Fatal())
 	n.watching.Go(n.keepServers)
 	if n.cfg.sharded() {
 		return c.OpenDirectory()
@@ -118,8 +118,8 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 	return c.Port, nil
 }
 
-// watch stops the node when fatal delivers a reason.
-func (n *Node) watch(fatal <-chan error) {
+// monitorFatal stops the node when fatal delivers a reason.
+func (n *Node) monitorFatal(fatal <-chan error) {
 	n.watching.Go(func() {
 		select {
 		case err := <-fatal:

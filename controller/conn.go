@@ -110,7 +110,7 @@ func (n *Node) pump(c net.Conn, s *session, answered <-chan struct{}) bool {
 		case wantClose:
 			return false
 		case wantDetach:
-			if s.stream(patientWriter{c, n.inUse().IdleTimeout}) != nil {
+			if s.stream(deadlineWriter{c, n.inUse().IdleTimeout}) != nil {
 				return false
 			}
 		}
@@ -150,15 +150,15 @@ func (s *session) stream(w io.Writer) error {
 	return flush()
 }
 
-// patientWriter sets a deadline for each write.
-type patientWriter struct {
+// deadlineWriter sets a deadline for each write.
+type deadlineWriter struct {
 	net.Conn
-	patience time.Duration // 0 is endless
+	timeout time.Duration // 0: none
 }
 
-func (w patientWriter) Write(b []byte) (int, error) {
-	if w.patience > 0 {
-		w.SetWriteDeadline(time.Now().Add(w.patience))
+func (w deadlineWriter) Write(b []byte) (int, error) {
+	if w.timeout > 0 {
+		w.SetWriteDeadline(time.Now().Add(w.timeout))
 	}
 	return w.Conn.Write(b)
 }
@@ -168,10 +168,10 @@ func (w patientWriter) Write(b []byte) (int, error) {
 func (s *session) abandon() {
 	s.exit()
 	if n := s.node; n.draining.Load() && !s.idle() && time.Now().After(n.drainDeadline()) {
-		n.cut.Add(1)
+		n.aborted.Add(1)
 	}
 	s.tally.flush(s.counts, 0)
-	if t := s.call.Trace; t != nil && !s.given {
+	if t := s.call.Trace; t != nil && !s.callerTrace {
 		t.End("the connection was closed")
 	}
 	if s.n > 0 {

@@ -79,7 +79,7 @@ type Node struct {
 	lingering  atomic.Bool // no longer ready, but commands are executed
 	draining   atomic.Bool
 	drainUntil atomic.Int64  // unix nanoseconds, set before draining
-	cut        atomic.Int64  // connections closed at the end of the drain before all their commands were answered
+	aborted    atomic.Int64  // connections closed at the end of the drain before all their commands were answered
 	stop       chan struct{} // closed by a client with shutdown, or an operator with leave
 	stopOnce   sync.Once
 	closing    sync.Once
@@ -187,8 +187,8 @@ func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 	return n, nil
 }
 
-// watchRoom watches the disks that this node writes to.
-func (n *Node) watchRoom() error {
+// monitorDisk watches the disks that this node writes to.
+func (n *Node) monitorDisk() error {
 	dir := n.cfg.dataDir()
 	if dir == "" {
 		return nil
@@ -340,9 +340,9 @@ func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 const (
 	// lastRead is how long a drain waits for commands in transit to an idle session.
 	lastRead = 10 * time.Millisecond
-	// lastCall is how long after that a session rejects commands before it is closed. If it were
+	// drainGrace is how long after that a session rejects commands before it is closed. If it were
 	// closed at once, a client that has just sent a command would not know whether it was executed.
-	lastCall = 200 * time.Millisecond
+	drainGrace = 200 * time.Millisecond
 )
 
 // errLeaving: the command was not executed.
@@ -373,7 +373,7 @@ func (n *Node) Close(ctx context.Context) error {
 		}
 		n.background.Wait()
 		// Peers that forward commands get a last call like clients, and so learn to use another holder.
-		for k := n.keeper.Load(); k != nil && (k.executing.Load() > 0 || time.Since(began) < lastCall) && sleep(n.ctx, time.Millisecond); {
+		for k := n.keeper.Load(); k != nil && (k.executing.Load() > 0 || time.Since(began) < drainGrace) && sleep(n.ctx, time.Millisecond); {
 		}
 	}()
 	for expired := false; ; {
@@ -383,7 +383,7 @@ func (n *Node) Close(ctx context.Context) error {
 			if n.Left() {
 				n.noteLeft()
 			}
-			if cut := n.cut.Load(); cut > 0 {
+			if cut := n.aborted.Load(); cut > 0 {
 				err = errors.Join(err, fmt.Errorf("drain: %d connections did not finish in time", cut))
 			}
 			n.log.Info("stopped", zap.Error(err))

@@ -84,8 +84,8 @@ func classOf(op *attune.Op) class {
 	return classStore
 }
 
-// counters is one stripe of the counters of a node. Sessions are spread over stripes so that cores
-// do not compete for cache lines; the sum is what counts.
+// counters is one stripe of a controller's counters. Sessions are spread over stripes so that cores
+// do not compete for cache lines; readers sum the stripes.
 type counters struct {
 	inside  atomic.Int64 // sessions that have passed the gate
 	n       [numCounters]atomic.Uint64
@@ -96,7 +96,7 @@ type counters struct {
 	_ [64]byte
 }
 
-// tally is what a session has counted and not added to its stripe yet. It needs no atomic
+// tally holds the counts that a session has not yet added to its stripe. It needs no atomic
 // operations: a pipeline of commands costs a stripe a few additions.
 type tally struct {
 	n       [numCounters]uint32
@@ -157,7 +157,7 @@ func (t *tally) op(r *protocol.Request, res *attune.Result) {
 	case attune.Get:
 		hit := res.Status == attune.Hit
 		switch {
-		case r.Debug(): // it is no read
+		case r.Debug(): // not counted as a read
 		case op.Mode.Has(attune.Retime) && (hit || !r.Meta()):
 			// A get that sets the time is a touch; but a miss of mg counts as one of get.
 			t.add(cmdTouch, 1)

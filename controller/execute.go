@@ -14,20 +14,20 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// asked is the request to the engine that a session waits for.
-type asked uint8
+// waitKind identifies the asynchronous request that a session waits for.
+type waitKind uint8
 
 const (
-	askedNothing  asked = iota
-	askedBarrier        // for the reads received so far
-	askedFetch          // of bytes for the current read, and for others behind it
-	askedRecover        // of the bytes of the current read
-	askedLease          // the write that the current read requires
-	askedWrites         // consecutive ones of the batch
-	askedGate           // to open
-	askedParts          // what is for several shards, or for one that is elsewhere
-	askedOldRead        // what the current read lacks, from the old fleet, and others behind it
-	askedOldWrite       // to have the old fleet made ready for what stands together
+	waitNothing  waitKind = iota
+	waitBarrier           // for the reads received so far
+	waitFetch             // of the values of the current read and later ones
+	waitRepair            // read repair for the current read
+	waitLease             // the write that the current read requires
+	waitWrites            // consecutive writes of the batch
+	waitGate              // to open
+	waitParts             // commands for several shards, or for a remote one
+	waitOldRead           // of the current miss and later ones, from the old fleet
+	waitOldWrite          // that prepares the old fleet for consecutive writes
 )
 
 // isRead reports whether op is served by the local replica after a barrier. A lease may require a
@@ -36,39 +36,39 @@ func isRead(op *attune.Op) bool {
 	return op.Verb == attune.Get && !op.Mode.Has(attune.Retime)
 }
 
-// answered handles a response that came later. That to a read is handled by the read itself, when
-// run calls it again.
+// answered handles an asynchronous response. A read consumes its own response when run calls it
+// again.
 func (s *session) answered() {
-	asked := s.asked
-	s.asked = askedNothing
-	switch asked {
-	case askedBarrier:
+	kind := s.pending
+	s.pending = waitNothing
+	switch kind {
+	case waitBarrier:
 		s.barriers.ended(s.call.Err)
-	case askedFetch:
+	case waitFetch:
 		if t := s.call.Trace; t != nil {
 			t.Ended("store get", "the backend has answered")
 		}
-	case askedRecover:
+	case waitRepair:
 		if t := s.call.Trace; t != nil {
 			t.Ended("peer get", "peers were asked for the value")
 		}
-		s.got = asked
-	case askedLease:
+		s.completed = kind
+	case waitLease:
 		s.wrote()
-		s.got = asked
-	case askedWrites:
+		s.completed = kind
+	case waitWrites:
 		s.wrote()
-		s.opsToTell = len(s.work.ops)
-	case askedOldRead:
-		// The key may have been written meanwhile, and a miss there is one only if it was not.
+		s.unanswered = len(s.work.ops)
+	case waitOldRead:
+		// The key may have been written meanwhile; a miss in the old fleet counts only if it was not.
 		s.barriers = barriers{}
-		s.work.ahead.forget()
+		s.work.ahead.reset()
 		s.now = s.clock()
 	}
 }
 
-// limit sets the deadline of the next request to the engine.
-func (s *session) limit(sh *shard) {
+// setDeadline sets the deadline of the next request to the engine.
+func (s *session) setDeadline(sh *shard) {
 	if !sh.alone {
 		s.call.Deadline = s.deadline(sh)
 	}
@@ -94,21 +94,21 @@ func (s *session) deadline(sh *shard) time.Time {
 func (s *session) read(r *protocol.Request) {
 	op := &r.Op
 	sh := s.route(&op.Key)
-	if s.got == askedLease {
-		s.got = askedNothing
-		s.tellLease(r)
+	if s.completed == waitLease {
+		s.completed = waitNothing
+		s.respondLease(r)
 		return
 	}
 	var item attune.Item
-	err := s.look(sh, r, &item)
-	if s.asked != askedNothing {
+	err := s.load(sh, r, &item)
+	if s.pending != waitNothing {
 		return
 	}
 	if err != nil {
-		s.tell(r, &attune.Result{Status: attune.Failed, Err: err})
+		s.respond(r, &attune.Result{Status: attune.Failed, Err: err})
 		return
 	}
-	if s.node.old != nil && !item.Live(s.now) && s.missedHere(&item) {
+	if s.node.old != nil && !item.Live(s.now) && s.readThrough(&item) {
 		return
 	}
 	if s.basis.fallback {
@@ -119,8 +119,8 @@ func (s *session) read(r *protocol.Request) {
 		// The read wins a lease or creates the item: that is a write, and is decided like one.
 		s.used.fetched, s.used.accessed = item.Fetched, item.Accessed
 		s.work.ops = append(s.work.ops[:0], *op)
-		if s.execute(sh, askedLease) {
-			s.tellLease(r)
+		if s.execute(sh, waitLease) {
+			s.respondLease(r)
 		}
 		return
 	}
@@ -130,25 +130,26 @@ func (s *session) read(r *protocol.Request) {
 	if res.Stale = res.Stale || s.basis.marked; (s.ruled || r.Hint != nil) && s.basis.age != unknownAge {
 		res.Number = uint64(s.basis.age.Milliseconds()) + 1 // see annotate
 	}
-	s.tell(r, &res)
+	s.respond(r, &res)
 }
 
-// tellLease responds to a read that was a write.
-func (s *session) tellLease(r *protocol.Request) {
+// respondLease responds to a read that was a write.
+func (s *session) respondLease(r *protocol.Request) {
 	res := &s.work.res[0]
 	if !res.Absent {
-		// The engine read the item once more: the response is to say how it was used before this
+		// The engine read the item again, but the response must report its access state before this
 		// command.
 		res.Item.Fetched, res.Item.Accessed = s.used.fetched, s.used.accessed
 	}
-	s.tell(r, res)
+	s.respond(r, res)
 }
 
-// look fills in the zero item for a read, unless there is none, or the engine responds later.
-func (s *session) look(sh *shard, r *protocol.Request, item *attune.Item) (err error) {
+// load reads into item, which must be zero. It stays zero if the key is absent or the engine responds
+// asynchronously.
+func (s *session) load(sh *shard, r *protocol.Request, item *attune.Item) (err error) {
 	op := &r.Op
-	if s.got == askedRecover {
-		s.got = askedNothing
+	if s.completed == waitRepair {
+		s.completed = waitNothing
 		*item = s.work.res[0].Item
 		return s.call.Err
 	}
@@ -157,15 +158,15 @@ func (s *session) look(sh *shard, r *protocol.Request, item *attune.Item) (err e
 	} else if s.barriers.passed&ownBarrier == 0 {
 		err = s.pass(sh, ownBarrier, false)
 	}
-	if err != nil || s.asked != askedNothing {
+	if err != nil || s.pending != waitNothing {
 		return err
 	}
 	bump := !op.Mode.Has(attune.NoBump)
 	if !op.NeedsValue() {
 		*item = sh.replica.Peek(op.Key, bump)
 	} else if sh.remote {
-		for here := false; ; {
-			if *item, here, err = s.here(sh, op, bump); here {
+		for ok := false; ; {
+			if *item, ok, err = s.loadFetched(sh, op, bump); ok {
 				break
 			}
 			if s.fetchAhead(sh) {
@@ -185,45 +186,45 @@ func (s *session) look(sh *shard, r *protocol.Request, item *attune.Item) (err e
 	}
 	if err != nil && (errors.Is(err, replica.ErrGone) || errors.Is(err, kvadapter.ErrUnavailable) && sh.peers) ||
 		item.Expires > s.now && sh.due != nil && !s.basis.fallback && sh.due(item.Expires) {
-		*item, err = s.retrieve(sh, op, *item)
+		*item, err = s.readRepair(sh, op, *item)
 	}
 	return err
 }
 
-// retrieve has the engine fetch the value of an item that the replica has lost, or the current
+// readRepair asks the engine for the value of an item that the replica has lost, or for the current
 // state of one that is due to expire.
-func (s *session) retrieve(sh *shard, op *attune.Op, lost attune.Item) (attune.Item, error) {
+func (s *session) readRepair(sh *shard, op *attune.Op, lost attune.Item) (attune.Item, error) {
 	if len(s.work.res) == 0 {
 		s.work.res = append(s.work.res, attune.Result{})
 	}
 	s.call.Ops, s.call.Res = nil, s.work.res[:1]
-	s.limit(sh)
+	s.setDeadline(sh)
 	if !sh.engine.Recover(&s.call, op.Key, lost) {
-		s.asked = askedRecover
+		s.pending = waitRepair
 		return attune.Item{}, nil
 	}
 	return s.work.res[0].Item, s.call.Err
 }
 
-// ahead are the values that a session fetches together: those of the read it is at and of others
-// behind it in the batch. While they are on their way they belong to the queue of the replica.
+// ahead holds the values that a session fetches in one round trip: that of the current read and those
+// of later reads in the batch. The replica's queue owns them while the fetch is in flight.
 type ahead struct {
 	writebehind.Read
 	slot   [batchSize]uint8 // batch[i] has Got[slot[i]-1], if not 0
 	rounds int              // for the current read
 }
 
-// forget drops what was fetched, and the memory that it holds.
-func (a *ahead) forget() {
+// reset drops the fetched values and releases their memory.
+func (a *ahead) reset() {
 	clear(a.slot[:])
 	clear(a.Got)
 	a.Keys, a.Got, a.rounds, a.Done = a.Keys[:0], a.Got[:0], 0, nil
 }
 
-// here gets the item of the current read if it need not be fetched, or was. Of
-// later reads no more than bytes were fetched with it: each sees what the index says
-// when its turn comes, so they see things in order.
-func (s *session) here(sh *shard, op *attune.Op, bump bool) (item attune.Item, ok bool, err error) {
+// loadFetched returns the item of the current read if its value needs no fetch or was fetched
+// already. Only values are fetched ahead: each read consults the index when it executes, so reads
+// observe writes in order.
+func (s *session) loadFetched(sh *shard, op *attune.Op, bump bool) (item attune.Item, ok bool, err error) {
 	a := &s.work.ahead
 	var none replica.Got
 	got := &none
@@ -240,19 +241,18 @@ func (s *session) here(sh *shard, op *attune.Op, bump bool) (item attune.Item, o
 	return item, ok, err
 }
 
-// fetchRounds is how often the bytes of a read are fetched, if its key is written
-// each time before they come.
+// fetchRounds limits the fetches for one read whose key is overwritten during each fetch.
 const fetchRounds = 64
 
-// fetchAhead asks for the value that this read needs, and for those behind it, up to
-// the next write or until they are worth a reply. False: it needs none any more.
+// fetchAhead requests the values of this read and later ones, up to the next write or highWater
+// bytes. It returns false if this read no longer needs a fetch.
 func (s *session) fetchAhead(sh *shard) bool {
 	a := &s.work.ahead
 	rounds := a.rounds
-	a.forget()
+	a.reset()
 	a.rounds = rounds + 1
-	size := 0 // what a client that does not read would make this session hold
-	for i := s.next; i < s.together() && size < highWater; i++ {
+	size := 0 // bytes that a client that does not read would pin
+	for i := s.next; i < s.groupEnd() && size < highWater; i++ {
 		r := &s.work.batch[i]
 		if r.Kind != protocol.Op {
 			continue
@@ -266,11 +266,11 @@ func (s *session) fetchAhead(sh *shard) bool {
 			a.Keys, a.Got = append(a.Keys, r.Op.Key), append(a.Got, got)
 			a.slot[i] = uint8(len(a.Keys))
 		} else if i == s.next {
-			return false // they have come by another way since
+			return false // the value became available meanwhile
 		}
 	}
 	a.Deadline, a.Timeout, a.Done = s.deadline(sh), consistency.ErrTimeout, s.call.Done
-	s.asked = askedFetch
+	s.pending = waitFetch
 	sh.replica.Queue().Get(&a.Read)
 	return true
 }
@@ -280,7 +280,7 @@ func (s *session) fetchAhead(sh *shard) bool {
 func (s *session) write() {
 	var sh *shard
 	s.work.ops = s.work.ops[:0]
-	for i := s.next; i < s.together(); i++ {
+	for i := s.next; i < s.groupEnd(); i++ {
 		r := &s.work.batch[i]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop {
 			continue
@@ -305,13 +305,13 @@ func (s *session) write() {
 		s.work.ops = append(s.work.ops, r.Op)
 	}
 	if s.tracer != nil {
-		s.weigh(&s.work.ops[0], len(s.work.ops))
+		s.sample(&s.work.ops[0], len(s.work.ops))
 	}
-	if s.node.old != nil && s.tellOldFleet() {
+	if s.node.old != nil && s.prepareOldFleet() {
 		return
 	}
-	if s.execute(sh, askedWrites) {
-		s.opsToTell = len(s.work.ops)
+	if s.execute(sh, waitWrites) {
+		s.unanswered = len(s.work.ops)
 	}
 }
 
@@ -324,14 +324,14 @@ func (s *session) logFlush(op *attune.Op) {
 
 // execute passes s.work.ops to sh. It reports whether the results are in s.work.res; if not, they
 // are when the engine has responded.
-func (s *session) execute(sh *shard, what asked) bool {
+func (s *session) execute(sh *shard, kind waitKind) bool {
 	for len(s.work.res) < len(s.work.ops) {
 		s.work.res = append(s.work.res, attune.Result{})
 	}
 	s.call.Ops, s.call.Res = s.work.ops, s.work.res[:len(s.work.ops)]
-	s.limit(sh)
+	s.setDeadline(sh)
 	if !sh.engine.Write(&s.call) {
-		s.asked = what
+		s.pending = kind
 		return false
 	}
 	s.wrote()
@@ -347,5 +347,5 @@ func (s *session) wrote() {
 	// The time of responses must not be before the writes, or a TTL that was just set would be
 	// returned a second longer.
 	s.now = s.clock()
-	s.work.ahead.forget() // fetched values may have changed
+	s.work.ahead.reset() // fetched values may have changed
 }

@@ -20,9 +20,9 @@ func (n *Node) watchFleet(fleet kvadapter.Fleet) {
 	})
 }
 
-// lookForForeigners warns if the servers of a backend hold items while this controller starts
+// checkForeignKeys warns if the servers of a backend hold items while this controller starts
 // empty: it does not serve them, which users who migrate from memcached may not expect.
-func (n *Node) lookForForeigners(sh *shard) {
+func (n *Node) checkForeignKeys(sh *shard) {
 	if _, ok := sh.backend.(kvadapter.Fleet); !ok || sh.replica.Len() > 0 {
 		return
 	}

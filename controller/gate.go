@@ -74,7 +74,7 @@ func (s *session) admit() bool {
 		return s.await()
 	}
 	if s.next < s.placed {
-		s.work.ahead.forget() // the keys may be in another shard by now
+		s.work.ahead.reset() // the keys may be in another shard by now
 	}
 	s.unplace()
 	if s.rejected = false; !s.inside {
@@ -103,7 +103,7 @@ func (s *session) passable(g *gate) (end int) {
 	if end == s.next {
 		s.exit()
 		if s.rejected = state == gateRejecting; !s.rejected {
-			s.asked, g.waiting = askedGate, append(g.waiting, s.call.Done)
+			s.pending, g.waiting = waitGate, append(g.waiting, s.call.Done)
 		}
 	}
 	return end

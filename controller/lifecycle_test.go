@@ -237,7 +237,7 @@ func TestDrainAnswersOrRefuses(t *testing.T) {
 						}
 						continue
 					case strings.HasPrefix(line, "SERVER_ERROR not ready"):
-					case err != nil && time.Since(before) > lastCall/2: // this machine is busy, and it was late
+					case err != nil && time.Since(before) > drainGrace/2: // this machine is busy, and it was late
 					default:
 						t.Errorf("incr: %q, %v, %v after the one before", line, err, time.Since(before))
 					}
@@ -474,7 +474,7 @@ func TestDrainServesOpenConnections(t *testing.T) {
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close(t.Context()) }()
 	attunetest.Eventually(t, "it is not ready", func() bool { return n.Ready() != nil })
-	time.Sleep(2 * lastCall)
+	time.Sleep(2 * drainGrace)
 	c.ask("incr n 1\r\n", "1\r\n")
 	c.Close()
 	if err := <-closed; err != nil {

@@ -148,7 +148,7 @@ func (s *session) login(r *protocol.Request) {
 	entered := func(user *users.User) bool {
 		if user != nil {
 			s.parser.LoggedIn()
-			s.atOnce = batchSize
+			s.maxBatch = batchSize
 			s.enter(user)
 			return true
 		}

@@ -53,7 +53,7 @@ func TestLateAnswerFindsNobodyElse(t *testing.T) {
 // TestParkedIsNotWatched: epoll would tell again and again of what its client sent.
 func TestParkedIsNotWatched(t *testing.T) {
 	l, lc := parkedAlone(t)
-	if !l.watch(lc, unix.EPOLLIN) {
+	if !l.register(lc, unix.EPOLLIN) {
 		t.Fatal("closed")
 	}
 	l.handle(lc, unix.EPOLLIN)

@@ -16,9 +16,9 @@ type oldReads struct {
 	err      error
 }
 
-// missedHere has what the current read lacks, and those behind it up to the next write,
+// readThrough has what the current read lacks, and those behind it up to the next write,
 // brought over from the old fleet. False: that was done, and there is nothing.
-func (s *session) missedHere(item *attune.Item) bool {
+func (s *session) readThrough(item *attune.Item) bool {
 	o := &s.work.old
 	bit := uint32(1) << s.next
 	switch {
@@ -42,7 +42,7 @@ func (s *session) missedHere(item *attune.Item) bool {
 			o.asked |= 1 << i
 		}
 	}
-	s.asked = askedOldRead
+	s.pending = waitOldRead
 	old, done := s.node.old, s.call.Done
 	old.running.Go(func() {
 		old.bring(keys)
@@ -51,9 +51,9 @@ func (s *session) missedHere(item *attune.Item) bool {
 	return true
 }
 
-// tellOldFleet has the old fleet made ready for s.work.ops. False: it is. True: it is on the
+// prepareOldFleet has the old fleet made ready for s.work.ops. False: it is. True: it is on the
 // way, or the ops have failed.
-func (s *session) tellOldFleet() bool {
+func (s *session) prepareOldFleet() bool {
 	work := s.work
 	if work.old.prepared {
 		work.old.prepared = false
@@ -64,7 +64,7 @@ func (s *session) tellOldFleet() bool {
 			for i := range work.ops {
 				work.res[i] = attune.Result{Status: attune.Failed, Err: work.old.err}
 			}
-			s.opsToTell = len(work.ops)
+			s.unanswered = len(work.ops)
 			return true
 		}
 		for i := range work.ops {
@@ -74,7 +74,7 @@ func (s *session) tellOldFleet() bool {
 		}
 		return false
 	}
-	s.asked = askedOldWrite
+	s.pending = waitOldWrite
 	old, done := s.node.old, s.call.Done
 	old.running.Go(func() {
 		work.old.removed, work.old.err = old.prepare(work.ops)
@@ -84,9 +84,9 @@ func (s *session) tellOldFleet() bool {
 	return true
 }
 
-// removedThere corrects the result of the i-th of work.ops: a delete has removed an item if
+// mergeOldDelete corrects the result of the i-th of work.ops: a delete has removed an item if
 // it was in the old fleet.
-func (s *session) removedThere(i int, res *attune.Result) {
+func (s *session) mergeOldDelete(i int, res *attune.Result) {
 	if s.work.old.removed&(1<<i) != 0 && s.work.ops[i].Verb == attune.Delete && res.Status == attune.NotFound {
 		res.Status = attune.Deleted
 	}

@@ -1,7 +1,7 @@
 package controller
 
-// highWater is how many bytes of responses a session gathers before it must write. It bounds what a
-// slow client can hold of this process, give or take one response.
+// highWater is how many bytes of responses a session buffers before it must write. It bounds the
+// memory that a slow client can pin, give or take one response.
 const highWater = 64 << 10
 
 // keepBuffer is the largest response buffer that is reused.
@@ -14,10 +14,10 @@ type output struct {
 	buf  []byte   // the segment being appended to
 	size int      // bytes in segs and buf
 
-	flushes int // how often everything gathered was taken, for marks
+	flushes int // number of calls of take, which invalidates marks
 }
 
-// empty reports whether nothing is gathered, and nothing taken is unreleased.
+// empty reports whether nothing is buffered and all taken segments are released.
 func (o *output) empty() bool { return o.size == 0 && len(o.segs) == 0 }
 
 // mark is a position in the output that undo can return to.
@@ -53,7 +53,7 @@ func (o *output) refer(value []byte) {
 	o.size += len(value)
 }
 
-// take returns all segments in order, and begins anew. They are valid until release.
+// take returns all segments in order and resets the size. They are valid until release.
 func (o *output) take() [][]byte {
 	if len(o.buf) > 0 {
 		o.segs = append(o.segs, o.buf)

@@ -42,7 +42,7 @@ func (b *barriers) ended(err error) {
 // hurry it leaves half of its time for what follows a failure.
 func (s *session) pass(sh *shard, which barrier, hurry bool) error {
 	if b := &s.barriers; (b.passed|b.failed)&which != which {
-		if s.limit(sh); hurry && !s.call.Deadline.IsZero() {
+		if s.setDeadline(sh); hurry && !s.call.Deadline.IsZero() {
 			s.call.Deadline = s.turn.Add(s.call.Deadline.Sub(s.turn) / 2)
 		}
 		var ended bool
@@ -57,7 +57,7 @@ func (s *session) pass(sh *shard, which barrier, hurry bool) error {
 			ended = sh.engine.Latest(&s.call)
 		}
 		if !ended {
-			s.asked = askedBarrier
+			s.pending = waitBarrier
 			return nil
 		}
 		if b.ended(s.call.Err); !sh.alone {

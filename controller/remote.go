@@ -15,40 +15,41 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// A controller has the commands for shards that it does not hold executed by one that does. All that
-// a batch has for one controller is one request:
+// A controller forwards commands for shards that it does not hold to a peer that does. All commands
+// of a batch for one peer form one request:
 //
 //	process | deadline
 //	for each shard: number | seen | anchored | length | ops (see codec.AppendOps) | their rules
 //
-// The numbers are varints. seen and anchored are the [attune.Session], and at causal and eventual seen is
-// the controller that the connection used before, 0 if that is the same one. The response has the same shards in the same order:
+// The numbers are varints. seen and anchored are the [attune.Session]. At causal and eventual, seen
+// is the controller that the connection used before, or 0 if that is the receiver. The response has
+// the same shards in the same order:
 //
 //	process | clock | verdict
 //	for each shard: time+2 | seen | anchored | length | results
 //
-// time is that of the shard, in unix milliseconds. If nothing was executed, the shard has three zeros,
-// or 1 and two zeros if the connection used another replica before, and this one may lack what that
-// one had. The first lines are explained at [holderState].
+// time is the shard's clock, in unix milliseconds. A shard that executed nothing has three zeros, or
+// 1 and two zeros if this replica may lack writes of the one that the connection used before.
+// [holderState] explains the first line of both messages.
 
 const (
-	// executeLimit bounds a request. A batch has one command of more than its input buffer.
+	// executeLimit bounds a request. At most one command of a batch exceeds the input buffer.
 	executeLimit = MaxMaxItemSize + 1<<20
-	// againAfter is when commands are sent again that no controller has executed, as their shard
-	// moves or begins.
-	againAfter = 10 * time.Millisecond
+	// retryInterval is the delay before resending commands that no controller executed because their
+	// shard is moving or starting.
+	retryInterval = 10 * time.Millisecond
 )
 
 var (
-	errNobody   = errors.New("no controller that holds this part of the keys can be reached; try again")
-	errGone     = errors.New("outcome unknown: the controller that was to carry it out is gone")
-	errLate     = errors.New("timed out; the outcome is unknown")
-	errMoved    = errors.New("the controller that this connection used for these keys is out of reach: connect again")
-	errExecute  = errors.New("malformed request for commands")
-	errExecuted = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
+	errNoHolder    = errors.New("no controller that holds this part of the keys can be reached; try again")
+	errHolderLost  = errors.New("outcome unknown: the controller that was to carry it out is gone")
+	errLate        = errors.New("timed out; the outcome is unknown")
+	errMoved       = errors.New("the controller that this connection used for these keys is out of reach: connect again")
+	errBadRequest  = errors.New("malformed request for commands")
+	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
 )
 
-// send begins the parts of a split: here, or on the controllers that hold their shards.
+// send starts the parts of a split, locally or on the controllers that hold their shards.
 func (k *keeper) send(sp *split) {
 	routes := k.routes.Load()
 	byHolder := make(map[uint64][]*part)
@@ -60,7 +61,7 @@ func (k *keeper) send(sp *split) {
 			}
 			continue
 		}
-		p.away.Store(true)
+		p.forwarded.Store(true)
 		sp.waiting.Add(1)
 		to := uint64(0)
 		if holders := k.holders(p.number); len(holders) > 0 {
@@ -74,28 +75,28 @@ func (k *keeper) send(sp *split) {
 	}
 	for to, parts := range byHolder {
 		k.loops.Go(func() {
-			k.executeElsewhere(to, parts)
+			k.forward(to, parts)
 			for _, p := range parts {
 				p.ended = true
-				p.away.Store(false)
+				p.forwarded.Store(false)
 				sp.answered()
 			}
 		})
 	}
 }
 
-// usedAnother reports whether a connection used another replica of a shard before: this one must first have
-// what that one had, or the connection would miss its own writes.
+// usedAnother reports whether a connection last used a replica other than to. Then to must first
+// catch up with that replica, or the connection would miss its own writes.
 func usedAnother(seen attune.Session, to uint64) bool {
 	return seen.Seen != 0 && seen.Seen != to
 }
 
-// executeElsewhere has parts executed by a controller and, as far as that does not, by others that hold
-// their shards.
-func (k *keeper) executeElsewhere(to uint64, parts []*part) {
+// forward sends parts to a controller, and retries those not executed on other holders of their
+// shards.
+func (k *keeper) forward(to uint64, parts []*part) {
 	ctx, cancel := k.ctx, context.CancelFunc(func() {})
 	if d := parts[0].conf.OpTimeout; d > 0 {
-		ctx, cancel = context.WithTimeoutCause(ctx, d, errNobody)
+		ctx, cancel = context.WithTimeoutCause(ctx, d, errNoHolder)
 	}
 	defer cancel()
 	for _, p := range k.execute(ctx, to, parts) {
@@ -103,7 +104,8 @@ func (k *keeper) executeElsewhere(to uint64, parts []*part) {
 	}
 }
 
-// retry has a part executed that a controller has not.
+// retry sends a part that the controller failed did not execute to the holders of its shard, until
+// one executes it or ctx ends.
 func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 	for {
 		for _, to := range k.holders(p.number) {
@@ -113,7 +115,7 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 		}
 		failed = 0
 		select {
-		case <-time.After(againAfter):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
 			p.fail(fmt.Errorf("not executed: %w", context.Cause(ctx)))
 			return
@@ -121,14 +123,15 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 	}
 }
 
-// holders returns the controllers that hold a shard: those that are ready first, and this one if it does.
+// holders returns the controllers that hold a shard, ready ones first; for a local shard, only this
+// controller.
 func (k *keeper) holders(shard int) []uint64 {
 	routes := k.routes.Load()
 	if routes.local[shard] != nil {
 		return []uint64{k.id}
 	}
 	holders := slices.Clone(routes.holders[shard-1])
-	dead := func(id uint64) int {
+	rank := func(id uint64) int {
 		switch m, _ := k.c.Member(id); {
 		case !m.Alive:
 			return 2
@@ -137,11 +140,11 @@ func (k *keeper) holders(shard int) []uint64 {
 		}
 		return 0
 	}
-	slices.SortStableFunc(holders, func(a, b uint64) int { return dead(a) - dead(b) })
+	slices.SortStableFunc(holders, func(a, b uint64) int { return rank(a) - rank(b) })
 	return holders
 }
 
-// execute has parts executed by a controller, and returns those of which nothing was.
+// execute sends parts to a controller, and returns those that are safe to retry.
 func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []*part) {
 	if to == 0 {
 		return parts
@@ -161,7 +164,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	}
 	var answer []byte
 	var err error
-	if to == k.id { // a shard has come here meanwhile
+	if to == k.id { // the shard became local meanwhile
 		answer, err = k.serveExecute(ctx, to, request)
 	} else {
 		answer, err = k.c.Call(ctx, to, callExecute, request)
@@ -173,7 +176,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	if err == nil {
 		switch verdict := k.peers.note(to, &d); {
 		case d.bad:
-			err = errExecuted
+			err = errBadResponse
 		case verdict == verdictUnknownClock:
 			return k.execute(ctx, to, parts) // it is known now
 		case verdict != verdictExecuted:
@@ -197,7 +200,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 			p.time, p.call.Session = int64(now)-2, seen
 			p.results = slices.Grow(p.results[:0], len(p.ops))[:len(p.ops)]
 			if results := d.sized(); d.bad || codec.DecodeResults(results, p.results) != nil {
-				err, p.results = errExecuted, p.results[:0]
+				err, p.results = errBadResponse, p.results[:0]
 			}
 		}
 		if err == nil {
@@ -211,7 +214,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 		}
 		switch {
 		case errors.Is(err, cluster.ErrLost):
-			err = errGone
+			err = errHolderLost
 		case ctx.Err() != nil:
 			err = errLate
 		}
@@ -220,7 +223,7 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	return left
 }
 
-// serveExecute executes the commands of another controller for shards that are here.
+// serveExecute executes commands that a peer forwarded for local shards.
 func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
 	k.executing.Add(1)
 	defer k.executing.Add(-1)
@@ -228,7 +231,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 	deadline, verdict := k.peers.admit(&d)
 	switch {
 	case d.bad:
-		return nil, errExecute
+		return nil, errBadRequest
 	case k.n.draining.Load():
 		return k.peers.appendVerdict(nil, verdictStopping), nil
 	case verdict != verdictExecuted:
@@ -237,7 +240,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 	routes := k.routes.Load()
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
-	var all []*part // nil: its shard is not here
+	var all []*part // nil: its shard is not local
 	for len(d.b) > 0 {
 		number, seen := d.uvarint(), d.session()
 		ops, err := codec.DecodeOps(d.sized(), nil)
@@ -246,7 +249,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			rules[i] = d.rule()
 		}
 		if d.bad || err != nil || number == 0 || len(ops) == 0 || len(ops) > batchSize {
-			return nil, errExecute
+			return nil, errBadRequest
 		}
 		sh := routes.here(int(number))
 		if sh == nil || routes.migrated(sh, ops) {
@@ -254,7 +257,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			continue
 		}
 		if sh.gossips() && seen.Seen != 0 && !k.catchUp(ctx, sh, seen.Seen) {
-			all = append(all, unsure)
+			all = append(all, notCaughtUp)
 			continue
 		}
 		p := k.newPart(int(number), seen, sp.answered)
@@ -278,7 +281,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			answer = append(answer, 0, 0, 0)
 			continue
 		}
-		if p == unsure {
+		if p == notCaughtUp {
 			answer = append(answer, 1, 0, 0)
 			continue
 		}
@@ -291,13 +294,13 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 	return answer, nil
 }
 
-// unsure stands for a part whose connection used another replica, which this one cannot ask.
-var unsure = new(part)
+// notCaughtUp marks a part whose connection last used a replica that is unreachable from this one.
+var notCaughtUp = new(part)
 
-// catchUp has a replica get what others had, for a connection that used the one of a controller
-// before. It returns false if that one cannot be asked.
+// catchUp pulls the peers' writes into sh, for a connection that last used the controller before. It
+// returns false if that controller is unreachable.
 func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
-	alive := func() bool { // or it left, and handed over what it had
+	alive := func() bool { // or it left, and handed over its writes
 		m, ok := k.c.Member(before)
 		return ok && (m.Alive || m.Left)
 	}
@@ -316,8 +319,7 @@ func appendSized(b, data []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
 }
 
-// decoder reads a request or response from the front of b. After a field that is not whole, bad is
-// set.
+// decoder reads a request or response from the front of b. A truncated field sets bad.
 type decoder struct {
 	b   []byte
 	bad bool

@@ -36,7 +36,7 @@ func FuzzExecute(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		answer, err := k.serveExecute(t.Context(), 1, b)
-		if err != nil && !errors.Is(err, errExecute) && !errors.Is(err, errLate) {
+		if err != nil && !errors.Is(err, errBadRequest) && !errors.Is(err, errLate) {
 			t.Errorf("%x: %v", b, err)
 		}
 		if err == nil && len(b) > 0 && len(answer) < 3 {

@@ -18,9 +18,8 @@ import (
 const (
 	// batchSize is how many commands of a pipeline go to the engine at once.
 	batchSize = 32
-	// inSize is the input buffer of a connection while it has bytes to parse. It holds any command
-	// of usual length whose value is not Large; only the values of others are read into their own
-	// memory.
+	// inSize is the size of a connection's input buffer. It holds any command of usual length whose
+	// value is not Large; other values are read into their own memory.
 	inSize = kvadapter.Large + 4<<10
 )
 
@@ -30,7 +29,7 @@ type workspace struct {
 	in    *[inSize]byte // nil in a part
 	batch [batchSize]protocol.Request
 	reply []byte // becomes out.buf
-	value []byte // what a read of the local replica may use
+	value []byte // scratch buffer for reads of the local replica
 
 	// The writes of the batch that are executed together, and their results.
 	ops []attune.Op
@@ -49,17 +48,17 @@ type want uint8
 
 const (
 	wantInput  want = iota // all complete commands are answered
-	wantOutput             // too many responses gathered: write them, then step again
+	wantOutput             // do not touch the session until call.Done is called, then step again
 	wantAnswer             // leave it alone until call.Done is called, then step again
 	wantDetach             // a long response follows: call detached, then step again
 	wantClose              // write what is gathered, then close
 )
 
-// session processes the commands of one connection, and does no I/O. Its driver reads to where
-// space says, calls received, then step until it wants input, and writes what is in out. So a
-// goroutine and an event loop drive the same code. It is used by one goroutine at a time.
+// session processes the commands of one connection, and does no I/O. Its driver reads into the buffer
+// that space returns, calls received, then step until it wants input, and writes out. So a goroutine
+// and an event loop drive the same code. It is used by one goroutine at a time.
 //
-// Where the engine responds later, step stops in the middle of the batch, and the next call
+// If the engine responds asynchronously, step stops in the middle of the batch. The next call
 // continues at the same command, which finds the response: a request leaves nothing on the stack.
 type session struct {
 	node   *Node
@@ -71,10 +70,10 @@ type session struct {
 	parser protocol.Parser
 	out    output
 
-	call  attune.Call // to the engine, which owns it while asked is set
-	asked asked       // the request in progress
-	got   asked       // answered, and not yet used by the current read
-	turn  time.Time   // when step was called: deadlines count from it
+	call      attune.Call // to the engine, which owns it while pending is set
+	pending   waitKind    // the request in progress
+	completed waitKind    // its result is not yet consumed by the current read
+	turn      time.Time   // when step was called: deadlines count from it
 
 	work       *workspace // nil while idle
 	start, end int        // the unparsed part of work.in
@@ -87,39 +86,40 @@ type session struct {
 
 	// The batch: commands in work.batch that are parsed and not answered. Their slices point into
 	// the input buffer, so it does not move before the batch is finished.
-	n, next int // parsed, answered
-	atOnce  int // how many are parsed together: one before the login, which changes the parser
+	n, next  int // parsed, answered
+	maxBatch int // how many are parsed together: one before the login, which changes the parser
 
-	// For commands before weighed it is decided whether they are traced. call.Trace is that of the
-	// current one or, if given by the owner of the session, of all.
-	tracer  *tracer // nil: none are traced
-	weighed int
-	given   bool
+	// The sampling decision is made for the commands before index sampled. call.Trace is the trace of
+	// the current command or, with callerTrace, one that the session's owner supplied for all
+	// commands.
+	tracer      *tracer // nil: none are traced
+	sampled     int
+	callerTrace bool
 
-	opsToTell int // how many of work.res have no response yet
+	unanswered int // how many of work.res have no response yet
 
 	now      int64 // the time for reads and responses, in unix milliseconds; not before the barrier
 	barriers barriers
 	port     readRule // of the address that the client has connected to
-	ruled    bool     // that is not zero, or the rule of a command of the part
+	ruled    bool     // port is not zero, or a command of the part has a rule
 	basis    basis    // of the current read
 	reply    mark     // where the response to the current text read begins
 
-	// How the item was used before the current read, which wrote a lease.
+	// The item's access state before the current read, which wrote a lease.
 	used struct {
 		fetched  bool
 		accessed int64
 	}
-	// Where there are several shards, the commands before placed are for only, or split has their
-	// results. seen are the positions of this connection in the shards, at levels that need them.
+	// With several shards, the commands before index placed go to the shard only, or split has their
+	// results. seen holds this connection's position in each shard, at levels that need it.
 	placed int
 	only   *shard
 	split  *split
 	seen   []attune.Session
 	part   *part // that this session executes; nil for a connection
 
-	// routed is false for a part, and on a controller that is alone: their shard never changes. Other
-	// sessions are inside the gate, or the current command was rejected there.
+	// routed is false for a part and on a standalone controller: their shard never changes. Other
+	// sessions are inside the gate, or the gate rejected the current command.
 	routed, inside, rejected bool
 
 	user    *users.User // that has logged in; nil without auth-file
@@ -127,8 +127,8 @@ type session struct {
 
 	failed  bool // the current text read was answered with an error
 	closing bool
-	// leaving rejects commands, as the node drains; earlier ones are still answered. A session that
-	// has rejected one is closed, and so is one that is still idle at until.
+	// leaving rejects new commands while the controller drains; earlier ones are still answered. A
+	// session is closed once it has rejected a command, or if it is still idle at until.
 	leaving, refused bool
 	until            time.Time
 	// detached streams a long response, with wantDetach.
@@ -137,19 +137,19 @@ type session struct {
 }
 
 func newSession(n *Node, c *counters) *session {
-	s := &session{node: n, counts: c, atOnce: batchSize, routed: n.cluster.Load() != nil}
+	s := &session{node: n, counts: c, maxBatch: batchSize, routed: n.cluster.Load() != nil}
 	if users := n.logins.users; users != nil && users.Anonymous() {
 		s.parser.OfferLogin()
 	} else if users != nil {
 		s.parser.RequireLogin()
-		s.atOnce = 1
+		s.maxBatch = 1
 	}
 	s.call.Ctx = n.ctx
 	s.configure()
 	return s
 }
 
-// configure goes over to the settings that are in use now.
+// configure applies the current settings.
 func (s *session) configure() {
 	s.conf = s.node.inUse()
 	s.parser.MaxItem = s.conf.MaxItemSize
@@ -185,8 +185,8 @@ func (s *session) space() []byte {
 	return s.work.in[s.end:]
 }
 
-// takes reports whether space has at least n bytes.
-func (s *session) takes(n int) bool { return s.big == nil && inSize-(s.end-s.start) >= n }
+// hasRoom reports whether space has at least n bytes.
+func (s *session) hasRoom(n int) bool { return s.big == nil && inSize-(s.end-s.start) >= n }
 
 // received is called when n bytes were read into space.
 func (s *session) received(n int) {
@@ -203,8 +203,8 @@ func (s *session) idle() bool {
 	return s.start == s.end && s.big == nil && s.n == 0 && s.skip == 0 && s.out.empty()
 }
 
-// leave has an idle session reject further commands.
-func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(lastCall) }
+// leave makes an idle session reject further commands.
+func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(drainGrace) }
 
 // release returns the workspace to the pool if it is empty.
 func (s *session) release() {
@@ -234,7 +234,7 @@ func (s *session) advance(now time.Time) want {
 	if s.conf != s.node.inUse() {
 		s.configure()
 	}
-	if s.asked != askedNothing {
+	if s.pending != waitNothing {
 		s.answered()
 	}
 	for {
@@ -280,7 +280,7 @@ func (s *session) parse() (more bool, err error) {
 		s.n = 1
 		return true, nil
 	}
-	for s.n < s.atOnce {
+	for s.n < s.maxBatch {
 		if s.skip > 0 {
 			drop := min(s.skip, int64(s.end-s.start))
 			s.start += int(drop)
@@ -340,9 +340,9 @@ func (s *session) parse() (more bool, err error) {
 // run executes the batch, and appends the responses in order.
 func (s *session) run() want {
 	if s.n > 0 {
-		s.now = s.clock() // also after a barrier that was answered later
+		s.now = s.clock() // also after an asynchronous barrier
 	}
-	if s.next == 0 && (s.n > 2 || s.n == 2 && s.work.batch[1].Kind == protocol.Op) { // a get is two
+	if s.next == 0 && (s.n > 2 || s.n == 2 && s.work.batch[1].Kind == protocol.Op) { // a get is two requests
 		s.prefetch()
 	}
 	for s.next < s.n {
@@ -353,40 +353,40 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
-		if r.Kind == protocol.Op && s.routed && s.opsToTell == 0 && !s.admitted() && !s.leaving && !s.admit() {
+		if r.Kind == protocol.Op && s.routed && s.unanswered == 0 && !s.admitted() && !s.leaving && !s.admit() {
 			return wantAnswer
 		}
 		switch {
-		case s.failed && r.OfRead() && s.opsToTell == 0:
+		case s.failed && r.OfRead() && s.unanswered == 0:
 			// The response to the command is an error, which replaces those of its other keys.
 		case s.failed && (r.Kind == protocol.End || r.Undo):
 			s.failed = false
 		case r.Kind == protocol.Op && s.leaving:
 			s.refused = true
-			s.tell(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
+			s.respond(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
 		case r.Kind == protocol.Op && s.rejected:
-			s.tell(r, &attune.Result{Status: attune.Failed, Err: errResharding})
+			s.respond(r, &attune.Result{Status: attune.Failed, Err: errResharding})
 		case r.Kind == protocol.Op && s.split != nil:
-			s.tell(r, s.split.result(s.next, &s.now))
+			s.respond(r, s.split.result(s.next, &s.now))
 		case r.Kind == protocol.Op && isRead(&r.Op):
 			if s.tracer != nil {
-				s.weigh(&r.Op, 1)
+				s.sample(&r.Op, 1)
 			}
-			if s.read(r); s.asked != askedNothing {
+			if s.read(r); s.pending != waitNothing {
 				return wantAnswer
 			}
 		case r.Kind == protocol.Op:
-			if s.opsToTell == 0 {
-				if s.write(); s.asked != askedNothing {
+			if s.unanswered == 0 {
+				if s.write(); s.pending != waitNothing {
 					return wantAnswer
 				}
 			}
-			res := &s.work.res[len(s.work.ops)-s.opsToTell]
+			res := &s.work.res[len(s.work.ops)-s.unanswered]
 			if s.work.old.removed != 0 {
-				s.removedThere(len(s.work.ops)-s.opsToTell, res)
+				s.mergeOldDelete(len(s.work.ops)-s.unanswered, res)
 			}
-			s.tell(r, res)
-			s.opsToTell--
+			s.respond(r, res)
+			s.unanswered--
 		default:
 			if s.control(r); s.detached != nil {
 				s.next++
@@ -396,9 +396,9 @@ func (s *session) run() want {
 		s.next++
 	}
 	if s.n > 0 {
-		s.n, s.next, s.weighed = 0, 0, 0
+		s.n, s.next, s.sampled = 0, 0, 0
 		s.unplace()
-		s.work.ahead.forget()
+		s.work.ahead.reset()
 		s.work.old = oldReads{}
 	}
 	return wantInput
@@ -425,12 +425,12 @@ type lookup struct {
 	hash    attune.KeyHash
 }
 
-// cachedItems is the size of a replica up to which its buckets are in the processor's caches, so that
-// only one step is worth its locks.
+// cachedItems is the replica size up to which the buckets fit in the CPU caches, so that only one
+// prefetch step is worth its locks.
 const cachedItems = 1 << 18
 
-// prefetch advances all lookups in turns, along the chains of their buckets: a third of the keys are
-// not the first of theirs. A single one gains nothing.
+// prefetch advances all lookups round-robin along their bucket chains: a third of the keys are not
+// first in their chain. A single lookup gains nothing.
 func prefetch(lookups []lookup) {
 	step, last := 0, math.MaxInt
 	if len(lookups) > 1 && lookups[0].replica.Len() < cachedItems {
@@ -447,15 +447,15 @@ func prefetch(lookups []lookup) {
 	}
 }
 
-// tell appends the response to an Op and counts it. The error of one key of a text read replaces
+// respond appends the response to an Op and counts it. The error of one key of a text read replaces
 // the whole response of the command, because clients read no further after an error line.
-func (s *session) tell(r *protocol.Request, res *attune.Result) {
+func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if s.part != nil {
 		s.part.keep(res)
 		return
 	}
 	s.tally.op(r, res)
-	if s.call.Trace != nil && !s.given {
+	if s.call.Trace != nil && !s.callerTrace {
 		s.traced(res)
 	}
 	if r.OfRead() {
@@ -484,7 +484,7 @@ func (s *session) tell(r *protocol.Request, res *attune.Result) {
 	s.out.grew(r.AppendTail(s.out.buf))
 }
 
-// control executes a command that is no Op.
+// control executes a command that is not an Op.
 func (s *session) control(r *protocol.Request) {
 	switch r.Kind {
 	case protocol.Reply:
@@ -517,7 +517,7 @@ func (s *session) control(r *protocol.Request) {
 		s.detached = func(emit func([]byte) error) error { return emit(r.AppendText(nil, s.node.refreshCerts())) }
 	case protocol.Quit:
 		s.closing = true
-		s.n = s.next + 1 // what was sent after it is not executed
+		s.n = s.next + 1 // later commands are not executed
 		s.out.grew(r.AppendReply(s.out.buf))
 	}
 }

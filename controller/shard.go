@@ -15,24 +15,24 @@ import (
 // shard is an engine and its replica.
 type shard struct {
 	number  int // from 1, where there are several; 0 is the directory
-	shares  int // among about how many shards the buffers of this controller are divided
+	shares  int // approximate number of shards that share this controller's buffers
 	level   consistency.Level
 	fresh   freshness
 	engine  consistency.Engine
 	fatal   <-chan error      // of the engine; nil if it has none
-	group   consistency.Group // the same, if its replicas agree by a quorum; else nil
+	group   consistency.Group // the engine, if it is quorum-based; else nil
 	leaver  consistency.Leaver
 	replica *replica.Replica
 	backend kvadapter.Backend
 	release func() error // closes backend
-	// remote says that bytes are outside this process: what is not at hand is
-	// fetched, and the session waits.
+	// remote is set if the backend is outside this process: the session waits while values that are
+	// not in memory are fetched.
 	remote bool
-	// peers says that there may be others who have bytes that are out of reach here.
+	// peers is set if peers may have values that are unavailable locally.
 	peers bool
-	// alone says that engine and values depend on this process only: a request waits for nothing,
-	// so it gets no deadline, and a barrier changes nothing, so the clock need not be read again
-	// after it. Both cost a tenth of a small read.
+	// alone is set if engine and values depend on this process only. A request never waits, so it
+	// gets no deadline, and a barrier changes nothing, so the clock need not be read again after it.
+	// Both cost a tenth of a small read.
 	alone bool
 	// due reports whether an item should have expired although it is live by the clock of the
 	// engine: then Recover returns the current state. Nil: that clock never stands still.
@@ -58,17 +58,17 @@ func (n *Node) openShards(ctx context.Context) (err error) {
 	if sh.backend, sh.release, err = n.backends[""].Whole(); err != nil {
 		return err
 	}
-	if err := n.watchRoom(); err != nil {
+	if err := n.monitorDisk(); err != nil {
 		return errors.Join(err, sh.release())
 	}
 	if err := sh.open(ctx, n, n.cfg.Level, n.engineOptions(sh, n.cfg.dataDir())); err != nil {
 		return err
 	}
 	sh.fresh.configure(n.cfg.Reads)
-	n.watch(sh.fatal)
-	n.lookForForeigners(sh)
+	n.monitorFatal(sh.fatal)
+	n.checkForeignKeys(sh)
 	n.root.Store(sh)
-	n.engines.Store(&[]admin.Shard{*sh.shown()})
+	n.engines.Store(&[]admin.Shard{*sh.adminView()})
 	return nil
 }
 
@@ -84,7 +84,7 @@ func (n *Node) closeShards() error {
 		if n.keeper.Load() != nil { // else the one engine has done that
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			_ = c.Leave(ctx) // a peer that misses it takes this controller for failed
+			_ = c.Leave(ctx) // a peer that misses it considers this controller failed
 		}
 		errs = append(errs, c.Close())
 	}
@@ -94,8 +94,8 @@ func (n *Node) closeShards() error {
 	return errors.Join(errs...)
 }
 
-// engineOptions are those of the engine of sh, which sets the replica of that. dir is that of its
-// files, "" for none.
+// engineOptions returns the options for the engine of sh; opening the engine sets sh.replica. dir is
+// its data directory, "" for none.
 func (n *Node) engineOptions(sh *shard, dir string) consistency.Options {
 	c := n.inUse()
 	o := consistency.Options{
@@ -140,17 +140,17 @@ func (sh *shard) open(ctx context.Context, n *Node, level consistency.Level, o c
 	return nil
 }
 
-// Ready is that of the engine.
+// Ready returns a channel that is closed when the engine is ready.
 func (sh *shard) Ready() <-chan struct{} { return sh.engine.Ready() }
 
-// gossips reports whether replicas answer by themselves, and may lack what others have. Then the
-// Session of a connection has the id of the controller that it used last for the shard.
+// gossips reports whether replicas respond without coordination, and so may lag. Then the Session of
+// a connection holds the id of the controller that it last used for the shard.
 func (sh *shard) gossips() bool { return sh.level >= consistency.Causal }
 
 func (sh *shard) close() error { return errors.Join(sh.engine.Close(), sh.release()) }
 
-// shown returns the shard as package admin sees it; nil for nil.
-func (sh *shard) shown() *admin.Shard {
+// adminView returns the shard as package admin sees it; nil for nil.
+func (sh *shard) adminView() *admin.Shard {
 	if sh == nil {
 		return nil
 	}
@@ -161,7 +161,8 @@ func (sh *shard) key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: sh.replica.Hash([]byte(text))}
 }
 
-// await makes a request to an engine, and waits for its results. timeout 0 is none but that of ctx.
+// await makes a request to an engine, and waits for its results. With timeout 0, only ctx limits the
+// wait.
 func await(ctx context.Context, timeout time.Duration, c *attune.Call, request func(*attune.Call) bool) error {
 	answered := make(chan struct{})
 	c.Ctx, c.Done = ctx, func() { close(answered) }
@@ -188,20 +189,20 @@ func (sh *shard) write(ctx context.Context, timeout time.Duration, ops ...attune
 	return c.Res, consistency.Barrier(ctx, sh.engine, c.Session, timeout)
 }
 
-// ownTimeout bounds a write of an item of the controllers' own.
-const ownTimeout = 3 * time.Second
+// internalTimeout bounds a write of an item that the controllers keep for themselves.
+const internalTimeout = 3 * time.Second
 
-// do is write of one op, whose failure is the error.
+// do writes one op, and returns its failure as the error.
 func (sh *shard) do(ctx context.Context, op attune.Op) (attune.Status, error) {
-	res, err := sh.write(ctx, ownTimeout, op)
+	res, err := sh.write(ctx, internalTimeout, op)
 	if err != nil {
 		return attune.Failed, err
 	}
 	return res[0].Status, res[0].Err
 }
 
-// sync makes replicas equal: once it has returned on all of them, each has every write that was
-// acknowledged before. At the ordered levels that holds for this one at once.
+// sync makes replicas converge: once it has returned on all of them, each has every write that was
+// acknowledged before. At the ordered levels that holds for this replica as soon as it returns.
 func (sh *shard) sync(ctx context.Context) error {
 	if g, ok := sh.leaver.(consistency.Gossiping); ok {
 		return g.Replicated(ctx)

@@ -74,7 +74,7 @@ type keeper struct {
 
 // openSeveral joins or bootstraps a cluster with several shards.
 func (n *Node) openSeveral(ctx context.Context) error {
-	if err := errors.Join(n.watchRoom(), n.resharder.removeUnfinished()); err != nil {
+	if err := errors.Join(n.monitorDisk(), n.resharder.removeUnfinished()); err != nil {
 		return err
 	}
 	k, err := n.openKeeper(ctx, founding{n.cfg.Shards, n.cfg.Replicas, n.cfg.Expect}, nil)
@@ -143,7 +143,7 @@ func (k *keeper) goLive() {
 	k.n.keeper.Store(k)
 	k.n.root.Store(k.directory)
 	k.show()
-	k.n.watch(k.directory.fatal)
+	k.n.monitorFatal(k.directory.fatal)
 	k.loops.Go(k.sweep)
 }
 
@@ -331,7 +331,7 @@ func (k *keeper) show() {
 	if !k.live() {
 		return
 	}
-	all := []admin.Shard{*k.directory.shown()}
+	all := []admin.Shard{*k.directory.adminView()}
 	all[0].Directory = &admin.Directory{Past: k.past}
 	for _, name := range slices.Sorted(maps.Keys(k.n.backends)) {
 		d, b := all[0].Directory, k.n.backends[name]
@@ -341,7 +341,7 @@ func (k *keeper) show() {
 	}
 	for _, number := range slices.Sorted(maps.Keys(k.held)) {
 		if h := k.held[number]; h.sh != nil {
-			all = append(all, *h.sh.shown())
+			all = append(all, *h.sh.adminView())
 		}
 	}
 	k.n.engines.Store(&all)

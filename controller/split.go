@@ -11,12 +11,11 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Where the cluster has several shards, a batch is executed by a session for each of them, all at
-// the same time, here or on another controller. The session of the connection waits for all, and
-// responds in the order of the commands. If all commands are for one shard that is here, it executes
-// them itself.
+// With several shards, a batch is split into one part per shard. The parts run concurrently, each in
+// its own session, locally or on a peer. The connection's session waits for all, and responds in the
+// order of the commands. If all commands are for one local shard, it executes them itself.
 
-// route returns the shard of key if it is here, and sets the hash of the key if it has none.
+// route returns the shard of key if it is local, and sets the hash of the key if it has none.
 func (s *session) route(key *attune.Key) *shard {
 	if s.only == nil {
 		return s.node.route(key)
@@ -35,16 +34,16 @@ func (s *session) clock() int64 {
 	return s.node.now()
 }
 
-// together is the end of the commands of the batch that one shard executes.
-func (s *session) together() int {
+// groupEnd returns the index after the last command of the batch that the current shard executes.
+func (s *session) groupEnd() int {
 	if s.placed > 0 {
 		return s.placed
 	}
 	return s.n
 }
 
-// place finds out who executes the next commands of the batch, up to end or a flush. It returns
-// false if the session has to wait for them.
+// place routes the next commands of the batch, up to end or a flush. It returns false if the session
+// has to wait for them.
 func (s *session) place(k *keeper, end int) bool {
 	routes := k.routes.Load()
 	number, several := 0, false
@@ -54,7 +53,7 @@ func (s *session) place(k *keeper, end int) bool {
 			continue
 		}
 		if r.Kind != protocol.Op {
-			break // such as quit: what is behind it must not be executed yet
+			break // such as quit: later commands must not be executed yet
 		}
 		if r.Op.Verb == attune.Flush {
 			if s.placed == s.next {
@@ -87,13 +86,13 @@ func (s *session) place(k *keeper, end int) bool {
 	return s.launch()
 }
 
-// unplace ends what place began.
+// unplace saves the connection's position and clears the routing state that place set.
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
 		if s.only.gossips() {
 			s.call.Session = attune.Session{Seen: s.node.keeper.Load().id}
 		}
-		s.moved(s.only.number, s.call.Session)
+		s.setPosition(s.only.number, s.call.Session)
 		s.only = nil
 	}
 	if s.split != nil {
@@ -103,7 +102,7 @@ func (s *session) unplace() {
 	s.placed = 0
 }
 
-// position returns what this connection has seen of a shard.
+// position returns this connection's position in a shard.
 func (s *session) position(shard int) attune.Session {
 	if shard < len(s.seen) {
 		return s.seen[shard]
@@ -111,8 +110,8 @@ func (s *session) position(shard int) attune.Session {
 	return attune.Session{}
 }
 
-// moved notes what this connection has seen of a shard.
-func (s *session) moved(shard int, to attune.Session) {
+// setPosition records this connection's position in a shard.
+func (s *session) setPosition(shard int, to attune.Session) {
 	if to == (attune.Session{}) {
 		return
 	}
@@ -122,7 +121,7 @@ func (s *session) moved(shard int, to attune.Session) {
 	s.seen[shard] = to
 }
 
-// launch begins the parts of s.split. It returns false if the session has to wait.
+// launch starts the parts of s.split. It returns false if the session has to wait.
 func (s *session) launch() bool {
 	s.split.running, s.split.end, s.placed = true, s.placed, 0
 	s.split.trace = s.call.Trace
@@ -133,28 +132,28 @@ func (s *session) launch() bool {
 // await continues the parts of s.split, and returns whether all have ended.
 func (s *session) await() bool {
 	if !s.split.step(s.turn) {
-		s.asked = askedParts
+		s.pending = waitParts
 		return false
 	}
 	s.split.running, s.placed = false, s.split.end
 	for _, p := range s.split.parts {
-		s.moved(p.number, p.call.Session)
+		s.setPosition(p.number, p.call.Session)
 		s.closing = s.closing || p.moved
 		s.tally.add(getExpired, int(p.tally.n[getExpired]))
 	}
 	return true
 }
 
-// split is a batch whose commands are for several shards, or for one that is elsewhere.
+// split is a batch whose commands are for several shards, or for a remote one.
 type split struct {
 	parts   []*part
-	of      [batchSize]*part // by place in the batch; nil: all parts, as for a flush
-	at      [batchSize]uint8 // and which of its results
-	end     int              // place of the command behind them
+	of      [batchSize]*part // by index in the batch; nil: all parts, as for a flush
+	at      [batchSize]uint8 // index into that part's results
+	end     int              // index of the first command after the split
 	running bool
-	trace   *attune.Trace // of an operator; else nil
-	// waiting is how many parts have to be answered before step is called again, and 1 for the session
-	// until step returns: done is called when it comes to 0.
+	trace   *attune.Trace // requested by an operator; else nil
+	// waiting counts the parts that must respond before step is called again, plus 1 for the session
+	// until step returns. done is called when it reaches 0.
 	waiting atomic.Int32
 	done    func()
 }
@@ -191,14 +190,14 @@ func (sp *split) answered() {
 	}
 }
 
-// step continues the parts that are here, and reports whether all have ended. If not, done is called
-// when it is to be called again.
+// step continues the local parts, and reports whether all parts have ended. If not, done signals when
+// to call step again.
 func (sp *split) step(now time.Time) bool {
 	for {
 		ended := true
-		sp.waiting.CompareAndSwap(0, 1) // but for the first call
+		sp.waiting.CompareAndSwap(0, 1) // already positive in the first call
 		for _, p := range sp.parts {
-			if p.away.Load() {
+			if p.forwarded.Load() {
 				ended = false
 				continue
 			}
@@ -221,7 +220,7 @@ func (sp *split) step(now time.Time) bool {
 	}
 }
 
-// wait is step until all parts have ended, for a split whose done sends to again.
+// wait calls step until all parts have ended. The split's done must send to again.
 func (sp *split) wait(ctx context.Context, again <-chan struct{}) error {
 	for !sp.step(time.Now()) {
 		select {
@@ -261,17 +260,17 @@ func (sp *split) release() {
 // results.
 type part struct {
 	session
-	number  int
-	gossips bool // see shard.gossips
-	ops     []attune.Op
-	rules   []readRule // of ops
-	results []attune.Result
-	memory  []byte    // of values in results
-	time    int64     // of the shard, in unix milliseconds, for the responses
-	latest  time.Time // when the controller that has sent it gives up; zero: never
-	ended   bool
-	moved   bool        // the connection must end: see errMoved
-	away    atomic.Bool // another controller executes it; ended is set before this is cleared
+	number    int
+	gossips   bool // see shard.gossips
+	ops       []attune.Op
+	rules     []readRule // of ops
+	results   []attune.Result
+	memory    []byte    // backs the values in results
+	time      int64     // of the shard, in unix milliseconds, for the responses
+	latest    time.Time // deadline of the forwarding controller; zero: none
+	ended     bool
+	moved     bool        // the connection must end: see errMoved
+	forwarded atomic.Bool // a peer executes it; ended is set before this is cleared
 }
 
 var parts = sync.Pool{New: func() any { return &part{session: session{work: new(workspace)}} }}
@@ -292,10 +291,10 @@ func (p *part) add(op *attune.Op, rule readRule) {
 	p.ruled = p.ruled || rule.demands() || rule.flags&ruleAge != 0
 }
 
-// step executes the part as far as it need not wait, and reports whether it has ended.
+// step executes the part until it has to wait, and reports whether it has ended.
 func (p *part) step(now time.Time) bool {
 	p.turn = now
-	if p.asked != askedNothing {
+	if p.pending != waitNothing {
 		p.answered()
 	}
 	if p.run() != wantInput {
@@ -305,7 +304,7 @@ func (p *part) step(now time.Time) bool {
 	return true
 }
 
-// begin has sh execute the part.
+// begin assigns the part to the local shard sh.
 func (p *part) begin(sh *shard) {
 	p.only = sh
 	p.n = len(p.ops)
@@ -314,7 +313,7 @@ func (p *part) begin(sh *shard) {
 	}
 }
 
-// keep keeps a result, as what it points to is valid for a moment only.
+// keep copies a result, because its value may point into a buffer that is reused.
 func (p *part) keep(res *attune.Result) {
 	p.results = append(p.results, *res)
 	kept := &p.results[len(p.results)-1]

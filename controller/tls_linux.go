@@ -18,17 +18,17 @@ import (
 // secretRead is how much is read from a socket at a time, if by itself.
 const secretRead = 32 << 10
 
-// readSecret is read for a connection with TLS.
-func (l *loop) readSecret(lc *loopConn) bool {
-	if l.secret == nil {
-		l.secret = make([]byte, secretRead)
+// readTLS is read for a connection with TLS.
+func (l *loop) readTLS(lc *loopConn) bool {
+	if l.cipherIn == nil {
+		l.cipherIn = make([]byte, secretRead)
 	}
-	n, errno := rawio.Read(lc.fd, l.secret)
-	return l.cameSecret(lc, l.secret, n, errno)
+	n, errno := rawio.Read(lc.fd, l.cipherIn)
+	return l.handleReadTLS(lc, l.cipherIn, n, errno)
 }
 
-// cameSecret is came for a connection with TLS: n bytes were read into b.
-func (l *loop) cameSecret(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
+// handleReadTLS is came for a connection with TLS: n bytes were read into b.
+func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
 	switch {
 	case errno == unix.EAGAIN || errno == unix.EINTR:
 		return true
@@ -41,13 +41,13 @@ func (l *loop) cameSecret(lc *loopConn, b []byte, n int, errno syscall.Errno) bo
 	if lc.tls.at.in = b[:n:n]; !l.decrypt(lc) {
 		return false
 	}
-	lc.keepSecret()
+	lc.keepCipherIn()
 	return true
 }
 
-// keepSecret copies what waits to be decrypted, as the engine or the client keeps the session
+// keepCipherIn copies what waits to be decrypted, as the engine or the client keeps the session
 // waiting, out of the loop's memory.
-func (lc *loopConn) keepSecret() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
+func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
 
 // decrypt gives the session what has come for it, and has it answer. It reports whether the
 // connection lives.
@@ -79,7 +79,7 @@ func (l *loop) decrypt(lc *loopConn) bool {
 // encrypt seals the replies in lc.unsent.
 func (l *loop) encrypt(lc *loopConn) {
 	at := lc.tls.at
-	at.out = append(l.sealed[:0], at.out...) // it may hold the answer to a change of keys
+	at.out = append(l.cipherOut[:0], at.out...) // it may hold the answer to a change of keys
 	for _, seg := range lc.unsent {
 		if len(seg) > 0 {
 			_, _ = lc.tls.Write(seg) // into memory; if TLS has failed, reading says so
@@ -88,13 +88,13 @@ func (l *loop) encrypt(lc *loopConn) {
 	lc.s.out.release()
 	lc.tls.reply[0] = at.out
 	lc.unsent = lc.tls.reply[:]
-	if l.sealed, at.out = at.out[:0], nil; cap(l.sealed) > keepBuffer {
-		l.sealed = nil
+	if l.cipherOut, at.out = at.out[:0], nil; cap(l.cipherOut) > keepBuffer {
+		l.cipherOut = nil
 	}
 }
 
-// keepSealed copies what the socket did not take out of the loop's memory.
-func (lc *loopConn) keepSealed() {
+// keepCipherOut copies what the socket did not take out of the loop's memory.
+func (lc *loopConn) keepCipherOut() {
 	if lc.tls != nil && len(lc.unsent) > 0 {
 		lc.unsent = [][]byte{bytes.Clone(lc.unsent[0])}
 	}
@@ -117,8 +117,8 @@ func (s sealer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// goodbye tells the client that nothing more will come, unless it is in the middle of a reply.
-func (lc *loopConn) goodbye() {
+// closeNotify tells the client that nothing more will come, unless it is in the middle of a reply.
+func (lc *loopConn) closeNotify() {
 	if lc.unsent == nil && !lc.waits {
 		_ = lc.tls.Close()
 		rawio.Write(lc.fd, lc.tls.at.out)

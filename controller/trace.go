@@ -30,7 +30,7 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	s.received(copy(s.space(), commands))
 	c := new(captured)
 	begun := n.newTrace("trace", n.keep())
-	s.call.Trace, s.given = begun, true
+	s.call.Trace, s.callerTrace = begun, true
 	defer func() {
 		if err != nil {
 			begun.End("")

@@ -133,14 +133,14 @@ var verbNames = [...]string{
 	attune.Delete: "delete", attune.Incr: "incr", attune.Decr: "decr", attune.Touch: "touch", attune.Flush: "flush",
 }
 
-// weigh decides whether the next commands of the batch, which go to the engine in one call, are
+// sample decides whether the next commands of the batch, which go to the engine in one call, are
 // traced, in one trace. op is the first of them. Repeated calls for commands that have waited have
 // no effect.
-func (s *session) weigh(op *attune.Op, ops int) {
-	if s.weighed > s.next {
+func (s *session) sample(op *attune.Op, ops int) {
+	if s.sampled > s.next {
 		return
 	}
-	s.weighed = s.next + ops
+	s.sampled = s.next + ops
 	if s.call.Trace != nil || !s.tracer.picks(ops) {
 		return
 	}
@@ -155,7 +155,7 @@ func (s *session) weigh(op *attune.Op, ops int) {
 
 // traced ends the trace of the current commands after the last of them.
 func (s *session) traced(res *attune.Result) {
-	if s.opsToTell > 1 {
+	if s.unanswered > 1 {
 		return
 	}
 	err := ""

@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// A system call costs more than a small command. So a turn of the loop makes two: one reads from
-// all ready connections, and one sends all small responses. Large ones are sent separately, and so
-// are all where the system does not support such calls.
+// A system call costs more than a small command. So a turn of the loop makes two: one reads from all
+// ready connections, and one sends all small responses. Large responses are sent separately, as are
+// all responses if the system does not support batched calls.
 
 const (
 	// maxTurn bounds the connections served in a turn.
@@ -28,17 +28,17 @@ const (
 	smallSend = 4<<10 - 64
 )
 
-// turn holds the transfers of a loop that are made together.
+// turn holds the batched socket reads and writes of a loop.
 type turn struct {
-	batch   *rawio.Batch // nil: nothing
+	batch   *rawio.Batch // nil: batching is unavailable
 	in      []byte
 	reads   []rawio.Transfer // into in
-	readers []*loopConn      // of each
-	lookups []lookup         // of the keys that were read first
-	open    bool             // a flush is to come
+	readers []*loopConn      // parallel to reads
+	lookups []lookup         // the first key of each read
+	open    bool             // a flush will follow
 	out     []byte
 	sends   []rawio.Transfer // of out
-	senders []*loopConn      // of each
+	senders []*loopConn      // parallel to sends
 }
 
 // newTurn logs once if calls have to be made one by one, and why.
@@ -89,18 +89,18 @@ func (l *loop) serve(events []unix.EpollEvent) {
 		t.readers[next] = nil
 		next++
 		if lc == reader { // else it was closed meanwhile
-			l.isActive(lc)
+			l.markActive(lc)
 			if lc.tls != nil {
-				l.cameSecret(lc, read.B, read.N, read.Errno)
+				l.handleReadTLS(lc, read.B, read.N, read.Errno)
 				continue
 			}
 			space := lc.s.space()
 			n := copy(space, read.B[:max(read.N, 0)])
-			if n == smallRead { // there may be more; the next turn sees how it ended
+			if n == smallRead { // there may be more; the next turn detects EOF or an error
 				more, _ := rawio.Read(lc.fd, space[n:])
 				n += max(more, 0)
 			}
-			l.came(lc, n, read.Errno)
+			l.handleRead(lc, n, read.Errno)
 		}
 	}
 	t.reads, t.readers = t.reads[:0], t.readers[:0]
@@ -115,7 +115,7 @@ func (l *loop) readAhead(events []unix.EpollEvent) {
 		if int(ev.Fd) == l.wakefd {
 			continue
 		}
-		if lc := l.conns[ev.Fd]; lc != nil && !lc.parked && lc.unsent == nil && lc.s.takes(smallRead) {
+		if lc := l.conns[ev.Fd]; lc != nil && !lc.parked && lc.unsent == nil && lc.s.hasRoom(smallRead) {
 			at := len(t.reads) * smallRead
 			t.reads = append(t.reads, rawio.Transfer{FD: lc.fd, B: t.in[at : at+smallRead]})
 			t.readers = append(t.readers, lc)
@@ -144,8 +144,8 @@ func (l *loop) prefetch() {
 	clear(t.lookups) // a replica may move away
 }
 
-// gather adds a small response to the common call, if it is all that lc sends in this turn, and
-// reports whether it did. If there is more after all, flush comes first.
+// gather adds a small response to the batched write, if it is all that lc sends in this turn, and
+// reports whether it did. If lc sends more after all, flush runs first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
 	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || lc.tls != nil && (lc.tls.more || lc.tls.ended) {
@@ -179,7 +179,7 @@ func (l *loop) flush() {
 		case send.N == len(send.B):
 		case send.Errno == 0 || send.Errno == unix.EAGAIN || send.Errno == unix.EINTR:
 			lc.unsent = [][]byte{bytes.Clone(send.B[max(send.N, 0):])}
-			l.watch(lc, unix.EPOLLOUT)
+			l.register(lc, unix.EPOLLOUT)
 		default:
 			l.close(lc)
 		}

@@ -62,7 +62,7 @@ func (w *turning) attach(fd int) *loopConn {
 	}
 	w.loop.conns[fd] = lc
 	w.live++
-	w.watch(lc, unix.EPOLLIN)
+	w.register(lc, unix.EPOLLIN)
 	return lc
 }
 
@@ -190,7 +190,7 @@ func TestAClientThatLeavesInATurn(t *testing.T) {
 	unix.Close(w.clients[1])
 	for i := range w.turn.reads {
 		r := &w.turn.reads[i]
-		w.came(w.turn.readers[i], copy(w.turn.readers[i].s.space(), r.B[:r.N]), r.Errno)
+		w.handleRead(w.turn.readers[i], copy(w.turn.readers[i].s.space(), r.B[:r.N]), r.Errno)
 	}
 	w.flush()
 	w.want(0, "MN\r\n")
