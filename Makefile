@@ -39,7 +39,7 @@ lint:
 # Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
 # memory: they run without it. So do the last ones, too, which leave something out under it.
-NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|EmbeddedScanMeetsAllWhileTableMoves|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice
+NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
 # The longest packages begin first, so that none of them is left at the end. make lint has vetted

@@ -178,7 +178,7 @@ func (s *session) load(sh *shard, r *protocol.Request, item *attune.Item) (err e
 		if bump {
 			used = s.turn
 		}
-		err = sh.replica.Load(s.call.Ctx, op.Key, s.work.value, used, item)
+		err = sh.replica.Load(&op.Key, s.work.value, used, item)
 		// A Large value is the backend's own memory, and must not be overwritten.
 		if len(item.Value) < kvadapter.Large && cap(item.Value) > cap(s.work.value) {
 			s.work.value = item.Value[:0]

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"errors"
-	"math"
 	"sync"
 	"time"
 
@@ -425,25 +424,12 @@ type lookup struct {
 	hash    attune.KeyHash
 }
 
-// cachedItems is the replica size up to which the buckets fit in the CPU caches, so that only one
-// prefetch step is worth its locks.
-const cachedItems = 1 << 18
-
-// prefetch advances all lookups round-robin along their bucket chains: a third of the keys are not
-// first in their chain. A single lookup gains nothing.
+// prefetch advances all lookups in turns. A single one gains nothing.
 func prefetch(lookups []lookup) {
-	step, last := 0, math.MaxInt
-	if len(lookups) > 1 && lookups[0].replica.Len() < cachedItems {
-		step, last = 1, 1
-	}
-	for ; len(lookups) > 1 && step <= last; step++ {
-		left := lookups[:0]
+	for step := 0; step < replica.PrefetchSteps && len(lookups) > 1; step++ {
 		for _, l := range lookups {
-			if l.replica.Prefetch(attune.Key{Hash: l.hash}, step) {
-				left = append(left, l)
-			}
+			l.replica.Prefetch(l.hash, step)
 		}
-		lookups = left
 	}
 }
 

@@ -21,11 +21,11 @@
 //
 // # One record
 //
-// For a set, the replica calls Put with the key, its hash, and a [Record], or queues it for a
-// backend outside the process (package writebehind). The memcached backend sends stamp and value
-// as one item to the key's server. The embedded one finds the key's shard by its hash, overwrites
-// the old record if the new one fits the same chunk, else writes it to a chunk of its size, and
-// links that into the shard's table. A get appends the value to the caller's buffer.
+// For a set, the replica queues the key, its hash, and a [Record] for a backend outside the process
+// (package writebehind). The memcached backend sends stamp and value as one item to the key's server.
+// The embedded one is called at once, with the [Handle] in the key's index entry (memory.go): it
+// overwrites the old record if the new one fits the same chunk, and else returns another handle. A
+// get appends the value to the caller's buffer.
 //
 // # The embedded backend
 //
@@ -40,14 +40,11 @@
 // Memory is pages of 40 KiB cut into chunks of one size (embedded_pages.go). A
 // record is one chunk, or several if it is long; a value of [Large] or more is
 // kept as the slice it came in (embedded_record.go). Chunks are named by 32-bit
-// handles, linked into hash tables that grow and shrink by one bucket at a time
-// (embedded_table.go). The garbage collector sees a few thousand pages without
-// pointers, however many records there are. A record of an 11-byte key and 100
-// bytes costs 140 bytes in all.
+// handles. The garbage collector sees a few thousand pages without pointers, however many
+// records there are. A record takes 11 bytes besides key and value, rounded up to a chunk.
 //
 // Chunks of one size are of no use to another, and deleted records leave holes.
-// When holes cost more than [Memory] allows, the sparsest pages are emptied:
+// When holes cost more than [Records] allows, the sparsest pages are emptied:
 // their records move to other pages of the size, and the page serves any size or
-// goes back to the heap (embedded_drain.go). The Put or Delete that exceeded the
-// bound does it, and stops after a few hundred chunks.
+// goes back to the heap (embedded_drain.go).
 package kvadapter

@@ -3,73 +3,77 @@ package kvadapter
 import (
 	"encoding/binary"
 	"fmt"
+	"sync"
+
+	"github.com/attunekv/attune"
 )
 
-// bound is what Memory.Used promises of the memory taken.
-func (s *embedded) bound() int64 { return s.used.Load()*108/100 + 2<<20 }
+// Indexed is the embedded backend with an index that accepts any key.
+type Indexed struct {
+	embedded
+	*arena
+	segments [4]struct {
+		sync.Mutex
+		handles map[attune.KeyHash]Handle
+	}
+}
+
+func NewIndexed(gen uint32) *Indexed {
+	s := new(Indexed)
+	s.arena = s.Attach(s, gen).(*arena)
+	for i := range s.segments {
+		s.segments[i].handles = map[attune.KeyHash]Handle{}
+	}
+	return s
+}
+
+func (s *Indexed) Hash(text []byte) attune.KeyHash { return testKey(text).Hash }
+
+func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle)) {
+	seg := &s.segments[key[0]%4]
+	seg.Lock()
+	defer seg.Unlock()
+	h := seg.handles[key]
+	fn(&h)
+	seg.handles[key] = h
+}
+
+// bound is what Records.Used promises of the memory taken.
+func (s *Indexed) bound() int64 { return s.used.Load()*108/100 + 2<<20 }
 
 // audit goes through the whole store and returns what does not add up.
-func (s *embedded) audit() error {
+func (s *Indexed) audit() error {
 	// What the records hold.
-	held := map[handle]bool{}
-	hold := func(h handle) error {
-		if held[h] {
-			return fmt.Errorf("chunk %#x is held twice", h)
-		}
-		held[h] = true
-		return nil
-	}
-	var used, table, larges int64
-	for i := range s.shards {
-		sh := &s.shards[i]
-		count, indexed := 0, 0
-		for bucket := range uint64(sh.buckets) {
-			for h := *sh.head(bucket); h != 0; h = next(s.chunk(h)) {
-				b := s.chunk(h)
-				count++
-				if err := hold(h); err != nil {
-					return err
+	held := map[Handle]bool{}
+	var used, larges, records, largeRecords int64
+	for i := range s.segments {
+		for key, h := range s.segments[i].handles {
+			if h == 0 {
+				continue
+			}
+			records++
+			chunks := []Handle{h}
+			for link := firstLink(s.chunk(h)); link != nil && linked(link) != 0; link = s.chunk(linked(link))[offLink:] {
+				chunks = append(chunks, linked(link))
+			}
+			for _, c := range chunks {
+				if held[c] || s.owner(s.chunk(c)) != key {
+					return fmt.Errorf("chunk %#x is held twice, or by another key", c)
 				}
-				hash := chunkHash(b)
-				if s.shard(hash) != sh || sh.bucketLocked(hash) != bucket {
-					return fmt.Errorf("chunk %#x is in another bucket than its hash", h)
-				}
-				if want := testKey(b[offKey : offKey+int(b[offKind])]).Hash[1]; hash != want {
-					return fmt.Errorf("chunk %#x: hash %x, its text has %x", h, hash, want)
-				}
-				if b[offFlags]&flagLarge != 0 {
-					indexed++
-					if l := sh.larges[binary.LittleEndian.Uint32(body(b))]; l.at != h || len(l.value) < Large {
-						return fmt.Errorf("chunk %#x: its large value belongs to %#x", h, l.at)
-					} else {
-						larges += largeCost(l.value)
-					}
-				}
-				if b[offFlags]&flagParts == 0 {
-					continue
-				}
-				parts := 0
-				for p := handle(binary.LittleEndian.Uint32(body(b))); p != 0; p = next(s.chunk(p)) {
-					parts++
-					if err := hold(p); err != nil {
-						return err
-					}
-					if pb := s.chunk(p); pb[offKind] != kindPart || chunkHash(pb) != hash {
-						return fmt.Errorf("chunk %#x is not a part of %#x", p, h)
-					}
-				}
-				if want := s.shapeOf(b).parts; parts != want {
-					return fmt.Errorf("chunk %#x has %d parts, want %d", h, parts, want)
-				}
+				held[c] = true
+			}
+			text, _, size, _ := fields(s.chunk(h))
+			sp := s.shape(len(text), size)
+			if len(chunks) != 1+int(sp.parts) || sp.large != (len(s.larges[h]) >= Large) {
+				return fmt.Errorf("record %#x has %d chunks and %d bytes outside, want %+v", h, len(chunks), len(s.larges[h]), sp)
+			}
+			if larges += largeCost(s.larges[h]); sp.large {
+				largeRecords++
 			}
 		}
-		if count != sh.count || indexed != len(sh.larges) {
-			return fmt.Errorf("shard %d: %d records, %d large; counted %d and %d", i, count, indexed, sh.count, len(sh.larges))
-		}
-		if count > 2*sh.buckets || len(sh.heads) != (sh.buckets+segment-1)/segment {
-			return fmt.Errorf("shard %d: %d buckets in %d segments for %d records", i, sh.buckets, len(sh.heads), count)
-		}
-		table += int64(len(sh.heads)-1) * segmentCost
+	}
+	if records != s.records.Load() || int(largeRecords) != len(s.larges) {
+		return fmt.Errorf("%d records, %d large; counted %d and %d", records, largeRecords, s.records.Load(), len(s.larges))
 	}
 	// What the pages say.
 	var pages int64
@@ -90,7 +94,7 @@ func (s *embedded) audit() error {
 			cl := &s.classes[pg.class]
 			live := 0
 			for slot := range cl.perPage {
-				h := handle((i<<leafBits|j)<<slotBits | slot)
+				h := Handle((i<<leafBits|j)<<slotBits | slot)
 				if slot < int(pg.carved) && s.chunk(h)[offKind] != kindFree {
 					live++
 					used += cl.cost
@@ -105,7 +109,7 @@ func (s *embedded) audit() error {
 			}
 			listed := 0
 			for slot := pg.firstFree; slot != 0; listed++ {
-				slot = binary.LittleEndian.Uint16(pg.buf[int(slot-1)*cl.size:])
+				slot = binary.LittleEndian.Uint16(pg.buf[int(slot-1)*cl.size+offName:])
 			}
 			if listed != int(pg.carved)-live {
 				return fmt.Errorf("page %d: %d free chunks listed, want %d", j, listed, int(pg.carved)-live)
@@ -141,10 +145,10 @@ func (s *embedded) audit() error {
 	if pages != s.pages.Load() {
 		return fmt.Errorf("%d pages, counted %d", pages, s.pages.Load())
 	}
-	if want := used + table + larges; s.used.Load() != want {
+	if want := used + larges; s.used.Load() != want {
 		return fmt.Errorf("%d bytes used, counted %d", want, s.used.Load())
 	}
-	if want := pages*pageCost + table + larges; s.taken.Load() != want {
+	if want := pages*pageCost + larges; s.taken.Load() != want {
 		return fmt.Errorf("%d bytes taken, counted %d", want, s.taken.Load())
 	}
 	return nil

@@ -4,47 +4,48 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"sync"
+	"sync/atomic"
+
+	"github.com/attunekv/attune"
 )
 
-// maxMoves bounds the chunks a Put or Delete moves before it stops to empty
-// pages, the one at hand finished; a move takes some 300 ns. What is left to do
-// is left to the calls that follow.
+// maxMoves is the number of moved chunks after which Compact begins no further page. A move takes
+// about 300 ns.
 const maxMoves = 512
 
-// drainer empties sparse pages so that other sizes, or others in the process,
-// may have the memory.
+// drainer empties sparse pages, so that their memory can serve other sizes or return to the heap.
 type drainer struct {
-	mu    sync.Mutex // held by the one call that drains
-	found []resident // guarded by mu: scratch
-	moved int64      // guarded by mu: chunks moved so far
+	mu    sync.Mutex   // held by the one call that drains
+	found []resident   // guarded by mu: scratch
+	moved atomic.Int64 // chunks, so far
 }
 
 // resident is a chunk in use on a page that is emptied.
 type resident struct {
-	h    handle
-	hash uint64
+	h   Handle
+	key attune.KeyHash
 }
 
-// tidy brings the memory taken back within bounds, if it is not. Callers hold no
-// lock of the store's.
-func (s *embedded) tidy() {
-	if s.slack() <= 0 || !s.drain.mu.TryLock() {
-		return
+// Compact implements Records.
+func (a *arena) Compact() (more bool) {
+	if a.slack() <= 0 || !a.drain.mu.TryLock() {
+		return false
 	}
-	defer s.drain.mu.Unlock()
-	s.dropSpare()
-	for moves := 0; moves < maxMoves && s.slack() > 0; {
-		c, ok := s.sparsest()
-		if !ok {
-			return
+	defer a.drain.mu.Unlock()
+	a.dropSpare()
+	for moves := 0; a.slack() > 0; moves += len(a.drain.found) {
+		if moves >= maxMoves {
+			return true
 		}
-		n, ok := s.claim(c)
+		c, ok := a.sparsest()
 		if !ok {
-			return // others took the free chunks since: then there is no slack either
+			break
 		}
-		moves += len(s.drain.found)
-		s.empty(c, n)
+		if n, ok := a.claim(c); !ok || !a.empty(c, n) {
+			break
+		}
 	}
+	return false
 }
 
 // sparsest is the class with the greatest part of its chunks free, among those
@@ -65,107 +66,89 @@ func (p *pool) sparsest() (best uint8, ok bool) {
 }
 
 // claim takes the sparsest page of a class out of use and lists what is on it.
-func (s *embedded) claim(c uint8) (n uint32, ok bool) {
-	cl := &s.classes[c]
+func (a *arena) claim(c uint8) (n uint32, ok bool) {
+	cl := &a.classes[c]
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
 	if cl.free.Load() < int64(cl.perPage) {
 		return 0, false
 	}
 	n = cl.bands[bits.TrailingZeros16(cl.nonEmpty)]
-	pg := s.page(n)
-	cl.unlink(&s.pool, pg)
+	pg := a.page(n)
+	cl.unlink(&a.pool, pg)
 	pg.draining = true
 	cl.free.Add(int64(pg.live) - int64(cl.perPage))
-	s.drain.found = s.drain.found[:0]
+	a.drain.found = a.drain.found[:0]
 	for slot := range int(pg.carved) {
 		if b := pg.buf[slot*cl.size:]; b[offKind] != kindFree {
-			s.drain.found = append(s.drain.found, resident{handle(n<<slotBits | uint32(slot)), chunkHash(b)})
+			a.drain.found = append(a.drain.found, resident{Handle(n<<slotBits | uint32(slot)), a.owner(b)})
 		}
 	}
 	return n, true
 }
 
-// empty moves what claim found, and gives the page back.
-func (s *embedded) empty(c uint8, n uint32) {
-	for _, r := range s.drain.found {
-		s.move(c, r)
+// empty moves the chunks that claim found, and reports whether the page could be freed.
+func (a *arena) empty(c uint8, n uint32) bool {
+	var r resident
+	move := func(h *Handle) { a.move(c, r.h, h) }
+	for _, r = range a.drain.found {
+		a.index.WithHandle(r.key, move)
 	}
-	cl := &s.classes[c]
+	cl := &a.classes[c]
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	pg := s.page(n)
+	pg := a.page(n)
 	if pg.live == 0 {
 		cl.pages.Add(-1)
-		s.freePage(n)
-		return
+		a.freePage(n)
+		return true
 	}
-	// No handle was left to move to. The page goes on as it was; its list of
-	// free chunks missed those freed meanwhile.
+	// No handle was left, or the index is being replaced and has not freed its old records yet. The
+	// page is used again. Its list of free chunks lacks those freed meanwhile.
 	pg.draining = false
 	pg.firstFree = 0
 	for slot := range int(pg.carved) {
 		if b := pg.buf[slot*cl.size:]; b[offKind] == kindFree {
-			binary.LittleEndian.PutUint16(b, pg.firstFree)
+			binary.LittleEndian.PutUint16(b[offName:], pg.firstFree)
 			pg.firstFree = uint16(slot) + 1
 		}
 	}
 	if free := int64(cl.perPage) - int64(pg.live); free > 0 {
 		cl.free.Add(free)
-		cl.link(&s.pool, n, pg)
+		cl.link(&a.pool, n, pg)
 	}
+	return false
 }
 
-// move gives a chunk another place, unless it was freed since it was found: a
-// chunk is allotted and put where its hash leads to under one hold of the
-// shard's lock, so one that is not there is not in use.
-func (s *embedded) move(c uint8, r resident) {
-	sh := s.shard(r.hash)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	var prev handle
-	for h := *sh.head(sh.bucketLocked(r.hash)); h != 0; {
-		b := s.chunk(h)
-		if h == r.h {
-			to := s.relocate(c, r, b[offKind])
-			if to == 0 {
+// move moves a chunk of the record *h, unless it was freed since it was found.
+func (a *arena) move(c uint8, chunk Handle, h *Handle) {
+	switch *h {
+	case 0:
+	case chunk:
+		_, _, size, _ := fields(a.chunk(chunk))
+		if *h = a.relocate(c, chunk); size == Large {
+			a.swapLarge(*h, a.swapLarge(chunk, nil))
+		}
+	default:
+		for link := firstLink(a.chunk(*h)); link != nil && linked(link) != 0; link = a.chunk(linked(link))[offLink:] {
+			if linked(link) == chunk {
+				setLink(link, a.relocate(c, chunk))
 				return
 			}
-			s.relinkLocked(sh, r.hash, prev, to)
-			if b[offFlags]&flagLarge != 0 {
-				sh.larges[binary.LittleEndian.Uint32(body(b))].at = to
-			}
-			s.release(h)
-			s.drain.moved++
-			return
 		}
-		if b[offFlags]&flagParts != 0 && chunkHash(b) == r.hash {
-			link := body(b)
-			for part := handle(binary.LittleEndian.Uint32(link)); part != 0; {
-				if part == r.h {
-					if to := s.relocate(c, r, kindPart); to != 0 {
-						binary.LittleEndian.PutUint32(link, uint32(to))
-						s.release(part)
-						s.drain.moved++
-					}
-					return
-				}
-				link = s.chunk(part)[offNext:]
-				part = handle(binary.LittleEndian.Uint32(link))
-			}
-		}
-		prev, h = h, next(b)
 	}
 }
 
-// relocate copies a chunk to a new one; 0 if there is none.
-func (s *embedded) relocate(c uint8, r resident, kind uint8) handle {
-	to := s.alloc(c, r.hash, kind)
+// relocate replaces a chunk by a copy, and returns that; or the chunk itself if no handle is left.
+func (a *arena) relocate(c uint8, h Handle) Handle {
+	from := a.chunk(h)
+	to := a.alloc(c, from[offKind], name(from))
 	if to == 0 {
-		return 0
+		return h
 	}
-	from, b := s.chunk(r.h), s.chunk(to)
-	setNext(b, next(from))
-	copy(b[offFlags:], from[offFlags:])
+	rest := offName + len(name(from))
+	copy(a.chunk(to)[rest:], from[rest:])
+	a.release(h)
+	a.drain.moved.Add(1)
 	return to
 }

@@ -28,16 +28,16 @@ func numbered(i int) attune.Key { return testKey(fmt.Appendf(nil, "key%08d", i))
 func TestEmbeddedAgainstMap(t *testing.T) {
 	ctx := context.Background()
 	rapid.Check(t, func(t *rapid.T) {
-		s := newEmbedded()
+		s := NewIndexed(1)
 		model := map[int]Record{}
 		keyOf := func(i int) attune.Key {
 			return testKey(append([]byte(fmt.Sprint(i)), bytes.Repeat([]byte{byte(i)}, i*7%240)...))
 		}
 		size := rapid.OneOf(rapid.IntRange(0, 400), rapid.IntRange(0, Large+10), rapid.SampledFrom([]int{1700, maxChunk, 3 * maxChunk, 70000}))
 		version := attune.Version(0)
-		put := func(i, n int, gen uint32) {
+		put := func(i, n int) {
 			version++
-			rec := Record{Stamp{gen, version}, bytes.Repeat([]byte{byte(version)}, n)}
+			rec := Record{Stamp{1, version}, bytes.Repeat([]byte{byte(version)}, n)}
 			if err := s.Put(ctx, keyOf(i), rec); err != nil {
 				t.Fatal(err)
 			}
@@ -57,12 +57,12 @@ func TestEmbeddedAgainstMap(t *testing.T) {
 		var buf []byte
 		t.Repeat(map[string]func(*rapid.T){
 			"put": func(t *rapid.T) {
-				put(index.Draw(t, "key"), size.Draw(t, "size"), rapid.Uint32Range(1, 3).Draw(t, "gen"))
+				put(index.Draw(t, "key"), size.Draw(t, "size"))
 			},
 			"put many": func(t *rapid.T) {
 				from, n := index.Draw(t, "from"), size.Draw(t, "size")
 				for i := range min(1+4<<20/(n+1), 1000) {
-					put(from+i, n, 1)
+					put(from+i, n)
 				}
 			},
 			"delete": func(t *rapid.T) {
@@ -128,28 +128,33 @@ func heap() int64 {
 }
 
 // TestEmbeddedGivesMemoryBack changes what the store is filled with, at random
-// and without a word, and holds it to what Memory.Used promises: by its own
+// and without a word, and holds it to what Records.Used promises: by its own
 // account after every call, and by the heap's now and then.
 func TestEmbeddedGivesMemoryBack(t *testing.T) {
 	ctx := context.Background()
 	before := heap()
-	s := newEmbedded()
+	s := NewIndexed(1)
 	if empty := heap() - before; empty > 512<<10 {
 		t.Errorf("an empty store takes %d bytes", empty)
 	}
+	const small = 64 << 20 / 128
+	for i := range small + 56<<20/2100 {
+		s.WithHandle(numbered(i).Hash, func(*Handle) {})
+	}
+	before = heap() // with the index
 	rng := rand.New(rand.NewPCG(1, 1))
 	value := make([]byte, Large)
 	var most int64
 	step := func(what string, fn func() error) {
 		t.Helper()
-		moved := s.drain.moved
+		moved := s.drain.moved.Load()
 		if err := fn(); err != nil {
 			t.Fatal(err)
 		}
 		if taken := s.taken.Load(); taken > s.bound() {
 			t.Fatalf("%s: %d bytes taken for %d used", what, taken, s.used.Load())
 		}
-		most = max(most, s.drain.moved-moved)
+		most = max(most, s.drain.moved.Load()-moved)
 	}
 	settle := func(what string) {
 		t.Helper()
@@ -159,7 +164,7 @@ func TestEmbeddedGivesMemoryBack(t *testing.T) {
 		if err := s.audit(); err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
-		t.Logf("%-28s %9d used, %9d taken, %9d heap, %d chunks moved so far", what, s.used.Load(), s.taken.Load(), heap()-before, s.drain.moved)
+		t.Logf("%-28s %9d used, %9d taken, %9d heap, %d chunks moved so far", what, s.used.Load(), s.taken.Load(), heap()-before, s.drain.moved.Load())
 	}
 	put := func(what string, i, n int) {
 		step(what, func() error { return s.Put(ctx, numbered(i), Record{Stamp{1, 1}, value[:n]}) })
@@ -171,7 +176,6 @@ func TestEmbeddedGivesMemoryBack(t *testing.T) {
 			}
 		}
 	}
-	const small = 64 << 20 / 136
 	for i := range small {
 		put("64 MB of 100 bytes", i, 100)
 	}
@@ -209,7 +213,7 @@ func TestEmbeddedGivesMemoryBack(t *testing.T) {
 // being moved from under them.
 func TestEmbeddedWhileDraining(t *testing.T) {
 	ctx := context.Background()
-	s := newEmbedded()
+	s := NewIndexed(1)
 	const workers, each = 4, 3000
 	sizes := []int{20, 100, 700, 1500, 5000, 9000}
 	var group sync.WaitGroup
@@ -231,7 +235,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 			for _, n := range sizes {
 				for i := w * each; i < (w+1)*each; i++ {
 					if rng.IntN(2) == 0 {
-						rec := Record{Stamp{uint32(rng.IntN(2)), attune.Version(rng.Uint64())}, bytes.Repeat([]byte{byte(i)}, n)}
+						rec := Record{Stamp{1, attune.Version(rng.Uint64())}, bytes.Repeat([]byte{byte(i)}, n)}
 						if err := s.Put(ctx, numbered(i), rec); err != nil {
 							t.Error(err)
 							return
@@ -269,9 +273,6 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 			default:
 			}
 			n++
-			if err := s.Scan(ctx, func([]byte, Stamp, int) bool { return true }); err != nil {
-				t.Error(err)
-			}
 			s.Stats()
 			// The pages of this class are emptied again and again, needed or not.
 			s.drain.mu.Lock()
@@ -285,7 +286,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 	}()
 	group.Wait()
 	close(stop)
-	if <-scans == 0 || s.drain.moved == 0 {
+	if <-scans == 0 || s.drain.moved.Load() == 0 {
 		t.Error("nothing happened meanwhile")
 	}
 	if err := s.audit(); err != nil {
@@ -293,65 +294,17 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 	}
 }
 
-// TestEmbeddedScanMeetsAllWhileTableMoves lets the table grow and shrink under
-// a scan: records that stay are listed once, whatever comes and goes.
-func TestEmbeddedScanMeetsAllWhileTableMoves(t *testing.T) {
-	ctx := context.Background()
-	s := newEmbedded()
-	const stay, pass = 40_000, 160_000
-	for i := range stay {
-		if err := s.Put(ctx, numbered(i), Record{Stamp{1, 1}, nil}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	seen := make([]int, stay)
-	passing, step := 0, 1
-	err := s.Scan(ctx, func(key []byte, _ Stamp, _ int) bool {
-		var i int
-		if _, err := fmt.Sscanf(string(key), "key%d", &i); err != nil {
-			t.Error(err)
-		}
-		if i < stay {
-			seen[i]++
-		}
-		// Between two of those: a handful of others, up to all of them and down again.
-		for range 8 {
-			other := numbered(stay + passing)
-			if step > 0 {
-				if err := s.Put(ctx, other, Record{Stamp{1, 1}, nil}); err != nil {
-					t.Error(err)
-				}
-			} else if err := s.Delete(ctx, other); err != nil {
-				t.Error(err)
-			}
-			if passing += step; passing == pass || passing == 0 {
-				step = -step
-			}
-			passing = max(passing, 0)
-		}
-		return true
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, n := range seen {
-		if n != 1 {
-			t.Fatalf("record %d is listed %d times", i, n)
-		}
-	}
-}
-
 // TestEmbeddedMovesEveryKind empties pages of all classes by hand: short
 // records, those of many parts, and those whose value is elsewhere.
 func TestEmbeddedMovesEveryKind(t *testing.T) {
 	ctx := context.Background()
-	s := newEmbedded()
+	s := NewIndexed(1)
 	bank := make([]byte, 2*Large) // of which each value is some stretch
 	rng := rand.NewChaCha8([32]byte{})
 	_, _ = rng.Read(bank) // cannot fail
 	record := func(i int) Record {
 		n := []int{1, 4000, 5, Large}[i%4]
-		return Record{Stamp{uint32(i / 4 % 2), attune.Version(i)}, bank[i%Large:][:n+i%5]}
+		return Record{Stamp{1, attune.Version(i)}, bank[i%Large:][:n+i%5]}
 	}
 	const n = 24000
 	for i := range n {
@@ -366,7 +319,7 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 			}
 		}
 	}
-	moved := map[uint8]bool{} // by flags
+	moved := map[string]bool{}
 	s.drain.mu.Lock()
 	for c := range s.classes {
 		for {
@@ -375,18 +328,23 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 				break
 			}
 			for _, r := range s.drain.found {
-				if b := s.chunk(r.h); b[offKind] != kindPart {
-					moved[b[offFlags]] = true
+				switch b := s.chunk(r.h); {
+				case b[offKind] == kindPart:
+					moved["part"] = true
+				case firstLink(b) != nil:
+					moved["with parts"] = true
+				case s.larges[r.h] != nil:
+					moved["large"] = true
+				default:
+					moved["short"] = true
 				}
 			}
 			s.empty(uint8(c), page)
 		}
 	}
 	s.drain.mu.Unlock()
-	for _, flags := range []uint8{0, flagParts, flagLarge, flagGen, flagGen | flagParts, flagGen | flagLarge} {
-		if !moved[flags] {
-			t.Errorf("no record with flags %b was moved", flags)
-		}
+	if len(moved) != 4 {
+		t.Errorf("only these kinds were moved: %v", moved)
 	}
 	if err := s.audit(); err != nil {
 		t.Fatal(err)
@@ -408,9 +366,9 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 // was to be emptied is used again.
 func TestEmbeddedOutOfHandles(t *testing.T) {
 	ctx := context.Background()
-	s := newEmbedded()
+	s := NewIndexed(1)
 	put := func(i, n int) error { return s.Put(ctx, numbered(i), Record{Stamp{1, 1}, make([]byte, n)}) }
-	const page = pageSize / 136 // records of 100 bytes and such a key
+	const page = pageSize / 128 // records of 100 bytes and such a key
 	for i := range 2 * page {
 		if err := put(i, 100); err != nil {
 			t.Fatal(err)
@@ -439,7 +397,7 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := s.classFor(offKey + len(numbered(0).Text) + 100)
+	c := s.classFor(headLen + len(numbered(0).Text) + 100)
 	s.drain.mu.Lock()
 	n, ok := s.claim(c)
 	if !ok {
@@ -471,33 +429,8 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 	}
 }
 
-// TestEmbeddedKeepsOldGenerations: records of another generation than the
-// shard's first carry their own, and the first is taken anew once a shard is
-// empty.
-func TestEmbeddedKeepsOldGenerations(t *testing.T) {
-	ctx := context.Background()
-	s := newEmbedded()
-	cost := func(gen uint32) int64 {
-		start := s.Used()
-		if err := s.Put(ctx, testKey([]byte("1234")), Record{Stamp{gen, 1}, make([]byte, 100)}); err != nil {
-			t.Fatal(err)
-		}
-		return s.Used() - start
-	}
-	first := cost(1)
-	if more := cost(2); more == 0 {
-		t.Error("a second generation costs nothing: it cannot be kept")
-	}
-	if err := s.Delete(ctx, testKey([]byte("1234"))); err != nil {
-		t.Fatal(err)
-	}
-	if again := cost(2); again != first {
-		t.Errorf("in an empty shard it costs %d, want %d", again, first)
-	}
-}
-
 func TestEmbeddedRefusesKeys(t *testing.T) {
-	s := newEmbedded()
+	s := NewIndexed(1)
 	for _, n := range []int{0, maxKey + 1, 255, 256} {
 		if err := s.Put(context.Background(), testKey(make([]byte, n)), Record{}); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("a key of %d bytes: %v, want ErrTooLarge", n, err)

@@ -9,7 +9,7 @@ import (
 
 const (
 	// pageSize is small enough that one page left nearly empty in every class
-	// stays inside the 2 MiB that Memory.Used allows, and large enough that
+	// stays inside the 2 MiB that Records.Used allows, and large enough that
 	// what the Go heap adds to a page is under 1 %.
 	pageSize = 40 << 10
 	// pageCost is a page with what the heap (its span, its share of the mark
@@ -19,8 +19,8 @@ const (
 	minChunk = 40
 	maxChunk = 2048
 
-	// A handle names a chunk: its page's number, then its place in the page.
-	// Zero names none: page 0 is never used.
+	// A Handle names a chunk: its page's number, then its place in the page. Page 0 is never used.
+	// 32 bits reach 2^22 pages: 160 GiB of records shorter than Large.
 	slotBits  = 10 // for pageSize/minChunk places
 	leafBits  = 10
 	leafPages = 1 << leafBits
@@ -29,16 +29,11 @@ const (
 	numBands = 16
 )
 
-// handle is where a chunk is; it changes when a record is moved to empty its
-// page. 32 bits reach 2^22 pages: 160 GiB of records shorter than Large.
-type handle uint32
-
-// Every chunk starts alike, so that a page can be emptied without knowing who
-// holds its chunks: the hash leads to the record.
+// Every chunk begins with its kind and the name of its key, so that a page can be emptied: the key leads
+// to the handle. Both are written under the lock of the class, and stay until the chunk is freed.
 const (
-	offNext = 0  // handle: the next record of the bucket, or the next part
-	offHash = 4  // 64 bits of the key's hash; fixed until the chunk is freed
-	offKind = 12 // key length, kindPart or kindFree; fixed until freed
+	offKind = 0 // key length, kindPart or kindFree
+	offName = 1 // in a free chunk: place+1 of the next one, 2 bytes
 
 	kindFree = 0
 	kindPart = 255 // continues the value of a record; longer than any key
@@ -64,12 +59,11 @@ type class struct {
 	pages atomic.Int64
 }
 
-// page is pageSize bytes cut into chunks of one class. Free chunks form a list
-// through their first two bytes.
+// page is pageSize bytes cut into chunks of one class. Free chunks form a list.
 type page struct {
-	// buf and class are set before a chunk of the page is handed out and stay
-	// until the last is freed, so whoever holds a chunk reads them unlocked.
+	// These do not change while a chunk of the page is in use, and are read without a lock.
 	buf   *[pageSize]byte
+	size  uint16 // of a chunk
 	class uint8
 
 	// Guarded by the class's mu.
@@ -89,8 +83,8 @@ type leaf struct {
 	free  [leafPages / 64]uint64 // guarded by pool.mu: bit set = number unused
 }
 
-// pool hands out pages to all classes: one pool and a lock per class rather
-// than both per shard, since every (shard, class) pair would strand a page.
+// pool allocates the pages of all classes. There is one for all segments of the index, as each
+// pool leaves a page partly empty in every class.
 type pool struct {
 	classes []class
 	sizes   [maxChunk/8 + 1]uint8 // class by size in units of 8, rounded up
@@ -142,9 +136,9 @@ func (p *pool) page(n uint32) *page {
 }
 
 // chunk is the bytes of h.
-func (p *pool) chunk(h handle) []byte {
+func (p *pool) chunk(h Handle) []byte {
 	pg := p.page(uint32(h >> slotBits))
-	size := p.classes[pg.class].size
+	size := int(pg.size)
 	off := int(h&(1<<slotBits-1)) * size
 	if pg.buf == nil { // else the compiler checks that by reading the page: one more cache miss
 		panic("kvadapter: a chunk without a page")
@@ -152,9 +146,8 @@ func (p *pool) chunk(h handle) []byte {
 	return pg.buf[off : off+size : off+size]
 }
 
-// alloc hands out a chunk of class c for a record, or a part of one, whose key
-// hashes to hash. It returns 0 when no handle is left.
-func (p *pool) alloc(c uint8, hash uint64, kind uint8) handle {
+// alloc allocates a chunk of class c. It returns 0 when no handle is left.
+func (p *pool) alloc(c, kind uint8, name []byte) Handle {
 	cl := &p.classes[c]
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
@@ -168,7 +161,7 @@ func (p *pool) alloc(c uint8, hash uint64, kind uint8) handle {
 	var slot int
 	if pg.firstFree != 0 {
 		slot = int(pg.firstFree) - 1
-		pg.firstFree = binary.LittleEndian.Uint16(pg.buf[slot*cl.size:])
+		pg.firstFree = binary.LittleEndian.Uint16(pg.buf[slot*cl.size+offName:])
 	} else {
 		slot = int(pg.carved)
 		pg.carved++
@@ -177,14 +170,14 @@ func (p *pool) alloc(c uint8, hash uint64, kind uint8) handle {
 	cl.free.Add(-1)
 	cl.rank(p, n, pg)
 	b := pg.buf[slot*cl.size:]
-	binary.LittleEndian.PutUint64(b[offHash:], hash)
+	copy(b[offName:], name)
 	b[offKind] = kind
 	p.used.Add(cl.cost)
-	return handle(n<<slotBits | uint32(slot))
+	return Handle(n<<slotBits | uint32(slot))
 }
 
 // release takes a chunk back.
-func (p *pool) release(h handle) {
+func (p *pool) release(h Handle) {
 	n, slot := uint32(h>>slotBits), int(h&(1<<slotBits-1))
 	pg := p.page(n)
 	cl := &p.classes[pg.class]
@@ -197,7 +190,7 @@ func (p *pool) release(h handle) {
 	if pg.draining {
 		return // the drainer gives the page back
 	}
-	binary.LittleEndian.PutUint16(b, pg.firstFree)
+	binary.LittleEndian.PutUint16(b[offName:], pg.firstFree)
 	pg.firstFree = uint16(slot) + 1
 	cl.free.Add(1)
 	if pg.live == 0 {
@@ -273,7 +266,7 @@ func (p *pool) newPage(c uint8) uint32 {
 	}
 	cl := &p.classes[c]
 	pg := p.page(n)
-	*pg = page{buf: buf, class: c}
+	*pg = page{buf: buf, size: uint16(cl.size), class: c}
 	cl.link(p, n, pg)
 	cl.free.Add(int64(cl.perPage))
 	cl.pages.Add(1)
@@ -342,7 +335,7 @@ func (p *pool) dropSpare() {
 
 // slack is by how much the memory taken exceeds what may be taken for the
 // records there are: a sixteenth more, and less than a page in each class. That
-// is inside what Memory.Used promises, and can always be reached: while it is
+// is inside what Records.Used promises, and can always be reached: while it is
 // exceeded, either a page is spare or some class has a page's worth of free
 // chunks, which is to say a page that can be emptied into the others.
 func (p *pool) slack() int64 {

@@ -1,207 +1,234 @@
 package kvadapter
 
 import (
+	"bytes"
 	"encoding/binary"
+	"fmt"
 	"slices"
+	"sync/atomic"
+	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/prefetch"
 )
 
-// A record is a chunk that begins with the key and holds as much of the value as
-// fits; the rest follows in parts, all but the last of the greatest size. A
-// Large value is outside, in its shard's larges.
+// maxKey is the longest key the memcache protocol has, in bytes.
+const maxKey = 250
+
+// A record is a chunk with the key and as much of the value as fits. The rest follows in parts, all but
+// the last of the largest size. A Large value is outside, in arena.larges. In bytes:
 //
-//	record: next hash kind flags len version | key [gen] [first part or index] value
-//	part:   next hash kind           3 spare | value
+//	record: 1 key length, key,         8 version, 2 value length, [4 first part], value
+//	part:   1 kindPart,   16 key hash, 4 next part, value
 const (
-	offFlags   = 13
-	offLen     = 14 // uint16: of the value; 0 if it is Large
-	offVersion = 16
-	offKey     = 24
-
-	offPart = 16
+	headLen = 1 + 8 + 2
+	linkLen = 4
+	offLink = offName + 16
+	offPart = offLink + linkLen
 	partLen = maxChunk - offPart
-
-	flagGen   = 1 << 0 // the generation is not the shard's, and stands after the key
-	flagLarge = 1 << 1 // a uint32 follows: the index in shard.larges
-	flagParts = 1 << 2 // a handle follows: the first part
 )
 
-// shape is what chunks a record takes. Records of one shape can overwrite each
-// other in place.
+// arena implements Records. It neither evicts nor expires them.
+//
+// Locks are taken in this order: drainer, index, class, pool.
+type arena struct {
+	index Index
+	gen   uint32
+	pool
+	larges  map[Handle][]byte // guarded by pool.mu
+	records atomic.Int64
+	drain   drainer
+}
+
+// fields splits the chunk of a record. size is that of the value, or Large if it is at least that.
+func fields(b []byte) (text []byte, version attune.Version, size int, body []byte) {
+	end := offName + int(b[offKind])
+	text, b = b[offName:end], b[end:]
+	return text, attune.Version(binary.LittleEndian.Uint64(b)), int(binary.LittleEndian.Uint16(b[8:])), b[10:]
+}
+
+// firstLink returns where a record has the handle of its first part; nil if it has no parts.
+func firstLink(b []byte) []byte {
+	if _, _, size, body := fields(b); len(body) < size && size < Large {
+		return body
+	}
+	return nil
+}
+
+func linked(link []byte) Handle     { return Handle(binary.LittleEndian.Uint32(link)) }
+func setLink(link []byte, h Handle) { binary.LittleEndian.PutUint32(link, uint32(h)) }
+
+// shape is the chunks that a record takes. Records of one shape overwrite each other in place.
 type shape struct {
-	flags uint8
+	large bool
 	head  uint8 // class of the record's own chunk
 	last  uint8 // class of the last part
-	parts int
+	parts uint8
 }
 
-func (p *pool) shape(key, value int, foreign bool) (sp shape) {
-	n := offKey + key
-	if foreign {
-		sp.flags |= flagGen
-		n += 4
-	}
+func (p *pool) shape(key, value int) shape {
+	n := headLen + key
 	switch {
 	case value >= Large:
-		sp.flags |= flagLarge
-		sp.head = p.classFor(n + 4)
+		return shape{large: true, head: p.classFor(n)}
 	case n+value <= maxChunk:
-		sp.head = p.classFor(n + value)
-	default:
-		sp.flags |= flagParts
-		sp.head = p.classFor(maxChunk)
-		rest := value - (maxChunk - n - 4)
-		sp.parts = (rest + partLen - 1) / partLen
-		sp.last = p.classFor(offPart + rest - (sp.parts-1)*partLen)
+		return shape{head: p.classFor(n + value)}
 	}
-	return sp
+	rest := value - (maxChunk - n - linkLen)
+	parts := (rest + partLen - 1) / partLen
+	return shape{head: p.classFor(maxChunk), last: p.classFor(offPart + rest - (parts-1)*partLen), parts: uint8(parts)}
 }
 
-// shapeOf is the shape of a record that exists.
-func (p *pool) shapeOf(b []byte) shape {
-	value := int(binary.LittleEndian.Uint16(b[offLen:]))
-	if b[offFlags]&flagLarge != 0 {
-		value = Large
+// Head implements Records.
+func (a *arena) Head(h Handle) ([]byte, Stamp, int) {
+	text, version, size, _ := fields(a.chunk(h))
+	if size == Large {
+		size = len(a.Read(h, nil).Value)
 	}
-	return p.shape(int(b[offKind]), value, b[offFlags]&flagGen != 0)
+	return text, Stamp{a.gen, version}, size
 }
 
-// body is what follows the key and the generation.
-func body(b []byte) []byte {
-	n := offKey + int(b[offKind])
-	if b[offFlags]&flagGen != 0 {
-		n += 4
-	}
-	return b[n:]
-}
-
-// newRecordLocked allots the chunks of a record and writes all but what
-// writeLocked does. It returns 0 if handles ran out.
-func (s *embedded) newRecordLocked(sh *shard, sp shape, hash uint64, text []byte) handle {
-	h := s.alloc(sp.head, hash, uint8(len(text)))
-	if h == 0 {
-		return 0
-	}
-	b := s.chunk(h)
-	b[offFlags] = sp.flags
-	copy(b[offKey:], text)
-	if sp.flags&flagLarge != 0 {
-		binary.LittleEndian.PutUint32(body(b), uint32(len(sh.larges)))
-		sh.larges = append(sh.larges, large{at: h})
-	}
-	if sp.flags&flagParts == 0 {
-		return h
-	}
-	link := body(b)
-	binary.LittleEndian.PutUint32(link, 0)
-	for i := range sp.parts {
-		c := sp.last
-		if i < sp.parts-1 {
-			c = s.classFor(maxChunk)
+// Read implements Records. It allocates only if buf is too short.
+func (a *arena) Read(h Handle, buf []byte) Record {
+	_, version, size, body := fields(a.chunk(h))
+	switch {
+	case size <= len(body):
+		if buf = append(buf[:0], body[:size]...); buf == nil {
+			buf = []byte{} // an empty value is a value
 		}
-		part := s.alloc(c, hash, kindPart)
+	case size == Large:
+		a.mu.Lock()
+		buf = a.larges[h]
+		a.mu.Unlock()
+	default:
+		buf = append(slices.Grow(buf[:0], size), body[linkLen:]...)
+		for len(buf) < size {
+			body = a.chunk(linked(body))[offLink:]
+			buf = append(buf, body[linkLen:min(len(body), linkLen+size-len(buf))]...)
+		}
+	}
+	return Record{Stamp{a.gen, version}, buf}
+}
+
+// Write implements Records.
+func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
+	n := len(key.Text)
+	if n < 1 || n > maxKey {
+		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
+	}
+	sp := a.shape(n, len(rec.Value))
+	if *h == 0 || !a.fits(*h, key.Text, sp) {
+		fresh := a.allocRecord(sp, key)
+		if fresh == 0 {
+			return fmt.Errorf("%w: all %d GiB it can address are in use", ErrFull, pageSize<<(32-slotBits)>>30)
+		}
+		if *h != 0 {
+			a.Free(*h)
+		}
+		*h = fresh
+	}
+	b := a.chunk(*h)[offName+n:]
+	binary.LittleEndian.PutUint64(b, uint64(rec.Stamp.Version))
+	binary.LittleEndian.PutUint16(b[8:], uint16(min(len(rec.Value), Large)))
+	switch body := b[10:]; {
+	case sp.large:
+		a.swapLarge(*h, rec.Value)
+	case sp.parts == 0:
+		copy(body, rec.Value)
+	default:
+		for at := copy(body[linkLen:], rec.Value); at < len(rec.Value); {
+			body = a.chunk(linked(body))[offLink:]
+			at += copy(body[linkLen:], rec.Value[at:])
+		}
+	}
+	return nil
+}
+
+// fits reports whether a record has this key and shape.
+func (a *arena) fits(h Handle, key []byte, sp shape) bool {
+	text, _, size, _ := fields(a.chunk(h))
+	return bytes.Equal(text, key) && a.shape(len(text), size) == sp
+}
+
+// allocRecord allocates and links the chunks of a record. It returns 0 if no handle is left.
+func (a *arena) allocRecord(sp shape, key attune.Key) Handle {
+	var hash [16]byte
+	binary.LittleEndian.PutUint64(hash[:], key.Hash[0])
+	binary.LittleEndian.PutUint64(hash[8:], key.Hash[1])
+	var next Handle
+	for left, class := sp.parts, sp.last; left > 0; left, class = left-1, sp.head {
+		part := a.alloc(class, kindPart, hash[:])
 		if part == 0 {
-			s.freeRecordLocked(sh, h)
+			a.freeParts(next)
 			return 0
 		}
-		binary.LittleEndian.PutUint32(link, uint32(part))
-		link = s.chunk(part)[offNext:]
-		binary.LittleEndian.PutUint32(link, 0)
+		setLink(a.chunk(part)[offLink:], next)
+		next = part
 	}
+	h := a.alloc(sp.head, uint8(len(key.Text)), key.Text)
+	if h == 0 {
+		a.freeParts(next)
+		return 0
+	}
+	if next != 0 {
+		setLink(a.chunk(h)[headLen+len(key.Text):], next)
+	}
+	a.records.Add(1)
 	return h
 }
 
-// writeLocked writes rec into a record of its shape.
-func (s *embedded) writeLocked(sh *shard, h handle, rec Record) {
-	b := s.chunk(h)
-	binary.LittleEndian.PutUint64(b[offVersion:], uint64(rec.Stamp.Version))
-	if b[offFlags]&flagGen != 0 {
-		binary.LittleEndian.PutUint32(b[offKey+int(b[offKind]):], rec.Stamp.Gen)
+// name returns the bytes by which the key of a chunk is known: its text, or for a part its hash.
+func name(b []byte) []byte {
+	if b[offKind] == kindPart {
+		return b[offName:offLink]
 	}
-	rest := body(b)
-	if b[offFlags]&flagLarge != 0 {
-		binary.LittleEndian.PutUint16(b[offLen:], 0)
-		s.setLargeLocked(sh, binary.LittleEndian.Uint32(rest), rec.Value)
-		return
+	return b[offName:][:b[offKind]]
+}
+
+// owner returns the key of a chunk.
+func (a *arena) owner(b []byte) attune.KeyHash {
+	if b[offKind] == kindPart {
+		return attune.KeyHash{binary.LittleEndian.Uint64(name(b)), binary.LittleEndian.Uint64(name(b)[8:])}
 	}
-	binary.LittleEndian.PutUint16(b[offLen:], uint16(len(rec.Value)))
-	if b[offFlags]&flagParts == 0 {
-		copy(rest, rec.Value)
-		return
+	return a.index.Hash(name(b))
+}
+
+// Free implements Records.
+func (a *arena) Free(h Handle) {
+	if _, _, size, body := fields(a.chunk(h)); size == Large {
+		a.swapLarge(h, nil)
+	} else if size > len(body) {
+		a.freeParts(linked(body))
 	}
-	value := rec.Value[copy(rest[4:], rec.Value):]
-	for part := handle(binary.LittleEndian.Uint32(rest)); part != 0; {
-		b := s.chunk(part)
-		value = value[copy(b[offPart:], value):]
-		part = next(b)
+	a.release(h)
+	a.records.Add(-1)
+}
+
+func (a *arena) freeParts(part Handle) {
+	for part != 0 {
+		next := linked(a.chunk(part)[offLink:])
+		a.release(part)
+		part = next
 	}
 }
 
-// readLocked returns a record, its value appended to buf[:0] unless it is Large.
-func (s *embedded) readLocked(sh *shard, b, buf []byte) Record {
-	rec := Record{Stamp: sh.stampLocked(b)}
-	rest := body(b)
-	if b[offFlags]&flagLarge != 0 {
-		rec.Value = sh.larges[binary.LittleEndian.Uint32(rest)].value
-		return rec
+// swapLarge sets the Large value of a record, nil for none, and returns the previous one.
+func (a *arena) swapLarge(h Handle, value []byte) []byte {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	old := a.larges[h]
+	if value == nil {
+		delete(a.larges, h)
+	} else {
+		a.larges[h] = value
 	}
-	left := int(binary.LittleEndian.Uint16(b[offLen:]))
-	buf = slices.Grow(buf[:0], left)
-	if buf == nil {
-		buf = []byte{} // an empty value is a value
-	}
-	if b[offFlags]&flagParts == 0 {
-		rec.Value = append(buf, rest[:left]...)
-		return rec
-	}
-	buf = append(buf, rest[4:]...)
-	left -= len(rest) - 4
-	for part := handle(binary.LittleEndian.Uint32(rest)); part != 0; {
-		b := s.chunk(part)
-		n := min(left, len(b)-offPart)
-		buf = append(buf, b[offPart:offPart+n]...)
-		left -= n
-		part = next(b)
-	}
-	rec.Value = buf
-	return rec
+	delta := largeCost(value) - largeCost(old)
+	a.used.Add(delta)
+	a.taken.Add(delta)
+	return old
 }
 
-func (sh *shard) stampLocked(b []byte) Stamp {
-	st := Stamp{Gen: sh.gen, Version: attune.Version(binary.LittleEndian.Uint64(b[offVersion:]))}
-	if b[offFlags]&flagGen != 0 {
-		st.Gen = binary.LittleEndian.Uint32(b[offKey+int(b[offKind]):])
-	}
-	return st
-}
-
-// sizeLocked is the length of a record's value.
-func (sh *shard) sizeLocked(b []byte) int {
-	if b[offFlags]&flagLarge != 0 {
-		return len(sh.larges[binary.LittleEndian.Uint32(body(b))].value)
-	}
-	return int(binary.LittleEndian.Uint16(b[offLen:]))
-}
-
-// freeRecordLocked frees the chunks of a record that is in no bucket.
-func (s *embedded) freeRecordLocked(sh *shard, h handle) {
-	b := s.chunk(h)
-	switch {
-	case b[offFlags]&flagParts != 0:
-		for part := handle(binary.LittleEndian.Uint32(body(b))); part != 0; {
-			following := next(s.chunk(part))
-			s.release(part)
-			part = following
-		}
-	case b[offFlags]&flagLarge != 0:
-		s.dropLargeLocked(sh, binary.LittleEndian.Uint32(body(b)))
-	}
-	s.release(h)
-}
-
-// largeCost is what a value kept by reference costs: what the heap made of it,
-// in its pages of 8 KiB, and the reference.
+// largeCost is the memory of a Large value: pages of the heap, of 8 KiB each, and the reference.
 func largeCost(value []byte) int64 {
 	if value == nil {
 		return 0
@@ -209,24 +236,16 @@ func largeCost(value []byte) int64 {
 	return int64(cap(value)+8191)&^8191 + 320
 }
 
-func (s *embedded) setLargeLocked(sh *shard, i uint32, value []byte) {
-	delta := largeCost(value) - largeCost(sh.larges[i].value)
-	sh.larges[i].value = value
-	s.used.Add(delta)
-	s.taken.Add(delta)
+// Prefetch implements Records.
+func (a *arena) Prefetch(h Handle) {
+	const line = 64
+	b := a.chunk(h)
+	b = b[:min(len(b), 4*line)]
+	for at := 0; at < len(b); at += line {
+		prefetch.Line(unsafe.Pointer(&b[at]))
+	}
+	prefetch.Line(unsafe.Pointer(&b[len(b)-1])) // chunks are not aligned
 }
 
-// dropLargeLocked forgets a value; the last of the list takes its place.
-func (s *embedded) dropLargeLocked(sh *shard, i uint32) {
-	s.setLargeLocked(sh, i, nil)
-	end := len(sh.larges) - 1
-	if moved := sh.larges[end]; int(i) != end {
-		sh.larges[i] = moved
-		binary.LittleEndian.PutUint32(body(s.chunk(moved.at)), i)
-	}
-	sh.larges[end] = large{}
-	sh.larges = sh.larges[:end]
-	if 4*end < cap(sh.larges) {
-		sh.larges = append(make([]large, 0, 2*end), sh.larges...)
-	}
-}
+// Used implements Records.
+func (a *arena) Used() int64 { return a.used.Load() }

@@ -61,19 +61,6 @@ type Backend interface {
 	Close() error
 }
 
-// Memory is a Backend in the memory of this process: its calls neither block nor fail,
-// so a replica makes them under its own locks, and bytes and index change together.
-type Memory interface {
-	Backend
-	// Used is the memory of live records in bytes, overhead included. The memory taken
-	// from the operating system stays within 8 % of it, plus 2 MiB.
-	Used() int64
-	// Prefetch has the processor fetch what Get or Put of key will touch first: in step 0
-	// where the lookup begins, in each further one what it finds next. It returns false when the
-	// lookup has ended.
-	Prefetch(key attune.Key, step int) (more bool)
-}
-
 // Loader is a Backend that finds a record by the key's hash, and returns the text, too.
 // It must be about as fast as a local disk.
 type Loader interface {

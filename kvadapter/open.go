@@ -50,7 +50,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		opt(&o)
 	}
 	if spec = strings.TrimSpace(spec); spec == "embedded" {
-		return newEmbedded(), nil
+		return new(embedded), nil
 	}
 	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {
 		return newMemcached(spec, &o)

@@ -1,11 +1,9 @@
 package replica
 
 import (
-	"context"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // Apply makes a stamped change take effect, if its Prior still holds and its version is newer than
@@ -16,6 +14,7 @@ import (
 // or err says why it rejected them; then the entry names bytes that do not exist, and the engine
 // evicts that version. For any other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
+	defer r.compact()
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +86,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		r.put(c)
 		return true, nil
 	}
-	return true, r.memory.Put(context.Background(), c.Key, kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value})
+	return true, r.store(s, e, c.Key, c.Item.Value)
 }
 
 // holds reports whether c may be applied over e, which may be nil. A flushed
@@ -130,16 +129,19 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	}
 	s.bytes -= e.bytes()
 	r.mortal(e, -1)
-	s.remove(i)
+	r.remove(s, i)
 	r.items.Add(-1)
 	r.account(s)
-	switch {
-	case r.memory != nil:
-		// Its Delete cannot fail: there is no server, and ctx never ends.
-		_ = r.memory.Delete(context.Background(), c.Key)
-	case c.Key.Text == nil: // no deletion is queued
+	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
 		r.loosen(c.Key.Hash, until)
 	}
+}
+
+// remove removes the entry at position i, and then its record: an open Save may copy that.
+func (r *Replica) remove(s *segment, i uint32) {
+	h := *s.handle(s.at(i))
+	s.remove(i)
+	r.release(&h)
 }
 
 // mortal adds by to r.expiring if e has an expiry.

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"math"
 
 	"github.com/attunekv/attune"
@@ -30,6 +29,7 @@ func (r *Replica) Collected() attune.Version { return attune.Version(r.collected
 // of the pass. Another c begins a new one. fn is called for every dropped entry, and must not call
 // r; entries that a flush had deleted did not count before, and are dropped without a call.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was Mark)) (done bool) {
+	defer r.compactAll()
 	p := &r.collect
 	p.Lock()
 	defer p.Unlock()
@@ -56,6 +56,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 // at now (unix milliseconds), and drops flushed entries. An expired item's entry stays: no
 // replicated state changes. It returns the number of items freed, and ends early after one round.
 func (r *Replica) Free(now int64, n int) (met int) {
+	defer r.compactAll()
 	p := &r.sweep
 	p.Lock()
 	defer p.Unlock()
@@ -113,8 +114,7 @@ func (r *Replica) free(s *segment, e *entry) {
 	e.meta |= metaBare
 	r.count(s, e, 1)
 	if r.memory != nil {
-		// As in drop, it cannot fail.
-		_ = r.memory.Delete(context.Background(), attune.Key{Hash: e.hash})
+		r.release(&e.record)
 		return
 	}
 	r.loosen(e.hash, r.litterOf(e))
@@ -129,6 +129,6 @@ func (r *Replica) discard(s *segment, e *entry, i uint32) {
 		r.rules.drop(e.hash)
 	}
 	r.count(s, e, -1)
-	s.remove(i)
+	r.remove(s, i)
 	r.account(s)
 }

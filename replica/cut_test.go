@@ -25,7 +25,7 @@ func dump(r *Replica) map[attune.KeyHash]entry {
 		s.mu.Lock()
 		for j := range s.n {
 			e := *s.at(j)
-			e.used, e.next = 0, 0
+			e.used, e.record = 0, 0
 			e.meta &^= usedMask<<usedShift | metaFetched
 			m[e.hash] = e
 		}
@@ -44,8 +44,8 @@ func audit(t rapid.TB, r *Replica) {
 		s.mu.Lock()
 		var bytes int64
 		linked := 0
-		for _, link := range s.heads {
-			for ; link != 0; link = s.at(link - 1).next {
+		for _, slot := range s.table {
+			if slot != 0 {
 				linked++
 			}
 		}
@@ -57,6 +57,9 @@ func audit(t rapid.TB, r *Replica) {
 			bytes += e.bytes()
 			if e.bare() {
 				bare++
+				if e.record != 0 {
+					t.Errorf("segment %d: bare entry %d has a record", i, j)
+				}
 			}
 			if e.expires() != 0 {
 				expiring++

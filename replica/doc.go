@@ -18,7 +18,8 @@
 //	tidy.go     deleting orphaned records from an external backend
 //	durable.go  what is different if the backend survives a restart
 //	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
-//	index.go    the index: 256 segments of dense pages
+//	index.go    the index: 256 segments of dense pages; table.go: the hash table of each
+//	memory.go   records of a backend in this process, by the handles in the index
 //	cut.go      Cut: a snapshot of the index, written while it changes
 //	install.go  Install: replacing the index by a peer's; Digest compares them
 //	rest.go     installing what is left of a damaged state
@@ -29,7 +30,7 @@
 //	stats.go    counters; scan.go lists items
 //
 // A set: the engine stamps a [attune.Change] and calls Apply, which locks the key's segment,
-// compares versions and updates the entry. If the backend is a [kvadapter.Memory], its Put happens
+// compares versions and updates the entry. If the backend is a [kvadapter.Memory], it is written
 // under the same lock, so bytes and index change together. Otherwise the bytes are put into a
 // [writebehind.Queue], where they can be read at once, and Settle waits until the backend has them.
 //

@@ -34,7 +34,11 @@ func (f *files) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) e
 }
 
 func (f *files) Load(h attune.KeyHash, buf []byte) ([]byte, kvadapter.Record, bool) {
-	return (&memory{store: f.store}).Load(h, buf)
+	f.store.mu.Lock()
+	text := append(buf[:0], f.texts[h]...)
+	f.store.mu.Unlock()
+	rec, err := f.store.Get(context.Background(), attune.Key{Hash: h}, []byte{})
+	return text, rec, err == nil
 }
 
 func (f *files) Scan(ctx context.Context, fn func(key []byte, stamp kvadapter.Stamp, size int) bool) error {
@@ -131,7 +135,7 @@ func TestPersistedValueStaysHot(t *testing.T) {
 	}
 }
 
-func TestExportHasWhatIsOnTheStage(t *testing.T) {
+func TestExportHasQueuedRecords(t *testing.T) {
 	r, _ := durableReplica()
 	for i := range 10 {
 		c := applyTo(t, r, changeOf(r, fmt.Sprint("k", i), attune.Version(i+1), "value"))
@@ -155,7 +159,8 @@ func TestExportHasWhatIsOnTheStage(t *testing.T) {
 	if err := to.Install(&index); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := to.Import(t.Context(), &data); n != 10 || err != nil || len(f.recs) != 10 {
+	// A record that leaves the queue during Export is in it twice.
+	if n, err := to.Import(t.Context(), &data); n < 10 || err != nil || len(f.recs) != 10 {
 		t.Errorf("%d of 10 came over, %d are in the store: %v", n, len(f.recs), err)
 	}
 }

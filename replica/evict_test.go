@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -273,7 +272,9 @@ func TestFits(t *testing.T) {
 // nothing is a memory that costs nothing, to measure the index alone.
 type nothing struct{ *memory }
 
-func (nothing) Put(_ context.Context, _ attune.Key, _ kvadapter.Record) error { return nil }
+func (n nothing) Attach(kvadapter.Index, uint32) kvadapter.Records { return n }
+
+func (nothing) Write(*kvadapter.Handle, attune.Key, kvadapter.Record) error { return nil }
 
 func benchmarkKeys(b *testing.B, n int) (*Replica, []attune.Key) {
 	r := Open(Options{Backend: nothing{newMemory()}})

@@ -158,15 +158,13 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 	}
 	for _, kind := range []string{"memory", "remote"} {
 		t.Run(kind, func(t *testing.T) {
-			st := newStore()
-			var backend kvadapter.Backend = &remote{store: st}
-			if kind == "memory" {
-				backend = &memory{store: st}
+			b := openEmbedded(t)
+			if kind == "remote" {
+				b = Open(Options{Backend: &remote{store: newStore()}, Gen: 1})
 			}
-			b := Open(Options{Backend: backend, Gen: 1})
 			mustInstall(t, b, snapshot(t, a))
 			record := func(i int, v attune.Version, value string) {
-				_ = st.Put(ctx, keyOf(b, fmt.Sprint(i)), kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: v}, Value: []byte(value)})
+				_ = b.backend.Put(ctx, keyOf(b, fmt.Sprint(i)), kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: v}, Value: []byte(value)})
 			}
 			record(0, 1, "here")
 			record(2, 1, "stale")

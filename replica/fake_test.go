@@ -106,13 +106,11 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 // memory is a store in this process.
 type memory struct {
 	*store
-	refuse error // of Put
+	refuse error            // of Put
+	keys   []attune.KeyHash // by handle - 1; zero once it is freed
 }
 
-var (
-	_ kvadapter.Memory = (*memory)(nil)
-	_ kvadapter.Loader = (*memory)(nil)
-)
+var _ kvadapter.Memory = (*memory)(nil)
 
 func newMemory() *memory { return &memory{store: newStore()} }
 
@@ -123,20 +121,54 @@ func (m *memory) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) 
 	return m.store.Put(ctx, key, rec)
 }
 
-func (m *memory) Load(h attune.KeyHash, buf []byte) (text []byte, rec kvadapter.Record, ok bool) {
+func (m *memory) Attach(kvadapter.Index, uint32) kvadapter.Records { return m }
+
+func (m *memory) key(h kvadapter.Handle) attune.KeyHash {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if rec, ok = m.recs[h]; !ok {
-		return buf[:0], rec, false
+	if m.keys[h-1] == (attune.KeyHash{}) {
+		panic("a handle is used after Free")
 	}
-	text = append(buf[:0], m.texts[h]...)
-	if len(rec.Value) < kvadapter.Large {
-		rec.Value = append([]byte{}, rec.Value...)
-	}
-	return text, rec, true
+	return m.keys[h-1]
 }
 
-func (m *memory) Prefetch(attune.Key, int) bool { return false }
+// Read returns a zero Record if a test has deleted it.
+func (m *memory) Read(h kvadapter.Handle, buf []byte) kvadapter.Record {
+	rec, _ := m.Get(context.Background(), attune.Key{Hash: m.key(h)}, buf)
+	return rec
+}
+
+func (m *memory) Head(h kvadapter.Handle) ([]byte, kvadapter.Stamp, int) {
+	key := m.key(h)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return []byte(m.texts[key]), m.recs[key].Stamp, len(m.recs[key].Value)
+}
+
+func (m *memory) Write(h *kvadapter.Handle, key attune.Key, rec kvadapter.Record) error {
+	if *h != 0 && m.key(*h) != key.Hash {
+		panic("the handle of another key")
+	}
+	err := m.Put(context.Background(), key, rec)
+	if err == nil && *h == 0 {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.keys = append(m.keys, key.Hash)
+		*h = kvadapter.Handle(len(m.keys))
+	}
+	return err
+}
+
+func (m *memory) Free(h kvadapter.Handle) {
+	m.forget(m.key(h))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.keys[h-1] = attune.KeyHash{}
+}
+
+func (m *memory) Prefetch(h kvadapter.Handle) { m.key(h) }
+
+func (m *memory) Compact() bool { return false }
 
 func (m *memory) Used() int64 {
 	m.mu.Lock()

@@ -180,10 +180,11 @@ func (in *importer) flush() (err error) {
 
 // keepHere keeps a record in this process, unless it is there.
 func (in *importer) keepHere(rec *content) error {
-	found, err := in.r.memory.Get(in.ctx, rec.key, in.skip)
-	has, err := in.r.has(rec, &found, err)
-	if has || err != nil {
+	if err := context.Cause(in.ctx); err != nil {
 		return err
+	}
+	if in.r.hasRecord(rec.key.Hash) {
+		return nil
 	}
 	kept, err := in.r.restore(rec, nil)
 	if kept && err == nil {
@@ -317,6 +318,7 @@ func (r *Replica) RestoreLater(key attune.Key, it attune.Item) {
 }
 
 func (r *Replica) restore(rec *content, done func(error)) (kept bool, err error) {
+	defer r.compact()
 	s := r.segment(rec.key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -336,10 +338,10 @@ func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kep
 		e.meta |= uint64(len(key.Text)&0xff) << keyShift
 		r.count(s, e, 1)
 	}
-	record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Value: rec.value}
 	if r.memory != nil {
-		return true, r.memory.Put(context.Background(), key, record)
+		return true, r.store(s, e, key, rec.value)
 	}
+	record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Value: rec.value}
 	// Queue them under the entry's current version, or the bytes of a superseded version in between
 	// would count as newer.
 	r.queue.Put(writebehind.Entry{Key: key, Version: e.version, Record: record, Spare: true}, done)

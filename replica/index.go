@@ -1,11 +1,11 @@
 package replica
 
 import (
-	"math/bits"
 	"sync"
 	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // Segments is how many parts the index has, each under a lock of its own.
@@ -18,8 +18,7 @@ const (
 	segments = Segments
 	// pageLen is small so that a segment's slack is: 256 segments waste at most
 	// 2.5 MiB on pages they have just begun, or are about to give back.
-	pageLen  = 128
-	minHeads = 8
+	pageLen = 128
 )
 
 // entry is what the index keeps of a key: one cache line and no pointer, so the
@@ -31,11 +30,11 @@ type entry struct {
 	cas     uint64
 	// meta is, from the top: expires (42 bits), the low 10 bits of used,
 	// the key's length (8), state (4).
-	meta  uint64
-	flags uint32
-	size  uint32
-	used  uint32 // the high 32 of 42 bits
-	next  uint32 // in the bucket's chain: position + 1, 0 ends it
+	meta   uint64
+	flags  uint32
+	size   uint32
+	used   uint32           // the high 32 of 42 bits
+	record kvadapter.Handle // with a backend in this process; see segment.handle
 }
 
 // The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which
@@ -111,7 +110,7 @@ const (
 
 // bury makes e a dead entry. All that is replicated of it is set.
 func (e *entry) bury(m Mark) {
-	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, next: e.next, flags: deleted}
+	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, record: e.record, flags: deleted}
 	if m.Evicted() {
 		e.flags = evicted
 	}
@@ -144,8 +143,7 @@ func (e *entry) fill(it *attune.Item) {
 	}
 }
 
-// set takes over everything a Change decides. Recency, Fetched and the place in
-// the chain stay.
+// set takes over everything a Change decides. Recency, Fetched and the handle stay.
 func (e *entry) set(it *attune.Item, keyLen int) {
 	e.version, e.stored, e.cas = it.Version, it.Stored, it.CAS
 	e.flags, e.size = it.Flags, uint32(it.Size)
@@ -166,14 +164,15 @@ type page [pageLen]entry
 // segment is one of 256 parts of the index. Its entries are dense, at positions
 // 0 to n-1: removing one moves the last into the hole. So there is no free
 // list, a random position is always an entry, and pages that are not needed any
-// more are given back. The buckets grow and shrink one at a time (linear
-// hashing): no insert ever pays for all.
+// more are given back.
 type segment struct {
 	mu    sync.Mutex // guards everything below; no call that waits is made under it
-	heads []uint32   // per bucket: position + 1 of its first entry, or 0
+	table table
 	pages []*page
 	n     uint32
 
+	// former is the segment that Swap has replaced, until its records are taken over or freed.
+	former *segment
 	// shadow is what an open Cut still needs of this segment, or nil.
 	shadow *shadow
 	// part is what an open Save still wants of this segment, or nil.
@@ -193,29 +192,15 @@ func (s *segment) at(i uint32) *entry {
 
 // memory is the bytes the segment's part of the index takes.
 func (s *segment) memory() int64 {
-	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.heads))*4
-}
-
-// bucket is where a hash belongs: the low bits of its second word, one bit
-// fewer for those buckets that are not split yet.
-func (s *segment) bucket(h attune.KeyHash) uint32 {
-	n := uint32(len(s.heads))
-	mask := uint32(1)<<bits.Len32(n-1) - 1
-	b := uint32(h[1]) & mask
-	if b >= n {
-		b &= mask >> 1
-	}
-	return b
+	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4
 }
 
 // find returns the hash's entry and position, or nil.
 func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
-	for link := s.heads[s.bucket(h)]; link != 0; {
-		e := s.at(link - 1)
-		if e.hash == h {
-			return e, link - 1
+	for i := range s.table.candidates(h[1]) {
+		if e := s.at(i); e.hash == h {
+			return e, i
 		}
-		link = e.next
 	}
 	return nil, 0
 }
@@ -226,34 +211,31 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 		s.pages = append(s.pages, new(page))
 	}
 	s.save(s.n)
-	s.n++
-	if int(s.n) > len(s.heads) {
-		s.split()
+	if s.table.full(s.n) {
+		s.rehash()
 	}
-	b := s.bucket(h)
-	e := s.at(s.n - 1)
-	*e = entry{hash: h, next: s.heads[b]}
-	s.heads[b] = s.n
+	s.table.add(h[1], s.n)
+	e := s.at(s.n)
+	*e = entry{hash: h}
+	s.n++
 	s.enters(h)
 	return e
 }
 
-// remove forgets the entry at position i.
+// remove removes the entry at position i.
 func (s *segment) remove(i uint32) {
 	s.moves(i)
-	*s.linkTo(i) = s.at(i).next
+	s.table.remove(i, s.hashAt)
 	last := s.n - 1
 	if i != last {
 		s.save(i)
-		*s.linkTo(last) = i + 1
+		s.table.move(s.hashAt(last), last, i)
 		*s.at(i) = *s.at(last)
 	}
-	s.n--
-	// A quarter of slack in buckets, and of a page in entries, keep a size that
-	// goes up and down from allocating.
-	for len(s.heads) > minHeads && len(s.heads) > int(s.n)+int(s.n)/4 {
-		s.merge()
+	if s.n--; s.table.sparse(s.n) {
+		s.rehash()
 	}
+	// A quarter of a page of slack keeps a size that goes up and down from allocating.
 	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {
 		if s.shadow != nil {
 			s.shadow.keep(p, s.pages[p])
@@ -263,41 +245,13 @@ func (s *segment) remove(i uint32) {
 	}
 }
 
-// linkTo returns the link that leads to position i.
-func (s *segment) linkTo(i uint32) *uint32 {
-	link := &s.heads[s.bucket(s.at(i).hash)]
-	for *link != i+1 {
-		link = &s.at(*link - 1).next
-	}
-	return link
-}
+func (s *segment) hashAt(i uint32) uint64 { return s.at(i).hash[1] }
 
-// split adds a bucket and moves to it what belongs there from the one whose
-// number lacks the new one's highest bit.
-func (s *segment) split() {
-	added := uint32(len(s.heads))
-	parent := added &^ (1 << (bits.Len32(added) - 1))
-	s.heads = append(s.heads, 0)
-	link := s.heads[parent]
-	s.heads[parent] = 0
-	for link != 0 {
-		e := s.at(link - 1)
-		b := s.bucket(e.hash)
-		link, e.next, s.heads[b] = e.next, s.heads[b], link
-	}
-}
-
-// merge is split undone.
-func (s *segment) merge() {
-	last := uint32(len(s.heads) - 1)
-	parent := last &^ (1 << (bits.Len32(last) - 1))
-	end := &s.heads[parent]
-	for *end != 0 {
-		end = &s.at(*end - 1).next
-	}
-	*end = s.heads[last]
-	s.heads = s.heads[:last]
-	if c := cap(s.heads); c > 4*len(s.heads) && c > 8*minHeads {
-		s.heads = append(make([]uint32, 0, 2*len(s.heads)), s.heads...)
+// rehash replaces the table by one of the right size. The pause is short, as it reads a 256th of the
+// index, in the order of its memory.
+func (s *segment) rehash() {
+	s.table = newTable(s.n)
+	for i := range s.n {
+		s.table.add(s.hashAt(i), i)
 	}
 }

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -217,7 +216,7 @@ func (r *Replica) readIndex(rd io.Reader) (*Prepared, error) {
 func (r *Replica) prepared() *Prepared {
 	in := &Prepared{segs: make([]segment, segments), tombs: r.tombs}
 	for i := range in.segs {
-		in.segs[i].heads = make([]uint32, minHeads)
+		in.segs[i].table = newTable(0)
 	}
 	return in
 }
@@ -268,9 +267,7 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 		e.meta = e.meta&^(0xff<<keyShift) | metaBare // an older release keeps the length of its key
 		in.rules.put(&e)
 	}
-	to := s.insert(e.hash)
-	e.next = to.next
-	*to = e
+	*s.insert(e.hash) = e
 	s.bytes += e.bytes()
 	if e.bare() {
 		in.bare++
@@ -284,14 +281,15 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 }
 
 // Swap is the rest of Install, once for an index. It is quick except for a [kvadapter.Memory] that
-// must delete many records.
+// has many records.
 func (r *Replica) Swap(in *Prepared) {
+	r.swapping.Lock()
+	defer r.swapping.Unlock()
 	r.swap(in)
-	if r.memory != nil {
-		for i := range in.segs {
-			r.forget(&r.segs[i], &in.segs[i])
-		}
+	for i := range in.segs {
+		r.inheritAll(&r.segs[i], &in.segs[i])
 	}
+	r.compactAll()
 	if ws := r.watches.Load(); ws != nil {
 		for _, w := range *ws {
 			w.lost.Add(1)
@@ -315,7 +313,8 @@ func (r *Replica) swap(in *Prepared) {
 				s.shadow.keep(p, pg)
 			}
 		}
-		s.heads, t.heads = t.heads, s.heads
+		s.former = t
+		s.table, t.table = t.table, s.table
 		s.pages, t.pages = t.pages, s.pages
 		s.n, t.n = t.n, s.n
 		s.bytes, t.bytes = t.bytes, s.bytes
@@ -326,22 +325,6 @@ func (r *Replica) swap(in *Prepared) {
 	in.items = r.items.Swap(in.items)
 	in.bare = r.bare.Swap(in.bare)
 	in.expiring = r.expiring.Swap(in.expiring)
-}
-
-// forget deletes the bytes of keys that old, the segment before, had and s does
-// not, a page at a time.
-func (r *Replica) forget(s, old *segment) {
-	for at := uint32(0); at < old.n; at += pageLen {
-		s.mu.Lock()
-		for i := at; i < min(at+pageLen, old.n); i++ {
-			key := attune.Key{Hash: old.at(i).hash}
-			if e, _ := s.find(key.Hash); e == nil || e.dead() {
-				// As in drop, it cannot fail.
-				_ = r.memory.Delete(context.Background(), key)
-			}
-		}
-		s.mu.Unlock()
-	}
 }
 
 // Expiring is the number of entries that have an expiry, expired ones included.

@@ -1,13 +1,11 @@
 package replica
 
 import (
-	"context"
 	"math/bits"
 	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // Mark encodes a key's replicated state in one word: the version of its entry, and in the highest
@@ -83,6 +81,7 @@ func eviction(e *entry) attune.Change {
 // reading it is [ErrGone], and [Replica.Restore] brings the bytes. As to bytes, err and Settle all
 // is as with Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is Mark, applied bool, err error) {
+	defer r.compact()
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,6 +92,7 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 // others. out is called with the results of each Merge, in order, under all locks: it must not call
 // r.
 func (r *Replica) MergeAll(cs []attune.Change, out func(i int, was, is Mark, applied bool, err error)) {
+	defer r.compactAll()
 	now := r.now()
 	r.lockAll()
 	defer r.unlockAll()
@@ -187,7 +187,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			r.put(c)
 			break
 		}
-		err = r.memory.Put(context.Background(), c.Key, kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value})
+		err = r.store(s, e, c.Key, c.Item.Value)
 	case r.memory == nil:
 		if r.stages(c) {
 			r.put(c)
@@ -195,9 +195,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			r.loosen(c.Key.Hash, kept)
 		}
 	case !keeps:
-		if had { // as in drop, it cannot fail
-			_ = r.memory.Delete(context.Background(), c.Key)
-		}
+		r.release(s.handle(e))
 		if !c.Item.Deleted {
 			r.awaited.add(c.Key)
 		}
@@ -307,20 +305,18 @@ func (h Held) Change() attune.Change {
 }
 
 // Fetch calls fn for each entry whose hash matches key: nearly always one, or none. Text and Value
-// come with it only from a [kvadapter.Loader]. They are put in buf, growing it if they must, and
+// come with it only from a [kvadapter.Memory]. They are put in buf, growing it if they must, and
 // valid until fn returns; a Value of [kvadapter.Large] or more is shared and must not be modified.
 // fn must not call r. Fetch returns buf, for the next call.
 //
 // key is of h[0] the highest byte, and of h[1] all others.
 func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 	s := &r.segs[key>>56]
-	loader, _ := r.memory.(kvadapter.Loader)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	floor := r.Floor()
-	for link := s.heads[s.bucket(attune.KeyHash{0, key})]; link != 0; {
-		e := s.at(link - 1)
-		link = e.next
+	for i := range s.table.candidates(key) {
+		e := s.at(i)
 		m := e.mark(floor)
 		if m == 0 || key64(e.hash) != key {
 			continue
@@ -333,13 +329,7 @@ func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 		}
 		held.Item = e.full()
 		held.Item.Fetched, held.Item.Accessed = false, 0
-		if loader != nil && !e.bare() {
-			text, rec, ok := loader.Load(e.hash, buf)
-			buf = text[:0]
-			if ok && r.wrote(&held.Item, &rec) {
-				held.Key.Text, held.Item.Value = text, notNil(rec.Value)
-			}
-		}
+		held.Key.Text, held.Item.Value = r.copyOut(e, &buf)
 		fn(held)
 	}
 	return buf

@@ -144,13 +144,13 @@ func checkModel(t *rapid.T, kind string) {
 
 func since2020(ms int64) int64 { return epoch + ms }
 
-// The index against a map, with few distinct bucket bits so that chains grow,
+// The index against a map, with few distinct hashes so that probes are long and wrap around,
 // and sizes that go up and down.
 func TestSegmentIsAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := &segment{heads: make([]uint32, minHeads)}
+		s := &segment{table: newTable(0)}
 		m := map[attune.KeyHash]attune.Version{}
-		mask := uint64(rapid.SampledFrom([]int{0, 3, 255, 1<<20 - 1}).Draw(t, "mask"))
+		mask := rapid.SampledFrom([]uint64{0, 3 << 30, 255 << 24, 1<<56 - 1}).Draw(t, "mask")
 		var v attune.Version
 		for range rapid.IntRange(1, 6).Draw(t, "phases") {
 			grow := rapid.Bool().Draw(t, "grow")
@@ -158,7 +158,7 @@ func TestSegmentIsAMap(t *testing.T) {
 				v++
 				x := uint64(v) * 0x9e3779b97f4a7c15
 				if grow {
-					h := attune.KeyHash{uint64(v), x & mask}
+					h := attune.KeyHash{uint64(v), x | ^mask}
 					s.insert(h).version = v
 					m[h] = v
 				} else {
@@ -188,16 +188,16 @@ func checkSegment(t *rapid.T, s *segment, m map[attune.KeyHash]attune.Version) {
 		}
 	}
 	linked := 0
-	for _, link := range s.heads {
-		for ; link != 0; link = s.at(link - 1).next {
+	for _, slot := range s.table {
+		if slot != 0 {
 			linked++
 		}
 	}
 	if linked != len(m) {
 		t.Fatalf("%d entries linked, want %d", linked, len(m))
 	}
-	if len(s.heads) < len(m) && len(m) > minHeads || len(s.heads) > minHeads && len(s.heads) > len(m)*5/4+1 {
-		t.Fatalf("%d buckets for %d entries", len(s.heads), len(m))
+	if len(s.table) < len(m)*4/3-1 || len(s.table) > max(minSlots, 3*len(m)) {
+		t.Fatalf("%d slots for %d entries", len(s.table), len(m))
 	}
 	if len(s.pages) > len(m)/pageLen+2 {
 		t.Fatalf("%d pages for %d entries", len(s.pages), len(m))

@@ -201,6 +201,7 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 	} else {
 		s.save(i)
 		r.count(s, e, -1)
+		r.release(&e.record)
 	}
 	e.set(&c.Item, 0)
 	e.meta |= metaBare

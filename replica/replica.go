@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -72,7 +73,7 @@ type Options struct {
 // Replica is one node's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
-	memory  kvadapter.Memory    // backend, if it is one; else nil
+	memory  kvadapter.Records   // of a backend in this process; else nil
 	hot     atomic.Pointer[hot] // nil for none
 	limit   atomic.Int64
 	gen     uint32
@@ -103,6 +104,8 @@ type Replica struct {
 	watches atomic.Pointer[[]*Watch] // nil without watchers
 	awaited awaited                  // with Options.Tombstones and a backend in this process
 
+	swapping sync.Mutex // held by Swap
+
 	rules rules // of flushed prefixes
 
 	sweep   pass // of Dead and Free
@@ -125,7 +128,9 @@ func Open(o Options) *Replica {
 		r.start = time.Now()
 	}
 	r.began = max(r.start.UnixMilli(), epoch)
-	r.memory, _ = o.Backend.(kvadapter.Memory)
+	if m, ok := o.Backend.(kvadapter.Memory); ok {
+		r.memory = m.Attach(r, r.gen)
+	}
 	r.Resize(o.MemoryLimit, o.HotCache)
 	r.rules.secret, r.rules.added = r.Hash([]byte("flushed prefix"))[0], make(chan struct{}, 1)
 	r.durable.init(o.Backend)
@@ -135,7 +140,7 @@ func Open(o Options) *Replica {
 	total := int64(unsafe.Sizeof(*r))
 	for i := range r.segs {
 		s := &r.segs[i]
-		s.heads = make([]uint32, minHeads)
+		s.table = newTable(0)
 		s.counted = s.memory()
 		total += s.counted
 	}
@@ -154,7 +159,7 @@ func (r *Replica) Hash(text []byte) attune.KeyHash {
 // Seed is what the hash is keyed by.
 func (r *Replica) Seed() uint64 { return r.seed }
 
-// segment of a hash: by the top of its first word; buckets use the second.
+// segment of a hash: by the top of its first word; its table uses the second.
 func (r *Replica) segment(h attune.KeyHash) *segment { return &r.segs[h[0]>>56] }
 
 // now is this replica's own clock, for recency and statistics: an entry's time.
@@ -229,7 +234,7 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 			used = time.Now()
 		}
 		var it attune.Item
-		err := r.Load(ctx, key, buf, used, &it)
+		err := r.Load(&key, buf, used, &it)
 		return it, err
 	}
 	var got Got
@@ -248,11 +253,11 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 
 // Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once.
 // It fills in a zero Item, which counts as read at the time used, unless that is zero.
-func (r *Replica) Load(ctx context.Context, key attune.Key, buf []byte, used time.Time, it *attune.Item) error {
+func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.Item) error {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.visible(s, &key)
+	e := r.visible(s, key)
 	if e == nil {
 		return nil
 	}
@@ -266,15 +271,18 @@ func (r *Replica) Load(ctx context.Context, key attune.Key, buf []byte, used tim
 		e.use(r.after(used.Sub(r.start)))
 		e.meta |= metaFetched
 	}
-	rec, err := r.memory.Get(ctx, key, buf)
-	switch {
-	case err == nil && r.wrote(it, &rec):
-		it.Value = notNil(rec.Value)
-	case err == nil, errors.Is(err, kvadapter.ErrNotFound):
-		s.lost(err == nil)
+	h := *s.handle(e)
+	if h == 0 {
+		s.lost(false)
 		return ErrGone
 	}
-	return err
+	rec := r.memory.Read(h, buf)
+	if !r.wrote(it, &rec) {
+		s.lost(rec.Stamp.Version != 0)
+		return ErrGone
+	}
+	it.Value = notNil(rec.Value)
+	return nil
 }
 
 // Got is what a backend outside this process has of a key, for the bytes that the index named when
@@ -355,28 +363,28 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	return true
 }
 
-// Prefetch has the processor fetch what a lookup of key will touch. It is worth its
-// locks when other lookups come in between, and takes steps for that reason, too: 0
-// fetches where the lookup begins, each further one what it finds next. It returns false when the
-// lookup has ended.
-func (r *Replica) Prefetch(key attune.Key, step int) (more bool) {
-	s := r.segment(key.Hash)
+// PrefetchSteps is the number of steps of Prefetch.
+const PrefetchSteps = 3
+
+// Prefetch has the processor fetch what a lookup of key will touch: the table in step 0, then the
+// entry, then the record. Each step needs the memory of the one before, so a caller takes it for many
+// keys before it takes the next.
+func (r *Replica) Prefetch(key attune.KeyHash, step int) {
+	s := r.segment(key)
 	s.mu.Lock()
-	link := &s.heads[s.bucket(key.Hash)]
-	if more = step == 0; more {
-		prefetch.Line(unsafe.Pointer(link))
-	}
-	for left := step; !more && *link != 0; left-- {
-		e := s.at(*link - 1)
-		if more = left == 1; more {
-			prefetch.Line(unsafe.Pointer(e))
-		} else if e.hash == key.Hash {
+	if step == 0 {
+		prefetch.Line(unsafe.Pointer(&s.table[s.table.home(key[1])]))
+	} else {
+		for i := range s.table.candidates(key[1]) {
+			if e := s.at(i); step == 1 {
+				prefetch.Line(unsafe.Pointer(e))
+			} else if e.record != 0 {
+				r.memory.Prefetch(e.record)
+			}
 			break
 		}
-		link = &e.next
 	}
 	s.mu.Unlock()
-	return r.memory != nil && r.memory.Prefetch(key, step) || more
 }
 
 func (r *Replica) stamp(it *attune.Item) kvadapter.Stamp {

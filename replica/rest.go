@@ -84,15 +84,17 @@ func (r *Replica) RemoveLost(ctx context.Context) error {
 			if e.bare() || r.queue.Value(e.hash, e.stored) != nil { // queued for the backend
 				continue
 			}
-			found, err := r.backend.Get(ctx, rec.key, buf)
-			has, err := r.has(&rec, &found, err)
-			if err != nil {
-				s.mu.Unlock()
-				return err
+			_, has := r.textOf(e)
+			if r.memory == nil {
+				found, err := r.backend.Get(ctx, rec.key, buf)
+				if has, err = r.has(&rec, &found, err); err != nil {
+					s.mu.Unlock()
+					return err
+				}
 			}
 			if !has {
 				r.count(s, e, -1)
-				s.remove(at - 1)
+				r.remove(s, at-1)
 			}
 		}
 		r.account(s)

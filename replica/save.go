@@ -45,7 +45,6 @@ const (
 // have changed. There is one at a time, for the engines, which should not wait for a snapshot.
 type Save struct {
 	replica *Replica
-	loader  kvadapter.Loader // nil if bytes are outside this process
 	scanner kvadapter.Scanner
 	now     uint64 // an entry's time: items that expired by then are skipped
 	floor   uint64
@@ -94,9 +93,8 @@ type part struct {
 // that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
 	sv := &Save{replica: r, now: since(now), limit: limit}
-	sv.loader, _ = r.memory.(kvadapter.Loader)
 	sv.scanner, _ = r.backend.(kvadapter.Scanner)
-	if r.memory != nil && sv.loader == nil || r.memory == nil && sv.scanner == nil {
+	if r.memory == nil && sv.scanner == nil {
 		return nil, ErrNoScan
 	}
 	if !r.saving.CompareAndSwap(false, true) {
@@ -159,7 +157,7 @@ func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given,
 func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) error) error {
 	give := func(s *saved) error { return sv.give(s.text, s.item, fn) }
 	var err error
-	if sv.loader != nil {
+	if sv.replica.memory != nil {
 		err = sv.walk(give)
 	} else {
 		err = sv.scan(ctx, give)
@@ -178,7 +176,7 @@ func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attun
 		sv.mu.Lock()
 		it, lost := sv.lost[key.Hash]
 		sv.mu.Unlock()
-		if !lost && sv.loader == nil {
+		if !lost && sv.replica.memory == nil {
 			if it, lost = sv.wanted(key.Hash); lost {
 				rec, err := sv.replica.backend.Get(ctx, key, nil)
 				if err != nil && !errors.Is(err, kvadapter.ErrNotFound) {
@@ -250,7 +248,7 @@ func (sv *Save) giveAside(give func(*saved) error) error {
 	return err
 }
 
-// walk iterates the index, for a backend that loads by hash.
+// walk iterates the index, for a backend in this process.
 func (sv *Save) walk(give func(*saved) error) error {
 	var batch [saveItems]saved
 	for i := range sv.parts {
@@ -338,17 +336,9 @@ func (sv *Save) countGone() {
 
 // load copies an item of an in-process backend.
 func (sv *Save) load(e *entry, to *saved) bool {
-	text, rec, ok := sv.loader.Load(e.hash, to.buf)
-	if text != nil {
-		to.buf = text[:0]
-	}
-	it := e.full()
-	if !ok || !sv.replica.wrote(&it, &rec) {
-		return false
-	}
-	it.Value = notNil(rec.Value)
-	to.text, to.item = text, it
-	return true
+	to.item = e.full()
+	to.text, to.item.Value = sv.replica.copyOut(e, &to.buf)
+	return to.text != nil
 }
 
 // scan lists an external backend, as the index has no key texts.
@@ -461,7 +451,7 @@ func (p *part) leave(s *segment, e *entry) {
 	}
 	var aside saved
 	switch {
-	case sv.loader != nil:
+	case sv.replica.memory != nil:
 		if !sv.load(e, &aside) {
 			sv.lose(e.hash, e.full())
 			return

@@ -31,6 +31,9 @@ func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 
 // scan is Scan with the items of flushed prefixes.
 func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+	if r.memory != nil {
+		return r.scanMemory(ctx, fn)
+	}
 	scanner, ok := r.backend.(kvadapter.Scanner)
 	if !ok {
 		return ErrNoScan

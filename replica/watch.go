@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // Verb is the kind of a change, as a replica sees it: an incr is a set of its result.
@@ -129,8 +128,9 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	case !there || e.stored != c.Item.Stored:
 		ev.Verb = VerbSet
 	}
-	if ev.Key == "" {
-		ev.Key = r.textOf(c.Key.Hash)
+	if ev.Key == "" && e != nil {
+		text, _ := r.textOf(e)
+		ev.Key = string(text)
 	}
 	r.tell(ws, ev)
 }
@@ -152,8 +152,9 @@ func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
 		return
 	}
 	now := r.now()
+	text, _ := r.textOf(e)
 	ev := Event{
-		Verb: VerbEvict, Key: r.textOf(e.hash), Hash: e.hash, Version: e.version,
+		Verb: VerbEvict, Key: string(text), Hash: e.hash, Version: e.version,
 		Size: int(e.size), Time: int64(now) + epoch,
 	}
 	if x := e.expires(); x != 0 {
@@ -163,13 +164,4 @@ func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
 		ev.Verb = VerbExpire
 	}
 	r.tell(ws, ev)
-}
-
-// textOf is the key of a hash, or "" if it is not known in this process.
-func (r *Replica) textOf(h attune.KeyHash) string {
-	if loader, ok := r.memory.(kvadapter.Loader); ok {
-		text, _, _ := loader.Load(h, nil)
-		return string(text)
-	}
-	return ""
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 // heldBytes bounds the updates that wait for their dependencies. More are dropped, and sent
@@ -129,11 +130,13 @@ func (k *core) updates(from uint64, body []byte) {
 			if c.Key.Text != nil {
 				// Most of the time that a change takes goes to waiting for memory.
 				c.Key.Hash = k.replica.Hash(c.Key.Text)
-				k.replica.Prefetch(c.Key, 0)
+				k.replica.Prefetch(c.Key.Hash, 0)
 			}
 		}
-		for i := range batch {
-			k.replica.Prefetch(batch[i].rec.Change.Key, 1)
+		for step := 1; step < replica.PrefetchSteps; step++ {
+			for i := range batch {
+				k.replica.Prefetch(batch[i].rec.Change.Key.Hash, step)
+			}
 		}
 		for i := range batch {
 			progress = k.deliver(&batch[i], now) || progress

@@ -3,27 +3,14 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
-
-// Scan lists the records in an order that follows from the seed.
-func (s *simStore) Scan(_ context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
-	for _, r := range slices.SortedFunc(maps.Values(s.recs), func(a, b simRecord) int { return slices.Compare(a.text, b.text) }) {
-		if !fn(r.text, r.rec.Stamp, len(r.rec.Value)) {
-			break
-		}
-	}
-	return nil
-}
 
 func mustFlushPrefix(t *testing.T, k *core, prefix string) {
 	t.Helper()

@@ -170,7 +170,7 @@ func (n *simNode) boot(founds bool) {
 	n.born = s.now
 	n.paused, n.stirred, n.updating, n.gone = false, false, false, false
 	n.backlog, n.streams, n.draws = nil, make(map[simStream]*simSent), 0
-	n.store = &simStore{node: n, recs: make(map[attune.KeyHash]simRecord)}
+	n.store = &simStore{node: n}
 	n.replica = replica.Open(replica.Options{Backend: n.store, Gen: 1, Seed: 1, Tombstones: true})
 	clock := newClock(n.id, simEpoch+s.now.Milliseconds(), n.mono)
 	clock.wrong = func() time.Duration { return n.skew }

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"slices"
 
 	"github.com/attunekv/attune"
@@ -11,8 +10,11 @@ import (
 // simStore is a compact backend. In very large simulations the nodes share the bytes,
 // which are never modified.
 type simStore struct {
+	kvadapter.Backend // nil: simulations use the records only
+
 	node *simNode
-	recs map[attune.KeyHash]simRecord
+	recs map[kvadapter.Handle]simRecord
+	last kvadapter.Handle
 }
 
 type simRecord struct {
@@ -20,48 +22,41 @@ type simRecord struct {
 	rec  kvadapter.Record
 }
 
-var (
-	_ kvadapter.Memory = (*simStore)(nil)
-	_ kvadapter.Loader = (*simStore)(nil)
-)
+var _ kvadapter.Memory = (*simStore)(nil)
 
-func (s *simStore) Get(_ context.Context, key attune.Key, buf []byte) (kvadapter.Record, error) {
-	r, ok := s.recs[key.Hash]
-	if !ok {
-		return kvadapter.Record{}, kvadapter.ErrNotFound
-	}
-	r.rec.Value = append(buf[:0], r.rec.Value...)
-	return r.rec, nil
+func (s *simStore) Attach(kvadapter.Index, uint32) kvadapter.Records {
+	s.recs = make(map[kvadapter.Handle]simRecord)
+	return s
 }
 
-func (s *simStore) Load(h attune.KeyHash, buf []byte) ([]byte, kvadapter.Record, bool) {
-	r, ok := s.recs[h]
-	if !ok {
-		return buf[:0], kvadapter.Record{}, false
-	}
-	n := len(r.text)
-	buf = append(append(buf[:0], r.text...), r.rec.Value...)
-	r.rec.Value = buf[n:]
-	return buf[:n], r.rec, true
+func (s *simStore) Read(h kvadapter.Handle, buf []byte) kvadapter.Record {
+	rec := s.recs[h].rec
+	rec.Value = append(buf[:0], rec.Value...)
+	return rec
 }
 
-func (s *simStore) Put(_ context.Context, key attune.Key, rec kvadapter.Record) error {
+func (s *simStore) Head(h kvadapter.Handle) ([]byte, kvadapter.Stamp, int) {
+	r := s.recs[h]
+	return r.text, r.rec.Stamp, len(r.rec.Value)
+}
+
+func (s *simStore) Write(h *kvadapter.Handle, key attune.Key, rec kvadapter.Record) error {
 	r := simRecord{key.Text, rec}
 	if len(s.node.net.nodes) <= simDirect {
 		r = simRecord{slices.Clone(r.text), kvadapter.Record{Stamp: rec.Stamp, Value: slices.Clone(rec.Value)}}
 	}
-	s.recs[key.Hash] = r
+	if *h == 0 {
+		s.last++
+		*h = s.last
+	}
+	s.recs[*h] = r
 	if s.node.net.stored != nil {
 		s.node.net.stored(s.node, rec.Stamp.Version)
 	}
 	return nil
 }
 
-func (s *simStore) Delete(_ context.Context, key attune.Key) error {
-	delete(s.recs, key.Hash)
-	return nil
-}
-
-func (s *simStore) Used() int64                   { return 0 }
-func (s *simStore) Prefetch(attune.Key, int) bool { return false }
-func (s *simStore) Close() error                  { return nil }
+func (s *simStore) Free(h kvadapter.Handle)   { delete(s.recs, h) }
+func (s *simStore) Used() int64               { return 0 }
+func (s *simStore) Prefetch(kvadapter.Handle) {}
+func (s *simStore) Compact() bool             { return false }

@@ -528,7 +528,7 @@ var fuzzNode = &simNode{net: &simNet{}}
 
 // fuzzCore is a member that knows another, 2.
 func fuzzCore(causal bool) *core {
-	r := replica.Open(replica.Options{Backend: &simStore{node: fuzzNode, recs: map[attune.KeyHash]simRecord{}}, Seed: 1, Gen: 1, Tombstones: true})
+	r := replica.Open(replica.Options{Backend: &simStore{node: fuzzNode}, Seed: 1, Gen: 1, Tombstones: true})
 	k := newCore(1, causal, r, newClock(1, simEpoch, func() time.Duration { return time.Minute }), nowhere{}, zap.NewNop())
 	k.setMembers([]member{{2, "two", true}})
 	return k

@@ -477,11 +477,13 @@ func (c *core) applyRecords(e *pb.Entry) {
 			}
 			if key := &rec.Change.Key; key.Text != nil {
 				key.Hash = c.replica.Hash(key.Text)
-				c.replica.Prefetch(*key, 0)
+				c.replica.Prefetch(key.Hash, 0)
 			}
 		}
-		for i := range recs {
-			c.replica.Prefetch(recs[i].Change.Key, 1)
+		for step := 1; step < replica.PrefetchSteps; step++ {
+			for i := range recs {
+				c.replica.Prefetch(recs[i].Change.Key.Hash, step)
+			}
 		}
 		for i := range recs {
 			c.applyRecord(&recs[i], len(e.GetData()))

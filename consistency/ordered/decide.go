@@ -98,7 +98,7 @@ func (c *core) flushTime() int64 {
 func (c *core) prefetch(r *request, step int) {
 	if !r.done { // else its ops belong to the caller again
 		for i := range r.ops[:min(len(r.ops), lookahead)] {
-			c.replica.Prefetch(r.ops[i].Key, step)
+			c.replica.Prefetch(r.ops[i].Key.Hash, step)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (c *core) decide() {
 			break
 		}
 		if i%lookahead == 0 {
-			for step := range 2 {
+			for step := range replica.PrefetchSteps {
 				for _, next := range c.writes[i:min(i+lookahead, len(c.writes))] {
 					c.prefetch(next, step)
 				}

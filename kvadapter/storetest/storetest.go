@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"encoding/binary"
+
 	"github.com/zeebo/xxh3"
 
 	"github.com/attunekv/attune"
@@ -32,6 +33,9 @@ func Key(text string) attune.Key {
 	h := xxh3.Hash128Seed([]byte(text), 1)
 	return attune.Key{Text: []byte(text), Hash: attune.KeyHash{h.Hi, h.Lo}}
 }
+
+// Gen is the generation with which a [kvadapter.Memory] must be attached, to an index that accepts any key.
+const Gen = 7
 
 // Value is n bytes that no other seed makes. From the second page on only the first word of
 // each page is new: under the race detector a loop over megabytes takes longer than to store them.
@@ -144,7 +148,7 @@ func same(t *testing.T, key attune.Key, got, want kvadapter.Record) {
 }
 
 func record(n int, version uint64) kvadapter.Record {
-	return kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 7, Version: attune.Version(version)}, Value: Value(n, version)}
+	return kvadapter.Record{Stamp: kvadapter.Stamp{Gen: Gen, Version: attune.Version(version)}, Value: Value(n, version)}
 }
 
 // sizesUpTo is lengths where something may change: every short one, and those
@@ -250,6 +254,11 @@ func (s *suite) stamps() {
 	stamps := []kvadapter.Stamp{
 		{}, {Gen: math.MaxUint32, Version: math.MaxUint64}, {Version: 1}, {Gen: 1},
 		{Gen: 2, Version: 1 << 63}, {Gen: 1, Version: 5}, {Gen: 1, Version: 4},
+	}
+	if _, ok := s.b.(kvadapter.Memory); ok {
+		for i := range stamps {
+			stamps[i].Gen = Gen
+		}
 	}
 	for _, n := range []int{0, 30, 5000, kvadapter.Large + 5} {
 		for i, stamp := range stamps {
@@ -488,7 +497,7 @@ func (s *suite) multi() {
 }
 
 func (s *suite) memory() {
-	memory, ok := s.b.(kvadapter.Memory)
+	memory, ok := s.b.(interface{ Used() int64 })
 	if !ok {
 		if err := s.b.Delete(s.Context(), attune.Key{Hash: s.key("k").Hash}); err != nil {
 			s.Errorf("Delete without a text: %v", err)

@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+func openEmbedded(t *testing.T) *Replica {
+	b, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Open(Options{Backend: b, Gen: 1})
+}
+
+func backendStat(r *Replica, name string) int64 {
+	for _, s := range r.backend.(kvadapter.Statter).Stats() {
+		if s.Name == name {
+			return s.Value
+		}
+	}
+	return -1
+}
+
+func deleteOf(key attune.Key, v attune.Version) *attune.Change {
+	return &attune.Change{Key: key, Item: attune.Item{Deleted: true, Version: v}, Prior: attune.AnyVersion}
+}
+
+// Items stay readable while their records are moved and the index is replaced, and no record leaks.
+func TestRecordsFollowTheirEntries(t *testing.T) {
+	const n, every = 6000, 10
+	r, peer := openEmbedded(t), openEmbedded(t)
+	key := func(i int) attune.Key { return keyOf(r, fmt.Sprint(i)) }
+	value := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), []int{0, 700, 5000}[i%3]) }
+	for i := 0; i < n; i += every {
+		mustApply(t, peer, put(key(i), attune.Version(i+1), value(i)))
+	}
+	index := snapshot(t, peer)
+	for name, remove := range map[string]func(){
+		"install": func() { mustInstall(t, r, index) },
+		"delete": func() {
+			for i := range n {
+				if i%every != 0 {
+					mustApply(t, r, deleteOf(key(i), n+1))
+				}
+			}
+		},
+	} {
+		r = openEmbedded(t)
+		for i := range n {
+			mustApply(t, r, put(key(i), attune.Version(i+1), value(i)))
+		}
+		var stop atomic.Bool
+		var reader sync.WaitGroup
+		reader.Go(func() {
+			for last := false; !last; {
+				last = stop.Load()
+				for i := 0; i < n; i += every {
+					for step := range PrefetchSteps {
+						r.Prefetch(key(i).Hash, step)
+					}
+					if it, err := r.Get(t.Context(), key(i), nil, true); err != nil || string(it.Value) != value(i) {
+						t.Errorf("%s: key %d has %d bytes, %v", name, i, len(it.Value), err)
+						return
+					}
+				}
+			}
+		})
+		remove()
+		stop.Store(true)
+		reader.Wait()
+		audit(t, r)
+		if used := r.memory.Used(); used != peer.memory.Used() || backendStat(r, "chunks_moved") == 0 || backendStat(r, "bytes_taken") > used*108/100+2<<20 {
+			t.Errorf("%s: %v, want %d bytes used", name, r.backend.(kvadapter.Statter).Stats(), peer.memory.Used())
+		}
+	}
+}
+
+// Between the two halves of Swap the former index has the handles.
+func TestChangesDuringSwap(t *testing.T) {
+	r := openEmbedded(t)
+	for _, text := range []string{"read", "written", "deleted", "idle"} {
+		mustApply(t, r, put(keyOf(r, text), 1, "old"))
+	}
+	in, err := r.Prepare(bytes.NewReader(snapshot(t, r)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustApply(t, r, put(keyOf(r, "dropped"), 1, "old"))
+	r.swap(in)
+	mustGet(t, r, keyOf(r, "read"), "old")
+	long := strings.Repeat("new", 100)
+	mustApply(t, r, put(keyOf(r, "written"), 2, long))
+	mustApply(t, r, deleteOf(keyOf(r, "deleted"), 2))
+	for i := range in.segs {
+		r.inheritAll(&r.segs[i], &in.segs[i])
+	}
+	for text, value := range map[string]string{"read": "old", "written": long, "idle": "old"} {
+		mustGet(t, r, keyOf(r, text), value)
+	}
+	if n := backendStat(r, "records"); n != 3 {
+		t.Errorf("%d records, want 3", n)
+	}
+}
+
+func TestScanListsOnceWhileEntriesMove(t *testing.T) {
+	const n = 5000
+	r := openEmbedded(t)
+	for i := range n {
+		mustApply(t, r, put(keyOf(r, fmt.Sprint("stays", i)), 1, ""))
+		mustApply(t, r, put(keyOf(r, fmt.Sprint("other", i)), 1, ""))
+	}
+	rng, seen, calls := rand.New(rand.NewPCG(1, 1)), map[string]bool{}, 0
+	err := r.Scan(t.Context(), func(key []byte, _ attune.Item) bool {
+		if key[0] == 's' {
+			seen[string(key)] = true
+			calls++
+		} else {
+			mustApply(t, r, deleteOf(keyOf(r, string(key)), 2))
+			mustApply(t, r, put(keyOf(r, fmt.Sprint("other", rng.Uint64())), 1, ""))
+		}
+		return true
+	})
+	if err != nil || len(seen) != n || calls != n {
+		t.Errorf("%d keys in %d calls, want %d; %v", len(seen), calls, n, err)
+	}
+}
