@@ -114,7 +114,7 @@ func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 	n.mu.Unlock()
 	if n.curConns.Add(1) > int64(n.inUse().MaxConns) || tooMany {
 		n.curConns.Add(-1)
-		n.leftHost(host)
+		n.releaseHost(host)
 		n.rejectedConns.Add(1)
 		c.SetWriteDeadline(time.Now().Add(time.Second))
 		c.Write([]byte("ERROR Too many open connections\r\n"))
@@ -133,7 +133,7 @@ func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 		n.mu.Lock()
 		delete(n.conns, id)
 		n.mu.Unlock()
-		n.leftHost(host)
+		n.releaseHost(host)
 		n.curConns.Add(-1)
 	}
 	looped := len(n.loops) > 0 && secure == nil
@@ -155,7 +155,7 @@ func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 	}
 	n.background.Go(func() {
 		if secure != nil {
-			t := n.shake(c, secure)
+			t := n.handshake(c, secure)
 			switch {
 			case t == nil:
 				c.Close()
@@ -173,8 +173,8 @@ func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 	})
 }
 
-// leftHost counts the end of a connection from an address.
-func (n *Node) leftHost(host string) {
+// releaseHost decrements the connection count of an address.
+func (n *Node) releaseHost(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.hosts[host]--; n.hosts[host] == 0 {

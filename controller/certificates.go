@@ -29,8 +29,8 @@ func (n *Node) openTLS(context.Context) error {
 	return err
 }
 
-// tlsFiles returns the TLS files of a port: own, and what that does not name from those that
-// all ports share. They are closed with the node.
+// tlsFiles returns the TLS files of a port: those in own, and the shared ones for the rest. They are
+// closed with the node.
 func (n *Node) tlsFiles(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	names := own.Or(n.cfg.TLS)
 	if n.cfg.PeerTLS.on() && names == n.cfg.PeerTLS.Files.Or(n.cfg.TLS) {
@@ -69,8 +69,8 @@ func (n *Node) openFiles(names tlsfiles.Names) (*tlsfiles.Files, error) {
 	return f, nil
 }
 
-// refreshCerts answers `refresh_certs`, with which scripts have memcached read its files after
-// they have replaced them. Here that only saves the wait for the next look.
+// refreshCerts answers `refresh_certs`, which scripts send to memcached after replacing its TLS
+// files. Here it only saves the wait for the next poll.
 func (n *Node) refreshCerts() string {
 	n.certificates.mu.Lock()
 	defer n.certificates.mu.Unlock()

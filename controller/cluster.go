@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// The calls between controllers. Package admin has the kinds before them.
+// The call kinds between controllers. Package admin uses the lower numbers.
 const (
 	callExecute byte = cluster.MinOwnKind + 1 + iota
 	callReport
@@ -39,9 +39,9 @@ func handleJSON[Q, A any](c *cluster.Cluster, kind byte, fn func(context.Context
 	})
 }
 
-// askAll makes such a call to all members at once; fn is the handler here. It returns the responses
-// by id, and the errors of the other members, with their names.
-func askAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluster.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
+// callAll makes a JSON call to all members concurrently; fn is the local handler. It returns the
+// responses by id, and the errors of the other members, with their names.
+func callAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluster.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
@@ -129,9 +129,9 @@ func (n *Node) monitorFatal(fatal <-chan error) {
 	})
 }
 
-// mustStop has Fatal deliver a reason, and ends Open if that is still in progress.
+// mustStop delivers a reason on Fatal, and aborts Open if it is still in progress.
 func (n *Node) mustStop(err error) {
-	n.giveUp(err)
+	n.abortOpen(err)
 	select {
 	case n.fatal <- err:
 	default: // it has a reason already
@@ -141,7 +141,7 @@ func (n *Node) mustStop(err error) {
 // Fatal delivers the reason why this node cannot continue, if there is one. Close it then.
 func (n *Node) Fatal() <-chan error { return n.fatal }
 
-// errOpening is why a node is not ready that has not joined or bootstrapped its cluster yet.
+// errOpening is the readiness error until the node has joined or bootstrapped its cluster.
 var errOpening = errors.New("looking for the other controllers")
 
 // opening returns what Open waits for.

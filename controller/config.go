@@ -64,8 +64,8 @@ type Config struct {
 	Pprof bool
 	// Level is the consistency level.
 	Level consistency.Level
-	// Peer is the address for connections of other controllers; PeerAdvertise is the one that they
-	// are told, if it differs.
+	// Peer is the listen address for peers; PeerAdvertise is the address advertised to them, if it
+	// differs.
 	Peer, PeerAdvertise string
 	// Gossip is the address of membership, TCP and UDP.
 	Gossip string
@@ -75,18 +75,19 @@ type Config struct {
 	Join []string
 	// Expect is the number of controllers required to bootstrap a new cluster.
 	Expect int
-	// Shards is into how many parts the keys are divided; 1: every controller has all of them. It is
-	// for a new cluster, and the same on all controllers. The rest is for more than one: Replicas is on
-	// how many controllers each part is, Zone what fails together with this controller, and
-	// ReplaceAfter when the parts of a controller that is away are copied to others.
+	// Shards is the number of shards of a new cluster, the same on all controllers; with 1, every
+	// controller has all keys. The other fields apply to several shards: Replicas is the replication
+	// factor, Zone this controller's failure domain, and ReplaceAfter how long a controller may be
+	// down before its replicas are rebuilt on peers.
 	Shards, Replicas int
 	Zone             string
 	ReplaceAfter     time.Duration
-	// Keyspaces are those of a new cluster. One that exists must have them, or have had them; none
-	// accepts any. KeyspaceBackends are the kvadapter URLs that they may name.
+	// Keyspaces is the keyspace table of a new cluster. For an existing cluster it must match the
+	// current or an earlier table; an empty one matches any. KeyspaceBackends are the kvadapter URLs
+	// that keyspaces may refer to.
 	Keyspaces        keyspace.Table
 	KeyspaceBackends map[string]string
-	// Reads applies to keyspaces that do not say otherwise.
+	// Reads is the default read policy of keyspaces.
 	Reads keyspace.Reads
 	// DataDir is the directory of the replication log. Empty: none, or one beside the values if
 	// Backend stores these in a directory of this machine. Sync is when it is synced: os or always.
@@ -139,7 +140,7 @@ type Config struct {
 
 	// EnableFaults allows /fault on Admin to disturb the network and the clock of this node.
 	EnableFaults bool
-	// Settings are those that this was made of, for /config.
+	// Settings are the source of this Config, for /config.
 	Settings []Setting
 
 	Log *zap.Logger
@@ -154,7 +155,7 @@ type Config struct {
 	// LogSample limits repeated lines of Log.
 	LogSample LogSample
 
-	// foundShards says that the data directory or the cluster has turned out to have shards.
+	// foundShards is set if the data directory or the cluster turned out to be sharded.
 	foundShards bool
 	// goroutines serves every connection on its own goroutine, as on systems without event loops;
 	// set by tests.
@@ -382,7 +383,7 @@ func (c *Config) validateShards(bad func(key, format string, args ...any) error)
 	case c.WarmFrom != "":
 		return bad("shards", "several, or keyspaces, are not possible together with warm-from")
 	}
-	return c.suits(c.table(), c.Replicas)
+	return c.checkKeyspaces(c.table(), c.Replicas)
 }
 
 // splitAddr returns the arguments of net.Listen for a.

@@ -36,8 +36,8 @@ func (c *Config) validateBackends() error {
 	return nil
 }
 
-// suits returns why this controller cannot hold the keyspaces of a complete table, or nil.
-func (c *Config) suits(t keyspace.Table, replicas int) error {
+// checkKeyspaces returns why this controller cannot hold the keyspaces of a complete table, or nil.
+func (c *Config) checkKeyspaces(t keyspace.Table, replicas int) error {
 	if err := t.Check(); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ type Node struct {
 	conf    atomic.Pointer[Config] // see inUse
 	log     *zap.Logger
 	started time.Time
-	ctx     context.Context // ends with the node; that of commands
+	ctx     context.Context // ends with the node; commands use it
 	cancel  context.CancelCauseFunc
 
 	// root is the one shard or, if there are several, the directory; keeper then has the others. They
@@ -46,14 +46,14 @@ type Node struct {
 	backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
 	repairRate consistency.Limiter
 	old        *oldFleet   // nil without warm-from; set before clients are served
-	room       *room.Watch // on the disks that are written to; nil if there are none
+	room       *room.Watch // monitors free disk space; nil if no disk is written to
 	// cluster is set while the engine still joins or bootstraps it, and later.
 	cluster atomic.Pointer[cluster.Cluster]
-	// engines are those of the replicas here, once one is open.
+	// engines lists the local shards, once one is open.
 	engines   atomic.Pointer[[]admin.Shard]
 	opened    atomic.Bool             // Open is done: before, only the admin address answers
-	giveUp    context.CancelCauseFunc // ends Open
-	fatal     chan error              // has room for one
+	abortOpen context.CancelCauseFunc // ends Open
+	fatal     chan error              // capacity 1
 	events    admin.Events            // of log
 	admin     *admin.Server
 	adminAddr string // as bound; empty without one
@@ -143,7 +143,7 @@ func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 	n.conf.Store(&n.cfg)
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
-	n.giveUp, n.resharder.n = giveUp, n
+	n.abortOpen, n.resharder.n = giveUp, n
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.resetAt.Store(new(figures))
 	n.admin = n.newAdmin()
@@ -249,7 +249,7 @@ func (n *Node) openLoops(context.Context) (err error) {
 	return err
 }
 
-// route returns the shard of key, nil if that is not here, and sets the hash of the key if it has
+// route returns the shard of key, nil if it is not local, and sets the hash of the key if it has
 // none.
 func (n *Node) route(key *attune.Key) *shard {
 	sh := n.root.Load()
@@ -271,7 +271,7 @@ func (n *Node) shardCount() int {
 	return n.cfg.Shards
 }
 
-// level is that of keys in no other keyspace.
+// level returns the consistency level of the default keyspace.
 func (n *Node) level() consistency.Level {
 	if plan := n.plan(); plan != nil {
 		return levelOf(plan.Spaces.Of(nil))
@@ -372,7 +372,8 @@ func (n *Node) Close(ctx context.Context) error {
 			<-l.done
 		}
 		n.background.Wait()
-		// Peers that forward commands get a last call like clients, and so learn to use another holder.
+		// Peers that forward commands get the same grace period as clients, and so switch to another
+		// holder.
 		for k := n.keeper.Load(); k != nil && (k.executing.Load() > 0 || time.Since(began) < drainGrace) && sleep(n.ctx, time.Millisecond); {
 		}
 	}()

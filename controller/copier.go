@@ -17,20 +17,21 @@ import (
 )
 
 const (
-	// copiers copy at the same time, each copyKeys keys at once, in requests of about copyBytes.
+	// copiers is the number of concurrent workers. Each copies copyKeys keys at once, in requests of
+	// about copyBytes.
 	copiers   = 8
 	copyKeys  = 256
 	copyBytes = 512 << 10
-	// Commands are held for the last pass once one has taken less than shortPass or, after mostPasses,
-	// less than longPass.
-	shortPass  = 100 * time.Millisecond
-	longPass   = holdMost / 4
-	mostPasses = 20
+	// Commands are held for the final pass once a pass has taken less than shortPass or, after
+	// maxPasses, less than longPass.
+	shortPass = 100 * time.Millisecond
+	longPass  = holdTimeout / 4
+	maxPasses = 20
 	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
 	// ends the attempt.
 	copyTimeout = 30 * time.Second
-	// changesRoom is how many changes may wait to be noted.
-	changesRoom = 1 << 18
+	// changesBuffer is the capacity of the queue of change events.
+	changesBuffer = 1 << 18
 )
 
 // copier copies keys of a replica into other shards, by writes like those of clients.
@@ -42,7 +43,8 @@ type copier struct {
 	selects func(key []byte) bool
 	copied  *atomic.Int64
 	changes *changes // which the caller closes
-	// inUse says that clients use to, so that a flush is executed there, too, in no order with copies.
+	// inUse is set if clients already use the target shards. Then a flush is executed there too,
+	// unordered with respect to the copies.
 	inUse bool
 	// texts are the keys that were copied: a flush names none, and an eviction may name only a hash.
 	texts map[attune.KeyHash]string
@@ -51,19 +53,19 @@ type copier struct {
 func (k *keeper) newCopier(ctx context.Context, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
 	return &copier{
 		k: k, ctx: ctx, old: old, to: to, selects: selects, copied: copied,
-		changes: watchChanges(old.replica, changesRoom/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
+		changes: watchChanges(old.replica, changesBuffer/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
 	}
 }
 
-// catchUp copies the items that have changed, until these are few.
+// catchUp copies changed items until few remain.
 func (c *copier) catchUp() error {
 	for pass := 1; ; pass++ {
 		began := time.Now()
 		err := c.copyChanges()
 		switch took := time.Since(began); {
-		case err != nil, took < shortPass, pass >= mostPasses && took < longPass:
+		case err != nil, took < shortPass, pass >= maxPasses && took < longPass:
 			return err
-		case pass >= mostPasses:
+		case pass >= maxPasses:
 			return errors.New("clients write faster than items are copied: retry at a quieter time")
 		}
 	}
@@ -94,7 +96,7 @@ func (c *copier) copyChanges() error {
 	return c.pass(nil, func(each func([]byte) bool) error {
 		for hash, text := range changed.keys {
 			text = cmp.Or(text, c.texts[hash])
-			// Without a text it was never copied, which is right if it is gone.
+			// A key without a known text was never copied, which is correct if it no longer exists.
 			if text == "" && c.old.replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
 				return errors.New("the replica of this controller was being repaired: retry")
 			}
@@ -109,12 +111,12 @@ func (c *copier) copyChanges() error {
 // versionKey is written and deleted to learn or to raise the newest version of a shard.
 const versionKey = reserved + "version"
 
-// raiseVersions has the new shards continue above every version of the old one, whose clock may be
-// ahead of theirs: else the cas of a key could go back, or repeat.
+// raiseVersions makes the new shards continue above every version of the old one, whose clock may be
+// ahead of theirs. Otherwise the cas of a key could decrease or repeat.
 func (c *copier) raiseVersions() error {
 	key := c.old.key(versionKey)
 	ops := []attune.Op{{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}}, {Verb: attune.Delete, Key: key}}
-	res, err := c.old.write(c.ctx, holdMost, ops...)
+	res, err := c.old.write(c.ctx, holdTimeout, ops...)
 	if err != nil || res[0].Status != attune.Stored {
 		return errors.Join(errors.New("the old shard does not tell its newest version"), err)
 	}
@@ -122,8 +124,8 @@ func (c *copier) raiseVersions() error {
 	return c.k.executeAll(c.ctx, c.to, ops)
 }
 
-// pass makes the keys that list names in the new shards what they are in the old one. Without
-// a rate it hurries.
+// pass copies the current state of the keys in list from the old shard to the new ones. Without a
+// rate it runs unthrottled.
 func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
 	group, ctx := errgroup.WithContext(c.ctx)
 	if group.SetLimit(copiers); rate != nil && !c.old.remote {
@@ -240,14 +242,14 @@ func (k *keeper) executeAll(ctx context.Context, to *placement.Space, ops []attu
 	return nil
 }
 
-// changes notes which keys of a replica change.
+// changes tracks which keys of a replica change.
 type changes struct {
-	watch *replica.Watch
-	asked chan struct{} // closed at the end
-	told  chan changed  // closed after that
+	watch     *replica.Watch
+	requests  chan struct{} // closed at the end
+	responses chan changed  // closed after that
 }
 
-// changed is what has, since it was last taken.
+// changed holds the changes since the last take.
 type changed struct {
 	keys    map[attune.KeyHash]string // "" where the text is unknown
 	flushed map[string]bool           // prefixes
@@ -274,7 +276,7 @@ func watchChanges(r *replica.Replica, room int, selects func([]byte) bool) *chan
 }
 
 func (c *changes) run(selects func([]byte) bool) {
-	defer close(c.told)
+	defer close(c.responses)
 	all := noChanges()
 	note := func(ev replica.Event) {
 		if all.lost = all.lost || ev.Lost > 0; ev.Verb == replica.VerbFlush {
@@ -287,7 +289,7 @@ func (c *changes) run(selects func([]byte) bool) {
 		select {
 		case ev := <-c.watch.Events():
 			note(ev)
-		case _, open := <-c.asked:
+		case _, open := <-c.requests:
 			if !open {
 				return
 			}
@@ -295,7 +297,7 @@ func (c *changes) run(selects func([]byte) bool) {
 				note(<-c.watch.Events())
 			}
 			all.lost = all.lost || c.watch.Lost() > 0
-			c.told <- all
+			c.responses <- all
 			all = noChanges()
 		}
 	}
@@ -303,12 +305,12 @@ func (c *changes) run(selects func([]byte) bool) {
 
 // take returns all changes that took effect between the previous call and this one.
 func (c *changes) take() changed {
-	c.asked <- struct{}{}
-	return <-c.told
+	c.requests <- struct{}{}
+	return <-c.responses
 }
 
 func (c *changes) close() {
 	c.watch.Close()
-	close(c.asked)
-	<-c.told
+	close(c.requests)
+	<-c.responses
 }

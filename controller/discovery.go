@@ -13,13 +13,13 @@ import (
 
 // discovery is the last response to `config get cluster`, in a cluster.
 type discovery struct {
-	mu      sync.Mutex // guards the rest
-	servers directory
-	told    cluster.Servers // what the other controllers know of it
+	mu         sync.Mutex // guards the rest
+	servers    directory
+	advertised cluster.Servers // as advertised to peers
 }
 
-// directory lists the servers for clients: addresses with TLS, and without. A client gets those of
-// the kind that it has used to ask.
+// directory lists the servers for clients: addresses with TLS, and without. A client gets the kind
+// that its own connection uses.
 type directory struct{ plain, secure []protocol.Server }
 
 // add adds an address of the setting listen of a controller that is reached at elsewhere.
@@ -112,7 +112,7 @@ func (n *Node) servers(asked string, secure bool) (version int64, servers []prot
 	d := &n.discovery
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	now := d.told
+	now := d.advertised
 	changed := len(all.plain)+len(all.secure) > 0 && all.hash() != now.Hash
 	if changed {
 		d.servers, now.Hash = all, all.hash()
@@ -126,13 +126,13 @@ func (n *Node) servers(asked string, secure bool) (version int64, servers []prot
 	}
 	switch clock := uint64(time.Now().Unix()); {
 	case !changed:
-	case now.Version == d.told.Version: // no other controller has this list
+	case now.Version == d.advertised.Version: // no other controller has this list
 		now.Version = max(clock, newest+1)
-	case d.told.Version == 0: // before its restart this one may have had a larger version
+	case d.advertised.Version == 0: // before its restart this one may have had a larger version
 		now.Version = max(clock, now.Version)
 	}
-	if now != d.told {
-		d.told = now
+	if now != d.advertised {
+		d.advertised = now
 		c.SetServers(now)
 	}
 	return int64(now.Version), d.servers.of(secure)

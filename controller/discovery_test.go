@@ -82,8 +82,8 @@ func TestClientsFindTheControllers(t *testing.T) {
 			// One whose clock is ahead has made a larger version of the same list.
 			ahead := &nodes[2].discovery
 			ahead.mu.Lock()
-			ahead.told.Version += 100
-			nodes[2].cluster.Load().SetServers(ahead.told)
+			ahead.advertised.Version += 100
+			nodes[2].cluster.Load().SetServers(ahead.advertised)
 			ahead.mu.Unlock()
 			attunetest.Eventually(t, "all have its version", func() bool { return found(addrs...) >= first+100 })
 			first += 100

@@ -12,7 +12,7 @@
 //	tls.go           clients with TLS; tls_linux.go: on an event loop
 //	certificates.go  TLS files of all ports; secure.go: how the other ports speak TLS
 //	login.go         users, and which commands they may execute
-//	counters.go      what sessions count; stats.go, metrics.go: shown
+//	counters.go      what sessions count; stats.go, metrics.go: their output
 //	tracer.go        sampled commands, for an OpenTelemetry collector; trace.go: one for an operator
 //	logsample.go     repeated lines of the log
 //	cluster.go       the peer port; discovery.go: the list of controllers for clients
@@ -20,12 +20,12 @@
 //	shards.go        the keeper of several shards; shard_*.go: its replicas, reports, recovery and cleanup
 //	placement.go     changes of the map of shards; routes.go: which shard has a key
 //	split.go         a batch, divided by shard; remote*.go: its parts for other controllers
-//	reshard.go       from one shard to several; reshard_coordinator.go: who leads it
+//	reshard.go       from one shard to several; reshard_coordinator.go: its coordinator
 //	keyspaces.go     changes of their table; keyspace_*.go: their limits and reports
-//	migration.go     keys change over to other shards; copier.go: the copy; gate.go: held commands
+//	migration.go     keys move to other shards; copier.go: the copy; gate.go: held commands
 //	read_rule.go     what a port or request demands of a read; read_barrier.go: how that is met
 //	freshness.go     the age of replicas
-//	gateway.go       commands that come by HTTP
+//	gateway.go       commands over HTTP
 //	fleet.go         servers of a backend
 //	oldfleet.go      memcached servers that this cluster takes over from; oldfleet_session.go: their sessions
 //	left.go          a controller that was removed from its cluster

@@ -14,23 +14,24 @@ import (
 )
 
 const (
-	// measureEvery is the shortest time between two measurements of a replica's age, and
-	// measureRarely the longest.
-	measureEvery  = 100 * time.Millisecond
-	measureRarely = time.Second
+	// minMeasureInterval and maxMeasureInterval bound the time between two measurements of a
+	// replica's age.
+	minMeasureInterval = 100 * time.Millisecond
+	maxMeasureInterval = time.Second
 	// wantedFor is how long the age is measured after a request has needed it.
 	wantedFor = 10 * time.Second
 
 	unknownAge = time.Duration(math.MaxInt64)
 )
 
-// freshness knows how old a replica is at most: it has what its peers had when the last successful
-// barrier began. That needs no common clock, and is the same at all levels.
+// freshness tracks an upper bound on a replica's staleness: the replica has all writes that its peers
+// had when the last successful barrier began. That needs no common clock, and is the same at all
+// levels.
 type freshness struct {
 	policy atomic.Pointer[keyspace.Reads] // nil: no bound, no fallback
 	recent measurement                    // for the policy, which must survive a failed peer
 	latest measurement                    // for requests, which must get what they ask for
-	wanted atomic.Int64                   // latest is, until this unix second
+	wanted atomic.Int64                   // latest is measured until this unix second
 }
 
 // measurement is a barrier that is repeated.
@@ -65,16 +66,17 @@ func (f *freshness) want(now time.Time) {
 
 func (f *freshness) due(now time.Time) bool {
 	p := f.policy.Load()
-	return p != nil && f.recent.age(now) > min(cmp.Or(p.MaxStaleness/4, measureRarely), measureRarely)
+	return p != nil && f.recent.age(now) > min(cmp.Or(p.MaxStaleness/4, maxMeasureInterval), maxMeasureInterval)
 }
 
-// degraded reports whether the replica is cut off, and serves reads all the same.
+// degraded reports whether the replica is partitioned from its peers but still serves reads.
 func (f *freshness) degraded() bool {
 	p := f.policy.Load()
 	return p != nil && p.Fallback != "" && f.recent.failed.Load()
 }
 
-// Health is that of the engine, but a replica that falls back is still of use to clients.
+// Health returns the engine's health, except that a replica that serves fallback reads counts as
+// healthy.
 func (sh *shard) Health() error {
 	if sh.fresh.degraded() {
 		return nil
@@ -99,7 +101,7 @@ func (n *Node) serving() iter.Seq[*shard] {
 
 // measureAges measures the replicas whose age is needed, until the node ends.
 func (n *Node) measureAges() {
-	for tick := time.Tick(measureEvery); ; {
+	for tick := time.Tick(minMeasureInterval); ; {
 		select {
 		case <-n.ctx.Done():
 			return
@@ -120,7 +122,7 @@ func (n *Node) measureAges() {
 func (n *Node) measure(sh *shard, m *measurement, barrier func(*attune.Call) bool) {
 	f, c, began := &sh.fresh, new(attune.Call), time.Now()
 	defer m.running.Store(false)
-	if await(n.ctx, cmp.Or(n.inUse().OpTimeout, measureRarely), c, barrier) != nil {
+	if await(n.ctx, cmp.Or(n.inUse().OpTimeout, maxMeasureInterval), c, barrier) != nil {
 		return
 	}
 	if c.Err == nil {

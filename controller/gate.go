@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// gate holds commands while their keys change over to other shards. A session is inside from its first
-// command of a step until it waits for its client: one that does not read must not keep the gate from
-// closing.
+// gate holds commands during the cutover of their keys to other shards. A session is inside from the
+// first command of a step until it waits for its client: a client that does not read must not keep
+// the gate from closing.
 type gate struct {
 	state atomic.Int32 // changes under mu
 
@@ -31,7 +31,7 @@ const (
 
 var errResharding = errors.New("not executed: the key is changing over to another shard; retry")
 
-// set changes the state, and has the held sessions try again.
+// set changes the state, and wakes the held sessions to retry.
 func (g *gate) set(state int32, only *placement.Map) {
 	g.mu.Lock()
 	waiting := g.waiting
@@ -48,7 +48,7 @@ func (g *gate) concerns(r *protocol.Request) bool {
 	return r.Kind == protocol.Op && (g.only == nil || r.Op.Verb == attune.Flush || g.only.Migrates(r.Op.Key.Text))
 }
 
-// awaitGate returns when the commands that passed the gate before it held all have their results.
+// awaitGate returns when all commands that passed the gate before it closed have completed.
 func (n *Node) awaitGate(ctx context.Context) error {
 	for i := range n.stripes {
 		for n.stripes[i].inside.Load() > 0 {
@@ -60,7 +60,7 @@ func (n *Node) awaitGate(ctx context.Context) error {
 	return nil
 }
 
-// admitted reports whether it is known who executes the current command, or has.
+// admitted reports whether the current command is already routed or executed.
 func (s *session) admitted() bool {
 	if s.next < s.placed {
 		return s.inside || s.split != nil
@@ -68,7 +68,8 @@ func (s *session) admitted() bool {
 	return s.inside && s.node.keeper.Load() == nil
 }
 
-// admit finds that out. It returns false if the session has to wait.
+// admit passes the current command through the gate and routes it. It returns false if the session
+// has to wait.
 func (s *session) admit() bool {
 	if s.split != nil && s.split.running {
 		return s.await()
@@ -79,7 +80,7 @@ func (s *session) admit() bool {
 	s.unplace()
 	if s.rejected = false; !s.inside {
 		s.inside = true
-		s.counts.inside.Add(1) // before the look at the state: who closes the gate does it the other way round
+		s.counts.inside.Add(1) // before loading the state: closing the gate uses the opposite order
 	}
 	end := s.n
 	if g := &s.node.gate; g.state.Load() != gateOpen {
@@ -109,7 +110,7 @@ func (s *session) passable(g *gate) (end int) {
 	return end
 }
 
-// exit ends what admit began.
+// exit leaves the gate that admit entered.
 func (s *session) exit() {
 	if s.inside {
 		s.inside = false

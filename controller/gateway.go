@@ -70,7 +70,7 @@ func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]
 	return reply.Bytes(), nil
 }
 
-// delayDrain has a drain wait for n.background.Done. It returns false if one has begun.
+// delayDrain makes a drain wait for n.background.Done. It returns false if a drain has begun.
 func (n *Node) delayDrain() bool {
 	n.mu.Lock() // Close takes it after it has set draining, and before it waits
 	defer n.mu.Unlock()

@@ -16,10 +16,10 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 )
 
-// The decisions about keyspaces: what an operator changes, and when a migration goes on.
+// This file applies an operator's changes to the keyspace table, and advances migrations.
 
-// changeKeyspace replaces the table by what edit makes of it, which differs in the keyspace with a
-// prefix. It returns the id of the change, which may be a migration that has only begun.
+// changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
+// returns the id of the change, which may be a migration that has only begun.
 func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
 	err = k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration != nil {
@@ -30,7 +30,7 @@ func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(ke
 			return nil, err
 		}
 		t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
-		if err := k.n.inUse().suits(t, m.Replicas); err != nil {
+		if err := k.n.inUse().checkKeyspaces(t, m.Replicas); err != nil {
 			return nil, err
 		}
 		cs, unfit := k.participants(m, k.reports(ctx, liveMembers(k.c)))
@@ -79,7 +79,8 @@ func (k *keeper) members(m *placement.Map) map[uint64]string {
 	return all
 }
 
-// advance names the next step of the migration when all controllers have taken this one, or ends it.
+// advance moves the migration to its next step once all controllers have completed the current one,
+// or ends it.
 func (k *keeper) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
 	mig, taken := m.Migration, true
 	var failed error

@@ -16,7 +16,7 @@ import (
 // directory beside it, and so has the map of shards, as number 0.
 const layoutFile = "shards.json"
 
-// layout is what a controller remembers of its shards: in layoutFile, if it has a data directory.
+// layout is a controller's record of its shards. With a data directory it is persisted in layoutFile.
 type layout struct {
 	dir string // "" for none
 
@@ -26,11 +26,12 @@ type layout struct {
 
 type savedLayout struct {
 	Shards int `json:"shards,omitempty"` // above 0 if there is a directory, which knows the number
-	// Lives are those of the newest replicas that were opened, by shard, of the controller with ID.
+	// Lives holds, by shard, the incarnation of the newest replica that the controller with ID
+	// opened.
 	ID    uint64         `json:"id,omitempty"`
 	Lives map[int]uint16 `json:"lives,omitempty"`
-	// Migration is the id of the last one that this controller took part in. A map from before it may
-	// send keys to shards that they have left.
+	// Migration is the id of the last migration that this controller took part in. An older map may
+	// route keys to shards that they have left.
 	Migration uint64 `json:"migration,omitempty"`
 	// Attempt is set while the one shard is copied into several, and Held once this controller must
 	// not use it without knowing the outcome.
@@ -38,15 +39,15 @@ type savedLayout struct {
 	Held    bool     `json:"held,omitempty"`
 }
 
-// readLayout reads the layout of the data directory, and notes in c if that has shards. The error
-// may say that c has shards and the directory has not, so that its items would not be found.
+// readLayout reads the layout of the data directory, and records in c if it is sharded. It is an
+// error if c is sharded and the directory is not, as its items would not be found.
 func readLayout(c *Config) (*layout, error) {
 	l := &layout{dir: c.dataDir()}
 	if l.dir == "" {
 		return l, nil
 	}
 	name := filepath.Join(l.dir, layoutFile)
-	// Other errors are those of the whole directory, which its engine explains.
+	// Other errors concern the whole directory; its engine reports them.
 	if raw, err := os.ReadFile(name); err == nil {
 		if err := json.Unmarshal(raw, &l.saved); err != nil {
 			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
@@ -71,7 +72,7 @@ func (l *layout) shardDir(number int) string {
 	return filepath.Join(l.dir, kvadapter.ShardDir(number))
 }
 
-// update changes the layout, and returns when that survives a power failure.
+// update changes the layout, and returns when the change is durable.
 func (l *layout) update(change func(*savedLayout)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,16 +86,16 @@ func (l *layout) update(change func(*savedLayout)) error {
 	return disk.WriteFile(l.dir, layoutFile, raw)
 }
 
-// opened notes that a replica runs.
+// opened records that a replica runs.
 func (l *layout) opened(number int, s placement.Seat) error {
 	return l.update(func(saved *savedLayout) {
-		saved.of(s.ID)
+		saved.bind(s.ID)
 		saved.Lives[number] = s.Life
 	})
 }
 
-// of forgets what was saved under another id, perhaps in another cluster.
-func (s *savedLayout) of(id uint64) {
+// bind discards state saved under another id, perhaps in another cluster.
+func (s *savedLayout) bind(id uint64) {
 	if s.ID != id {
 		s.ID, s.Lives, s.Migration = id, nil, 0
 	}

@@ -32,9 +32,9 @@ func (n *Node) noteLeft() {
 	}
 }
 
-// Away says that a controller with this configuration was removed from its cluster, and how it
-// joins again; empty if it was not. Do not open it then. Without a data-dir, only the process that
-// left knows.
+// Away returns a message if a controller with this configuration was removed from its cluster, with
+// how to rejoin; otherwise "". Do not open a removed controller. Without a data-dir, the removal is
+// not recorded beyond the process that left.
 func (c *Config) Away() string {
 	note := filepath.Join(c.dataDir(), leftNote)
 	if _, err := os.Stat(note); c.dataDir() == "" || err != nil {
@@ -43,8 +43,7 @@ func (c *Config) Away() string {
 	return fmt.Sprintf("%s has left its cluster for good: to have it join again, remove %s and start it", c.Name, note)
 }
 
-// Remain answers at the admin address of a controller that is away, with the reason, until ctx
-// ends.
+// Remain responds with the reason at the admin address of a removed controller, until ctx ends.
 func Remain(ctx context.Context, cfg Config, why string) error {
 	if cfg.Admin == "" {
 		<-ctx.Done()

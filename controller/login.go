@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// loginPause is how long after a failed login the next one of the same user from the same
-	// address is looked at, which makes guessing slow.
+	// loginPause delays the next login of the same user from the same address after a failure, which
+	// slows password guessing.
 	loginPause = time.Second
-	// loginPatience is how long a login waits for its turn before it fails unseen.
-	loginPatience = 10 * time.Second
+	// loginTimeout is how long a login may be queued before it fails unchecked.
+	loginTimeout = 10 * time.Second
 )
 
-// logins is how clients log in. A password is compared with its hash on a goroutine of its
-// own, as that takes some 50 ms: see session.login.
+// logins authenticates clients. A password is compared with its hash on a separate goroutine, as that
+// takes about 50 ms: see session.login.
 type logins struct {
-	users     *users.Users  // nil: nobody has to log in
-	hashing   chan struct{} // has room for as many as may hash at a time
+	users     *users.Users  // nil: authentication is disabled
+	hashing   chan struct{} // semaphore that bounds concurrent hashing
 	ok, wrong atomic.Uint64
 
 	mu     sync.Mutex
 	paused map[string]time.Time // until when, by address and user; guarded by mu
 }
 
-// openUsers reads who may log in.
+// openUsers reads the auth-file.
 func (n *Node) openUsers(context.Context) error {
 	l := &n.logins
 	if n.cfg.AuthFile == "" {
@@ -53,7 +53,7 @@ func (n *Node) openUsers(context.Context) error {
 		n.reconfiguring.Lock()
 		defer n.reconfiguring.Unlock()
 		c := *n.inUse()
-		n.conf.Store(&c) // another one, which has sessions ask what their user may do now
+		n.conf.Store(&c) // a new pointer makes sessions reload their user's permissions
 	})
 	if err == nil && l.users.Anonymous() {
 		n.log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", n.cfg.AuthFile))
@@ -61,15 +61,15 @@ func (n *Node) openUsers(context.Context) error {
 	return err
 }
 
-// pause is how long logins of a user from an address have to wait; 0: they need not.
+// pause returns how long logins of a user from an address must wait; 0 for no delay.
 func (l *logins) pause(from string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(0, time.Until(l.paused[from]))
 }
 
-// noted counts a login, and has the next one wait if it failed.
-func (l *logins) noted(from string, ok bool) {
+// record counts a login and, if it failed, delays the next one.
+func (l *logins) record(from string, ok bool) {
 	if ok {
 		l.ok.Add(1)
 		return
@@ -103,7 +103,7 @@ func (l *logins) quick(from string, name, password []byte) (user *users.User, su
 		return nil, false
 	}
 	if user, sure = l.users.Quick(name, password); sure {
-		l.noted(from, user != nil)
+		l.record(from, user != nil)
 	}
 	return user, sure
 }
@@ -113,17 +113,17 @@ func (n *Node) loginFailed(remote string, name []byte) {
 	n.log.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(n.logins.users.Known(name), "not in auth-file")))
 }
 
-// check looks at a name and password when it is their turn. It may take long.
+// check waits for its turn, then verifies a name and password. It may block for long.
 func (l *logins) check(from string, name, password []byte, over func() bool) (*users.User, error) {
-	for until := time.Now().Add(loginPatience); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
+	for until := time.Now().Add(loginTimeout); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
 		l.hashing <- struct{}{}
 		if over() {
 			<-l.hashing
 			return nil, errLeaving
 		}
-		if l.pause(from) == 0 { // others may have failed meanwhile
+		if l.pause(from) == 0 { // other logins may have failed meanwhile
 			user := l.users.Slow(name, password)
-			l.noted(from, user != nil)
+			l.record(from, user != nil)
 			<-l.hashing
 			return user, nil
 		}
@@ -135,8 +135,8 @@ func (l *logins) check(from string, name, password []byte, over func() bool) (*u
 	}
 }
 
-// login answers who says who it is. What takes time is detached from the event loop, as a
-// long answer is.
+// login handles an authentication request. Slow checks are detached from the event loop, like long
+// responses.
 func (s *session) login(r *protocol.Request) {
 	n, l := s.node, &s.node.logins
 	if r.User == nil { // another mechanism, or no message of this one
@@ -168,7 +168,7 @@ func (s *session) login(r *protocol.Request) {
 	}
 }
 
-// enter has the session act for a user.
+// enter sets the session's user.
 func (s *session) enter(user *users.User) {
 	s.user, s.limited = user, user.Limited()
 }
@@ -192,8 +192,8 @@ func (s *session) restrict() {
 	}
 }
 
-// mayExecute reports whether user may do that. A read of one who may change nothing does not
-// take part in leases: it would keep others from writing the value that it cannot write.
+// mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:
+// it would keep other clients from writing a value that this user cannot write.
 func mayExecute(user *users.User, op *attune.Op) bool {
 	if op.Verb == attune.Flush && !op.FlushesPrefix() {
 		return false

@@ -15,8 +15,8 @@ type LogSample struct{ First, Every int }
 
 // logSample is the LogSample in use.
 type logSample struct {
-	judge   atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
-	in      LogSample                    // the rule of judge; used only by the goroutine that calls set
+	sampler atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
+	in      LogSample                    // the sampler's rule; used only by the goroutine that calls set
 	dropped atomic.Uint64                // lines
 }
 
@@ -26,41 +26,41 @@ func (l *logSample) set(rule LogSample) {
 		return // keep the counts of this second
 	}
 	if l.in = rule; rule == (LogSample{}) {
-		l.judge.Store(nil)
+		l.sampler.Store(nil)
 		return
 	}
-	judge := zapcore.NewSamplerWithOptions(yes{}, time.Second, rule.First, rule.Every, zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
+	judge := zapcore.NewSamplerWithOptions(acceptAll{}, time.Second, rule.First, rule.Every, zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
 		if d&zapcore.LogDropped != 0 {
 			l.dropped.Add(1)
 		}
 	}))
-	l.judge.Store(&judge)
+	l.sampler.Store(&judge)
 }
 
 // thin returns a core that passes to core only the lines that are to be written.
-func (l *logSample) thin(core zapcore.Core) zapcore.Core { return thinned{core, l} }
+func (l *logSample) thin(core zapcore.Core) zapcore.Core { return sampledCore{core, l} }
 
-// thinned is a core that receives only the lines that are to be written.
-type thinned struct {
+// sampledCore is a core that receives only the lines that are to be written.
+type sampledCore struct {
 	zapcore.Core
 	rule *logSample
 }
 
-func (c thinned) With(fields []zapcore.Field) zapcore.Core {
-	return thinned{c.Core.With(fields), c.rule}
+func (c sampledCore) With(fields []zapcore.Field) zapcore.Core {
+	return sampledCore{c.Core.With(fields), c.rule}
 }
 
-func (c thinned) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if judge := c.rule.judge.Load(); judge != nil && line.Level < zapcore.ErrorLevel && c.Enabled(line.Level) && (*judge).Check(line, nil) == nil {
+func (c sampledCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if judge := c.rule.sampler.Load(); judge != nil && line.Level < zapcore.ErrorLevel && c.Enabled(line.Level) && (*judge).Check(line, nil) == nil {
 		return to
 	}
 	return c.Core.Check(line, to)
 }
 
-// yes is a core that accepts all lines, to ask the sampler which it lets through.
-type yes struct{ zapcore.Core }
+// acceptAll is a core that accepts all lines, to ask the sampler which it lets through.
+type acceptAll struct{ zapcore.Core }
 
 var letThrough = new(zapcore.CheckedEntry)
 
-func (yes) Enabled(zapcore.Level) bool                                       { return true }
-func (yes) Check(zapcore.Entry, *zapcore.CheckedEntry) *zapcore.CheckedEntry { return letThrough }
+func (acceptAll) Enabled(zapcore.Level) bool                                       { return true }
+func (acceptAll) Check(zapcore.Entry, *zapcore.CheckedEntry) *zapcore.CheckedEntry { return letThrough }

@@ -16,11 +16,11 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 )
 
-// Keys migrate when a keyspace is added or removed, or gets another level, backend or number of shards.
-// The map of shards names a step; every controller takes it and says so in its report; then the leader
-// of the directory names the next one, and after the last one stores the new keyspaces. Until then the
-// old shards have everything, so any failure only ends the migration. As the map is all the state, a new
-// leader goes on with it.
+// Keys migrate when a keyspace is added or removed, or gets another level, backend or number of
+// shards. The shard map holds the current step. Every controller executes it and reports completion;
+// then the directory's leader advances the step, and after the last one commits the new keyspaces.
+// Until then the old shards have all data, so any failure only aborts the migration. The map is the
+// only state, so a new leader resumes it.
 const (
 	migrateOpen       = iota // the target serves, and has none of the keys
 	migrateSyncEmpty         // on any of its replicas
@@ -32,7 +32,7 @@ const (
 	migrateSteps
 )
 
-// stepEvery is how often the map and the reports are looked at while commands are held.
+// stepEvery is how often the map and the reports are polled while commands are held.
 const stepEvery = 2 * time.Millisecond
 
 // migration is the part of this controller in a [placement.Migration].
@@ -69,7 +69,7 @@ func (m *migration) reportLocked() (r migrationReport) {
 	return r
 }
 
-// pace returns how long to wait before the next look at the map.
+// pace returns how long to wait before the next poll of the map.
 func (k *keeper) pace(usual time.Duration) time.Duration {
 	switch plan := k.routes.Load().plan; {
 	case plan == nil || plan.Migration == nil:
@@ -77,10 +77,10 @@ func (k *keeper) pace(usual time.Duration) time.Duration {
 	case k.n.gate.state.Load() == gateHolding:
 		return stepEvery
 	}
-	return lookEvery / 2
+	return reconcileEvery / 2
 }
 
-// follow ends and begins migrations as the map of the routes says. k.mu is held.
+// follow stops and starts migrations to match the map in the routes. k.mu is held.
 func (k *keeper) follow(plan *placement.Map) {
 	previous, next := k.migration, plan.Migration
 	if previous != nil && next != nil && previous.plan.Migration.ID == next.ID {
@@ -136,7 +136,7 @@ func (m *migration) run() {
 		c.changes.close()
 	}
 	<-m.ctx.Done()
-	// Keys that have left shards which stay are out of reach there, and would only take up memory.
+	// Migrated keys are unreachable in source shards that remain, and would only take up memory.
 	if now := m.k.routes.Load().plan.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
 		for _, c := range m.copiers {
 			if _, err := c.old.do(m.k.ctx, m.flush()); err != nil {
@@ -151,13 +151,13 @@ func (m *migration) flush() attune.Op {
 	return attune.Op{Verb: attune.Flush, Key: attune.Key{Text: []byte(m.plan.Migration.Prefix)}}
 }
 
-// await returns when the map names a step.
+// await returns when the map has reached step.
 func (m *migration) await(step int) error {
 	for {
-		if now := m.k.routes.Load().plan.Migration; now != nil && now.Step >= step || !sleep(m.ctx, m.k.pace(lookEvery)) {
+		if now := m.k.routes.Load().plan.Migration; now != nil && now.Step >= step || !sleep(m.ctx, m.k.pace(reconcileEvery)) {
 			return m.ctx.Err()
 		}
-		if step == migrateHold { // others may take much longer
+		if step == migrateHold { // peers may take much longer
 			if err := m.each((*copier).copyChanges); err != nil {
 				return err
 			}
@@ -191,12 +191,12 @@ func (m *migration) merges() bool { return m.plan.Spaces.Holding(m.to.First) != 
 
 func (m *migration) open(ctx context.Context) error {
 	k, next := m.k, m.plan.Migration
-	err := cmp.Or(k.n.inUse().suits(next.Spaces.Table(), m.plan.Replicas), m.room(), k.n.layout.update(func(saved *savedLayout) {
-		saved.of(k.id)
+	err := cmp.Or(k.n.inUse().checkKeyspaces(next.Spaces.Table(), m.plan.Replicas), m.checkMemory(), k.n.layout.update(func(saved *savedLayout) {
+		saved.bind(k.id)
 		saved.Migration = next.ID
 	}))
 	for err == nil && !k.servesAll() {
-		if !sleep(ctx, lookEvery/2) {
+		if !sleep(ctx, reconcileEvery/2) {
 			return context.Cause(ctx)
 		}
 	}
@@ -206,9 +206,9 @@ func (m *migration) open(ctx context.Context) error {
 	return err
 }
 
-// room returns an error unless the memory limit has room for a second copy of the keyspace. A new one
+// checkMemory returns an error unless the memory limit has room for a second copy of the keyspace. A new one
 // has its own share from the beginning.
-func (m *migration) room() error {
+func (m *migration) checkMemory() error {
 	var need int64
 	for sh := range m.k.n.serving() {
 		if need += sh.replica.Usage(); m.plan.Migration.Spaces.Holding(sh.number) == nil {
@@ -221,7 +221,7 @@ func (m *migration) room() error {
 	return nil
 }
 
-// check returns why the target would not be what the source is.
+// check returns an error if the target would differ from the source.
 func (m *migration) check() error {
 	for sh := range m.k.n.serving() {
 		switch s := m.plan.Space(sh.number); {
@@ -260,14 +260,14 @@ func (m *migration) each(fn func(*copier) error) error {
 	return all.Wait()
 }
 
-// holdLocked holds commands. After holdMost those for the keys that migrate are rejected: only the
+// holdLocked holds commands. After holdTimeout those for the keys that migrate are rejected: only the
 // directory knows where these are.
 func (m *migration) holdLocked(only *placement.Map) {
 	m.k.n.gate.set(gateHolding, only)
 	m.k.loops.Go(func() {
-		sleep(m.ctx, holdMost)
+		sleep(m.ctx, holdTimeout)
 		m.locked(func() {
-			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdMost))
+			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdTimeout))
 			m.k.n.gate.set(gateRejecting, m.plan)
 		})
 	})

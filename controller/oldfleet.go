@@ -17,54 +17,53 @@ import (
 	"github.com/attunekv/attune/internal/oldfleet"
 )
 
-// oldFleet is the memcached servers that this cluster takes over from (warm-from). What is
-// missing here is fetched there and kept. A value there must never undo a write here:
+// oldFleet is the set of memcached servers that this cluster takes over from (warm-from). A miss
+// reads through to the old fleet and stores the value. An old value must never undo a write:
 //
-//  1. Whoever writes a key removes it there first, then writes it here, then acknowledges.
-//     So what is still there belongs to a key that nobody has written here.
-//  2. Between reading a value there and keeping it here somebody may write the key. So it
-//     is kept as [attune.Op.Fills] says: only if nobody has, or with a version that loses
-//     to theirs.
-//  3. A server where a key cannot be removed is given up, by the whole cluster, before the
-//     write is acknowledged: an item that names it says so (ended). All who read there look
-//     for that item after they have read.
+//  1. A write deletes its key in the old fleet, then executes, then is acknowledged. So the old
+//     fleet has only keys that were never written in this cluster.
+//  2. A client may write the key between the read of an old value and its storing. So the value is
+//     stored with [attune.Op.Fills]: only if the key was not written, or with a version that loses
+//     to the write.
+//  3. If the delete fails, the whole cluster retires that server before the write is acknowledged,
+//     by a marker item (ended). Every read of the old fleet checks for the marker afterwards.
 //
-// Sessions wait for it as they do for a backend outside this process, parked.
+// Sessions are parked while they wait for it, as for an external backend.
 type oldFleet struct {
 	n       *Node
 	fleet   *oldfleet.Fleet
 	ended   map[*oldfleet.Server]*endedServer
 	running sync.WaitGroup
 
-	found, missed, failed atomic.Int64 // keys looked up there, by what came of it
+	found, missed, failed atomic.Int64 // lookups in the old fleet, by outcome
 	kept                  atomic.Int64 // of those found
 }
 
-// endedServer is whether a server is still believed.
+// endedServer records whether an old server is retired.
 type endedServer struct {
-	mark attune.Key // of the item that says no, in this cluster
+	mark attune.Key // of the marker item that retires it in this cluster
 	is   atomic.Bool
 	mu   sync.Mutex // held while the item is written
 }
 
 const (
-	// reserved opens the keys of items that are the controllers' own. Clients of the text
-	// protocol cannot send it in a way that is documented, and listings leave them out.
+	// reserved is the key prefix of the controllers' internal items. Clients of the text protocol
+	// have no documented way to send it, and listings omit these items.
 	reserved = "\x00attune "
 	// warmingKey has the addresses of the old fleet while there is one.
 	warmingKey = reserved + "warm-from"
-	// fillRounds is how often it is tried to keep a value, if others write its key or
-	// what notes the attempt is collected meanwhile.
+	// fillRounds limits the attempts to store a value if its key is written, or its claim is
+	// garbage-collected, meanwhile.
 	fillRounds = 8
-	// checkEnded is how often it is seen to that the items of ended servers are there:
-	// they may be evicted or flushed.
+	// checkEnded is how often the markers of retired servers are checked and restored: they may be
+	// evicted or flushed.
 	checkEnded = time.Second
 )
 
 func isReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(reserved)) }
 
-// openOldFleet comes before this node serves: it may have to tell the others that the old
-// fleet has ended, as writes here do not reach it.
+// openOldFleet runs before this node serves: it may have to retire the old fleet on its peers, as its
+// own writes would not invalidate it.
 func (n *Node) openOldFleet(ctx context.Context) error {
 	if n.keeper.Load() != nil {
 		return nil
@@ -86,7 +85,7 @@ func (n *Node) openOldFleet(ctx context.Context) error {
 		fleet.Close()
 		return err
 	}
-	o.running.Go(o.watch)
+	o.running.Go(o.maintainMarkers)
 	n.old = o
 	n.log.Info("misses are looked up in the old fleet, and kept", zap.String("servers", o.addrs()))
 	return nil
@@ -101,8 +100,8 @@ func (o *oldFleet) addrs() string {
 	return strings.Join(all, ",")
 }
 
-// endOldFleet has all controllers give up the old fleet that they have, if any: this one
-// has none, so writes here leave old values there.
+// endOldFleet makes all controllers retire their old fleet, if any: this one has none, so its writes
+// would leave stale values there.
 func (n *Node) endOldFleet(ctx context.Context) error {
 	key := attune.Key{Text: []byte(warmingKey)}
 	sh := n.route(&key)
@@ -124,18 +123,18 @@ func (n *Node) endOldFleet(ctx context.Context) error {
 	return err
 }
 
-// close waits for what is under way. The node's context has ended.
+// close waits for requests in flight. The node's context has ended.
 func (o *oldFleet) close() {
 	o.fleet.Close()
 	o.running.Wait()
 }
 
-// write has the engine execute ops, and waits.
+// write executes ops on the engine, and waits.
 func (o *oldFleet) write(ctx context.Context, sh *shard, ops []attune.Op) ([]attune.Result, error) {
 	return sh.write(ctx, o.n.inUse().OpTimeout, ops...)
 }
 
-// store sets an item of the controllers' own, and tries again until it is there or ctx ends.
+// store sets an internal item, and retries until it succeeds or ctx ends.
 func (o *oldFleet) store(ctx context.Context, name, value string) error {
 	key := attune.Key{Text: []byte(name)}
 	sh := o.n.route(&key)
@@ -152,8 +151,8 @@ func (o *oldFleet) store(ctx context.Context, name, value string) error {
 	}
 }
 
-// watch sees to the items that name ended servers, and to the one that names all.
-func (o *oldFleet) watch() {
+// maintainMarkers maintains the markers of retired servers, and the item that lists all servers.
+func (o *oldFleet) maintainMarkers() {
 	ticks := time.NewTicker(checkEnded)
 	defer ticks.Stop()
 	for {
@@ -164,10 +163,10 @@ func (o *oldFleet) watch() {
 		}
 		used := false
 		for s, e := range o.ended {
-			if !o.over(s) {
+			if !o.retired(s) {
 				used = true
 			} else if !o.marked(e) {
-				_ = o.end(s, errors.New("the item that says so is gone")) // tried again
+				_ = o.retire(s, errors.New("the item that says so is gone")) // tried again
 			}
 		}
 		if used && !o.n.has(attune.Key{Text: []byte(warmingKey)}, true) {
@@ -184,8 +183,8 @@ func (n *Node) has(key attune.Key, bump bool) bool {
 	return it.Live(n.now())
 }
 
-// over reports whether a server is not believed any more.
-func (o *oldFleet) over(s *oldfleet.Server) bool {
+// retired reports whether a server is no longer used.
+func (o *oldFleet) retired(s *oldfleet.Server) bool {
 	e := o.ended[s]
 	if !e.is.Load() && o.marked(e) && !e.is.Swap(true) {
 		o.n.log.Warn("an old server is not used any more: another controller has given it up, and its log says why", zap.String("server", s.Addr))
@@ -193,9 +192,9 @@ func (o *oldFleet) over(s *oldfleet.Server) bool {
 	return e.is.Load()
 }
 
-// end has the whole cluster give up a server. An error: it has not, so nothing may be written
-// that the server was to be told of.
-func (o *oldFleet) end(s *oldfleet.Server, why error) error {
+// retire retires a server in the whole cluster. After an error it is not retired, so no key may be
+// written that had to be invalidated there.
+func (o *oldFleet) retire(s *oldfleet.Server, why error) error {
 	e := o.ended[s]
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -215,15 +214,15 @@ func (o *oldFleet) end(s *oldfleet.Server, why error) error {
 
 var errNotEnded = errors.New("timed out telling the other controllers that this server of the old fleet is outdated")
 
-// ask has requests carried out by the servers that may have their keys and are believed,
-// and sums up the answers. An Err is that of Server; another may have found something.
-func (o *oldFleet) ask(requests []oldfleet.Request) {
+// send sends requests to the servers in use that may have their keys, and merges the responses. An
+// Err belongs to Server; another server may have found the key.
+func (o *oldFleet) send(requests []oldfleet.Request) {
 	asked, of := make([]oldfleet.Request, 0, len(requests)), make([]int, 0, len(requests))
 	for i := range requests {
 		r := &requests[i]
 		r.Found, r.Err = false, nil
 		o.fleet.Pick(r.Key, func(s *oldfleet.Server) {
-			if !o.over(s) {
+			if !o.retired(s) {
 				asked, of = append(asked, oldfleet.Request{Server: s, Verb: r.Verb, Key: r.Key}), append(of, i)
 			}
 		})
@@ -234,14 +233,14 @@ func (o *oldFleet) ask(requests []oldfleet.Request) {
 		switch {
 		case a.Err != nil:
 			r.Server, r.Err = a.Server, a.Err
-		case a.Found && !r.Found && (a.Verb == oldfleet.Delete || !o.over(a.Server)): // it may have been given up meanwhile
+		case a.Found && !r.Found && (a.Verb == oldfleet.Delete || !o.retired(a.Server)): // it may have been retired meanwhile
 			r.Found, r.Item = true, a.Item
 		}
 	}
 }
 
-// bring fetches items that are missing here, and keeps them.
-func (o *oldFleet) bring(keys []attune.Key) {
+// warm fetches missing items from the old fleet, and stores them.
+func (o *oldFleet) warm(keys []attune.Key) {
 	byShard := make(map[*shard][]attune.Key)
 	for _, key := range keys {
 		sh := o.n.route(&key)
@@ -252,20 +251,20 @@ func (o *oldFleet) bring(keys []attune.Key) {
 			o.fill(sh, keys, uint64(engine.Before()), nil)
 			continue
 		}
-		o.bringClaimed(sh, keys)
+		o.warmClaimed(sh, keys)
 	}
 }
 
-// bringClaimed is bring where replicas decide in one order. Only what is in the old fleet is
-// claimed, so that a miss there costs no write.
-func (o *oldFleet) bringClaimed(sh *shard, keys []attune.Key) {
+// warmClaimed is warm for the ordered levels. Only keys that exist in the old fleet are claimed, so
+// that a miss there costs no write.
+func (o *oldFleet) warmClaimed(sh *shard, keys []attune.Key) {
 	start, most := time.Now(), o.n.inUse().OpTimeout
 	for round := 0; len(keys) > 0 && round < fillRounds && (round == 0 || most == 0 || time.Since(start) < most); round++ {
 		looks := make([]oldfleet.Request, len(keys))
 		for i, key := range keys {
 			looks[i] = oldfleet.Request{Verb: oldfleet.Look, Key: key.Text}
 		}
-		o.ask(looks)
+		o.send(looks)
 		var claims []attune.Op
 		for i := range looks {
 			it := sh.replica.Peek(keys[i], false)
@@ -274,8 +273,8 @@ func (o *oldFleet) bringClaimed(sh *shard, keys []attune.Key) {
 			case looks[i].Found:
 				claims = append(claims, attune.Op{Verb: attune.Get, Mode: attune.Vivify, VivifyTTL: -1, Key: keys[i]})
 			case it.Claim() && looks[i].Err == nil:
-				// Somebody has read the value before it was removed there, and may be about to
-				// keep it: then this miss would have been none.
+				// Another session read the value before it was deleted there, and may be about to
+				// store it: then this miss would be wrong.
 				claims = append(claims, attune.Op{Verb: attune.Delete, Mode: attune.IfCAS, Compare: it.CAS, Key: keys[i]})
 			}
 			if round == 0 {
@@ -300,14 +299,14 @@ func (o *oldFleet) bringClaimed(sh *shard, keys []attune.Key) {
 	}
 }
 
-// fill fetches values and keeps them, each if its claim holds, or with the version before.
-// It returns the keys that are to be tried again.
+// fill fetches values and stores each if its claim holds, or with the version before. It returns the
+// keys to retry.
 func (o *oldFleet) fill(sh *shard, keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
 	gets := make([]oldfleet.Request, len(keys))
 	for i, key := range keys {
 		gets[i] = oldfleet.Request{Verb: oldfleet.Get, Key: key.Text}
 	}
-	o.ask(gets)
+	o.send(gets)
 	var fills []attune.Op
 	for i := range gets {
 		r := &gets[i]
@@ -321,7 +320,7 @@ func (o *oldFleet) fill(sh *shard, keys []attune.Key, before uint64, uniques []u
 		switch {
 		case r.Found && len(r.Item.Value) <= o.n.inUse().MaxItemSize:
 			op.Value, op.Flags, op.Exptime = r.Item.Value, r.Item.Flags, exptime(r.Item.TTL, o.n.cluster.Load().WallClock())
-		case uniques != nil: // removed since, or out of reach
+		case uniques != nil: // deleted since, or unreachable
 			op = attune.Op{Verb: attune.Delete, Mode: attune.IfCAS, Compare: uniques[i], Key: keys[i]}
 		default:
 			continue
@@ -359,7 +358,7 @@ func (o *oldFleet) count(r *oldfleet.Request) {
 	}
 }
 
-// exptime is how a command says that an item has ttl seconds left; 0 is for ever.
+// exptime converts a remaining ttl in seconds to a protocol exptime; 0 is no expiry.
 func exptime(ttl int64, now time.Time) int64 {
 	const longest = 60 * 60 * 24 * 30 // a larger one is unix time
 	if ttl > longest {
@@ -368,9 +367,9 @@ func exptime(ttl int64, now time.Time) int64 {
 	return ttl
 }
 
-// prepare makes the old fleet ready for writes here: what ops are decided on is brought
-// over, and then none of their keys is left there. removed says which were there. An error:
-// the ops must not be executed.
+// prepare readies the old fleet for writes: it copies the items that read-modify-write ops depend on,
+// then deletes all keys of ops there. removed reports which existed. After an error the ops must not
+// be executed.
 func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 	if ops[0].FlushesPrefix() {
 		return 0, errors.New("not executed: the servers of warm-from cannot flush a prefix; finish the move first")
@@ -389,14 +388,14 @@ func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 		}
 	}
 	if len(needed) > 0 {
-		o.bring(needed)
+		o.warm(needed)
 	}
 	requests, of := make([]oldfleet.Request, len(ops)), make([]int, len(ops))
 	for i := range ops {
 		requests[i], of[i] = oldfleet.Request{Verb: oldfleet.Delete, Key: ops[i].Key.Text}, i
 	}
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		o.ask(requests)
+		o.send(requests)
 		left := 0
 		for i := range requests {
 			r := &requests[i]
@@ -407,7 +406,7 @@ func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 				continue
 			}
 			if time.Since(start) > 2*r.Server.Timeout() {
-				if err := o.end(r.Server, r.Err); err != nil {
+				if err := o.retire(r.Server, r.Err); err != nil {
 					return removed, err
 				}
 			}
@@ -420,18 +419,17 @@ func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 	}
 }
 
-// flush empties the servers, at once though the flush here may be a delayed one, and gives
-// up those that refuse.
+// flush empties the servers immediately, even for a delayed flush, and retires those that refuse.
 func (o *oldFleet) flush() error {
 	var wait sync.WaitGroup
 	errs := make([]error, len(o.fleet.Servers))
 	for i, s := range o.fleet.Servers {
 		wait.Go(func() {
-			if o.over(s) {
+			if o.retired(s) {
 				return
 			}
 			if err := s.Flush(); err != nil {
-				errs[i] = o.end(s, err)
+				errs[i] = o.retire(s, err)
 			}
 		})
 	}
@@ -439,16 +437,16 @@ func (o *oldFleet) flush() error {
 	return errors.Join(errs...)
 }
 
-// oldServer is what this node knows of a server of the old fleet.
+// oldServer is the status of a server of the old fleet.
 type oldServer struct {
 	addr     string
-	up, used bool // it answers; it is still believed
+	up, used bool // it responds; it is not retired
 	errors   int64
 }
 
 func (o *oldFleet) servers() (all []oldServer) {
 	for _, s := range o.fleet.Servers {
-		all = append(all, oldServer{s.Addr, !s.Down(), !o.over(s), s.Errors()})
+		all = append(all, oldServer{s.Addr, !s.Down(), !o.retired(s), s.Errors()})
 	}
 	return all
 }

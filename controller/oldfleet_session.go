@@ -5,19 +5,19 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// oldReads is what a session has asked the old fleet for, by place in the batch: a read is
-// looked up there once, and once more if another controller was about to keep what it lacks.
+// oldReads tracks a session's lookups in the old fleet, by index in the batch. A miss is looked up
+// once, and once more if another controller was about to store the item.
 type oldReads struct {
 	asked, again uint32
-	// removed are those of work.ops whose keys were there.
+	// removed marks those of work.ops whose keys existed in the old fleet.
 	removed uint32
-	// prepared says that work.ops may be executed, or err why not.
+	// prepared is set when work.ops may be executed, unless err is set.
 	prepared bool
 	err      error
 }
 
-// readThrough has what the current read lacks, and those behind it up to the next write,
-// brought over from the old fleet. False: that was done, and there is nothing.
+// readThrough starts to fetch the current miss, and later ones up to the next write, from the old
+// fleet. It returns false if that was already done and found nothing.
 func (s *session) readThrough(item *attune.Item) bool {
 	o := &s.work.old
 	bit := uint32(1) << s.next
@@ -45,14 +45,14 @@ func (s *session) readThrough(item *attune.Item) bool {
 	s.pending = waitOldRead
 	old, done := s.node.old, s.call.Done
 	old.running.Go(func() {
-		old.bring(keys)
+		old.warm(keys)
 		done()
 	})
 	return true
 }
 
-// prepareOldFleet has the old fleet made ready for s.work.ops. False: it is. True: it is on the
-// way, or the ops have failed.
+// prepareOldFleet prepares the old fleet for s.work.ops. It returns false if it is prepared, and true
+// if that is in progress or the ops have failed.
 func (s *session) prepareOldFleet() bool {
 	work := s.work
 	if work.old.prepared {
@@ -69,7 +69,7 @@ func (s *session) prepareOldFleet() bool {
 		}
 		for i := range work.ops {
 			if op := &work.ops[i]; op.Verb == attune.Delete {
-				op.Mode |= attune.Vivify // what another controller keeps meanwhile must lose to it
+				op.Mode |= attune.Vivify // it must win over an old value that a peer stores meanwhile
 			}
 		}
 		return false

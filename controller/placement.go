@@ -15,18 +15,17 @@ import (
 )
 
 const (
-	// decideEvery is how often the controller that leads the directory looks whether shards should
-	// move.
+	// decideEvery is how often the directory's leader checks whether shards should move.
 	decideEvery = 250 * time.Millisecond
-	// awayAfter is how long a controller does not answer until the shards that have two replicas
-	// continue without it.
+	// awayAfter is how long a controller may be unresponsive before shards with two replicas continue
+	// without it.
 	awayAfter = 5 * time.Second
 	// newAfter is how long a controller must have been ready before it is given shards, unless
 	// replace-after is less.
 	newAfter = time.Minute
 )
 
-// presences say, by id, since when each controller responds, or does not.
+// presences records, by id, since when each controller has been responsive or unresponsive.
 type presences map[uint64]presence
 
 type presence struct {
@@ -34,7 +33,7 @@ type presence struct {
 	since time.Time
 }
 
-// decide changes the map of shards as controllers come and go, while this one leads the directory.
+// decide updates the shard map on membership changes, while this controller leads the directory.
 func (k *keeper) decide(f founding) {
 	seen := make(presences)
 	for sleep(k.ctx, k.pace(decideEvery)) {
@@ -43,14 +42,14 @@ func (k *keeper) decide(f founding) {
 				clear(seen)
 				k.directory.group.SetHolders(nil)
 			}
-		} else if err := k.divide(f, seen); err != nil && k.ctx.Err() == nil {
+		} else if err := k.rebalance(f, seen); err != nil && k.ctx.Err() == nil {
 			k.n.log.Warn("the map of shards could not be changed; trying again", zap.Error(err))
 		}
 	}
 }
 
-// divide stores the next map, if it differs.
-func (k *keeper) divide(f founding, seen presences) error {
+// rebalance stores the next map, if it differs.
+func (k *keeper) rebalance(f founding, seen presences) error {
 	m, it, err := k.plan()
 	if err != nil {
 		return err
@@ -64,12 +63,12 @@ func (k *keeper) divide(f founding, seen presences) error {
 		return k.store(k.ctx, placement.New(k.n.cfg.Keyspaces.Complete(k.n.cfg.Level.String(), f.Shards), f.Replicas, cs, k.c.WallClock().UnixMilli()), it)
 	}
 	if !k.live() {
-		return nil // a shard that began anew now would lack what was copied into it
+		return nil // a shard that restarted empty now would lose the items copied into it
 	}
 	if m.Migration != nil { // nothing moves meanwhile, for the same reason
 		return k.advance(m, it, reports, seen)
 	}
-	k.dismiss(cs)
+	k.removeReplaced(cs)
 	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].of(shard, s).State }, k.c.WallClock().UnixMilli())
 	if next == m {
 		return nil
@@ -81,9 +80,9 @@ func (k *keeper) divide(f founding, seen presences) error {
 	return nil
 }
 
-// dismiss has the directory remove the controllers that were replaced. As voters they would count as
+// removeReplaced removes replaced controllers from the directory. As voters they would count as
 // missing for ever, until one more failure costs the quorum. Three stay, as two are no safer.
-func (k *keeper) dismiss(cs []placement.Controller) {
+func (k *keeper) removeReplaced(cs []placement.Controller) {
 	var stay []uint64
 	for _, c := range cs {
 		if c.Alive || !c.Gone {
@@ -112,8 +111,8 @@ func (k *keeper) logChanges(m, next *placement.Map) {
 	}
 }
 
-// controllers describes, for the decision, those that gossip, the map or the directory knows. Gossip
-// forgets the absent ones, and after a restart it has never heard of them.
+// controllers lists, as input for placement, the controllers in gossip, the map or the directory.
+// Gossip alone is not enough: it drops absent members, and has no record of them after a restart.
 func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
 	patience := k.n.cfg.ReplaceAfter
 	add := func(name string, id uint64) {
@@ -153,12 +152,12 @@ func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint6
 func (k *keeper) setReplicas(ctx context.Context, replicas int) error {
 	return k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		m.Replicas, m.Epoch = replicas, m.Epoch+1
-		return m, k.n.inUse().suits(m.Spaces.Table(), replicas)
+		return m, k.n.inUse().checkKeyspaces(m.Spaces.Table(), replicas)
 	})
 }
 
-// update stores what edit makes of the newest map, unless it returns an error. It may be called
-// several times.
+// update applies edit to the newest map and stores the result, unless edit returns an error. edit may
+// be called several times.
 func (k *keeper) update(ctx context.Context, edit func(*placement.Map) (*placement.Map, error)) error {
 	if err := k.directory.sync(ctx); err != nil {
 		return err
@@ -177,12 +176,12 @@ func (k *keeper) update(ctx context.Context, edit func(*placement.Map) (*placeme
 	}
 }
 
-// leave has the shards of this controller go to others, and calls done when it holds none.
+// leave moves this controller's replicas to peers, and calls done when it holds none.
 func (k *keeper) leave(done func()) {
 	k.leaving.Do(func() {
 		k.loops.Go(func() {
-			for sleep(k.ctx, lookEvery) {
-				if over, err := k.giveUp(); err != nil {
+			for sleep(k.ctx, reconcileEvery) {
+				if over, err := k.markLeaving(); err != nil {
 					k.n.log.Warn("the shards of this controller cannot be given up yet; trying again", zap.Error(err))
 				} else if over {
 					done()
@@ -193,9 +192,9 @@ func (k *keeper) leave(done func()) {
 	})
 }
 
-// giveUp notes in the map that this controller is leaving, and reports whether it holds nothing
-// any more.
-func (k *keeper) giveUp() (over bool, err error) {
+// markLeaving marks this controller as leaving in the map, and reports whether it holds no more
+// replicas.
+func (k *keeper) markLeaving() (over bool, err error) {
 	m, it, err := k.plan()
 	if err != nil || m == nil {
 		return m == nil, err
@@ -209,7 +208,7 @@ func (k *keeper) giveUp() (over bool, err error) {
 	return m.Held(k.n.cfg.Name) == 0 && len(k.held) == 0, nil
 }
 
-// store replaces the map of shards, if it is still that of was, or there is none.
+// store replaces the shard map if it is unchanged since was, or adds the first one.
 func (k *keeper) store(ctx context.Context, m *placement.Map, was attune.Item) error {
 	op := attune.Op{Verb: attune.Add, Key: k.directory.key(mapKey), Value: m.Encode()}
 	if was.Version != 0 {

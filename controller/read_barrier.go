@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// barrier is one of those of a [consistency.Engine], as a bit; the stronger, the higher.
+// barrier is a kind of read barrier of a [consistency.Engine], as a bit; stronger ones are higher.
 type barrier uint8
 
 const (
@@ -22,14 +22,14 @@ const (
 	latestBarrier
 )
 
-// barriers are those of a session since it last received or wrote something. One that has failed is not
+// barriers tracks a session's barriers since it last received input or wrote. A failed barrier is not
 // repeated: in a pipeline, each read would wait as long as the first.
 type barriers struct {
 	passed, failed, last barrier
 	err                  error
 }
 
-// ended notes the result of the last one.
+// ended records the result of the last barrier.
 func (b *barriers) ended(err error) {
 	if err != nil {
 		b.failed, b.err = b.failed|b.last, err
@@ -83,7 +83,7 @@ func (sh *shard) barrierFor(level consistency.Level) barrier {
 
 var errStale = errors.New("not ready: this replica is older than max-staleness")
 
-// basis is what a read is served from.
+// basis describes the staleness of the replica that serves a read.
 type basis struct {
 	age      time.Duration // of the replica, at most
 	fallback bool          // it is older than promised
@@ -129,7 +129,7 @@ func (s *session) satisfy(sh *shard, key attune.Key) (b basis, err error) {
 	return basis{age: b.age}, err
 }
 
-// fallBack prepares a read of a replica that is cut off.
+// fallBack prepares a read of a partitioned replica.
 func (s *session) fallBack(sh *shard, op *attune.Op, item *attune.Item) {
 	s.node.fallbackReads.Add(1)
 	op.Mode &^= attune.Lease | attune.Vivify // it must not write

@@ -96,7 +96,7 @@ func portRule(addr string) (r readRule, err error) {
 	return r, nil
 }
 
-// rule returns that of command i of the batch.
+// rule returns the rule of command i of the batch.
 func (s *session) rule(i int) readRule {
 	if s.part != nil {
 		return s.part.rules[i]

@@ -13,7 +13,7 @@ import (
 // modified; callers that need two values of it call this once.
 func (n *Node) inUse() *Config { return n.conf.Load() }
 
-// adopt takes over from next what can change while a node runs.
+// adopt copies the reloadable settings from next.
 func (c *Config) adopt(next *Config) {
 	c.Backend, c.RepairRate, c.MemoryLimit, c.HotCache = next.Backend, next.RepairRate, next.MemoryLimit, next.HotCache
 	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// holderState is what the responses of another controller have told of it.
+// holderState is the state of a peer, as derived from its responses.
 //
-// A request that the network delivers seconds late must not be executed: its client has been told that
-// the outcome is unknown, and others may have written since. Wall clocks may be wrong, so a deadline
-// is in milliseconds since the start of the receiver's process, 0 for none. Each response has that
-// clock. Its delay makes the sender's estimate early, never late.
+// A request that the network delivers seconds late must not be executed: its client has received
+// "outcome unknown", and other clients may have written since. Wall clocks may be wrong, so a
+// deadline is in milliseconds since the start of the receiver's process, 0 for none. Each response
+// carries that clock. Its delay makes the sender's estimate early, never late.
 type holderState struct {
-	process  uint64    // random: a clock is valid for one
-	started  time.Time // of that process, by the clock here, or later
+	process  uint64    // random id: a clock is valid for one process
+	started  time.Time // upper bound on that process's start, by the local clock
 	measured time.Time // when started was set
-	stopping time.Time // when it last said that it stops
+	stopping time.Time // when it last reported that it is stopping
 }
 
-// What a controller did with a request. With any but the first, nothing was executed.
+// The verdicts on a forwarded request. All but the first mean not executed.
 const (
 	verdictExecuted = iota
 	verdictUnknownClock
@@ -28,11 +28,11 @@ const (
 	verdictStopping
 )
 
-// clockAge is when an estimate gives way to a worse one, and six times that when it is not used any
-// more: the clocks of two machines differ in pace.
+// clockAge is the age at which a clock estimate is replaced even by a worse one. At six times that
+// age it is no longer used, because clocks drift.
 const clockAge = 10 * time.Second
 
-// holderStates has both sides of that.
+// holderStates implements the sender's and the receiver's side of these deadlines.
 type holderStates struct {
 	own holderState
 
@@ -46,8 +46,8 @@ func (h *holderStates) get(id uint64) holderState {
 	return h.of[id]
 }
 
-// stops reports whether a controller has said lately that it is stopping. Gossip says so later, and
-// the outcome of a write that is in transit when it stops is unknown.
+// stops reports whether a controller recently responded that it is stopping. Gossip reports that
+// later, and the outcome of a write that is in transit when it stops is unknown.
 func (h *holderStates) stops(id uint64) bool {
 	at := h.get(id).stopping
 	return !at.IsZero() && time.Since(at) < awayAfter
@@ -60,13 +60,13 @@ func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) 
 	case !ok:
 		return append(b, 0, 0)
 	case time.Since(st.measured) > 6*clockAge:
-		return append(b, 0, 1) // of no process: the response has the clock
+		return append(b, 0, 1) // matches no process: the response carries the clock
 	default:
 		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(deadline.Sub(st.started).Milliseconds(), 1)))
 	}
 }
 
-// admit reads that. The deadline is zero for none.
+// admit decodes the header that appendDeadline wrote. The deadline is zero for none.
 func (h *holderStates) admit(d *decoder) (deadline time.Time, verdict byte) {
 	switch process, ms := d.uvarint(), d.uvarint(); {
 	case ms == 0:
@@ -84,7 +84,7 @@ func (h *holderStates) appendVerdict(b []byte, verdict byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(time.Since(h.own.started).Milliseconds())), verdict)
 }
 
-// note reads that, and returns the verdict.
+// note decodes the header that appendVerdict wrote, and returns the verdict.
 func (h *holderStates) note(from uint64, d *decoder) uint64 {
 	process, ms, verdict, now := d.uvarint(), d.uvarint(), d.uvarint(), time.Now()
 	h.mu.Lock()

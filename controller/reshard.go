@@ -26,23 +26,24 @@ import (
 //  2. One of them, the coordinator, copies all items into these, and again those that change
 //     (copier.go).
 //  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
-//  4. The coordinator adds the outcome to the directory, and controllers that read it change over.
+//  4. The coordinator adds the outcome to the directory, and controllers that read it cut over.
 //
-// Until then the one shard has everything, so any failure ends the attempt by discarding the new
+// Until then the old shard has all data, so any failure aborts the attempt and discards the new
 // shards. A controller that holds commands does not decide alone: if the coordinator takes too long,
-// it tries to add the opposite outcome, and the first one in the directory counts.
+// it proposes an abort, and the first outcome in the directory wins.
 
 const (
 	outcomeKey         = reserved + "resharded"
 	committed, aborted = "yes", "no"
-	// holdMost is how long commands are held before the attempt is aborted.
-	holdMost = 3 * time.Second
-	// outcomeEvery is how often a controller looks for the outcome, and peersEvery how often it asks
-	// whether a peer has given up.
+	// holdTimeout is how long commands are held before the attempt is aborted.
+	holdTimeout = 3 * time.Second
+	// outcomeEvery is how often a controller polls for the outcome, and peersEvery how often it
+	// checks whether a peer has aborted.
 	outcomeEvery = 5 * time.Millisecond
 	peersEvery   = 200 * time.Millisecond
-	// mostFounders is the most voters of a Raft group: further controllers join the directory.
-	mostFounders = 7
+	// maxFounders is the maximum number of voters of a Raft group: further controllers join the
+	// directory.
+	maxFounders = 7
 )
 
 // attempt describes one try to reshard. All controllers have the same.
@@ -72,16 +73,16 @@ type reshardRequest struct {
 
 type reshardStatus struct {
 	Attempt uint64 // that the controller takes part in; 0: none
-	Ready   bool   // its new shards are
-	Sharded bool   // the cluster is, as far as it knows
+	Ready   bool   // its new shards are ready
+	Sharded bool   // in its view, the cluster is sharded
 }
 
-// resharder is the part of one controller in it.
+// resharder runs this controller's side of resharding.
 type resharder struct {
 	n *Node
 	c *cluster.Cluster
 
-	resumed  atomic.Bool                   // an attempt of the previous process is taken up, if there was one
+	resumed  atomic.Bool                   // the previous process's attempt, if any, was resumed
 	current  atomic.Pointer[participation] // nil: no attempt
 	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
 
@@ -94,12 +95,12 @@ type resharder struct {
 type participation struct {
 	*attempt
 	keeper *keeper
-	held   atomic.Pointer[time.Time] // since when commands are; nil: they are not
+	held   atomic.Pointer[time.Time] // since when commands are held; nil: they are not
 	ctx    context.Context           // ends when the attempt cannot be committed any more
 	abort  context.CancelCauseFunc
 }
 
-// serve answers peers, and stops the node if its cluster has changed over without it.
+// serve handles calls of peers, and stops the node if its cluster has resharded without it.
 func (r *resharder) serve(c *cluster.Cluster) {
 	r.c = c
 	handleJSON(c, callReshard, r.step)
@@ -115,15 +116,15 @@ func (r *resharder) serve(c *cluster.Cluster) {
 	})
 }
 
-// ask has members execute a step.
-func (r *resharder) ask(ctx context.Context, members []cluster.Member, step string, a *attempt) (map[uint64]reshardStatus, error) {
+// callStep makes members execute a step.
+func (r *resharder) callStep(ctx context.Context, members []cluster.Member, step string, a *attempt) (map[uint64]reshardStatus, error) {
 	timeout := copyTimeout
 	if step == stepStatus {
 		timeout = reportTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return askAll(ctx, r.c, members, callReshard, r.step, reshardRequest{step, a})
+	return callAll(ctx, r.c, members, callReshard, r.step, reshardRequest{step, a})
 }
 
 func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatus, err error) {
@@ -219,7 +220,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 	}
 	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
 	founders := make(map[uint64]string)
-	for i, m := range a.Members[:min(len(a.Members), mostFounders)] {
+	for i, m := range a.Members[:min(len(a.Members), maxFounders)] {
 		if founders[m.ID] = m.Name; m.ID == as.ID {
 			as.Founders, as.First = founders, i == 0
 		}
@@ -252,7 +253,7 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 		return err
 	}
 	p.held.Store(new(time.Now()))
-	ctx, cancel := context.WithTimeout(ctx, holdMost)
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
 	r.n.gate.set(gateHolding, nil)
 	return r.n.awaitGate(ctx)
@@ -289,7 +290,7 @@ func (k *keeper) sync(ctx context.Context, s *placement.Space) error {
 // propose adds an outcome to the directory, unless that has one.
 func (p *participation) propose(outcome string) {
 	d := p.keeper.directory
-	_, _ = d.do(p.ctx, attune.Op{Verb: attune.Add, Key: d.key(outcomeKey), Value: []byte(outcome)}) // finish reads what counts
+	_, _ = d.do(p.ctx, attune.Op{Verb: attune.Add, Key: d.key(outcomeKey), Value: []byte(outcome)}) // finish reads the winning outcome
 }
 
 // watchPeers aborts the attempt when it cannot succeed any more.
@@ -297,7 +298,7 @@ func (r *resharder) watchPeers(p *participation) {
 	began, joined := time.Now(), make(map[uint64]bool)
 	for sleep(p.ctx, peersEvery) && !r.c.Sharded() {
 		held := p.held.Load()
-		all, _ := r.ask(p.ctx, p.Members, stepStatus, nil)
+		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
 		for _, m := range p.Members {
 			switch st, answers := all[m.ID]; {
 			case !answers:
@@ -311,7 +312,7 @@ func (r *resharder) watchPeers(p *participation) {
 			}
 		}
 		r.mu.Lock()
-		late := held != nil && time.Since(*held) > holdMost
+		late := held != nil && time.Since(*held) > holdTimeout
 		if late && r.n.gate.state.Load() == gateHolding {
 			r.n.gate.set(gateRejecting, nil)
 		}
@@ -325,7 +326,7 @@ func (r *resharder) watchPeers(p *participation) {
 	}
 }
 
-// finish waits for the outcome, and changes over or discards the new shards.
+// finish waits for the outcome, and cuts over to the new shards or discards them.
 func (r *resharder) finish(p *participation) {
 	d := p.keeper.directory
 	for !r.c.Sharded() && sleep(p.ctx, outcomeEvery) {
@@ -333,11 +334,11 @@ func (r *resharder) finish(p *participation) {
 		case committed:
 			r.c.SetSharded()
 		case aborted:
-			p.abort(fmt.Errorf("the last step took longer than %v", holdMost))
+			p.abort(fmt.Errorf("the last step took longer than %v", holdTimeout))
 		}
 	}
 	switch {
-	case r.n.ctx.Err() != nil: // the next process goes on
+	case r.n.ctx.Err() != nil: // the next process resumes it
 	case !r.c.Sharded():
 		r.discard(p)
 	case r.n.opened.Load() && p.held.Load() != nil: // else the node stops, or Open begins again
@@ -405,7 +406,7 @@ func (r *resharder) removeUnfinished() error {
 	return r.n.layout.update(func(saved *savedLayout) { *saved = savedLayout{} })
 }
 
-// resume takes up an attempt whose outcome the previous process did not learn.
+// resume continues an attempt whose outcome was unknown to the previous process.
 func (r *resharder) resume(context.Context) (err error) {
 	if r.c == nil {
 		return nil
@@ -422,11 +423,11 @@ func (r *resharder) resume(context.Context) (err error) {
 	return err
 }
 
-// awaitPeers keeps a starting controller from serving the one shard while peers may be giving it up.
-// Its arrival ends their attempt, unless that is in its last step.
+// awaitPeers keeps a starting controller from serving the old shard while peers may be retiring it.
+// Its arrival aborts their attempt, unless that is in its last step.
 func (r *resharder) awaitPeers(ctx context.Context) error {
 	for r.c != nil {
-		all, _ := r.ask(ctx, liveMembers(r.c), stepStatus, nil) // releases without shards do not answer
+		all, _ := r.callStep(ctx, liveMembers(r.c), stepStatus, nil) // releases without shards do not answer
 		waits := false
 		for _, st := range all {
 			if st.Sharded {

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// progress is how far the coordinator is.
+// progress is the coordinator's progress in an attempt.
 type progress struct {
 	items  int64
 	copied atomic.Int64
@@ -23,7 +23,8 @@ type progress struct {
 	err    error // set before ended is closed
 }
 
-// start has this controller coordinate an attempt. It returns when all controllers take part.
+// start begins an attempt with this controller as coordinator. It returns when all controllers take
+// part.
 func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	if r.c == nil {
 		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
@@ -33,17 +34,17 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	}
 	old := r.n.root.Load()
 	a := &attempt{ID: rand.Uint64() | 1, Level: old.level, Admission: old.leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
-	a.Admission.Gen++ // so the old shard takes the new records for those of another cluster
+	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
 	for _, m := range liveMembers(r.c) {
 		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
 	}
 	a.founding = founding{shards, replicas, len(a.Members)}
-	if _, err := r.ask(ctx, a.Members, stepCheck, a); errors.Is(err, cluster.ErrNotSent) {
+	if _, err := r.callStep(ctx, a.Members, stepCheck, a); errors.Is(err, cluster.ErrNotSent) {
 		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
 	} else if err != nil {
 		return err
 	}
-	_, err := r.ask(ctx, a.Members, stepOpen, a)
+	_, err := r.callStep(ctx, a.Members, stepOpen, a)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.current.Load()
@@ -89,7 +90,7 @@ func (r *resharder) status() *admin.Resharding {
 func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int64) error {
 	step := func(name string) func() error {
 		return func() error {
-			_, err := r.ask(p.ctx, p.Members, name, p.attempt)
+			_, err := r.callStep(p.ctx, p.Members, name, p.attempt)
 			return err
 		}
 	}
@@ -116,8 +117,8 @@ func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int6
 func (r *resharder) awaitShards(p *participation) error {
 	ctx, cancel := context.WithTimeoutCause(p.ctx, copyTimeout, errors.New("the new shards did not start: see the logs"))
 	defer cancel()
-	for sleep(ctx, lookEvery) {
-		all, _ := r.ask(ctx, p.Members, stepStatus, nil)
+	for sleep(ctx, reconcileEvery) {
+		all, _ := r.callStep(ctx, p.Members, stepStatus, nil)
 		if !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }) {
 			return nil
 		}

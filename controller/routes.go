@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// routes say who executes commands. They are replaced, never changed.
+// routes is the routing table for commands. It is replaced, never modified.
 type routes struct {
 	hasher  *replica.Replica // all have the same hash
 	plan    *placement.Map   // nil only before clients are served
@@ -36,7 +36,7 @@ func holdersOf(m *placement.Map) [][]uint64 {
 	return holders
 }
 
-// here returns the replica of any shard that a peer may name, or nil.
+// here returns the local replica of a shard, or nil. It accepts any number that a peer may send.
 func (r *routes) here(number int) *shard {
 	if number < 0 || number >= len(r.local) {
 		return nil
@@ -84,8 +84,8 @@ func tagOf(key []byte) []byte {
 	return nil
 }
 
-// migrated reports whether a key of ops has left sh. A controller that was cut off until the cluster
-// gave it up does not know of that.
+// migrated reports whether a key of ops has left sh. A controller that was partitioned until the
+// cluster replaced it may still route the key there.
 func (r *routes) migrated(sh *shard, ops []attune.Op) bool {
 	return r.plan.Version > 1 && r.plan.Migration == nil && slices.ContainsFunc(ops, func(op attune.Op) bool {
 		return op.Verb != attune.Flush && r.number(&op.Key) != sh.number

@@ -17,9 +17,9 @@ import (
 // Salvage writes the readable items of an unused data directory as a snapshot by that version of
 // attune. With pebble, dir may be the directory of the backend, or a damaged store that was set
 // aside in it. store is the URL of the backend; if it is empty, the values are searched where a
-// backend has its data directory by default. told is called with the damages, before anything is
+// backend has its data directory by default. report is called with the damages, before anything is
 // written.
-func Salvage(ctx context.Context, dir, store, version string, w io.Writer, told func(damages []string)) error {
+func Salvage(ctx context.Context, dir, store, version string, w io.Writer, report func(damages []string)) error {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func Salvage(ctx context.Context, dir, store, version string, w io.Writer, told 
 		}
 		s.Missing = append(s.Missing, damages...)
 	}
-	told(s.Missing)
+	report(s.Missing)
 	save, err := s.Replica.Save(s.Clock, 0)
 	if err != nil {
 		return err

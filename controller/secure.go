@@ -20,7 +20,7 @@ import (
 // The values of PortTLS.Mode.
 const (
 	TLSOff     = "off"
-	TLSAccept  = "accept"  // and plain text, for as long as others speak that
+	TLSAccept  = "accept"  // TLS and plain text, while some still use plain text
 	TLSRequire = "require" // plain text is refused
 	TLSMutual  = "mutual"  // and so are clients without a certificate: for Admin
 )
@@ -33,10 +33,10 @@ type PortTLS struct {
 
 func (p *PortTLS) on() bool { return p.Mode != "" && p.Mode != TLSOff }
 
-// plain reports whether plain text is understood.
+// plain reports whether plain text is accepted.
 func (p *PortTLS) plain() bool { return !p.on() || p.Mode == TLSAccept }
 
-// validateTLS looks at who needs which files.
+// validateTLS checks that each port has the TLS files it needs.
 func (c *Config) validateTLS(bad func(key, format string, args ...any) error) error {
 	for _, p := range []struct {
 		key string
@@ -63,7 +63,7 @@ func (c *Config) validateTLS(bad func(key, format string, args ...any) error) er
 	return nil
 }
 
-// secureCluster fills in what protects the ports for other controllers.
+// secureCluster configures the encryption of the peer and gossip ports.
 func (n *Node) secureCluster(o *cluster.Options) (err error) {
 	if n.cfg.PeerTLS.on() {
 		if o.TLS.Files, err = n.tlsFiles(n.cfg.PeerTLS.Files); err != nil {
@@ -87,7 +87,7 @@ func (n *Node) secureCluster(o *cluster.Options) (err error) {
 	return nil
 }
 
-// watchGossipKeys has c use the keys that are in the file now, until the node is closed.
+// watchGossipKeys keeps the gossip keys of c in sync with their file, until the node is closed.
 func (n *Node) watchGossipKeys(c *cluster.Cluster) error {
 	if n.cfg.GossipKeyFile == "" {
 		return nil
@@ -110,7 +110,7 @@ func (n *Node) watchGossipKeys(c *cluster.Cluster) error {
 	return err
 }
 
-// secureAdmin has what comes to ln speak TLS as the settings of Admin say.
+// secureAdmin wraps ln in TLS according to the admin settings.
 func secureAdmin(ln net.Listener, p *PortTLS, open func() (*tlsfiles.Files, error)) (net.Listener, error) {
 	if !p.on() {
 		return ln, nil
@@ -144,8 +144,8 @@ func (l *eitherListener) Accept() (net.Conn, error) {
 	return &eitherConn{Conn: conn, config: l.config}, nil
 }
 
-// eitherConn finds out what a connection speaks when the server reads from it, which it does
-// before anything else.
+// eitherConn detects TLS or plain text at the first read, which is the server's first use of a
+// connection.
 type eitherConn struct {
 	net.Conn
 	config *tls.Config
@@ -204,7 +204,7 @@ func onlyLocal(addr string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// warnUnprotected tells an operator once, at the start.
+// warnUnprotected logs the unprotected ports once, at startup.
 func (n *Node) warnUnprotected(context.Context) error {
 	if ports := n.unprotected(); ports != "" {
 		n.log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// noQuorumAfter is how long replicas must have had no leader before recover takes their quorum for
+	// noQuorumAfter is how long replicas must be leaderless before recover considers their quorum
 	// lost: longer than an election.
 	noQuorumAfter = 3 * time.Second
 	// renameAfter is when a controller changes the id of its cluster, which breaks its connections: after
@@ -72,7 +72,7 @@ type renaming struct {
 // cluster, as the lost ones would be a quorum of the old one if they returned.
 func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error) {
 	members := liveMembers(k.c)
-	reports, err := askAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
+	reports, err := callAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
 	if err != nil {
 		return nil, fmt.Errorf("not executed: a live controller does not respond: %w", err)
 	}
@@ -89,7 +89,7 @@ func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error
 	}
 	request := renaming{Survivor: survivor}
 	rand.Read(request.Cluster[:]) // it never fails
-	if _, err := askAll(ctx, k.c, members, callRename, k.serveRename, request); err != nil {
+	if _, err := callAll(ctx, k.c, members, callRename, k.serveRename, request); err != nil {
 		return nil, err
 	}
 	for k.directory.sync(ctx) != nil || len(k.reports(ctx, liveMembers(k.c))) < len(members) {

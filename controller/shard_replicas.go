@@ -16,78 +16,78 @@ import (
 )
 
 const (
-	// retireAfter is how long a replica that clients do not use any more still answers: for
-	// requests under way.
+	// retireAfter is how long a replica stays open for requests in flight after clients stop using
+	// it.
 	retireAfter = 500 * time.Millisecond
-	// farewell is how long a replica that was given up waits at most until its group lets it go.
-	farewell = 10 * time.Second
-	// survivorAfter is how long the last one of two replicas finds no leader before it continues alone.
+	// leaveTimeout bounds how long a reassigned replica waits to be removed from its group.
+	leaveTimeout = 10 * time.Second
+	// survivorAfter is how long the last of two replicas stays leaderless before it continues alone.
 	survivorAfter = 2 * time.Second
-	// offerEvery is how often a leader offers that to the replica that should lead.
-	offerEvery = 5 * time.Second
-	// reopenAfter is when a replica is opened again that could not be.
+	// transferEvery is how often a leader attempts a leader transfer to the preferred replica.
+	transferEvery = 5 * time.Second
+	// reopenAfter is the delay before retrying a replica that failed to open.
 	reopenAfter = time.Second
-	// mostOpening is how many replicas are opened at a time.
-	mostOpening = 4
+	// maxOpening is how many replicas are opened at a time.
+	maxOpening = 4
 )
 
 // holding is a replica of this controller.
 type holding struct {
-	number  int
-	seat    placement.Seat
-	backend string // its name
-	port    *cluster.Port
-	sh      *shard           // nil until it is open
-	plan    *placement.Shard // that port and engine know
-	joins   bool             // it began without data, in a group that has some
-	lost    bool             // its files are, so the map must give it another life
-	served  bool             // it was ready once
-	listed  bool             // the map names it, if only as given up
-	given   bool             // the map has given it to another controller
-	closing bool             // and it is being closed, once that one has everything
-	retired time.Time        // when clients stopped to use it; zero: they do, or will
-	failed  time.Time        // when it could not be opened
-	forced  time.Time        // when it was to continue alone
-	offered time.Time        // when another one was to lead
+	number     int
+	seat       placement.Seat
+	backend    string // its name
+	port       *cluster.Port
+	sh         *shard           // nil until it is open
+	plan       *placement.Shard // as last passed to port and engine
+	joins      bool             // it began without data, in a group that has some
+	lost       bool             // its files are lost, so the map must give it a new incarnation
+	served     bool             // it was ready once
+	listed     bool             // the map lists it, if only as reassigned
+	reassigned bool             // the map has given it to another controller
+	closing    bool             // and it is being closed, once its successor has caught up
+	retired    time.Time        // when clients stopped using it; zero: not yet
+	failed     time.Time        // when it could not be opened
+	forced     time.Time        // last attempt to continue alone
+	offered    time.Time        // last attempt at a leader transfer
 }
 
-// serves reports whether clients use the replica. One that was given up may have been removed from
-// its group without learning of it, and would show old data for ever. The only replica of a shard is
-// replaced when this controller is out of reach for long, so it must not serve clients then.
+// serves reports whether clients use the replica. A reassigned replica may have been removed from its
+// group without notice, and would serve stale data for ever. The only replica of a shard is replaced
+// when this controller is unreachable for long, so it must not serve clients then.
 func (k *keeper) serves(h *holding) bool {
-	if !h.served || h.lost || !h.listed || !h.retired.IsZero() || h.given && h.sh.engine.Health() != nil {
+	if !h.served || h.lost || !h.listed || !h.retired.IsZero() || h.reassigned && h.sh.engine.Health() != nil {
 		return false
 	}
 	return h.sh.group == nil || h.sh.group.Status().Voters > 1 || k.directory.group.Status().Leaderless < k.n.cfg.ReplaceAfter/2
 }
 
-// keep opens, looks after or closes the replica of a shard.
-func (k *keeper) keep(number int, m *placement.Map) {
+// reconcileShard opens, maintains or closes the replica of a shard.
+func (k *keeper) reconcileShard(number int, m *placement.Map) {
 	sh := &m.Shards[number-1]
 	all := sh.All()
 	i := slices.IndexFunc(all, func(s placement.Seat) bool { return s.ID == k.id })
 	h := k.held[number]
 	switch {
-	// After a restart, a replica that was given up may still be the source of its successor.
-	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.tidied[number] && k.n.layout.shardDir(number) != ""):
+	// After a restart, a reassigned replica may still be the source of its successor.
+	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.cleaned[number] && k.n.layout.shardDir(number) != ""):
 		k.open(number, m, all[i])
-	case h == nil && !k.tidied[number]:
-		k.tidied[number] = true
-		k.loops.Go(func() { k.tidy(number) })
+	case h == nil && !k.cleaned[number]:
+		k.cleaned[number] = true
+		k.loops.Go(func() { k.cleanUp(number) })
 	case h == nil:
 	case h.sh != nil:
-		h.listed, h.given = slices.Contains(all, h.seat), !slices.Contains(sh.Seats, h.seat)
+		h.listed, h.reassigned = slices.Contains(all, h.seat), !slices.Contains(sh.Seats, h.seat)
 		if m.Space(number) == nil {
 			h.port.Retire()
 		}
-		k.tend(h, sh)
+		k.maintain(h, sh)
 	case h.lost && !slices.Contains(all, h.seat), !h.lost && !h.failed.IsZero() && time.Since(h.failed) > reopenAfter:
 		delete(k.held, number)
 	}
 }
 
-// tend looks after a replica that is open.
-func (k *keeper) tend(h *holding, sh *placement.Shard) {
+// maintain does the periodic work for an open replica.
+func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 	if h.plan != sh && h.listed {
 		h.plan = sh
 		h.port.SetReplicas(lives(sh))
@@ -107,7 +107,7 @@ func (k *keeper) tend(h *holding, sh *placement.Shard) {
 	case err := <-h.sh.fatal:
 		if h.sh.gossips() {
 			k.n.mustStop(err) // the journal cannot be written
-		} else if !h.lost && !h.given {
+		} else if !h.lost && !h.reassigned {
 			h.lost = true
 			k.n.log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", h.number), zap.Error(err))
 		}
@@ -115,7 +115,7 @@ func (k *keeper) tend(h *holding, sh *placement.Shard) {
 	}
 	switch {
 	case h.closing:
-	case h.given:
+	case h.reassigned:
 		h.closing = true
 		k.loops.Go(func() { k.retire(h) })
 	case h.sh.group == nil || h.lost:
@@ -128,17 +128,17 @@ func (k *keeper) tend(h *holding, sh *placement.Shard) {
 		})
 	case h.sh.group.Status().Role != "leader":
 		// A replica that stops hands over first, and must not get the leadership back before it has left.
-		h.offered = time.Now().Add(-offerEvery / 2)
-	case h.seat != sh.Seats[0] && time.Since(h.offered) > offerEvery:
+		h.offered = time.Now().Add(-transferEvery / 2)
+	case h.seat != sh.Seats[0] && time.Since(h.offered) > transferEvery:
 		h.offered = time.Now()
-		k.loops.Go(func() { k.offer(h, sh.Seats[0].Name) })
+		k.loops.Go(func() { k.transferLeader(h, sh.Seats[0].Name) })
 	}
 }
 
-// offer has the replica lead that should, so that leaders are spread. It stays as it is if that one
-// does not run, or lacks something.
-func (k *keeper) offer(h *holding, to string) {
-	ctx, cancel := context.WithTimeout(k.ctx, offerEvery/2)
+// transferLeader transfers leadership to the preferred replica, so that leaders are spread. Nothing
+// changes if that replica is down or lags.
+func (k *keeper) transferLeader(h *holding, to string) {
+	ctx, cancel := context.WithTimeout(k.ctx, transferEvery/2)
 	defer cancel()
 	if _, err := h.sh.group.Transfer(ctx, to); err != nil {
 		k.n.log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", h.number), zap.Error(err))
@@ -166,7 +166,7 @@ func (k *keeper) survivor(h *holding, sh *placement.Shard) bool {
 	return true
 }
 
-// lives are those of the replicas of a shard that may run, by controller.
+// lives returns, by controller, the incarnations of a shard's replicas that may run.
 func lives(sh *placement.Shard) map[uint64]uint16 {
 	all := make(map[uint64]uint16)
 	for _, s := range sh.All() {
@@ -175,7 +175,7 @@ func lives(sh *placement.Shard) map[uint64]uint16 {
 	return all
 }
 
-// replicas are the ids of those that a shard should have.
+// replicas returns the ids of the replicas that a shard should have.
 func replicas(sh *placement.Shard) (ids []uint64) {
 	for _, s := range sh.Seats {
 		ids = append(ids, cluster.ReplicaID(s.ID, s.Life))
@@ -268,8 +268,8 @@ func (k *keeper) share(of *holding) float64 {
 	return float64(of.sh.replica.Len()) / float64(all)
 }
 
-// retire closes a replica that was given up, once its successors have everything, or the map does not
-// list it any more.
+// retire closes a reassigned replica once its successors have caught up, or the map no longer lists
+// it.
 func (k *keeper) retire(h *holding) {
 	complete := false
 	for !k.stopServing(h, complete) {
@@ -281,9 +281,9 @@ func (k *keeper) retire(h *holding) {
 	if !sleep(k.ctx, retireAfter) {
 		return
 	}
-	// If the others removed it while it was away, none of them answers.
-	for end := time.Now().Add(farewell); complete && time.Now().Before(end) && h.sh.leaver.LeaveForGood() != nil; {
-		if !sleep(k.ctx, lookEvery) {
+	// If its peers removed it while it was down, none of them responds.
+	for end := time.Now().Add(leaveTimeout); complete && time.Now().Before(end) && h.sh.leaver.LeaveForGood() != nil; {
+		if !sleep(k.ctx, reconcileEvery) {
 			return
 		}
 	}
@@ -296,31 +296,32 @@ func (k *keeper) retire(h *holding) {
 	defer k.mu.Unlock()
 	delete(k.held, h.number)
 	k.past.Add(h.sh.replica.Stats().Counters())
-	k.changed, k.tidied[h.number] = true, complete
+	k.changed, k.cleaned[h.number] = true, complete
 	k.sweeper.done.Store(false)
 }
 
-// stopServing takes a replica that was given up from its clients if it may go, and reports that.
+// stopServing stops routing clients to a reassigned replica if it may be closed, and reports whether
+// it did.
 func (k *keeper) stopServing(h *holding, complete bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if h.given && (complete || !h.listed) {
+	if h.reassigned && (complete || !h.listed) {
 		h.retired = time.Now()
 	}
 	return !h.retired.IsZero()
 }
 
-// kept reports whether a replica that was given up has its seat again, as the survivor of its shard.
+// kept reports whether a reassigned replica has its seat again, as the survivor of its shard.
 func (k *keeper) kept(h *holding) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	h.closing = h.given
-	return !h.given
+	h.closing = h.reassigned
+	return !h.reassigned
 }
 
-// tidy removes what this controller has on disk of a shard that was given to another one while it was
-// away, once that has everything.
-func (k *keeper) tidy(number int) {
+// cleanUp removes the files of a shard that was reassigned while this controller was down, once the
+// successor has caught up.
+func (k *keeper) cleanUp(number int) {
 	if _, err := os.Stat(k.n.layout.shardDir(number)); err != nil {
 		return
 	}
@@ -345,10 +346,9 @@ func (k *keeper) tidy(number int) {
 	delete(k.held, number)
 }
 
-// complete reports whether the replicas that a shard should have serve, as far as their controllers
-// live.
+// complete reports whether all of a shard's assigned replicas on live controllers are serving.
 func (k *keeper) complete(number int) bool {
-	k.mu.Lock() // the look that has started the caller publishes its map first
+	k.mu.Lock() // the reconcile that started the caller publishes its map first
 	seats := k.routes.Load().plan.Shards[number-1].Seats
 	k.mu.Unlock()
 	members := slices.DeleteFunc(liveMembers(k.c), func(m cluster.Member) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// report is what a controller tells of itself.
+// report is the status that a controller sends to its peers.
 type report struct {
 	Zone      string             `json:"zone,omitempty"`
 	Keeps     bool               `json:"keeps,omitempty"` // on disk
@@ -33,7 +33,7 @@ type holdReport struct {
 	Log        [2]uint64     `json:"log,omitzero"`
 }
 
-// of returns what the controller tells of a replica: zero if that does not run.
+// of returns the reported status of a replica; zero if it is not running.
 func (r report) of(shard int, s placement.Seat) holdReport {
 	if h := r.Holds[shard]; h.Life == s.Life {
 		return h
@@ -76,7 +76,7 @@ func (k *keeper) report() report {
 		case h.served:
 			told.State = placement.Stalled
 		}
-		told.Life, told.Leaves = h.seat.Life, h.given
+		told.Life, told.Leaves = h.seat.Life, h.reassigned
 		r.Holds[number] = told
 	}
 	return r
@@ -106,7 +106,7 @@ const reportTimeout = time.Second
 func (k *keeper) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	all, _ := askAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
+	all, _ := callAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
 	return all
 }
 

@@ -24,7 +24,7 @@ const (
 	// it waits after one has failed.
 	sweepEvery = time.Second
 	sweepRetry = time.Minute
-	// probes is how many records find out whether servers are shared: enough that some are on each.
+	// probes is the number of records written to detect shared servers: enough to reach every server.
 	probes = 64
 )
 
@@ -35,7 +35,7 @@ type sweeper struct {
 	deleting sync.Mutex  // held from the check that a shard is not here until its record is deleted
 }
 
-// await returns when no record is being deleted of a shard that is in held by now.
+// await waits for a deletion in flight, which may concern a shard that was just added to held.
 func (s *sweeper) await() {
 	s.deleting.Lock()
 	defer s.deleting.Unlock()
@@ -105,7 +105,7 @@ func (k *keeper) sharesServers(plan *placement.Map, backend string) (bool, error
 			peers = append(peers, cluster.Member{Name: s.Name, ID: s.ID})
 		}
 	}
-	found, err := askAll(ctx, k.c, peers, callProbe, k.serveProbe, nonce)
+	found, err := callAll(ctx, k.c, peers, callProbe, k.serveProbe, nonce)
 	return slices.Contains(slices.Collect(maps.Values(found)), true), err
 }
 

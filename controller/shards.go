@@ -24,19 +24,20 @@ import (
 )
 
 const (
-	// lookEvery is how often the keeper looks at the map of shards and at its replicas.
-	lookEvery = 50 * time.Millisecond
-	// startPatience is how long a controller waits for all of its shards before most of them will do.
-	startPatience = 10 * time.Second
+	// reconcileEvery is how often the keeper compares its replicas with the shard map.
+	reconcileEvery = 50 * time.Millisecond
+	// startTimeout is how long a starting controller waits for all of its shards; after that, most of
+	// them suffice.
+	startTimeout = 10 * time.Second
 	// mapKey is the item of the directory that has the map of shards.
 	mapKey = reserved + "shards"
 )
 
 var errNoMap = errors.New("waiting for the map of shards")
 
-// keeper holds the replicas of a cluster with several shards that belong on this controller. They
-// are named by a [placement.Map], an item of the directory: a small shard without keys of clients,
-// which every controller has.
+// keeper manages this controller's replicas in a sharded cluster. A [placement.Map] assigns them. The
+// map is an item of the directory: a small shard without client keys, which every controller
+// replicates.
 type keeper struct {
 	n         *Node
 	c         *cluster.Cluster
@@ -44,28 +45,28 @@ type keeper struct {
 	directory *shard
 	admission cluster.Admission
 	routes    atomic.Pointer[routes]
-	// current says that the directory here has been as new as its leader's. A map from disk may name
-	// replicas that an operator has given up for lost.
+	// current is set once the local directory has caught up with its leader. A map from disk may list
+	// replicas that an operator has declared lost.
 	current atomic.Bool
 
 	mu         sync.Mutex       // guards the next group
 	version    attune.Version   // of the map that was read last
 	conf       *Config          // that the replicas have
 	held       map[int]*holding // by number of the shard
-	changed    bool             // held has, since the last look
-	tidied     map[int]bool     // shards that are not here, and whose directories were looked after
+	changed    bool             // held changed since the last reconcile
+	cleaned    map[int]bool     // shards that are not local, and whose directories were cleaned up
 	checked    bool             // the settings were compared with a current map
 	refused    error            // why they do not fit
 	migration  *migration       // the newest; nil before the first
 	refilled   int64            // see refilling
 	refilledAt time.Time
-	past       replica.Stats // counters of the replicas that were given up
+	past       replica.Stats // counters of retired replicas
 
 	sweeper   sweeper
 	executing atomic.Int64 // requests of peers
 	peers     holderStates
 	leaving   sync.Once
-	opening   chan struct{}   // has room for mostOpening
+	opening   chan struct{}   // semaphore of capacity maxOpening
 	ready     chan struct{}   // closed when this controller first serves what the map gives it
 	ctx       context.Context // ends with close
 	cancel    context.CancelFunc
@@ -109,9 +110,9 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	c := n.cluster.Load()
 	k := &keeper{
 		n: n, c: c, id: c.ID(), directory: sh, admission: sh.group.Admission(),
-		held: make(map[int]*holding), tidied: make(map[int]bool),
+		held: make(map[int]*holding), cleaned: make(map[int]bool),
 		peers:   holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)},
-		opening: make(chan struct{}, mostOpening), ready: make(chan struct{}),
+		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}),
 	}
 	k.ctx, k.cancel = context.WithCancel(n.ctx)
 	k.routes.Store(&routes{hasher: sh.replica, local: []*shard{nil}})
@@ -120,13 +121,13 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	handleJSON(c, callRename, k.serveRename)
 	handleJSON(c, callProbe, k.serveProbe)
 	k.loops.Go(func() {
-		for sleep(k.ctx, k.pace(lookEvery)) {
-			k.look()
+		for sleep(k.ctx, k.pace(reconcileEvery)) {
+			k.reconcile()
 		}
 	})
 	k.loops.Go(func() {
 		for sh.sync(k.ctx) != nil {
-			if !sleep(k.ctx, lookEvery) {
+			if !sleep(k.ctx, reconcileEvery) {
 				return
 			}
 		}
@@ -136,13 +137,13 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 	return k, nil
 }
 
-// goLive has clients and operators use the shards.
+// goLive switches clients and the admin API to the shards.
 func (k *keeper) goLive() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.n.keeper.Store(k)
 	k.n.root.Store(k.directory)
-	k.show()
+	k.publishShards()
 	k.n.monitorFatal(k.directory.fatal)
 	k.loops.Go(k.sweep)
 }
@@ -164,11 +165,11 @@ func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
 	return m, it, err
 }
 
-// look does what the map and the replicas here ask for.
-func (k *keeper) look() {
+// reconcile brings the local replicas in line with the shard map.
+func (k *keeper) reconcile() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	defer k.tell()
+	defer k.announce()
 	was, current := k.routes.Load(), k.current.Load()
 	next := *was
 	if k.directory.replica.Peek(k.directory.key(mapKey), false).Version != k.version {
@@ -185,7 +186,7 @@ func (k *keeper) look() {
 	}
 	next.local = make([]*shard, len(next.plan.Shards)+1)
 	for i := range next.plan.Shards {
-		k.keep(i+1, next.plan)
+		k.reconcileShard(i+1, next.plan)
 		if h := k.held[i+1]; h != nil && k.serves(h) && (current || h.sh.gossips()) {
 			next.local[i+1] = h.sh
 		}
@@ -195,12 +196,12 @@ func (k *keeper) look() {
 		k.tune(next.plan)
 		k.routes.Store(&next)
 		k.follow(next.plan)
-		k.show()
+		k.publishShards()
 	}
 }
 
-// accept reports whether this controller may act on a map. Before the directory is current, that is
-// one from its disk: causal and eventual are served by it without a quorum.
+// accept reports whether this controller may act on a map. Until the directory is current, the map
+// comes from disk: it serves causal and eventual without a quorum.
 func (k *keeper) accept(m *placement.Map, current bool) bool {
 	if k.checked { // without the lock of the layout, which is held while that is written
 		return k.refused == nil
@@ -210,7 +211,7 @@ func (k *keeper) accept(m *placement.Map, current bool) bool {
 		return returns && m.Epoch >= last
 	}
 	c := k.n.inUse()
-	k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.suits(m.Spaces.Table(), m.Replicas))
+	k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.checkKeyspaces(m.Spaces.Table(), m.Replicas))
 	if k.refused != nil {
 		if !returns {
 			_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
@@ -222,8 +223,8 @@ func (k *keeper) accept(m *placement.Map, current bool) bool {
 	return k.refused == nil
 }
 
-// tune applies the settings, and divides the memory limit among the keyspaces. Of that each shard has on
-// all of its controllers what the fullest of them can give, as all evict the same.
+// tune applies the settings, and divides the memory limit among the keyspaces. All replicas of a
+// shard evict the same items, so each gets the limit that its fullest controller can afford.
 func (k *keeper) tune(m *placement.Map) {
 	for number, h := range k.held {
 		space := m.Space(number)
@@ -241,8 +242,8 @@ func (k *keeper) tune(m *placement.Map) {
 	}
 }
 
-// tell announces whether this controller serves clients.
-func (k *keeper) tell() {
+// announce advertises whether this controller serves clients.
+func (k *keeper) announce() {
 	err := k.health()
 	if err == nil {
 		select {
@@ -256,8 +257,8 @@ func (k *keeper) tell() {
 	}
 }
 
-// health says why this controller does not serve what the map gives it, or nil. Later, a shard
-// without a quorum is no reason to take the whole controller from its clients.
+// health returns why this controller does not serve its assigned replicas, or nil. After startup, a
+// shard without a quorum does not make the whole controller unready.
 func (k *keeper) health() error {
 	plan := k.routes.Load().plan
 	if plan == nil || k.refused != nil || !k.checked && !slices.ContainsFunc(plan.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
@@ -291,20 +292,20 @@ func (k *keeper) health() error {
 		if err := k.refilling(plan); err != nil {
 			return err
 		}
-		if bad == 0 || 2*bad <= all && time.Since(k.n.started) > startPatience {
+		if bad == 0 || 2*bad <= all && time.Since(k.n.started) > startTimeout {
 			return nil
 		}
 	}
 	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
 }
 
-// refilling returns an error while a controller that has restarted without its data gets it back: who
-// restarts one after the other takes the next when this one is ready. A shard whose other replicas are
-// gone must not keep it from starting, so it waits only while there is progress.
+// refilling returns an error during the state transfer to a controller that restarted without its
+// data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
+// lost must not block startup, so it waits only while there is progress.
 func (k *keeper) refilling(plan *placement.Map) error {
 	lacks, progress := plan.Held(k.n.cfg.Name), int64(0)
 	for _, h := range k.held {
-		if h.served && !h.given {
+		if h.served && !h.reassigned {
 			lacks--
 		} else if h.sh != nil {
 			progress += h.sh.replica.Usage()
@@ -313,7 +314,7 @@ func (k *keeper) refilling(plan *placement.Map) error {
 	if progress += int64(lacks); progress != k.refilled {
 		k.refilled, k.refilledAt = progress, time.Now()
 	}
-	if lacks > 0 && time.Since(k.refilledAt) < startPatience {
+	if lacks > 0 && time.Since(k.refilledAt) < startTimeout {
 		return fmt.Errorf("waiting for %d of its shards", lacks)
 	}
 	return nil
@@ -326,8 +327,8 @@ func (k *keeper) Health() error {
 	return k.health()
 }
 
-// show tells the admin API what is here.
-func (k *keeper) show() {
+// publishShards publishes the local shards to the admin API.
+func (k *keeper) publishShards() {
 	if !k.live() {
 		return
 	}

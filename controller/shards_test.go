@@ -341,7 +341,7 @@ func setReplicas(t *testing.T, n *Node, replicas int) {
 func awaitReplicas(t *testing.T, n *Node, replicas int) {
 	t.Helper()
 	attunetest.Eventually(t, fmt.Sprint(replicas, " replicas serve"), func() bool {
-		time.Sleep(lookEvery)
+		time.Sleep(reconcileEvery)
 		d, err := n.keeper.Load().placement(t.Context())
 		return err == nil && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool {
 			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
@@ -544,7 +544,7 @@ func TestReadyWhenRefilled(t *testing.T) {
 	k := start(t, nodes[2].cfg).keeper.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.servesAll() && time.Since(k.refilledAt) < startPatience {
+	if !k.servesAll() && time.Since(k.refilledAt) < startTimeout {
 		t.Error("it is ready without its shards")
 	}
 }

@@ -18,7 +18,7 @@ import (
 // handshakeTimeout is how long a client may take for its TLS handshake.
 const handshakeTimeout = 10 * time.Second
 
-// tlsListener is one whose clients speak TLS.
+// tlsListener is a listener for TLS clients.
 type tlsListener struct {
 	net.Listener
 	conf *tls.Config
@@ -36,7 +36,7 @@ func splitTLS(addr string) (plain string, secure bool) {
 	return plain, secure
 }
 
-// announced is an address of the setting listen as clients are told it.
+// announced returns an address of the setting listen as it is advertised to clients.
 func announced(addr string) string {
 	plain, secure := splitTLS(addr)
 	if secure {
@@ -45,7 +45,7 @@ func announced(addr string) string {
 	return plain
 }
 
-// clientsAt says whether clients need a certificate at an address of the setting listen.
+// clientsAt returns whether clients need a certificate at an address of the setting listen.
 func (c *Config) clientsAt(addr string) TLSClients {
 	switch {
 	case strings.HasPrefix(addr, "btls:"):
@@ -56,7 +56,7 @@ func (c *Config) clientsAt(addr string) TLSClients {
 	return c.TLSClients
 }
 
-// secure has clients of l speak TLS.
+// secure enables TLS on l.
 func (n *Node) secure(l net.Listener, clients TLSClients) (net.Listener, error) {
 	files, err := n.tlsFiles(n.cfg.ListenTLS)
 	if err != nil {
@@ -78,8 +78,8 @@ func (n *Node) clientsTLS() bool {
 type TLSClients uint8
 
 const (
-	NoCertificate       TLSClients = iota // none is asked for
-	OptionalCertificate                   // one that is shown must be valid
+	NoCertificate       TLSClients = iota // none is requested
+	OptionalCertificate                   // verified if presented
 	RequireCertificate
 )
 
@@ -92,15 +92,13 @@ type secured struct {
 	*tls.Conn
 	at *boundary
 
-	// more says that the client may have sent something that was not decrypted yet, and ended
-	// that it will send nothing more, or nothing that makes sense.
+	// more is set if received data may remain to be decrypted, and ended after EOF or a TLS error.
 	more, ended bool
 	reply       [1][]byte // becomes loopConn.unsent
 }
 
-// boundary is where TLS meets the network: the connection, or once it is apart two buffers
-// that somebody else fills and empties. TLS takes an error that is temporary for what it is,
-// and goes on when it is asked again.
+// boundary is the transport below TLS: the connection or, once apart is set, two buffers that the
+// event loop fills and drains. crypto/tls survives a temporary error, and continues at the next call.
 type boundary struct {
 	net.Conn
 	apart   bool
@@ -134,19 +132,19 @@ func (b *boundary) Close() error {
 	return nil
 }
 
-// nothingCame is a net.Error.
-type nothingCame struct{}
+// wouldBlock is the temporary net.Error for an empty input buffer.
+type wouldBlock struct{}
 
-var errNothingCame error = nothingCame{}
+var errNothingCame error = wouldBlock{}
 
-func (nothingCame) Error() string   { return "nothing more has come yet" }
-func (nothingCame) Timeout() bool   { return true }
-func (nothingCame) Temporary() bool { return true }
+func (wouldBlock) Error() string   { return "nothing more has come yet" }
+func (wouldBlock) Timeout() bool   { return true }
+func (wouldBlock) Temporary() bool { return true }
 
-// shake has a client that has just connected shake hands. It returns nil if that fails, and
-// tells the client why as far as TLS does. At most half of all connections may be at it, so that
-// who holds half a handshake open keeps out nobody who is past it.
-func (n *Node) shake(c net.Conn, conf *tls.Config) *secured {
+// handshake runs the TLS handshake of a new client. On failure it returns nil, and sends the client
+// the reason as far as TLS does. At most half of all connections may be in a handshake, so that
+// stalled handshakes cannot lock out clients that complete theirs.
+func (n *Node) handshake(c net.Conn, conf *tls.Config) *secured {
 	defer n.shaking.Add(-1)
 	if n.shaking.Add(1) > int64(max(n.inUse().MaxConns/2, 1)) {
 		n.rejectedConns.Add(1)
@@ -167,7 +165,7 @@ func (n *Node) shake(c net.Conn, conf *tls.Config) *secured {
 			n.handshakes.full.Add(1)
 		}
 		return &secured{Conn: t, at: at}
-	case errors.Is(err, io.EOF): // a load balancer looks whether somebody listens
+	case errors.Is(err, io.EOF): // a load balancer's health check
 		return nil
 	case errors.As(err, &plain) && plain.Conn != nil:
 		io.WriteString(c, "CLIENT_ERROR this address speaks TLS only\r\n")

@@ -10,24 +10,23 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// An event loop moves the bytes of a connection with TLS as it does others', and has them
-// encrypted and decrypted on the way: what it reads from the socket goes through decrypt to
-// the session, and what the session answers through encrypt. Replies are sealed into memory
-// of the loop, so an idle connection holds none.
+// An event loop does the I/O of TLS connections like that of others. Input passes through decrypt to
+// the session, and responses pass through encrypt. They are encrypted into the loop's buffer, so an
+// idle connection holds none.
 
-// secretRead is how much is read from a socket at a time, if by itself.
-const secretRead = 32 << 10
+// tlsReadSize is the size of an unbatched read from a socket.
+const tlsReadSize = 32 << 10
 
 // readTLS is read for a connection with TLS.
 func (l *loop) readTLS(lc *loopConn) bool {
 	if l.cipherIn == nil {
-		l.cipherIn = make([]byte, secretRead)
+		l.cipherIn = make([]byte, tlsReadSize)
 	}
 	n, errno := rawio.Read(lc.fd, l.cipherIn)
 	return l.handleReadTLS(lc, l.cipherIn, n, errno)
 }
 
-// handleReadTLS is came for a connection with TLS: n bytes were read into b.
+// handleReadTLS is handleRead for a connection with TLS: n bytes were read into b.
 func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
 	switch {
 	case errno == unix.EAGAIN || errno == unix.EINTR:
@@ -45,12 +44,12 @@ func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno)
 	return true
 }
 
-// keepCipherIn copies what waits to be decrypted, as the engine or the client keeps the session
-// waiting, out of the loop's memory.
+// keepCipherIn copies pending ciphertext out of the loop's buffer, when the session has to wait for
+// the engine or the client.
 func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
 
-// decrypt gives the session what has come for it, and has it answer. It reports whether the
-// connection lives.
+// decrypt passes the received plaintext to the session, and steps it. It reports whether the
+// connection is still open.
 func (l *loop) decrypt(lc *loopConn) bool {
 	t, got := lc.tls, 0
 	for t.more = !t.ended; t.more; {
@@ -76,13 +75,13 @@ func (l *loop) decrypt(lc *loopConn) bool {
 	return true
 }
 
-// encrypt seals the replies in lc.unsent.
+// encrypt encrypts the responses in lc.unsent.
 func (l *loop) encrypt(lc *loopConn) {
 	at := lc.tls.at
-	at.out = append(l.cipherOut[:0], at.out...) // it may hold the answer to a change of keys
+	at.out = append(l.cipherOut[:0], at.out...) // it may hold the response to a key update
 	for _, seg := range lc.unsent {
 		if len(seg) > 0 {
-			_, _ = lc.tls.Write(seg) // into memory; if TLS has failed, reading says so
+			_, _ = lc.tls.Write(seg) // into memory; the next read reports a TLS failure
 		}
 	}
 	lc.s.out.release()
@@ -117,7 +116,7 @@ func (s sealer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// closeNotify tells the client that nothing more will come, unless it is in the middle of a reply.
+// closeNotify sends the close_notify alert, unless a response is partly sent.
 func (lc *loopConn) closeNotify() {
 	if lc.unsent == nil && !lc.waits {
 		_ = lc.tls.Close()

@@ -62,7 +62,7 @@ func (n *Node) socketless(stripe *counters) (*session, <-chan struct{}) {
 
 // captured is the connection of a session without a socket: it keeps the reply.
 type captured struct {
-	net.Conn // nil: a session on a goroutine of its own does no more than what follows
+	net.Conn // nil: pump calls only the methods below
 	bytes.Buffer
 }
 

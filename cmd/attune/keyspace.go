@@ -66,7 +66,7 @@ must run; if one fails meanwhile, nothing changes.`,
 	return cmd
 }
 
-// keyspaceAction has cmd request the action with its name, and wait for it.
+// keyspaceAction makes cmd request the action of the same name, and wait for it.
 func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

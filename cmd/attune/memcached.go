@@ -72,8 +72,8 @@ var memcachedFlags = []memcachedFlag{
 	{short: "D", long: "prefix-delimiter", refused: "there are no statistics by prefix"},
 }
 
-// leastMemory is the smallest memory-limit, in megabytes.
-const leastMemory = 8
+// minMemory is the smallest memory-limit, in megabytes.
+const minMemory = 8
 
 // tlsPrefix returns the prefix of an address at which clients speak TLS; "" for others.
 func tlsPrefix(addr string) string {
@@ -234,9 +234,9 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 			return nil, nil, errors.New("-S: use -Y FILE, whose users can also log in by SASL; a database of saslpasswd2 cannot be read")
 		}
 	}
-	if size, err := strconv.Atoi(fs.Lookup("memory-limit").Value.String()); err == nil && 0 < size && size < leastMemory {
-		run["memory-limit"] = megabytes(strconv.Itoa(leastMemory))
-		notes = append(notes, fmt.Sprintf("-m %d is too little: using %d", size, leastMemory))
+	if size, err := strconv.Atoi(fs.Lookup("memory-limit").Value.String()); err == nil && 0 < size && size < minMemory {
+		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
+		notes = append(notes, fmt.Sprintf("-m %d is too little: using %d", size, minMemory))
 	}
 	options, _ := fs.GetStringArray("extended")
 	more, err := extended(run, strings.Join(options, ","))

@@ -336,7 +336,7 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 		for i := range batch {
 			switch r := &batch[i]; {
 			case errors.Is(r.Err, oldfleet.ErrRefused):
-				if e.refused++; e.refused <= mostNamed {
+				if e.refused++; e.refused <= maxListed {
 					fmt.Fprintf(e.errs, "rejected: %q: %v\n", r.Key, r.Err)
 				}
 			case r.Err != nil:

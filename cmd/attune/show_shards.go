@@ -44,7 +44,7 @@ another one takes its place, and failing while it cannot serve, mostly for lack 
 	})
 }
 
-// showCommand has cmd print the response to a route, as text or as JSON.
+// showCommand makes cmd print the response of a route, as text or as JSON.
 func showCommand[T interface{ print(io.Writer) error }](route string, cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
 	var asJSON bool

@@ -204,8 +204,8 @@ type biggest struct {
 	size int
 }
 
-// mostBiggest is the number of biggest items that are shown.
-const mostBiggest = 10
+// maxBiggest is the number of biggest items that are shown.
+const maxBiggest = 10
 
 // survey reads a snapshot, which must be complete.
 func survey(in *snapshot.Reader, each func(*snapshot.Record) error) (*contents, error) {
@@ -242,12 +242,12 @@ func (sum *contents) add(in *snapshot.Reader, rec *snapshot.Record, now int64) {
 		}
 	}
 	n := len(sum.biggest)
-	if n == mostBiggest && len(rec.Value) <= sum.biggest[n-1].size {
+	if n == maxBiggest && len(rec.Value) <= sum.biggest[n-1].size {
 		return
 	}
 	at, _ := slices.BinarySearchFunc(sum.biggest, len(rec.Value), func(b biggest, size int) int { return cmp.Compare(size, b.size) })
 	sum.biggest = slices.Insert(sum.biggest, at, biggest{string(rec.Key), len(rec.Value)})
-	sum.biggest = sum.biggest[:min(n+1, mostBiggest)]
+	sum.biggest = sum.biggest[:min(n+1, maxBiggest)]
 }
 
 func newInspectCommand() *cobra.Command {

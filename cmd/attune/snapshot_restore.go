@@ -28,8 +28,8 @@ const (
 	// retryTimeout limits the retries after temporary errors.
 	retryTimeout = 30 * time.Second
 	restorePause = 200 * time.Millisecond
-	// mostNamed is the number of rejected items that are listed.
-	mostNamed = 10
+	// maxListed is the number of rejected items that are listed.
+	maxListed = 10
 	// longestTTL, in seconds, is the largest relative exptime.
 	longestTTL = 60 * 60 * 24 * 30
 )
@@ -315,7 +315,7 @@ func (r *restorer) count(key, reply string) {
 		r.kept++
 	default:
 		r.refused++
-		if r.refused <= mostNamed {
+		if r.refused <= maxListed {
 			fmt.Fprintf(r.errs, "rejected: %q: %s\n", key, reply)
 		}
 	}

@@ -41,7 +41,7 @@ func (o *verifyOptions) runningKeyspaces() error {
 	return o.choose(named, table.Complete(o.Level, 1))
 }
 
-// choose has the run check the named keyspaces of a complete table, and the keys outside them.
+// choose makes the run check the named keyspaces of a complete table, and the keys outside them.
 func (o *verifyOptions) choose(named, table keyspace.Table) error {
 	// of returns the keyspace that has the keys of the run behind a prefix.
 	of := func(prefix string) *keyspace.Keyspace {
@@ -69,7 +69,7 @@ func (o *verifyOptions) choose(named, table keyspace.Table) error {
 	return nil
 }
 
-// unverifiable returns which option of k the checkers would take for a violation, or "".
+// unverifiable returns the option of k whose effect the checkers would report as a violation, or "".
 func (o *verifyOptions) unverifiable(k *keyspace.Keyspace) string {
 	switch ttl := cmp.Or(k.TTL, k.MaxTTL); {
 	case ttl != 0 && ttl < o.Time+o.Settle:

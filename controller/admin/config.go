@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// reload is one time that the settings were read.
+// reload is the outcome of reading the settings.
 type reload struct {
 	Time  time.Time `json:"time"`
 	Error string    `json:"error,omitempty"` // why the previous settings stay in use

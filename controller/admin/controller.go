@@ -37,15 +37,15 @@ type Options struct {
 	RequireTLS bool
 	// MaxTrace bounds the commands of a request to /trace, in bytes.
 	MaxTrace int64
-	// Internal reports whether an item is the controllers' own; snapshots leave it out.
+	// Internal reports whether an item is internal to the controllers; snapshots omit it.
 	Internal func(key []byte) bool
 }
 
 // Controller is what this package needs of the controller that it shows and operates.
 type Controller interface {
-	// Settings returns those in use.
+	// Settings returns the settings in use.
 	Settings() Settings
-	// Ready says why the level is not served; nil if it is.
+	// Ready returns why the level is not served; nil if it is.
 	Ready() error
 	// Serving reports whether the start is complete and no stop has begun.
 	Serving() bool
@@ -62,7 +62,7 @@ type Controller interface {
 	Reshard(ctx context.Context, shards, replicas int) error
 	// Resharding is the last change from one shard to several that was begun here, or nil.
 	Resharding() *Resharding
-	// Room watches the disks that are written to; nil if there are none.
+	// Room monitors free disk space; nil if no disk is written to.
 	Room() *room.Watch
 	// Counts returns the counters of client commands.
 	Counts() Counts
@@ -75,13 +75,13 @@ type Controller interface {
 	Leave()
 }
 
-// Shard is an engine, its replica and the backend of that.
+// Shard is an engine with its replica and backend.
 type Shard struct {
 	Number  int // from 1, with Sharding
 	Engine  consistency.Engine
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	// Directory is set for the first one where there are several, whose items are the controllers' own.
+	// Directory is set for the first of several shards, which holds only internal items.
 	Directory *Directory
 }
 
@@ -94,11 +94,11 @@ type Directory struct {
 
 // Sharding is a cluster with several shards, which are numbered from 1.
 type Sharding interface {
-	// Numbers returns those of the shards that have keys, in ascending order.
+	// Numbers returns the numbers of the shards that have keys, in ascending order.
 	Numbers() []int
-	// Number returns that of the shard of a key.
+	// Number returns the shard number of a key.
 	Number(key []byte) int
-	// Keyspace returns that of a key; nil before the controller knows.
+	// Keyspace returns the keyspace of a key; nil until the shard map is loaded.
 	Keyspace(key []byte) *keyspace.Keyspace
 	// SetKeyspace adds or changes a keyspace, and RemoveKeyspace gives its keys to the next shorter
 	// prefix. They return the id of a [KeyspaceChange], which may not have ended.
@@ -112,12 +112,12 @@ type Sharding interface {
 	Holders(shard int) []uint64
 	// Placement asks the controllers which shards they hold.
 	Placement(ctx context.Context) (*Placement, error)
-	// Recover gives up the replicas that do not respond where there is no quorum without them, and
-	// returns what it did, in lines of text.
+	// Recover drops the unresponsive replicas of groups that have no quorum without them, and returns
+	// its actions as lines of text.
 	Recover(ctx context.Context) (string, error)
 }
 
-// backends returns those that have the values of clients.
+// backends returns the backends that store client values.
 func backends(shards []Shard) (all []kvadapter.Backend) {
 	for _, sh := range shards {
 		if sh.Directory == nil {
@@ -140,9 +140,9 @@ func (sh *Shard) remote() bool {
 	return !memory
 }
 
-// Settings are those in use that matter here.
+// Settings are the current settings that this package needs.
 type Settings struct {
-	TokenFile     string // required for changes, keys and values; empty: no token is
+	TokenFile     string // required for changes, keys and values; empty: no authentication
 	ReadTokenFile string // or that of TokenFile, for everything else
 	Backend       string
 	MemoryLimit   int64
@@ -159,7 +159,7 @@ type Setting struct {
 	// From is where Value was found: a flag, an environment variable, a line of the file, or
 	// default.
 	From string `json:"from"`
-	// Reloads says that it can change while the controller runs.
+	// Reloads is set if the setting can change while the controller runs.
 	Reloads bool `json:"reloads"`
 	// Waiting is a newer value that takes effect after a restart.
 	Waiting string `json:"waiting,omitempty"`

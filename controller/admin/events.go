@@ -12,7 +12,7 @@ import (
 const (
 	// maxEvents is how many events are kept.
 	maxEvents = 200
-	// maxEventText is the bytes kept of one: with maxEvents, what all may take.
+	// maxEventText bounds the bytes of one event; with maxEvents it bounds their memory.
 	maxEventText = 400
 )
 

@@ -17,20 +17,20 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// callExplain requests from a peer what it has of a key: the key, answered by a [Copy] as JSON.
-// Engines use the kinds below.
+// callExplain requests a peer's state of a key. The request is the key, the response a [Copy] as
+// JSON. Engines use the lower kinds.
 const callExplain byte = cluster.MinOwnKind
 
 const (
-	// explainPatience is how long a controller and its backend may take to respond.
-	explainPatience = 2 * time.Second
-	maxKey          = 250
+	// explainTimeout is how long a controller and its backend may take to respond.
+	explainTimeout = 2 * time.Second
+	maxKey         = 250
 )
 
 // errElsewhere is the Error of a controller that does not hold the shard of a key.
 const errElsewhere = "it does not hold this shard"
 
-// Explanation lists what the controllers have of a key, and what a get returns and why.
+// Explanation lists the state of a key on each controller, and what a get returns and why.
 type Explanation struct {
 	Key        string `json:"key"`
 	Keyspace   string `json:"keyspace,omitempty"` // the longest prefix of Key in the table
@@ -39,7 +39,7 @@ type Explanation struct {
 	Shard      int    `json:"shard"` // from 1
 	Shards     int    `json:"shards"`
 	Leader     string `json:"leader,omitempty"` // at levels that have one
-	Home       string `json:"home,omitempty"`   // at the others
+	Home       string `json:"home,omitempty"`   // the key's owner, at the other levels
 	Copies     []Copy `json:"copies"`           // by name
 	Get        string `json:"get"`              // at the controller asked: hit, miss, refused
 	Why        string `json:"why"`
@@ -47,7 +47,7 @@ type Explanation struct {
 	forgets bool // a lost value is a miss although a peer may have it: see gossip.Engine.Find
 }
 
-// Copy is what one controller has of a key, or why that is unknown.
+// Copy is the state of a key on one controller, or why it is unknown.
 type Copy struct {
 	Controller string         `json:"controller"`
 	Error      string         `json:"error,omitempty"`
@@ -72,14 +72,14 @@ func (a *Server) serveExplain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("say which key: /explain?key=..., of 1 to %d bytes", maxKey), http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), 2*explainPatience)
+	ctx, cancel := context.WithTimeout(r.Context(), 2*explainTimeout)
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
 	answerJSON(w, a.explain(ctx, []byte(key)))
 }
 
-// explain asks all controllers what they have of a key, this one first: after the barrier of a read
-// that begins now.
+// explain collects the state of a key from all controllers. It reads the local state first, after a
+// read barrier.
 func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 	key := attune.Key{Text: text}
 	sh, number, of := a.c.Route(&key)
@@ -92,14 +92,14 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 		} else if g, ok := sh.Engine.(consistency.Gossiping); ok {
 			x.Home, x.forgets = g.Owner(key.Hash), sh.Replica.Forgets()
 		}
-		barred, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("the level cannot be kept now: its barrier takes too long"))
+		barred, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("the level cannot be kept now: its barrier takes too long"))
 		refused = consistency.Barrier(barred, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout)
 		cancel()
 	}
-	x.Copies = append(a.copiesElsewhere(ctx, text), a.copyOf(ctx, text))
+	x.Copies = append(a.peerCopies(ctx, text), a.copyOf(ctx, text))
 	x.Copies = slices.DeleteFunc(x.Copies, func(c Copy) bool { return c.Error == errElsewhere })
 	slices.SortFunc(x.Copies, func(a, b Copy) int { return cmp.Compare(a.Controller, b.Controller) })
-	if sh == nil && len(x.Copies) > 0 { // one of them executes what is asked here
+	if sh == nil && len(x.Copies) > 0 { // this controller forwards to one of them
 		x.Controller = x.Copies[0].Controller
 	}
 	if len(x.Copies) == 0 {
@@ -110,9 +110,9 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 	return x
 }
 
-// copyOf returns what this controller has of a key.
+// copyOf returns the local state of a key.
 func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
-	ctx, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("the store does not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("the store does not answer"))
 	defer cancel()
 	key := attune.Key{Text: text}
 	sh, _, _ := a.c.Route(&key)
@@ -140,7 +140,7 @@ func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
 // changedAt returns the unix millisecond in which a version was issued.
 func changedAt(v attune.Version) int64 { return int64(v>>22) + 1577836800000 }
 
-// AnswerPeers answers the requests of peers for what this controller has of a key, or of shards.
+// AnswerPeers serves peers' requests for the state of a key and for listings of shards.
 func (a *Server) AnswerPeers(c *cluster.Cluster) {
 	c.HandleStream(streamShards, a.serveListing)
 	c.HandleCall(callExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
@@ -154,13 +154,13 @@ func (a *Server) AnswerPeers(c *cluster.Cluster) {
 	}, cluster.Limit(maxKey))
 }
 
-// copiesElsewhere asks all peers at once.
-func (a *Server) copiesElsewhere(ctx context.Context, key []byte) []Copy {
+// peerCopies queries all peers concurrently.
+func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 	c := a.c.Cluster()
 	if c == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, explainPatience, errors.New("no answer in time"))
+	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("no answer in time"))
 	defer cancel()
 	var own uint64
 	members := c.Members()

@@ -24,7 +24,7 @@ func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
 	local := tcp != nil && tcp.IP.IsLoopback()
 	next = a.addressed(next)
 	change := a.audited(a.authorized(next))
-	read := a.holding(next, true)
+	read := a.requireToken(next, true)
 	keys := a.addressed(a.gateway())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
@@ -72,12 +72,12 @@ func (a *Server) localHost(header string) bool {
 }
 
 // authorized passes to next the requests that have the admin token, or all if there is none.
-func (a *Server) authorized(next http.Handler) http.HandlerFunc { return a.holding(next, false) }
+func (a *Server) authorized(next http.Handler) http.HandlerFunc { return a.requireToken(next, false) }
 
-// holding passes to next the requests that have the admin token or, if read, the one for reading;
-// and all if the setting for that is empty. The files are read each time, so that tokens can be
-// exchanged. Browsers, which cannot send a token, send it as a password.
-func (a *Server) holding(next http.Handler, read bool) http.HandlerFunc {
+// requireToken passes to next the requests that have the admin token or, if read, the read token; and
+// all requests if that setting is empty. The files are read each time, so that tokens can be rotated.
+// Browsers, which cannot send a token, send it as a password.
+func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		settings := a.c.Settings()
 		files := []string{settings.TokenFile}

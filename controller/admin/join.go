@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// joinPatience is how long the controllers at an address may take to respond. Each that does not
-// takes some seconds.
-const joinPatience = 10 * time.Second
+// joinTimeout is how long the controllers at an address may take to respond. Each unresponsive one
+// costs some seconds.
+const joinTimeout = 10 * time.Second
 
 // clusterAddresses is the response to GET /join: what another controller needs to join.
 type clusterAddresses struct {
@@ -38,7 +38,7 @@ type joined struct {
 	Controller string   `json:"controller"`
 	Answered   []string `json:"answered"` // gossip addresses
 	Members    []string `json:"members"`  // names of all live members now
-	New        []string `json:"new"`      // those of them that were not before
+	New        []string `json:"new"`      // those that were not members before
 }
 
 // serveJoin lists what another controller needs to join, or has this one join those at a gossip
@@ -58,7 +58,7 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 		}
 		answerJSON(w, answer)
 	case r.Method == http.MethodPost && r.PostFormValue("at") != "":
-		ctx, cancel := context.WithTimeoutCause(r.Context(), joinPatience, errors.New("timed out waiting for the remote address"))
+		ctx, cancel := context.WithTimeoutCause(r.Context(), joinTimeout, errors.New("timed out waiting for the remote address"))
 		defer cancel()
 		answer, err := a.join(ctx, c, r.PostFormValue("at"))
 		if err != nil {
@@ -71,7 +71,7 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// join has this controller join those at a gossip address.
+// join joins the controllers at a gossip address.
 func (a *Server) join(ctx context.Context, c *cluster.Cluster, at string) (*joined, error) {
 	before := answering(c)
 	answered, err := c.AddSeed(ctx, at)

@@ -43,7 +43,7 @@ type KeyspaceChange struct {
 
 const noKeyspaces = "this cluster has one level for all keys; attune shards 1, or more, prepares it for keyspaces"
 
-// keyspace returns that of a key, in any cluster.
+// keyspace returns the keyspace of a key, also in an unsharded cluster.
 func (a *Server) keyspace(key []byte) (k *keyspace.Keyspace) {
 	if s := a.c.Sharding(); s != nil {
 		k = s.Keyspace(key)

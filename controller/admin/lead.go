@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// transferPatience is how long the election of the new leader may take.
-const transferPatience = 5 * time.Second
+// electionTimeout is how long the election of the new leader may take.
+const electionTimeout = 5 * time.Second
 
 // serveTransfer transfers leadership, for `attune leader transfer`.
 func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
@@ -25,7 +25,7 @@ func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("level %v has no leader", a.o.Level), http.StatusConflict)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), transferPatience)
+	ctx, cancel := context.WithTimeout(r.Context(), electionTimeout)
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
 	leader, err := g.Transfer(ctx, r.PostFormValue("to"))
@@ -63,7 +63,7 @@ func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, map[string]string{"status": "leaving", "controller": a.o.Name})
 }
 
-// mayLeave says why this controller must not leave; if it may, the engine leaves the cluster when
+// mayLeave returns why this controller must not leave; if it may, the engine leaves the cluster when
 // it closes.
 func (a *Server) mayLeave() error {
 	l, ok := a.c.Shards()[0].Engine.(consistency.Leaver)
@@ -80,8 +80,8 @@ func (a *Server) mayLeave() error {
 	return nil
 }
 
-// recoverPatience is how long the controllers of several shards may take to form a new cluster.
-const recoverPatience = 45 * time.Second
+// recoverTimeout is how long the controllers of several shards may take to form a new cluster.
+const recoverTimeout = 45 * time.Second
 
 // serveRecover forces a new cluster, for `attune recover`.
 func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
@@ -96,7 +96,7 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 	case r.PostFormValue("force-new-cluster") != "yes":
 		http.Error(w, "missing force-new-cluster=yes: writes that only the lost controllers have will be lost", http.StatusBadRequest)
 	case shards != nil:
-		ctx, cancel := context.WithTimeout(a.ctx, recoverPatience)
+		ctx, cancel := context.WithTimeout(a.ctx, recoverTimeout)
 		defer cancel()
 		done, err := shards.Recover(ctx)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// What concerns all keys is read from one replica of each shard, here or at a peer: snapshots, lists
-// of keys, and watches.
+// Snapshots, key listings and watches cover all keys. They read one replica of each shard, locally or
+// on a peer.
 
 // streamShards requests a listing, as JSON.
 const streamShards byte = cluster.MinOwnKind
@@ -25,14 +25,14 @@ const streamShards byte = cluster.MinOwnKind
 // listing is a request to read shards.
 type listing struct {
 	What   string
-	Shards []int  // one, but for a watch
+	Shards []int  // exactly one, except for a watch
 	Prefix []byte // of a watch
 }
 
 const (
 	listItems   = "items"   // a snapshot
 	listKeys    = "keys"    // each as a listed, in gob
-	listChanges = "changes" // each as a watched, in gob
+	listChanges = "changes" // each as a watchMessage, in gob
 )
 
 // errMoved ends a listing of a shard that this controller does not serve.
@@ -76,7 +76,7 @@ func (a *Server) serveListing(ctx context.Context, _ uint64, request []byte, w i
 	return cmp.Or(failed, err)
 }
 
-// list has a controller, which may be this one, make a listing, and passes it to read.
+// list requests a listing from a controller, which may be this one, and passes it to read.
 func (a *Server) list(ctx context.Context, holder uint64, l listing, read func(*bufio.Reader) error) error {
 	if c := a.c.Cluster(); holder != c.ID() {
 		r, err := c.Stream(ctx, holder, streamShards, encode(l))
@@ -124,8 +124,8 @@ func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read fu
 	return nil
 }
 
-// hidden reports whether clients cannot reach an item of a replica: it is the controllers' own, or a
-// copy of a migration.
+// hidden reports whether clients cannot reach an item of a replica: it is internal, or a copy made by
+// a migration.
 func (a *Server) hidden(sh *Shard, key []byte) bool {
 	return a.o.Internal(key) || sh.Number > 0 && a.c.Sharding().Number(key) != sh.Number
 }

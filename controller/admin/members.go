@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// engine is that of the first shard; nil before there is one.
+// engine returns the engine of the first shard; nil before there is one.
 func (a *Server) engine() consistency.Engine {
 	if shards := a.c.Shards(); shards != nil {
 		return shards[0].Engine
@@ -68,7 +68,7 @@ func (a *Server) members() []memberInfo {
 		return gossipMembers(c, s.Status())
 	}
 	var st consistency.Status
-	none := "" // the role of who is not in the group; before there is an engine, roles are unknown
+	none := "" // the role of a non-member of the group; before there is an engine, roles are unknown
 	if g, ok := a.group(); ok {
 		st, none = g.Status(), "outside"
 	}
@@ -103,7 +103,7 @@ const (
 	stateReady  = "ready"
 	stateAlive  = "alive" // and does not serve its level
 	stateFailed = "failed"
-	stateLeft   = "left" // stopped in order
+	stateLeft   = "left" // stopped gracefully
 )
 
 func stateOf(m cluster.Member) string {

@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// Placement says which controllers hold which shard.
+// Placement describes which controllers hold which shard.
 type Placement struct {
 	Epoch       uint64           `json:"epoch"` // how often it has changed
 	Replicas    int              `json:"replicas"`
@@ -28,8 +28,8 @@ type ShardPlacement struct {
 // Replica is a copy of a shard.
 type Replica struct {
 	Controller string `json:"controller"`
-	// State is serving, filling (it has not everything yet), leaving (another one takes its place), failing
-	// (mostly it lacks a quorum) or unreachable.
+	// State is serving, filling (state transfer in progress), leaving (being replaced), failing
+	// (usually for lack of a quorum) or unreachable.
 	State string `json:"state"`
 	Items int64  `json:"items"`
 	Bytes int64  `json:"bytes"`
@@ -44,7 +44,7 @@ const (
 	Unreachable = "unreachable"
 )
 
-// ControllerLoad is what a controller has of all shards.
+// ControllerLoad sums up the replicas of one controller.
 type ControllerLoad struct {
 	Controller string `json:"controller"`
 	Zone       string `json:"zone,omitempty"`
@@ -85,7 +85,7 @@ func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
 	var change uint64
 	var err error
 	s := a.c.Sharding()
-	// First, as other replicas would have shards move, and no keyspace changes meanwhile.
+	// Shards first: changing the replicas moves shards, which blocks keyspace changes.
 	if s != nil && numbers[0] != 0 && numbers[0] != a.keyspace(nil).Shards {
 		change, err = s.SetKeyspace(r.Context(), "", []string{fmt.Sprint("shards=", numbers[0])})
 	}

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// lookEvery is the interval at which the states of this controller and of peers are checked.
-	lookEvery = time.Second
-	// A sample is taken at every sampleLooks-th check, and maxSamples are kept: 15 minutes.
-	sampleLooks = 5
-	maxSamples  = int(15 * time.Minute / (sampleLooks * lookEvery))
+	// checkEvery is the interval at which the states of this controller and of peers are checked.
+	checkEvery = time.Second
+	// A sample is taken every checksPerSample checks, and maxSamples are kept: 15 minutes.
+	checksPerSample = 5
+	maxSamples      = int(15 * time.Minute / (checksPerSample * checkEvery))
 	// quiet is how long no command must have failed before the next failure is logged.
 	quiet = time.Minute
 )
@@ -229,7 +229,7 @@ func (s *samples) columns() (at []int64, figures map[string][]figure) {
 
 // observe checks states and takes samples until the controller ends.
 func (a *Server) observe() {
-	ticks := time.NewTicker(lookEvery)
+	ticks := time.NewTicker(checkEvery)
 	defer ticks.Stop()
 	a.samples.before = a.count(time.Now())
 	for looks := 1; ; looks++ {
@@ -238,15 +238,15 @@ func (a *Server) observe() {
 		case <-a.ctx.Done():
 			return
 		}
-		a.look()
-		if looks%sampleLooks == 0 && a.c.Shards() != nil {
+		a.checkStates()
+		if looks%checksPerSample == 0 && a.c.Shards() != nil {
 			a.takeSample(time.Now())
 		}
 	}
 }
 
-// look logs changes of state since the last check that nothing else logs.
-func (a *Server) look() {
+// checkStates logs changes of state since the last check that nothing else logs.
+func (a *Server) checkStates() {
 	s := &a.samples
 	if a.c.Serving() {
 		health := ""

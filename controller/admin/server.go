@@ -133,7 +133,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	return mux
 }
 
-// starting says what the start of the controller waits for; nil once there is an engine.
+// starting returns what startup is waiting for; nil once there is an engine.
 func (a *Server) starting() error {
 	why := a.c.Ready() // first: it is an error for as long as there are no shards
 	if a.c.Shards() != nil {
@@ -147,7 +147,7 @@ func (a *Server) whileOpen(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		a.using.RLock()
 		defer a.using.RUnlock()
-		if !a.closed { // else the connection is, too
+		if !a.closed { // else the connection is closed, too
 			h(w, r)
 		}
 	}

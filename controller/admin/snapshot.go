@@ -18,11 +18,11 @@ import (
 const (
 	// saveMemory bounds the copies of items that change before they are sent.
 	saveMemory = 256 << 20
-	// A client must read savePiece bytes in savePatience.
-	savePiece    = 64 << 10
-	savePatience = time.Minute
-	// saveSeek is how long peers are asked for values that are missing here.
-	saveSeek = 30 * time.Second
+	// A client must read savePiece bytes within saveTimeout.
+	savePiece   = 64 << 10
+	saveTimeout = time.Minute
+	// repairTimeout bounds the read repair of values that are missing locally.
+	repairTimeout = 30 * time.Second
 )
 
 // serveSnapshot sends all items of one moment, for `attune snapshot save`. That moment follows a
@@ -33,7 +33,7 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	out := &pieceWriter{w: w, control: http.NewResponseController(w)}
 	defer context.AfterFunc(a.ctx, func() {
 		cancel(context.Cause(a.ctx))
-		_ = out.control.SetWriteDeadline(time.Now().Add(time.Second)) // to say so
+		_ = out.control.SetWriteDeadline(time.Now().Add(time.Second)) // for the error response
 	})()
 	if err := a.c.Ready(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -62,13 +62,13 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// header returns that of a snapshot of this moment, by the wall clock.
+// header returns the header of a snapshot taken now, by the wall clock.
 func (a *Server) header() *snapshot.Header {
 	now := a.c.Cluster().WallClock().UnixMilli()
 	return &snapshot.Header{Node: a.o.Name, Level: a.keyspace(nil).Level, Software: a.o.Version, Clock: now, Time: now}
 }
 
-// saveShards writes the snapshots of all shards as one. Each is of its own moment.
+// saveShards writes the snapshots of all shards as one. Each has its own point in time.
 func (a *Server) saveShards(ctx context.Context, w io.Writer) error {
 	out, err := snapshot.NewWriter(w, a.header())
 	if err != nil {
@@ -128,7 +128,7 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 		})
 	}
 	if err = save.Each(ctx, add); err == nil {
-		err = a.seek(ctx, sh.Engine, save, add)
+		err = a.repair(ctx, sh.Engine, save, add)
 	}
 	if err != nil {
 		_ = out.Fail(err) // an error: the client is gone
@@ -137,15 +137,15 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 	return out.Close(save.Missing())
 }
 
-// seek fetches missing values from peers, for saveSeek at most. The error is that of add; values
-// that peers lack, too, are counted as missing.
-func (a *Server) seek(ctx context.Context, engine consistency.Engine, save *replica.Save, add func(key []byte, it attune.Item) error) (failed error) {
+// repair fetches missing values from peers, for at most repairTimeout. It returns the error of add;
+// values that peers lack, too, are counted as missing.
+func (a *Server) repair(ctx context.Context, engine consistency.Engine, save *replica.Save, add func(key []byte, it attune.Item) error) (failed error) {
 	missing := save.Missing()
 	peers, ok := engine.(consistency.Repairing)
 	if missing == 0 || !ok || a.c.Cluster() == nil {
 		return nil
 	}
-	short, cancel := context.WithTimeout(ctx, saveSeek)
+	short, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	found, err := peers.Seek(short, save, func(key []byte, it attune.Item) error {
 		failed = add(key, it)
@@ -165,7 +165,7 @@ type pieceWriter struct {
 func (p *pieceWriter) Write(b []byte) (n int, err error) {
 	for len(b) > 0 {
 		piece := b[:min(len(b), savePiece)]
-		if err := p.control.SetWriteDeadline(time.Now().Add(savePatience)); err != nil {
+		if err := p.control.SetWriteDeadline(time.Now().Add(saveTimeout)); err != nil {
 			return n, err
 		}
 		m, err := p.w.Write(piece)

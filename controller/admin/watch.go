@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// watchRoom is how many events are queued for a client that reads slowly; more are dropped.
-	watchRoom = 4096
-	// watchBeat is the interval of comment lines, which fail if the client is gone.
-	watchBeat = 5 * time.Second
-	// watchPatience is how long a write to the client may take.
-	watchPatience = time.Minute
+	// watchBuffer is how many events are queued for a client that reads slowly; more are dropped.
+	watchBuffer = 4096
+	// watchHeartbeat is the interval of comment lines, which fail if the client is gone.
+	watchHeartbeat = 5 * time.Second
+	// watchWriteTimeout is how long a write to the client may take.
+	watchWriteTimeout = time.Minute
 	// maxWatches bounds the clients: each costs every write a little.
 	maxWatches = 16
 )
@@ -62,7 +62,7 @@ func (a *Server) serveWatch(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
-	f := &feed{a: a, prefix: []byte(prefix), events: make(chan watched, feedRoom), running: &feeding}
+	f := &feed{a: a, prefix: []byte(prefix), events: make(chan watchMessage, feedBuffer), running: &feeding}
 	if err := f.subscribe(ctx, []int{0}); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -79,7 +79,7 @@ func (a *Server) serveWatch(w http.ResponseWriter, r *http.Request) {
 }
 
 // next waits for an event, and writes it.
-func (o *eventWriter) next(ctx context.Context, events <-chan watched) error {
+func (o *eventWriter) next(ctx context.Context, events <-chan watchMessage) error {
 	if len(events) == 0 {
 		if err := o.control.Flush(); err != nil {
 			return err
@@ -126,7 +126,7 @@ type eventWriter struct {
 }
 
 func (o *eventWriter) write(text string) error {
-	if err := o.control.SetWriteDeadline(time.Now().Add(watchPatience)); err != nil {
+	if err := o.control.SetWriteDeadline(time.Now().Add(watchWriteTimeout)); err != nil {
 		return err
 	}
 	_, err := io.WriteString(o.w, text)

@@ -17,23 +17,25 @@ import (
 )
 
 const (
-	// feedRoom is how many events of all shards wait for one client, so that they share a write.
-	feedRoom = 64
-	// movedEvery is how often a watch checks that its shards are still here, or looks for them.
+	// feedBuffer is how many events of all shards are queued for one client, so that they share a
+	// write.
+	feedBuffer = 64
+	// movedEvery is how often a watch checks that its shards are still local, or resubscribes.
 	movedEvery = 250 * time.Millisecond
 	// maxPeerWatches bounds the watches for peers, which must leave streams for state transfers.
 	maxPeerWatches = 32
 )
 
-// watched is an event, or without one a sign of life. The first of a watch says that it has begun.
-type watched struct {
+// watchMessage is an event or, without one, a heartbeat. The first message confirms that the watch
+// has begun.
+type watchMessage struct {
 	Event *WatchEvent
 	Lost  uint64 // events before it
 }
 
-// watchHere passes the changes of shards here to send, until one of them moves away. idle says that no
-// other event waits.
-func (a *Server) watchHere(ctx context.Context, l *listing, send func(w watched, idle bool) error) error {
+// watchLocal passes the changes of local shards to send, until one of them moves away. idle is true
+// if no other event is queued.
+func (a *Server) watchLocal(ctx context.Context, l *listing, send func(w watchMessage, idle bool) error) error {
 	engines, numbers := make(map[*replica.Replica]consistency.Engine), make(map[*replica.Replica]int)
 	for _, shard := range l.Shards {
 		sh := a.local(shard)
@@ -42,18 +44,18 @@ func (a *Server) watchHere(ctx context.Context, l *listing, send func(w watched,
 		}
 		engines[sh.Replica], numbers[sh.Replica] = sh.Engine, shard
 	}
-	watch := replica.NewWatch(string(l.Prefix), watchRoom, slices.Collect(maps.Keys(engines))...)
+	watch := replica.NewWatch(string(l.Prefix), watchBuffer, slices.Collect(maps.Keys(engines))...)
 	defer watch.Close()
-	beat, check := time.Tick(watchBeat), time.Tick(movedEvery)
-	err := send(watched{}, true)
+	beat, check := time.Tick(watchHeartbeat), time.Tick(movedEvery)
+	err := send(watchMessage{}, true)
 	for err == nil {
 		select {
 		case ev := <-watch.Events():
-			w := watched{a.describe(engines[ev.From], &ev), ev.Lost}
+			w := watchMessage{a.describe(engines[ev.From], &ev), ev.Lost}
 			w.Event.Shard = numbers[ev.From]
 			err = send(w, len(watch.Events()) == 0)
 		case <-beat:
-			err = send(watched{Lost: watch.Lost()}, true)
+			err = send(watchMessage{Lost: watch.Lost()}, true)
 		case <-check:
 			for r, shard := range numbers {
 				if sh := a.local(shard); sh == nil || sh.Replica != r {
@@ -67,14 +69,14 @@ func (a *Server) watchHere(ctx context.Context, l *listing, send func(w watched,
 	return err
 }
 
-// sendChanges is watchHere for a peer.
+// sendChanges is watchLocal for a peer.
 func (a *Server) sendChanges(ctx context.Context, l *listing, w io.Writer) error {
 	defer a.peerWatches.Add(-1)
 	if a.peerWatches.Add(1) > maxPeerWatches {
 		return fmt.Errorf("%s serves %d watches of its peers already", a.o.Name, maxPeerWatches)
 	}
 	out := gob.NewEncoder(w)
-	return a.watchHere(ctx, l, func(ev watched, idle bool) error {
+	return a.watchLocal(ctx, l, func(ev watchMessage, idle bool) error {
 		if err := out.Encode(ev); err != nil || !idle {
 			return err
 		}
@@ -86,12 +88,12 @@ func (a *Server) sendChanges(ctx context.Context, l *listing, w io.Writer) error
 type feed struct {
 	a       *Server
 	prefix  []byte
-	events  chan watched
+	events  chan watchMessage
 	running *sync.WaitGroup
 }
 
-// subscribe returns when shards are watched, 0 for all, or with why some are not. These are tried
-// again, until ctx ends.
+// subscribe returns when shards (0 for all) are watched, or with an error if some are not. These are
+// retried until ctx ends.
 func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 	byHolder := map[uint64][]int{0: shards} // 0 is this controller
 	if s := f.a.c.Sharding(); s != nil {
@@ -119,15 +121,15 @@ func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 
 // followKeyspaces subscribes to the shards that changes of keyspaces add to the known ones.
 func (f *feed) followKeyspaces(ctx context.Context, s Sharding, known []int) {
-	var events chan<- watched // set while the client is to learn that it may have missed some
+	var events chan<- watchMessage // set while a lost event is due to the client
 	for tick := time.Tick(movedEvery); ; {
 		select {
 		case <-tick:
 			if added := slices.DeleteFunc(s.Numbers(), func(n int) bool { return slices.Contains(known, n) }); len(added) > 0 {
-				_ = f.subscribe(ctx, added) // it goes on trying
+				_ = f.subscribe(ctx, added) // it keeps retrying
 				known, events = slices.Concat(known, added), f.events
 			}
-		case events <- watched{Lost: 1}:
+		case events <- watchMessage{Lost: 1}:
 			events = nil
 		case <-ctx.Done():
 			return
@@ -135,9 +137,9 @@ func (f *feed) followKeyspaces(ctx context.Context, s Sharding, known []int) {
 	}
 }
 
-// follow watches shards at one controller, and wherever they are after that has ended.
+// follow watches shards at one controller, and resubscribes when that watch ends.
 func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun chan<- error) {
-	send := func(w watched, _ bool) error {
+	send := func(w watchMessage, _ bool) error {
 		if begun != nil {
 			begun <- nil
 			begun = nil
@@ -153,11 +155,11 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 	l := listing{listChanges, shards, f.prefix}
 	var err error
 	if holder == 0 {
-		err = f.a.watchHere(ctx, &l, send)
+		err = f.a.watchLocal(ctx, &l, send)
 	} else {
 		err = f.a.list(ctx, holder, l, func(r *bufio.Reader) (err error) {
 			for in := gob.NewDecoder(r); err == nil; {
-				var w watched
+				var w watchMessage
 				if err = in.Decode(&w); err == nil {
 					err = send(w, false)
 				}
@@ -168,16 +170,16 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 	if begun != nil {
 		begun <- fmt.Errorf("shard %d: %w", shards[0], err)
 	} else {
-		_ = send(watched{Lost: 1}, true) // their number is unknown; an error: ctx has ended
+		_ = send(watchMessage{Lost: 1}, true) // their number is unknown; an error: ctx has ended
 	}
 	select {
 	case <-time.After(movedEvery):
-		_ = f.subscribe(ctx, shards) // it goes on trying
+		_ = f.subscribe(ctx, shards) // it keeps retrying
 	case <-ctx.Done():
 	}
 }
 
-// servingAt returns, by shard, a peer whose replica has all data, unless the one here has.
+// servingAt returns a peer with a complete replica for each shard that is not served locally.
 func (f *feed) servingAt(ctx context.Context, s Sharding) map[int]uint64 {
 	d, err := s.Placement(ctx)
 	if err != nil {

@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	// askTimeout is how long a peer may take to respond.
-	askTimeout = time.Second
+	// peerTimeout is how long a peer may take to respond.
+	peerTimeout = time.Second
 	// maxView bounds its response, in bytes.
 	maxView = 4 << 20
 	// viewAge is how long a view of the cluster is reused, so that many pages cost as much as one.
 	viewAge = time.Second
-	// rememberEvery is how often peers are asked while no page is open, for the history of one that
-	// fails; not in clusters of more than rememberMost.
+	// rememberEvery is how often peers are queried while no page is open, to keep the history of one
+	// that fails; not in clusters of more than maxRemembered.
 	rememberEvery = time.Minute
-	rememberMost  = 16
+	maxRemembered = 16
 )
 
 // peerViews requests the status of peers, at the admin addresses that they announced by gossip, and
@@ -62,7 +62,7 @@ func newPeerViews(a *Server) *peerViews {
 			case <-ctx.Done():
 				return
 			}
-			if c := p.a.c.Cluster(); c != nil && len(c.Members()) <= rememberMost {
+			if c := p.a.c.Cluster(); c != nil && len(c.Members()) <= maxRemembered {
 				p.view()
 			}
 		}
@@ -70,7 +70,7 @@ func newPeerViews(a *Server) *peerViews {
 	return p
 }
 
-// close must not be called while view is.
+// close must not be called concurrently with view.
 func (p *peerViews) close() {
 	p.stop()
 	p.remember.Wait()
@@ -79,12 +79,12 @@ func (p *peerViews) close() {
 
 // ClusterView is the response to /api/cluster.
 type ClusterView struct {
-	Asked  string     `json:"asked"` // the controller that was
+	Asked  string     `json:"asked"` // the controller that served the request
 	Nodes  []PeerView `json:"nodes"`
 	Shards *Placement `json:"shards,omitempty"` // if there are several
 }
 
-// PeerView is the status of a controller by itself, or why there is none.
+// PeerView is the status that a controller reported, or why there is none.
 type PeerView struct {
 	Name  string `json:"name"`
 	Error string `json:"error"`
@@ -109,7 +109,7 @@ func (p *peerViews) view() []byte {
 	}
 	all.Nodes = make([]PeerView, len(members))
 	// Several requests may wait for this, so it does not end with one of them.
-	ctx, cancel := context.WithTimeout(p.a.ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(p.a.ctx, peerTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
 	if s := p.a.c.Sharding(); s != nil {
@@ -175,7 +175,7 @@ func (p *peerViews) ask(ctx context.Context, m cluster.Member) (*View, error) {
 	}
 	resp, err := p.http.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return nil, fmt.Errorf("%s did not answer within %v", addr, askTimeout)
+		return nil, fmt.Errorf("%s did not answer within %v", addr, peerTimeout)
 	}
 	if err != nil {
 		var op *net.OpError

@@ -150,7 +150,7 @@ func TestAskingMembers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			timeout := attunetest.Patience
 			if name == "hangs" {
-				timeout = askTimeout
+				timeout = peerTimeout
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
