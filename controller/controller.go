@@ -63,7 +63,7 @@ type Node struct {
 	gossipKeys   atomic.Pointer[reread.Files] // nil without a file, and before there is a cluster
 	plainGossip  atomic.Bool                  // gossip also accepts plain text
 	logins       logins
-	shaking      atomic.Int64 // clients in their TLS handshake
+	handshaking  atomic.Int64 // clients in their TLS handshake
 	handshakes   struct{ full, resumed, failed atomic.Uint64 }
 	// reconfiguring is held while conf is replaced.
 	reconfiguring sync.Mutex

@@ -103,7 +103,7 @@ func TestMigrationKeepsItems(t *testing.T) {
 	var c *client
 	var once sync.Once
 	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Shards, cfg.DataDir = 2, t.TempDir()
+	cfg.Shards, cfg.DataDir, cfg.Admin = 2, t.TempDir(), "127.0.0.1:0"
 	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + "?timeout=5s", "disk": "pebble://" + values}
 	cfg.migrated = func(step int) {
 		if step == migrateCopy {
@@ -120,7 +120,12 @@ func TestMigrationKeepsItems(t *testing.T) {
 		c.ask("mg a:kept v f c\r\nmg a:deleted\r\nmg a:f1\r\nmg a:f2\r\n", "VA 1 f7 c42\r\n1\r\nEN\r\nEN\r\nHD\r\n")
 		attunetest.Eventually(t, "each key is listed once", func() bool { return slices.Equal(c.dumped(), []string{"a:f2", "a:kept", "b"}) })
 	}
+	next := watch(t, n, "a:")
 	change(t, n, "a:", "backend=fleet")
+	for flushed, lost := false, false; !flushed || !lost; { // a watch reports the cleanup, and the gap
+		ev := next()
+		flushed, lost = flushed || ev.Verb == "flush" && ev.Key == "a:", lost || ev.Verb == ""
+	}
 	c.ask("md a:deleted\r\n", "HD\r\n")
 	check()
 	server := behind(t, memcached)
@@ -137,6 +142,82 @@ func TestMigrationKeepsItems(t *testing.T) {
 		left, _ := filepath.Glob(filepath.Join(values, "shard-*"))
 		return len(left) == 0
 	})
+}
+
+// `attune shards 1` prepares a cluster for keyspaces. Items survive both changes, and watches follow the
+// keys to their new shard, whether it is local or on a peer.
+func TestOneShardThenKeyspace(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Linearizable)
+	dial(t, nodes[0]).ask("ms a:kept 1 F7 E42\r\n1\r\nms b 1\r\n2\r\n", "HD\r\nHD\r\n")
+	if code, body := post(t, nodes[0], "/keyspaces", url.Values{"action": {"set"}, "prefix": {"a:"}}); code != 409 || !strings.Contains(body, "attune shards 1") {
+		t.Fatalf("before resharding: %d %s", code, body)
+	}
+	attunetest.Eventually(t, "the cluster is resharded", func() bool { return reshard(t, nodes[0], 1, 3) == "" })
+	var watches []func() admin.WatchEvent
+	for _, n := range nodes {
+		awaitJSON(t, n, "/keyspaces", `{"all": [{"prefix": "", "shards": 1}]}`)
+		watches = append(watches, watch(t, n, ""))
+	}
+	change(t, nodes[1], "a:", "level=eventual", "replicas=1")
+	for i, n := range nodes {
+		attunetest.Eventually(t, n.cfg.Name+" has cut over", func() bool { return n.plan().Migration == nil && n.gate.state.Load() == gateOpen })
+		c := dial(t, n)
+		c.ask("mg a:kept v f c\r\nmg b v\r\n", "VA 1 f7 c42\r\n1\r\nVA 1\r\n2\r\n")
+		var lost, followed bool
+		// Writes are missed until the watch has subscribed to the new shard. The marker stays in
+		// shard 1, so it always arrives.
+		attunetest.Eventually(t, n.cfg.Name+" reports a gap, and writes to the new shard", func() bool {
+			c.set("a:new", []byte("1"))
+			c.set(n.cfg.Name+"-marker", []byte("1"))
+			for ev := watches[i](); ev.Key != n.cfg.Name+"-marker"; ev = watches[i]() {
+				lost, followed = lost || ev.Verb == "", followed || ev.Key == "a:new" && ev.Shard > 1
+			}
+			return lost && followed
+		})
+	}
+}
+
+// A migration fails, and loses no item, if the copies exceed memory-limit or the share of their keyspace.
+func TestMigrationNeedsMemory(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.MemoryLimit, cfg.Keyspaces = 16<<20, tableOf(t, "other memory=10%")
+	n := start(t, cfg)
+	const items = 20
+	value := pattern(500_000, 1)
+	c := dial(t, n)
+	for i := range items {
+		c.set(fmt.Sprint("k", i), value)
+	}
+	intact := func() {
+		t.Helper()
+		c := dial(t, n)
+		for i := range items {
+			if string(c.get(fmt.Sprint("k", i))) != string(value) {
+				t.Fatalf("k%d is lost", i)
+			}
+		}
+	}
+	fails := func(want, prefix, option string) {
+		t.Helper()
+		attunetest.Eventually(t, "the error has "+want, func() bool { // a busy machine has other errors
+			why := tryChange(t, n, prefix, option)
+			if why == "" {
+				t.Fatalf("%q %s: migrated without enough memory", prefix, option)
+			}
+			return strings.Contains(why, want)
+		})
+		intact()
+	}
+	fails("raise memory-limit", "", "level=sequential")
+	fails("raise its share", "k", "memory=10%")
+	cfg.MemoryLimit *= 2
+	if err := n.Reconfigure(cfg); err != nil {
+		t.Fatal(err)
+	}
+	change(t, n, "", "level=sequential")
+	intact()
 }
 
 // A migration that stops loses nothing, and holds only the commands for its own keys.

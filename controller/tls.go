@@ -145,8 +145,8 @@ func (wouldBlock) Temporary() bool { return true }
 // the reason as far as TLS does. At most half of all connections may be in a handshake, so that
 // stalled handshakes cannot lock out clients that complete theirs.
 func (n *Node) handshake(c net.Conn, conf *tls.Config) *secured {
-	defer n.shaking.Add(-1)
-	if n.shaking.Add(1) > int64(max(n.inUse().MaxConns/2, 1)) {
+	defer n.handshaking.Add(-1)
+	if n.handshaking.Add(1) > int64(max(n.inUse().MaxConns/2, 1)) {
 		n.rejectedConns.Add(1)
 		n.log.Warn("TLS connection rejected: half of max-conns are in their handshake; max-conns-per-address limits a single client", zap.String("client", c.RemoteAddr().String()))
 		return nil

@@ -14,7 +14,7 @@ import (
 )
 
 // watch opens an event stream that has begun, and returns what reads the next
-// event's data.
+// event's data. A lost event has no Verb.
 func watch(t *testing.T, n *Node, prefix string) (next func() (ev admin.WatchEvent)) {
 	t.Helper()
 	c := dialAdmin(t, n)
@@ -29,6 +29,7 @@ func watch(t *testing.T, n *Node, prefix string) (next func() (ev admin.WatchEve
 	}
 	return func() (ev admin.WatchEvent) {
 		t.Helper()
+		c.SetDeadline(time.Now().Add(patience))
 		for {
 			line, err := r.ReadString('\n')
 			if err != nil {

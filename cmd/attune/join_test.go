@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -256,6 +257,16 @@ func TestStaysAway(t *testing.T) {
 		_, errs, _ := run(t, "", "ready", "--admin", admin)
 		return strings.Contains(errs, "has left its cluster for good")
 	})
+	// The Kubernetes operator recognizes such a controller by this response.
+	if resp, err := http.Get("http://" + admin + "/api/node"); err != nil {
+		t.Error(err)
+	} else {
+		body, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if resp.StatusCode != 503 || !strings.Contains(string(body), "has left its cluster for good") {
+			t.Errorf("/api/node: %d %s", resp.StatusCode, body)
+		}
+	}
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)
