@@ -79,6 +79,7 @@ type core struct {
 	toldFlags byte           // of the last digests
 	digested  time.Duration  // when the last digest went out
 	synced    bool           // initial sync is complete, or it bootstrapped the cluster
+	leaving   bool           // digests report it as not ready: see handOver
 	newest    attune.Version // of remote changes received
 	skew      time.Duration  // the median of all clocks, seen from this one
 	forward   int64          // milliseconds that the clock was set forward at once

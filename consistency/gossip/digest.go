@@ -86,7 +86,7 @@ func (k *core) ownDigest() digest {
 
 // flags are those of a digest now, but for digestFull.
 func (k *core) flags() (f byte) {
-	if k.serves() {
+	if k.serves() && !k.leaving {
 		f |= digestReady
 	}
 	if k.deaf() {

@@ -27,6 +27,7 @@
 //	steady.go      deadlines of ops between controllers
 //	doubt.go       writes after an op whose outcome is unknown
 //	absence.go     an owner that was suspended or unreachable catches up first
+//	handover.go    an owner that stops leaves no op without a response
 //	open.go        a core with goroutines and a network: joining a cluster
 //	ready.go       from joining to serving clients
 //	store.go       an external backend: backfill, cleaning up, read repair

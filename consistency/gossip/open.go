@@ -403,14 +403,21 @@ func (e *Engine) Replicated(ctx context.Context) error {
 	}
 }
 
-// leave waits until a peer has all local writes, and leaves the cluster.
+// leave hands the keys over, waits until a peer has all local writes, and leaves the cluster.
 func (e *Engine) leave() {
 	k := e.core
 	patience := leavePatience
 	if e.forGood.Load() {
 		patience = goodPatience
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	end := time.Now().Add(patience)
+	if !e.died.Load() {
+		k.handOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
+			owners, _, ok := e.ownersAt(ctx, id)
+			return owners, ok
+		})
+	}
+	for ; ; time.Sleep(10 * time.Millisecond) {
 		k.mu.Lock()
 		has, alive := false, false
 		for _, p := range k.peers {

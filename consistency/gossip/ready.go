@@ -163,16 +163,22 @@ type opinion struct {
 func (e *Engine) opinion(id uint64, live []uint64) opinion {
 	ctx, cancel := context.WithTimeout(e.ctx, enterEvery)
 	defer cancel()
-	answer, err := e.cluster.Call(ctx, id, callOwners, nil)
-	if err != nil {
-		return opinion{}
-	}
-	r := reader{b: answer}
-	serves, ids := r.flag(), r.ids()
-	return opinion{r.end() && slices.Equal(ids, live), serves}
+	owners, serves, ok := e.ownersAt(ctx, id)
+	return opinion{ok && slices.Equal(owners, live), serves}
 }
 
-// tellOwners answers opinion.
+// ownersAt asks a member which members own keys, and whether it serves clients.
+func (e *Engine) ownersAt(ctx context.Context, id uint64) (owners []uint64, serves, ok bool) {
+	answer, err := e.cluster.Call(ctx, id, callOwners, nil)
+	if err != nil {
+		return nil, false, false
+	}
+	r := reader{b: answer}
+	serves, owners = r.flag(), r.ids()
+	return owners, serves, r.end()
+}
+
+// tellOwners answers ownersAt.
 func (e *Engine) tellOwners(context.Context, uint64, []byte) ([]byte, error) {
 	serves := false
 	select {

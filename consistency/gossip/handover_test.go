@@ -1,0 +1,82 @@
+package gossip
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+)
+
+// leave ends a member as Engine.Close does. A call takes as long as an ANSWER frame to the peer and
+// a FORWARD frame back, which share its connections.
+func (s *ownerNet) leave(x *ownerNode, w way) {
+	x.owners.close()
+	x.core.handOver(func(_ context.Context, id uint64) ([]uint64, bool) {
+		peer := s.nodes[id-1000]
+		time.Sleep(w(x, peer, frameAnswer)[0] + 1)
+		owners := *peer.owners.live.Load()
+		time.Sleep(w(peer, x, frameForward)[0] + 1)
+		return owners, true
+	})
+	x.dead.Store(true)
+	for _, peer := range s.nodes {
+		var rest []member
+		for _, o := range s.nodes {
+			if o != x && o != peer {
+				rest = append(rest, member{id: o.id, alive: true})
+			}
+		}
+		peer.core.setMembers(rest)
+		peer.owners.down(x.id, cluster.Calls)
+	}
+}
+
+func TestAnOwnerThatLeavesAnswersEveryOp(t *testing.T) {
+	for name, slow := range map[string]byte{"op": frameForward, "response": frameAnswer, "update": frameUpdates} {
+		t.Run(name+" in transit", func(t *testing.T) {
+			bothLevels(t, 2, func(t *testing.T, s *ownerNet) {
+				a, key := s.nodes[0], s.keyOf(1)
+				a.set(key, "0")
+				time.Sleep(time.Second)
+				w := func(from, to *ownerNode, kind byte) []time.Duration {
+					if kind == slow {
+						return []time.Duration{150 * time.Millisecond}
+					}
+					return fast(from, to, kind)
+				}
+				s.ways(w)
+				var client sync.WaitGroup
+				client.Go(func() {
+					for n := range uint64(20) {
+						if res := a.one(a.incr(key, 1)); res.Status != attune.Counted || res.Number != n+1 {
+							t.Errorf("increment %d: %d, %v", n+1, res.Number, res.Err)
+							return
+						}
+					}
+				})
+				time.Sleep(10 * time.Millisecond)
+				began := time.Now()
+				s.leave(s.nodes[1], w)
+				if took := time.Since(began); took >= handoverPatience {
+					t.Errorf("the handover took %v", took)
+				}
+				client.Wait()
+			})
+		})
+	}
+}
+
+func TestHandoverIsBounded(t *testing.T) {
+	ownerCluster(t, 3, false, func(t *testing.T, s *ownerNet) {
+		x := s.nodes[2]
+		s.silence(x, frameDigest)
+		began := time.Now()
+		s.leave(x, fast)
+		if took := time.Since(began); took < handoverPatience || took > handoverPatience+2*handoverPoll {
+			t.Errorf("the handover took %v", took)
+		}
+	})
+}
