@@ -77,10 +77,10 @@ func Tune(e Engine, t Tuning) {
 	switch e := e.(type) {
 	case *ordered.Engine:
 		e.Tune(t.MaxItem)
-	case gossipEngine:
-		e.e.Tune(t)
 	case Gossiping:
-		e.e.Tune(t)
+		e.Tune(t)
+	case alone:
+		Tune(e.Engine, t)
 	}
 }
 
@@ -186,10 +186,11 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		if err != nil {
 			return nil, err
 		}
+		engine := Gossiping{e, gossip.NewFreshness(e)}
 		if o.Alone {
-			return gossipEngine{e, gossip.NewFreshness(e)}, nil
+			return alone{engine}, nil
 		}
-		return Gossiping{gossipEngine{e, gossip.NewFreshness(e)}}, nil
+		return engine, nil
 	default:
 		return nil, fmt.Errorf("no level %d", level)
 	}
@@ -202,7 +203,6 @@ const kindOrdered = "ordered"
 var (
 	_ Engine    = (*ordered.Engine)(nil)
 	_ Group     = (*ordered.Engine)(nil)
-	_ Engine    = gossipEngine{}
 	_ Engine    = Gossiping{}
 	_ Leaver    = (*ordered.Engine)(nil)
 	_ Leaver    = Gossiping{}
@@ -210,62 +210,11 @@ var (
 	_ Repairing = Gossiping{}
 )
 
-// gossipEngine adapts the gossip engine to [Engine].
-type gossipEngine struct {
-	e *gossip.Engine
+// Gossiping is an [Engine] whose replicas converge.
+type Gossiping struct {
+	*gossip.Engine
 	*gossip.Freshness
 }
 
-func (s gossipEngine) Write(c *attune.Call) bool   { return s.e.Submit(c) }
-func (s gossipEngine) Barrier(c *attune.Call) bool { return s.e.Barrier(c) }
-func (s gossipEngine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
-	return s.e.Find(c, key, lost)
-}
-func (s gossipEngine) Now() int64             { return s.e.Now() }
-func (s gossipEngine) Ready() <-chan struct{} { return s.e.Ready() }
-func (s gossipEngine) Health() error          { return s.e.Health() }
-func (s gossipEngine) Close() error           { return s.e.Close() }
-
-// Gossiping is an [Engine] whose replicas converge.
-type Gossiping struct{ gossipEngine }
-
-// Fatal delivers the reason why this controller must stop, should there be one.
-func (g Gossiping) Fatal() <-chan error { return g.e.Fatal() }
-
-// Repairs returns the backend's status.
-func (g Gossiping) Repairs() RepairStatus { return g.e.Repairs() }
-
-// Seek implements [Repairing].
-func (g Gossiping) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
-	return g.e.Seek(ctx, save, fn)
-}
-
-// LeaveForGood implements [Leaver].
-func (g Gossiping) LeaveForGood() error { return g.e.LeaveForGood() }
-
-// Admission is what all members of the cluster have in common.
-func (g Gossiping) Admission() cluster.Admission { return g.e.Admission() }
-
-// FlushPending reports whether a flush_all of a client here is not due yet.
-func (g Gossiping) FlushPending() bool { return g.e.FlushPending() }
-
-// Replicated returns when all members have the local writes made before the call. An error is the
-// cause of ctx.
-func (g Gossiping) Replicated(ctx context.Context) error { return g.e.Replicated(ctx) }
-
-// Before is the version of an item that another system stored, and that is read from now
-// on: see [attune.Op.Fills].
-func (g Gossiping) Before() attune.Version { return g.e.Before() }
-
-// Owner is the name of the controller that executes read-modify-write commands on a key.
-func (g Gossiping) Owner(key attune.KeyHash) string { return g.e.Owner(key) }
-
-// Origin is the name of the controller that issued a version; "" if that is not known.
-func (g Gossiping) Origin(v attune.Version) string { return g.e.Origin(v) }
-
-// CatchUp waits for all changes that the peers had when it was called. An error is the
-// cause of ctx.
-func (g Gossiping) CatchUp(ctx context.Context) error { return g.e.CatchUp(ctx) }
-
-// Status describes this member and its peers.
-func (g Gossiping) Status() GossipStatus { return g.e.Status() }
+// alone hides the methods of a [Gossiping] engine that need a cluster.
+type alone struct{ Engine }

@@ -177,23 +177,23 @@ func (k *core) tellOf(p *progress, seq uint64) {
 func (k *core) commit(c *attune.Change) (applied bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if v := c.Item.Version; v != 0 {
-		if vow := k.gc.vow; vow != nil && v <= vow.horizon {
-			return false, nil // the vow rules out versions this old
+	v, now := c.Item.Version, k.clock.mono()
+	if v == 0 {
+		// A floor may be ahead of this clock, and nothing below it ever takes effect.
+		newest := max(k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(), k.doubted(c.Key.Hash),
+			k.replica.PrefixFloor(c.Key.Text))
+		if v = k.clock.stamp(now, newest); k.beyond(v) {
+			return false, errBound
 		}
-		c.Stamp(v)
-		return k.take(c, true, k.clock.mono())
-	}
-	// A floor may be ahead of this clock, and nothing below it ever takes effect.
-	newest := max(k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(), k.doubted(c.Key.Hash),
-		k.replica.PrefixFloor(c.Key.Text))
-	now := k.clock.mono()
-	v := k.clock.stamp(now, newest)
-	if k.beyond(v) {
-		return false, errBound
+	} else if vow := k.gc.vow; vow != nil && v <= vow.horizon {
+		return false, nil // the vow rules out versions this old
 	}
 	c.Stamp(v)
-	return k.take(c, true, now)
+	was, is, applied, err := k.replica.Merge(c, true, now)
+	if applied {
+		k.publish(c, was, is, now)
+	}
+	return applied, err
 }
 
 // before is a version that is older than now on every member's clock: a clock that is
@@ -224,16 +224,16 @@ func (k *core) evictKey(key attune.Key, v attune.Version) bool {
 			return false
 		}
 	}
-	applied, _ := k.take(&attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, true, k.clock.mono())
+	c, now := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, k.clock.mono()
+	was, is, applied, _ := k.replica.Merge(c, true, now)
+	if applied {
+		k.publish(c, was, is, now)
+	}
 	return applied
 }
 
-// take applies a local change and queues it for the peers.
-func (k *core) take(c *attune.Change, guard bool, now time.Duration) (bool, error) {
-	was, is, applied, err := k.replica.Merge(c, guard, now)
-	if !applied {
-		return false, err
-	}
+// publish adds a local change that the replica has merged to the sketch, and queues it for the peers.
+func (k *core) publish(c *attune.Change, was, is replica.Mark, now time.Duration) {
 	k.sketched(c.Key.Hash, was, is)
 	k.build.BeginBare()
 	k.build.Change(c)
@@ -241,7 +241,6 @@ func (k *core) take(c *attune.Change, guard bool, now time.Duration) (bool, erro
 	if k.logged() {
 		k.follow(c)
 	}
-	return true, err
 }
 
 // flushAll invalidates all local items, and earlier writes of peers.

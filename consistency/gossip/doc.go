@@ -35,9 +35,9 @@
 //	simnet.go      simulated clusters; simtime.go: their time; simstore.go: their backends;
 //	               simulate.go: attune simulate
 //
-// A set: Engine.Submit has it decided in write.go; core.commit stamps it, applies it to the
-// replica and appends it to the ring; the client gets its response. Within a millisecond
-// core.flush sends it to the peers, whose core.deliver applies it and acknowledges it in a
-// digest. An incr: owners.write sends it to the owner of the key, which does the same; the
+// A set passes Engine.Write, route, execute, decide and apply in write.go; core.commit stamps it,
+// merges it into the replica and appends it to the ring; the client gets its response. Within a
+// millisecond core.flush sends it to the peers, whose core.deliver applies it and acknowledges it
+// in a digest. An incr: owners.write sends it to the owner of the key, which does the same; the
 // response waits until the change has been replicated back.
 package gossip

@@ -130,6 +130,10 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	return e, nil
 }
 
+// alone reports whether this controller has no cluster. It then has no core, whose mutex would
+// serialize its writes, and keeps no tombstones.
+func (e *Engine) alone() bool { return e.core == nil }
+
 // Tuning is the Options that may change at run time.
 type Tuning struct {
 	MaxItem                  int
@@ -140,7 +144,7 @@ type Tuning struct {
 // Tune changes the settings to t, also for writes that wait for acknowledgements already.
 func (e *Engine) Tune(t Tuning) {
 	e.maxItem.Store(int64(t.MaxItem))
-	if e.core == nil {
+	if e.alone() {
 		return
 	}
 	k := e.core
@@ -158,25 +162,11 @@ func (e *Engine) Now() int64 { return e.clock.now() }
 // Ready is closed when clients may be answered.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// Submit is Write for a Call. It returns true if c.Res is complete, and otherwise calls
-// c.Done when it is.
-func (e *Engine) Submit(c *attune.Call) bool {
-	if !e.behind() && !e.waits(c.Ops) {
-		return e.submit(c)
-	}
-	e.running.Go(func() {
-		if !e.await(c) || e.submit(c) {
-			c.Done()
-		}
-	})
-	return false
-}
-
 // behind reports whether a write should wait for an overloaded backend, of this or another
 // controller. Each backend receives all writes, so clients of a controller with a fast one would
 // otherwise keep a slow one overloaded.
 func (e *Engine) behind() bool {
-	return e.core != nil && (e.replica.Queue().Behind() || e.core.backpressure.Load())
+	return !e.alone() && (e.replica.Queue().Behind() || e.core.backpressure.Load())
 }
 
 // await applies backpressure: it waits for the write-behind queues to drain enough. It
@@ -200,19 +190,6 @@ func (e *Engine) await(c *attune.Call) bool {
 	return err == nil
 }
 
-func (e *Engine) submit(c *attune.Call) bool {
-	if e.core != nil {
-		return e.owners.write(c)
-	}
-	ctx, cancel := e.bound(c)
-	e.Write(ctx, c.Ops, c.Res)
-	cancel()
-	if c.Trace != nil {
-		c.Trace.Ended("decide", "decided and applied here")
-	}
-	return true
-}
-
 // waits reports whether ops wait for an external backend: for a value that they are decided on;
 // or, on a controller alone, until it has stored theirs, as there is no other copy.
 func (e *Engine) waits(ops []attune.Op) bool {
@@ -220,7 +197,7 @@ func (e *Engine) waits(ops []attune.Op) bool {
 		return false
 	}
 	for i := range ops {
-		if ops[i].NeedsValue() || e.core == nil && ops[i].Verb != attune.Flush {
+		if ops[i].NeedsValue() || e.alone() && ops[i].Verb != attune.Flush {
 			return true
 		}
 	}
@@ -242,17 +219,17 @@ func (e *Engine) bound(c *attune.Call) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(c.Ctx, c.Deadline, e.o.Timeout)
 }
 
-// Find is read repair: it stores Recover's results in c.Res[0].Item and c.Err.
-func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
-	if e.core == nil && e.replica.Immediate() {
-		c.Res[0].Item, c.Err = e.Recover(c.Ctx, key, lost)
+// Recover is read repair: it stores recoverItem's results in c.Res[0].Item and c.Err.
+func (e *Engine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
+	if e.alone() && e.replica.Immediate() {
+		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost)
 		return true
 	}
 	key.Text = append([]byte(nil), key.Text...)
 	e.running.Go(func() { // waits for peers, or for the backend
 		ctx, cancel := context.WithCancelCause(c.Ctx)
 		defer cancel(nil)
-		if e.core != nil {
+		if !e.alone() {
 			defer context.AfterFunc(e.ctx, func() { cancel(errClosed) })()
 		}
 		if !c.Deadline.IsZero() {
@@ -260,7 +237,7 @@ func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
 			ctx, end = context.WithDeadlineCause(ctx, c.Deadline, e.o.Timeout)
 			defer end()
 		}
-		c.Res[0].Item, c.Err = e.Recover(ctx, key, lost)
+		c.Res[0].Item, c.Err = e.recoverItem(ctx, key, lost)
 		if errors.Is(c.Err, repair.ErrSilent) && e.replica.Forgets() {
 			c.Err = nil // to a read it is a miss
 		}
@@ -274,7 +251,7 @@ func (e *Engine) Find(c *attune.Call, key attune.Key, lost attune.Item) bool {
 // comes.
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
-		if e.core != nil {
+		if !e.alone() {
 			e.owners.close()
 			if !e.cluster.Obsolete() {
 				e.leave()
@@ -285,7 +262,7 @@ func (e *Engine) Close() error {
 		close(e.stop)
 	})
 	e.running.Wait()
-	if e.core != nil {
+	if !e.alone() {
 		return e.left()
 	}
 	e.replica.Queue().Close()
@@ -317,7 +294,7 @@ func (e *Engine) sweep() {
 // sweepTick scans this tick's share of the index, and continues while more than a tenth
 // is expired or flushed and time allows. buf is reused by the next tick.
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
-	if e.core != nil {
+	if !e.alone() {
 		e.trim()
 	}
 	share := max(e.replica.Len()/int(sweepRound/sweepEvery), sweepMin)
@@ -327,7 +304,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 		share -= n
 		now := e.Now()
 		met := 0
-		if e.core != nil {
+		if !e.alone() {
 			// The entry stays, as the other members have it, too, and know that it has expired.
 			met = e.replica.Free(now, n)
 		} else {
@@ -346,7 +323,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 
 // remove applies the removal of an item that the replica proposed.
 func (e *Engine) remove(c *attune.Change, now int64) {
-	if e.core != nil {
+	if !e.alone() {
 		e.core.evictKey(c.Key, c.Prior)
 		return
 	}
@@ -401,7 +378,7 @@ func (e *Engine) flushDue() time.Duration {
 
 // flushNowLocked invalidates all earlier writes.
 func (e *Engine) flushNowLocked(now int64) {
-	if e.core != nil {
+	if !e.alone() {
 		if err := e.core.flushAll(); err == errBound {
 			if err = e.core.renew(); err == nil {
 				err = e.core.flushAll()

@@ -351,7 +351,7 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 		began, trace, done := time.Now(), attune.NewTrace("set", nil), make(chan struct{})
 		call := &attune.Call{Ctx: t.Context(), Ops: []attune.Op{c.op(attune.Set, "c", "v")}, Res: make([]attune.Result, 1), Trace: trace}
 		call.Done = func() { close(done) }
-		if !c.Submit(call) {
+		if !c.Write(call) {
 			<-done
 		}
 		if took := time.Since(began); took < 20*time.Millisecond || call.Res[0].Status != attune.Stored {
@@ -432,7 +432,7 @@ func TestRow13SkewedClock(t *testing.T) {
 			a.must(attune.Stored, a.op(attune.Set, "k", "v"))
 			for _, op := range []attune.Op{off.op(attune.Set, "k", "w"), off.op(attune.Incr, "n", ""), {Verb: attune.Flush}} {
 				var res [1]attune.Result
-				off.Write(context.Background(), []attune.Op{op}, res[:])
+				off.run(context.Background(), []attune.Op{op}, res[:])
 				if res[0].Status != attune.Failed || !errors.Is(res[0].Err, errSkewed) {
 					t.Errorf("%v: %+v", op.Verb, res[0])
 				}

@@ -79,7 +79,7 @@ func TestFlushAtOnce(t *testing.T) {
 func TestFlushInABatch(t *testing.T) {
 	scenario(t, func(t *testing.T, n *node) {
 		res := make([]attune.Result, 3)
-		n.Write(t.Context(), []attune.Op{n.op(attune.Set, "a", "1"), {Verb: attune.Flush}, n.op(attune.Set, "b", "2")}, res)
+		n.run(t.Context(), []attune.Op{n.op(attune.Set, "a", "1"), {Verb: attune.Flush}, n.op(attune.Set, "b", "2")}, res)
 		n.wantMiss("a")
 		n.want("b", "2")
 	})

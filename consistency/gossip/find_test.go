@@ -57,7 +57,7 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 		}
 		done := make(chan struct{})
 		c := &attune.Call{Ctx: context.Background(), Deadline: deadline, Res: make([]attune.Result, 1), Done: func() { close(done) }}
-		if !a.Find(c, a.key("k"), lost) {
+		if !a.Recover(c, a.key("k"), lost) {
 			<-done
 		}
 		return c.Res[0].Item, c.Err
@@ -111,7 +111,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 			time.AfterFunc(50*time.Millisecond, func() { apply(a) })
 			done := make(chan struct{})
 			c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
-			if !a.Find(c, a.key("k"), lost) {
+			if !a.Recover(c, a.key("k"), lost) {
 				<-done
 			}
 			if it := c.Res[0].Item; c.Err != nil || string(it.Value) != "w" {
@@ -128,7 +128,7 @@ func (s *site) missing(keys ...string) {
 		lost, _ := s.replica.Get(context.Background(), s.key(key), nil, false)
 		done := make(chan struct{})
 		c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
-		if !s.Find(c, s.key(key), lost) {
+		if !s.Recover(c, s.key(key), lost) {
 			<-done
 		}
 		if it := c.Res[0].Item; c.Err != nil || it.Live(s.Now()) {

@@ -43,7 +43,7 @@ type freshRead struct {
 
 // NewFreshness has e answer the rounds of its peers, and returns its own.
 func NewFreshness(e *Engine) *Freshness {
-	if e.core != nil {
+	if !e.alone() {
 		e.cluster.HandleCall(callVector, func(context.Context, uint64, []byte) ([]byte, error) { return e.core.encodedVector(), nil })
 	}
 	return &Freshness{e: e}
@@ -69,7 +69,7 @@ func (f *Freshness) Recent(c *attune.Call) bool { return f.await(freshRead{c, fa
 func (f *Freshness) Monotonic(c *attune.Call) bool { return f.e.Barrier(c) }
 
 func (f *Freshness) await(r freshRead) bool {
-	if f.e.core == nil {
+	if f.e.alone() {
 		return f.e.Barrier(r.Call)
 	}
 	f.mu.Lock()

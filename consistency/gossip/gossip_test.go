@@ -135,9 +135,14 @@ func (n *node) op(verb attune.Verb, text, value string) attune.Op {
 	return attune.Op{Verb: verb, Key: n.key(text), Value: []byte(value)}
 }
 
+// run executes ops here, whichever member owns their keys.
+func (e *Engine) run(ctx context.Context, ops []attune.Op, res []attune.Result) {
+	e.execute(&attune.Call{Ctx: ctx, Ops: ops, Res: res}, 0, len(ops))
+}
+
 func (n *node) do(op attune.Op) attune.Result {
 	res := make([]attune.Result, 1)
-	n.Write(context.Background(), []attune.Op{op}, res)
+	n.run(context.Background(), []attune.Op{op}, res)
 	return res[0]
 }
 

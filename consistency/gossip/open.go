@@ -162,7 +162,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.cluster.HandleStream(streamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Export(ctx, w)
 	})
-	e.owners = newOwners(k, disk.NewID(), e.decide)
+	e.owners = newOwners(k, disk.NewID(), e.execute)
 	e.owners.traceOf, e.owners.room, e.owners.sever = e.o.Trace, e.await, e.cluster.Abort
 	for kind := frameUpdates; kind < framesEnd; kind++ {
 		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))

@@ -64,8 +64,8 @@ var (
 // member owns.
 type owners struct {
 	k *core
-	// decide executes c.Ops[from:to] here. Of c it uses Ctx and Deadline only.
-	decide func(c *attune.Call, from, to int)
+	// execute is Engine.execute.
+	execute func(c *attune.Call, from, to int)
 	// room waits until the backend has room for a Call that another member sent, and
 	// reports false if its time is over first; nil: there is always room.
 	room func(c *attune.Call) bool
@@ -128,9 +128,9 @@ type hop struct {
 }
 
 // newOwners needs a nonce that no other process of this member was given.
-func newOwners(k *core, nonce uint64, decide func(c *attune.Call, from, to int)) *owners {
+func newOwners(k *core, nonce uint64, execute func(c *attune.Call, from, to int)) *owners {
 	h := &owners{
-		k: k, decide: decide, sender: forward.NewSender[[]*hop](nonce),
+		k: k, execute: execute, sender: forward.NewSender[[]*hop](nonce),
 		queues: make(map[uint64][]*hop), waits: make(map[*wait]struct{}),
 		busy: make(map[uint64]int), traced: make(map[uint64][]byte),
 	}
@@ -207,14 +207,14 @@ func (k *core) owners() []uint64 {
 	return ids
 }
 
+// hereAndNow reports whether this member may execute all ops itself, and at once.
+func (h *owners) hereAndNow(ops []attune.Op) bool {
+	return h.local(ops) == len(ops) && h.k.doubtWait(ops) == 0 && !h.holds(ops)
+}
+
 // write executes c's ops in order, each on this member or on the owner of its key. It
 // returns true if c is complete, and otherwise calls c.Done when it is.
 func (h *owners) write(c *attune.Call) bool {
-	c.Err = nil
-	if h.local(c.Ops) == len(c.Ops) && h.k.doubtWait(c.Ops) == 0 && !h.holds(c.Ops) {
-		h.decide(c, 0, len(c.Ops))
-		return !h.k.await(c)
-	}
 	t := &routedCall{call: c, deadline: c.Deadline}
 	return h.proceed(t) && h.complete(t)
 }
@@ -250,7 +250,7 @@ func (h *owners) proceed(t *routedCall) bool {
 				h.postpone(t, digestEvery/2, 0)
 				return false
 			}
-			h.decide(c, at, end)
+			h.execute(c, at, end)
 			t.local, t.next = true, end
 			continue
 		}
@@ -343,7 +343,7 @@ func (h *owners) doHere(p *hop) {
 		from := i
 		for i++; i < len(p.ops) && p.ops[i] == p.ops[i-1]+1; i++ {
 		}
-		h.decide(p.routed.call, p.ops[from], p.ops[i-1]+1)
+		h.execute(p.routed.call, p.ops[from], p.ops[i-1]+1)
 	}
 	h.mu.Lock()
 	p.routed.local = true
@@ -520,14 +520,4 @@ func (h *owners) counters() ownerCounts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.counts
-}
-
-// decide executes some ops of a Call here.
-func (e *Engine) decide(c *attune.Call, from, to int) {
-	ctx, cancel := e.bound(c)
-	e.Write(ctx, c.Ops[from:to], c.Res[from:to])
-	cancel()
-	if c.Trace != nil {
-		c.Trace.Ended("decide", "decided and applied here")
-	}
 }

@@ -266,7 +266,7 @@ func TestCloseWithCallsUnderWay(t *testing.T) {
 		s.ways(func(*ownerNode, *ownerNode, byte) []time.Duration { return nil })
 		for i := range 10 {
 			c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{a.incr(s.keyOf(1+i%2), 1)}, Res: make([]attune.Result, 1), Done: func() {}}
-			a.owners.write(c)
+			a.Write(c)
 		}
 		// And an owner that waits for what never comes.
 		a.set("never sent", "1")
@@ -452,7 +452,7 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 				if n := len(a.core.doubts); n != 0 || a.core.inDoubt(a.key(lock).Hash) {
 					t.Errorf("%d keys are in doubt although all is here", n)
 				}
-				a.Write(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
+				a.run(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
 				if m := a.replica.MarkOf(a.key("never there").Hash); m != 0 {
 					t.Error("a delete of what was never there leaves a tombstone")
 				}

@@ -311,7 +311,7 @@ func TestPipelinedOpsKeepTheirOrder(t *testing.T) {
 				}
 			}
 			want := make([]attune.Result, len(ops))
-			alone.Write(t.Context(), theirs, want)
+			alone.run(t.Context(), theirs, want)
 			for i, res := range x.submit(time.Minute, ops...) {
 				if res.Status != want[i].Status || res.Number != want[i].Number || string(res.Item.Value) != string(want[i].Item.Value) {
 					t.Fatalf("round %d, op %d of verb %d on %s: status %d (%v) number %d value %q, alone %d %d %q", round, i, ops[i].Verb, ops[i].Key.Text,
@@ -379,9 +379,9 @@ func TestLocalOpsAllocateNothing(t *testing.T) {
 		c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{x.op(attune.Set, key, "7"), x.incr(key, 1)}, Res: make([]attune.Result, 2)}
 		var alone, owners float64
 		for range 10 { // the goroutines that send changes allocate meanwhile, or not
-			alone = testing.AllocsPerRun(200, func() { x.Write(c.Ctx, c.Ops, c.Res) })
+			alone = testing.AllocsPerRun(200, func() { x.run(c.Ctx, c.Ops, c.Res) })
 			owners = testing.AllocsPerRun(200, func() {
-				if !x.owners.write(c) {
+				if !x.Write(c) {
 					t.Error("it is not answered at once")
 				}
 			})
@@ -413,7 +413,7 @@ func BenchmarkForwardedIncr(b *testing.B) {
 					done := make(chan struct{}, 1)
 					c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{x.incr(key, 1)}, Res: make([]attune.Result, 1), Done: func() { done <- struct{}{} }}
 					for left.Add(-1) >= 0 {
-						if !x.owners.write(c) {
+						if !x.Write(c) {
 							<-done
 						}
 						if c.Res[0].Status != attune.Counted {

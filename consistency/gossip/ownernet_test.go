@@ -62,16 +62,15 @@ func (s *ownerNet) silence(one *ownerNode, lost byte) way {
 
 type ownerNode struct {
 	*node
-	net    *ownerNet
-	at     int
-	id     uint64
-	owners *owners
-	stirs  chan struct{}
-	dead   atomic.Bool
-	mu     sync.Mutex
-	links  map[ownerLink]chan ownerFrame // guarded by mu
-	down   map[int]bool                  // guarded by mu: whom it knows to be dead
-	got    [framesEnd]atomic.Int64       // frames, by kind
+	net   *ownerNet
+	at    int
+	id    uint64
+	stirs chan struct{}
+	dead  atomic.Bool
+	mu    sync.Mutex
+	links map[ownerLink]chan ownerFrame // guarded by mu
+	down  map[int]bool                  // guarded by mu: whom it knows to be dead
+	got   [framesEnd]atomic.Int64       // frames, by kind
 	// severed is the sum of the members to which connections were broken on purpose.
 	severed atomic.Uint64
 }
@@ -107,7 +106,7 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 		e.core = newCore(x.id, causal, r, e.clock, x, zap.NewNop())
 		e.core.maxSkew, e.core.synced = 5*time.Second, true
 		x.node = &node{t: t, Engine: e}
-		x.owners = newOwners(e.core, uint64(i), e.decide)
+		x.owners = newOwners(e.core, uint64(i), e.execute)
 		x.owners.sever = func(id uint64) { x.severed.Add(id) }
 		s.nodes = append(s.nodes, x)
 	}
@@ -273,7 +272,7 @@ func (x *ownerNode) submit(patience time.Duration, ops ...attune.Op) []attune.Re
 	}
 	done := make(chan struct{})
 	c.Done = func() { close(done) }
-	if !x.owners.write(c) {
+	if !x.Write(c) {
 		<-done
 	}
 	return c.Res

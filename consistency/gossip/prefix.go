@@ -15,7 +15,7 @@ func (e *Engine) flushPrefix(prefix []byte) error {
 	if err != nil {
 		return err
 	}
-	if e.core == nil {
+	if e.alone() {
 		e.replica.FlushPrefixNow(&c, func() attune.Version { return e.clock.next(e.Now(), 0) })
 		return nil
 	}
@@ -42,7 +42,10 @@ func (k *core) flushPrefix(c *attune.Change) error {
 		return errBound
 	}
 	c.Stamp(v)
-	_, err := k.take(c, true, now)
+	was, is, applied, err := k.replica.Merge(c, true, now)
+	if applied {
+		k.publish(c, was, is, now)
+	}
 	return err
 }
 
@@ -67,9 +70,9 @@ func (e *Engine) purge(ctx context.Context) {
 				e.remove(&removals[i], e.Now())
 			}
 		},
-		Active: func() bool { return e.core == nil || e.Health() == nil },
+		Active: func() bool { return e.Health() == nil },
 		MayEvict: func() bool {
-			if e.core == nil {
+			if e.alone() {
 				return true
 			}
 			live := *e.owners.live.Load() // one member suffices

@@ -191,7 +191,7 @@ func (e *Engine) tellOwners(context.Context, uint64, []byte) ([]byte, error) {
 
 // Health says why this controller does not serve its level; nil if it does.
 func (e *Engine) Health() error {
-	if e.core == nil {
+	if e.alone() {
 		return nil
 	}
 	if err := e.unfit(); err != nil {

@@ -148,7 +148,7 @@ func (h *owners) carryOut(from uint64, f *forwarded) {
 			clear(accepted) // this process was suspended meanwhile
 			c.Ops = nil
 		}
-		h.decide(c, 0, len(c.Ops))
+		h.execute(c, 0, len(c.Ops))
 		traces.ended("decide", "decided and applied here")
 		acked := make(chan struct{})
 		c.Done = func() { close(acked) }

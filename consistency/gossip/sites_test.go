@@ -210,7 +210,7 @@ func (s *site) try(d time.Duration, ops ...attune.Op) []attune.Result {
 	c := &attune.Call{Ctx: context.Background(), Deadline: time.Now().Add(d), Ops: ops, Res: make([]attune.Result, len(ops))}
 	done := make(chan struct{})
 	c.Done = func() { close(done) }
-	if !s.Submit(c) {
+	if !s.Write(c) {
 		select {
 		case <-done:
 		case <-time.After(d + attunetest.Patience):
@@ -238,7 +238,7 @@ func (s *site) get(key string) (attune.Item, error) {
 	if errors.Is(err, replica.ErrGone) {
 		ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience/4)
 		defer cancel()
-		it, err = s.Recover(ctx, s.key(key), it)
+		it, err = s.recoverItem(ctx, s.key(key), it)
 	}
 	if err == nil && !it.Live(s.Now()) {
 		it = attune.Item{}

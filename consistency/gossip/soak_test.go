@@ -202,7 +202,7 @@ func number(value []byte) (int64, error) {
 func (c *soaker) write(ctx context.Context, keys []string, op attune.Op, in asked) {
 	res := make([]attune.Result, 1)
 	start := time.Since(c.began)
-	c.Write(ctx, []attune.Op{op}, res)
+	c.Engine.run(ctx, []attune.Op{op}, res)
 	out := answered{status: res[0].Status, value: int64(res[0].Number)}
 	if op.Verb == attune.Get {
 		out = c.show(keys[0], &res[0])
@@ -215,7 +215,7 @@ func (c *soaker) write(ctx context.Context, keys []string, op attune.Op, in aske
 // read ends a read of the replica as a session does.
 func (c *soaker) read(ctx context.Context, start time.Duration, key string, it attune.Item, err error) {
 	if errors.Is(err, replica.ErrGone) {
-		it, err = c.Recover(ctx, c.key(key), it)
+		it, err = c.recoverItem(ctx, c.key(key), it)
 	}
 	res := attune.Result{Status: attune.Failed, Err: err}
 	if err == nil {

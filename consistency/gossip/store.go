@@ -94,7 +94,7 @@ const onItsWay = 500 * time.Millisecond
 // recoverTries is how often a key may change during read repair.
 const recoverTries = 5
 
-// readRepair is Recover in a cluster. An eviction applies on all controllers, so it
+// readRepair is recoverItem in a cluster. An eviction applies on all controllers, so it
 // evicts only if all peers respond that they lack the bytes.
 func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	began := time.Now()

@@ -24,82 +24,103 @@ type scratch struct {
 	built []byte // the value that a decision made
 }
 
-// Write decides ops and makes them take effect; res[i] answers ops[i]. Ops on
-// one key are decided in the order given. Those on different keys are too if
-// the backend is in this process; else up to eight of them wait for it together,
-// and other clients may see them take effect in any order. A flush is ordered
-// against everything.
-//
-// A Value of [kvadapter.Large] bytes or more that takes effect is handed over:
-// the caller must never modify it again. Write returns after the last op; an op
-// that ctx ends first has Status Failed and the cause of ctx.
-func (e *Engine) Write(ctx context.Context, ops []attune.Op, res []attune.Result) {
-	for start := 0; start < len(ops); {
-		if ops[start].Verb == attune.Flush {
-			if e.core != nil && e.core.skewed.Load() {
-				// A clock that is ahead would invalidate later writes, too.
-				res[start] = attune.Result{Status: attune.Failed, Err: errSkewed}
-				start++
-				continue
-			}
-			res[start] = attune.Result{Status: attune.Flushed}
-			if op := &ops[start]; !op.FlushesPrefix() {
-				e.flushAll(op.Exptime)
-			} else if err := e.flushPrefix(op.Key.Text); err != nil {
-				res[start] = attune.Result{Status: attune.Failed, Err: err}
-			}
-			start++
+// Write executes c.Ops. It returns true if c.Res is complete, and otherwise calls c.Done when
+// it is. A Value of [kvadapter.Large] bytes or more that takes effect is handed over: the caller
+// must never modify it again.
+func (e *Engine) Write(c *attune.Call) bool {
+	if !e.behind() && !e.waits(c.Ops) {
+		return e.route(c)
+	}
+	e.running.Go(func() {
+		if !e.await(c) || e.route(c) {
+			c.Done()
+		}
+	})
+	return false
+}
+
+// route has the ops executed here or by the owners of their keys. It returns as Write does.
+func (e *Engine) route(c *attune.Call) bool {
+	c.Err = nil
+	if !e.alone() && !e.owners.hereAndNow(c.Ops) {
+		return e.owners.write(c)
+	}
+	e.execute(c, 0, len(c.Ops))
+	return e.alone() || !e.core.await(c)
+}
+
+// execute decides and applies c.Ops[from:to] here. Ops on one key are decided in the order given.
+// Those on different keys are too, unless they wait for an external backend. A flush is ordered
+// against everything. An op that c's context ends first has Status Failed and the cause.
+func (e *Engine) execute(c *attune.Call, from, to int) {
+	ctx, cancel := e.bound(c)
+	for from < to {
+		if c.Ops[from].Verb == attune.Flush {
+			c.Res[from] = e.executeFlush(&c.Ops[from])
+			from++
 			continue
 		}
-		end := start + 1
-		for end < len(ops) && ops[end].Verb != attune.Flush {
+		end := from + 1
+		for end < to && c.Ops[end].Verb != attune.Flush {
 			end++
 		}
-		e.run(ctx, ops[start:end], res[start:end])
-		start = end
+		if ops, res := c.Ops[from:end], c.Res[from:end]; len(ops) > 1 && e.waits(ops) {
+			e.decideConcurrently(ctx, ops, res)
+		} else {
+			s, now := e.scratches.Get().(*scratch), e.Now()
+			for i := range ops {
+				e.decide(ctx, &ops[i], &res[i], s, now)
+			}
+			e.scratches.Put(s)
+		}
+		from = end
+	}
+	cancel()
+	if c.Trace != nil {
+		c.Trace.Ended("decide", "decided and applied here")
 	}
 }
 
-// run does ops none of which is a flush.
-func (e *Engine) run(ctx context.Context, ops []attune.Op, res []attune.Result) {
-	if !e.waits(ops) || len(ops) == 1 {
-		e.runWorker(ctx, ops, res, 0, 1)
-		return
+// executeFlush flushes all items, or those of a prefix.
+func (e *Engine) executeFlush(op *attune.Op) attune.Result {
+	if e.skewed() {
+		// A clock that is ahead would invalidate later writes, too.
+		return attune.Result{Status: attune.Failed, Err: errSkewed}
 	}
-	// A key always has the same worker, so its ops keep their order.
-	var wait sync.WaitGroup
+	if !op.FlushesPrefix() {
+		e.flushAll(op.Exptime)
+	} else if err := e.flushPrefix(op.Key.Text); err != nil {
+		return attune.Result{Status: attune.Failed, Err: err}
+	}
+	return attune.Result{Status: attune.Flushed}
+}
+
+// skewed reports whether this clock is too far ahead of the peers' to issue versions.
+func (e *Engine) skewed() bool { return !e.alone() && e.core.skewed.Load() }
+
+// decideConcurrently lets ops wait for the backend together, so other clients may see them take
+// effect in any order. A key always has the same worker, so its ops keep theirs.
+func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []attune.Result) {
+	var workers sync.WaitGroup
 	for n := range uint64(writeWorkers) {
-		wait.Go(func() { e.runWorker(ctx, ops, res, n, writeWorkers) })
+		workers.Go(func() {
+			s := e.scratches.Get().(*scratch)
+			defer e.scratches.Put(s)
+			for i := range ops {
+				if ops[i].Key.Hash[1]%writeWorkers == n {
+					e.decide(ctx, &ops[i], &res[i], s, e.Now())
+				}
+			}
+		})
 	}
-	wait.Wait()
+	workers.Wait()
 }
 
-// runWorker executes the ops whose keys belong to worker n of m.
-func (e *Engine) runWorker(ctx context.Context, ops []attune.Op, res []attune.Result, n, m uint64) {
-	var s *scratch
-	var now int64
-	for i := range ops {
-		if ops[i].Key.Hash[1]%m != n {
-			continue
-		}
-		if s == nil {
-			s = e.scratches.Get().(*scratch)
-		}
-		if now == 0 || m > 1 { // a single worker reads the clock once
-			now = e.Now()
-		}
-		e.do(ctx, &ops[i], &res[i], s, now)
-	}
-	if s != nil {
-		e.scratches.Put(s)
-	}
-}
-
-// do decides one op until the decision holds when it is applied. Every failure
+// decide decides one op until the decision holds when it is applied. Every failure
 // to apply means that another op on the key succeeded, so this ends.
-func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, now int64) {
+func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, now int64) {
 	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
-	if e.core != nil && e.core.skewed.Load() {
+	if e.skewed() {
 		*res = attune.Result{Status: attune.Failed, Err: errSkewed}
 		return
 	}
@@ -112,7 +133,7 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 	if op.Mode.Has(attune.Copy) {
 		e.clock.observe(attune.Version(op.Compare))
 	}
-	if op.Fills() && e.core != nil {
+	if op.Fills() && !e.alone() {
 		e.fillIn(ctx, op, res, now)
 		return
 	}
@@ -137,7 +158,7 @@ func (e *Engine) do(ctx context.Context, op *attune.Op, res *attune.Result, s *s
 		}
 		var c attune.Change
 		c, *res = op.Decide(&cur, now, built)
-		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && e.core != nil &&
+		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && !e.alone() &&
 			(op.Mode.Has(attune.Vivify) || e.core.inDoubt(op.Key.Hash))
 		if bury {
 			c = attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}}
@@ -186,14 +207,9 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 
 // Before returns the version for an item that another system stored, and that is read from
 // now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
-// member, as far apart as their clocks may be, and newer than what is collected. 0: this
-// engine has no other members, and needs a claim.
-func (e *Engine) Before() attune.Version {
-	if e.core == nil {
-		return 0
-	}
-	return e.core.before()
-}
+// member, as far apart as their clocks may be, and newer than what is collected.
+// A controller alone has no such version, and needs a claim.
+func (e *Engine) Before() attune.Version { return e.core.before() }
 
 // read gets what op is decided on.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
@@ -206,9 +222,9 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 		buf = nil
 	}
 	it, err := e.replica.Get(ctx, op.Key, buf, bump)
-	if missing, gone := repair.Missing(err); gone || missing && e.core != nil {
+	if missing, gone := repair.Missing(err); gone || missing && !e.alone() {
 		key := attune.Key{Text: append([]byte(nil), op.Key.Text...), Hash: op.Key.Hash}
-		return e.Recover(ctx, key, it)
+		return e.recoverItem(ctx, key, it)
 	}
 	if c := cap(it.Value); !keep && c > cap(s.read) && c < kvadapter.Large {
 		s.read = it.Value
@@ -216,12 +232,12 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 	return it, err
 }
 
-// Recover returns an item whose bytes the backend has lost, with the bytes of a peer; or the
+// recoverItem returns an item whose bytes the backend has lost, with the bytes of a peer; or the
 // item that replaced it; or the zero Item, after exactly that version was removed, as no member
 // has its bytes; or, while a member is absent that may have them, an expired Item, and nothing was
 // removed. [repair.ErrSilent]: a live member did not respond, and the Item is an expired one.
-func (e *Engine) Recover(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
-	if e.core != nil {
+func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
+	if !e.alone() {
 		return e.readRepair(ctx, key, lost)
 	}
 	for {
@@ -234,19 +250,29 @@ func (e *Engine) Recover(ctx context.Context, key attune.Key, lost attune.Item) 
 	}
 }
 
-// commit gives a change its version and applies it.
-func (e *Engine) commit(c *attune.Change, now int64) (applied bool, err error) {
-	if e.core != nil {
-		applied, err = e.core.commit(c)
-		if !applied && err == errBound {
-			if err = e.core.renew(); err == nil {
-				applied, err = e.core.commit(c)
-			}
-		}
-		return applied, err
-	}
+// commitAlone is core.commit for a controller alone. It takes no mutex of the engine, and waits
+// for an external backend, as there is no other copy.
+func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, now int64) (applied bool, err error) {
 	c.Stamp(e.clock.next(now, c.Prior))
-	return e.replica.Apply(c)
+	if applied, err = e.replica.Apply(c); applied && err == nil {
+		err = e.replica.Settle(ctx, c)
+	}
+	return applied, err
+}
+
+// admit returns why the backend would not store the bytes of c. A member checks that before it
+// commits, as it does not wait for its backend.
+func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
+	if err := e.replica.Takes(c.Key, c.Item.Size); err != nil {
+		if op.Verb == attune.Set && errors.Is(err, kvadapter.ErrTooLarge) {
+			e.evict(c.Key.Hash, attune.AnyVersion, now)
+		}
+		return err
+	}
+	if e.replica.Queue().Full() {
+		return writebehind.ErrBehind
+	}
+	return nil
 }
 
 // apply makes a change take effect and finishes its result. It reports
@@ -262,21 +288,23 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		*res = attune.Result{Status: attune.OutOfMemory}
 		return true
 	}
-	if stores && e.core != nil {
-		// Alone, Settle reports this.
-		if err := e.replica.Takes(c.Key, c.Item.Size); err != nil {
-			if op.Verb == attune.Set && errors.Is(err, kvadapter.ErrTooLarge) {
-				e.evict(h, attune.AnyVersion, now)
+	var applied bool
+	var err error
+	if e.alone() {
+		applied, err = e.commitAlone(ctx, c, now)
+	} else {
+		if stores {
+			err = e.admit(op, c, now)
+		}
+		if err == nil {
+			applied, err = e.core.commit(c)
+		}
+		if err == errBound {
+			if err = e.core.renew(); err == nil {
+				applied, err = e.core.commit(c)
 			}
-			*res = failure(err)
-			return true
 		}
 	}
-	if stores && e.core != nil && e.replica.Queue().Full() {
-		*res = attune.Result{Status: attune.Failed, Err: writebehind.ErrBehind}
-		return true
-	}
-	applied, err := e.commit(c, now)
 	if !applied && err != nil {
 		*res = failure(err)
 		return true
@@ -286,9 +314,6 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		// the newer version may come from an add or cas that would have failed after this set.
 		// So it is retried with a newer version.
 		return false
-	}
-	if err == nil && e.core == nil {
-		err = e.replica.Settle(ctx, c) // in a cluster the others have it soon
 	}
 	switch {
 	case c.Item.Deleted:

@@ -85,7 +85,7 @@ func TestOneBatchKeepsTheOrderOfAKey(t *testing.T) {
 			ops = append(ops, op)
 		}
 		res := make([]attune.Result, len(ops))
-		n.Write(context.Background(), ops, res)
+		n.run(context.Background(), ops, res)
 		for k := range 7 {
 			want := ""
 			for i := k; i < 200; i += 7 {
@@ -105,11 +105,11 @@ func TestABatchWaitsTogether(t *testing.T) {
 	for i := range 64 {
 		ops = append(ops, n.op(attune.Set, fmt.Sprint(i), "v"))
 	}
-	n.Write(context.Background(), ops, make([]attune.Result, len(ops)))
+	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
 	for i := range ops { // what they are decided on must be read
 		ops[i].Verb = attune.Append
 	}
-	n.Write(context.Background(), ops, make([]attune.Result, len(ops)))
+	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
 	if f.most < 2 || f.most > writeWorkers {
 		t.Errorf("%d calls at a time, want 2 to %d", f.most, writeWorkers)
 	}
@@ -268,7 +268,7 @@ func TestWriteHonoursItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(late)
 	res := make([]attune.Result, 1)
-	n.Write(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
+	n.run(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
 	if n.wantStatus(res[0], attune.Failed); !errors.Is(res[0].Err, late) {
 		t.Error(res[0].Err)
 	}
@@ -276,7 +276,7 @@ func TestWriteHonoursItsContext(t *testing.T) {
 
 	// What is not begun costs nothing: the old value stays.
 	n.set("k", "old")
-	n.Write(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
+	n.run(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
 	n.wantStatus(res[0], attune.Failed)
 	n.want("k", "old")
 }
@@ -371,8 +371,8 @@ func TestNoAllocations(t *testing.T) {
 	res := make([]attune.Result, 1)
 	for name, op := range map[string]attune.Op{"incr": incr, "touch": touch, "set": set} {
 		ops := []attune.Op{op}
-		n.Write(ctx, ops, res)
-		if per := testing.AllocsPerRun(1000, func() { n.Write(ctx, ops, res) }); per != 0 && !raceEnabled {
+		n.run(ctx, ops, res)
+		if per := testing.AllocsPerRun(1000, func() { n.run(ctx, ops, res) }); per != 0 && !raceEnabled {
 			t.Errorf("%s: %v allocations", name, per)
 		}
 	}
@@ -393,14 +393,14 @@ func BenchmarkWrite(b *testing.B) {
 				}
 			}
 			res := make([]attune.Result, keys)
-			n.Write(ctx, ops, res)
+			n.run(ctx, ops, res)
 			for i := range ops {
 				ops[i].Verb, ops[i].Delta = verb, 1
 			}
 			b.ReportAllocs()
 			i := 0
 			for b.Loop() {
-				n.Write(ctx, ops[i:i+1], res[i:i+1])
+				n.run(ctx, ops[i:i+1], res[i:i+1])
 				if i += 7919; i >= keys {
 					i -= keys
 				}
@@ -445,7 +445,7 @@ func BenchmarkWriteFull(b *testing.B) {
 		i++
 		text = strconv.AppendInt(text[:0], int64(i), 10)
 		ops[0] = attune.Op{Verb: attune.Set, Key: attune.Key{Text: text, Hash: n.replica.Hash(text)}, Value: value}
-		n.Write(ctx, ops, res)
+		n.run(ctx, ops, res)
 	}
 	b.ReportMetric(float64(n.replica.Stats().Evicted)/float64(b.N), "evicted/op")
 }
