@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/attunekv/attune/cluster"
 )
@@ -31,10 +30,6 @@ func (c *core) sendRaft(m *pb.Message) {
 		if c.skipsHeartbeat(m) {
 			return
 		}
-	case pb.MsgReadIndex:
-		if m.GetFrom() == c.id {
-			m.LogTerm = new(c.raft.BasicStatus().GetTerm()) // see answersAtOnce; Raft ignores it
-		}
 	case pb.MsgSnap:
 		c.snaps.announced(m, c.now)
 	case pb.MsgPreVote, pb.MsgVote:
@@ -45,14 +40,7 @@ func (c *core) sendRaft(m *pb.Message) {
 
 func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	to := c.outTo(m.GetTo(), class, frameRaft)
-	size := proto.Size(m)
-	buf := binary.AppendUvarint(slices.Grow(to.body, size+binary.MaxVarintLen32), uint64(size))
-	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
-	if err != nil {
-		panic(err) // Raft created the message
-	}
-	to.body = buf
-	if len(buf) > maxEntryBytes {
+	if to.body = appendMessage(to.body, m); len(to.body) > maxEntryBytes {
 		c.sendOut(to)
 	}
 }
@@ -196,17 +184,6 @@ func (c *core) flushOut() {
 	c.out = c.out[:0]
 }
 
-// newMessage returns a message whose usual fields have memory already: one allocation instead of eight.
-func newMessage() *pb.Message {
-	m := new(struct {
-		pb.Message
-		kind pb.MessageType
-		n    [6]uint64
-	})
-	m.Type, m.To, m.From, m.Term, m.LogTerm, m.Index, m.Commit = &m.kind, &m.n[0], &m.n[1], &m.n[2], &m.n[3], &m.n[4], &m.n[5]
-	return &m.Message
-}
-
 // receiveRaft decodes the messages of a frame. stepRaft passes them to Raft once all frames of the
 // turn are decoded.
 func (c *core) receiveRaft(f *inFrame) {
@@ -215,8 +192,8 @@ func (c *core) receiveRaft(f *inFrame) {
 		if used <= 0 || n > uint64(len(data)-used) {
 			return
 		}
-		m := newMessage()
-		if err := (proto.UnmarshalOptions{Merge: true}).Unmarshal(data[used:used+int(n)], m); err != nil {
+		m, err := decodeMessage(data[used:used+int(n)], len(f.body))
+		if err != nil {
 			return
 		}
 		data = data[used+int(n):]
@@ -260,7 +237,7 @@ func (c *core) stepRaft() {
 		if last, _ := c.store.LastIndex(); m.GetType() == pb.MsgHeartbeat && m.GetCommit() > last {
 			c.outdated = true
 		}
-		if c.outdated || c.answersAtOnce(m) {
+		if c.outdated || c.answersAtOnce(m) || c.takesIndex(m) {
 			continue
 		}
 		if m.GetType() == pb.MsgHeartbeatResp && c.reads.quickest == 0 && c.voter(m.GetFrom()) {

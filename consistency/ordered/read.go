@@ -104,7 +104,24 @@ func (c *core) askIndex() {
 	if c.traces > 0 {
 		noteAll(r.asked, "read wait", "asked "+c.nameOf(c.soft.Lead)+", the leader, for the read index")
 	}
-	c.raft.ReadIndex(ctx)
+	st := c.raft.BasicStatus()
+	if st.RaftState != raft.StateFollower || st.Lead == raft.None {
+		c.raft.ReadIndex(ctx)
+		return
+	}
+	// A follower's Raft would only pass it on. Raft ignores LogTerm: see answersAtOnce.
+	c.queueRaft(&pb.Message{
+		Type: pb.MsgReadIndex.Enum(), From: &c.id, To: new(st.Lead), LogTerm: new(st.GetTerm()), Entries: []*pb.Entry{{Data: ctx}},
+	}, controlClass)
+}
+
+// takesIndex handles a read index of the current term, which Raft would only pass on, too.
+func (c *core) takesIndex(m *pb.Message) bool {
+	if m.GetType() != pb.MsgReadIndexResp || len(m.Entries) != 1 || m.GetTerm() != c.raft.BasicStatus().GetTerm() {
+		return false
+	}
+	c.readStates([]raft.ReadState{{Index: m.GetIndex(), RequestCtx: m.Entries[0].GetData()}})
+	return true
 }
 
 // retryReads asks again when an answer is overdue: any message may be lost. The round
