@@ -10,7 +10,7 @@ import (
 
 // cutPages is how many pages WriteTo encodes under one hold of a segment's lock: ten microseconds'
 // work.
-const cutPages = 8
+const cutPages = 32
 
 // Cut is a snapshot of the index, to be written out while it changes.
 //

@@ -12,13 +12,13 @@ import (
 const Segments = 256
 
 // Slack is about the most memory that the index of a replica takes beyond its entries, in bytes.
-const Slack = 5 << 19
+const Slack = segments * (pageLen + pageLen/4) * int64(unsafe.Sizeof(entry{}))
 
 const (
 	segments = Segments
 	// pageLen is small so that a segment's slack is: 256 segments waste at most
-	// 2.5 MiB on pages they have just begun, or are about to give back.
-	pageLen = 128
+	// 640 KiB on pages they have just begun, or are about to give back.
+	pageLen = 32
 )
 
 // entry is what the index keeps of a key: one cache line and no pointer, so the

@@ -36,7 +36,7 @@ const (
 // span is zero if the request is not traced.
 func (s *Sender[R]) Append(frame []byte, clock int64, kind byte, left time.Duration, span attune.SpanContext, body func([]byte) []byte) ([]byte, uint64) {
 	var head [requestHead]byte
-	if frame == nil {
+	if len(frame) == 0 {
 		frame = record(frame, 0, kindClock, head[:], func(buf []byte) []byte { return binary.LittleEndian.AppendUint64(buf, uint64(clock)) })
 	}
 	if span != (attune.SpanContext{}) {

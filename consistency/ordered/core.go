@@ -364,7 +364,8 @@ func (c *core) tick() {
 
 // accept turns a local call into a request.
 func (c *core) accept(in localCall) {
-	r := &request{
+	r := spareRequests.Get().(*request)
+	*r = request{
 		call: in.call, kind: in.kind, ops: in.call.Ops, res: in.call.Res[:min(len(in.call.Res), len(in.call.Ops))],
 		lost: in.lost, deadline: in.deadline,
 	}

@@ -119,7 +119,7 @@ func (c *core) forward() {
 	}
 	term, clock := c.raft.BasicStatus().GetTerm(), c.leaderTime()
 	for len(c.writes) > 0 {
-		body, n := []byte(nil), 0
+		body, n := make([]byte, 0, forwardSize(c.writes)), 0
 		for n < len(c.writes) && len(body) < maxForward {
 			r := c.writes[n]
 			n++
@@ -136,7 +136,7 @@ func (c *core) forward() {
 			}
 			body, r.id = c.sender.Append(body, clock, byte(r.kind), left, r.spanOf(), r.encode)
 		}
-		sent := body == nil || c.send(leader, cluster.Calls, frameForward, body)
+		sent := len(body) == 0 || c.send(leader, cluster.Calls, frameForward, body)
 		if !sent {
 			return
 		}
@@ -152,6 +152,21 @@ func (c *core) forward() {
 		}
 		c.writes = slices.Delete(c.writes, 0, n)
 	}
+}
+
+// forwardSize estimates the size of the next frame of requests, so that it is allocated once.
+func forwardSize(writes []*request) int {
+	const head = 32 // of a frame, and of an op with its request
+	size := head
+	for _, r := range writes {
+		for i := range r.ops {
+			size += head + len(r.ops[i].Key.Text) + len(r.ops[i].Value)
+		}
+		if size >= maxForward {
+			break
+		}
+	}
+	return size
 }
 
 // encode appends the request's payload.
@@ -222,7 +237,7 @@ func (c *core) receiveForward(f *inFrame) {
 // answer sends a follower the outcome of its request, at the end of this turn at the latest.
 func (c *core) answer(r *request, index uint64, outcome byte) {
 	to := c.outTo(r.from, cluster.Calls, frameAnswer)
-	to.body = forward.AppendAnswer(to.body, r.id, outcome, index, func(buf []byte) []byte {
+	to.body = forward.AppendAnswer(slices.Grow(to.body, 128), r.id, outcome, index, func(buf []byte) []byte {
 		if outcome == outcomeDone {
 			buf = codec.AppendResults(buf, r.res)
 		}

@@ -196,6 +196,7 @@ func (c *core) release(reqs []*request) {
 		if !q.done {
 			q.call.Session.Anchored = true
 			c.finish(q, c.st.applied, nil)
+			q.spare = q.kind == kindBarrier
 		}
 		reqs[i] = nil
 	}

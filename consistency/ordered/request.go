@@ -3,6 +3,7 @@ package ordered
 import (
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -53,12 +54,16 @@ type request struct {
 	sent  attune.SpanID // the leader's span, once forwarded
 
 	done  bool // complete: call, ops and res belong to the caller again
+	spare bool // done, and in no list but core.timed
 	begun bool // without an answer its outcome is unknown
 
 	// Bytes fetched for ops that are decided on values not in this process.
 	fetched  map[attune.KeyHash]fetched
 	fetching bool
 }
+
+// spareRequests are barriers that nothing refers to any more.
+var spareRequests = sync.Pool{New: func() any { return new(request) }}
 
 type requestKind uint8
 
@@ -127,6 +132,8 @@ func (c *core) expire() {
 	kept, failed := c.timed[:0], false
 	for _, r := range c.timed {
 		switch {
+		case r.spare:
+			spareRequests.Put(r)
 		case r.done:
 		case r.deadline > c.now:
 			kept = append(kept, r)

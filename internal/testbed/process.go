@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -92,6 +93,11 @@ func FreePorts(host string, n int) (int, error) {
 
 // unused returns an error if there is a listener at an address.
 func unused(addr string) error {
+	if runtime.GOOS == "linux" { // elsewhere Listen may take this lock itself
+		// A child that is forked meanwhile would keep the port until it has called exec.
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
