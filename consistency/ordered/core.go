@@ -130,6 +130,10 @@ type core struct {
 
 	ahead [lookahead]codec.Record // of the entry that is applied
 
+	// Memory for the next message, which is used again unless Raft gets it.
+	spare      *message
+	spareEntry *entry
+
 	reads reads
 	lead  leadership
 	memb  membership
@@ -168,6 +172,7 @@ func (c *core) start() error {
 	c.sender = forward.NewSender[*request](c.env.nonce())
 	// A response to a previous process of this member must not match a request of this one.
 	c.reads.counter = c.env.nonce()
+	c.spare, c.spareEntry = new(message), new(entry)
 	c.lead.init()
 	c.memb.init()
 	if c.st.members == nil {
@@ -212,7 +217,7 @@ func (c *core) mono() int64 { return c.now.Milliseconds() }
 // turn processes everything received since the last one. The order matters for speed only: requests
 // that arrived together are decided, proposed and confirmed together.
 func (c *core) turn(now time.Duration, in *inbox) {
-	c.now, c.reads.begun = now, false
+	c.now = now
 	for i := range in.tasks {
 		in.tasks[i]()
 	}
@@ -352,6 +357,7 @@ func (c *core) serving() bool {
 // tick runs ten times a second.
 func (c *core) tick() {
 	c.raft.Tick()
+	c.reads.quickest = 0
 	c.watchPaths()
 	c.repeat()
 	if c.leads() {

@@ -26,10 +26,6 @@ func (c *core) sendRaft(m *pb.Message) {
 		if c.duplicateAck(m) {
 			return
 		}
-	case pb.MsgHeartbeat:
-		if c.skipsHeartbeat(m) {
-			return
-		}
 	case pb.MsgSnap:
 		c.snaps.announced(m, c.now)
 	case pb.MsgPreVote, pb.MsgVote:
@@ -192,8 +188,8 @@ func (c *core) receiveRaft(f *inFrame) {
 		if used <= 0 || n > uint64(len(data)-used) {
 			return
 		}
-		m, err := decodeMessage(data[used:used+int(n)], len(f.body))
-		if err != nil {
+		m := c.spare
+		if m.decode(data[used:used+int(n)], len(f.body), c.spareEntry) != nil {
 			return
 		}
 		data = data[used+int(n):]
@@ -203,7 +199,13 @@ func (c *core) receiveRaft(f *inFrame) {
 		if !c.wanted(f.from) && !c.member(f.from) && len(c.conf.GetVoters()) > 0 {
 			continue // a former member of a shard: this one must not vote for it
 		}
-		c.raftInbox = append(c.raftInbox, m)
+		if c.shortRound(m) {
+			continue
+		}
+		c.raftInbox, c.spare = append(c.raftInbox, &m.Message), new(message)
+		if len(m.Entries) > 0 {
+			c.spareEntry = new(entry)
+		}
 	}
 }
 
@@ -237,7 +239,7 @@ func (c *core) stepRaft() {
 		if last, _ := c.store.LastIndex(); m.GetType() == pb.MsgHeartbeat && m.GetCommit() > last {
 			c.outdated = true
 		}
-		if c.outdated || c.answersAtOnce(m) || c.takesIndex(m) {
+		if c.outdated {
 			continue
 		}
 		if m.GetType() == pb.MsgHeartbeatResp && c.reads.quickest == 0 && c.voter(m.GetFrom()) {

@@ -61,14 +61,31 @@ func field(b []byte) (tag byte, number uint64, data, rest []byte) {
 	return tag, number, slices.Clip(data), b[1+n:]
 }
 
-// decodeMessage decodes b, a part of a frame of so many bytes. The message may point into it.
-func decodeMessage(b []byte, frame int) (*pb.Message, error) {
-	m := new(struct {
-		pb.Message
-		kind                                   pb.MessageType
-		to, from, term, logTerm, index, commit uint64
-		first                                  [1]*pb.Entry
-	})
+// message is a message of Raft with memory for its usual fields.
+type message struct {
+	pb.Message
+	kind                                   pb.MessageType
+	to, from, term, logTerm, index, commit uint64
+	first                                  [1]*pb.Entry
+}
+
+// entry is the same for an entry.
+type entry struct {
+	pb.Entry
+	kind        pb.EntryType
+	term, index uint64
+}
+
+// address sets the fields that all messages have.
+func (m *message) address(kind pb.MessageType, from, to uint64) {
+	m.kind, m.from, m.to = kind, from, to
+	m.Type, m.From, m.To = &m.kind, &m.from, &m.to
+}
+
+// decode decodes b, a part of a frame of so many bytes. m may then point into it, and to spare, which
+// becomes the first entry.
+func (m *message) decode(b []byte, frame int, spare *entry) error {
+	*m = message{}
 	m.Entries = m.first[:0]
 	for rest := b; len(rest) > 0; {
 		tag, number, data, next := field(rest)
@@ -90,24 +107,22 @@ func decodeMessage(b []byte, frame int) (*pb.Message, error) {
 		case tagContext:
 			m.Context = data
 		case tagEntry:
-			e, err := decodeEntry(data, frame)
-			if err != nil {
-				return nil, err
+			if len(m.Entries) > 0 {
+				spare = new(entry)
 			}
-			m.Entries = append(m.Entries, e)
+			if err := spare.decode(data, frame); err != nil {
+				return err
+			}
+			m.Entries = append(m.Entries, &spare.Entry)
 		default:
-			return &m.Message, proto.Unmarshal(b, &m.Message)
+			return proto.Unmarshal(b, &m.Message)
 		}
 	}
-	return &m.Message, nil
+	return nil
 }
 
-func decodeEntry(b []byte, frame int) (*pb.Entry, error) {
-	e := new(struct {
-		pb.Entry
-		kind        pb.EntryType
-		term, index uint64
-	})
+func (e *entry) decode(b []byte, frame int) error {
+	*e = entry{}
 	for rest := b; len(rest) > 0; {
 		tag, number, data, next := field(rest)
 		switch rest = next; tag {
@@ -122,8 +137,8 @@ func decodeEntry(b []byte, frame int) (*pb.Entry, error) {
 				e.Data = bytes.Clone(data)
 			}
 		default:
-			return &e.Entry, proto.Unmarshal(b, &e.Entry)
+			return proto.Unmarshal(b, &e.Entry)
 		}
 	}
-	return &e.Entry, nil
+	return nil
 }

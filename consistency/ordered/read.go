@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
-	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune"
 )
@@ -25,10 +24,8 @@ type reads struct {
 	counter uint64    // of rounds; it begins where no process of this member did
 	applied []awaited // rounds that are confirmed, and wait for this replica; oldest first
 
-	// Of a leader: quickest is the voter that responded first when all were last sent a heartbeat, 0
-	// until one has; begun says that a round has begun in this turn.
+	// quickest is the voter that responded first to the last heartbeats of this leader; 0 until one has.
 	quickest uint64
-	begun    bool
 }
 
 // awaited are requests that may go on when index is applied.
@@ -53,41 +50,7 @@ func (c *core) moveReads() {
 	}
 	c.reads.asked, c.reads.next = c.reads.next, c.reads.asked[:0]
 	c.reads.id = c.reads.counter + 1
-	c.reads.begun = true
 	c.askIndex()
-}
-
-// pairIsQuorum reports whether this member and one other are a quorum.
-func (c *core) pairIsQuorum(other uint64) bool {
-	return len(c.conf.GetVoters()) <= 3 && len(c.conf.GetVotersOutgoing()) == 0 && c.voter(c.id) && c.voter(other)
-}
-
-// answersAtOnce responds to a follower's request for a read index without heartbeats, if the request
-// itself proves the quorum. It was sent after its reads began, and LogTerm is the sender's term then.
-// If that is this leader's, neither of the two had voted for a later one, so there was none. It proves
-// nothing for other requests, which may have begun after it was sent.
-func (c *core) answersAtOnce(m *pb.Message) bool {
-	if m.GetType() != pb.MsgReadIndex {
-		return false
-	}
-	st := c.raft.BasicStatus() // an earlier message of this turn may have ended the leadership
-	if st.RaftState != raft.StateLeader || c.st.term != st.GetTerm() || m.GetLogTerm() != st.GetTerm() || !c.pairIsQuorum(m.GetFrom()) {
-		return false
-	}
-	c.queueRaft(&pb.Message{
-		Type: pb.MsgReadIndexResp.Enum(), From: m.To, To: m.From, Term: m.LogTerm, Index: new(st.GetCommit()), Entries: m.Entries,
-	}, controlClass)
-	return true
-}
-
-// skipsHeartbeat reports whether a heartbeat is needless: a round of the leader's own needs the
-// response of one voter of three. Ticks and repeated rounds go to all.
-func (c *core) skipsHeartbeat(heartbeat *pb.Message) bool {
-	r := &c.reads
-	if c.ticked || !r.begun {
-		r.quickest = 0
-	}
-	return r.quickest != heartbeat.GetTo() && c.pairIsQuorum(r.quickest)
 }
 
 // askIndex sends a read index request under a number that was never used
@@ -97,37 +60,23 @@ func (c *core) askIndex() {
 	r.counter++
 	r.last = r.counter
 	r.issued = c.now
-	ctx := make([]byte, 16)
+	ctx := make([]byte, roundIDLen)
 	binary.LittleEndian.PutUint64(ctx, c.id)
 	binary.LittleEndian.PutUint64(ctx[8:], r.last)
 	c.counts.rounds.Add(1)
 	if c.traces > 0 {
 		noteAll(r.asked, "read wait", "asked "+c.nameOf(c.soft.Lead)+", the leader, for the read index")
 	}
-	st := c.raft.BasicStatus()
-	if st.RaftState != raft.StateFollower || st.Lead == raft.None {
+	if !c.beginShortRound(ctx) {
 		c.raft.ReadIndex(ctx)
-		return
 	}
-	// A follower's Raft would only pass it on. Raft ignores LogTerm: see answersAtOnce.
-	c.queueRaft(&pb.Message{
-		Type: pb.MsgReadIndex.Enum(), From: &c.id, To: new(st.Lead), LogTerm: new(st.GetTerm()), Entries: []*pb.Entry{{Data: ctx}},
-	}, controlClass)
-}
-
-// takesIndex handles a read index of the current term, which Raft would only pass on, too.
-func (c *core) takesIndex(m *pb.Message) bool {
-	if m.GetType() != pb.MsgReadIndexResp || len(m.Entries) != 1 || m.GetTerm() != c.raft.BasicStatus().GetTerm() {
-		return false
-	}
-	c.readStates([]raft.ReadState{{Index: m.GetIndex(), RequestCtx: m.Entries[0].GetData()}})
-	return true
 }
 
 // retryReads asks again when an answer is overdue: any message may be lost. The round
 // stays the same, and any of its numbers answers it: none was used before it began.
 func (c *core) retryReads() {
 	if c.reads.id != 0 && c.now-c.reads.issued >= readRetry && c.soft.Lead != raft.None {
+		c.reads.quickest = 0
 		c.askIndex()
 	}
 }
@@ -156,7 +105,7 @@ func (r *reads) forget() {
 func (c *core) readStates(states []raft.ReadState) {
 	r := &c.reads
 	for _, s := range states {
-		if len(s.RequestCtx) != 16 || binary.LittleEndian.Uint64(s.RequestCtx) != c.id || r.id == 0 {
+		if !isRoundOf(c.id, s.RequestCtx) || r.id == 0 {
 			continue
 		}
 		if n := binary.LittleEndian.Uint64(s.RequestCtx[8:]); n < r.id || n > r.last {
