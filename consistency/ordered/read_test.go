@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protodelim"
 
 	"github.com/attunekv/attune"
 )
@@ -218,9 +220,64 @@ func TestSimARequestProvesOnlyAQuorumOfTwo(t *testing.T) {
 	leader, follower = newSim(t, 1, broken{}).roles(t)
 	term := leader.core.st.term
 	for _, of := range []uint64{0, term - 1, term, term + 1} { // 0: a release that does not tell
-		m := &pb.Message{Type: pb.MsgReadIndex.Enum(), From: new(follower.id), To: new(leader.id), LogTerm: new(of)}
-		if got := leader.core.answersAtOnce(m); got != (of == term) {
+		m := &message{Message: pb.Message{LogTerm: new(of)}}
+		m.address(pb.MsgReadIndex, follower.id, leader.id)
+		if got := leader.core.shortRound(m); got != (of == term) {
 			t.Errorf("in term %d, a request of term %d is answered at once: %v", term, of, got)
+		}
+	}
+}
+
+// A leader that was replaced without knowing it gets no confirmation from a follower of the new one.
+func TestSimADeposedLeaderCannotRead(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	old, other := s.roles(t)
+	old.core.nextTick += time.Hour // so it neither sends heartbeats nor steps down
+	for _, o := range s.nodes {
+		s.cut[[2]int{old.slot, o.slot}], s.cut[[2]int{o.slot, old.slot}] = true, true
+	}
+	s.run(s.now + 10*time.Second)
+	var wrote, read simOutput
+	other.do(simInput{verb: attune.Set, key: "k", value: "1"}, func(out simOutput) { wrote = out })
+	s.run(s.now + time.Second)
+	for _, o := range s.nodes {
+		if o.paused = o != old && o.core.leads(); !o.paused && o != old {
+			old.core.reads.quickest = o.id
+		}
+	}
+	s.run(s.now + tickEvery) // frames in transit are lost
+	clear(s.cut)
+	if wrote.status != attune.Stored || !old.core.leads() {
+		t.Fatalf("wrote %+v: %s", wrote, s.describe())
+	}
+	answered := false
+	old.do(simInput{read: true, key: "k"}, func(out simOutput) { read, answered = out, true })
+	if s.run(s.now + 2*opTimeout); !answered || !read.refused && read.status == attune.Miss {
+		t.Errorf("answered: %v, with %+v", answered, read)
+	}
+}
+
+// The Raft of a release without short rounds responds to their messages.
+func TestSimRaftAnswersShortRounds(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, follower := s.roles(t)
+	for _, pair := range [][2]*simNode{{leader, follower}, {follower, leader}} {
+		from, to := pair[0].core, pair[1].core
+		answered := false
+		from.reads.quickest = to.id
+		from.accept(localCall{kind: kindBarrier, call: &attune.Call{Done: func() { answered = true }}})
+		from.moveReads()
+		from.reads.issued += time.Hour // it is not repeated
+		var m pb.Message
+		if err := protodelim.UnmarshalFrom(bytes.NewReader(from.out[0].body), &m); err != nil {
+			t.Fatal(err)
+		}
+		from.out = nil
+		if err := to.raft.Step(&m); err != nil {
+			t.Fatal(err)
+		}
+		if s.run(s.now + time.Second); !answered {
+			t.Errorf("no answer to %v", m.GetType())
 		}
 	}
 }
