@@ -96,10 +96,10 @@ type RepairStatus = repair.Status
 // Repairing is an [Engine] with read repair and backfill.
 type Repairing interface {
 	Repairs() RepairStatus
-	// Seek fetches the items that save lacks from peers, passes them to fn, and returns
+	// FetchMissing fetches the items that save lacks from peers, passes them to fn, and returns
 	// their number. Only ctx limits its duration. Errors: fn's, which end it; the cause of
 	// ctx; failures of peers.
-	Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
+	FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
 }
 
 // Status and MemberStatus describe a Group.

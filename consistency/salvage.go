@@ -26,9 +26,9 @@ type Salvaged struct {
 // opens a replica that keeps bytes in this process.
 func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged, error) {
 	s := new(Salvaged)
-	rest, err := disk.OpenRest(dir, disk.Raft)
+	rest, err := disk.OpenSalvage(dir, disk.Raft)
 	if errors.Is(err, disk.ErrFormat) {
-		if rest, err = disk.OpenRest(dir, disk.Journal); err != nil {
+		if rest, err = disk.OpenSalvage(dir, disk.Journal); err != nil {
 			return nil, err
 		}
 		rest.Beyond = true
@@ -44,6 +44,6 @@ func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged
 	if err != nil {
 		return nil, err
 	}
-	s.Node, s.Gen, s.Missing = rest.Charter.ID.Name, rest.Charter.ID.Gen, rest.Missing
+	s.Node, s.Gen, s.Missing = rest.Manifest.ID.Name, rest.Manifest.ID.Gen, rest.Missing
 	return s, nil
 }

@@ -179,8 +179,8 @@ func TestBackendForgetsAndLies(t *testing.T) {
 	c.set("k", []byte("second"))
 	direct.set("k", record)
 	c.ask("get k\r\nget k\r\n", "END\r\nEND\r\n")
-	if st := n.replicaStats(); st.Strange != 1 || st.Gone != 1 {
-		t.Errorf("%d reads met other bytes, %d none or others", st.Strange, st.Gone)
+	if st := n.replicaStats(); st.Mismatched != 1 || st.Gone != 1 {
+		t.Errorf("%d reads met other bytes, %d none or others", st.Mismatched, st.Gone)
 	}
 	c.ask("incr k 1\r\nadd k 0 0 5\r\nthird\r\n", "NOT_FOUND\r\nSTORED\r\n")
 	if got := c.get("k"); string(got) != "third" {

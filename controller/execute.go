@@ -231,7 +231,7 @@ func (s *session) loadFetched(sh *shard, op *attune.Op, bump bool) (item attune.
 	if i := a.slot[s.next]; i > 0 {
 		got = &a.Got[i-1]
 	}
-	item, ok, err = sh.replica.Here(op.Key, got, bump)
+	item, ok, err = sh.replica.TryGet(op.Key, got, bump)
 	if !ok && a.rounds == fetchRounds {
 		ok, err = true, replica.ErrBusy
 	}

@@ -27,7 +27,7 @@ func (n *Node) checkForeignKeys(sh *shard) {
 		return
 	}
 	n.watching.Go(func() {
-		if items, err := sh.replica.Held(n.ctx); err == nil && items > int64(sh.replica.Len()) {
+		if items, err := sh.replica.BackendItems(n.ctx); err == nil && items > int64(sh.replica.Len()) {
 			n.log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
 				zap.Int64("items", items))
 		}

@@ -36,7 +36,7 @@ func Salvage(ctx context.Context, dir, store, version string, w io.Writer, repor
 		return err
 	}
 	if values != "" {
-		damages, err := kvadapter.EachRest(values, func(text []byte, rec kvadapter.Record) error {
+		damages, err := kvadapter.EachSalvaged(values, func(text []byte, rec kvadapter.Record) error {
 			if rec.Stamp.Gen != s.Gen {
 				return nil
 			}

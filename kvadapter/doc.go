@@ -4,7 +4,7 @@
 // with old data.
 //
 // [Backend] is the interface; [Batcher], [BatchWriter], [Bounded], [Scanner], [Lister], [Counter],
-// [Keeper], [Statter], [Fleet], [Spread], [Memory], [Loader], [Syncer] and [Mender] are optional
+// [Keeper], [Statter], [Fleet], [Spread], [Memory], [Loader], [Syncer] and [SelfRepairer] are optional
 // capabilities. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process: embedded*.go
@@ -13,7 +13,7 @@
 //	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
 //	            full disks and damaged files, pebble_seal.go for a damaged list of files
 //
-// [Shards] divides a backend among the shards of a controller. server_health.go and errands.go
+// [Shards] divides a backend among the shards of a controller. server_health.go and tasks.go
 // serve memcached and valkey; left_out.go has stubs for builds without pebble and valkey.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a

@@ -20,7 +20,7 @@ type drainer struct {
 	moved atomic.Int64 // chunks, so far
 }
 
-// resident is a chunk in use on a page that is emptied.
+// resident is a chunk in use on a page that is being drained.
 type resident struct {
 	h   Handle
 	key attune.KeyHash
@@ -48,8 +48,8 @@ func (a *arena) Compact() (more bool) {
 	return false
 }
 
-// sparsest is the class with the greatest part of its chunks free, among those
-// that can do with a page less.
+// sparsest returns the class with the largest share of free chunks, among those with at least a
+// page's worth of them.
 func (p *pool) sparsest() (best uint8, ok bool) {
 	var most float64
 	for c := range p.classes {
@@ -65,7 +65,7 @@ func (p *pool) sparsest() (best uint8, ok bool) {
 	return best, ok
 }
 
-// claim takes the sparsest page of a class out of use and lists what is on it.
+// claim takes the sparsest page of a class out of use and lists its live chunks.
 func (a *arena) claim(c uint8) (n uint32, ok bool) {
 	cl := &a.classes[c]
 	cl.mu.Lock()

@@ -10,18 +10,18 @@ import (
 const (
 	// pageSize is small enough that one page left nearly empty in every class
 	// stays inside the 2 MiB that Records.Used allows, and large enough that
-	// what the Go heap adds to a page is under 1 %.
+	// the Go heap's overhead per page is under 1 %.
 	pageSize = 40 << 10
-	// pageCost is a page with what the heap (its span, its share of the mark
-	// bits) and the leaf keep beside it.
+	// pageCost is the size of a page plus its overhead in the heap (its span, its share of the mark
+	// bits) and in the leaf.
 	pageCost = pageSize + 320
 
 	minChunk = 40
 	maxChunk = 2048
 
-	// A Handle names a chunk: its page's number, then its place in the page. Page 0 is never used.
+	// A Handle names a chunk: its page's number, then its slot in the page. Page 0 is never used.
 	// 32 bits reach 2^22 pages: 160 GiB of records shorter than Large.
-	slotBits  = 10 // for pageSize/minChunk places
+	slotBits  = 10 // for pageSize/minChunk slots
 	leafBits  = 10
 	leafPages = 1 << leafBits
 	topLeaves = 1 << (32 - slotBits - leafBits)
@@ -33,13 +33,13 @@ const (
 // to the handle. Both are written under the lock of the class, and stay until the chunk is freed.
 const (
 	offKind = 0 // key length, kindPart or kindFree
-	offName = 1 // in a free chunk: place+1 of the next one, 2 bytes
+	offName = 1 // in a free chunk: slot+1 of the next one, 2 bytes
 
 	kindFree = 0
 	kindPart = 255 // continues the value of a record; longer than any key
 )
 
-// class is the chunks of one size. Sizes go by 8 bytes to 192, then by at most
+// class is the chunks of one size. Sizes grow by 8 bytes to 192, then by at most
 // an eighth.
 type class struct {
 	size    int
@@ -47,9 +47,8 @@ type class struct {
 	cost    int64 // of one chunk, with its share of the page
 
 	mu sync.Mutex
-	// bands lists the pages that have a free chunk by how full they are, fullest
-	// last. New records go to the fullest page, so that sparse ones run dry; the
-	// sparsest is the one to empty.
+	// bands lists the pages that have a free chunk by occupancy, fullest last. New records go to the
+	// fullest page, so that sparse pages become empty; compaction drains the sparsest.
 	bands    [numBands]uint32 // guarded by mu: first page, 0 is none
 	nonEmpty uint16           // guarded by mu: bit i is set if bands[i] has a page
 
@@ -59,7 +58,7 @@ type class struct {
 	pages atomic.Int64
 }
 
-// page is pageSize bytes cut into chunks of one class. Free chunks form a list.
+// page is pageSize bytes divided into chunks of one class. Free chunks form a list.
 type page struct {
 	// These do not change while a chunk of the page is in use, and are read without a lock.
 	buf   *[pageSize]byte
@@ -67,16 +66,16 @@ type page struct {
 	class uint8
 
 	// Guarded by the class's mu.
-	draining   bool   // being emptied: in no band, and hands out nothing
+	draining   bool   // being emptied: in no band, and not allocated from
 	band       uint8  // valid if live < perPage and not draining
 	live       uint16 // chunks in use
 	carved     uint16 // chunks ever in use; the rest was never touched
-	firstFree  uint16 // place+1 of the first free chunk below carved
+	firstFree  uint16 // slot+1 of the first free chunk below carved
 	prev, next uint32 // in the band
 }
 
-// leaf is a stretch of the page directory. It comes and goes with its pages, so
-// that a store which shrank keeps no directory of what it once was.
+// leaf is a range of the page directory. It is allocated and freed with its pages, so that the
+// directory shrinks when the backend does.
 type leaf struct {
 	pages [leafPages]page
 	used  int                    // guarded by pool.mu
@@ -96,12 +95,12 @@ type pool struct {
 	first int               // guarded by mu: no leaf before it has a free number
 
 	pages atomic.Int64 // buffers held, spare ones included
-	taken atomic.Int64 // bytes that cost, see embedded.Stats
-	used  atomic.Int64 // bytes of them that live records cost
+	taken atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
+	used  atomic.Int64 // of those, bytes used by live records
 }
 
-// maxSpare bounds the pages kept for the next taker. More go back to the
-// garbage collector, which serves the rest of the process with them.
+// maxSpare limits the pages kept for reuse. Further pages are left to the garbage collector, so
+// that the rest of the process can use their memory.
 const maxSpare = 16
 
 func (p *pool) init() {
@@ -115,7 +114,7 @@ func (p *pool) init() {
 			size += 8
 			continue
 		}
-		// The size that cuts a page with nothing left over, at most an eighth up.
+		// The size that divides a page without remainder, at most an eighth larger.
 		up := size + size/8
 		size = max(pageSize/((pageSize+up-1)/up)&^7, size+8)
 	}
@@ -176,7 +175,7 @@ func (p *pool) alloc(c, kind uint8, name []byte) Handle {
 	return Handle(n<<slotBits | uint32(slot))
 }
 
-// release takes a chunk back.
+// release frees a chunk.
 func (p *pool) release(h Handle) {
 	n, slot := uint32(h>>slotBits), int(h&(1<<slotBits-1))
 	pg := p.page(n)
@@ -188,7 +187,7 @@ func (p *pool) release(h Handle) {
 	pg.live--
 	p.used.Add(-cl.cost)
 	if pg.draining {
-		return // the drainer gives the page back
+		return // the drainer frees the page
 	}
 	binary.LittleEndian.PutUint16(b[offName:], pg.firstFree)
 	pg.firstFree = uint16(slot) + 1
@@ -210,8 +209,8 @@ func (p *pool) release(h Handle) {
 // bandOf is the band of a page with live of its chunks in use.
 func (cl *class) bandOf(live uint16) uint8 { return uint8(int(live) * numBands / cl.perPage) }
 
-// rank puts a page that is in a band into the one its fill asks for: none if it
-// is full. Callers hold mu.
+// rank moves a linked page to the band for its occupancy, or unlinks it if it is full. Callers hold
+// mu.
 func (cl *class) rank(p *pool, n uint32, pg *page) {
 	if int(pg.live) == cl.perPage {
 		cl.unlink(p, pg)
@@ -221,7 +220,7 @@ func (cl *class) rank(p *pool, n uint32, pg *page) {
 	}
 }
 
-// link puts a page into the band of its fill. Callers hold mu.
+// link puts a page into the band for its occupancy. Callers hold mu.
 func (cl *class) link(p *pool, n uint32, pg *page) {
 	pg.band = cl.bandOf(pg.live)
 	pg.prev, pg.next = 0, cl.bands[pg.band]
@@ -274,7 +273,7 @@ func (p *pool) newPage(c uint8) uint32 {
 }
 
 // takeNumberLocked finds a page number not in use, the lowest leaf first, so
-// that the others may empty.
+// that higher leaves can become empty.
 func (p *pool) takeNumberLocked() uint32 {
 	for ; p.first < topLeaves; p.first++ {
 		lf := p.top[p.first].Load()
@@ -284,7 +283,7 @@ func (p *pool) takeNumberLocked() uint32 {
 				lf.free[i] = ^uint64(0)
 			}
 			if p.first == 0 {
-				lf.free[0] &^= 1 // page 0 is nowhere
+				lf.free[0] &^= 1 // page 0 is reserved
 			}
 			p.top[p.first].Store(lf)
 		}
@@ -300,7 +299,7 @@ func (p *pool) takeNumberLocked() uint32 {
 	return 0
 }
 
-// freePage takes back a page that is in no band and has no chunk in use.
+// freePage frees a page that is in no band and has no chunk in use.
 func (p *pool) freePage(n uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -333,11 +332,10 @@ func (p *pool) dropSpare() {
 	p.taken.Add(-n * pageCost)
 }
 
-// slack is by how much the memory taken exceeds what may be taken for the
-// records there are: a sixteenth more, and less than a page in each class. That
-// is inside what Records.Used promises, and can always be reached: while it is
-// exceeded, either a page is spare or some class has a page's worth of free
-// chunks, which is to say a page that can be emptied into the others.
+// slack is the number of allocated bytes above the budget for the live records: their size plus a
+// sixteenth, plus less than a page in each class. That budget is within the bound of Records.Used,
+// and can always be met: while it is exceeded, either a page is spare or some class has a page's
+// worth of free chunks, so that one of its pages can be drained into the rest.
 func (p *pool) slack() int64 {
 	used := p.used.Load()
 	return p.taken.Load() - used - used/16 - int64(len(p.classes))*pageCost

@@ -204,8 +204,8 @@ type Syncer interface {
 	Sync(ctx context.Context) error
 }
 
-// Mender is a Backend that drops damaged parts and continues.
-type Mender interface {
+// SelfRepairer is a Backend that drops damaged parts and continues.
+type SelfRepairer interface {
 	// Damages counts the times that it dropped records, since it was opened.
 	Damages() int64
 }

@@ -16,7 +16,7 @@ func newPebble(pebbleURL, *zap.Logger) (Backend, error) { return nil, errLeftOut
 
 func newValkey(string, *options) (Backend, error) { return nil, errLeftOut }
 
-// EachRest fails: it needs pebble.
-func EachRest(string, func(text []byte, rec Record) error) (missing []string, err error) {
+// EachSalvaged fails: it needs pebble.
+func EachSalvaged(string, func(text []byte, rec Record) error) (missing []string, err error) {
 	return nil, errLeftOut
 }

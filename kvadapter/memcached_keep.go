@@ -40,23 +40,23 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 // clockUnknown marks a server that was queried and has not reported its time; a proxy may never.
 const clockUnknown = -1
 
-// told records the server's current unix time.
-func (s *memcachedServer) told(unix int64) {
+// setClock records the server's current unix time.
+func (s *memcachedServer) setClock(unix int64) {
 	s.clock.Store(unix - int64(time.Since(s.made)/time.Second))
 }
 
-// reclaimRest is how long after one search for expired records the next may begin.
-const reclaimRest = time.Second
+// reclaimPause is how long after one search for expired records the next may begin.
+const reclaimPause = time.Second
 
 // reclaim makes a full server free its expired items. By itself it checks only the least recently
 // used ones: if these have not expired, a server without eviction (-M) stays full, and expired keys
 // are not listed, so they cannot be deleted.
 func (s *memcachedServer) reclaim() {
-	s.errands.run(&s.reclaiming, func(ctx context.Context) {
+	s.tasks.run(&s.reclaiming, func(ctx context.Context) {
 		// If the crawler is busy, the next rejected record triggers a retry.
 		_ = s.ask(ctx, "lru_crawler crawl all", s.timeout, func([]byte) (more bool, err error) { return false, nil })
 		select {
-		case <-time.After(reclaimRest):
+		case <-time.After(reclaimPause):
 		case <-ctx.Done():
 		}
 	})

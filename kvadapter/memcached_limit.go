@@ -37,13 +37,13 @@ func (l *memcachedLimit) fits(size int) bool {
 // learn starts a background query of the server's limit and time, unless one runs.
 func (s *memcachedServer) learn() {
 	l := &s.limit
-	s.errands.run(&l.asking, func(ctx context.Context) {
+	s.tasks.run(&l.asking, func(ctx context.Context) {
 		most := int64(memcachedItemSize) // if not reported, as by a proxy
 		err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
 			if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
 				n, err := strconv.ParseInt(string(digits), 10, 64)
 				if err != nil || n <= 0 {
-					return false, s.nonsense(line)
+					return false, s.badResponse(line)
 				}
 				most = n
 			}

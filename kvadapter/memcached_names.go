@@ -41,7 +41,7 @@ func (s *memcachedServer) lookUp(now time.Time) {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return
 	}
-	s.errands.run(&n.looking, func(ctx context.Context) {
+	s.tasks.run(&n.looking, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, lookUpEvery)
 		defer cancel()
 		addrs, err := n.resolver.LookupNetIP(ctx, "ip", host)

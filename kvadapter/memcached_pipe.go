@@ -207,7 +207,7 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
 	defer func() {
 		if err != nil {
-			p.hangUp()
+			p.disconnect()
 		}
 	}()
 	if p.nc == nil {
@@ -229,7 +229,7 @@ func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrit
 		return batch, err
 	}
 	if rest, err = p.server.readOutcomes(p.in, batch); err == nil && p.in.Buffered() > 0 {
-		p.hangUp() // extra data would be mistaken for the next responses
+		p.disconnect() // extra data would be mistaken for the next responses
 	}
 	return rest, err
 }
@@ -261,14 +261,14 @@ func (p *memcachedPipe) connect() error {
 func (p *memcachedPipe) rest() {
 	select {
 	case p.turn <- struct{}{}:
-		p.hangUp()
+		p.disconnect()
 		<-p.turn
 	default:
 	}
 }
 
-// hangUp closes the connection, if there is one.
-func (p *memcachedPipe) hangUp() {
+// disconnect closes the connection, if there is one.
+func (p *memcachedPipe) disconnect() {
 	if p.nc != nil {
 		_ = p.nc.Close() // nothing is left to send
 		p.nc = nil

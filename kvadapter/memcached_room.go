@@ -13,9 +13,9 @@ var errNoRoom = errors.New("it has too many connections; raise memcached's limit
 var noRoom = []byte("ERROR Too many open connections")
 
 const (
-	// roomRest is how long no connection is tried after one was refused, if there are
+	// refusedBackoff is how long no connection is tried after one was refused, if there are
 	// others.
-	roomRest = 100 * time.Millisecond
+	refusedBackoff = 100 * time.Millisecond
 	// roomPause is the longest pause between checks for a free one.
 	roomPause = 8 * time.Millisecond
 )
@@ -25,10 +25,10 @@ const (
 type memcachedRoom struct {
 	open   atomic.Int64 // connections of the client
 	until  atomic.Int64 // no further one before this time, unix nanoseconds
-	claims atomic.Int64 // of the pipe and of errands, which wait for a connection
+	claims atomic.Int64 // of the pipe and of tasks, which wait for a connection
 }
 
-func (r *memcachedRoom) refused() { r.until.Store(time.Now().Add(roomRest).UnixNano()) }
+func (r *memcachedRoom) refused() { r.until.Store(time.Now().Add(refusedBackoff).UnixNano()) }
 
 // may reports whether the client may try a connection.
 func (r *memcachedRoom) may() bool {

@@ -25,8 +25,8 @@ const (
 	memcachedListBound = 32 << 20
 	// memcachedListBytes is about the most that is fetched in one request.
 	memcachedListBytes = 1 << 20
-	// memcachedListPatience is the read timeout during a listing.
-	memcachedListPatience = 10 * time.Second
+	// memcachedListTimeout is the read timeout during a listing.
+	memcachedListTimeout = 10 * time.Second
 	// memcachedListBusy is how long it may be busy with another listing, or with
 	// enlarging its hash table, which takes a loaded server with many items that long;
 	// it is asked again after memcachedListPause, then less and less often.
@@ -174,13 +174,13 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		}
 		stat, ok := bytes.CutPrefix(line, []byte("STAT "))
 		if !ok {
-			return false, s.nonsense(line)
+			return false, s.badResponse(line)
 		}
 		name, digits, _ := strings.Cut(string(stat), " ")
 		if _, wanted := figures[name]; wanted {
 			n, err := strconv.ParseInt(digits, 10, 64)
 			if err != nil || n < 0 {
-				return false, s.nonsense(line)
+				return false, s.badResponse(line)
 			}
 			figures[name] = n
 		}
@@ -190,7 +190,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	if unix := figures["time"]; unix > 0 {
-		s.told(unix)
+		s.setClock(unix)
 		if up := figures["uptime"]; up >= 0 {
 			// Both are in seconds, and not read at one instant.
 			if was := s.started.Swap(unix - up); was != 0 && unix-up > was+1 {
@@ -281,7 +281,7 @@ var errListBusy = errors.New("it cannot list its keys now")
 func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	for start, pause := time.Now(), memcachedListPause; ; pause = min(2*pause, time.Second) {
 		l.begin()
-		err := s.ask(ctx, "lru_crawler metadump hash", memcachedListPatience, func(line []byte) (bool, error) {
+		err := s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {
 			return s.listed(line, l)
 		})
 		if !errors.Is(err, errListBusy) {
@@ -304,7 +304,7 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 	case bytes.HasPrefix(line, []byte("key=")):
 		name, size, ok := parseListLine(line)
 		if !ok {
-			return false, s.nonsense(line)
+			return false, s.badResponse(line)
 		}
 		if verbatim(name) || name[0] == memcachedHashed && verbatim(name[1:]) { // else it is not ours
 			l.add(name, size)
@@ -325,7 +325,7 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):
 		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; that takes memcached 1.6.9 or newer", line))
 	}
-	return false, s.nonsense(line)
+	return false, s.badResponse(line)
 }
 
 // parseListLine returns the key and the size in bytes, all included, of
@@ -368,19 +368,19 @@ func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
 }
 
 // ask sends a command that gomemcache does not have, on a connection of its own, and passes each
-// response line to fn until it returns false. patience is the timeout of each read and write.
-func (s *memcachedServer) ask(ctx context.Context, command string, patience time.Duration, fn func(line []byte) (more bool, err error)) error {
+// response line to fn until it returns false. timeout applies to each read and write.
+func (s *memcachedServer) ask(ctx context.Context, command string, timeout time.Duration, fn func(line []byte) (more bool, err error)) error {
 	place := claim{server: s}
 	defer place.end()
 	for start := time.Now(); ; place.wait() {
-		err := s.askOnce(ctx, command, patience, fn)
+		err := s.askOnce(ctx, command, timeout, fn)
 		if !errors.Is(err, errNoRoom) || time.Since(start) >= s.timeout || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-func (s *memcachedServer) askOnce(ctx context.Context, command string, patience time.Duration, fn func(line []byte) (more bool, err error)) error {
+func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout time.Duration, fn func(line []byte) (more bool, err error)) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -391,7 +391,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, patience 
 		defer nc.Close()
 		stop := context.AfterFunc(ctx, func() { nc.Close() })
 		defer stop()
-		err = exchange(&patientConn{nc, patience}, command, fn)
+		err = exchange(&deadlineConn{nc, timeout}, command, fn)
 	}
 	var op *net.OpError
 	switch {
@@ -400,7 +400,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, patience 
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return s.unavailable(fmt.Sprintf("no answer within %v", patience))
+		return s.unavailable(fmt.Sprintf("no answer within %v", timeout))
 	case dialling.Err() != nil:
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case errors.Is(err, errNoRoom):
@@ -441,24 +441,24 @@ func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err 
 	return nil
 }
 
-func (s *memcachedServer) nonsense(line []byte) error {
+func (s *memcachedServer) badResponse(line []byte) error {
 	return s.unavailable(fmt.Sprintf("it answered %.80q", line))
 }
 
-// patientConn gives each Read and Write a deadline.
-type patientConn struct {
+// deadlineConn gives each Read and Write a deadline.
+type deadlineConn struct {
 	net.Conn
-	patience time.Duration
+	timeout time.Duration
 }
 
 // Read implements net.Conn.
-func (c *patientConn) Read(p []byte) (int, error) {
-	_ = c.SetDeadline(time.Now().Add(c.patience)) // fails if closed, as the read will
+func (c *deadlineConn) Read(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.timeout)) // fails if closed, as the read will
 	return c.Conn.Read(p)
 }
 
 // Write implements net.Conn.
-func (c *patientConn) Write(p []byte) (int, error) {
-	_ = c.SetDeadline(time.Now().Add(c.patience))
+func (c *deadlineConn) Write(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.timeout))
 	return c.Conn.Write(p)
 }

@@ -30,10 +30,10 @@ type memcachedServer struct {
 	// later, again and again.
 	busy chan struct{}
 
-	health  serverHealth
-	room    memcachedRoom
-	names   memcachedNames
-	errands errands
+	health serverHealth
+	room   memcachedRoom
+	names  memcachedNames
+	tasks  tasks
 
 	reclaiming atomic.Bool
 	limit      memcachedLimit
@@ -71,7 +71,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.client.MaxIdleConns = maxIdle
 	s.client.DialContext = s.dialClient
 	s.pipe.open(s)
-	s.errands.open()
+	s.tasks.open()
 	s.health.closing, s.health.ask = make(chan struct{}), s.ping
 	return s
 }
@@ -175,7 +175,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	s.errors.Add(int64(n))
 	why := s.explain(err)
 	switch {
-	case speaks(err) || !errors.Is(why, ErrUnavailable):
+	case isResponse(err) || !errors.Is(why, ErrUnavailable):
 		s.health.answered(start.Add(took))
 	case !lives || !noAnswer(err):
 		s.health.failed(n, why)
@@ -183,15 +183,15 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	return why
 }
 
-// speaks reports whether err is a response of the server, which is therefore up.
-func speaks(err error) bool {
+// isResponse reports whether err is a response of the server, which is therefore up.
+func isResponse(err error) bool {
 	return errors.Is(err, errNoRoom) || strings.Contains(err.Error(), `"SERVER_ERROR `)
 }
 
 // ping probes the server on a new connection.
 func (s *memcachedServer) ping() error {
 	s.dropIdle()
-	if err := s.client.Ping(); err != nil && !speaks(err) {
+	if err := s.client.Ping(); err != nil && !isResponse(err) {
 		return err
 	}
 	return nil
@@ -200,7 +200,7 @@ func (s *memcachedServer) ping() error {
 // close releases the server: calls under way go on, and keep no connection.
 func (s *memcachedServer) close() {
 	s.health.close()
-	s.errands.close()
+	s.tasks.close()
 	s.retired.Store(true)
 	s.pipe.rest() // or its current user does
 	s.dropIdle()
@@ -479,7 +479,7 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) {
 			return n, said
 		}
 	}
-	return n, c.judge(err)
+	return n, c.classify(err)
 }
 
 // Close implements net.Conn.
@@ -500,14 +500,14 @@ func (c *memcachedConn) Read(p []byte) (int, error) {
 	}
 	c.answered = true
 	c.progress(n)
-	return n, c.judge(err)
+	return n, c.classify(err)
 }
 
-// judge marks the errors of connections that served before. One that timed out
+// classify marks the errors of connections that served before. One that timed out
 // is about to be closed: with a reset, so that the kernel does not go on, for
 // minutes if packets are lost, to deliver a request that was given up, and
 // perhaps repeated or superseded since.
-func (c *memcachedConn) judge(err error) error {
+func (c *memcachedConn) classify(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		if tcp := memcachedSocket(c.Conn); tcp != nil {
 			_ = tcp.SetLinger(0) // fails if closed already

@@ -69,25 +69,25 @@ type pebbleStore struct {
 	using  sync.RWMutex // held for reading during a read of db; guards closed
 	closed bool
 
-	mending   sync.RWMutex  // writes hold it for reading
-	closing   chan struct{} // closed when Close begins
-	damages   chan damage
-	mended    chan struct{} // closed when mend has returned
-	corrupt   atomic.Int64  // times that corruption was detected
-	dropped   atomic.Int64  // damaged ranges dropped
-	aside     atomic.Int64  // rebuilds of all files
-	waits     atomic.Int64  // times that writes had to wait for compaction
-	waited    atomic.Int64  // and for how long, nanoseconds
-	waitBegan atomic.Int64  // unix nanoseconds
+	repairing  sync.RWMutex  // writes hold it for reading
+	closing    chan struct{} // closed when Close begins
+	damages    chan damage
+	repairDone chan struct{} // closed when repair has returned
+	corrupt    atomic.Int64  // times that corruption was detected
+	dropped    atomic.Int64  // damaged ranges dropped
+	aside      atomic.Int64  // rebuilds of all files
+	waits      atomic.Int64  // times that writes had to wait for compaction
+	waited     atomic.Int64  // and for how long, nanoseconds
+	waitBegan  atomic.Int64  // unix nanoseconds
 }
 
 var (
-	_ Backend = (*pebbleStore)(nil)
-	_ Loader  = (*pebbleStore)(nil)
-	_ Mender  = (*pebbleStore)(nil)
-	_ Scanner = (*pebbleStore)(nil)
-	_ Statter = (*pebbleStore)(nil)
-	_ Syncer  = (*pebbleStore)(nil)
+	_ Backend      = (*pebbleStore)(nil)
+	_ Loader       = (*pebbleStore)(nil)
+	_ SelfRepairer = (*pebbleStore)(nil)
+	_ Scanner      = (*pebbleStore)(nil)
+	_ Statter      = (*pebbleStore)(nil)
+	_ Syncer       = (*pebbleStore)(nil)
 )
 
 // pebbleOptions are a parsed URL and its file system.
@@ -149,7 +149,7 @@ func setAside(o pebbleOptions) (to string, err error) {
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
 		dir: o.dir, log: log.Named("pebble"), room: room.New(func(error) {}, room.Reserved{Dir: o.dir, Reserve: uint64(o.reserve)}),
-		closing: make(chan struct{}), damages: make(chan damage, 1), mended: make(chan struct{}),
+		closing: make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
 	opts := &pebble.Options{
 		FS:                 vfs.OnDiskFull(o.fs, s.awaitRoom),
@@ -181,7 +181,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		s.room.Close()
 		return nil, errors.Join(err, s.unlock())
 	}
-	go s.mend()
+	go s.repair()
 	if err := s.sealFiles(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -233,7 +233,7 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 	name := pebbleKey(key.Hash)
 	raw, closer, err := s.db.Get(name[:])
 	if err != nil {
-		return buf[:0], Record{}, s.judge(err)
+		return buf[:0], Record{}, s.classify(err)
 	}
 	defer closer.Close()
 	stamp, was, value, ok := decodePebble(raw)
@@ -258,8 +258,8 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 	return text[:n], rec, nil
 }
 
-// judge maps a read error. Corruption is ErrNotFound.
-func (s *pebbleStore) judge(err error) error {
+// classify maps a read error. Corruption is ErrNotFound.
+func (s *pebbleStore) classify(err error) error {
 	if errors.Is(err, pebble.ErrNotFound) || pebble.IsCorruptionError(err) {
 		return ErrNotFound
 	}
@@ -304,8 +304,8 @@ func (s *pebbleStore) Delete(ctx context.Context, key attune.Key) error {
 }
 
 func (s *pebbleStore) apply(b *pebble.Batch) error {
-	s.mending.RLock()
-	defer s.mending.RUnlock()
+	s.repairing.RLock()
+	defer s.repairing.RUnlock()
 	if err := b.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("%w: %s cannot be written: %w", ErrUnavailable, s.dir, err)
 	}
@@ -352,7 +352,7 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from})
 		if err != nil {
 			s.using.RUnlock()
-			return s.judge(err)
+			return s.classify(err)
 		}
 		for ok := it.First(); ok; ok = it.Next() {
 			if more = len(entries) == pebbleScan; more {
@@ -408,13 +408,13 @@ func (s *pebbleStore) Stats() []Stat {
 	}
 }
 
-// Damages implements Mender.
+// Damages implements SelfRepairer.
 func (s *pebbleStore) Damages() int64 { return s.dropped.Load() + s.aside.Load() }
 
 // Close implements Backend. It flushes the memtables if the disk has space.
 func (s *pebbleStore) Close() error {
 	close(s.closing)
-	<-s.mended
+	<-s.repairDone
 	err := s.room.Err()
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), pebbleClose)

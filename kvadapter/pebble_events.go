@@ -104,9 +104,9 @@ func (s *pebbleStore) awaitRoom() {
 	}
 }
 
-// mend replaces damaged files, one after the other, until Close.
-func (s *pebbleStore) mend() {
-	defer close(s.mended)
+// repair replaces damaged files, one after the other, until Close.
+func (s *pebbleStore) repair() {
+	defer close(s.repairDone)
 	for {
 		select {
 		case d := <-s.damages:
@@ -126,8 +126,8 @@ func (s *pebbleStore) mend() {
 // replace rewrites the range of a damaged file as a new file with the readable records. Writes
 // wait, as those to the range would be lost. It returns false if the range is no longer damaged.
 func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
-	s.mending.Lock()
-	defer s.mending.Unlock()
+	s.repairing.Lock()
+	defer s.repairing.Unlock()
 	if err := s.room.Err(); err != nil {
 		return false, err
 	}

@@ -179,7 +179,7 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 				putPebble(t, s, 0, 5000, 100)
 				return found(t, s, 5000, 100) == 5000 && given(s) > 0
 			})
-			if n := s.(kvadapter.Mender).Damages(); n != given(s) {
+			if n := s.(kvadapter.SelfRepairer).Damages(); n != given(s) {
 				t.Errorf("%d damages, of %d files", n, given(s))
 			}
 			closed(t, s)
@@ -443,7 +443,7 @@ func TestPebbleNoticesADamagedListOfItsFiles(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := s.(kvadapter.Mender).Damages(); got != 0 {
+			if got := s.(kvadapter.SelfRepairer).Damages(); got != 0 {
 				t.Errorf("%d damages before any", got)
 			}
 			closed(t, s)
@@ -472,7 +472,7 @@ func TestPebbleNoticesADamagedListOfItsFiles(t *testing.T) {
 			if logs.FilterMessageSnippet("files are damaged").Len() != 1 {
 				t.Errorf("nobody is told: %v", logs.All())
 			}
-			if got := s.(kvadapter.Mender).Damages(); got != 1 {
+			if got := s.(kvadapter.SelfRepairer).Damages(); got != 1 {
 				t.Errorf("%d damages, want 1", got)
 			}
 			putPebble(t, s, 0, n, 100)

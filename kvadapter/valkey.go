@@ -53,7 +53,7 @@ type valkeySite struct {
 	tls     func(host string) *tls.Config // nil: plain text
 	health  serverHealth
 	latency serverLatency
-	errands errands
+	tasks   tasks
 	census  valkeyCensus
 
 	dialing sync.Mutex // held while a client is made
@@ -95,7 +95,7 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 		}
 		s.tls = files.Client
 	}
-	s.errands.open()
+	s.tasks.open()
 	s.health.closing, s.health.ask = make(chan struct{}), s.ping
 	v.watchSite(s)
 	v.site.Store(s)
@@ -519,7 +519,7 @@ func (s *valkeySite) ping() error {
 
 func (s *valkeySite) close() {
 	s.health.close()
-	s.errands.close()
+	s.tasks.close()
 	s.dialing.Lock()
 	defer s.dialing.Unlock()
 	s.closed = true

@@ -18,7 +18,7 @@ const (
 	// valkeyPage is about how many keys one SCAN returns.
 	valkeyPage = 1000
 	// A census takes a hundredth of the time at most, and begins once a minute at most.
-	censusRest  = time.Minute
+	censusPause = time.Minute
 	censusShare = 100
 )
 
@@ -182,7 +182,7 @@ func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 	} else if due {
-		s.errands.run(&s.census.running, func(ctx context.Context) { _ = s.count(ctx) }) // the last one holds
+		s.tasks.run(&s.census.running, func(ctx context.Context) { _ = s.count(ctx) }) // the last one holds
 	}
 	all, err := s.size(ctx, nodes)
 	s.census.mu.Lock()
@@ -224,7 +224,7 @@ func (s *valkeySite) count(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.taken, c.foreign = true, max(all-ours, 0)
-	c.next = time.Now().Add(max(censusRest, censusShare*time.Since(began)))
+	c.next = time.Now().Add(max(censusPause, censusShare*time.Since(began)))
 	return nil
 }
 

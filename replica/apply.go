@@ -27,7 +27,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		}
 		guarded = &under
 	}
-	if !holds(guarded, e, attune.Version(r.floor.Load())) || e == nil && r.overtaken(c) {
+	if !holds(guarded, e, attune.Version(r.floor.Load())) || e == nil && r.superseded(c) {
 		return false, nil
 	}
 	if isRule(&c.Item) {
@@ -35,7 +35,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		return true, nil
 	}
 	if ws := r.watches.Load(); ws != nil {
-		r.tellChange(ws, c, e)
+		r.notifyChange(ws, c, e)
 	}
 	if c.Item.Deleted {
 		if e != nil {
@@ -53,7 +53,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	var kept uint64
 	if e != nil {
 		s.save(i)
-		r.mortal(e, -1)
+		r.countExpiring(e, -1)
 	}
 	switch {
 	case e == nil:
@@ -73,7 +73,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	}
 	e.set(&c.Item, keyLen)
 	e.use(now)
-	r.mortal(e, 1)
+	r.countExpiring(e, 1)
 	s.bytes += e.bytes()
 	if !moves {
 		if e.keptUntil() > kept {
@@ -117,7 +117,7 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 		r.discard(s, e, i)
 		return
 	}
-	until := r.litterOf(e)
+	until := r.orphanExpiry(e)
 	switch {
 	case r.dead(e, r.now()) || r.hidden(e, c.Key.Text):
 		s.expire(e)
@@ -128,12 +128,12 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 		}
 	}
 	s.bytes -= e.bytes()
-	r.mortal(e, -1)
+	r.countExpiring(e, -1)
 	r.remove(s, i)
 	r.items.Add(-1)
 	r.account(s)
 	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
-		r.loosen(c.Key.Hash, until)
+		r.scheduleReclaim(c.Key.Hash, until)
 	}
 }
 
@@ -144,8 +144,8 @@ func (r *Replica) remove(s *segment, i uint32) {
 	r.release(&h)
 }
 
-// mortal adds by to r.expiring if e has an expiry.
-func (r *Replica) mortal(e *entry, by int64) {
+// countExpiring adds by to r.expiring if e has an expiry.
+func (r *Replica) countExpiring(e *entry, by int64) {
 	if e.expires() != 0 {
 		r.expiring.Add(by)
 	}
@@ -169,9 +169,9 @@ func (r *Replica) dead(e *entry, now uint64) bool {
 func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
 	r.rules.flush(floor)
-	poke(r.keeping.flushed)
+	wake(r.keeping.flushed)
 	if ws := r.watches.Load(); ws != nil {
-		r.tell(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
+		r.notify(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
 	}
 }
 

@@ -13,9 +13,9 @@ import (
 // Bytes for a backend outside this process go through its queue. Apply puts them there under the
 // lock of the segment, so that readers find them as soon as the index names them.
 
-// overtaken reports whether something newer than c is queued for its key, which has no entry: it was
+// superseded reports whether something newer than c is queued for its key, which has no entry: it was
 // deleted or evicted after c was stamped.
-func (r *Replica) overtaken(c *attune.Change) bool {
+func (r *Replica) superseded(c *attune.Change) bool {
 	return r.memory == nil && c.Item.Version <= r.queue.Version(c.Key.Hash)
 }
 
@@ -30,27 +30,27 @@ func (r *Replica) put(c *attune.Change) {
 }
 
 // HoldBytes has the bytes of changes wait until they are released by [writebehind.Queue.Release], which
-// must be called for every change that [Replica.Stages].
+// must be called for every change that [Replica.Enqueues].
 func (r *Replica) HoldBytes() { r.held.Store(true) }
 
-// Settle returns once the backend has the bytes of an applied change, or newer ones of its key, or
+// AwaitStored returns once the backend has the bytes of an applied change, or newer ones of its key, or
 // has deleted the key. It returns at once if the change moves no bytes or the backend is in this
 // process. Errors: the backend's, or the cause of ctx; the bytes may be there or not. The caller
 // then evicts exactly that version, or they are sent again. After a failed deletion there is
 // nothing to do: the index has no entry, and no stamp will match.
-func (r *Replica) Settle(ctx context.Context, c *attune.Change) error {
-	if !r.Stages(c) {
+func (r *Replica) AwaitStored(ctx context.Context, c *attune.Change) error {
+	if !r.Enqueues(c) {
 		return nil
 	}
 	return r.queue.Wait(ctx, c.Key.Hash, c.Item.Version)
 }
 
-// Stages reports whether applying c queues a write for an external backend.
-func (r *Replica) Stages(c *attune.Change) bool { return r.memory == nil && r.stages(c) }
+// Enqueues reports whether applying c queues a write for an external backend.
+func (r *Replica) Enqueues(c *attune.Change) bool { return r.memory == nil && r.goesToBackend(c) }
 
-// stages reports whether c is sent to an external backend. An eviction is not: the backend evicts
-// on its own.
-func (r *Replica) stages(c *attune.Change) bool {
+// goesToBackend reports whether c is sent to an external backend. An eviction is not: the backend
+// evicts on its own.
+func (r *Replica) goesToBackend(c *attune.Change) bool {
 	switch {
 	case c.Key.Text == nil:
 		return false
@@ -116,9 +116,9 @@ func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 	switch {
 	case errors.Is(err, kvadapter.ErrFull):
 		r.keeping.full.Store(true)
-		poke(r.keeping.littered)
+		wake(r.keeping.orphaned)
 	case err != nil && w.Delete:
-		r.leave(forever)
+		r.countOrphan(forever)
 	case err != nil || !last:
 	case w.Delete:
 		r.hot.Load().drop(w.Key.Hash)
@@ -149,23 +149,23 @@ func (r *Replica) deleteUnnamed(ctx context.Context, keys []attune.Key) (n int64
 
 // outcomes collects the results of writes in flight.
 type outcomes struct {
-	came  chan error
-	owing int
+	results chan error
+	pending int
 }
 
-func newOutcomes(most int) *outcomes { return &outcomes{came: make(chan error, most)} }
+func newOutcomes(most int) *outcomes { return &outcomes{results: make(chan error, most)} }
 
 // next returns the callback for the next write.
 func (o *outcomes) next() func(error) {
-	o.owing++
-	return func(err error) { o.came <- err }
+	o.pending++
+	return func(err error) { o.results <- err }
 }
 
 // wait calls fn with the outcome of each, in any order, until ctx ends.
 func (o *outcomes) wait(ctx context.Context, fn func(error)) error {
-	for ; o.owing > 0; o.owing-- {
+	for ; o.pending > 0; o.pending-- {
 		select {
-		case err := <-o.came:
+		case err := <-o.results:
 			fn(err)
 		case <-ctx.Done():
 			return context.Cause(ctx)

@@ -10,16 +10,16 @@ import (
 // segment's lock: each may cost a deletion of bytes.
 const collectChunk = 128
 
-// collectable reports whether e may be dropped at the GC horizon cut. It uses no local clock, so
+// collectable reports whether e may be dropped at the GC horizon. It uses no local clock, so
 // all replicas drop the same entries.
-func (e *entry) collectable(cut attune.Version) bool {
-	return e.version <= cut && (e.dead() || e.expired(uint64(cut)>>timeShift))
+func (e *entry) collectable(horizon attune.Version) bool {
+	return e.version <= horizon && (e.isTombstone() || e.expired(uint64(horizon)>>timeShift))
 }
 
-// SetCollected sets the GC horizon: all replicas have all changes up to version cut, so tombstones
+// SetCollected sets the GC horizon: all replicas have all changes up to that version, so tombstones
 // up to it may be dropped. A change with such a version, for a key without an entry, is rejected.
 // The horizon never decreases.
-func (r *Replica) SetCollected(cut attune.Version) { raise(&r.collected, uint64(cut)) }
+func (r *Replica) SetCollected(horizon attune.Version) { raise(&r.collected, uint64(horizon)) }
 
 // Collected is the GC horizon; 0 if it was never set.
 func (r *Replica) Collected() attune.Version { return attune.Version(r.collected.Load()) }
@@ -33,8 +33,8 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 	p := &r.collect
 	p.Lock()
 	defer p.Unlock()
-	if p.cut != c {
-		p.cut, p.segment, p.pos = c, 0, math.MaxUint32
+	if p.horizon != c {
+		p.horizon, p.segment, p.pos = c, 0, math.MaxUint32
 	}
 	for n > 0 && p.segment < segments {
 		n -= r.walk(&p.pass, n, func(s *segment, e *entry, i uint32) {
@@ -103,11 +103,11 @@ func (r *Replica) walk(p *pass, n int, fn func(s *segment, e *entry, i uint32)) 
 }
 
 // free releases the bytes of an expired or flushed item, and keeps its entry. No replicated state
-// changes, so a Cut is not affected.
+// changes, so an IndexSnapshot is not affected.
 func (r *Replica) free(s *segment, e *entry) {
 	s.leaves(e)
 	if ws := r.watches.Load(); ws != nil {
-		r.tellRemoval(ws, e)
+		r.notifyRemoval(ws, e)
 	}
 	s.expire(e)
 	r.count(s, e, -1)
@@ -117,7 +117,7 @@ func (r *Replica) free(s *segment, e *entry) {
 		r.release(&e.record)
 		return
 	}
-	r.loosen(e.hash, r.litterOf(e))
+	r.scheduleReclaim(e.hash, r.orphanExpiry(e))
 }
 
 // discard removes the entry at position i, and its bytes if there are any.

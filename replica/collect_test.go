@@ -135,7 +135,7 @@ func TestRestoreOfWhatCameByHash(t *testing.T) {
 }
 
 // Older bytes under a newer version replace newer bytes under an older one, also
-// on the stage.
+// in the write-behind queue.
 func TestBytesFollowTheChange(t *testing.T) {
 	b := newSlowly()
 	r := gossiping(b)
@@ -145,14 +145,14 @@ func TestBytesFollowTheChange(t *testing.T) {
 	three.Item.Size = 3
 	_, _, _, _ = r.Merge(&two, false, 0)
 	first, second := make(chan error), make(chan error)
-	go func() { first <- r.Settle(context.Background(), &two) }()
+	go func() { first <- r.AwaitStored(context.Background(), &two) }()
 	if rec := <-b.begin; rec.Stamp.Version != 2 {
 		t.Fatal(rec)
 	}
 	if _, _, applied, _ := r.Merge(&three, false, 0); !applied {
 		t.Fatal("not applied")
 	}
-	go func() { second <- r.Settle(context.Background(), &three) }()
+	go func() { second <- r.AwaitStored(context.Background(), &three) }()
 	mustGet(t, r, key, "one")
 	b.end <- nil
 	if rec := <-b.begin; rec.Stamp.Version != 1 {
@@ -163,7 +163,7 @@ func TestBytesFollowTheChange(t *testing.T) {
 		t.Error(err)
 	}
 	mustGet(t, r, key, "one")
-	if n := r.Stats().Staged; n != 0 {
+	if n := r.Stats().Queued; n != 0 {
 		t.Errorf("%d keys still staged", n)
 	}
 }
@@ -178,7 +178,7 @@ func TestRestoredBytesFollowTheChange(t *testing.T) {
 	three.Item.Stored, three.Item.Value = 1, nil
 	_, _, _, _ = r.Merge(&two, false, 0)
 	first, second := make(chan error), make(chan error)
-	go func() { first <- r.Settle(context.Background(), &two) }()
+	go func() { first <- r.AwaitStored(context.Background(), &two) }()
 	<-b.begin
 	mustMerge(t, r, three)
 	go func() {
@@ -230,11 +230,11 @@ func TestCollectMeetsEverything(t *testing.T) {
 			}
 		}
 		told := map[attune.KeyHash]Mark{}
-		pass := func(cut attune.Version, between func(i int)) {
+		pass := func(horizon attune.Version, between func(i int)) {
 			clear(told)
-			r.SetCollected(cut)
+			r.SetCollected(horizon)
 			for i := 0; ; i++ {
-				done := r.Collect(cut, step, func(h attune.KeyHash, was Mark) {
+				done := r.Collect(horizon, step, func(h attune.KeyHash, was Mark) {
 					if told[h] != 0 {
 						t.Fatalf("%x was dropped twice", h)
 					}

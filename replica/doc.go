@@ -7,44 +7,45 @@
 //
 // The parts:
 //
-//	replica.go  Open, Peek, Get; Here, Lacks: reading in steps that do not block
+//	replica.go  Open, Peek, Get; TryGet, Lacks: reading in steps that do not block
 //	apply.go    Apply and Flush: versions are compared, nothing is decided
 //	merge.go    Merge, MergeAll, Mark: Apply where changes arrive in any order;
 //	            Each, Fetch: what a peer may lack
 //	collect.go  Collect, Free: dropping tombstones and expired items
 //	prefix.go   PrefixRule: the flush of a prefix; purge.go: removing its items
-//	behind.go   what package writebehind needs of the index, and Settle
+//	behind.go   what package writebehind needs of the index, and AwaitStored
 //	hot.go      a cache of frequently read values; keep.go: expiry in an external backend
-//	tidy.go     deleting orphaned records from an external backend
+//	orphans.go  deleting orphaned records from an external backend
 //	durable.go  what is different if the backend survives a restart
 //	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
 //	index.go    the index: 256 segments of dense pages; table.go: the hash table of each
 //	memory.go   records of a backend in this process, by the handles in the index
-//	cut.go      Cut: a snapshot of the index, written while it changes
+//	snapshot.go IndexSnapshot: a snapshot of the index, written while it changes
 //	install.go  Install: replacing the index by a peer's; Digest compares them
-//	rest.go     installing what is left of a damaged state
+//	salvage.go  installing the intact parts of a damaged state
 //	save.go     Save: a snapshot of all items, read while they change
 //	export.go   Export, WriteState: values for a peer, the state for a restart
 //	import.go   Import, Restore, ReadState: reading them; awaited.go: values to fetch
-//	watch.go    NewWatch: a stream of events; look.go: Look, everything about a key
+//	watch.go    NewWatch: a stream of events; inspect.go: Inspect, everything about a key
 //	stats.go    counters; scan.go lists items
 //
 // A set: the engine stamps a [attune.Change] and calls Apply, which locks the key's segment,
 // compares versions and updates the entry. If the backend is a [kvadapter.Memory], it is written
 // under the same lock, so bytes and index change together. Otherwise the bytes are put into a
-// [writebehind.Queue], where they can be read at once, and Settle waits until the backend has them.
+// [writebehind.Queue], where they can be read at once, and AwaitStored waits until the backend has
+// them.
 //
 // A get: Get finds the entry, takes the bytes from the queue, the cache or the backend, and
 // compares stamps. If they differ and the index has not changed meanwhile, the bytes are lost and
 // the result is [ErrGone]: the engine gets them from a peer, or removes exactly that version and
 // reports a miss.
 //
-// A new replica of an engine with peers: an old one Cuts its index at a position of its log and
+// A new replica of an engine with peers: an old one snapshots its index at a position of its log and
 // writes it; the new one Installs it and applies the log from there. The bytes follow, by Export
-// and Import, or one by one with Restore, and may be newer than the Cut: versions that the index
-// does not name yet are skipped, as the log brings them. Once all of an Export was imported, and
-// the log applied up to its position at the end of that, the replica has all bytes that the
-// exporter had.
+// and Import, or one by one with Restore, and may be newer than the IndexSnapshot: versions that
+// the index does not name yet are skipped, as the log brings them. Once all of an Export was
+// imported, and the log applied up to its position at the end of that, the replica has all bytes
+// that the exporter had.
 //
 // A replica drops an entry only by a Change, also for expiry and eviction: Victim and Dead merely
 // propose. Without [Options.Tombstones] a delete removes the entry. With a single controller no
@@ -61,7 +62,7 @@
 //
 //   - A delete has a version of its own, and leaves a tombstone.
 //   - An eviction, for memory or because the bytes are lost, must never replace a write. It
-//     removes exactly one version: the entry keeps that version, marked as dead. Replicas that
+//     removes exactly one version: the entry keeps that version, as a tombstone. Replicas that
 //     evict the same version independently have the same entry.
 //   - An expired item needs no change: all replicas know its expiry, and each frees the bytes
 //     when its clock reaches it. The entry stays, or an older version could come back from a

@@ -25,14 +25,14 @@ const (
 // are lost for good if this controller is the only one, so its queue drops nothing; and orphaned
 // records would stay for ever, so Reclaim deletes them.
 type durable struct {
-	store  kvadapter.Syncer // nil if the backend is none
-	loose  chan attune.KeyHash
-	missed atomic.Bool // loose was full
+	store   kvadapter.Syncer // nil if the backend is none
+	orphans chan attune.KeyHash
+	missed  atomic.Bool // loose was full
 }
 
 func (d *durable) init(b kvadapter.Backend) {
 	if d.store, _ = b.(kvadapter.Syncer); d.store != nil {
-		d.loose = make(chan attune.KeyHash, reclaimQueue)
+		d.orphans = make(chan attune.KeyHash, reclaimQueue)
 		d.missed.Store(true) // by an earlier run
 	}
 }
@@ -48,15 +48,15 @@ func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }
 // It is for a Durable replica. Errors: the backend's, the cause of ctx.
 func (r *Replica) Sync(ctx context.Context) error { return r.durable.store.Sync(ctx) }
 
-// loosen schedules the deletion of an orphaned record, if the backend would keep it for ever. until
-// is when it expires in a [kvadapter.Keeper].
-func (r *Replica) loosen(h attune.KeyHash, until uint64) {
-	r.leave(until)
+// scheduleReclaim schedules the deletion of an orphaned record, if the backend would keep it for
+// ever. until is when it expires in a [kvadapter.Keeper].
+func (r *Replica) scheduleReclaim(h attune.KeyHash, until uint64) {
+	r.countOrphan(until)
 	if r.durable.store == nil {
 		return
 	}
 	select {
-	case r.durable.loose <- h:
+	case r.durable.orphans <- h:
 	default:
 		r.durable.missed.Store(true)
 	}
@@ -71,10 +71,10 @@ func (r *Replica) Reclaim(ctx context.Context, settled func(context.Context) err
 	defer again.Stop()
 	for {
 		select {
-		case h := <-d.loose:
+		case h := <-d.orphans:
 			keys := append(make([]attune.Key, 0, reclaimChunk), attune.Key{Hash: h})
-			for len(d.loose) > 0 && len(keys) < reclaimChunk {
-				keys = append(keys, attune.Key{Hash: <-d.loose})
+			for len(d.orphans) > 0 && len(keys) < reclaimChunk {
+				keys = append(keys, attune.Key{Hash: <-d.orphans})
 			}
 			if err := r.reclaim(ctx, keys, settled); err != nil {
 				return err

@@ -75,7 +75,7 @@ func applyTo(t *testing.T, r *Replica, c attune.Change) *attune.Change {
 // persist brings the bytes of an applied change to the store.
 func persist(t *testing.T, r *Replica, c *attune.Change) {
 	t.Helper()
-	if err := r.Settle(t.Context(), c); err != nil {
+	if err := r.AwaitStored(t.Context(), c); err != nil {
 		t.Error(err)
 	}
 }
@@ -144,12 +144,12 @@ func TestExportHasQueuedRecords(t *testing.T) {
 		}
 	}
 	var index, data bytes.Buffer
-	cut, err := r.Cut()
+	snap, err := r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer cut.Close()
-	if _, err := cut.WriteTo(&index); err != nil {
+	defer snap.Close()
+	if _, err := snap.WriteTo(&index); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Export(t.Context(), &data); err != nil {
@@ -178,7 +178,7 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 	put("unknown", 1, 1)
 	put("foreign", 2, 1)
 	put("older", 1, 1)
-	applyTo(t, r, changeOf(r, "older", 5, "newer")) // on the stage
+	applyTo(t, r, changeOf(r, "older", 5, "newer")) // in the write-behind queue
 	kept := applyTo(t, r, changeOf(r, "kept", 6, "value"))
 	persist(t, r, kept)
 	gone := applyTo(t, r, changeOf(r, "evicted", 7, "value"))

@@ -85,7 +85,7 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	now := r.now()
 	if r.tombs {
-		return r.prey(spare, now)
+		return r.liveVictim(spare, now)
 	}
 	best := ^uint64(0)
 	look := func(e *entry) {
@@ -129,8 +129,8 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	return c, ok
 }
 
-// prey is Victim for an index with tombstones.
-func (r *Replica) prey(spare attune.KeyHash, now uint64) (c attune.Change, ok bool) {
+// liveVictim is Victim for an index with tombstones.
+func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change, ok bool) {
 	best := ^uint64(0)
 	look := func(s *segment, e *entry) (live bool) {
 		if e.bare() || e.hash == spare {
@@ -168,7 +168,7 @@ func (r *Replica) prey(spare attune.KeyHash, now uint64) (c attune.Change, ok bo
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one
 	// round; if entries are few, search all.
-	p := &r.hunt
+	p := &r.victimScan
 	p.Lock()
 	defer p.Unlock()
 	for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {

@@ -41,9 +41,10 @@ func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
 }
 
-// WriteState writes what a replica begins with after a restart, for [Replica.ReadState]: the index as of
-// the Cut, and if the backend is in this process the bytes behind it, as Export does. Errors: those of both.
-func (c *Cut) WriteState(ctx context.Context, w io.Writer) error {
+// WriteState writes the state for a restart, for [Replica.ReadState]: the index as of
+// the IndexSnapshot, and if the backend is in this process the bytes behind it, as Export does.
+// Errors: those of both.
+func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	if _, err := c.WriteTo(w); err != nil || !c.replica.Immediate() {
 		return err
 	}
@@ -159,7 +160,7 @@ func (x *exporter) flush() error {
 		ask[i].Record, ask[i].Err = found.Record, found.Err
 	}
 	for i, key := range x.keys {
-		it, ok, err := x.r.Here(attune.Key{Hash: key.Hash}, &x.got[i], false)
+		it, ok, err := x.r.TryGet(attune.Key{Hash: key.Hash}, &x.got[i], false)
 		if !ok { // it was written meanwhile
 			it, err = x.r.Get(x.ctx, key, nil, false)
 		}
@@ -172,7 +173,7 @@ func (x *exporter) flush() error {
 	return nil
 }
 
-// write writes what was read of a key.
+// write writes the fetched record of a key.
 func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	switch {
 	case errors.Is(err, ErrGone), errors.Is(err, ErrBusy), err == nil && it.Version == 0:

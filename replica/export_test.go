@@ -76,11 +76,11 @@ func join(t *testing.T, backend kvadapter.Backend) {
 	for range 3 * keys {
 		mustApply(t, a, change())
 	}
-	cut, err := a.Cut()
+	snap, err := a.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer cut.Close()
+	defer snap.Close()
 
 	log := make(chan *attune.Change, 1<<16)
 	exported, applied := make(chan struct{}), make(chan struct{})
@@ -94,7 +94,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 	}()
 	indexes, index := io.Pipe()
 	go func() {
-		_, err := cut.WriteTo(index)
+		_, err := snap.WriteTo(index)
 		_ = index.CloseWithError(err)
 	}()
 	if err := b.Install(indexes); err != nil {
@@ -134,8 +134,8 @@ func join(t *testing.T, backend kvadapter.Backend) {
 			t.Fatalf("%s: version %d of %d bytes, %v; want %d of %d", key.Text, got.Version, len(got.Value), err, want.Version, len(want.Value))
 		}
 	}
-	if n := b.Stats(); n.Staged != 0 {
-		t.Errorf("%d keys are still staged", n.Staged)
+	if n := b.Stats(); n.Queued != 0 {
+		t.Errorf("%d keys are still staged", n.Queued)
 	}
 	audit(t, b)
 }
@@ -346,7 +346,7 @@ func TestRestore(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustMiss(t, r, key)
-			if n := r.Stats().Staged; n != 0 {
+			if n := r.Stats().Queued; n != 0 {
 				t.Errorf("%d keys are still staged", n)
 			}
 		})
@@ -371,7 +371,7 @@ func TestRestoreNeverOvertakes(t *testing.T) {
 		t.Fatal("not applied")
 	}
 	settled := make(chan error)
-	go func() { settled <- r.Settle(ctx, c) }()
+	go func() { settled <- r.AwaitStored(ctx, c) }()
 	b.end <- nil
 	if err := <-restored; err != nil {
 		t.Error(err)
@@ -400,13 +400,13 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 		for i := range 100 {
 			mustApply(t, a, put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1), fmt.Sprint("value ", i)))
 		}
-		cut, err := a.Cut()
+		snap, err := a.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
 		var state bytes.Buffer
-		err = cut.WriteState(t.Context(), &state)
-		cut.Close()
+		err = snap.WriteState(t.Context(), &state)
+		snap.Close()
 		b := Open(Options{Backend: backend(), Gen: 1})
 		if err = errors.Join(err, b.ReadState(t.Context(), &state)); err != nil || state.Len() > 0 {
 			t.Fatal(name, err, state.Len())

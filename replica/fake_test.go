@@ -97,7 +97,7 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 	}
 	for i, key := range keys {
 		var ok bool
-		if items[i], ok, errs[i] = r.Here(key, &got[i], bump); !ok { // written meanwhile
+		if items[i], ok, errs[i] = r.TryGet(key, &got[i], bump); !ok { // written meanwhile
 			items[i], errs[i] = r.Get(ctx, key, nil, bump)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// hotOverhead is what an entry of the cache takes besides its value, measured.
+	// hotOverhead is the size of a cache entry without its value, measured.
 	hotOverhead = 160
 	// hotShare is the part of the cache that one value may take.
 	hotShare = 64
@@ -44,7 +44,7 @@ func (e *evictions) RecordEviction(uint32) {
 	e.full.Store(true)
 }
 
-// newHot returns a cache of so many bytes, or nil for 0.
+// newHot returns a cache of the given size in bytes, or nil for 0.
 func newHot(bytes int64) *hot {
 	if bytes <= 0 {
 		return nil
@@ -89,8 +89,8 @@ func (h *hot) add(key attune.KeyHash, rec kvadapter.Record) {
 	h.cache.Set(key, rec)
 }
 
-// roomy reports whether nothing was evicted since the last resize.
-func (h *hot) roomy() bool { return h != nil && !h.evicted.full.Load() }
+// hasRoom reports whether nothing was evicted since the last resize.
+func (h *hot) hasRoom() bool { return h != nil && !h.evicted.full.Load() }
 
 // replace caches rec, whose Value is never modified, if the key is cached already or there is
 // space.
@@ -102,7 +102,7 @@ func (h *hot) replace(key attune.KeyHash, rec kvadapter.Record) {
 		h.drop(key)
 		return
 	}
-	if h.roomy() {
+	if h.hasRoom() {
 		h.cache.Set(key, rec)
 		return
 	}

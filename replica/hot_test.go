@@ -291,7 +291,7 @@ func TestHotReadsDoNotAllocate(t *testing.T) {
 	for name, read := range map[string]func(){
 		"Get": func() { _, _ = r.Get(ctx, key, buf, true) },
 		"Here": func() {
-			if _, ok, _ := r.Here(key, &got, true); !ok {
+			if _, ok, _ := r.TryGet(key, &got, true); !ok {
 				t.Fatal("not hot")
 			}
 		},
@@ -310,7 +310,7 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 	key := keyOf(r, "k")
 	here := func(got *Got, wantOK bool, want string, wantErr error) {
 		t.Helper()
-		if it, ok, err := r.Here(key, got, true); ok != wantOK || string(it.Value) != want || !errors.Is(err, wantErr) {
+		if it, ok, err := r.TryGet(key, got, true); ok != wantOK || string(it.Value) != want || !errors.Is(err, wantErr) {
 			t.Fatalf("%+v, %v, %v, want %q, %v, %v", it, ok, err, want, wantOK, wantErr)
 		}
 	}
@@ -351,13 +351,13 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 	r.Lacks(key, failed)
 	failed.Err = kvadapter.ErrUnavailable
 	here(failed, true, "", kvadapter.ErrUnavailable)
-	// Staged bytes are here at once.
+	// Queued bytes are here at once.
 	c := put(key, 4, "staged")
 	if applied, err := r.Apply(c); !applied || err != nil {
 		t.Fatal(applied, err)
 	}
 	here(new(Got), true, "staged", nil)
-	if err := r.Settle(ctx, c); err != nil {
+	if err := r.AwaitStored(ctx, c); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -35,7 +35,8 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 	return in.n, err
 }
 
-// ReadState reads what [Cut.WriteState] wrote, before the replica is used. Errors: those of Install and Import.
+// ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
+// of Install and Import.
 func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
 	if err := r.Install(rd); err != nil || !r.Immediate() {
 		return err
@@ -168,7 +169,7 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 func (in *importer) flush() (err error) {
 	if in.r.memory != nil {
 		for i := 0; i < len(in.recs) && err == nil; i++ {
-			err = in.keepHere(&in.recs[i])
+			err = in.storeInMemory(&in.recs[i])
 		}
 	} else {
 		err = in.send()
@@ -178,8 +179,8 @@ func (in *importer) flush() (err error) {
 	return err
 }
 
-// keepHere keeps a record in this process, unless it is there.
-func (in *importer) keepHere(rec *content) error {
+// storeInMemory keeps a record in this process, unless it is there.
+func (in *importer) storeInMemory(rec *content) error {
 	if err := context.Cause(in.ctx); err != nil {
 		return err
 	}
@@ -202,7 +203,7 @@ func (in *importer) send() error {
 	all := newOutcomes(len(lacking))
 	for i := range lacking {
 		if kept, _ := in.r.restore(&lacking[i], all.next()); !kept {
-			all.owing--
+			all.pending--
 		}
 	}
 	err := all.wait(in.ctx, func(err error) {

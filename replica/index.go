@@ -8,21 +8,21 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Segments is how many parts the index has, each under a lock of its own.
+// Segments is the number of segments of the index. Each has its own lock.
 const Segments = 256
 
-// Slack is about the most memory that the index of a replica takes beyond its entries, in bytes.
+// Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
 const Slack = segments * (pageLen + pageLen/4) * int64(unsafe.Sizeof(entry{}))
 
 const (
 	segments = Segments
-	// pageLen is small so that a segment's slack is: 256 segments waste at most
-	// 640 KiB on pages they have just begun, or are about to give back.
+	// pageLen is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
+	// have just allocated or are about to release.
 	pageLen = 32
 )
 
-// entry is what the index keeps of a key: one cache line and no pointer, so the
-// garbage collector never looks inside a page.
+// entry is the metadata of a key: one cache line and no pointer, so the
+// garbage collector never scans a page.
 type entry struct {
 	hash    attune.KeyHash
 	version attune.Version
@@ -46,9 +46,9 @@ const (
 	metaFetched = 1 << 0
 	metaStale   = 1 << 1
 	metaLeased  = 1 << 2
-	// metaBare marks an entry without bytes, where entries outlive them. With a
-	// stored version it is an expired item whose bytes were freed here, and here
-	// only; else it is dead, and flags say of what.
+	// metaBare marks an entry without bytes, in an index with tombstones. With a stored version it
+	// is an expired item whose bytes were freed on this replica only; otherwise it is a tombstone,
+	// and flags holds the cause.
 	metaBare  = 1 << 3
 	metaState = 1<<4 - 1
 	keyShift  = 4
@@ -76,7 +76,7 @@ func (e *entry) use(at uint64) {
 
 func (e *entry) keyLen() int { return int(e.meta >> keyShift & 0xff) }
 
-// expired reports whether the entry is dead of age at a time as of since.
+// expired reports whether the entry has expired at a time in the format of since.
 func (e *entry) expired(at uint64) bool {
 	return e.expires() != 0 && e.expires() <= at
 }
@@ -89,7 +89,7 @@ func (e *entry) claims(at uint64) bool {
 	return e.expires() == 1 && e.size == 0 && e.meta&metaLeased != 0 && at < uint64(e.version)>>timeShift+claimTime
 }
 
-// bytes is what the item counts for its user: key and value.
+// bytes is the size of the item as a client sees it: key and value.
 func (e *entry) bytes() int64 {
 	if e.bare() {
 		return 0
@@ -99,25 +99,25 @@ func (e *entry) bytes() int64 {
 
 func (e *entry) bare() bool { return e.meta&metaBare != 0 }
 
-// dead reports whether the item was deleted or evicted.
-func (e *entry) dead() bool { return e.meta&metaBare != 0 && e.stored == 0 }
+// isTombstone reports whether the item was deleted or evicted.
+func (e *entry) isTombstone() bool { return e.meta&metaBare != 0 && e.stored == 0 }
 
-// What flags say of a dead entry.
+// The flags of a tombstone.
 const (
 	deleted = 0
 	evicted = 1
 )
 
-// bury makes e a dead entry. All that is replicated of it is set.
-func (e *entry) bury(m Mark) {
+// setTombstone makes e a tombstone, and sets all of its replicated fields.
+func (e *entry) setTombstone(m Mark) {
 	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, record: e.record, flags: deleted}
 	if m.Evicted() {
 		e.flags = evicted
 	}
 }
 
-// item is the item of a live entry. If its bytes were freed it has expired at the beginning of
-// time, as the reader's clock may show an earlier time than that which freed them.
+// item returns the item of a live entry. If its bytes were freed it gets the earliest possible
+// expiry, as the reader's clock may be behind the clock that freed them.
 func (e *entry) item() attune.Item {
 	it := e.full()
 	if e.bare() {
@@ -143,7 +143,7 @@ func (e *entry) fill(it *attune.Item) {
 	}
 }
 
-// set takes over everything a Change decides. Recency, Fetched and the handle stay.
+// set copies all fields that a Change determines. Recency, Fetched and the handle stay.
 func (e *entry) set(it *attune.Item, keyLen int) {
 	e.version, e.stored, e.cas = it.Version, it.Stored, it.CAS
 	e.flags, e.size = it.Flags, uint32(it.Size)
@@ -164,18 +164,18 @@ type page [pageLen]entry
 // segment is one of 256 parts of the index. Its entries are dense, at positions
 // 0 to n-1: removing one moves the last into the hole. So there is no free
 // list, a random position is always an entry, and pages that are not needed any
-// more are given back.
+// more are released.
 type segment struct {
-	mu    sync.Mutex // guards everything below; no call that waits is made under it
+	mu    sync.Mutex // guards everything below; no blocking call is made under it
 	table table
 	pages []*page
 	n     uint32
 
 	// former is the segment that Swap has replaced, until its records are taken over or freed.
 	former *segment
-	// shadow is what an open Cut still needs of this segment, or nil.
+	// shadow is the state of an open IndexSnapshot for this segment, or nil.
 	shadow *shadow
-	// part is what an open Save still wants of this segment, or nil.
+	// part is the state of an open Save for this segment, or nil.
 	part *part
 
 	counters
@@ -190,7 +190,7 @@ func (s *segment) at(i uint32) *entry {
 	return &p[i%pageLen]
 }
 
-// memory is the bytes the segment's part of the index takes.
+// memory is the size of the segment in bytes.
 func (s *segment) memory() int64 {
 	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4
 }

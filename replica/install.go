@@ -28,7 +28,7 @@ import (
 const (
 	indexFormat = 1
 	entryLen    = 64 - 4 // without the link
-	blockLen    = cutPages * pageLen
+	blockLen    = snapshotPages * pageLen
 
 	// The limits that Decide and the protocols enforce.
 	maxKey   = 250
@@ -47,7 +47,7 @@ func (e *entry) encode(b *[entryLen]byte) {
 	le.PutUint64(b[24:], uint64(e.stored))
 	le.PutUint64(b[32:], e.cas)
 	meta := e.meta &^ metaFetched
-	if !e.dead() {
+	if !e.isTombstone() {
 		meta &^= metaBare // freeing is not replicated
 	}
 	le.PutUint64(b[40:], meta)
@@ -70,7 +70,7 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 	}
 	if tombs && e.bare() {
 		buried := *e
-		buried.bury(e.mark(0))
+		buried.setTombstone(e.mark(0))
 		if buried.use(e.usedAt()); *e != buried {
 			return fmt.Errorf("%w: a dead entry that is not empty", ErrCorrupt)
 		}
@@ -149,14 +149,14 @@ func (s *sumReader) check() error {
 	return nil
 }
 
-// Install replaces the whole index, and the floor, by what [Cut.WriteTo] wrote, and reads no byte
-// more. To readers that is atomic, after all was read and verified; until then, and if it fails,
-// nothing changes.
+// Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads
+// no byte more. To readers that is atomic, after all was read and verified; until then, and if it
+// fails, nothing changes.
 //
 // The index must be newer than every change applied here: a log's snapshot is. Bytes stay, in the
-// backend and its queue, and are served where the new index names their version; Settle ends as it
+// backend and its queue, and are served where the new index names their version; AwaitStored ends as it
 // would have. A [kvadapter.Memory] loses those of keys that are no longer indexed, which nothing
-// would ever remove. An open Cut is not affected.
+// would ever remove. An open IndexSnapshot is not affected.
 //
 // Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's;
 // [io.ErrUnexpectedEOF] if it ended early.
@@ -296,7 +296,7 @@ func (r *Replica) Swap(in *Prepared) {
 		}
 	}
 	r.durable.missed.Store(true)
-	poke(r.keeping.flushed)
+	wake(r.keeping.flushed)
 }
 
 // swap exchanges the index with in.

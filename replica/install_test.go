@@ -235,8 +235,8 @@ func TestInstallForgetsBytesOfNoKey(t *testing.T) {
 }
 
 // An index comes while a Put is under way. Whatever it says of the key, the Put
-// and its Settle end, what was staged is served if it is still the item, and
-// nothing stays on the stage.
+// and its AwaitStored end, what was queued is served if it is still the item, and
+// nothing stays in the write-behind queue.
 func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 	ctx := context.Background()
 	for name, change := range map[string]func(peer *Replica, key attune.Key){
@@ -259,7 +259,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 			change(peer, key)
 			_, _ = r.Apply(c)
 			settled := make(chan error)
-			go func() { settled <- r.Settle(ctx, c) }()
+			go func() { settled <- r.AwaitStored(ctx, c) }()
 			<-b.begin
 			mustInstall(t, r, snapshot(t, peer))
 			restored := make(chan error, 1)
@@ -275,7 +275,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 				}
 				it.Value = []byte("newer")
 				go func() { restored <- r.Restore(ctx, key, it) }()
-				eventually(func() bool { // staged behind what is under way
+				eventually(func() bool { // queued behind what is under way
 					got, err := r.Get(ctx, key, nil, false)
 					return err == nil && string(got.Value) == "newer"
 				})
@@ -294,7 +294,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 			if err := <-settled; err != nil {
 				t.Error(err)
 			}
-			if n := r.Stats().Staged; n != 0 {
+			if n := r.Stats().Queued; n != 0 {
 				t.Errorf("%d keys are still staged", n)
 			}
 			if name == "deleted" { // and the log goes on
@@ -306,7 +306,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 	}
 }
 
-// An index that is older than what is staged breaks a promise; still nobody
+// An index that is older than what is queued breaks a promise; still nobody
 // waits for ever.
 func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
 	ctx := context.Background()
@@ -326,10 +326,10 @@ func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
 	if err := <-restored; err != nil {
 		t.Error(err)
 	}
-	if err := r.Settle(ctx, c); err != nil {
+	if err := r.AwaitStored(ctx, c); err != nil {
 		t.Error(err)
 	}
-	if n := r.Stats().Staged; n != 0 {
+	if n := r.Stats().Queued; n != 0 {
 		t.Errorf("%d keys are still staged", n)
 	}
 }
@@ -365,19 +365,19 @@ func BenchmarkInstall(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
 }
 
-// What a Cut that is open costs the changes: at worst each copies a page.
+// What an IndexSnapshot that is open costs the changes: at worst each copies a page.
 func BenchmarkApplyUnderCut(b *testing.B) {
 	r, keys := benchmarkKeys(b, 1_000_000)
 	v := attune.Version(len(keys))
 	c := attune.Change{Prior: attune.AnyVersion}
 	i := 0
-	var cut *Cut
+	var snap *IndexSnapshot
 	for n := 0; b.Loop(); n++ {
 		if n%8000 == 0 { // as many as there are pages
-			if cut != nil {
-				cut.Close()
+			if snap != nil {
+				snap.Close()
 			}
-			cut, _ = r.Cut()
+			snap, _ = r.IndexSnapshot()
 		}
 		v++
 		c.Key, c.Item = keys[i], attune.Item{}
@@ -387,7 +387,7 @@ func BenchmarkApplyUnderCut(b *testing.B) {
 			i -= len(keys)
 		}
 	}
-	cut.Close()
+	snap.Close()
 }
 
 // Dead entries go along with the index, freed bytes are of one replica only.
@@ -406,16 +406,16 @@ func TestInstallOfTombstones(t *testing.T) {
 		}
 	}
 	before := snapshot(t, r)
-	cut, err := r.Cut()
+	snap, err := r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.Free(since2020(20), 1<<20)
 	var whileOpen bytes.Buffer
-	if _, err := cut.WriteTo(&whileOpen); err != nil {
+	if _, err := snap.WriteTo(&whileOpen); err != nil {
 		t.Fatal(err)
 	}
-	cut.Close()
+	snap.Close()
 	if !bytes.Equal(before, whileOpen.Bytes()) || !bytes.Equal(before, snapshot(t, r)) {
 		t.Error("what was freed is in the cut")
 	}
@@ -433,7 +433,7 @@ func TestInstallOfTombstones(t *testing.T) {
 		t.Errorf("a replica without tombstones took them: %v", err)
 	}
 	grave := entry{hash: attune.KeyHash{1, 2}}
-	grave.bury(MarkOf(9, true))
+	grave.setTombstone(MarkOf(9, true))
 	mustInstall(t, peer, index(5, grave))
 	for name, change := range map[string]func(e *entry){
 		"version":    func(e *entry) { e.version = 0 },

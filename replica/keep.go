@@ -14,11 +14,11 @@ import (
 
 const (
 	// A backend keeps bytes longer than an item lives, by an eighth of its time to live
-	// at least, and half of it at most: but by leastGrace at least, and no more than two
-	// mostGrace, in powers of two of milliseconds: 1 s, and twice 35 minutes.
+	// at least, and half of it at most: but by minGrace at least, and no more than two
+	// maxGrace, in powers of two of milliseconds: 1 s, and twice 35 minutes.
 	graceShare = 8
-	leastGrace = 10
-	mostGrace  = 21
+	minGrace   = 10
+	maxGrace   = 21
 	// orphanKeep is how long a backend keeps bytes that the index does not name when
 	// they are sent.
 	orphanKeep = time.Second
@@ -40,18 +40,18 @@ const (
 type keeping struct {
 	keeper kvadapter.Keeper // nil if the backend is none
 
-	tidying
+	cleanup
 
 	mu      sync.Mutex // taken under the lock of a segment
 	waiting map[attune.KeyHash][]byte
-	stirred chan struct{} // capacity 1: renewals are waiting
+	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
 func (k *keeping) init(b kvadapter.Backend) {
 	if k.keeper, _ = b.(kvadapter.Keeper); k.keeper != nil {
 		k.waiting = make(map[attune.KeyHash][]byte)
-		k.stirred = make(chan struct{}, 1)
-		k.tidying.init()
+		k.wakeup = make(chan struct{}, 1)
+		k.cleanup.init()
 	}
 }
 
@@ -69,7 +69,7 @@ func (e *entry) keptUntil() uint64 {
 		return forever
 	}
 	ttl := x - min(x, uint64(e.version)>>timeShift)
-	grace := uint64(1) << min(max(bits.Len64(ttl/graceShare), leastGrace), mostGrace)
+	grace := uint64(1) << min(max(bits.Len64(ttl/graceShare), minGrace), maxGrace)
 	return (x | (grace - 1)) + grace
 }
 
@@ -84,14 +84,14 @@ func (r *Replica) keep(e *entry) time.Duration {
 
 // reached is the latest known time of the clock that items expire by.
 func (r *Replica) reached() uint64 {
-	if told := max(r.passed.Load(), r.freed.Load()); told != 0 {
+	if told := max(r.expiryTime.Load(), r.freed.Load()); told != 0 {
 		return told
 	}
 	return r.now()
 }
 
 // overdue is how long after an item expired, in milliseconds, its bytes are not looked for
-// any more: less than leastGrace, and more than clocks in this process differ by.
+// any more: less than minGrace, and more than clocks in this process differ by.
 const overdue = 1000
 
 // forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
@@ -124,11 +124,11 @@ func (r *Replica) renew(key attune.Key) {
 		k.waiting[key.Hash] = append([]byte(nil), key.Text...)
 	}
 	k.mu.Unlock()
-	poke(k.stirred)
+	wake(k.wakeup)
 }
 
-// poke signals c without blocking.
-func poke(c chan struct{}) {
+// wake signals c without blocking.
+func wake(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -144,19 +144,19 @@ func (r *Replica) used(key attune.Key, e *entry) {
 	}
 }
 
-// Tend keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
+// Maintain keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
 // renews extended TTLs, and deletes orphaned records. It returns at once for any other.
-func (r *Replica) Tend(ctx context.Context) {
+func (r *Replica) Maintain(ctx context.Context) {
 	k := &r.keeping
 	if k.keeper == nil {
 		return
 	}
 	var tidying sync.WaitGroup
 	defer tidying.Wait()
-	tidying.Go(func() { r.tidy(ctx) })
+	tidying.Go(func() { r.cleanupLoop(ctx) })
 	for {
 		select {
-		case <-k.stirred:
+		case <-k.wakeup:
 		case <-ctx.Done():
 			return
 		}

@@ -76,7 +76,7 @@ func (k *keeper) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int)
 func openKeeper(tombs bool, now *int64) (*Replica, *keeper) {
 	k := newKeeper(func() int64 { return *now })
 	r := Open(Options{Backend: k, Tombstones: tombs})
-	r.Passed(*now)
+	r.SetTime(*now)
 	return r, k
 }
 
@@ -98,7 +98,7 @@ func (r *Replica) take(t *testing.T, c *attune.Change, now int64, counter int) {
 		applied, err = r.Apply(c)
 	}
 	if err == nil {
-		err = r.Settle(context.Background(), c)
+		err = r.AwaitStored(context.Background(), c)
 	}
 	if !applied || err != nil {
 		t.Fatalf("%+v: applied %t, %v", c, applied, err)
@@ -116,7 +116,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 		longest := map[attune.KeyHash]int64{}
 		for i := range 5000 {
 			now += rng.Int64N(3000)
-			r.Passed(now)
+			r.SetTime(now)
 			key := keyOf(r, string(rune('a'+rng.IntN(8))))
 			it := r.Peek(key, false)
 			ttl := int64(0)
@@ -160,7 +160,7 @@ func TestTouchIsRenewedNowAndThen(t *testing.T) {
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1_800_000}, Prior: attune.AnyVersion}, now, 0)
 	for range 3600 {
 		now += 1000
-		r.Passed(now)
+		r.SetTime(now)
 		it := unchanged(r.Peek(key, false))
 		it.Expires = now + 1_800_000
 		r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 0)
@@ -241,7 +241,7 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 		t.Errorf("%d records expected of 4000 items that live", n)
 	}
 	now += 10_000
-	r.Passed(now)
+	r.SetTime(now)
 	for i, key := range keys {
 		if i%4 > 0 {
 			k.forget(key.Hash)

@@ -23,7 +23,7 @@ func MarkOf(v attune.Version, evicted bool) Mark {
 	return Mark(v)
 }
 
-// Version is the version of the entry, or of what was evicted.
+// Version is the version of the entry, or of the evicted item.
 func (m Mark) Version() attune.Version { return attune.Version(m &^ markEvicted) }
 
 // Evicted reports whether it is the mark of a version that was evicted.
@@ -39,7 +39,7 @@ func (e *entry) mark(floor attune.Version) Mark {
 	if e == nil || e.version <= floor {
 		return 0
 	}
-	return MarkOf(e.version, e.dead() && e.flags == evicted)
+	return MarkOf(e.version, e.isTombstone() && e.flags == evicted)
 }
 
 // key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the
@@ -63,13 +63,13 @@ func eviction(e *entry) attune.Change {
 // [Options.Tombstones]. Of two changes of a key the one with the newer mark wins; replicas converge
 // once they have all changes, even with duplicates. A removed item leaves a tombstone with the
 // version of its removal; c.Item.Deleted with c.Item.Version == c.Prior is the eviction of that
-// version, and leaves it marked as dead. Nothing that a flush or the horizon of
+// version, and leaves a tombstone. Nothing that a flush or the horizon of
 // [Replica.SetCollected] deleted comes back.
 //
 // With guard, for changes decided here, also c.Prior must hold, as for Apply: a tombstone counts as
 // none, an expired one by its version, and an eviction is for a live version only. A change that
 // keeps bytes which were freed since is refused too: by now, it would be decided differently.
-// Without guard, for changes from peers, Prior says no more than whether it is an eviction.
+// Without guard, for changes from peers, Prior only indicates whether it is an eviction.
 //
 // at is the time since [Options.Start], for recency and statistics, so that a caller with many
 // changes reads the clock once.
@@ -78,7 +78,7 @@ func eviction(e *entry) attune.Change {
 // has none.
 //
 // An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted:
-// reading it is [ErrGone], and [Replica.Restore] brings the bytes. As to bytes, err and Settle all
+// reading it is [ErrGone], and [Replica.Restore] brings the bytes. As to bytes, err and AwaitStored all
 // is as with Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is Mark, applied bool, err error) {
 	defer r.compact()
@@ -114,7 +114,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		}
 		guarded = &under
 	}
-	if !r.wins(guarded, is, e, was, guard) || e == nil && r.overtaken(c) {
+	if !r.wins(guarded, is, e, was, guard) || e == nil && r.superseded(c) {
 		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
 			// A touch of it has won, which arrived earlier.
 			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
@@ -133,7 +133,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		r.arrived(c)
 	}
 	if ws := r.watches.Load(); ws != nil {
-		r.tellChange(ws, c, e)
+		r.notifyChange(ws, c, e)
 	}
 
 	carries := !c.Item.Deleted && r.carries(&c.Item)
@@ -149,18 +149,18 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	default:
 		s.save(i)
 		bare = e.bare()
-		r.weigh(s, e, -1)
+		r.countSize(s, e, -1)
 		if had && !keeps {
 			s.end(e, r.dead(e, now) || ruled && r.hidden(e, c.Key.Text), is.Evicted())
 		}
 		if c.Key.Text == nil {
 			keyLen = e.keyLen()
 		}
-		kept = r.litterOf(e)
+		kept = r.orphanExpiry(e)
 	}
 
 	if c.Item.Deleted {
-		e.bury(is)
+		e.setTombstone(is)
 	} else {
 		if !keeps {
 			e.meta &^= metaFetched
@@ -168,10 +168,10 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		e.set(&c.Item, keyLen)
 		e.use(now)
 	}
-	if keeps && r.litterOf(e) > kept {
+	if keeps && r.orphanExpiry(e) > kept {
 		r.renew(c.Key)
 	}
-	r.weigh(s, e, 1)
+	r.countSize(s, e, 1)
 	switch is := e.bare(); {
 	case added:
 		r.number(is).Add(1)
@@ -189,10 +189,10 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		}
 		err = r.store(s, e, c.Key, c.Item.Value)
 	case r.memory == nil:
-		if r.stages(c) {
+		if r.goesToBackend(c) {
 			r.put(c)
 		} else if had && !keeps {
-			r.loosen(c.Key.Hash, kept)
+			r.scheduleReclaim(c.Key.Hash, kept)
 		}
 	case !keeps:
 		r.release(s.handle(e))
@@ -206,11 +206,11 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 // wins reports whether c, whose mark is to, may be merged over e, whose mark is
 // was: 0 for one that counts as none.
 func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool) bool {
-	v, cut := c.Item.Version, attune.Version(r.collected.Load())
+	v, horizon := c.Item.Version, attune.Version(r.collected.Load())
 	switch {
 	case v <= r.Floor():
 		return false
-	case v <= cut && (was == 0 || e.collectable(cut)):
+	case v <= horizon && (was == 0 || e.collectable(horizon)):
 		return false // whether or not the entry was dropped already
 	case was == 0:
 		return !guard || c.Prior == 0 || c.Prior == attune.AnyVersion
@@ -223,9 +223,9 @@ func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool
 	case attune.AnyVersion:
 		return true
 	case 0:
-		return e.dead()
+		return e.isTombstone()
 	case e.version:
-		return !e.dead() && (!e.bare() || c.Item.Deleted || r.carries(&c.Item))
+		return !e.isTombstone() && (!e.bare() || c.Item.Deleted || r.carries(&c.Item))
 	default:
 		return false
 	}
@@ -233,14 +233,14 @@ func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool
 
 // count adds (1) or subtracts (-1) e in the totals.
 func (r *Replica) count(s *segment, e *entry, by int64) {
-	r.weigh(s, e, by)
+	r.countSize(s, e, by)
 	r.number(e.bare()).Add(by)
 }
 
-// weigh is count without the entry count.
-func (r *Replica) weigh(s *segment, e *entry, by int64) {
+// countSize is count without the entry count.
+func (r *Replica) countSize(s *segment, e *entry, by int64) {
 	s.bytes += by * e.bytes()
-	r.mortal(e, by)
+	r.countExpiring(e, by)
 }
 
 // number is how many entries there are, with or without bytes.
@@ -322,7 +322,7 @@ func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 			continue
 		}
 		held := Held{Key: attune.Key{Hash: e.hash}, Mark: m}
-		if e.dead() {
+		if e.isTombstone() {
 			held.Item = attune.Item{Deleted: true, Version: e.version}
 			fn(held)
 			continue

@@ -21,7 +21,7 @@ import (
 )
 
 // Replicas that merged the same changes are equal, in whatever order and however
-// often these came, singly or all at once; and stay so when a cut has dropped
+// often these came, singly or all at once; and stay so when tombstone collection has dropped
 // what is dead, and all comes once more.
 func TestMergingConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -60,7 +60,7 @@ func TestMergingConverges(t *testing.T) {
 			one := rng.IntN(len(mine))
 			for i := range mine[:one] {
 				_, _, applied, err := r.Merge(&mine[i], false, 0)
-				if err != nil || applied && r.Settle(context.Background(), &mine[i]) != nil {
+				if err != nil || applied && r.AwaitStored(context.Background(), &mine[i]) != nil {
 					t.Fatal(err)
 				}
 				if rng.IntN(5) == 0 {
@@ -75,7 +75,7 @@ func TestMergingConverges(t *testing.T) {
 				}
 			})
 			for _, i := range applied {
-				if err := r.Settle(context.Background(), &rest[i]); err != nil {
+				if err := r.AwaitStored(context.Background(), &rest[i]); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -86,7 +86,7 @@ func TestMergingConverges(t *testing.T) {
 			}
 			for _, r := range []*Replica{a, b} {
 				audit(t, r)
-				if n := r.Stats().Staged; n != 0 {
+				if n := r.Stats().Queued; n != 0 {
 					t.Fatalf("%d keys still staged", n)
 				}
 			}
@@ -100,15 +100,15 @@ func TestMergingConverges(t *testing.T) {
 			}
 		}
 
-		cut := at(rapid.Uint64Range(0, 60).Draw(t, "cut"), 0)
+		horizon := at(rapid.Uint64Range(0, 60).Draw(t, "cut"), 0)
 		var dropped [2]map[attune.KeyHash]Mark
 		for i, r := range []*Replica{a, b} {
 			dropped[i] = map[attune.KeyHash]Mark{}
-			r.SetCollected(cut)
+			r.SetCollected(horizon)
 			if rng.IntN(2) == 0 {
 				deliver(r) // while it is on
 			}
-			for !r.Collect(cut, 1+rng.IntN(100), func(h attune.KeyHash, was Mark) { dropped[i][h] = was }) {
+			for !r.Collect(horizon, 1+rng.IntN(100), func(h attune.KeyHash, was Mark) { dropped[i][h] = was }) {
 			}
 		}
 		if fmt.Sprint(dropped[0]) != fmt.Sprint(dropped[1]) {
@@ -225,7 +225,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 				}
 			})
 			for i := range cs[1000:] {
-				if err := peer.Settle(context.Background(), &cs[1000+i]); err != nil {
+				if err := peer.AwaitStored(context.Background(), &cs[1000+i]); err != nil {
 					t.Error(err)
 				}
 			}
@@ -319,7 +319,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 					}
 				}
 				if _, _, applied, _ := r.Merge(&c, guard, 0); applied {
-					if err := r.Settle(ctx, &c); err != nil {
+					if err := r.AwaitStored(ctx, &c); err != nil {
 						gone := lost(r, string(key.Text), v)
 						_, _, _, _ = r.Merge(&gone, true, 0)
 					}
@@ -359,8 +359,8 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 	})
 	wait.Wait()
 	audit(t, r)
-	eventually(func() bool { return r.Stats().Staged == 0 }) // a rejected record stays until its retry
-	if n := r.Stats().Staged; n != 0 {
+	eventually(func() bool { return r.Stats().Queued == 0 }) // a rejected record stays until its retry
+	if n := r.Stats().Queued; n != 0 {
 		t.Errorf("%d keys still staged", n)
 	}
 }

@@ -16,10 +16,10 @@ import (
 // grave is a replica with tombstones as a map: what is known of every key, and
 // what bytes a backend that forgets nothing would still need to have.
 type grave struct {
-	memory bool
-	keys   map[string]*known
-	floor  attune.Version
-	cut    attune.Version
+	memory  bool
+	keys    map[string]*known
+	floor   attune.Version
+	horizon attune.Version
 }
 
 type known struct {
@@ -36,9 +36,9 @@ func (g *grave) live(text string) *known {
 	return nil
 }
 
-func (k *known) collectable(cut attune.Version) bool {
+func (k *known) collectable(horizon attune.Version) bool {
 	x := k.item.Expires
-	return k.item.Version <= cut && (k.item.Deleted || x != 0 && x-epoch <= int64(cut>>timeShift))
+	return k.item.Version <= horizon && (k.item.Deleted || x != 0 && x-epoch <= int64(horizon>>timeShift))
 }
 
 func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, applied bool) {
@@ -58,7 +58,7 @@ func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, 
 	switch {
 	case c.Item.Version <= g.floor:
 		return was, was, false
-	case c.Item.Version <= g.cut && (k == nil || k.collectable(g.cut)):
+	case c.Item.Version <= g.horizon && (k == nil || k.collectable(g.horizon)):
 		return was, was, false
 	case k != nil && !to.Newer(k.mark):
 		return was, was, false
@@ -143,7 +143,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 		return text, c
 	}
 	settle := func(c *attune.Change) {
-		if err := r.Settle(ctx, c); err != nil {
+		if err := r.AwaitStored(ctx, c); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -153,7 +153,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			if r.Hash([]byte(text)) != h || k == nil {
 				continue
 			}
-			if k.mark != was || k.item.Version <= g.floor || !k.collectable(g.cut) {
+			if k.mark != was || k.item.Version <= g.floor || !k.collectable(g.horizon) {
 				t.Fatalf("%q was dropped: %+v, told as %x", text, k, was)
 			}
 			delete(g.keys, text)
@@ -165,7 +165,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 		"merge": func(t *rapid.T) {
 			text, c := draw()
 			guard := rapid.Bool().Draw(t, "guard")
-			before := fmt.Sprintf("%+v, floor %d, cut %d", g.keys[text], g.floor, g.cut)
+			before := fmt.Sprintf("%+v, floor %d, cut %d", g.keys[text], g.floor, g.horizon)
 			wantWas, wantIs, want := g.merge(text, &c, guard)
 			was, is, applied, err := r.Merge(&c, guard, 0)
 			if was != wantWas || is != wantIs || applied != want || err != nil {
@@ -211,15 +211,15 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			if rapid.IntRange(0, 2).Draw(t, "really") > 0 {
 				return
 			}
-			before := g.cut
-			g.cut = max(g.cut, version())
-			r.SetCollected(g.cut)
-			for !r.Collect(g.cut, rapid.IntRange(1, 300).Draw(t, "n"), drop) {
+			before := g.horizon
+			g.horizon = max(g.horizon, version())
+			r.SetCollected(g.horizon)
+			for !r.Collect(g.horizon, rapid.IntRange(1, 300).Draw(t, "n"), drop) {
 			}
 			for text, k := range g.keys {
 				if k.item.Version <= g.floor {
 					delete(g.keys, text)
-				} else if g.cut > before && k.collectable(g.cut) {
+				} else if g.horizon > before && k.collectable(g.horizon) {
 					t.Fatalf("%q was left: %+v", text, k)
 				}
 			}
@@ -265,7 +265,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			if k == nil || !evicts(&c) || c.Prior != k.item.Version {
 				t.Fatalf("victim %+v is %+v", c, k)
 			}
-			refused := k.collectable(g.cut)
+			refused := k.collectable(g.horizon)
 			_, is, applied, _ := r.Merge(&c, true, 0)
 			if applied == refused || applied && is != MarkOf(k.item.Version, true) {
 				t.Fatalf("evicted: %v, %x; %+v", applied, is, k)

@@ -82,7 +82,7 @@ func TestMarks(t *testing.T) {
 }
 
 // What is merged over what, decided here and elsewhere. Every case starts with
-// one key in one state, under a floor of 5 and a cut of 8.
+// one key in one state, under a floor of 5 and a GC horizon of 8.
 func TestMergeComparesMarks(t *testing.T) {
 	evicted := MarkOf(20, true)
 	states := map[string]struct {
@@ -130,7 +130,7 @@ func TestMergeComparesMarks(t *testing.T) {
 		{"nothing", set(30, 0), both},
 		{"nothing", set(30, 20), elsewhere},
 		{"nothing", set(9, 0), both},
-		{"nothing", set(8, 0), never}, // under the cut
+		{"nothing", set(8, 0), never}, // below the GC horizon
 		{"nothing", set(5, 0), never}, // under the floor
 		{"nothing", remove(30, any), both},
 		{"nothing", lost(r, "k", 30), elsewhere},
@@ -243,7 +243,7 @@ func TestMergingKeepsAccount(t *testing.T) {
 	audit(t, r)
 }
 
-// An open Cut does not see what is merged.
+// An open IndexSnapshot does not see what is merged.
 func TestCutWhileMerging(t *testing.T) {
 	r := gossiping(newMemory())
 	fill := func(ms uint64) {
@@ -261,17 +261,17 @@ func TestCutWhileMerging(t *testing.T) {
 	}
 	fill(10)
 	before := snapshot(t, r)
-	cut, err := r.Cut()
+	snap, err := r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer cut.Close()
+	defer snap.Close()
 	fill(20)
 	r.SetCollected(at(30, 0))
 	for !r.Collect(at(30, 0), 1000, func(attune.KeyHash, Mark) {}) {
 	}
 	var b bytes.Buffer
-	if _, err := cut.WriteTo(&b); err != nil {
+	if _, err := snap.WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
 	old, now := gossiping(newMemory()), gossiping(newMemory())
@@ -288,7 +288,7 @@ func mustMerge(t testing.TB, r *Replica, c attune.Change) {
 	if !applied || err != nil {
 		t.Fatalf("Merge(%+v) = %v, %v", c.Item, applied, err)
 	}
-	if err := r.Settle(context.Background(), &c); err != nil {
+	if err := r.AwaitStored(context.Background(), &c); err != nil {
 		t.Fatal(err)
 	}
 }

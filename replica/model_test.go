@@ -98,7 +98,7 @@ func checkModel(t *rapid.T, kind string) {
 				t.Fatalf("Apply(%+v) = %v, %v over %+v, floor %d", c, got, err, cur, m.floor)
 			}
 			if got {
-				if err := r.Settle(ctx, &c); err != nil {
+				if err := r.AwaitStored(ctx, &c); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -119,7 +119,7 @@ func (t *rules) add(e *entry) {
 	t.put(e)
 	t.intact = min(t.intact, e.version-1)
 	raise(&t.newest, uint64(e.version))
-	poke(t.added)
+	wake(t.added)
 }
 
 func (t *rules) drop(h attune.KeyHash) {
@@ -155,7 +155,7 @@ func (t *rules) replace(with *ruleSet, floor attune.Version) {
 	defer t.mu.Unlock()
 	t.ruleSet, t.intact = *with, 0
 	t.flushLocked(floor)
-	poke(t.added)
+	wake(t.added)
 }
 
 // clone returns the rules as they are now, for lookups.
@@ -208,7 +208,7 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 	r.count(s, e, 1)
 	r.rules.add(e)
 	if ws := r.watches.Load(); ws != nil {
-		r.tellRule(ws, c)
+		r.notifyRule(ws, c)
 	}
 }
 
@@ -253,7 +253,7 @@ func (r *Replica) underRules(c *attune.Change, e *entry) (guarded attune.Change,
 		return guarded, true
 	}
 	floor := r.prefixFloor(c.Key.Text)
-	if e != nil && !e.dead() && e.stored <= floor {
+	if e != nil && !e.isTombstone() && e.stored <= floor {
 		if c.Prior == e.version && !c.Item.Deleted {
 			return guarded, false
 		}

@@ -60,7 +60,7 @@ func (p *prefixed) commit(c attune.Change) (applied bool) {
 	} else {
 		applied, err = p.Apply(&c)
 	}
-	p.must(errors.Join(err, p.Settle(context.Background(), &c)))
+	p.must(errors.Join(err, p.AwaitStored(context.Background(), &c)))
 	return applied
 }
 
@@ -90,11 +90,11 @@ func (p *prefixed) step() {
 }
 
 func (p *prefixed) restarted() *prefixed {
-	cut, err := p.Cut()
+	snap, err := p.IndexSnapshot()
 	p.must(err)
-	defer cut.Close()
+	defer snap.Close()
 	var state bytes.Buffer
-	p.must(cut.WriteState(context.Background(), &state))
+	p.must(snap.WriteState(context.Background(), &state))
 	q := newPrefixed(p.t, newMemory(), p.tombs)
 	q.ticks = p.ticks
 	p.must(q.ReadState(context.Background(), &state))

@@ -15,11 +15,11 @@ import (
 const (
 	// purgeBatch is how many removals the engine gets at a time.
 	purgeBatch = 256
-	// After a step a Purge rests for purgeShare times its duration, and at least purgeRest. While
-	// it makes no progress, the latter doubles up to purgeMost.
-	purgeShare = 9
-	purgeRest  = time.Second
-	purgeMost  = time.Minute
+	// After a step a Purge pauses for purgeShare times its duration, and at least minPurgePause. While
+	// it makes no progress, the latter doubles up to maxPurgePause.
+	purgeShare    = 9
+	minPurgePause = time.Second
+	maxPurgePause = time.Minute
 )
 
 // Purge removes the items that rules have flushed, and then the rules. The index has no keys, so
@@ -55,7 +55,7 @@ type Purge struct {
 // Run takes steps while there are rules, until ctx ends.
 func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 	t := &p.Replica.rules
-	rest, took := purgeRest, time.Duration(0)
+	rest, took := minPurgePause, time.Duration(0)
 	for ctx.Err() == nil {
 		if !p.Replica.HasPrefixes() {
 			select {
@@ -70,15 +70,15 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 			return
 		}
 		if !p.Active() {
-			rest, took = purgeRest, 0
+			rest, took = minPurgePause, 0
 			continue
 		}
 		began, newest := time.Now(), attune.Version(t.newest.Load())
 		if err := p.Step(ctx); err != nil && ctx.Err() == nil {
 			log.Warn("cannot list the keys of the backend: items of flushed prefixes keep their memory; retrying", zap.Error(err))
 		}
-		if took, rest = time.Since(began), min(2*rest, purgeMost); p.clean >= newest {
-			rest = purgeRest
+		if took, rest = time.Since(began), min(2*rest, maxPurgePause); p.clean >= newest {
+			rest = minPurgePause
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 	err = r.Keys(ctx, visit)
 	p.remove(ctx, batch)
 	for _, key := range unlisted {
-		if r.glance(key).State == Flushed { // its removal has failed
+		if r.inspectIndex(key).State == Flushed { // its removal has failed
 			r.rules.unlisted.add(key)
 		}
 	}

@@ -18,59 +18,58 @@ import (
 
 // Sentinel errors of reads.
 var (
-	// ErrGone is returned by Get when the index has the item and the backend
-	// does not have its bytes. The engine removes exactly the version in the
-	// Item that came with the error, and the read is a miss.
+	// ErrGone is returned by Get when the index has the item and the backend does not have its
+	// bytes. The engine removes exactly the version of the Item returned with the error, and the
+	// read is a miss.
 	ErrGone = errors.New("bytes lost by the backend")
 	// ErrBusy is returned by Get when the key was overwritten faster than its
-	// bytes could be fetched, several times in a row. Nothing is wrong with it.
+	// bytes could be fetched, several times in a row. The item is intact.
 	ErrBusy = errors.New("key is being overwritten too fast to be read")
 )
 
-// Sentinel errors of what goes from replica to replica.
+// Sentinel errors of state transfer.
 var (
-	// ErrCutting is returned by Cut while an earlier Cut is open. Close that
-	// first, or try again later.
-	ErrCutting = errors.New("a cut of the index is open already")
-	// ErrCutDone is returned by WriteTo when the Cut was closed, or written
-	// before. A new Cut can be.
-	ErrCutDone = errors.New("cut of the index is closed or was written already")
+	// ErrSnapshotOpen is returned by IndexSnapshot while an earlier one is open. Close that first,
+	// or retry later.
+	ErrSnapshotOpen = errors.New("a cut of the index is open already")
+	// ErrSnapshotDone is returned by WriteTo when the IndexSnapshot was closed or already written.
+	// Take a new one.
+	ErrSnapshotDone = errors.New("cut of the index is closed or was written already")
 	// ErrCorrupt is returned by Install and Import for bytes that WriteTo and
-	// Export did not write, or that changed on the way. They must be sent again.
+	// Export did not write, or that changed in transit. They must be sent again.
 	ErrCorrupt = errors.New("corrupt stream")
 )
 
-// maxReads is how many times Get fetches bytes that turn out to be of another
-// version than the index names by then.
+// maxReads limits how often Get fetches bytes that turn out not to match the version that is in the
+// index by then.
 const maxReads = 64
 
-// Options say what a Replica is made of.
+// Options configure a Replica.
 type Options struct {
-	// Backend keeps the bytes. Its owner closes it, after the replica's last use.
+	// Backend stores the bytes. Its owner closes it, after the replica's last use.
 	Backend kvadapter.Backend
-	// MemoryLimit is what Over compares with: the bytes of the index plus what a
-	// [kvadapter.Memory] uses; 0 is no limit.
+	// MemoryLimit is the threshold of Over, in bytes, for the index plus the memory used by a
+	// [kvadapter.Memory]; 0 is no limit.
 	MemoryLimit int64
 	// Gen is the generation of the cluster's data, part of every stamp. Bytes of
-	// another generation are as good as lost.
+	// another generation count as lost.
 	Gen uint32
-	// Seed keys the hash. It must be secret where strangers choose keys, and
-	// equal on all nodes of a cluster.
+	// Seed keys the hash. It must be secret if untrusted clients choose keys, and
+	// equal on all controllers of a cluster.
 	Seed uint64
-	// HotCache is how many bytes of memory keep values that are read often, where
-	// the backend is not in this process. They do not count against MemoryLimit; 0
-	// keeps none.
+	// HotCache is the size in bytes of the cache of frequently read values of an external backend.
+	// It does not count against MemoryLimit; 0 disables it.
 	HotCache int64
-	// Tombstones keeps entries of the dead until Collect drops them. Changes are
-	// then made by Merge and MergeAll, which need it, and never by Apply.
+	// Tombstones keeps a tombstone for each removed item until Collect drops it. Changes are then
+	// made by Merge and MergeAll, which require it, and never by Apply.
 	Tombstones bool
-	// Shares is among how many replicas the memory of the write-behind queue is divided; 0 is 1.
+	// Shares is the number of replicas that share the write-behind memory budget; 0 means 1.
 	Shares int
-	// Start is when the time that Merge is told began; zero is now.
+	// Start is the origin of the times passed to Merge; zero means now.
 	Start time.Time
 }
 
-// Replica is one node's copy of a shard. Its methods may be called concurrently.
+// Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
 	memory  kvadapter.Records   // of a backend in this process; else nil
@@ -85,21 +84,21 @@ type Replica struct {
 	queue   *writebehind.Queue // of a backend outside this process; else it stays empty
 	held    atomic.Bool        // see HoldBytes
 
-	// start and began are one moment, so that the clock below is monotonic.
+	// start and began are the same instant, so that the clock below is monotonic.
 	start time.Time
 	began int64
 
-	floor    atomic.Uint64 // an entry whose version is not above it is dead
-	index    atomic.Int64  // bytes the index takes
-	items    atomic.Int64  // entries that have bytes
-	bare     atomic.Int64  // entries that have none
-	expiring atomic.Int64  // items with an expiry
-	cutting  atomic.Bool   // a Cut is open
-	saving   atomic.Bool   // a Save is
+	floor        atomic.Uint64 // entries up to this version are flushed
+	index        atomic.Int64  // size of the index in bytes
+	items        atomic.Int64  // entries that have bytes
+	bare         atomic.Int64  // entries that have none
+	expiring     atomic.Int64  // items with an expiry
+	snapshotOpen atomic.Bool   // an IndexSnapshot is open
+	saving       atomic.Bool   // a Save is open
 
-	collected atomic.Uint64 // the cut: what is not above it and not here is dead
-	freed     atomic.Uint64 // the latest moment Free was told, an entry's time
-	passed    atomic.Uint64 // what Passed told; 0 nothing
+	collected  atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
+	freed      atomic.Uint64 // the latest time passed to Free, as an entry's time
+	expiryTime atomic.Uint64 // set by SetTime; 0 if unset
 
 	watches atomic.Pointer[[]*Watch] // nil without watchers
 	awaited awaited                  // with Options.Tombstones and a backend in this process
@@ -108,11 +107,11 @@ type Replica struct {
 
 	rules rules // of flushed prefixes
 
-	sweep   pass // of Dead and Free
-	hunt    pass // of Victim, where live items are rare
-	collect struct {
+	sweep      pass // of Dead and Free
+	victimScan pass // of Victim, where live items are rare
+	collect    struct {
 		pass
-		cut attune.Version // that this pass is about
+		horizon attune.Version // of this pass
 	}
 
 	segs [segments]segment
@@ -146,43 +145,44 @@ func Open(o Options) *Replica {
 	}
 	r.index.Store(total)
 	r.sweep.pos = ^uint32(0)
-	r.hunt.pos = ^uint32(0)
+	r.victimScan.pos = ^uint32(0)
 	return r
 }
 
-// Hash is the hash a key of this shard goes by.
+// Hash returns the hash that identifies a key in this shard.
 func (r *Replica) Hash(text []byte) attune.KeyHash {
 	h := xxh3.Hash128Seed(text, r.seed)
 	return attune.KeyHash{h.Hi, h.Lo}
 }
 
-// Seed is what the hash is keyed by.
+// Seed returns the seed of the hash.
 func (r *Replica) Seed() uint64 { return r.seed }
 
-// segment of a hash: by the top of its first word; its table uses the second.
+// segment selects a segment by the top byte of the hash's first word; its table uses the second
+// word.
 func (r *Replica) segment(h attune.KeyHash) *segment { return &r.segs[h[0]>>56] }
 
 // now is this replica's own clock, for recency and statistics: an entry's time.
-// What a client is told never depends on it.
+// Responses to clients never depend on it.
 func (r *Replica) now() uint64 {
 	return r.after(time.Since(r.start))
 }
 
 func (r *Replica) after(d time.Duration) uint64 { return since(r.began + d.Milliseconds()) }
 
-// Passed tells how late it is, in unix milliseconds, where items expire by another clock
-// than this machine's: else one that has expired would count as evicted.
-func (r *Replica) Passed(now int64) { r.passed.Store(since(now)) }
+// SetTime sets the current time, in unix milliseconds, if items expire by a clock other than this
+// machine's. Without it an expired item would count as evicted.
+func (r *Replica) SetTime(now int64) { r.expiryTime.Store(since(now)) }
 
-// expired reports whether e has expired, for statistics: by what Passed told, or at now.
+// expired reports whether e has expired, for statistics: at the time of SetTime, or else at now.
 func (r *Replica) expired(e *entry, now uint64) bool {
-	if told := r.passed.Load(); told != 0 {
-		now = told
+	if set := r.expiryTime.Load(); set != 0 {
+		now = set
 	}
 	return e.expired(now)
 }
 
-// lookup finds a key's entry, unless it is dead or a flush killed it.
+// lookup finds a key's entry, unless it is a tombstone or was flushed.
 func (r *Replica) lookup(s *segment, h attune.KeyHash) *entry {
 	return r.visible(s, &attune.Key{Hash: h})
 }
@@ -191,7 +191,7 @@ func (r *Replica) lookup(s *segment, h attune.KeyHash) *entry {
 func (r *Replica) visible(s *segment, key *attune.Key) *entry {
 	e, _ := s.find(key.Hash)
 	switch {
-	case e == nil || e.dead():
+	case e == nil || e.isTombstone():
 		return nil
 	case uint64(e.version) <= r.floor.Load() || r.hidden(e, key.Text):
 		s.flushed++
@@ -205,9 +205,9 @@ func (r *Replica) bump(e *entry) {
 	e.meta |= metaFetched
 }
 
-// Peek returns what the index knows of a key, without its Value: the zero Item
-// if nothing. The item may be expired. With bump the item counts as read; the
-// returned Item is as it was before.
+// Peek returns the indexed metadata of a key, without its Value, or the zero Item if it is absent.
+// The item may be expired. With bump the item counts as read; the returned Item has the state
+// before that.
 func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
@@ -239,10 +239,10 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 	}
 	var got Got
 	for range maxReads {
-		it, ok, err := r.Here(key, &got, bump)
+		it, ok, err := r.TryGet(key, &got, bump)
 		if ok {
 			if n := len(it.Value); n > 0 && n < kvadapter.Large {
-				it.Value = append(buf[:0], it.Value...) // others may have it, too
+				it.Value = append(buf[:0], it.Value...) // it may be shared
 			}
 			return it, err
 		}
@@ -285,20 +285,19 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	return nil
 }
 
-// Got is what a backend outside this process has of a key, for the bytes that the index named when
-// it was asked.
+// Got is the result of reading a key from an external backend, for the version that was in the
+// index when the read began.
 type Got = writebehind.Got
 
-// Here is Get for as much as can be said without waiting for a backend outside this
-// process. ok says that this is the answer: key is absent, or its bytes are in the
-// stage or among the hot ones, or they are what got has, or got says that they are
-// lost, or why they could not be had. A Value is shared and must not be modified.
-// If not ok, they must be fetched: the item does not count as read yet, and another
-// Here with what was got then is the answer, unless the key was written meanwhile.
+// TryGet is Get without waiting for an external backend. ok reports that the result is final: the
+// key is absent; its bytes are in the write-behind queue, the hot cache or got; or got shows that
+// they are lost, or has the error of reading them. A Value is shared and must not be modified. If
+// not ok, the item does not count as read yet. The caller fetches the bytes and calls TryGet again
+// with the result, which is then final unless the key was written meanwhile.
 //
-// So what is fetched is bytes and no more: which of them are an answer the index
-// says when it is given, and reads that are answered in order see things in order.
-func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok bool, err error) {
+// A fetch thus supplies only bytes. The index selects the version at the time of the response, so
+// reads that are answered in order observe writes in order.
+func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, ok bool, err error) {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,7 +318,7 @@ func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok 
 	case got.Stored != 0 && got.Err == nil && r.wrote(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
 		s.hotMisses++
-		if h := r.hot.Load(); bump && (it.Fetched || h.roomy()) {
+		if h := r.hot.Load(); bump && (it.Fetched || h.hasRoom()) {
 			h.add(key.Hash, got.Record)
 		}
 	case got.Stored != it.Stored:
@@ -336,7 +335,7 @@ func (r *Replica) Here(key attune.Key, got *Got, bump bool) (it attune.Item, ok 
 	return it, true, err
 }
 
-// isHot sets it's Value if it is among the hot ones.
+// isHot sets it's Value if it is in the hot cache.
 func (r *Replica) isHot(it *attune.Item, h attune.KeyHash) bool {
 	rec, ok := r.hot.Load().get(h)
 	if ok = ok && r.wrote(it, &rec); ok {
@@ -346,7 +345,7 @@ func (r *Replica) isHot(it *attune.Item, h attune.KeyHash) bool {
 }
 
 // Lacks reports whether the bytes of a key must be fetched before it can be read,
-// and notes in got which.
+// and records their version and size in got.
 func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
@@ -366,9 +365,9 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 // PrefetchSteps is the number of steps of Prefetch.
 const PrefetchSteps = 3
 
-// Prefetch has the processor fetch what a lookup of key will touch: the table in step 0, then the
-// entry, then the record. Each step needs the memory of the one before, so a caller takes it for many
-// keys before it takes the next.
+// Prefetch loads the memory that a lookup of key will touch into the CPU cache: the table in step
+// 0, then the entry, then the record. Each step reads the memory of the previous one, so a caller
+// runs a step for many keys before it runs the next.
 func (r *Replica) Prefetch(key attune.KeyHash, step int) {
 	s := r.segment(key)
 	s.mu.Lock()
@@ -391,9 +390,8 @@ func (r *Replica) stamp(it *attune.Item) kvadapter.Stamp {
 	return kvadapter.Stamp{Gen: r.gen, Version: it.Stored}
 }
 
-// wrote reports whether rec is what the change that stored it wrote. The size
-// is compared because another program that appends to an item in a shared backend
-// leaves the stamp as it was.
+// wrote reports whether rec holds the stored version of the item. The size is compared because
+// another program that appends to an item in a shared backend leaves the stamp unchanged.
 func (r *Replica) wrote(it *attune.Item, rec *kvadapter.Record) bool {
 	return rec.Stamp == r.stamp(it) && len(rec.Value) == it.Size
 }
@@ -409,6 +407,6 @@ func notNil(v []byte) []byte {
 // Queue is the write-behind queue of the backend, which is empty if that is in this process.
 func (r *Replica) Queue() *writebehind.Queue { return r.queue }
 
-// Immediate reports whether the backend is in this process: then Settle never
-// waits, and Get never fails for want of a server.
+// Immediate reports whether the backend is in this process: then AwaitStored never
+// waits, and Get never fails because a server is unavailable.
 func (r *Replica) Immediate() bool { return r.memory != nil }

@@ -34,7 +34,7 @@ func mustApply(t testing.TB, r *Replica, c *attune.Change) {
 	if !applied || err != nil {
 		t.Fatalf("Apply = %v, %v", applied, err)
 	}
-	if err := r.Settle(context.Background(), c); err != nil {
+	if err := r.AwaitStored(context.Background(), c); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -166,7 +166,7 @@ func TestTouchMovesNoBytes(t *testing.T) {
 			if got.Version != 20 || got.Stored != 10 || got.CAS != 10 || got.Expires != 1800000000000 {
 				t.Errorf("%+v", got)
 			}
-			if st := r.Stats(); st.Stored != 1 || st.Items != 1 || st.Bytes != 6 || st.Staged != 0 {
+			if st := r.Stats(); st.Stored != 1 || st.Items != 1 || st.Bytes != 6 || st.Queued != 0 {
 				t.Errorf("%+v", st)
 			}
 		})
@@ -250,8 +250,8 @@ func TestLostBytesAreGone(t *testing.T) {
 		gone.Stamp(11)
 		mustApply(t, r, &gone)
 		mustMiss(t, r, key)
-		if st := r.Stats(); st.Gone != 7 || st.Strange != 6 {
-			t.Errorf("%d reads counted as gone, %d because of other bytes", st.Gone, st.Strange)
+		if st := r.Stats(); st.Gone != 7 || st.Mismatched != 6 {
+			t.Errorf("%d reads counted as gone, %d because of other bytes", st.Gone, st.Mismatched)
 		}
 	}
 }
@@ -372,12 +372,12 @@ func TestWhatIsStagedOnlyGetsNewer(t *testing.T) {
 	r.queue.Release(key.Hash, 31)
 	r.held.Store(false)
 	for _, c := range []*attune.Change{&gone, newer} {
-		if err := r.Settle(ctx, c); err != nil {
+		if err := r.AwaitStored(ctx, c); err != nil {
 			t.Fatal(err)
 		}
 	}
 	mustGet(t, r, key, "newer")
-	// Nothing is staged any more, so nothing can be mixed up.
+	// Nothing is queued any more, so nothing can be mixed up.
 	last := removal(&entry{hash: key.Hash, version: 31})
 	last.Key.Text = key.Text
 	last.Stamp(40)

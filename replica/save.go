@@ -29,10 +29,10 @@ const (
 	// segment's lock: ten microseconds' work.
 	saveItems = 32
 	saveBytes = 64 << 10
-	// touchCost is about what a hash in a part's set takes, in bytes.
+	// touchCost is the approximate size of a hash in a part's set, in bytes.
 	touchCost = 40
-	// lostMost is how many items without their bytes are noted.
-	lostMost = 1 << 16
+	// maxLost is how many items without their bytes are noted.
+	maxLost = 1 << 16
 )
 
 // Save is a snapshot of all items with their bytes, read while they change.
@@ -41,8 +41,9 @@ const (
 // changes. Copies are read before anything else, so the memory for them depends on how slow the
 // reader is. It is bounded: see [ErrSaveBehind].
 //
-// A [Cut] copies pages of the index, and the bytes would have to be fetched later, when they may
-// have changed. There is one at a time, for the engines, which should not wait for a snapshot.
+// An [IndexSnapshot] copies pages of the index, and the bytes would have to be fetched later, when
+// they may have changed. There is one at a time, for the engines, which should not wait for a
+// snapshot.
 type Save struct {
 	replica *Replica
 	scanner kvadapter.Scanner
@@ -89,7 +90,7 @@ type part struct {
 }
 
 // Save takes a snapshot: every change that was applied before is in the Save, none that comes later
-// is. now, in unix milliseconds, says what has expired. limit, in bytes, bounds the copies of items
+// is. now, in unix milliseconds, determines expiry. limit, in bytes, bounds the copies of items
 // that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
 	sv := &Save{replica: r, now: since(now), limit: limit}
@@ -155,7 +156,7 @@ func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given,
 // Each ends with fn's error, and is called once. Errors: [ErrSaveBehind], [ErrSaveReplaced], the
 // backend's, fn's.
 func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) error) error {
-	give := func(s *saved) error { return sv.give(s.text, s.item, fn) }
+	give := func(s *saved) error { return sv.emit(s.text, s.item, fn) }
 	var err error
 	if sv.replica.memory != nil {
 		err = sv.walk(give)
@@ -163,13 +164,13 @@ func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) er
 		err = sv.scan(ctx, give)
 	}
 	if err == nil {
-		err = sv.giveAside(give)
+		err = sv.emitCopied(give)
 	}
 	return err
 }
 
 // Lacking returns those of keys whose items are missing, and these items without their bytes. A
-// caller that gets the bytes of version Stored elsewhere passes them to [Save.Give]. It is called
+// caller that gets the bytes of version Stored elsewhere passes them to [Save.Emit]. It is called
 // after Each has returned. Errors: the backend's.
 func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, items []attune.Item, err error) {
 	for _, key := range keys {
@@ -186,7 +187,7 @@ func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attun
 			}
 		}
 		if lost && it.Stored <= sv.rules.floor(sv.replica, key.Text) {
-			_ = sv.Give(key, it, nil) // it is only counted
+			_ = sv.Emit(key, it, nil) // it is only counted
 		} else if lost {
 			lacking, items = append(lacking, key), append(items, it)
 		}
@@ -194,9 +195,9 @@ func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attun
 	return lacking, items, nil
 }
 
-// Give calls fn with an item of [Save.Lacking], as Each would have, once it has its
+// Emit calls fn with an item of [Save.Lacking], as Each would have, once it has its
 // bytes. Errors: fn's.
-func (sv *Save) Give(key attune.Key, it attune.Item, fn func(key []byte, it attune.Item) error) error {
+func (sv *Save) Emit(key attune.Key, it attune.Item, fn func(key []byte, it attune.Item) error) error {
 	s := sv.replica.segment(key.Hash)
 	s.mu.Lock()
 	if s.part != nil && s.part.save == sv {
@@ -207,11 +208,11 @@ func (sv *Save) Give(key attune.Key, it attune.Item, fn func(key []byte, it attu
 	sv.mu.Lock()
 	delete(sv.lost, key.Hash)
 	sv.mu.Unlock()
-	return sv.give(key.Text, it, fn)
+	return sv.emit(key.Text, it, fn)
 }
 
-// give counts an item as found, and calls fn unless its prefix was flushed.
-func (sv *Save) give(text []byte, it attune.Item, fn func(key []byte, it attune.Item) error) error {
+// emit counts an item as found, and calls fn unless its prefix was flushed.
+func (sv *Save) emit(text []byte, it attune.Item, fn func(key []byte, it attune.Item) error) error {
 	sv.given++
 	if it.Stored <= sv.rules.floor(sv.replica, text) {
 		return nil
@@ -219,20 +220,20 @@ func (sv *Save) give(text []byte, it attune.Item, fn func(key []byte, it attune.
 	return fn(text, it)
 }
 
-// lose notes an item whose bytes were looked for, and are not here.
+// lose notes an item whose bytes were not found.
 func (sv *Save) lose(h attune.KeyHash, it attune.Item) {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
 	if sv.lost == nil {
 		sv.lost = make(map[attune.KeyHash]attune.Item)
 	}
-	if len(sv.lost) < lostMost {
+	if len(sv.lost) < maxLost {
 		sv.lost[h] = it
 	}
 }
 
-// giveAside emits the copied items.
-func (sv *Save) giveAside(give func(*saved) error) error {
+// emitCopied emits the copied items.
+func (sv *Save) emitCopied(give func(*saved) error) error {
 	sv.mu.Lock()
 	aside, err := sv.aside, sv.err
 	sv.aside = nil
@@ -253,7 +254,7 @@ func (sv *Save) walk(give func(*saved) error) error {
 	var batch [saveItems]saved
 	for i := range sv.parts {
 		for more := true; more; {
-			if err := sv.giveAside(give); err != nil {
+			if err := sv.emitCopied(give); err != nil {
 				return err
 			}
 			var n int
@@ -346,7 +347,7 @@ func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
 	var to saved
 	var failed error
 	err := sv.scanner.Scan(ctx, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if failed = sv.giveAside(give); failed != nil {
+		if failed = sv.emitCopied(give); failed != nil {
 			return false
 		}
 		key := attune.Key{Text: text, Hash: sv.replica.Hash(text)}
@@ -366,7 +367,7 @@ func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
 		}
 		it.Value = notNil(rec.Value)
 		to.text, to.item = text, it
-		sv.paid(key.Hash)
+		sv.markRead(key.Hash)
 		failed = give(&to)
 		return failed == nil
 	})
@@ -399,8 +400,8 @@ func (sv *Save) wanted(h attune.KeyHash) (it attune.Item, ok bool) {
 	return e.full(), true
 }
 
-// paid records that the bytes of an item were read.
-func (sv *Save) paid(h attune.KeyHash) {
+// markRead records that the bytes of an item were read.
+func (sv *Save) markRead(h attune.KeyHash) {
 	s := sv.replica.segment(h)
 	s.mu.Lock()
 	delete(s.part.owed, h)
@@ -425,7 +426,7 @@ func (sv *Save) fail(err error) {
 	}
 }
 
-// leaves is called before e changes in what is replicated, is removed, or loses its
+// leaves is called before e changes a replicated field, is removed, or loses its
 // bytes.
 func (s *segment) leaves(e *entry) {
 	if s.part != nil {

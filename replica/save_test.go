@@ -55,7 +55,7 @@ func do(t testing.TB, r *Replica, c attune.Change) {
 		applied, err = r.Apply(&c)
 	}
 	if err == nil && applied {
-		err = r.Settle(context.Background(), &c)
+		err = r.AwaitStored(context.Background(), &c)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 				}
 				got[text] = true
 				for _, c := range unsettled {
-					if err := m.r.Settle(t.Context(), c); err != nil {
+					if err := m.r.AwaitStored(t.Context(), c); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -307,14 +307,14 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 			t.Errorf("with all that is written and no room for it: %v", err)
 		}
 		var index bytes.Buffer
-		cut, err := m.r.Cut()
+		snap, err := m.r.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := cut.WriteTo(&index); err != nil {
+		if _, err := snap.WriteTo(&index); err != nil {
 			t.Fatal(err)
 		}
-		cut.Close()
+		snap.Close()
 		install := sync.OnceFunc(func() {
 			if err := m.r.Install(&index); err != nil {
 				t.Fatal(err)
@@ -370,7 +370,7 @@ func TestSaveTellsWhatIsMissing(t *testing.T) {
 		}
 		items[0].Value = []byte("found")
 		given := ""
-		err = sv.Give(lacking[0], items[0], func(key []byte, it attune.Item) error { given = string(key) + string(it.Value); return nil })
+		err = sv.Emit(lacking[0], items[0], func(key []byte, it attune.Item) error { given = string(key) + string(it.Value); return nil })
 		if err != nil || given != m.keys[3]+"found" || sv.Missing() != 0 {
 			t.Errorf("given %q, %v; %d missing", given, err, sv.Missing())
 		}

@@ -86,9 +86,9 @@ func (r *Replica) Restarts() int64 {
 	return 0
 }
 
-// Held is about how many records the backend has, those that the index does not name
+// BackendItems is about how many records the backend has, those that the index does not name
 // included. Errors: [ErrNoCount], the backend's.
-func (r *Replica) Held(ctx context.Context) (int64, error) {
+func (r *Replica) BackendItems(ctx context.Context) (int64, error) {
 	if c, ok := r.backend.(kvadapter.Counter); ok {
 		return c.Items(ctx)
 	}

@@ -14,7 +14,7 @@ type counters struct {
 	expiredUnfetched int64
 	flushed          int64
 	gone             int64
-	strange          int64
+	mismatched       int64
 	hotHits          int64
 	hotMisses        int64
 }
@@ -31,7 +31,7 @@ func (c *counters) expire(e *entry) {
 func (c *counters) lost(others bool) {
 	c.gone++
 	if others {
-		c.strange++
+		c.mismatched++
 	}
 }
 
@@ -43,7 +43,7 @@ type Stats struct {
 	IndexBytes int64 // memory the index takes
 	UsedBytes  int64 // IndexBytes without tombstones, plus an in-process backend
 	Limit      int64 // on UsedBytes; 0 is none
-	Staged     int64 // keys in the write-behind queue
+	Queued     int64 // keys in the write-behind queue
 	HotBytes   int64 // memory the hot values take, besides UsedBytes
 	Prefixes   int64 // flushed ones whose rules are not removed yet
 
@@ -54,7 +54,7 @@ type Stats struct {
 	ExpiredUnfetched int64 // of these, never read
 	Flushed          int64 // lookups that found a flushed item
 	Gone             int64 // reads that found the index entry and not its bytes
-	Strange          int64 // of these, the backend had others, with another stamp or size
+	Mismatched       int64 // of these, the backend had others, with another stamp or size
 	Damages          int64 // times that the backend dropped damaged data
 
 	HotHits    int64 // reads served by the hot cache
@@ -64,8 +64,8 @@ type Stats struct {
 
 // Stats sums the counters, not atomically.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Staged: r.queue.Len()}
-	if m, ok := r.backend.(kvadapter.Mender); ok {
+	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
+	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
 		st.Damages = m.Damages()
 	}
 	st.Prefixes = int64(r.Prefixes())
@@ -81,7 +81,7 @@ func (r *Replica) Stats() Stats {
 		st.ExpiredUnfetched += s.expiredUnfetched
 		st.Flushed += s.flushed
 		st.Gone += s.gone
-		st.Strange += s.strange
+		st.Mismatched += s.mismatched
 		st.HotHits += s.hotHits
 		st.HotMisses += s.hotMisses
 		s.mu.Unlock()
@@ -101,7 +101,7 @@ func (st *Stats) Add(o Stats) {
 	st.IndexBytes += o.IndexBytes
 	st.UsedBytes += o.UsedBytes
 	st.Limit += o.Limit
-	st.Staged += o.Staged
+	st.Queued += o.Queued
 	st.Stored += o.Stored
 	st.Evicted += o.Evicted
 	st.EvictedUnfetched += o.EvictedUnfetched
@@ -109,7 +109,7 @@ func (st *Stats) Add(o Stats) {
 	st.ExpiredUnfetched += o.ExpiredUnfetched
 	st.Flushed += o.Flushed
 	st.Gone += o.Gone
-	st.Strange += o.Strange
+	st.Mismatched += o.Mismatched
 	st.Damages += o.Damages
 	st.HotBytes += o.HotBytes
 	st.HotHits += o.HotHits
@@ -119,7 +119,7 @@ func (st *Stats) Add(o Stats) {
 
 // Counters returns the metrics that count since Open, without the others.
 func (st Stats) Counters() Stats {
-	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Staged, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
+	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Queued, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
 	st.Prefixes = 0
 	return st
 }

@@ -63,7 +63,7 @@ func stress(t *testing.T, o Options) {
 			var applied []*attune.Change
 			settled := func() {
 				for _, c := range applied {
-					if err := r.Settle(ctx, c); err != nil {
+					if err := r.AwaitStored(ctx, c); err != nil {
 						gone := removal(&entry{hash: c.Key.Hash, version: c.Item.Version})
 						gone.Stamp(next())
 						_, _ = r.Apply(&gone)
@@ -106,7 +106,7 @@ func stress(t *testing.T, o Options) {
 				case err != nil && !errors.Is(err, ErrGone) && !errors.Is(err, ErrBusy) && !errors.Is(err, kvadapter.ErrUnavailable):
 					t.Error(err)
 				}
-				if it, here, err := r.Here(key, new(Got), true); here && err == nil && it.Version != 0 {
+				if it, here, err := r.TryGet(key, new(Got), true); here && err == nil && it.Version != 0 {
 					check(key, it)
 				}
 				if rand.N(4) == 0 {
@@ -122,7 +122,7 @@ func stress(t *testing.T, o Options) {
 		})
 	}
 	wait.Wait()
-	eventually(func() bool { return r.Stats().Staged == 0 })
+	eventually(func() bool { return r.Stats().Queued == 0 })
 	if b, ok := backend.(*remote); ok {
 		b.failOnce = 0
 	}

@@ -27,7 +27,7 @@ type Event struct {
 	Verb    Verb
 	Key     string // empty where only the hash is known: see [NewWatch]
 	Hash    attune.KeyHash
-	Version attune.Version // of the change; of what was evicted or expired
+	Version attune.Version // of the change; of the evicted or expired item
 	Size    int            // of the value, in bytes
 	Expires int64          // unix milliseconds; 0 is never
 	Time    int64          // when it took effect here, unix milliseconds
@@ -91,8 +91,8 @@ func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
 	}
 }
 
-// tell sends the event to the watchers of its key, without blocking.
-func (r *Replica) tell(ws *[]*Watch, ev Event) {
+// notify sends the event to the watchers of its key, without blocking.
+func (r *Replica) notify(ws *[]*Watch, ev Event) {
 	ev.From = r
 	for _, w := range *ws {
 		if !strings.HasPrefix(ev.Key, w.prefix) && (ev.Verb != VerbFlush || !strings.HasPrefix(w.prefix, ev.Key)) {
@@ -107,8 +107,8 @@ func (r *Replica) tell(ws *[]*Watch, ev Event) {
 	}
 }
 
-// tellChange reports c, which is about to take effect over e, nil for none.
-func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
+// notifyChange reports c, which is about to take effect over e, nil for none.
+func (r *Replica) notifyChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
 	if there && c.Item.Deleted && r.hidden(e, c.Key.Text) {
 		return // the flush has had its event
@@ -120,7 +120,7 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 	switch {
 	case c.Item.Deleted && (c.Key.Text == nil || evicts(c)):
 		if there {
-			r.tellRemoval(ws, e)
+			r.notifyRemoval(ws, e)
 		}
 		return
 	case c.Item.Deleted:
@@ -132,22 +132,22 @@ func (r *Replica) tellChange(ws *[]*Watch, c *attune.Change, e *entry) {
 		text, _ := r.textOf(e)
 		ev.Key = string(text)
 	}
-	r.tell(ws, ev)
+	r.notify(ws, ev)
 }
 
-// tellRule sends the event of the flush of a prefix.
-func (r *Replica) tellRule(ws *[]*Watch, c *attune.Change) {
+// notifyRule sends the event of the flush of a prefix.
+func (r *Replica) notifyRule(ws *[]*Watch, c *attune.Change) {
 	if len(c.Key.Text) <= secretLen {
 		for _, w := range *ws {
 			w.lost.Add(1)
 		}
 		return
 	}
-	r.tell(ws, Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version, Time: int64(r.now()) + epoch})
+	r.notify(ws, Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version, Time: int64(r.now()) + epoch})
 }
 
-// tellRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
-func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
+// notifyRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
+func (r *Replica) notifyRemoval(ws *[]*Watch, e *entry) {
 	if e.version <= r.Floor() {
 		return
 	}
@@ -163,5 +163,5 @@ func (r *Replica) tellRemoval(ws *[]*Watch, e *entry) {
 	if r.expired(e, now) {
 		ev.Verb = VerbExpire
 	}
-	r.tell(ws, ev)
+	r.notify(ws, ev)
 }

@@ -159,9 +159,9 @@ func TestLook(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := choosy(Open(Options{Backend: b, Gen: 1, HotCache: 1 << 20}))
 			k := keyOf(r, "k")
-			look := func(state State, bytes Where, v attune.Version) Look {
+			look := func(state State, bytes Where, v attune.Version) KeyInfo {
 				t.Helper()
-				l := r.Look(t.Context(), k)
+				l := r.Inspect(t.Context(), k)
 				if l.State != state || l.Bytes != bytes || l.Item.Version != v || l.Item.Fetched {
 					t.Errorf("%+v, want %s, %q and version %d", l, state, bytes, v)
 				}
@@ -176,9 +176,9 @@ func TestLook(t *testing.T) {
 			stored := InMemory
 			if name == "remote" {
 				stored = InStore
-				look(Present, Staged, 10)
+				look(Present, Queued, 10)
 			}
-			if err := r.Settle(t.Context(), c); err != nil {
+			if err := r.AwaitStored(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
 			if l := look(Present, stored, 10); l.Item.Flags != 7 || l.Item.Size != 5 || l.Item.Expires != epoch+1 || l.Item.Stored != 10 {
@@ -190,16 +190,16 @@ func TestLook(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if l := r.Look(t.Context(), k); l.Bytes != InHot {
+				if l := r.Inspect(t.Context(), k); l.Bytes != InHot {
 					t.Errorf("%+v, want it hot", l)
 				}
 				r.hot.Load().drop(k.Hash)
 				f.store.forget(k.Hash)
-				if l := r.Look(t.Context(), k); l.Bytes != Lost {
+				if l := r.Inspect(t.Context(), k); l.Bytes != Lost {
 					t.Errorf("%+v, want its bytes missing", l)
 				}
 				f.failOnce = 1
-				if l := r.Look(t.Context(), k); l.Bytes != Unknown || l.Err == nil {
+				if l := r.Inspect(t.Context(), k); l.Bytes != Unknown || l.Err == nil {
 					t.Errorf("%+v, want no reply", l)
 				}
 			}
@@ -213,7 +213,7 @@ func TestLook(t *testing.T) {
 	mustMerge(t, r, whole(r, "b", 30, 30))
 	mustMerge(t, r, lost(r, "b", 30))
 	for key, want := range map[string]State{"a": Deleted, "b": Evicted} {
-		if l := r.Look(t.Context(), keyOf(r, key)); l.State != want || l.Item.Version == 0 {
+		if l := r.Inspect(t.Context(), keyOf(r, key)); l.State != want || l.Item.Version == 0 {
 			t.Errorf("%s: %+v, want %s", key, l, want)
 		}
 	}

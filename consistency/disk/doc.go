@@ -11,7 +11,7 @@
 //	segment.go   segments: appending and reading records
 //	state.go     states: writing and reading them
 //	content.go   the beginning of the states of both engines
-//	rest.go      reading what is left of a damaged directory
+//	salvage.go   reading the intact parts of a damaged directory
 //	supersede.go the directory of a controller with several shards
 //	record.go    the format of records in all files
 //	files*.go    the lock, and all changes of the directory

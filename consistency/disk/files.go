@@ -71,7 +71,7 @@ const (
 
 	lockName      = "lock"
 	identityName  = "identity"
-	copyName      = "identity-copy" // of it, for Rest alone
+	copyName      = "identity-copy" // of it, for Salvage alone
 	outdatedName  = "outdated"      // marks an older copy: see files.Outdated
 	segmentPrefix = "log-"
 	statePrefix   = "state-"

@@ -84,7 +84,7 @@ func TestAnotherFormatIsNoDamage(t *testing.T) {
 	for _, format := range []Format{Raft, Journal, Journal + 1} {
 		f := taken(t, t.TempDir(), OS)
 		c := f.found(format, me)
-		if err := f.writeCharter(&c); err != nil {
+		if err := f.writeManifest(&c); err != nil {
 			t.Fatal(err)
 		}
 		for _, as := range []Format{Raft, Journal} {
@@ -104,7 +104,7 @@ func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	for n := range 3 {
 		c := f.found(Raft, me)
-		if err := f.writeCharter(&c); err != nil {
+		if err := f.writeManifest(&c); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Truncate(f.path(identityName), 20); err != nil {
@@ -244,7 +244,7 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 func TestARepeatedBootID(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	c := f.found(Raft, me)
-	if err := f.writeCharter(&c); err != nil {
+	if err := f.writeManifest(&c); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := f.examine(Raft); err != nil {

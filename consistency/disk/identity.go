@@ -80,14 +80,14 @@ const (
 	raftHead = 40
 	// maxIdentity bounds an identity file's record.
 	maxIdentity = 1 << 10
-	charterLen  = 1 + 8 + 1      // up to where a journal was closed
+	manifestLen = 1 + 8 + 1      // up to where a journal was closed
 	closedLen   = 1 + 8          // up to the boot; of journals alone
 	idLen       = 8 + 16 + 4 + 8 // from the boot to the name
 )
 
-// Charter is the content of the identity file. It is always synced, so that it never overstates the
+// Manifest is the content of the identity file. It is always synced, so that it never overstates the
 // durability of the other files.
-type Charter struct {
+type Manifest struct {
 	Format Format
 	Nonce  uint64 // of this log: files with another are foreign
 	Sync   Sync   // durability of the other files
@@ -97,17 +97,17 @@ type Charter struct {
 	ID     Identity
 }
 
-// sealedAt prefixes the boot field of a closed Raft charter. With [Always] every release
+// sealedAt prefixes the boot field of a closed Raft manifest. With [Always] every release
 // accepts the directory as complete and ignores the boot, so releases that do not know
 // this seal open it on any machine, too.
 const sealedAt = "sealed at "
 
-// found returns the charter of a new log.
-func (f *files) found(format Format, id Identity) Charter {
-	return Charter{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
+// found returns the manifest of a new log.
+func (f *files) found(format Format, id Identity) Manifest {
+	return Manifest{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
 }
 
-func (c *Charter) encode() []byte {
+func (c *Manifest) encode() []byte {
 	b := make([]byte, HeadLen, 128)
 	b = append(b, byte(c.Format))
 	b = le.AppendUint64(b, c.Nonce)
@@ -140,21 +140,21 @@ var ErrFormat = errors.New("its data was written by another version of attune, o
 
 // decode takes the payload of the identity file's record, which is to be of that
 // format. Errors: ErrBad, ErrFormat.
-func (c *Charter) decode(b []byte, format Format) error {
+func (c *Manifest) decode(b []byte, format Format) error {
 	if len(b) < 1 {
 		return ErrBad
 	}
 	if c.Format = Format(b[0]); c.Format != format {
 		return ErrFormat
 	}
-	if len(b) < charterLen {
+	if len(b) < manifestLen {
 		return ErrBad
 	}
 	c.Nonce, c.Sync = le.Uint64(b[1:]), Sync(b[9])
 	if c.Sync != OS && c.Sync != Always {
 		return ErrBad
 	}
-	b = b[charterLen:]
+	b = b[manifestLen:]
 	if format == Journal {
 		if len(b) < closedLen || b[0] > 1 || b[8] >= 0x80 {
 			return ErrBad
@@ -190,10 +190,10 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[1:end]), b[end:], true
 }
 
-// readCharter reads the identity file of that name. Errors: ErrBad, ErrFormat, those of
+// readManifest reads the identity file of that name. Errors: ErrBad, ErrFormat, those of
 // reading.
-func (f *files) readCharter(name string, format Format) (Charter, error) {
-	var c Charter
+func (f *files) readManifest(name string, format Format) (Manifest, error) {
+	var c Manifest
 	file, err := os.Open(f.path(name))
 	if err != nil {
 		return c, err
@@ -219,20 +219,20 @@ func (f *files) readCharter(name string, format Format) (Charter, error) {
 
 // seal records that the segments end at end, and that all files are synced; adopt
 // revokes that before the next write. Nothing may write to the directory meanwhile.
-func (f *files) seal(c Charter, end uint64) error {
+func (f *files) seal(c Manifest, end uint64) error {
 	if f.Sync == OS {
 		if err := f.syncAll(); err != nil {
 			return err
 		}
 	}
 	c.Closed, c.End = true, end
-	return f.writeCharter(&c)
+	return f.writeManifest(&c)
 }
 
-// writeCharter replaces the identity file atomically, and syncs. After an error it is unknown
+// writeManifest replaces the identity file atomically, and syncs. After an error it is unknown
 // whether the old or the new one is there. The copy proves nothing, as earlier releases do not
 // update it.
-func (f *files) writeCharter(c *Charter) error {
+func (f *files) writeManifest(c *Manifest) error {
 	if err := f.writeIdentity(copyName, c); err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func (f *files) writeCharter(c *Charter) error {
 	return f.syncDir()
 }
 
-func (f *files) writeIdentity(name string, c *Charter) error {
+func (f *files) writeIdentity(name string, c *Manifest) error {
 	tmp := name + tmpSuffix
 	if err := f.remove(tmp); err != nil {
 		return err

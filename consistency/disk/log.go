@@ -33,14 +33,14 @@ type Log struct {
 	state bool // there is one, with number saved
 
 	// mu guards what follows, and the order of records: it is held while one is written.
-	mu      sync.Mutex
-	charter Charter
-	known   bool // there is an identity, that of charter
-	shut    bool
-	closed  []segment // those before active, ascending
-	active  *active   // nil before Start
-	buf     []byte
-	failed  error // of a write or sync: nothing is written after it
+	mu       sync.Mutex
+	manifest Manifest
+	known    bool // there is an identity, that of manifest
+	shut     bool
+	closed   []segment // those before active, ascending
+	active   *active   // nil before Start
+	buf      []byte
+	failed   error // of a write or sync: nothing is written after it
 }
 
 // segment is a file that is not written any more. A state needs it if its number is below end.
@@ -94,7 +94,7 @@ func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, er
 func (l *Log) Identity() (Identity, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.charter.ID, l.known
+	return l.manifest.ID, l.known
 }
 
 // usable returns why the log cannot be written, or nil. mu is held.
@@ -110,11 +110,11 @@ func (l *Log) usable() error {
 	return nil
 }
 
-// now returns the charter, and the error of usable.
-func (l *Log) now() (Charter, error) {
+// now returns the manifest, and the error of usable.
+func (l *Log) now() (Manifest, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.charter, l.usable()
+	return l.manifest, l.usable()
 }
 
 // fail makes all later writes fail. mu is held.
@@ -146,10 +146,10 @@ func (l *Log) Start(id Identity) error {
 
 // start writes the identity file last: without it the other files are invalid.
 func (l *Log) start(id Identity) error {
-	if l.charter.ID = id; l.files == nil {
+	if l.manifest.ID = id; l.files == nil {
 		return nil
 	}
-	l.charter = l.found(l.format, id)
+	l.manifest = l.found(l.format, id)
 	if err := l.clear(); err != nil {
 		return l.fail(err)
 	}
@@ -161,8 +161,8 @@ func (l *Log) start(id Identity) error {
 		l.end.Store(first)
 	}
 	var err error
-	if l.active, err = l.newSegment(l.charter.Nonce, first, l.own()); err == nil {
-		err = l.writeCharter(&l.charter)
+	if l.active, err = l.newSegment(l.manifest.Nonce, first, l.own()); err == nil {
+		err = l.writeManifest(&l.manifest)
 	}
 	if err != nil {
 		return l.fail(err)
@@ -183,18 +183,18 @@ func (l *Log) own() []byte {
 func (l *Log) Rename(id Identity) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c := l.charter
+	c := l.manifest
 	err := errors.Join(l.usable(), id.Validate())
 	if err == nil && c.ID.ID != id.ID {
 		err = fmt.Errorf("%x cannot become %x: a new ID needs a new log, see Start", c.ID.ID, id.ID)
 	}
 	if c.ID = id; err == nil && l.files != nil {
-		err = l.writeCharter(&c)
+		err = l.writeManifest(&c)
 	}
 	if err != nil {
 		return fmt.Errorf("rename a data directory: %w", err)
 	}
-	l.charter = c
+	l.manifest = c
 	return nil
 }
 
@@ -234,7 +234,7 @@ func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64
 // roll begins the next segment.
 func (l *Log) roll() error {
 	was := l.active
-	next, err := l.newSegment(l.charter.Nonce, l.format.next(was.number, was.size), l.own())
+	next, err := l.newSegment(l.manifest.Nonce, l.format.next(was.number, was.size), l.own())
 	if err != nil {
 		return err
 	}
@@ -384,9 +384,9 @@ func (l *Log) Replay(c Contents) error {
 	if l.active == nil {
 		return nil
 	}
-	charter, _ := l.now()
+	manifest, _ := l.now()
 	for _, n := range l.segments() {
-		if _, _, err := l.readSegment(&charter, n, false, c); err != nil {
+		if _, _, err := l.readSegment(&manifest, n, false, c); err != nil {
 			return fmt.Errorf("read the log: %w", err)
 		}
 	}
@@ -412,7 +412,7 @@ func (l *Log) close(forget bool) error {
 	}
 	var err error
 	if !forget && l.usable() == nil {
-		err = l.seal(l.charter, l.format.end(l.active.number, l.active.size))
+		err = l.seal(l.manifest, l.format.end(l.active.number, l.active.size))
 	}
 	l.shut = true
 	err = errors.Join(err, l.active.close())

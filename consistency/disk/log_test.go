@@ -122,7 +122,7 @@ func TestLogInMemory(t *testing.T) {
 	if id, known := w.Identity(); err != nil || id != other || !known {
 		t.Error(id, known, err)
 	}
-	if rest, err := w.Rest(); rest != nil || err != nil {
+	if rest, err := w.Salvage(); rest != nil || err != nil {
 		t.Error(rest, err)
 	}
 	if err := errors.Join(w.Close(), w.Forget()); err != nil {

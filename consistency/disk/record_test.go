@@ -91,7 +91,7 @@ func TestHeadFrom(t *testing.T) {
 }
 
 func FuzzIdentity(f *testing.F) {
-	for _, c := range []Charter{
+	for _, c := range []Manifest{
 		{Format: Raft, Nonce: 1, Sync: OS, boot: "boot", ID: me},
 		{Format: Journal, Nonce: 1, Sync: OS, boot: "boot", ID: me},
 		{Format: Journal, Nonce: 1, Sync: Always, Closed: true, End: 9, ID: me},
@@ -101,7 +101,7 @@ func FuzzIdentity(f *testing.F) {
 	f.Add([]byte{2})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, format := range []Format{Raft, Journal} {
-			var c Charter
+			var c Manifest
 			if c.decode(b, format) == nil && (c.Format != format || !bytes.Equal(c.encode()[HeadLen:], b)) {
 				t.Fatal("not written again as read")
 			}

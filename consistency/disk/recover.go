@@ -26,11 +26,11 @@ func Damaged(format string, args ...any) error {
 // recover reads the directory, and makes it the log. If it is not complete, the error is an
 // [Unproven]; if it is empty, there is no identity.
 func (l *Log) recover(c Contents) error {
-	charter, ls, err := l.examine(l.format)
+	manifest, ls, err := l.examine(l.format)
 	if err != nil || ls == nil {
 		return err
 	}
-	n, found, err := l.newestState(charter.Nonce, ls.States, c.State)
+	n, found, err := l.newestState(manifest.Nonce, ls.States, c.State)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (l *Log) recover(c Contents) error {
 	}
 	var size int64
 	for i, n := range run {
-		good, end, err := l.readSegment(&charter, n, i == len(run)-1, c)
+		good, end, err := l.readSegment(&manifest, n, i == len(run)-1, c)
 		if errors.Is(err, ErrBad) {
 			err = Damaged("%v", err)
 		}
@@ -67,21 +67,21 @@ func (l *Log) recover(c Contents) error {
 	newest := l.closed[len(run)-1]
 	l.closed = l.closed[:len(run)-1]
 	// Releases that do not know the seal of a Raft log may have appended after it.
-	if end := l.format.end(newest.number, size); charter.Closed && (end < charter.End || end > charter.End && l.format == Journal) {
-		return Damaged("the log ends at %x, and was closed at %x", end, charter.End)
+	if end := l.format.end(newest.number, size); manifest.Closed && (end < manifest.End || end > manifest.End && l.format == Journal) {
+		return Damaged("the log ends at %x, and was closed at %x", end, manifest.End)
 	}
 	if err := c.Complete(); err != nil {
 		return err
 	}
-	if l.active, err = l.resume(charter.Nonce, newest.number, size); err != nil {
+	if l.active, err = l.resume(manifest.Nonce, newest.number, size); err != nil {
 		return err
 	}
 	l.end.Store(newest.end)
 	if err := l.drop(ls); err != nil {
 		return err
 	}
-	err = l.adopt(&charter)
-	l.charter, l.known = charter, err == nil
+	err = l.adopt(&manifest)
+	l.manifest, l.known = manifest, err == nil
 	return err
 }
 
@@ -102,26 +102,26 @@ func (l *Log) run(all []uint64) ([]uint64, error) {
 
 // examine reads the identity file. There is none if the listing is nil. Errors:
 // [Unproven]; ErrFormat; those of reading.
-func (f *files) examine(format Format) (Charter, *listing, error) {
+func (f *files) examine(format Format) (Manifest, *listing, error) {
 	l, err := f.list()
 	if err != nil {
-		return Charter{}, nil, err
+		return Manifest{}, nil, err
 	}
 	if len(l.asides) > 0 {
 		f.Log.Warn("the data directory contains files that were set aside; remove them when you no longer need them",
 			zap.String("dir", f.Dir), zap.Strings("names", l.asides))
 	}
 	if again, err := f.interrupted(l); again || err != nil {
-		return Charter{}, nil, err
+		return Manifest{}, nil, err
 	}
 	if !l.identity {
 		if len(l.Segments)+len(l.States) > 0 {
-			return Charter{}, l, Damaged("there is no identity file")
+			return Manifest{}, l, Damaged("there is no identity file")
 		}
-		return Charter{}, nil, nil
+		return Manifest{}, nil, nil
 	}
 	f.copied = l.copied
-	c, err := f.readCharter(identityName, format)
+	c, err := f.readManifest(identityName, format)
 	if errors.Is(err, ErrBad) {
 		err = Damaged("the identity file: %v", err)
 	} else if err == nil && l.outdated {
@@ -193,9 +193,9 @@ func (f *files) removeObsolete(l *listing, segments, states []uint64) error {
 	return nil
 }
 
-// adopt unseals the charter and updates its Sync, before any write that is less durable
+// adopt unseals the manifest and updates its Sync, before any write that is less durable
 // or extends the log.
-func (f *files) adopt(c *Charter) error {
+func (f *files) adopt(c *Manifest) error {
 	if !c.Closed && c.Sync == f.Sync && f.copied {
 		return nil
 	}
@@ -205,7 +205,7 @@ func (f *files) adopt(c *Charter) error {
 		}
 	}
 	c.Sync, c.boot, c.Closed, c.End = f.Sync, f.BootID, false, 0
-	return f.writeCharter(c)
+	return f.writeManifest(c)
 }
 
 // clear removes all files but those set aside. The identity is removed first, with a

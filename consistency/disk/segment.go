@@ -89,7 +89,7 @@ func (a *active) close() error {
 // readSegment passes a segment to c. It returns its valid size, and the end of the log
 // there. A torn record ends the newest segment; if that is its head, size is 0. Errors:
 // c's; ErrBad; I/O errors.
-func (f *files) readSegment(in *Charter, n uint64, newest bool, c Contents) (size int64, end uint64, err error) {
+func (f *files) readSegment(in *Manifest, n uint64, newest bool, c Contents) (size int64, end uint64, err error) {
 	file, err := os.Open(f.path(segmentName(n)))
 	if err != nil {
 		return 0, 0, err

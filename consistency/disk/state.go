@@ -197,7 +197,7 @@ func (r *StateReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Next resumes reading after damage, if damage ended it; see [Rest.State].
+// Next resumes reading after damage, if damage ended it; see [Salvage.State].
 func (r *StateReader) Next() bool {
 	if r.missing == nil || !errors.Is(r.err, ErrBad) {
 		return false

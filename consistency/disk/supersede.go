@@ -26,7 +26,7 @@ func Supersede(dir string) error {
 	l, err := f.list()
 	if err == nil {
 		c := f.found(superseded, Identity{ID: 1})
-		err = f.writeCharter(&c)
+		err = f.writeManifest(&c)
 	}
 	if err == nil {
 		err = f.removeObsolete(l, nil, nil)

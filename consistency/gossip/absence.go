@@ -20,13 +20,13 @@ const (
 	// absentAfter is how long a controller may stand still before its peers take over its
 	// keys: silence, less the time since its last digest.
 	absentAfter = silence - idleEvery
-	// returnMost is how long a controller waits for its peers before it is an owner again:
+	// rejoinTimeout is how long a controller waits for its peers before it is an owner again:
 	// they may be gone.
-	returnMost = 2 * time.Second
-	// returnTold is the time for peers to learn that it is an owner again, and for their
+	rejoinTimeout = 2 * time.Second
+	// rejoinDelay is the time for peers to learn that it is an owner again, and for their
 	// last writes to its keys to arrive.
-	returnTold = 3 * digestEvery
-	forEver    = time.Duration(1<<63 - 1)
+	rejoinDelay = 3 * digestEvery
+	forEver     = time.Duration(1<<63 - 1)
 )
 
 // absence tracks this member's own absence.
@@ -36,9 +36,9 @@ type absence struct {
 	until atomic.Int64
 
 	// Guarded by core.mu.
-	since time.Duration // when the absence ended, while catching up; else 0
-	heard time.Duration // of the last digest of a serving peer; 0 never
-	began time.Duration // when since was last set
+	since      time.Duration // when the absence ended, while catching up; else 0
+	lastDigest time.Duration // of the last digest of a serving peer; 0 never
+	began      time.Duration // when since was last set
 }
 
 // absent reports whether this member must not execute read-modify-write commands yet.
@@ -71,24 +71,24 @@ func (h *owners) present(deadline time.Time) bool {
 }
 
 // noticeGap detects an absence of this member when a digest of a serving peer arrives:
-// either no peer was heard for long, or the monotonic clock stopped here, as it does while
+// either no peer has sent a digest for long, or the monotonic clock stopped here, as it does while
 // a machine is suspended.
 func (k *core) noticeGap(p *peer, d *digest, now time.Duration) {
 	suspended := p.steady.known && d.steady != 0 && d.steady-k.steady(now)-p.steady.most > absentAfter.Milliseconds()
-	if suspended || k.unheard(now) {
-		k.comeBack(now)
+	if suspended || k.isolated(now) {
+		k.beginCatchUp(now)
 	}
-	k.away.heard = max(now, 1)
+	k.away.lastDigest = max(now, 1)
 }
 
-// unheard reports whether no serving peer has sent a digest for so long that the peers
+// isolated reports whether no serving peer has sent a digest for so long that the peers
 // have taken over this member's keys.
-func (k *core) unheard(now time.Duration) bool {
-	return k.away.heard != 0 && now-k.away.heard > silence
+func (k *core) isolated(now time.Duration) bool {
+	return k.away.lastDigest != 0 && now-k.away.lastDigest > silence
 }
 
-// comeBack requests full digests to catch up.
-func (k *core) comeBack(now time.Duration) {
+// beginCatchUp requests full digests to catch up.
+func (k *core) beginCatchUp(now time.Duration) {
 	if k.away.since != 0 || !k.synced {
 		return
 	}
@@ -108,7 +108,7 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 	for began := k.clock.mono(); ; {
 		k.mu.Lock()
 		if k.away.since == 0 && k.away.began <= began {
-			k.comeBack(k.clock.mono())
+			k.beginCatchUp(k.clock.mono())
 		}
 		done := k.away.since == 0
 		k.mu.Unlock()
@@ -131,23 +131,23 @@ func (k *core) askAll() {
 	}
 }
 
-// rejoin makes this member an owner again when it has what its peers have. It is called
+// rejoin makes this member an owner again when it has caught up with its peers. It is called
 // on each tick.
 func (k *core) rejoin(now time.Duration) {
 	last := time.Duration(k.away.ticked.Swap(int64(max(now, 1))))
 	if last != 0 && now-last > absentAfter && len(k.near) > 0 {
-		k.comeBack(now)
+		k.beginCatchUp(now)
 		return
 	}
 	if k.away.since == 0 {
 		return
 	}
-	if now-k.away.since < returnMost && slices.ContainsFunc(k.near, k.lacks) {
+	if now-k.away.since < rejoinTimeout && slices.ContainsFunc(k.near, k.lacks) {
 		k.askAll()
 		return
 	}
 	k.away.since = 0
-	k.away.until.Store(int64(now + returnTold))
+	k.away.until.Store(int64(now + rejoinDelay))
 	k.digested = now - idleEvery // send a digest at once
 }
 
@@ -156,7 +156,7 @@ func (k *core) lacks(p *peer) bool {
 	if !p.alive || p.caughtUp {
 		return false
 	}
-	if !p.answered || p.hash != p.told {
+	if !p.answered || p.hash != p.reportedHash {
 		return true
 	}
 	for o, e := range p.vv {

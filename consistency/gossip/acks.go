@@ -45,7 +45,7 @@ func (k *core) await(c *attune.Call) bool {
 		return false
 	}
 	k.acks.queue = append(k.acks.queue, ack{k.own.seq, c})
-	k.env.stir()
+	k.env.scheduleFlush()
 	return true
 }
 
@@ -53,7 +53,7 @@ func (k *core) await(c *attune.Call) bool {
 func (k *core) confirmed() uint64 {
 	want := int(k.acks.want.Load())
 	if want <= 1 {
-		return k.own.told
+		return k.own.reported
 	}
 	var seqs []uint64
 	for _, p := range k.peers {
@@ -65,7 +65,7 @@ func (k *core) confirmed() uint64 {
 	if n < want-1 && want != All {
 		return 0 // too few live peers
 	}
-	seq := k.own.told
+	seq := k.own.reported
 	for range n { // the n-th largest
 		best := -1
 		for i, s := range seqs {
@@ -78,8 +78,8 @@ func (k *core) confirmed() uint64 {
 	return seq
 }
 
-// heard completes the writes that a peer's digest has just acknowledged.
-func (a *acks) heard(k *core) {
+// onDigest completes the writes that a peer's digest has just acknowledged.
+func (a *acks) onDigest(k *core) {
 	if len(a.queue) == 0 {
 		return
 	}
@@ -104,7 +104,7 @@ func (a *acks) note(k *core) {
 		if t == nil {
 			continue
 		}
-		if k.durable() && k.own.told >= w.seq {
+		if k.durable() && k.own.reported >= w.seq {
 			t.Ended("journal", "written to the journal")
 		}
 		for _, p := range k.near {

@@ -25,7 +25,7 @@ import (
 //
 //	PREPARE  Each member advances its clock beyond the horizon, so that it issues no
 //	         version below it any more, and responds with the number of its newest update:
-//	         all of its updates below the horizon are among those. This is its vow. While
+//	         all of its updates below the horizon are among those. This is its promise. While
 //	         it holds, the member accepts no changes from members that take no part (bars).
 //	gather   A member that left the cluster may have sent updates to some members only.
 //	         Version vectors do not show that, as updates that arrived out of order, or in
@@ -37,8 +37,8 @@ import (
 //	COMMIT   Sent to all members. One that misses it learns the horizon by a digest.
 //
 // Whatever frames are lost, no member drops anything that another one lacks: a horizon that one
-// member uses was covered by all. A member without a vow for it, because it was absent, or
-// because its vow had just ended, may have missed changes that were dropped. Before it takes
+// member uses was covered by all. A member without a promise for it, because it was absent, or
+// because its promise had just ended, may have missed changes that were dropped. Before it takes
 // part again it must reconcile with a member that uses the horizon; items of its own below
 // the horizon that the other does not have are deleted.
 //
@@ -49,47 +49,47 @@ const (
 	// In larger ones it grows with the size, as the traffic of each grows by its square.
 	gcEvery   = 5 * time.Second
 	gcMembers = 16
-	// gcRare: with few tombstones, only one in so many intervals is used.
+	// gcRare: with few tombstones, only one in gcRare intervals is used.
 	gcRare            = 12
-	fewDead           = 64 // few is less than one in so many entries
+	fewTombstones     = 64 // few is less than one in this many entries
 	checkMembersEvery = time.Second
-	// saidAgain is the time after which the frame of a step is sent again.
-	saidAgain = 500 * time.Millisecond
-	// gcPatience is how long the coordinator waits without progress, and vowFor how long a
-	// member keeps its vow without a frame from the coordinator.
-	gcPatience = 5 * time.Second
-	vowFor     = 10 * time.Second
-	silentFor  = 3 * time.Second
-	pullAgain  = 500 * time.Millisecond
-	pullMost   = time.Minute // a reconciliation that takes longer has failed
-	commits    = 3           // how often the commit is sent
-	// warnEvery is how often the log tells why tombstones are not collected.
+	// gcResendAfter is the time after which the frame of a step is sent again.
+	gcResendAfter = 500 * time.Millisecond
+	// gcTimeout is how long the coordinator waits without progress, and promiseFor how long a
+	// member keeps its promise without a frame from the coordinator.
+	gcTimeout   = 5 * time.Second
+	promiseFor  = 10 * time.Second
+	silentFor   = 3 * time.Second
+	pullAgain   = 500 * time.Millisecond
+	pullTimeout = time.Minute // a reconciliation that takes longer has failed
+	commits     = 3           // how often the commit is sent
+	// warnEvery is how often the log reports why tombstones are not collected.
 	warnEvery = 10 * time.Minute
 
-	// maxAbsent is how long tombstones are kept for an absent member, and maxDead how many
+	// maxAbsent is how long tombstones are kept for an absent member, and maxTombstones how many
 	// are kept for one that has been absent for at least minAbsent.
-	maxAbsent = 24 * time.Hour
-	maxDead   = 1_000_000
-	minAbsent = 30 * time.Second
+	maxAbsent     = 24 * time.Hour
+	maxTombstones = 1_000_000
+	minAbsent     = 30 * time.Second
 	// minorityLag is how much older the horizon of a minority is: if both parts of a
 	// partitioned cluster expelled each other, the newer horizon wins.
 	minorityLag = time.Minute
 	// passTicks is how many ticks a pass over the index takes, if it drops fewer than
-	// passDrops entries in each, and passLeast the least number of entries to visit in one.
-	passTicks = 128
-	passLeast = 4096
-	passDrops = 2 * passLeast
+	// passDrops entries in each, and minPassEntries the least number of entries to visit in one.
+	passTicks      = 128
+	minPassEntries = 4096
+	passDrops      = 2 * minPassEntries
 	// resweepEvery is how often a difference between members makes for another pass.
 	resweepEvery = 10 * time.Second
 )
 
 // collector is a member's part in tombstone collection. It is guarded by core.mu.
 type collector struct {
-	k       *core
-	sync    func(*peer, func(error)) // that of the reconciler
-	every   time.Duration            // see gcEvery
-	maxAge  time.Duration            // see maxAbsent
-	maxDead int64
+	k             *core
+	sync          func(*peer, func(error)) // that of the reconciler
+	every         time.Duration            // see gcEvery
+	maxAge        time.Duration            // see maxAbsent
+	maxTombstones int64
 
 	checked time.Duration
 	known   uint64                   // a hash of all members
@@ -100,18 +100,18 @@ type collector struct {
 	covered map[uint64]uint64
 	unsure  bool // the membership changed since the last agreement
 
-	vow *vow       // nil: none
-	run *agreement // coordinated by this member; nil: none
-	due time.Duration
-	// wished: another member has tombstones.
-	wished bool
+	promise *promise   // nil: none
+	run     *agreement // coordinated by this member; nil: none
+	due     time.Duration
+	// requested: another member has tombstones.
+	requested bool
 
 	horizon attune.Version // of the pass
 	passing bool
 	slice   int
 	swept   time.Duration // when the last pass ended
 
-	behind  bool // others collected tombstones without this member: it must reconcile
+	behind  bool // peers collected tombstones without this member: it must reconcile
 	pulling uint64
 	pulls   uint64
 	pulled  time.Duration // when the reconciliation began, or is to be tried again
@@ -133,15 +133,15 @@ type gcCounters struct {
 	warned                    time.Duration
 }
 
-// vow is a member's promise to a coordinator.
-type vow struct {
+// promise is a member's commitment to a coordinator: see PREPARE above.
+type promise struct {
 	coordinator uint64
 	horizon     attune.Version
 	members     []uint64 // that take part, ascending
 	expelled    []uint64
 	seq         uint64 // of this member's newest update when it was given
 	unsure      bool
-	heard       time.Duration
+	lastFrame   time.Duration
 	asked       bool // whether it has all updates in seqs
 	seqs        []dependency
 	gather      bool // it must reconcile with the coordinator first
@@ -150,7 +150,7 @@ type vow struct {
 
 func (c *collector) init(k *core) {
 	*c = collector{
-		k: k, sync: k.rec.sync, every: gcEvery, maxAge: maxAbsent, maxDead: maxDead,
+		k: k, sync: k.rec.sync, every: gcEvery, maxAge: maxAbsent, maxTombstones: maxTombstones,
 		absent: make(map[uint64]time.Duration), expelled: make(map[uint64]bool), covered: make(map[uint64]uint64),
 	}
 }
@@ -165,12 +165,12 @@ func (c *collector) sameHorizon(p *peer) bool {
 // one meanwhile would keep items which the dropped ones had deleted.
 func (c *collector) collecting() bool { return c.passing || c.horizon != c.k.replica.Collected() }
 
-// lagging reports whether others collected tombstones that this member has not seen. Until it
+// lagging reports whether peers collected tombstones that this member has not seen. Until it
 // has reconciled it may have items which are deleted everywhere else.
 func (c *collector) lagging() bool { return c.behind }
 
 // bars reports whether changes from a member must be rejected now.
-func (c *collector) bars(id uint64) bool { return c.vow != nil && !c.vow.takesPart(id) }
+func (c *collector) bars(id uint64) bool { return c.promise != nil && !c.promise.takesPart(id) }
 
 // drops reports whether a frame of a member must be dropped: one that takes no part may send
 // requests, and no changes.
@@ -181,7 +181,7 @@ func (c *collector) drops(from uint64, kind byte) bool {
 	return !asks && c.bars(from)
 }
 
-func (v *vow) takesPart(id uint64) bool {
+func (v *promise) takesPart(id uint64) bool {
 	_, ok := slices.BinarySearch(v.members, id)
 	return ok
 }
@@ -195,7 +195,7 @@ func (c *collector) tick(now time.Duration) {
 	if c.behind {
 		c.catchUp(now)
 	}
-	if v := c.vow; v != nil && (now-v.heard > vowFor || c.gone(v.coordinator)) {
+	if v := c.promise; v != nil && (now-v.lastFrame > promiseFor || c.gone(v.coordinator)) {
 		c.release()
 	}
 	c.answer(now)
@@ -248,14 +248,14 @@ func (c *collector) checkMembers(now time.Duration) {
 	maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.k.peers[id] == nil })
 }
 
-// heard is called after each digest of p.
-func (c *collector) heard(p *peer, now time.Duration) {
+// onDigest is called after each digest of p.
+func (c *collector) onDigest(p *peer, now time.Duration) {
 	k := c.k
 	c.unsure = c.unsure || c.expelled[p.id]
 	switch own := k.replica.Collected(); {
 	case p.horizon > own:
 		c.committed(p.horizon, now)
-	case own != 0 && c.sameHorizon(p) && p.told == k.hash && p.floor == k.replica.Floor() && p.cell != k.sketch.Total():
+	case own != 0 && c.sameHorizon(p) && p.reportedHash == k.hash && p.floor == k.replica.Floor() && p.cell != k.sketch.Total():
 		// It may be an item that was deleted after the pass had visited it.
 		if now-c.swept >= resweepEvery {
 			c.resweep()
@@ -268,7 +268,7 @@ func (c *collector) committed(horizon attune.Version, now time.Duration) {
 	// In any case: a write with a version below it could be lost.
 	c.k.clock.observe(horizon)
 	switch {
-	case c.vow != nil && c.vow.horizon == horizon && c.vow.answered:
+	case c.promise != nil && c.promise.horizon == horizon && c.promise.answered:
 		c.adopt(now)
 	case !c.forgets:
 		c.behind = true
@@ -281,17 +281,17 @@ func (c *collector) pass(now time.Duration) {
 	if horizon := k.replica.Collected(); horizon != c.horizon {
 		// By an agreement, or by a reconciliation.
 		c.horizon, c.passing = horizon, true
-		if c.vow != nil && c.vow.horizon <= horizon {
+		if c.promise != nil && c.promise.horizon <= horizon {
 			c.release()
 		}
 		st := k.replica.Stats()
-		c.slice = max(int(st.Items+st.Tombstones)/passTicks, passLeast)
+		c.slice = max(int(st.Items+st.Tombstones)/passTicks, minPassEntries)
 	}
 	if !c.passing {
 		return
 	}
-	for n, enough := 0, c.collected+passDrops; c.passing && n < c.slice && c.collected < enough; n += passLeast {
-		c.passing = !k.replica.Collect(c.horizon, passLeast, func(h attune.KeyHash, was replica.Mark) {
+	for n, enough := 0, c.collected+passDrops; c.passing && n < c.slice && c.collected < enough; n += minPassEntries {
+		c.passing = !k.replica.Collect(c.horizon, minPassEntries, func(h attune.KeyHash, was replica.Mark) {
 			k.sketched(h, was, 0)
 			c.collected++
 		})
@@ -314,7 +314,7 @@ func (c *collector) catchUp(now time.Duration) {
 	k := c.k
 	var best *peer
 	for _, p := range k.near {
-		if p.alive && p.heard != 0 && p.horizon > k.replica.Collected() && (best == nil || p.horizon > best.horizon) {
+		if p.alive && p.lastDigest != 0 && p.horizon > k.replica.Collected() && (best == nil || p.horizon > best.horizon) {
 			best = p
 		}
 	}
@@ -330,7 +330,7 @@ func (c *collector) catchUp(now time.Duration) {
 // pull reconciles with p, then calls done. It does nothing if a reconciliation is in progress
 // or has just ended.
 func (c *collector) pull(p *peer, now time.Duration, done func(error)) {
-	if now < c.pulled || c.pulling != 0 && now < c.pulled+pullMost {
+	if now < c.pulled || c.pulling != 0 && now < c.pulled+pullTimeout {
 		return
 	}
 	c.pulls++
@@ -356,8 +356,8 @@ func (c *collector) frame(from uint64, body []byte) {
 	}
 	now := c.k.clock.mono()
 	switch f.step {
-	case stepWish:
-		c.wished = true
+	case stepRequest:
+		c.requested = true
 		for _, id := range f.expelled {
 			// By agreements before this member joined.
 			if p := c.k.peers[id]; p != nil && !p.alive {
@@ -365,13 +365,13 @@ func (c *collector) frame(from uint64, body []byte) {
 			}
 		}
 	case stepPrepare:
-		c.say(from, c.prepare(from, &f, now))
+		c.send(from, c.prepare(from, &f, now))
 	case stepCover:
-		if v := c.vow; v != nil && v.coordinator == from && v.horizon == f.horizon {
+		if v := c.promise; v != nil && v.coordinator == from && v.horizon == f.horizon {
 			if !v.asked {
 				v.asked, v.seqs, v.gather = true, f.seqs, f.gather
 			}
-			v.heard, v.answered = now, false
+			v.lastFrame, v.answered = now, false
 			c.answer(now)
 		}
 	case stepCommit:
@@ -379,7 +379,7 @@ func (c *collector) frame(from uint64, body []byte) {
 			c.committed(f.horizon, now)
 		}
 	case stepAbort:
-		if v := c.vow; v != nil && v.coordinator == from && v.horizon == f.horizon {
+		if v := c.promise; v != nil && v.coordinator == from && v.horizon == f.horizon {
 			c.release()
 		}
 	case stepFixed, stepCovered, stepRefuse:
@@ -387,15 +387,15 @@ func (c *collector) frame(from uint64, body []byte) {
 	}
 }
 
-func (c *collector) say(to uint64, f gcFrame) {
+func (c *collector) send(to uint64, f gcFrame) {
 	c.k.env.send(to, cluster.Control, frameGC, f.append(nil)) // if it is lost, it is sent again
 }
 
-// prepare gives a vow, or not, and returns the response.
+// prepare gives a promise, or not, and returns the response.
 func (c *collector) prepare(from uint64, f *gcFrame, now time.Duration) gcFrame {
 	k := c.k
 	c.checkMembers(now)
-	v := c.vow
+	v := c.promise
 	if v == nil || v.coordinator != from || v.horizon != f.horizon {
 		if why := c.refuses(from, f, now); why != refuseNothing {
 			return gcFrame{step: stepRefuse, horizon: f.horizon, why: why}
@@ -403,16 +403,16 @@ func (c *collector) prepare(from uint64, f *gcFrame, now time.Duration) gcFrame 
 		if v != nil {
 			c.release()
 		}
-		v = &vow{coordinator: from, horizon: f.horizon, expelled: f.expelled, seq: k.own.seq, unsure: c.unsure}
+		v = &promise{coordinator: from, horizon: f.horizon, expelled: f.expelled, seq: k.own.seq, unsure: c.unsure}
 		for _, id := range k.order {
 			if _, ok := slices.BinarySearch(f.expelled, id); !ok {
 				v.members = append(v.members, id)
 			}
 		}
 		k.clock.observe(f.horizon)
-		c.vow, c.unsure = v, false
+		c.promise, c.unsure = v, false
 	}
-	v.heard = now
+	v.lastFrame = now
 	return gcFrame{
 		step: stepFixed, horizon: v.horizon, seq: v.seq, unsure: v.unsure || c.strays(v),
 		cell: k.sketch.Total(), floor: k.replica.Floor(),
@@ -428,14 +428,14 @@ func (c *collector) refuses(from uint64, f *gcFrame, now time.Duration) refusal 
 			return refuseAlive
 		}
 	}
-	switch v := c.vow; {
+	switch v := c.promise; {
 	case !k.synced:
 		return refuseUnsynced
 	case c.behind || f.base != k.replica.Collected() || f.horizon <= f.base:
 		return refuseBehind
 	case c.collecting() || v != nil && (v.coordinator != from || f.horizon < v.horizon):
 		return refuseBusy
-	case party != f.party:
+	case party != f.participants:
 		return refuseMembers
 	case millis(f.horizon) > k.clock.now()-k.maxSkew.Milliseconds():
 		// The clock would be set forward, and items expire too early.
@@ -446,7 +446,7 @@ func (c *collector) refuses(from uint64, f *gcFrame, now time.Duration) refusal 
 
 // strays reports whether there are updates of members that left, of which it is unknown
 // whether all members have them.
-func (c *collector) strays(v *vow) bool {
+func (c *collector) strays(v *promise) bool {
 	for o, p := range c.k.vv {
 		if p.seq != 0 && p.seq != c.covered[o] && !v.takesPart(o) {
 			return true
@@ -457,14 +457,14 @@ func (c *collector) strays(v *vow) bool {
 
 // answer responds to the coordinator when all updates are here.
 func (c *collector) answer(now time.Duration) {
-	v := c.vow
+	v := c.promise
 	if v == nil || !v.asked || v.answered {
 		return
 	}
 	if v.gather {
 		if p := c.k.peers[v.coordinator]; p != nil {
 			c.pull(p, now, func(err error) {
-				if c.vow == v && err == nil {
+				if c.promise == v && err == nil {
 					v.gather = false
 				}
 			})
@@ -483,12 +483,12 @@ func (c *collector) answer(now time.Duration) {
 	if v.coordinator == c.k.id {
 		c.answered(c.k.id, &f, now)
 	} else {
-		c.say(v.coordinator, f)
+		c.send(v.coordinator, f)
 	}
 }
 
 // rest is a hash of the version vector, as far as its origins take no part.
-func (c *collector) rest(v *vow) (hash uint64) {
+func (c *collector) rest(v *promise) (hash uint64) {
 	for o, p := range c.k.vv {
 		if !v.takesPart(o) {
 			hash ^= mix(o, p.seq)
@@ -497,16 +497,16 @@ func (c *collector) rest(v *vow) (hash uint64) {
 	return hash
 }
 
-// release ends a vow. If the others use its horizon all the same, this member must reconcile.
+// release ends a promise. If peers use its horizon anyway, this member must reconcile.
 func (c *collector) release() {
-	c.unsure = c.unsure || c.vow.unsure
-	c.vow = nil
+	c.unsure = c.unsure || c.promise.unsure
+	c.promise = nil
 }
 
-// adopt begins to use the horizon of the vow.
+// adopt begins to use the horizon of the promise.
 func (c *collector) adopt(now time.Duration) {
-	k, v := c.k, c.vow
-	c.vow = nil
+	k, v := c.k, c.promise
+	c.promise = nil
 	for o, p := range k.vv {
 		if !v.takesPart(o) {
 			c.covered[o] = p.seq
@@ -525,7 +525,7 @@ func (c *collector) adopt(now time.Duration) {
 	c.runs++
 	c.lastRun, c.waits = now, ""
 	if c.forgets {
-		for !k.replica.Collect(v.horizon, passLeast, func(h attune.KeyHash, was replica.Mark) { k.sketched(h, was, 0) }) {
+		for !k.replica.Collect(v.horizon, minPassEntries, func(h attune.KeyHash, was replica.Mark) { k.sketched(h, was, 0) }) {
 		}
 		return
 	}

@@ -9,9 +9,9 @@ import (
 
 // Steps of an agreement on a horizon: the first byte of a frame of it.
 const (
-	// stepWish, to the coordinator: this member has tombstones.
-	stepWish byte = 1 + iota
-	// stepPrepare asks for a vow, and stepFixed gives it, with the number of the member's
+	// stepRequest, to the coordinator: this member has tombstones.
+	stepRequest byte = 1 + iota
+	// stepPrepare asks for a promise, and stepFixed gives it, with the number of the member's
 	// newest update.
 	stepPrepare
 	stepFixed
@@ -26,7 +26,7 @@ const (
 	stepsEnd
 )
 
-// refusal is why a member gives no vow.
+// refusal is why a member gives no promise.
 type refusal byte
 
 const (
@@ -47,11 +47,11 @@ func (r refusal) String() string {
 	}[r]
 }
 
-// gcFrame is one step. All but a wish name the horizon they are about.
+// gcFrame is one step. All but a request name the horizon they are about.
 //
 //	step u8
-//	wish                expelled
-//	prepare  horizon u64    base u64, party u64, expelled
+//	request             expelled
+//	prepare  horizon u64    base u64, participants u64, expelled
 //	fixed    horizon u64    seq uvarint, unsure u8, cell 4*u64, floor u64
 //	cover    horizon u64    gather u8, uvarint count; each: origin u64, seq uvarint
 //	covered  horizon u64    rest u64
@@ -61,32 +61,32 @@ func (r refusal) String() string {
 //
 // where expelled is uvarint count; each: id u64. Lists are in ascending order.
 type gcFrame struct {
-	step     byte
-	horizon  attune.Version
-	base     attune.Version // the present horizon
-	party    uint64         // a hash of the members that take part
-	expelled []uint64       // members that do not
-	seq      uint64
-	unsure   bool // a member left that may have sent updates to some members only
-	cell     sketch.Cell
-	floor    attune.Version
-	gather   bool         // reconcile with the coordinator before responding
-	seqs     []dependency // the newest updates of the members that take part
-	rest     uint64       // a hash of the vector's entries of other origins
-	why      refusal
+	step         byte
+	horizon      attune.Version
+	base         attune.Version // the present horizon
+	participants uint64         // a hash of the members that take part
+	expelled     []uint64       // members that do not
+	seq          uint64
+	unsure       bool // a member left that may have sent updates to some members only
+	cell         sketch.Cell
+	floor        attune.Version
+	gather       bool         // reconcile with the coordinator before responding
+	seqs         []dependency // the newest updates of the members that take part
+	rest         uint64       // a hash of the vector's entries of other origins
+	why          refusal
 }
 
 func (f *gcFrame) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, f.step)
-	if f.step == stepWish {
+	if f.step == stepRequest {
 		return appendIDs(b, f.expelled)
 	}
 	b = le.AppendUint64(b, uint64(f.horizon))
 	switch f.step {
 	case stepPrepare:
 		b = le.AppendUint64(b, uint64(f.base))
-		b = le.AppendUint64(b, f.party)
+		b = le.AppendUint64(b, f.participants)
 		b = appendIDs(b, f.expelled)
 	case stepFixed:
 		b = binary.AppendUvarint(b, f.seq)
@@ -112,14 +112,14 @@ func (f *gcFrame) append(b []byte) []byte {
 func parseGC(b []byte) (f gcFrame, ok bool) {
 	r := reader{b: b}
 	f.step = r.u8()
-	if f.step == stepWish {
+	if f.step == stepRequest {
 		f.expelled = r.ids()
 		return f, r.end()
 	}
 	f.horizon = attune.Version(r.u64())
 	switch f.step {
 	case stepPrepare:
-		f.base, f.party = attune.Version(r.u64()), r.u64()
+		f.base, f.participants = attune.Version(r.u64()), r.u64()
 		f.expelled = r.ids()
 	case stepFixed:
 		f.seq, f.unsure = r.uvarint(), r.flag()
@@ -140,7 +140,7 @@ func parseGC(b []byte) (f gcFrame, ok bool) {
 		f.why = refusal(r.u8())
 		r.bad = r.bad || f.why == refuseNothing || f.why >= refusalsEnd
 	}
-	return f, r.end() && f.step > stepWish && f.step < stepsEnd && f.horizon != 0
+	return f, r.end() && f.step > stepRequest && f.step < stepsEnd && f.horizon != 0
 }
 
 func flag(on bool) byte {

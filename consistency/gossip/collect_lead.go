@@ -13,14 +13,14 @@ import (
 
 // agreement is the coordinator's state of an agreement on a horizon.
 type agreement struct {
-	*vow
-	step    byte
-	answers map[uint64]gcFrame // to that step
-	gathers bool               // the members must reconcile with this one
-	todo    []uint64           // members that this one must still reconcile with
-	moved   time.Duration      // when there was progress
-	said    time.Duration      // when the last frame was sent
-	told    int                // how often the commit was sent
+	*promise
+	step        byte
+	answers     map[uint64]gcFrame // to that step
+	gathers     bool               // the members must reconcile with this one
+	todo        []uint64           // members that this one must still reconcile with
+	moved       time.Duration      // when there was progress
+	sentAt      time.Duration      // when the last frame was sent
+	commitsSent int                // how often the commit was sent
 }
 
 // begin starts an agreement, if there are tombstones to collect and it can succeed.
@@ -29,15 +29,15 @@ func (c *collector) begin(now time.Duration) {
 	c.checkMembers(now)
 	first := c.coordinator()
 	st := k.replica.Stats()
-	worth := st.Tombstones > 0 && (st.Tombstones*fewDead >= st.Items || now-c.lastRun >= gcRare*c.every)
+	worth := st.Tombstones > 0 && (st.Tombstones*fewTombstones >= st.Items || now-c.lastRun >= gcRare*c.every)
 	if first != k.id {
 		if worth || len(c.expelled) > 0 {
-			c.say(first, gcFrame{step: stepWish, expelled: slices.Sorted(maps.Keys(c.expelled))})
+			c.send(first, gcFrame{step: stepRequest, expelled: slices.Sorted(maps.Keys(c.expelled))})
 		}
 		return
 	}
-	worth, c.wished = worth || c.wished, false
-	if !worth || !k.synced || c.behind || c.collecting() || c.vow != nil || k.skewed.Load() {
+	worth, c.requested = worth || c.requested, false
+	if !worth || !k.synced || c.behind || c.collecting() || c.promise != nil || k.skewed.Load() {
 		return
 	}
 	f, why := c.proposal(now, st.Tombstones)
@@ -50,7 +50,7 @@ func (c *collector) begin(now time.Duration) {
 		c.wait(reply.why.String(), now)
 		return
 	}
-	c.run = &agreement{vow: c.vow, step: stepPrepare, answers: make(map[uint64]gcFrame), moved: now, said: now}
+	c.run = &agreement{promise: c.promise, step: stepPrepare, answers: make(map[uint64]gcFrame), moved: now, sentAt: now}
 	c.toAll(f)
 	c.answered(k.id, &reply, now)
 }
@@ -59,7 +59,7 @@ func (c *collector) begin(now time.Duration) {
 // as this member knows.
 func (c *collector) coordinator() uint64 {
 	for _, id := range c.k.order {
-		if p := c.k.peers[id]; p != nil && p.alive && (p.heard == 0 || p.ready || !p.neighbour) {
+		if p := c.k.peers[id]; p != nil && p.alive && (p.lastDigest == 0 || p.ready || !p.neighbour) {
 			return id
 		} else if id == c.k.id {
 			break
@@ -74,7 +74,7 @@ func (c *collector) proposal(now time.Duration, dead int64) (f gcFrame, why stri
 	party := c.known
 	for _, id := range k.order {
 		if p := k.peers[id]; id == k.id || p != nil && p.alive {
-			if p != nil && p.heard != 0 && p.neighbour && now-p.heard > silentFor {
+			if p != nil && p.lastDigest != 0 && p.neighbour && now-p.lastDigest > silentFor {
 				return f, p.name + " is silent" // and joining members would wait in vain
 			}
 			continue
@@ -93,7 +93,7 @@ func (c *collector) proposal(now time.Duration, dead int64) (f gcFrame, why stri
 		switch {
 		case c.expelled[id]:
 		case majority && away >= c.maxAge:
-		case dead > c.maxDead && away >= minAbsent:
+		case dead > c.maxTombstones && away >= minAbsent:
 			// Else tombstones would fill the memory.
 		default:
 			return f, p.name + " is away"
@@ -103,7 +103,7 @@ func (c *collector) proposal(now time.Duration, dead int64) (f gcFrame, why stri
 	if !majority {
 		age += minorityLag
 	}
-	f.step, f.base, f.party = stepPrepare, k.replica.Collected(), party
+	f.step, f.base, f.participants = stepPrepare, k.replica.Collected(), party
 	// With the node's bits in it, no two coordinators propose the same horizon.
 	f.horizon = versionAt(k.clock.now()-age.Milliseconds()) | attune.Version(k.clock.node)
 	if f.horizon <= f.base {
@@ -151,7 +151,7 @@ func (c *collector) answered(from uint64, f *gcFrame, now time.Duration) {
 		c.fixed(now)
 	case stepCover:
 		for _, a := range r.answers {
-			if a.rest != c.rest(r.vow) {
+			if a.rest != c.rest(r.promise) {
 				return // they are asked again
 			}
 		}
@@ -159,7 +159,7 @@ func (c *collector) answered(from uint64, f *gcFrame, now time.Duration) {
 	}
 }
 
-// fixed continues when all members have given their vow.
+// fixed continues when all members have given their promise.
 func (c *collector) fixed(now time.Duration) {
 	r := c.run
 	own := r.answers[c.k.id]
@@ -199,7 +199,7 @@ func (c *collector) gather(now time.Duration) {
 			return
 		}
 	}
-	r.step, r.said = stepCover, now
+	r.step, r.sentAt = stepCover, now
 	clear(r.answers)
 	c.toAll(c.cover())
 	r.asked = true
@@ -212,23 +212,23 @@ func (c *collector) cover() gcFrame {
 
 func (c *collector) commit(now time.Duration) {
 	r := c.run
-	if c.vow != r.vow {
+	if c.promise != r.promise {
 		return // drive aborts
 	}
 	c.adopt(now)
-	r.step, r.told, r.said = stepCommit, 1, now
+	r.step, r.commitsSent, r.sentAt = stepCommit, 1, now
 	c.toAll(gcFrame{step: stepCommit, horizon: r.horizon})
 }
 
 // abort ends the agreement that this member coordinates.
 func (c *collector) abort(why string, now time.Duration) {
 	c.toAll(gcFrame{step: stepAbort, horizon: c.run.horizon})
-	if c.vow == c.run.vow {
+	if c.promise == c.run.promise {
 		c.release()
 	}
 	c.run, c.due = nil, now+c.interval()
 	c.aborted++
-	c.wished = true
+	c.requested = true
 	c.wait(why, now)
 }
 
@@ -245,49 +245,49 @@ func (c *collector) wait(why string, now time.Duration) {
 // drive sends the frames of the current step again, and aborts without progress.
 func (c *collector) drive(now time.Duration) {
 	r := c.run
-	patience := gcPatience
+	timeout := gcTimeout
 	if r.gathers {
-		patience = pullMost
+		timeout = pullTimeout
 	}
 	switch {
 	case r.step == stepCommit:
-		if now-r.said < saidAgain {
+		if now-r.sentAt < gcResendAfter {
 			return
 		}
-		if r.told++; r.told > commits {
+		if r.commitsSent++; r.commitsSent > commits {
 			c.run, c.due = nil, now+c.interval()
 			return
 		}
-		r.said = now
+		r.sentAt = now
 		c.toAll(gcFrame{step: stepCommit, horizon: r.horizon})
 		return
-	case c.vow != r.vow:
+	case c.promise != r.promise:
 		c.abort("another agreement interfered", now)
 		return
-	case now-r.moved > patience:
+	case now-r.moved > timeout:
 		c.abort("no answer", now)
 		return
 	}
-	r.heard = now
+	r.lastFrame = now
 	if r.step == 0 {
 		c.gather(now)
 	}
-	if now-r.said < saidAgain {
+	if now-r.sentAt < gcResendAfter {
 		return
 	}
-	r.said = now
+	r.sentAt = now
 	switch r.step {
 	case stepCover:
 		r.answered = false
 		c.toAll(c.cover())
 	default:
-		// For members that have given their vow, it extends that.
-		f := gcFrame{step: stepPrepare, horizon: r.horizon, base: c.k.replica.Collected(), party: c.party(r.vow), expelled: r.expelled}
+		// For members that have given their promise, it extends that.
+		f := gcFrame{step: stepPrepare, horizon: r.horizon, base: c.k.replica.Collected(), participants: c.participants(r.promise), expelled: r.expelled}
 		c.toAll(f)
 	}
 }
 
-func (c *collector) party(v *vow) (hash uint64) {
+func (c *collector) participants(v *promise) (hash uint64) {
 	for _, id := range v.members {
 		hash ^= mix(id, 1)
 	}

@@ -156,8 +156,8 @@ func TestExpelledMemberBringsNothingBack(t *testing.T) {
 		n.wantShown("early", "", "", "")
 		n.wantShown("late", "of the one away", "of the one away", "of the one away")
 		n.wantShown("struck", "", "", "") // a delete of what all have is not lost
-		if c := n.nodes[2].core; c.gc.lagging() || c.rec.doomed != 2 {
-			t.Errorf("behind %v, %d items dropped, want the two that no other member had", c.gc.lagging(), c.rec.doomed)
+		if c := n.nodes[2].core; c.gc.lagging() || c.rec.obsolete != 2 {
+			t.Errorf("behind %v, %d items dropped, want the two that no other member had", c.gc.lagging(), c.rec.obsolete)
 		}
 	})
 }
@@ -210,7 +210,7 @@ func starved(t testing.TB, causal bool, tune func(c *collector)) *gcNet {
 	n.run(100 * time.Millisecond)
 	stop := n.now + 10*time.Second
 	slow := n.nodes[2].id
-	n.heard = func(m *simNode, from uint64, kind byte, _ []byte) bool {
+	n.intercept = func(m *simNode, from uint64, kind byte, _ []byte) bool {
 		return from == slow && n.now < stop && (kind == frameUpdates || kind == frameCellsOf || kind == frameRecords)
 	}
 	n.set(2, "k", "new")
@@ -245,11 +245,11 @@ func orphaned(t testing.TB, tune func(c *collector)) *gcNet {
 	n.set(0, "k", "old")
 	n.run(5 * time.Second)
 	for _, m := range n.nodes {
-		m.core.rec.calm = time.Hour // it would see to it, where nobody writes; here somebody always does
+		m.core.rec.notBefore = time.Hour // it would see to it, where nobody writes; here somebody always does
 	}
 	dying := n.nodes[3]
 	drop := true
-	n.heard = func(m *simNode, from uint64, kind byte, _ []byte) bool {
+	n.intercept = func(m *simNode, from uint64, kind byte, _ []byte) bool {
 		return from == dying.id && kind == frameUpdates && (drop || m.slot != 1)
 	}
 	n.set(3, "lost", "v")
@@ -332,7 +332,7 @@ func TestSimCoordinatorDiesHalfway(t *testing.T) {
 				n.run(5 * time.Second)
 				first := n.coordinator()
 				died := false
-				n.heard = func(m *simNode, from uint64, kind byte, body []byte) bool {
+				n.intercept = func(m *simNode, from uint64, kind byte, body []byte) bool {
 					if died && from == first.id && !heals {
 						return true
 					}
@@ -365,7 +365,7 @@ func TestSimCoordinatorDiesHalfway(t *testing.T) {
 // A commit that is lost is learnt from a digest.
 func TestSimLostCommitIsLearntFromDigests(t *testing.T) {
 	n := newGCNet(t, simConfig{seed: 8, nodes: 3}, nil)
-	n.heard = func(m *simNode, from uint64, kind byte, body []byte) bool {
+	n.intercept = func(m *simNode, from uint64, kind byte, body []byte) bool {
 		return kind == frameGC && body[0] == stepCommit
 	}
 	n.fill(100)
@@ -379,13 +379,13 @@ func TestSimLostCommitIsLearntFromDigests(t *testing.T) {
 
 func TestSimNoVersionIsIssuedBelowACut(t *testing.T) {
 	n := newGCNet(t, simConfig{seed: 9, nodes: 3}, nil)
-	n.heard = func(m *simNode, from uint64, kind byte, body []byte) bool {
-		return kind == frameGC && body[0] == stepCover // the vow is all there is
+	n.intercept = func(m *simNode, from uint64, kind byte, body []byte) bool {
+		return kind == frameGC && body[0] == stepCover // the promise is all there is
 	}
 	n.fill(10)
-	n.eventually(20*time.Second, "a vow is given", func() bool { return n.nodes[0].core.gc.vow != nil })
+	n.eventually(20*time.Second, "a vow is given", func() bool { return n.nodes[0].core.gc.promise != nil })
 	for _, m := range n.nodes {
-		horizon := m.core.gc.vow.horizon
+		horizon := m.core.gc.promise.horizon
 		m.core.clock.offset.Add(-3_600_000)
 		if v := n.set(m.slot, fmt.Sprint("slow", m.slot), "v"); v <= horizon {
 			t.Errorf("version %d, and promised none up to %d", v, horizon)
@@ -398,23 +398,23 @@ func TestSimCutIsRefused(t *testing.T) {
 	m, from := n.nodes[0], n.nodes[1].id
 	c := &m.core.gc
 	now := m.mono()
-	good := gcFrame{step: stepPrepare, horizon: versionAt(m.core.clock.now() - 5000), party: c.known}
+	good := gcFrame{step: stepPrepare, horizon: versionAt(m.core.clock.now() - 5000), participants: c.known}
 	for _, bad := range []struct {
 		name  string
 		why   refusal
 		frame func(f *gcFrame)
 		undo  func()
 	}{
-		{"other members", refuseMembers, func(f *gcFrame) { f.party++ }, nil},
+		{"other members", refuseMembers, func(f *gcFrame) { f.participants++ }, nil},
 		{"other horizon before", refuseBehind, func(f *gcFrame) { f.base = 5 }, nil},
 		{"too new a horizon", refuseClock, func(f *gcFrame) { f.horizon = versionAt(m.core.clock.now() - 500) }, nil},
 		{"one expelled is here", refuseAlive, func(f *gcFrame) {
 			f.expelled = []uint64{n.nodes[2].id}
-			f.party ^= mix(n.nodes[2].id, 1)
+			f.participants ^= mix(n.nodes[2].id, 1)
 		}, nil},
 		{"expels me", refuseAlive, func(f *gcFrame) { f.expelled = []uint64{m.id} }, nil},
 		{"newcomer", refuseUnsynced, func(*gcFrame) { m.core.synced = false }, func() { m.core.synced = true }},
-		{"vow of another", refuseBusy, func(*gcFrame) { c.vow = &vow{coordinator: n.nodes[2].id} }, func() { c.vow = nil }},
+		{"vow of another", refuseBusy, func(*gcFrame) { c.promise = &promise{coordinator: n.nodes[2].id} }, func() { c.promise = nil }},
 	} {
 		f := good
 		bad.frame(&f)
@@ -436,7 +436,7 @@ func TestSimCutIsRefused(t *testing.T) {
 // TestSimTooManyDeadExpelSooner: memory must not fill with them. Both parts of a cluster
 // may go on without the other then; the larger one's horizon wins.
 func TestSimTooManyDeadExpelSooner(t *testing.T) {
-	n := newGCNet(t, simConfig{seed: 11, nodes: 3}, func(c *collector) { c.maxDead = 1000 })
+	n := newGCNet(t, simConfig{seed: 11, nodes: 3}, func(c *collector) { c.maxTombstones = 1000 })
 	n.set(0, "k", "old")
 	n.fill(100)
 	n.run(5 * time.Second)
@@ -471,9 +471,9 @@ func TestSimTooManyDeadExpelSooner(t *testing.T) {
 
 func TestGCFrames(t *testing.T) {
 	for _, f := range []gcFrame{
-		{step: stepWish},
-		{step: stepWish, expelled: []uint64{1, 7}},
-		{step: stepPrepare, horizon: 9, base: 4, party: 77, expelled: []uint64{3}},
+		{step: stepRequest},
+		{step: stepRequest, expelled: []uint64{1, 7}},
+		{step: stepPrepare, horizon: 9, base: 4, participants: 77, expelled: []uint64{3}},
 		{step: stepFixed, horizon: 9, seq: 300, unsure: true, floor: 2},
 		{step: stepCover, horizon: 9, gather: true, seqs: []dependency{{1, 5}, {2, 1 << 40}}},
 		{step: stepCovered, horizon: 9, rest: 8},
@@ -498,8 +498,8 @@ func TestGCFrames(t *testing.T) {
 }
 
 func FuzzGCFrame(f *testing.F) {
-	f.Add((&gcFrame{step: stepWish, expelled: []uint64{1, 7}}).append(nil))
-	f.Add((&gcFrame{step: stepPrepare, horizon: 9, base: 4, party: 77, expelled: []uint64{3}}).append(nil))
+	f.Add((&gcFrame{step: stepRequest, expelled: []uint64{1, 7}}).append(nil))
+	f.Add((&gcFrame{step: stepPrepare, horizon: 9, base: 4, participants: 77, expelled: []uint64{3}}).append(nil))
 	f.Add((&gcFrame{step: stepFixed, horizon: 9, seq: 300, unsure: true}).append(nil))
 	f.Add((&gcFrame{step: stepCover, horizon: 9, gather: true, seqs: []dependency{{1, 5}}}).append(nil))
 	f.Add((&gcFrame{step: stepRefuse, horizon: 9, why: refuseClock}).append(nil))
@@ -522,7 +522,7 @@ func BenchmarkPass(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				b.StopTimer()
-				for i := range passLeast {
+				for i := range minPassEntries {
 					key := fmt.Sprint("k", i)
 					if m.set(key, nil); dead {
 						m.delete(key)
@@ -530,7 +530,7 @@ func BenchmarkPass(b *testing.B) {
 				}
 				all := m.core.clock.next(m.core.clock.now(), 0)
 				b.StartTimer()
-				for !m.replica.Collect(all, passLeast, func(h attune.KeyHash, was replica.Mark) { m.core.sketched(h, was, 0) }) {
+				for !m.replica.Collect(all, minPassEntries, func(h attune.KeyHash, was replica.Mark) { m.core.sketched(h, was, 0) }) {
 				}
 			}
 		})

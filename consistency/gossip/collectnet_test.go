@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// gcNet is a simulated cluster that cuts every second, with a maxSkew of one: a horizon
+// gcNet is a simulated cluster that collects tombstones every second, with a maxSkew of one: a horizon
 // is two seconds old. Every node's every entry is watched: see check.
 type gcNet struct {
 	*simNet
@@ -83,18 +83,18 @@ func (n *gcNet) dump() {
 	for _, m := range n.live() {
 		c := &m.core.gc
 		n.t.Logf("%s (%d): synced %v, behind %v, vow %v, waits %q, collected %d, %+v, tombstones %d, items %d", m.name, m.id,
-			m.core.synced, c.behind, c.vow, c.waits, m.replica.Collected(), c.gcCounters, m.replica.Stats().Tombstones, m.replica.Len())
+			m.core.synced, c.behind, c.promise, c.waits, m.replica.Collected(), c.gcCounters, m.replica.Stats().Tombstones, m.replica.Len())
 	}
 }
 
 // sum tells what it took.
 func (n *gcNet) sum() string {
-	var cuts, aborted, expulsions, pulls uint64
+	var collections, aborted, expulsions, pulls uint64
 	for _, m := range n.live() {
 		c := &m.core.gc
-		cuts, aborted, expulsions, pulls = cuts+c.runs, aborted+c.aborted, expulsions+c.expulsions, pulls+c.pulls
+		collections, aborted, expulsions, pulls = collections+c.runs, aborted+c.aborted, expulsions+c.expulsions, pulls+c.pulls
 	}
-	return fmt.Sprintf("%d cuts, %d given up, %d expulsions, %d reconciliations for it", cuts, aborted, expulsions, pulls)
+	return fmt.Sprintf("%d cuts, %d given up, %d expulsions, %d reconciliations for it", collections, aborted, expulsions, pulls)
 }
 
 // tombstones are those of all live nodes.

@@ -19,8 +19,8 @@ import (
 type env interface {
 	// send queues a frame for a member and never blocks. False: certainly not sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
-	// stir schedules a flush: there are updates to send.
-	stir()
+	// scheduleFlush is called when there are updates to send.
+	scheduleFlush()
 }
 
 const (
@@ -73,16 +73,16 @@ type core struct {
 	// doubts are the keys of ops whose outcome is unknown.
 	doubts map[attune.KeyHash]doubt
 
-	past      map[uint64]uint64 // vv a while ago, and when that was
-	pastAt    time.Duration
-	flushed   uint64         // ring position of the last flush
-	toldFlags byte           // of the last digests
-	digested  time.Duration  // when the last digest went out
-	synced    bool           // initial sync is complete, or it bootstrapped the cluster
-	leaving   bool           // digests report it as not ready: see handOver
-	newest    attune.Version // of remote changes received
-	skew      time.Duration  // the median of all clocks, seen from this one
-	forward   int64          // milliseconds that the clock was set forward at once
+	past          map[uint64]uint64 // vv a while ago, and when that was
+	pastAt        time.Duration
+	flushed       uint64         // ring position of the last flush
+	reportedFlags byte           // of the last digests
+	digested      time.Duration  // when the last digest went out
+	synced        bool           // initial sync is complete, or it bootstrapped the cluster
+	leaving       bool           // digests report it as not ready: see handOver
+	newest        attune.Version // of remote changes received
+	skew          time.Duration  // the median of all clocks, seen from this one
+	forward       int64          // milliseconds that the clock was set forward at once
 	counters
 }
 
@@ -96,12 +96,12 @@ type counters struct {
 
 // progress is one origin's entry in the version vector.
 type progress struct {
-	origin uint64
-	seq    uint64        // all up to it took effect
-	told   uint64        // the seq sent in digests
-	moved  time.Duration // when seq last grew
-	dirty  bool          // told grew since the last digest
-	fresh  bool          // it grew since the last update made here
+	origin   uint64
+	seq      uint64        // all up to it took effect
+	reported uint64        // the seq sent in digests
+	moved    time.Duration // when seq last grew
+	dirty    bool          // reported grew since the last digest
+	fresh    bool          // it grew since the last update made here
 	// overtaken is when a gap in the updates was noticed, 0 if there is none; asked is when
 	// the missing ones were last requested, and asks how often.
 	overtaken, asked time.Duration
@@ -160,14 +160,14 @@ func (k *core) advance(p *progress, seq uint64, now time.Duration) {
 	p.seq, p.moved = seq, now
 	p.fresh = p.origin != k.id
 	if !k.durable() {
-		k.tellOf(p, seq)
+		k.report(p, seq)
 	}
 }
 
-// tellOf makes the next digest report seq.
-func (k *core) tellOf(p *progress, seq uint64) {
-	k.hash ^= mix(p.origin, p.told) ^ mix(p.origin, seq)
-	p.told, p.dirty = seq, true
+// report makes the next digest report seq.
+func (k *core) report(p *progress, seq uint64) {
+	k.hash ^= mix(p.origin, p.reported) ^ mix(p.origin, seq)
+	p.reported, p.dirty = seq, true
 }
 
 // commit gives a change decided here its version and sequence number, and applies it, in one
@@ -185,8 +185,8 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 		if v = k.clock.stamp(now, newest); k.beyond(v) {
 			return false, errBound
 		}
-	} else if vow := k.gc.vow; vow != nil && v <= vow.horizon {
-		return false, nil // the vow rules out versions this old
+	} else if vow := k.gc.promise; vow != nil && v <= vow.horizon {
+		return false, nil // the promise rules out versions this old
 	}
 	c.Stamp(v)
 	was, is, applied, err := k.replica.Merge(c, true, now)
@@ -197,7 +197,7 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 }
 
 // before is a version that is older than now on every member's clock: a clock that is
-// ahead by more than maxSkew issues none, and what is collected is older than twice that.
+// ahead by more than maxSkew issues none, and the GC horizon is older than twice that.
 func (k *core) before() attune.Version {
 	k.mu.Lock()
 	margin := k.maxSkew + k.maxSkew/4
@@ -237,7 +237,7 @@ func (k *core) publish(c *attune.Change, was, is replica.Mark, now time.Duration
 	k.sketched(c.Key.Hash, was, is)
 	k.build.BeginBare()
 	k.build.Change(c)
-	k.tell(k.build.Raw(), now)
+	k.appendOwn(k.build.Raw(), now)
 	if k.logged() {
 		k.follow(c)
 	}
@@ -255,7 +255,7 @@ func (k *core) flushAll() error {
 	k.raiseFloor(v)
 	k.build.BeginBare()
 	k.build.Mark(codec.KindFlush, v, 0)
-	k.tell(k.build.Raw(), now)
+	k.appendOwn(k.build.Raw(), now)
 	return nil
 }
 
@@ -269,8 +269,8 @@ func (k *core) raiseFloor(v attune.Version) {
 	}
 }
 
-// tell makes a record the next update of this origin.
-func (k *core) tell(record []byte, now time.Duration) {
+// appendOwn makes a record the next update of this origin.
+func (k *core) appendOwn(record []byte, now time.Duration) {
 	var buf [8]dependency
 	deps := buf[:0]
 	if k.causal {
@@ -288,7 +288,7 @@ func (k *core) tell(record []byte, now time.Duration) {
 	if k.data = data; len(data) >= ringOwn {
 		k.data = nil // the ring owns it
 	}
-	k.env.stir()
+	k.env.scheduleFlush()
 }
 
 // sketched brings the sketch up to date with an entry of the index.
@@ -363,7 +363,7 @@ func (k *core) tick() {
 	defer k.mu.Unlock()
 	now := k.clock.mono()
 	k.rejoin(now)
-	if wait := now - k.digested; wait >= idleEvery || wait >= digestEvery && k.news() {
+	if wait := now - k.digested; wait >= idleEvery || wait >= digestEvery && k.hasUnreported() {
 		k.digests(now)
 	}
 	if now-k.pastAt >= stuckAfter {
@@ -375,7 +375,7 @@ func (k *core) tick() {
 		}
 		k.slew()
 	}
-	k.listen(now)
+	k.noteBackpressure(now)
 	k.askFar()
 	k.askMissing(now)
 	k.acks.expire(time.Now())

@@ -148,12 +148,12 @@ func (k *core) updates(from uint64, body []byte) {
 	}
 	if progress {
 		k.release(now)
-		k.env.stir()
+		k.env.scheduleFlush()
 	}
 	switch {
 	case flags&wantDigest == 0:
 	case k.durable() && progress:
-		k.peers[from].owed = true // the digest follows the journal write
+		k.peers[from].digestDue = true // the digest follows the journal write
 	default:
 		k.digestTo(from, now)
 	}

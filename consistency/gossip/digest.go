@@ -15,11 +15,11 @@ func (k *core) digest(from uint64, body []byte) {
 		return
 	}
 	now := k.clock.mono()
-	first, helped := p.heard == 0, false
-	p.severed = false
-	p.heard, p.ready, p.deaf = max(now, 1), d.flags&digestReady != 0, d.flags&digestDeaf != 0
+	first, helped := p.lastDigest == 0, false
+	p.disconnected = false
+	p.lastDigest, p.ready, p.missesPeer = max(now, 1), d.flags&digestReady != 0, d.flags&digestMissesPeer != 0
 	p.slow = d.flags&digestSlow != 0
-	k.listen(now)
+	k.noteBackpressure(now)
 	if p.ready {
 		k.noticeGap(p, &d, now)
 	}
@@ -29,7 +29,7 @@ func (k *core) digest(from uint64, body []byte) {
 	if d.steady != 0 {
 		p.steady.see(d.steady-k.steady(now), now)
 	}
-	p.cell, p.floor, p.horizon, p.told = d.cell, d.floor, d.collected, d.hash
+	p.cell, p.floor, p.horizon, p.reportedHash = d.cell, d.floor, d.collected, d.hash
 	if k.synced && p.id < k.id && uint64(d.node) == k.clock.node {
 		k.pickBits() // both joined at the same time
 	}
@@ -40,14 +40,14 @@ func (k *core) digest(from uint64, body []byte) {
 	for _, e := range d.entries {
 		if e.origin == k.id && e.seq > k.own.seq && k.durable() {
 			k.disk.outdated = true
-			k.env.stir()
+			k.env.scheduleFlush()
 		}
 		was := p.vv[e.origin]
 		if e.seq == was.seq {
 			continue
 		}
 		p.hash ^= mix(e.origin, was.seq) ^ mix(e.origin, e.seq)
-		p.vv[e.origin] = heardOf{e.seq, now}
+		p.vv[e.origin] = peerAck{e.seq, now}
 		if _, stuck := p.resend[e.origin]; stuck && e.seq > was.seq {
 			helped = true
 		}
@@ -55,18 +55,18 @@ func (k *core) digest(from uint64, body []byte) {
 	if helped {
 		k.unstick(p)
 	}
-	if p.hash != p.told && now-p.asked > digestEvery {
+	if p.hash != p.reportedHash && now-p.asked > digestEvery {
 		p.asked = now
 		k.env.send(p.id, cluster.Control, frameFull, nil)
 	}
 	if first {
 		p.cursor = k.ring.first
 		p.full = true
-		k.env.stir()
+		k.env.scheduleFlush()
 	}
-	k.acks.heard(k)
-	k.rec.heard(p, now)
-	k.gc.heard(p, now)
+	k.acks.onDigest(k)
+	k.rec.onDigest(p, now)
+	k.gc.onDigest(p, now)
 }
 
 // wantsFull receives a FULL frame.
@@ -89,8 +89,8 @@ func (k *core) flags() (f byte) {
 	if k.serves() && !k.leaving {
 		f |= digestReady
 	}
-	if k.deaf() {
-		f |= digestDeaf
+	if k.missesPeer() {
+		f |= digestMissesPeer
 	}
 	if k.replica.Queue().Slow() {
 		f |= digestSlow
@@ -98,19 +98,19 @@ func (k *core) flags() (f byte) {
 	return f
 }
 
-// listen notes whether a live neighbour has an overloaded backend.
-func (k *core) listen(now time.Duration) {
+// noteBackpressure notes whether a live neighbour has an overloaded backend.
+func (k *core) noteBackpressure(now time.Duration) {
 	k.backpressure.Store(slices.ContainsFunc(k.near, func(p *peer) bool {
-		return p.slow && p.alive && now-p.heard < silence
+		return p.slow && p.alive && now-p.lastDigest < silence
 	}))
 }
 
-// deaf reports whether this member receives nothing from a neighbour that is alive as far as
+// missesPeer reports whether this member receives nothing from a neighbour that is alive as far as
 // it knows.
-func (k *core) deaf() bool {
+func (k *core) missesPeer() bool {
 	now := k.clock.mono()
 	return slices.ContainsFunc(k.near, func(p *peer) bool {
-		if now-p.heard < silence {
+		if now-p.lastDigest < silence {
 			return false
 		}
 		own := k.vv[p.id]
@@ -130,8 +130,8 @@ func (k *core) digestTo(to uint64, now time.Duration) {
 		d.flags |= digestFull
 	}
 	for _, e := range k.vv {
-		if (all || e.dirty) && e.told != 0 {
-			d.entries = append(d.entries, dependency{e.origin, e.told})
+		if (all || e.dirty) && e.reported != 0 {
+			d.entries = append(d.entries, dependency{e.origin, e.reported})
 		}
 	}
 	if k.env.send(to, cluster.Control, frameDigest, d.append(nil)) {
@@ -142,10 +142,10 @@ func (k *core) digestTo(to uint64, now time.Duration) {
 // digests sends one to all neighbours.
 func (k *core) digests(now time.Duration) {
 	d := k.ownDigest()
-	k.digested, k.toldFlags = now, d.flags
+	k.digested, k.reportedFlags = now, d.flags
 	for _, e := range k.vv {
 		if e.dirty {
-			d.entries = append(d.entries, dependency{e.origin, e.told})
+			d.entries = append(d.entries, dependency{e.origin, e.reported})
 		}
 	}
 	body := d.append(nil)
@@ -176,9 +176,9 @@ func (k *core) askFar() {
 	}
 }
 
-// news reports whether there are changes for a digest.
-func (k *core) news() bool {
-	if k.flags() != k.toldFlags {
+// hasUnreported reports whether there are changes for a digest.
+func (k *core) hasUnreported() bool {
+	if k.flags() != k.reportedFlags {
 		return true
 	}
 	for _, p := range k.vv {

@@ -20,7 +20,7 @@
 //	reconcile*.go  finding and copying the differences between two members
 //	collect*.go    tombstone collection
 //	acks.go        writes that wait for other members, or for the disk
-//	persist.go     the journal in the data-dir; rest.go: recovering a damaged one
+//	persist.go     the journal in the data-dir; salvage.go: recovering a damaged one
 //	owner.go       read-modify-write by the owner of a key: selecting and reaching it, by
 //	               package forward; forward.go: the frames; serve.go: executing ops of others;
 //	               needs.go: waiting for the changes that they depend on
@@ -31,7 +31,7 @@
 //	open.go        a core with goroutines and a network: joining a cluster
 //	ready.go       from joining to serving clients
 //	store.go       an external backend: backfill, cleaning up, read repair
-//	status.go      metrics, status; who.go: owner and origin by name; trace.go: tracing
+//	status.go      metrics, status; names.go: owner and origin by name; trace.go: tracing
 //	simnet.go      simulated clusters; simtime.go: their time; simstore.go: their backends;
 //	               simulate.go: attune simulate
 //

@@ -86,7 +86,7 @@ func (k *core) inDoubt(key attune.KeyHash) bool {
 func (k *core) resolve() {
 	for key, d := range k.doubts {
 		p := k.peers[d.owner]
-		if p == nil || p.time > d.until+doubtMargin.Milliseconds() && p.hash == p.told && k.seqOf(p.id) >= p.vv[p.id].seq {
+		if p == nil || p.time > d.until+doubtMargin.Milliseconds() && p.hash == p.reportedHash && k.seqOf(p.id) >= p.vv[p.id].seq {
 			delete(k.doubts, key)
 		}
 	}

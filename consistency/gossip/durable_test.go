@@ -196,7 +196,7 @@ func liveOverFiles(t *testing.T, dir string, store *filed) (*life, *sending) {
 		l.replica.HoldBytes()
 		l.disk.release = func(u unsent) { queue.changes = append(queue.changes, u) }
 		l.arrived = func(c *attune.Change) {
-			if l.replica.Stages(c) {
+			if l.replica.Enqueues(c) {
 				l.disk.release(unsent{c.Key.Hash, c.Item.Version})
 			}
 		}

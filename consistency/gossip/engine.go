@@ -54,7 +54,7 @@ type Options struct {
 	// WriteAcks is how many members, this one included, must have a change before
 	// it is acknowledged; All for every one that is alive.
 	WriteAcks int
-	// MaxSkew is how far this clock may be from the others'.
+	// MaxSkew is how far this clock may be from those of peers.
 	MaxSkew time.Duration
 	// TombstoneMaxAge is how long an absent member may block tombstone collection.
 	TombstoneMaxAge time.Duration
@@ -124,7 +124,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	}
 	e.running.Go(e.sweep)
 	tending, cancel := context.WithCancel(context.Background())
-	e.running.Go(func() { e.replica.Tend(tending) })
+	e.running.Go(func() { e.replica.Maintain(tending) })
 	e.running.Go(func() { e.purge(tending) })
 	e.running.Go(func() { defer cancel(); <-e.stop })
 	return e, nil
@@ -152,7 +152,7 @@ func (e *Engine) Tune(t Tuning) {
 	defer k.mu.Unlock()
 	k.maxSkew, k.gc.maxAge = t.MaxSkew, t.TombstoneMaxAge
 	k.acks.want.Store(int64(t.WriteAcks))
-	k.acks.heard(k)
+	k.acks.onDigest(k)
 }
 
 // Now is the clock for expiry, in unix milliseconds: the wall clock at Open plus the

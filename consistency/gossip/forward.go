@@ -11,11 +11,11 @@ import (
 
 // A FORWARD frame is
 //
-//	number u64 | patience uvarint: milliseconds until the Calls time out,
+//	number u64 | timeout uvarint: milliseconds until the Calls time out,
 //	0: never | needs | uvarint count of hops, each: uvarint count of ops |
 //	all ops, as of codec
 //
-// Patience does not tell when it began, and a frame may be delayed for long: in a queue, in a
+// The timeout has no start time, and a frame may be delayed for long: in a queue, in a
 // connection while the network is partitioned, in a suspended process. So the first dependency
 // of its needs has seq 0, which every member has, and as its origin the deadline by the owner's
 // steady clock: see deadlineAt.
@@ -39,10 +39,10 @@ const (
 )
 
 const (
-	// behindMost is how long an owner waits for changes that an op needs, but no longer than
+	// needsTimeout is how long an owner waits for changes that an op needs, but no longer than
 	// half of the op's time, so that another member can execute it instead. A change that
 	// was lost is sent again within this time.
-	behindMost = 2 * time.Second
+	needsTimeout = 2 * time.Second
 	// maxFrames is how many frames of one member are executed at a time. It has maxFlights
 	// in flight, and perhaps some that timed out.
 	maxFrames = 16
@@ -51,14 +51,14 @@ const (
 // encode makes a FORWARD frame. Called with h.mu.
 func (h *owners) encode(number uint64, hops []*hop, to uint64, size int) []byte {
 	h.ops = h.ops[:0]
-	patience := time.Duration(0)
+	timeout := time.Duration(0)
 	for _, p := range hops {
 		for _, i := range p.ops {
 			h.ops = append(h.ops, p.routed.call.Ops[i])
 		}
 		if d := p.routed.deadline; !d.IsZero() {
-			if left := max(time.Until(d), time.Millisecond); patience == 0 || left < patience {
-				patience = left
+			if left := max(time.Until(d), time.Millisecond); timeout == 0 || left < timeout {
+				timeout = left
 			}
 		}
 	}
@@ -66,12 +66,12 @@ func (h *owners) encode(number uint64, hops []*hop, to uint64, size int) []byte 
 	if !h.k.causal {
 		n.deps = h.prefixDeps(to, h.ops)
 	}
-	if patience > 0 {
-		n.deps = slices.Insert(n.deps, 0, dependency{origin: uint64(h.k.deadlineAt(to, patience))})
+	if timeout > 0 {
+		n.deps = slices.Insert(n.deps, 0, dependency{origin: uint64(h.k.deadlineAt(to, timeout))})
 	}
 	b := make([]byte, 0, size+10*len(n.deps)+8*len(n.marks)+2*len(hops)+48)
 	b = binary.LittleEndian.AppendUint64(b, number)
-	b = binary.AppendUvarint(b, uint64(patience/time.Millisecond))
+	b = binary.AppendUvarint(b, uint64(timeout/time.Millisecond))
 	b = n.append(b)
 	b = binary.AppendUvarint(b, uint64(len(hops)))
 	for _, p := range hops {
@@ -130,7 +130,7 @@ func (h *owners) answered(from uint64, body []byte) {
 		case !ok:
 			h.lost(p)
 		case outcomes[i] == hopRefused:
-			h.elsewhere(p)
+			h.reroute(p)
 		case p.done:
 			given++
 		case p.routed.deadline.IsZero():
@@ -181,13 +181,13 @@ func (h *owners) visible(from uint64, w *wait, where []dependency, until time.Ti
 		}
 	}
 	came := false
-	for patience := fetchAfter; !came && h.ctx.Err() == nil; patience *= 2 {
+	for timeout := fetchAfter; !came && h.ctx.Err() == nil; timeout *= 2 {
 		if !until.IsZero() {
-			if patience = min(patience, time.Until(until)); patience <= 0 {
+			if timeout = min(timeout, time.Until(until)); timeout <= 0 {
 				break
 			}
 		}
-		if came = h.await(w, patience); !came {
+		if came = h.await(w, timeout); !came {
 			if h.k.causal {
 				where = w.deps
 			}

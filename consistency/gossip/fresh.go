@@ -17,9 +17,9 @@ import (
 const (
 	// callVector asks a member for the changes that it has, as needs.
 	callVector = callOwners + 8
-	// vectorPatience is how long a round waits for responses, and then for changes.
-	vectorPatience = 500 * time.Millisecond
-	vectorRetry    = 20 * time.Millisecond
+	// vectorTimeout is how long a round waits for responses, and then for changes.
+	vectorTimeout = 500 * time.Millisecond
+	vectorRetry   = 20 * time.Millisecond
 )
 
 var (
@@ -124,7 +124,7 @@ func (f *Freshness) round() (members, alive, responded int, err error) {
 		}
 	}
 	k.mu.Unlock()
-	ctx, cancel := context.WithTimeout(f.e.ctx, vectorPatience)
+	ctx, cancel := context.WithTimeout(f.e.ctx, vectorTimeout)
 	defer cancel()
 	vectors := make(chan []byte)
 	for _, id := range peers {
@@ -141,7 +141,7 @@ func (f *Freshness) round() (members, alive, responded int, err error) {
 			w.deps = append(w.deps, n.deps...)
 		}
 	}
-	if !f.e.owners.await(w, vectorPatience) {
+	if !f.e.owners.await(w, vectorTimeout) {
 		err = errCatchingUp
 	}
 	return members, len(peers) + 1, responded + 1, err

@@ -19,9 +19,9 @@ import (
 // so it does not reach members that are no neighbours.
 
 const (
-	// handoverPatience bounds the handover, as a peer may be paused or unreachable.
-	handoverPatience = time.Second
-	handoverPoll     = digestEvery / 5
+	// handoverTimeout bounds the handover, as a peer may be paused or unreachable.
+	handoverTimeout = time.Second
+	handoverPoll    = digestEvery / 5
 )
 
 // askOwners calls a member for its list of owners. Request and response keep their order with
@@ -30,13 +30,13 @@ type askOwners func(ctx context.Context, id uint64) (owners []uint64, ok bool)
 
 // handOver returns when no neighbour forwards ops to this member or waits for its responses.
 func (k *core) handOver(ask askOwners) {
-	ctx, cancel := context.WithTimeout(context.Background(), handoverPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), handoverTimeout)
 	defer cancel()
 	var peers sync.WaitGroup
 	k.mu.Lock()
 	k.leaving = true
 	for _, p := range k.near {
-		if p.alive && p.heard != 0 && k.clock.mono()-p.heard < silence {
+		if p.alive && p.lastDigest != 0 && k.clock.mono()-p.lastDigest < silence {
 			peers.Go(func() { k.handOverTo(ctx, p.id, ask) })
 		}
 	}

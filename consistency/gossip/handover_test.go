@@ -60,7 +60,7 @@ func TestAnOwnerThatLeavesAnswersEveryOp(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 				began := time.Now()
 				s.leave(s.nodes[1], w)
-				if took := time.Since(began); took >= handoverPatience {
+				if took := time.Since(began); took >= handoverTimeout {
 					t.Errorf("the handover took %v", took)
 				}
 				client.Wait()
@@ -75,7 +75,7 @@ func TestHandoverIsBounded(t *testing.T) {
 		s.silence(x, frameDigest)
 		began := time.Now()
 		s.leave(x, fast)
-		if took := time.Since(began); took < handoverPatience || took > handoverPatience+2*handoverPoll {
+		if took := time.Since(began); took < handoverTimeout || took > handoverTimeout+2*handoverPoll {
 			t.Errorf("the handover took %v", took)
 		}
 	})

@@ -65,7 +65,7 @@ func (k *core) askMissing(now time.Duration) {
 		if len(spans) == 0 {
 			continue
 		}
-		from := k.whoHas(&spans[0], p.asks, now)
+		from := k.sourceOf(&spans[0], p.asks, now)
 		if from == nil {
 			if now-p.overtaken > lostAfter {
 				k.giveUp(p)
@@ -110,13 +110,13 @@ func (k *core) requestUpdates(from uint64, deps []dependency) {
 	}
 }
 
-// whoHas is the member to request updates from: in turns their origin and other neighbours that
+// sourceOf is the member to request updates from: in turns their origin and other neighbours that
 // have them, as one of them may be unreachable. Nil: none has them.
-func (k *core) whoHas(s *span, turn int, now time.Duration) *peer {
+func (k *core) sourceOf(s *span, turn int, now time.Duration) *peer {
 	var have []*peer
 	for _, p := range k.near {
 		switch {
-		case !p.alive || p.heard == 0 || now-p.heard > 2*idleEvery:
+		case !p.alive || p.lastDigest == 0 || now-p.lastDigest > 2*idleEvery:
 		case p.id == s.origin:
 			have = slices.Insert(have, 0, p)
 		case p.vv[s.origin].seq >= s.first:

@@ -10,7 +10,7 @@ import (
 // first has the nodes of slots hear nothing of the first frame of updates that a sends.
 func first(s *simNet, a *simNode, slots ...int) {
 	lost := make(map[int]bool)
-	s.heard = func(n *simNode, from uint64, kind byte, _ []byte) bool {
+	s.intercept = func(n *simNode, from uint64, kind byte, _ []byte) bool {
 		if from != a.id || kind != frameUpdates || !slices.Contains(slots, n.slot) || lost[n.slot] {
 			return false
 		}

@@ -21,23 +21,23 @@ import (
 const (
 	// callHello asks a member which cluster it belongs to.
 	callHello  = framesEnd
-	callOwners = callHello + 1 // which members it takes for owners
+	callOwners = callHello + 1 // which members it considers owners
 	// streamBytes are all values of a member.
 	streamBytes = framesEnd
 
 	enterEvery = 300 * time.Millisecond
-	// tellEvery is how often a wait is logged.
-	tellEvery = 5 * time.Second
-	// lingering is how long changes are batched under load.
-	lingering = time.Millisecond
+	// logWaitEvery is how often a wait is logged.
+	logWaitEvery = 5 * time.Second
+	// batchDelay is how long changes are batched under load.
+	batchDelay = time.Millisecond
 	// With fewer than few changes in about that time, the wait is shorter.
 	few = 4
 	// reclaimRetry is the delay after a failed cleanup of the backend.
 	reclaimRetry = 10 * time.Second
-	// leavePatience is how long Close waits until a peer has all local writes; goodPatience
+	// leaveTimeout is how long Close waits until a peer has all local writes; removalTimeout
 	// applies if this member leaves permanently.
-	leavePatience = 2 * time.Second
-	goodPatience  = 30 * time.Second
+	leaveTimeout   = 2 * time.Second
+	removalTimeout = 30 * time.Second
 )
 
 var (
@@ -46,30 +46,30 @@ var (
 
 // members is an Engine's part in its cluster.
 type members struct {
-	log     *zap.Logger
-	ctx     context.Context // ends with Close
-	cancel  context.CancelCauseFunc
-	cluster *cluster.Port
-	fetcher *repair.Fetcher
-	filler  *repair.Filler
-	owners  *owners
-	journal *journal.Journal // nil without a data-dir
-	ident   disk.Identity
-	fatal   chan error
-	died    atomic.Bool // changes made here are not replicated any more
-	forGood atomic.Bool // Close leaves the cluster permanently
-	belongs atomic.Bool // ident is final
+	log        *zap.Logger
+	ctx        context.Context // ends with Close
+	cancel     context.CancelCauseFunc
+	cluster    *cluster.Port
+	fetcher    *repair.Fetcher
+	backfiller *repair.Backfiller
+	owners     *owners
+	journal    *journal.Journal // nil without a data-dir
+	ident      disk.Identity
+	fatal      chan error
+	died       atomic.Bool // changes made here are not replicated any more
+	forGood    atomic.Bool // Close leaves the cluster permanently
+	belongs    atomic.Bool // ident is final
 	// returned: this member restarted with its identity and data.
-	returned bool
-	changed  chan struct{} // capacity 1: the membership changed
-	stirred  chan struct{} // capacity 1: there are updates to send
+	returned    bool
+	changed     chan struct{} // capacity 1: the membership changed
+	flushWanted chan struct{} // capacity 1: there are updates to send
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
 func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
-	e.changed, e.stirred = make(chan struct{}, 1), make(chan struct{}, 1)
+	e.changed, e.flushWanted = make(chan struct{}, 1), make(chan struct{}, 1)
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	defer func() {
 		if err != nil {
@@ -97,7 +97,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return e.Admission().Append(nil), nil
 	})
 	founded := false
-	var rest *disk.Rest
+	var rest *disk.Salvage
 	if !known {
 		var a cluster.Admission
 		if sh := e.o.Shard; sh != nil {
@@ -108,7 +108,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
 		if founded && e.o.Shard == nil {
 			e.log.Info("founded a new cluster", zap.String("cluster", fmt.Sprintf("%x", e.ident.Cluster[:4])))
-			rest = e.rest()
+			rest = e.salvageable()
 		}
 		if e.journal != nil {
 			if err = e.journal.Start(e.ident); err != nil {
@@ -132,15 +132,15 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	}
 	queue := e.replica.Queue()
 	queue.Log(e.log)
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.everybody, heardOfAll{e.replica})
-	e.filler = repair.NewFiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
-	k.arrived = func(*attune.Change) { queue.Room() }
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.livePeers, keyProgress{e.replica})
+	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
+	k.arrived = func(*attune.Change) { queue.AwaitRoom() }
 	e.core = k
 	if e.journal != nil {
 		k.disk.journal = e.journal
 		k.disk.drain = queue.Drain
 		k.disk.release = func(u unsent) {
-			queue.Room()
+			queue.AwaitRoom()
 			queue.Release(u.hash, u.version)
 		}
 		if err = k.load(e.ctx); err == nil {
@@ -154,7 +154,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 			return err
 		}
 		if k.logged() {
-			e.replica.HoldBytes() // what was read from the journal is sent at once
+			e.replica.HoldBytes() // values read from the journal are sent at once
 			k.arrived = k.follow
 		}
 	}
@@ -163,25 +163,25 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return e.replica.Export(ctx, w)
 	})
 	e.owners = newOwners(k, disk.NewID(), e.execute)
-	e.owners.traceOf, e.owners.room, e.owners.sever = e.o.Trace, e.await, e.cluster.Abort
+	e.owners.traceOf, e.owners.room, e.owners.disconnect = e.o.Trace, e.await, e.cluster.Abort
 	for kind := frameUpdates; kind < framesEnd; kind++ {
 		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
-	e.cluster.HandleCall(callOwners, e.tellOwners)
+	e.cluster.HandleCall(callOwners, e.serveOwners)
 	e.cluster.OnDown(e.owners.down)
-	e.cluster.OnChange(func() { poke(e.changed) })
+	e.cluster.OnChange(func() { wake(e.changed) })
 	e.belongs.Store(true)
 	if e.o.Shard == nil {
 		e.cluster.Cluster().SetCluster(e.ident.Cluster)
 	}
-	poke(e.changed)
-	e.running.Go(e.tickle)
-	e.running.Go(e.tell)
+	wake(e.changed)
+	e.running.Go(e.tickLoop)
+	e.running.Go(e.sendLoop)
 	e.running.Go(e.initialSync)
 	if e.replica.Immediate() {
 		e.running.Go(e.keepComplete)
 	} else {
-		e.running.Go(func() { e.filler.Run(e.ctx) })
+		e.running.Go(func() { e.backfiller.Run(e.ctx) })
 	}
 	if e.journal != nil {
 		e.running.Go(e.renew)
@@ -248,31 +248,31 @@ func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	return e.cluster.Send(to, class, kind, body)
 }
 
-// stir implements env.
-func (e *Engine) stir() { poke(e.stirred) }
+// scheduleFlush implements env.
+func (e *Engine) scheduleFlush() { wake(e.flushWanted) }
 
-func poke(ch chan struct{}) {
+func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
 	}
 }
 
-// tell sends new updates: at once after an idle period, else in batches of up to
-// lingering.
-func (e *Engine) tell() {
-	recent, at := 0, time.Now() // changes sent; halved per lingering
+// sendLoop sends new updates: at once after an idle period, else in batches of up to
+// batchDelay.
+func (e *Engine) sendLoop() {
+	recent, at := 0, time.Now() // changes sent; halved per batchDelay
 	for {
-		wait := lingering
+		wait := batchDelay
 		select {
-		case <-e.stirred:
+		case <-e.flushWanted:
 			if e.journal != nil {
 				if err := e.core.persist(); err != nil {
 					e.die(err)
 					return // changes that are not in the journal are not sent
 				}
 			}
-			if age := time.Since(at) / lingering; age > 0 {
+			if age := time.Since(at) / batchDelay; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
 			if recent += e.core.flush(); recent < few {
@@ -289,7 +289,7 @@ func (e *Engine) tell() {
 	}
 }
 
-// die ends this controller: what a failed write left on disk is unknown.
+// die stops this controller: the state on disk after a failed write is unknown.
 func (e *Engine) die(err error) {
 	e.died.Store(true)
 	e.log.Error("this controller stops: its journal cannot go on", zap.Error(err))
@@ -339,8 +339,8 @@ func (e *Engine) every(d time.Duration, fn func() error) {
 	}
 }
 
-// tickle calls the core's tick, and tells it of changes in the membership.
-func (e *Engine) tickle() {
+// tickLoop calls the core's tick, and notifies it of changes in the membership.
+func (e *Engine) tickLoop() {
 	tick := time.NewTicker(digestEvery)
 	defer tick.Stop()
 	for {
@@ -375,7 +375,7 @@ func (e *Engine) Admission() cluster.Admission {
 	return cluster.Admission{Cluster: e.ident.Cluster, Gen: e.ident.Gen, Seed: e.ident.Seed}
 }
 
-// Replicated returns when all members have acknowledged what was written here before the call. An
+// Replicated returns when all members have acknowledged all local writes made before the call. An
 // error is the cause of ctx.
 func (e *Engine) Replicated(ctx context.Context) error {
 	k := e.core
@@ -406,11 +406,11 @@ func (e *Engine) Replicated(ctx context.Context) error {
 // leave hands the keys over, waits until a peer has all local writes, and leaves the cluster.
 func (e *Engine) leave() {
 	k := e.core
-	patience := leavePatience
+	timeout := leaveTimeout
 	if e.forGood.Load() {
-		patience = goodPatience
+		timeout = removalTimeout
 	}
-	end := time.Now().Add(patience)
+	end := time.Now().Add(timeout)
 	if !e.died.Load() {
 		k.handOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
 			owners, _, ok := e.ownersAt(ctx, id)
@@ -421,7 +421,7 @@ func (e *Engine) leave() {
 		k.mu.Lock()
 		has, alive := false, false
 		for _, p := range k.peers {
-			alive = alive || p.alive && p.heard != 0
+			alive = alive || p.alive && p.lastDigest != 0
 			has = has || p.alive && p.vv[k.id].seq >= k.own.seq
 		}
 		k.mu.Unlock()
@@ -429,13 +429,13 @@ func (e *Engine) leave() {
 			break
 		}
 		if time.Now().After(end) {
-			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Duration("waited", patience))
+			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Duration("waited", timeout))
 			break
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = e.cluster.Leave(ctx) // a member that misses it takes this one for absent
+	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
 }
 
 // left ends what enter started, after the goroutines have.

@@ -69,9 +69,9 @@ type owners struct {
 	// room waits until the backend has room for a Call that another member sent, and
 	// reports false if its time is over first; nil: there is always room.
 	room func(c *attune.Call) bool
-	// sever closes the connections to a member and drops what is in transit on them; nil:
+	// disconnect closes the connections to a member and drops the frames in transit on them; nil:
 	// there are none.
-	sever func(id uint64)
+	disconnect func(id uint64)
 	// live are the members that can own keys, including this one.
 	live atomic.Pointer[[]uint64]
 	// traceOf traces ops of other members; nil: they are not traced. See trace.go.
@@ -180,9 +180,9 @@ func (h *owners) refresh() {
 	h.live.Store(&live)
 	for id, queue := range h.queues {
 		if !slices.Contains(live, id) {
-			delete(h.queues, id) // there may still be a response to what was sent
+			delete(h.queues, id) // there may still be responses to sent ops
 			for _, p := range queue {
-				h.elsewhere(p)
+				h.reroute(p)
 			}
 		}
 	}
@@ -199,7 +199,7 @@ func (k *core) owners() []uint64 {
 		ids = append(ids, k.id)
 	}
 	for id, p := range k.peers {
-		if p.alive && (!p.neighbour || p.ready && now-p.heard < silence) {
+		if p.alive && (!p.neighbour || p.ready && now-p.lastDigest < silence) {
 			ids = append(ids, id)
 		}
 	}
@@ -207,8 +207,8 @@ func (k *core) owners() []uint64 {
 	return ids
 }
 
-// hereAndNow reports whether this member may execute all ops itself, and at once.
-func (h *owners) hereAndNow(ops []attune.Op) bool {
+// allLocal reports whether this member may execute all ops itself, and at once.
+func (h *owners) allLocal(ops []attune.Op) bool {
 	return h.local(ops) == len(ops) && h.k.doubtWait(ops) == 0 && !h.holds(ops)
 }
 
@@ -291,7 +291,7 @@ func (h *owners) resume(t *routedCall) {
 }
 
 // complete reports whether a Call is complete, all ops of which have results. Write
-// acknowledgements are awaited for what was executed here; an owner awaits those of its own part.
+// acknowledgements are awaited for ops executed here; an owner awaits those of its own part.
 func (h *owners) complete(t *routedCall) bool { return !t.local || !h.k.await(t.call) }
 
 // weight is the approximate size of an op, or of its response, in a frame.
@@ -323,7 +323,7 @@ func (h *owners) dispatch(t *routedCall, ops []int, tried []uint64) {
 	t.open += len(hops)
 	for _, p := range hops {
 		if p.to == h.k.id {
-			h.spawn(func() { h.doHere(p) })
+			h.spawn(func() { h.executeLocal(p) })
 			continue
 		}
 		h.queues[p.to] = append(h.queues[p.to], p)
@@ -331,8 +331,8 @@ func (h *owners) dispatch(t *routedCall, ops []int, tried []uint64) {
 	}
 }
 
-// doHere executes a hop's ops on this member.
-func (h *owners) doHere(p *hop) {
+// executeLocal executes a hop's ops on this member.
+func (h *owners) executeLocal(p *hop) {
 	if !h.present(p.routed.deadline) {
 		h.mu.Lock()
 		h.fail(p, errNotDone)
@@ -370,7 +370,7 @@ func (h *owners) launch(to uint64) {
 		h.announce(number, hops, to)
 		if !h.k.env.send(to, cluster.Calls, frameForward, h.encode(number, hops, to, size)) {
 			for _, p := range hops {
-				h.elsewhere(p)
+				h.reroute(p)
 			}
 			continue
 		}
@@ -384,8 +384,8 @@ func (h *owners) launch(to uint64) {
 	}
 }
 
-// elsewhere sends a hop, which certainly was not executed, to the next owners.
-func (h *owners) elsewhere(p *hop) {
+// reroute sends a hop, which certainly was not executed, to the next owners.
+func (h *owners) reroute(p *hop) {
 	if p.done {
 		return
 	}
@@ -406,7 +406,7 @@ func (h *owners) unsure(p *hop, err error) {
 	left := time.Duration(0)
 	if err == errUnknown && !p.routed.late() {
 		// The connection broke. The owner may have the op, and wait for changes that it needs.
-		left = behindMost + stuckAfter
+		left = needsTimeout + stuckAfter
 		if t := p.routed; !t.deadline.IsZero() {
 			left = min(left, time.Until(t.deadline))
 		}
@@ -456,7 +456,7 @@ func (h *owners) spawn(fn func()) {
 	}
 }
 
-// down is called when a connection to a member broke. What was sent to it may have been
+// down is called when a connection to a member broke. Ops sent to it may have been
 // executed.
 func (h *owners) down(id uint64, class cluster.Class) {
 	if class != cluster.Calls {
@@ -472,13 +472,13 @@ func (h *owners) down(id uint64, class cluster.Class) {
 	h.launch(id)
 }
 
-// tick expires Calls and sends what is queued. It is called about every digestEvery.
+// tick expires Calls and sends queued ops. It is called about every digestEvery.
 func (h *owners) tick() {
 	h.refresh()
-	h.progress() // the core's tick may have applied what ops wait for
-	if h.sever != nil {
-		for _, id := range h.k.estranged() {
-			h.sever(id)
+	h.progress() // the core's tick may have applied changes that ops wait for
+	if h.disconnect != nil {
+		for _, id := range h.k.stalePeers() {
+			h.disconnect(id)
 		}
 	}
 	h.mu.Lock()
@@ -509,9 +509,9 @@ func (h *owners) close() {
 	h.closed = true
 	h.mu.Unlock()
 	h.cancel(errClosed)
-	patience := time.AfterFunc(leavePatience, func() { h.abort(errClosed) })
+	timeout := time.AfterFunc(leaveTimeout, func() { h.abort(errClosed) })
 	h.running.Wait()
-	patience.Stop()
+	timeout.Stop()
 	h.abort(errClosed)
 }
 

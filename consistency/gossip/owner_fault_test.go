@@ -318,7 +318,7 @@ func FuzzForward(f *testing.F) {
 type nowhere struct{}
 
 func (nowhere) send(uint64, cluster.Class, byte, []byte) bool { return false }
-func (nowhere) stir()                                         {}
+func (nowhere) scheduleFlush()                                {}
 
 // A member that goes on purpose refuses, so that nobody is left in doubt.
 func TestAnOwnerThatCloses(t *testing.T) {
@@ -475,7 +475,7 @@ func TestALateOpOfAnEarlierRelease(t *testing.T) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			frame := h.encode(h.sender.Next(), hops, owner.id, 0)
-			at := 8 + 2 // behind number and patience
+			at := 8 + 2 // behind number and timeout
 			return slices.Concat(frame[:at], []byte{0}, frame[at+1+9:])
 		}
 		owner.owners.forward(a.id, former())
@@ -487,7 +487,7 @@ func TestALateOpOfAnEarlierRelease(t *testing.T) {
 		owner.core.mu.Lock()
 		owner.core.peers[a.id].steady.known = false
 		owner.core.mu.Unlock()
-		time.Sleep(2 * strangeAfter)
+		time.Sleep(2 * staleAfter)
 		if got := owner.severed.Load(); got != a.id {
 			t.Errorf("severed: %d", got)
 		}

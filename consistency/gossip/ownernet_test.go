@@ -107,7 +107,7 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 		e.core.maxSkew, e.core.synced = 5*time.Second, true
 		x.node = &node{t: t, Engine: e}
 		x.owners = newOwners(e.core, uint64(i), e.execute)
-		x.owners.sever = func(id uint64) { x.severed.Add(id) }
+		x.owners.disconnect = func(id uint64) { x.severed.Add(id) }
 		s.nodes = append(s.nodes, x)
 	}
 	for _, x := range s.nodes {
@@ -188,7 +188,7 @@ func (x *ownerNode) tick() {
 	}
 }
 
-func (x *ownerNode) stir() {
+func (x *ownerNode) scheduleFlush() {
 	select {
 	case x.stirs <- struct{}{}:
 	default:
@@ -265,10 +265,10 @@ func (s *ownerNet) kill(at int) {
 }
 
 // submit has a Call carried out and waits for its end.
-func (x *ownerNode) submit(patience time.Duration, ops ...attune.Op) []attune.Result {
+func (x *ownerNode) submit(timeout time.Duration, ops ...attune.Op) []attune.Result {
 	c := &attune.Call{Ctx: context.Background(), Ops: ops, Res: make([]attune.Result, len(ops))}
-	if patience > 0 {
-		c.Deadline = time.Now().Add(patience)
+	if timeout > 0 {
+		c.Deadline = time.Now().Add(timeout)
 	}
 	done := make(chan struct{})
 	c.Done = func() { close(done) }

@@ -17,27 +17,27 @@ type peer struct {
 	alive     bool // according to membership gossip
 	neighbour bool
 
-	heard   time.Duration // of the last digest; 0 never
-	ready   bool
-	deaf    bool   // it receives nothing from some live members
-	slow    bool   // its backend is overloaded
-	offset  offset // of its clock to this member's
-	steady  offset // of its steady clock; unknown for earlier releases
-	time    int64  // its clock, in the last digest
-	node    uint16 // the bits of its clock
-	vv      map[uint64]heardOf
-	hash    uint64 // of vv
-	told    uint64 // the hash that it sent
-	cell    sketch.Cell
-	floor   attune.Version
-	horizon attune.Version
+	lastDigest   time.Duration // of the last digest; 0 never
+	ready        bool
+	missesPeer   bool   // it receives nothing from some live members
+	slow         bool   // its backend is overloaded
+	offset       offset // of its clock to this member's
+	steady       offset // of its steady clock; unknown for earlier releases
+	time         int64  // its clock, in the last digest
+	node         uint16 // the bits of its clock
+	vv           map[uint64]peerAck
+	hash         uint64 // of vv
+	reportedHash uint64 // the hash that it sent
+	cell         sketch.Cell
+	floor        attune.Version
+	horizon      attune.Version
 
-	cursor uint64 // position in the ring of the next update to send
-	full   bool   // it needs a full digest
-	owed   bool   // it is to be sent a digest once the journal has been written
-	asked  time.Duration
-	// severed: this member closed the connections to it since its last digest.
-	severed bool
+	cursor    uint64 // position in the ring of the next update to send
+	full      bool   // it needs a full digest
+	digestDue bool   // it is to be sent a digest once the journal has been written
+	asked     time.Duration
+	// disconnected: this member closed the connections to it since its last digest.
+	disconnected bool
 	// answered: the peer sent a full digest since this member was last absent; caughtUp:
 	// all changes that the digest named have arrived here.
 	answered, caughtUp bool
@@ -49,8 +49,8 @@ type peer struct {
 	tries    int // since it was first stuck, or made progress
 }
 
-// heardOf is how many updates of an origin a peer has acknowledged.
-type heardOf struct {
+// peerAck is how many updates of an origin a peer has acknowledged.
+type peerAck struct {
 	seq   uint64
 	moved time.Duration
 }
@@ -71,7 +71,7 @@ func (k *core) setMembers(ms []member) {
 	for _, m := range ms {
 		p := k.peers[m.id]
 		if p == nil {
-			p = &peer{id: m.id, vv: make(map[uint64]heardOf), resend: make(map[uint64]time.Duration), full: true}
+			p = &peer{id: m.id, vv: make(map[uint64]peerAck), resend: make(map[uint64]time.Duration), full: true}
 			k.peers[m.id] = p
 		}
 		p.name = m.name

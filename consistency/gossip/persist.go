@@ -30,9 +30,9 @@ const (
 	boundLeft  = 2 * time.Second
 )
 
-// unsavedMost is how many bytes beyond the ring's limit may wait for the journal, which
+// maxUnsaved is how many bytes beyond the ring's limit may wait for the journal, which
 // a full backend can block, before updates of peers are dropped.
-var unsavedMost = 64 << 20
+var maxUnsaved = 64 << 20
 
 // Kinds of records in the journal.
 const (
@@ -53,7 +53,7 @@ var (
 type persisted struct {
 	journal *journal.Journal
 	limit   int64 // of the clock: see journal.Bound. Guarded by core.mu, as what follows
-	// outdated says that a peer has changes of this member that the journal lacks.
+	// outdated is set if a peer has changes of this member that the journal lacks.
 	outdated bool
 	// safe is the position in the ring up to which everything is in the journal.
 	safe uint64
@@ -78,13 +78,13 @@ type unsent struct {
 	version attune.Version
 }
 
-// extra is a record that belongs before what is at a position of the ring.
+// extra is a record that belongs before the update at a position of the ring.
 type extra struct {
 	pos    uint64
 	record []byte
 }
 
-// durable says that changes wait for the journal.
+// durable reports whether changes wait for the journal.
 func (k *core) durable() bool { return k.disk.journal != nil }
 
 // Bytes go to a durable backend only once their change is in the journal. Otherwise they
@@ -97,9 +97,9 @@ func (k *core) logged() bool { return k.durable() && k.replica.Durable() }
 
 // follow queues a change's bytes for the backend until it is journaled.
 func (k *core) follow(c *attune.Change) {
-	if k.replica.Stages(c) {
+	if k.replica.Enqueues(c) {
 		k.disk.behind = append(k.disk.behind, unsent{c.Key.Hash, c.Item.Version})
-		k.env.stir()
+		k.env.scheduleFlush()
 	}
 }
 
@@ -115,14 +115,14 @@ func (k *core) sendable() uint64 {
 func (k *core) note(kind byte, fill func([]byte) []byte) {
 	if k.durable() {
 		k.disk.extra = append(k.disk.extra, extra{k.ring.next(), fill([]byte{kind})})
-		k.env.stir()
+		k.env.scheduleFlush()
 	}
 }
 
 // journalBehind reports whether the journal is so far behind that updates of peers are
 // dropped. Retransmission or reconciliation recovers them.
 func (k *core) journalBehind() bool {
-	return k.durable() && k.ring.first >= k.ring.keep && k.ring.bytes > k.ring.limit+unsavedMost
+	return k.durable() && k.ring.first >= k.ring.keep && k.ring.bytes > k.ring.limit+maxUnsaved
 }
 
 func (k *core) noteVersion(kind byte, v attune.Version) {
@@ -174,7 +174,7 @@ func (k *core) persist() error {
 	behind := d.behind
 	d.behind = nil
 	for _, p := range k.vv {
-		if p.told != p.seq {
+		if p.reported != p.seq {
 			d.seqs = append(d.seqs, dependency{p.origin, p.seq})
 		}
 	}
@@ -199,12 +199,12 @@ func (k *core) persist() error {
 	k.mu.Lock()
 	d.safe, k.ring.keep = next, next
 	for _, s := range d.seqs {
-		k.tellOf(k.reach(s.origin), s.seq)
+		k.report(k.reach(s.origin), s.seq)
 	}
-	k.acks.heard(k)
+	k.acks.onDigest(k)
 	for _, p := range k.near {
-		if p.owed {
-			p.owed = false
+		if p.digestDue {
+			p.digestDue = false
 			k.digestTo(p.id, k.clock.mono())
 		}
 	}
@@ -247,7 +247,7 @@ func (k *core) save(ctx context.Context) error {
 func (k *core) saveNow(ctx context.Context) error {
 	d := &k.disk
 	k.mu.Lock()
-	snapshot, err := k.replica.Cut()
+	snapshot, err := k.replica.IndexSnapshot()
 	if err != nil {
 		k.mu.Unlock()
 		return err
@@ -292,9 +292,9 @@ func (k *core) journaled(ctx context.Context) error {
 		if safe >= next {
 			return nil
 		}
-		k.env.stir()
+		k.env.scheduleFlush()
 		select {
-		case <-time.After(lingering):
+		case <-time.After(batchDelay):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -303,7 +303,7 @@ func (k *core) journaled(ctx context.Context) error {
 
 const stateFormat = 1
 
-// stateHead is what a state begins with: all but the replica.
+// stateHead is the header of a state: everything but the replica.
 func (k *core) stateHead() []byte {
 	b := append([]byte(nil), stateFormat)
 	b = binary.LittleEndian.AppendUint64(b, uint64(k.replica.Collected()))
@@ -345,7 +345,7 @@ func (k *core) load(ctx context.Context) error {
 		return fmt.Errorf("data-dir: %w", err)
 	}
 	for _, p := range k.vv {
-		k.tellOf(p, p.seq)
+		k.report(p, p.seq)
 	}
 	d.safe, k.ring.keep = k.ring.next(), k.ring.next()
 	d.extra = nil // already journaled

@@ -38,7 +38,7 @@ func (l *life) send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	return true
 }
 
-func (l *life) stir() {
+func (l *life) scheduleFlush() {
 	if l.stirs != nil {
 		l.stirs()
 	}
@@ -222,7 +222,7 @@ func TestNothingAcknowledgedIsMissingAfterACrash(t *testing.T) {
 				l.frame(2, frameUpdates, frameOf(madeBy(77, i, fmt.Sprint("t", i), "x", dependency{1, i})))
 				if i%10 == 0 {
 					l.mu.Lock()
-					told, told77 := l.own.told, l.reach(77).told
+					told, told77 := l.own.reported, l.reach(77).reported
 					l.mu.Unlock()
 					acked.Store(told)
 					theirs.Store(told77)
@@ -507,8 +507,8 @@ func TestAJournalThatFails(t *testing.T) {
 // does not have changes of others gather in memory without end. What was not taken is
 // when it is sent again.
 func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
-	defer func(n int) { unsavedMost = n }(unsavedMost)
-	unsavedMost = 1 << 20
+	defer func(n int) { maxUnsaved = n }(maxUnsaved)
+	maxUnsaved = 1 << 20
 	l := live(t, t.TempDir(), false, simEpoch)
 	l.ring.limit = 1 << 20
 	const n, size = 100, 64 << 10
@@ -520,7 +520,7 @@ func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 		return l.seqOf(77) + 1
 	}
 	next := send(1)
-	if most := l.ring.limit + unsavedMost + 2*size; l.ring.bytes > most || next > n || l.overflowed == 0 {
+	if most := l.ring.limit + maxUnsaved + 2*size; l.ring.bytes > most || next > n || l.overflowed == 0 {
 		t.Errorf("%d bytes wait for the journal, at most %d should; %d changes of %d were taken, %d not", l.ring.bytes, most, next-1, n, l.overflowed)
 	}
 	for last := uint64(0); next <= n && next > last; {

@@ -76,7 +76,7 @@ func (e *Engine) purge(ctx context.Context) {
 				return true
 			}
 			live := *e.owners.live.Load() // one member suffices
-			return len(live) > 0 && live[0] == e.core.id && e.complete() && e.filler.Status().From == ""
+			return len(live) > 0 && live[0] == e.core.id && e.complete() && e.backfiller.Status().From == ""
 		},
 	}
 	log := e.o.Log

@@ -18,8 +18,8 @@ const (
 	// orphanedAfter is how long a joining member waits for a peer with the data before it
 	// concludes that there is none.
 	orphanedAfter = 10 * time.Second
-	// reunion is how long a member with data waits for a serving peer.
-	reunion = 2 * time.Second
+	// peerWait is how long a member with data waits for a serving peer.
+	peerWait = 2 * time.Second
 	// knownAfter is how long a member waits at most until all know that it serves.
 	knownAfter = 5 * time.Second
 )
@@ -27,7 +27,7 @@ const (
 // initialSync copies the data of a serving peer, and makes the engine ready.
 func (e *Engine) initialSync() {
 	k := e.core
-	began, told := time.Now(), time.Now()
+	began, loggedAt := time.Now(), time.Now()
 	for {
 		k.mu.Lock()
 		synced, serves, wrote := k.synced, k.serves(), k.own.seq > 0
@@ -56,7 +56,7 @@ func (e *Engine) initialSync() {
 					return
 				}
 				began = time.Now()
-			} else if wait := time.Since(began); wrote && wait > reunion && !e.unheard() || wait > orphanedAfter && e.eldest() {
+			} else if wait := time.Since(began); wrote && wait > peerWait && !e.awaitsDigest() || wait > orphanedAfter && e.hasLowestID() {
 				e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
 				k.mu.Lock()
 				k.join()
@@ -64,8 +64,8 @@ func (e *Engine) initialSync() {
 				continue
 			}
 		}
-		if time.Since(told) > tellEvery {
-			told = time.Now()
+		if time.Since(loggedAt) > logWaitEvery {
+			loggedAt = time.Now()
 			e.log.Warn("not serving yet", zap.Error(e.Health()))
 		}
 		select {
@@ -82,7 +82,7 @@ func (e *Engine) sync(done chan error) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, id := range k.order {
-		if p := k.peers[id]; p != nil && p.alive && p.ready && p.heard != 0 {
+		if p := k.peers[id]; p != nil && p.alive && p.ready && p.lastDigest != 0 {
 			k.rec.sync(p, func(err error) { done <- err })
 			return true
 		}
@@ -90,21 +90,21 @@ func (e *Engine) sync(done chan error) bool {
 	return false
 }
 
-// unheard reports whether a live neighbour has sent no digest yet.
-func (e *Engine) unheard() bool {
+// awaitsDigest reports whether a live neighbour has sent no digest yet.
+func (e *Engine) awaitsDigest() bool {
 	k := e.core
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.near {
-		if p.alive && p.heard == 0 {
+		if p.alive && p.lastDigest == 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// eldest reports whether no live member has a lower id.
-func (e *Engine) eldest() bool {
+// hasLowestID reports whether no live member has a lower id.
+func (e *Engine) hasLowestID() bool {
 	k := e.core
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -132,7 +132,7 @@ func (e *Engine) known() bool {
 	live := *e.owners.live.Load()
 	known, expect := slices.Contains(live, e.core.id), 0
 	var asking sync.WaitGroup
-	answers := make(chan opinion, len(live))
+	answers := make(chan ownersView, len(live))
 	for _, m := range e.cluster.Members() {
 		switch {
 		case m.Self:
@@ -141,7 +141,7 @@ func (e *Engine) known() bool {
 		case !slices.Contains(live, m.ID):
 			known = false // it is still joining
 		default:
-			asking.Go(func() { answers <- e.opinion(m.ID, live) })
+			asking.Go(func() { answers <- e.ownersView(m.ID, live) })
 		}
 	}
 	asking.Wait()
@@ -154,17 +154,17 @@ func (e *Engine) known() bool {
 	return known && all
 }
 
-// opinion is a member's response to the question which members own keys.
-type opinion struct {
+// ownersView is a member's response to the question which members own keys.
+type ownersView struct {
 	agrees bool // it has the same list of owners
 	serves bool // clients, already
 }
 
-func (e *Engine) opinion(id uint64, live []uint64) opinion {
+func (e *Engine) ownersView(id uint64, live []uint64) ownersView {
 	ctx, cancel := context.WithTimeout(e.ctx, enterEvery)
 	defer cancel()
 	owners, serves, ok := e.ownersAt(ctx, id)
-	return opinion{ok && slices.Equal(owners, live), serves}
+	return ownersView{ok && slices.Equal(owners, live), serves}
 }
 
 // ownersAt asks a member which members own keys, and whether it serves clients.
@@ -178,8 +178,8 @@ func (e *Engine) ownersAt(ctx context.Context, id uint64) (owners []uint64, serv
 	return owners, serves, r.end()
 }
 
-// tellOwners answers ownersAt.
-func (e *Engine) tellOwners(context.Context, uint64, []byte) ([]byte, error) {
+// serveOwners answers ownersAt.
+func (e *Engine) serveOwners(context.Context, uint64, []byte) ([]byte, error) {
 	serves := false
 	select {
 	case <-e.ready:
@@ -189,7 +189,7 @@ func (e *Engine) tellOwners(context.Context, uint64, []byte) ([]byte, error) {
 	return appendIDs([]byte{flag(serves)}, *e.owners.live.Load()), nil
 }
 
-// Health says why this controller does not serve its level; nil if it does.
+// Health returns why this controller does not serve its level; nil if it does.
 func (e *Engine) Health() error {
 	if e.alone() {
 		return nil

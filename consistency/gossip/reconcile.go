@@ -43,11 +43,11 @@ const (
 	firstCells = 32
 	// wantKeys is how many records are asked for at once.
 	wantKeys = 2048
-	// askAgain is the timeout of a request, askMost the limit of attempts.
-	askAgain = time.Second
-	askMost  = 12
-	// mostRounds is how often a difference is taken before the pull is given up.
-	mostRounds = 10
+	// requestTimeout is the timeout of a request, maxAttempts the limit of attempts.
+	requestTimeout = time.Second
+	maxAttempts    = 12
+	// maxRounds is how often a difference is taken before the pull is given up.
+	maxRounds = 10
 	// roundAfter is how long to wait for intermediate updates.
 	roundAfter = time.Second
 
@@ -56,8 +56,8 @@ const (
 	lagFor = 2 * time.Second
 	// jitter keeps members that notice the same from pulling at once.
 	jitter = 300 * time.Millisecond
-	// calmMost is the longest time between pulls that change nothing.
-	calmMost = 16 * time.Second
+	// maxPullBackoff is the longest time between pulls that change nothing.
+	maxPullBackoff = 16 * time.Second
 )
 
 // asideBytes bounds the values kept aside. Beyond it, entries are fetched without
@@ -85,20 +85,20 @@ type reconciler struct {
 	pull *pull // nil if none is under way
 
 	// When to pull.
-	turn    int            // index in k.near of the next peer to compare with
-	lags    map[uint64]lag // origins that a peer is ahead with
-	unequal map[uint64]int // per peer, digests with an equal vector but different data
-	source  uint64         // the next source, when it is due; 0: none
-	due     time.Duration
-	calm    time.Duration // not before
-	backoff time.Duration
+	turn      int            // index in k.near of the next peer to compare with
+	lags      map[uint64]lag // origins that a peer is ahead with
+	unequal   map[uint64]int // per peer, digests with an equal vector but different data
+	source    uint64         // the next source, when it is due; 0: none
+	due       time.Duration
+	notBefore time.Duration // not before
+	backoff   time.Duration
 
 	serving map[uint64]time.Duration // sessions of peers, and their last request
 
-	in, out uint64        // bytes of frames
-	doomed  uint64        // items dropped as peers had collected their tombstones
-	failed  uint64        // pulls
-	took    time.Duration // the last successful pull
+	in, out  uint64        // bytes of frames
+	obsolete uint64        // items dropped as peers had collected their tombstones
+	failed   uint64        // pulls
+	took     time.Duration // the last successful pull
 
 	items []sketch.Item
 	buf   []byte
@@ -130,12 +130,12 @@ type pull struct {
 	finished bool          // the records of this round are installed
 
 	// Progress of the round.
-	cells    int
-	parts    int    // of the index; 0: undivided
-	next     int    // part
-	again    []redo // parts of which more cells are needed
-	wants    []uint64
-	ignorant bool // the source's vector at its last response is unknown
+	cells         int
+	parts         int    // of the index; 0: undivided
+	next          int    // part
+	again         []redo // parts of which more cells are needed
+	wants         []uint64
+	vectorUnknown bool // the source's vector at its last response is unknown
 
 	// Reported by the source.
 	floor, horizon attune.Version
@@ -147,7 +147,7 @@ type pull struct {
 	at        map[attune.KeyHash]int // place in changes
 	inSegment [replica.Segments][]int
 	bytes     int
-	doomed    []sketch.Item // only here, and not above the source's horizon
+	obsolete  []sketch.Item // only here, and not above the source's horizon
 
 	differing, applied int
 	moved              bool
@@ -186,11 +186,11 @@ func (r *reconciler) sync(p *peer, done func(error)) {
 	}
 }
 
-// heard processes a digest of p: equal vectors with different sketches or floors, twice
+// onDigest processes a digest of p: equal vectors with different sketches or floors, twice
 // in a row, mean that the replicas have diverged.
-func (r *reconciler) heard(p *peer, now time.Duration) {
+func (r *reconciler) onDigest(p *peer, now time.Duration) {
 	k := r.k
-	if !k.synced || p.told != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.gc.sameHorizon(p) {
+	if !k.synced || p.reportedHash != k.hash || p.floor == k.replica.Floor() && p.cell == k.sketch.Total() || !k.gc.sameHorizon(p) {
 		delete(r.unequal, p.id)
 		return
 	}
@@ -225,7 +225,7 @@ func (r *reconciler) tick(now time.Duration) {
 }
 
 func (r *reconciler) usable(p *peer, now time.Duration) bool {
-	return p.alive && p.neighbour && p.heard != 0 && now-p.heard <= 3*idleEvery && !r.k.gc.bars(p.id)
+	return p.alive && p.neighbour && p.lastDigest != 0 && now-p.lastDigest <= 3*idleEvery && !r.k.gc.bars(p.id)
 }
 
 // lagging reports whether p is ahead with an origin that does not move here, or by more
@@ -251,7 +251,7 @@ func (r *reconciler) lagging(p *peer, now time.Duration) (long bool) {
 }
 
 func (r *reconciler) plan(p *peer, now time.Duration) {
-	if r.source == 0 && r.pull == nil && now >= r.calm {
+	if r.source == 0 && r.pull == nil && now >= r.notBefore {
 		r.source, r.due = p.id, now+r.upTo(jitter)
 	}
 }
@@ -266,15 +266,15 @@ func (r *reconciler) begin(from *peer, done func(error), now time.Duration) {
 	r.nextRound(now)
 }
 
-// nextRound takes the difference anew.
+// nextRound computes the difference again.
 func (r *reconciler) nextRound(now time.Duration) {
 	p := r.pull
-	if p.round++; p.round > mostRounds {
+	if p.round++; p.round > maxRounds {
 		r.fail(errPeerAhead, now)
 		return
 	}
 	p.cells, p.parts, p.next, p.waiting, p.finished = firstCells, 0, 0, 0, false
-	p.again, p.wants, p.doomed = nil, nil, nil
+	p.again, p.wants, p.obsolete = nil, nil, nil
 	r.step(now)
 }
 
@@ -289,19 +289,19 @@ func (r *reconciler) step(now time.Duration) {
 			q.flags |= withoutBytes
 		}
 		if r.k.causal && p.compared() && len(q.keys) == len(p.wants) {
-			q.flags |= tellVector // it may be the last
+			q.flags |= withVector // it may be the last
 		}
 	case len(p.again) > 0:
 		q = request{kind: frameCells, parts: p.parts, first: p.again[0].part, count: 1, cells: max(p.again[0].cells, p.cells)}
 	case p.parts == 0 && p.next == 0:
-		q = request{kind: frameCells, cells: p.cells, flags: tellVector}
+		q = request{kind: frameCells, cells: p.cells, flags: withVector}
 	case !p.compared():
 		q = request{kind: frameCells, parts: p.parts, first: p.next, count: p.parts - p.next, cells: p.cells}
 		if p.next == 0 {
-			q.flags |= tellVector
+			q.flags |= withVector
 		}
-	case p.ignorant:
-		q.flags |= tellVector
+	case p.vectorUnknown:
+		q.flags |= withVector
 	default:
 		r.conclude(now)
 		return
@@ -336,8 +336,8 @@ func (r *reconciler) wait(now time.Duration) {
 		}
 	case !p.waits:
 		r.conclude(now)
-	case now-p.askedAt < askAgain:
-	case p.tries >= askMost:
+	case now-p.askedAt < requestTimeout:
+	case p.tries >= maxAttempts:
 		r.fail(errPeerSilent, now)
 	default:
 		r.ask(now)
@@ -348,7 +348,7 @@ func (r *reconciler) fail(err error, now time.Duration) {
 	p := r.pull
 	r.pull = nil
 	r.failed++
-	r.calm = now + jitter + r.upTo(time.Second)
+	r.notBefore = now + jitter + r.upTo(time.Second)
 	r.k.log.Info("reconciliation with a peer failed", zap.String("peer", p.name), zap.Error(err))
 	if p.done != nil {
 		p.done(err)
@@ -384,13 +384,13 @@ func (r *reconciler) frame(from uint64, kind byte, body []byte) {
 	case a.flags&isBusy != 0:
 		r.fail(errPeerBusy, now)
 		return
-	case a.flags&hasVector == 0 && p.asked.flags&tellVector != 0:
+	case a.flags&hasVector == 0 && p.asked.flags&withVector != 0:
 		r.fail(errPeerFrame, now)
 		return
 	}
 	p.floor = max(p.floor, a.floor)
 	if a.flags&hasVector != 0 {
-		p.need, p.ignorant = a.vector, false
+		p.need, p.vectorUnknown = a.vector, false
 		if kind == frameCellsOf {
 			p.vector, p.horizon = a.vector, a.horizon
 			r.forget(p.vector)

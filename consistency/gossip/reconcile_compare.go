@@ -73,7 +73,7 @@ func (r *reconciler) whole(t *partOf, horizon attune.Version) {
 	}
 }
 
-// cellsFor is how many cells nearly always suffice for so many items.
+// cellsFor is how many cells nearly always suffice for the given number of items.
 func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells) }
 
 // wholeCells are the first n cells, including records kept aside.
@@ -106,7 +106,7 @@ func (r *reconciler) wholeCells(n int) []sketch.Cell {
 	return sum
 }
 
-// markOf is the mark of an entry that came of c.
+// markOf is the mark of the entry that results from c.
 func markOf(c *attune.Change) replica.Mark {
 	return replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)
 }
@@ -200,7 +200,7 @@ func (r *reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 	for _, it := range ours {
 		m := replica.Mark(it.Mark)
 		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= horizon {
-			p.doomed = append(p.doomed, it)
+			p.obsolete = append(p.obsolete, it)
 		}
 	}
 }

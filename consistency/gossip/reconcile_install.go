@@ -36,7 +36,7 @@ func (r *reconciler) take(rd *reader, horizon attune.Version) (ok bool) {
 		return false
 	}
 	p.wants = p.wants[n:]
-	p.ignorant = r.k.causal && p.asked.flags&tellVector == 0
+	p.vectorUnknown = r.k.causal && p.asked.flags&withVector == 0
 	now := r.k.clock.mono()
 	for i := range came {
 		c := &came[i]
@@ -57,7 +57,7 @@ func (r *reconciler) take(rd *reader, horizon attune.Version) (ok bool) {
 func (r *reconciler) missing(key uint64, horizon attune.Version) {
 	r.buf = r.k.replica.Fetch(key, r.buf, func(h replica.Held) {
 		if h.Item.Version <= horizon {
-			r.pull.doomed = append(r.pull.doomed, sketch.Item{Key: key, Mark: uint64(h.Mark)})
+			r.pull.obsolete = append(r.pull.obsolete, sketch.Item{Key: key, Mark: uint64(h.Mark)})
 		}
 	})
 }
@@ -99,7 +99,7 @@ func (r *reconciler) conclude(now time.Duration) {
 	} else if !p.finished {
 		p.finished = true
 		r.k.raiseFloor(p.floor)
-		for _, c := range r.condemned() {
+		for _, c := range r.obsoleteEvictions() {
 			r.merge(&c, now)
 		}
 		r.reached(nil, now)
@@ -117,9 +117,9 @@ func (r *reconciler) conclude(now time.Duration) {
 	}
 }
 
-// condemned returns evictions of the doomed items that are unchanged.
-func (r *reconciler) condemned() (cs []attune.Change) {
-	for _, it := range r.pull.doomed {
+// obsoleteEvictions returns evictions of the obsolete items that are unchanged.
+func (r *reconciler) obsoleteEvictions() (cs []attune.Change) {
+	for _, it := range r.pull.obsolete {
 		r.buf = r.k.replica.Fetch(it.Key, r.buf, func(h replica.Held) {
 			if uint64(h.Mark) == it.Mark && !h.Item.Deleted {
 				v := h.Item.Version
@@ -128,7 +128,7 @@ func (r *reconciler) condemned() (cs []attune.Change) {
 		})
 	}
 	if len(cs) > 0 {
-		r.doomed += uint64(len(cs))
+		r.obsolete += uint64(len(cs))
 		r.k.log.Warn("dropped items that peers deleted, or never received, while this controller was absent longer than tombstone-max-age", zap.Int("items", len(cs)))
 	}
 	return cs
@@ -142,12 +142,12 @@ func (r *reconciler) succeed(now time.Duration) {
 	k.reconciles++
 	k.differing = uint64(p.differing)
 	k.repaired += uint64(p.applied)
-	if r.backoff = min(max(2*r.backoff, idleEvery), calmMost); p.moved || p.applied > 0 {
+	if r.backoff = min(max(2*r.backoff, idleEvery), maxPullBackoff); p.moved || p.applied > 0 {
 		r.backoff = 0
 		k.log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
 			zap.Int("records", p.applied), zap.Duration("in", r.took))
 	}
-	r.calm = now + r.backoff
+	r.notBefore = now + r.backoff
 	if p.done != nil {
 		p.done(nil)
 	}
@@ -174,7 +174,7 @@ func (r *reconciler) reached(between []heldUpdate, now time.Duration) {
 		k.collected(p.horizon)
 	}
 	k.release(now)
-	k.env.stir()
+	k.env.scheduleFlush()
 }
 
 // between returns the held updates between the source's first and last vector; ok if
@@ -210,7 +210,7 @@ func (r *reconciler) install(now time.Duration) bool {
 		return false
 	}
 	floor := p.floor
-	changes := append(p.changes, r.condemned()...)
+	changes := append(p.changes, r.obsoleteEvictions()...)
 	for i := range between {
 		rec := &between[i].rec
 		k.observe(rec.Version, now)

@@ -16,9 +16,9 @@ const (
 	// how long an idle one counts.
 	servedAtOnce = 4
 	servedFor    = 3 * time.Second
-	// scanMost limits the index entries scanned per response, unless the first part has
+	// maxScan limits the index entries scanned per response, unless the first part has
 	// more: some milliseconds, during which writes wait.
-	scanMost = 16 << 10
+	maxScan = 16 << 10
 	// recordsBytes limits the records of a response, unless one is larger.
 	recordsBytes = 256 << 10
 
@@ -45,7 +45,7 @@ func partAt(i, parts int) part {
 // partsOf is the number of parts for an index of that size.
 func partsOf(entries int64) int {
 	parts := 1
-	for entries/int64(parts) > scanMost/2 && parts < maxParts {
+	for entries/int64(parts) > maxScan/2 && parts < maxParts {
 		parts *= 2
 	}
 	return parts
@@ -67,13 +67,13 @@ func (k *core) walk(p part, fn func(it sketch.Item)) (looked int) {
 	return looked
 }
 
-// vector returns the version vector; with tells, only what digests may acknowledge.
-func (k *core) vector(tells bool) []dependency {
+// vector returns the version vector; with reportedOnly, only the updates that digests may acknowledge.
+func (k *core) vector(reportedOnly bool) []dependency {
 	v := make([]dependency, 0, len(k.vv))
 	for o, p := range k.vv {
 		seq := p.seq
-		if tells {
-			seq = p.told
+		if reportedOnly {
+			seq = p.reported
 		}
 		if seq != 0 {
 			v = append(v, dependency{o, seq})
@@ -104,7 +104,7 @@ func (r *reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 		r.send(from, to, a.append(nil))
 		return
 	}
-	if q.flags&tellVector != 0 {
+	if q.flags&withVector != 0 {
 		// Some records may be of changes that are not in the journal yet, which this member
 		// would lose in a crash. So the vector does not include them; at the causal level the
 		// receiver waits for their updates.
@@ -165,7 +165,7 @@ func (r *reconciler) records(b []byte, q *request) []byte {
 func (r *reconciler) parts(b []byte, q *request) []byte {
 	looked := 0
 	end := min(q.first+q.count, q.parts)
-	for i, start := q.first, len(b); i < end && len(b)-start < frameBytes && looked < scanMost; i++ {
+	for i, start := q.first, len(b); i < end && len(b)-start < frameBytes && looked < maxScan; i++ {
 		items := r.items[:0]
 		looked += r.k.walk(partAt(i, q.parts), func(it sketch.Item) { items = append(items, it) })
 		r.items = items

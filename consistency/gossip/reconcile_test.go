@@ -298,7 +298,7 @@ func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 		s.run(2 * time.Second)
 		away := s.nodes[2]
 		for _, n := range s.nodes {
-			n.core.gc.every = time.Hour // it is this test that cuts
+			n.core.gc.every = time.Hour // it is this test that collects tombstones
 		}
 		s.partition(between(2))
 		for i := range 100 {
@@ -325,7 +325,7 @@ func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 				}
 			}
 		}
-		if n := away.core.rec.doomed; n != 101 {
+		if n := away.core.rec.obsolete; n != 101 {
 			t.Errorf("dropped %d items, want 101", n)
 		}
 		checkSketches(t, s)
@@ -391,7 +391,7 @@ func TestSimPullFails(t *testing.T) {
 	}
 	says := func(body func(q *request) []byte) func(s *simNet) {
 		return func(s *simNet) {
-			s.heard = func(n *simNode, from uint64, kind byte, b []byte) bool {
+			s.intercept = func(n *simNode, from uint64, kind byte, b []byte) bool {
 				if kind != frameCells && kind != frameWant {
 					return false
 				}
@@ -407,7 +407,7 @@ func TestSimPullFails(t *testing.T) {
 	try(nil, func(*simNet) {})
 	try(errPeerGone, func(s *simNet) { s.crash(0) })
 	try(errPeerSilent, func(s *simNet) {
-		s.heard = func(_ *simNode, _ uint64, kind byte, _ []byte) bool { return kind == frameWant }
+		s.intercept = func(_ *simNode, _ uint64, kind byte, _ []byte) bool { return kind == frameWant }
 	})
 	try(errPeerBusy, func(s *simNet) {
 		for i := range uint64(servedAtOnce) {
@@ -464,7 +464,7 @@ func TestSimOnePullAtATime(t *testing.T) {
 // FuzzReconcileFrames: whatever comes, a member neither panics nor does what it was
 // not asked.
 func FuzzReconcileFrames(f *testing.F) {
-	cells := &request{kind: frameCells, session: 1, number: 1, cells: 32, flags: tellVector}
+	cells := &request{kind: frameCells, session: 1, number: 1, cells: 32, flags: withVector}
 	f.Add(byte(0), cells.append(nil))
 	f.Add(byte(0), (&request{kind: frameCells, session: 1, number: 2, parts: 16, first: 3, count: 9, cells: 5}).append(nil))
 	f.Add(byte(2), (&request{kind: frameWant, session: 1, number: 3, keys: []uint64{1, 2}}).append(nil))
@@ -549,7 +549,7 @@ func TestSimPullTakesAnotherRound(t *testing.T) {
 	forget(a)
 	s.partition(nil)
 	rounds, later := 0, uint64(0)
-	s.heard = func(n *simNode, _ uint64, kind byte, body []byte) bool {
+	s.intercept = func(n *simNode, _ uint64, kind byte, body []byte) bool {
 		p := b.core.rec.pull
 		if p == nil || n != b {
 			return false

@@ -28,7 +28,7 @@ import (
 //	         cells, as sketch.AppendCells writes them; or a list: key u64, mark u64
 //	RECORDS  each key, as far as there was room: u8 count, as many records
 const (
-	tellVector   = 1 << iota // include the version vector
+	withVector   = 1 << iota // include the version vector
 	withoutBytes             // omit the values
 	requestFlags = 1<<iota - 1
 )
@@ -163,7 +163,7 @@ func appendList(b []byte, items []sketch.Item) []byte {
 	return b
 }
 
-// appendCells appends a part of so many items as cells.
+// appendCells appends a part with the given number of items as cells.
 func appendCells(b []byte, items int64, cells []sketch.Cell) []byte {
 	body := sketch.AppendCells(nil, 0, items, cells)
 	b = binary.AppendUvarint(b, uint64(items))

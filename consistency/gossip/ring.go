@@ -3,9 +3,9 @@ package gossip
 import "math"
 
 const (
-	// chunkSize is what the ring allocates at a time.
+	// chunkSize is the ring's unit of allocation.
 	chunkSize = 256 << 10
-	// ringOwn is from what size on an update has memory of its own in the ring.
+	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
 )
 

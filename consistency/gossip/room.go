@@ -15,8 +15,8 @@ func (e *Engine) makeRoom(keep attune.KeyHash, now int64) bool {
 	return true
 }
 
-// trimLeast is how many bytes trim makes room for at least.
-const trimLeast = 64 << 10
+// minTrim is how many bytes trim makes room for at least.
+const minTrim = 64 << 10
 
 // trim evicts items after writes of other controllers. The controller that executed the write
 // evicts, too, mostly at once; so this is for what exceeds the limit a tick later. As all
@@ -26,7 +26,7 @@ func (e *Engine) trim() {
 	over := e.replica.Over()
 	if over && e.over {
 		excess := e.replica.Excess()
-		rest := excess - max(excess/int64(max(len(*e.owners.live.Load()), 1)), trimLeast)
+		rest := excess - max(excess/int64(max(len(*e.owners.live.Load()), 1)), minTrim)
 		for e.replica.Over() && e.replica.Excess() > rest {
 			victim, ok := e.replica.Victim(attune.KeyHash{})
 			if !ok {

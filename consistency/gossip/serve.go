@@ -15,7 +15,7 @@ import (
 // forwarded is a FORWARD frame.
 type forwarded struct {
 	number   uint64
-	patience time.Duration // 0: no limit
+	timeout  time.Duration // 0: no limit
 	until    int64         // the deadline by the steady clock of this member; 0: unknown
 	deadline time.Time     // the earlier of both; zero: none
 	needs    needs
@@ -32,7 +32,7 @@ func parseForward(body []byte) (f *forwarded, ok bool) {
 	r := reader{b: body}
 	f = &forwarded{number: r.u64()}
 	// At most a day, so that it does not overflow.
-	f.patience = time.Duration(min(r.uvarint(), 24*3600*1000)) * time.Millisecond
+	f.timeout = time.Duration(min(r.uvarint(), 24*3600*1000)) * time.Millisecond
 	f.needs = r.needs()
 	if d := f.needs.deps; len(d) > 0 && d[0].seq == 0 {
 		f.until, f.needs.deps = int64(d[0].origin), d[1:]
@@ -96,10 +96,10 @@ func (h *owners) forward(from uint64, body []byte) {
 		h.k.log.Warn("a peer sent commands that cannot be decoded: do all controllers run one version?")
 		return
 	}
-	if left := f.patience; left > 0 {
+	if left := f.timeout; left > 0 {
 		if f.until != 0 {
 			left = min(left, time.Duration(f.until-h.k.steady(h.k.clock.mono()))*time.Millisecond)
-		} else if h.k.isStrange(from) {
+		} else if h.k.isStale(from) {
 			return
 		}
 		f.deadline = time.Now().Add(left)
@@ -120,14 +120,14 @@ func (h *owners) forward(from uint64, body []byte) {
 		return
 	}
 	h.busy[from]++
-	h.spawn(func() { h.carryOut(from, f) })
+	h.spawn(func() { h.executeForwarded(from, f) })
 	h.mu.Unlock()
 }
 
-// carryOut executes the ops of a frame as a Call of this controller, and responds. Frames may
+// executeForwarded executes the ops of a frame as a Call of this controller, and responds. Frames may
 // be executed in any order: ops that must keep theirs are in one frame. It does not check that
 // this member owns the keys: if members disagree about that, the sender may be right.
-func (h *owners) carryOut(from uint64, f *forwarded) {
+func (h *owners) executeForwarded(from uint64, f *forwarded) {
 	traces := h.tracesOf(f)
 	accepted := h.accept(f)
 	traces.accepted(accepted)
@@ -179,15 +179,15 @@ func (h *owners) carryOut(from uint64, f *forwarded) {
 func (h *owners) accept(f *forwarded) []bool {
 	accepted := make([]bool, len(f.hops))
 	h.k.mu.Lock()
-	if now := h.k.clock.mono(); h.k.unheard(now) {
-		h.k.comeBack(now) // the network works again, and this frame is earlier than any digest
+	if now := h.k.clock.mono(); h.k.isolated(now) {
+		h.k.beginCatchUp(now) // the network works again, and this frame is earlier than any digest
 	}
 	serves := h.k.serves()
 	h.k.mu.Unlock()
 	if !serves || !h.present(f.deadline) || f.late() || h.ctx.Err() != nil {
 		return accepted
 	}
-	most := behindMost
+	most := needsTimeout
 	if !f.deadline.IsZero() {
 		most = min(most, max(time.Until(f.deadline)/2, 1))
 	}

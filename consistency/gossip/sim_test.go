@@ -94,7 +94,7 @@ func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
 	}
 	w.s.born, w.s.synced = w.attend, w.begins
 	if b.earlyAck {
-		w.s.heard = w.ackEarly
+		w.s.intercept = w.ackEarly
 	}
 	return w
 }

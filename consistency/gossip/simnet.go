@@ -20,7 +20,7 @@ import (
 const (
 	// simEpoch is the wall clock at the start of a simulation, in unix milliseconds.
 	simEpoch = 1_800_000_000_000
-	// flushWithin is how soon after stir a simulated member flushes.
+	// flushWithin is how soon after scheduleFlush a simulated member flushes.
 	flushWithin = time.Millisecond
 	// simDirect is up to how many members each simulated one keeps a record of every
 	// other. Beyond it, only of its neighbours: thousands of cores are in one
@@ -66,9 +66,9 @@ type simNet struct {
 	// blocked reports whether the link from one slot to another is broken; nil for never.
 	// Set it by partition.
 	blocked func(from, to int) bool
-	// heard intercepts a frame before the core receives it: true drops it. This and the
+	// intercept intercepts a frame before the core receives it: true drops it. This and the
 	// following hooks may be nil.
-	heard func(n *simNode, from uint64, kind byte, body []byte) bool
+	intercept func(n *simNode, from uint64, kind byte, body []byte) bool
 	// onChange is called after any event that may change n's data.
 	onChange func(n *simNode)
 	// stored is called when n's backend stores a version's bytes.
@@ -103,21 +103,21 @@ type simNode struct {
 	pace float64       // how fast its clock is
 
 	// The rest is per process.
-	life     int
-	id       uint64
-	born     time.Duration
-	core     *core // nil while down
-	replica  *replica.Replica
-	store    *simStore
-	paused   bool
-	gone     bool // left for good: no node lists it
-	stirred  bool
-	updating bool
-	backlog  []simEvent // events queued while paused
-	streams  map[simStream]*simSent
-	draws    uint64
-	out      simTraffic
-	received uint64 // frames
+	life        int
+	id          uint64
+	born        time.Duration
+	core        *core // nil while down
+	replica     *replica.Replica
+	store       *simStore
+	paused      bool
+	gone        bool // left for good: no node lists it
+	flushWanted bool
+	updating    bool
+	backlog     []simEvent // events queued while paused
+	streams     map[simStream]*simSent
+	draws       uint64
+	out         simTraffic
+	received    uint64 // frames
 }
 
 var _ env = (*simNode)(nil)
@@ -127,7 +127,7 @@ type simStream struct {
 	class cluster.Class
 }
 
-// simSent is what went over one connection.
+// simSent is the traffic of one connection.
 type simSent struct {
 	n    uint64        // frames
 	last time.Duration // when the newest arrives
@@ -168,7 +168,7 @@ func (n *simNode) boot(founds bool) {
 	n.id = s.newID()
 	s.byID[n.id] = n
 	n.born = s.now
-	n.paused, n.stirred, n.updating, n.gone = false, false, false, false
+	n.paused, n.flushWanted, n.updating, n.gone = false, false, false, false
 	n.backlog, n.streams, n.draws = nil, make(map[simStream]*simSent), 0
 	n.store = &simStore{node: n}
 	n.replica = replica.Open(replica.Options{Backend: n.store, Gen: 1, Seed: 1, Tombstones: true})
@@ -205,7 +205,7 @@ func (n *simNode) mono() time.Duration {
 	return time.Duration(float64(n.net.now-n.born) * n.pace)
 }
 
-// wall is what the node's wall clock shows now, in unix milliseconds.
+// wall is the node's wall clock, in unix milliseconds.
 func (n *simNode) wall() int64 { return n.core.clock.now() }
 
 func (n *simNode) tick() {
@@ -223,7 +223,7 @@ func (n *simNode) sync() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, id := range k.order {
-		if p := k.peers[id]; p != nil && p.neighbour && p.alive && p.ready && p.heard != 0 {
+		if p := k.peers[id]; p != nil && p.neighbour && p.alive && p.ready && p.lastDigest != 0 {
 			k.rec.sync(p, func(err error) {
 				if err == nil && !k.synced {
 					k.join()
@@ -285,7 +285,7 @@ func (s *simNet) leave(slot int) {
 	s.changed()
 }
 
-// pause stops a process; what reaches it waits.
+// pause stops a process; incoming frames wait.
 func (s *simNet) pause(slot int) { s.nodes[slot].paused = s.nodes[slot].core != nil }
 
 func (s *simNet) resume(slot int) {
@@ -323,7 +323,7 @@ func (s *simNet) list() {
 	slices.Sort(s.order)
 }
 
-// changed tells every node of the new membership, after a delay of its own.
+// changed notifies every node of the new membership, after a delay of its own.
 func (s *simNet) changed() {
 	for _, n := range s.nodes {
 		if n.core != nil && !n.updating {
@@ -415,14 +415,14 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 	return true
 }
 
-// stir implements env.
-func (n *simNode) stir() {
-	if n.stirred {
+// scheduleFlush implements env.
+func (n *simNode) scheduleFlush() {
+	if n.flushWanted {
 		return
 	}
-	n.stirred = true
+	n.flushWanted = true
 	n.later(time.Duration(n.draw()*float64(flushWithin)), func() {
-		n.stirred = false
+		n.flushWanted = false
 		n.core.flush()
 	})
 }

@@ -64,7 +64,7 @@ func (n *simNode) deliver(e *simEvent) {
 	s := n.net
 	s.trace = mix(s.trace^uint64(e.at), n.id^e.from^uint64(e.kind)<<32^uint64(len(e.body)))
 	n.received++
-	if s.heard != nil && s.heard(n, e.from, e.kind, e.body) {
+	if s.intercept != nil && s.intercept(n, e.from, e.kind, e.body) {
 		return
 	}
 	n.core.frame(e.from, e.kind, e.body)

@@ -82,7 +82,7 @@ type SimPoint struct {
 	Share float64
 }
 
-// SimTraffic is what a controller sends for one purpose.
+// SimTraffic is the outgoing traffic of a controller for one purpose.
 type SimTraffic struct {
 	Purpose       string
 	Bytes, Frames float64 // per second
@@ -355,7 +355,7 @@ func (m *simMeter) converged() bool {
 	return m.s.agreed()
 }
 
-// count notes what each has sent so far.
+// count records the traffic of each controller so far.
 func (m *simMeter) count(in []simTraffic) {
 	for i, n := range m.s.nodes {
 		in[i] = n.out

@@ -32,13 +32,13 @@ func (o *offset) see(by int64, now time.Duration) {
 }
 
 // slew sets the clock to the median of all: forward at once, back slowly. If it appears to be
-// behind it is, as delays of digests only make the others' clocks appear slower: its machine was
+// behind it is, as delays of digests only make the peers' clocks appear slower: its machine was
 // suspended, for example. A member whose clock is ahead by more than maxSkew rejects writes,
 // unless that is only because its clock was set forward, which is taken back at once.
 func (k *core) slew() {
 	offsets := []int64{0}
 	for _, p := range k.peers {
-		if p.alive && p.ready && p.heard != 0 && k.clock.mono()-p.heard < 5*idleEvery {
+		if p.alive && p.ready && p.lastDigest != 0 && k.clock.mono()-p.lastDigest < 5*idleEvery {
 			offsets = append(offsets, p.offset.most)
 		}
 	}
@@ -84,7 +84,7 @@ func (k *core) slew() {
 	}
 }
 
-// set moves the clock by so many milliseconds.
+// set moves the clock by the given milliseconds.
 func (k *core) set(by int64) {
 	k.clock.offset.Add(by)
 	k.moved(by)
@@ -104,7 +104,7 @@ func (k *core) pickBits() {
 	const nodes = 1 << nodeBits
 	var taken [nodes]bool
 	for _, p := range k.peers {
-		if p.heard != 0 {
+		if p.lastDigest != 0 {
 			taken[p.node%nodes] = true
 		}
 	}

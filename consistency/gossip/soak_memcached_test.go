@@ -75,10 +75,10 @@ func TestSoakMemcachedWithFaults(t *testing.T) {
 	wait.Wait()
 	s.tell()
 	st := n.replica.Stats()
-	for late := time.Now().Add(10 * time.Second); st.Staged != 0 && time.Now().Before(late); st = n.replica.Stats() {
+	for late := time.Now().Add(10 * time.Second); st.Queued != 0 && time.Now().Before(late); st = n.replica.Stats() {
 		time.Sleep(10 * time.Millisecond) // what was given up is still on its way to the servers
 	}
-	if st.Gone == 0 || st.Staged != 0 {
+	if st.Gone == 0 || st.Queued != 0 {
 		t.Errorf("%+v", st)
 	}
 	// In the end it is as good as new.

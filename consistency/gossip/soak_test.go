@@ -173,7 +173,7 @@ func (c *soaker) run(end time.Time) {
 				var err error
 				ok := false
 				if !c.replica.Immediate() {
-					it, ok, err = c.replica.Here(c.key(text), &got[i], true)
+					it, ok, err = c.replica.TryGet(c.key(text), &got[i], true)
 				}
 				if !ok { // written meanwhile, or in memory
 					it, err = c.replica.Get(ctx, c.key(text), nil, true)
@@ -302,7 +302,7 @@ func TestSoakSlowBackend(t *testing.T) {
 		t.Fail()
 	}
 	s.tell()
-	if st := s.replica.Stats(); st.Gone != 0 || st.Staged != 0 {
+	if st := s.replica.Stats(); st.Gone != 0 || st.Queued != 0 {
 		t.Errorf("%+v", st)
 	}
 }
@@ -352,7 +352,7 @@ func TestSoakLateBackend(t *testing.T) {
 	}
 	s.tell()
 	// What the backend rejected, and the engine evicted then, is dropped with the next retry.
-	attunetest.Eventually(t, "nothing is queued", func() bool { return s.replica.Stats().Staged == 0 })
+	attunetest.Eventually(t, "nothing is queued", func() bool { return s.replica.Stats().Queued == 0 })
 	if st := s.replica.Stats(); st.Gone == 0 {
 		t.Errorf("%+v", st)
 	}

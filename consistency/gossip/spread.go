@@ -36,7 +36,7 @@ func (k *core) flush() int {
 	k.flushed = now
 	var last sentFrame
 	for _, p := range k.near {
-		if p.alive && p.heard != 0 {
+		if p.alive && p.lastDigest != 0 {
 			k.stream(p, &last)
 		}
 	}
@@ -113,11 +113,11 @@ func (k *core) needs(p *peer, u *update, pos uint64) bool {
 // sends these again.
 func (k *core) stuck(now time.Duration) {
 	for _, p := range k.near {
-		if !p.alive || p.heard == 0 || now-p.heard > 2*idleEvery {
+		if !p.alive || p.lastDigest == 0 || now-p.lastDigest > 2*idleEvery {
 			continue
 		}
 		for o, until := range p.resend {
-			if now > until && !p.deaf {
+			if now > until && !p.missesPeer {
 				delete(p.resend, o)
 			}
 		}
@@ -153,7 +153,7 @@ func (k *core) rewind(p *peer) {
 	p.resendTo = max(p.resendTo, p.cursor)
 	p.cursor = k.ring.first
 	k.resent++
-	k.env.stir()
+	k.env.scheduleFlush()
 }
 
 // unstick is called when p acknowledged updates that were sent again. If these were only the

@@ -241,7 +241,7 @@ func TestSimHeldBackIsBounded(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
 	s.run(time.Second)
 	k, missing := s.nodes[1].core, true
-	s.heard = func(n *simNode, _ uint64, kind byte, body []byte) bool {
+	s.intercept = func(n *simNode, _ uint64, kind byte, body []byte) bool {
 		return n == s.nodes[1] && kind == frameUpdates && missing && len(body) < 1000
 	}
 	s.nodes[0].set("first", nil) // is lost as long as missing
@@ -268,7 +268,7 @@ func TestSimDigestsAreLost(t *testing.T) {
 	s.run(time.Second)
 	a, b := s.nodes[0], s.nodes[1]
 	lost, fulls := true, 0
-	s.heard = func(n *simNode, _ uint64, kind byte, _ []byte) bool {
+	s.intercept = func(n *simNode, _ uint64, kind byte, _ []byte) bool {
 		if n == b && kind == frameFull {
 			fulls++
 		}
@@ -281,12 +281,12 @@ func TestSimDigestsAreLost(t *testing.T) {
 	}
 	lost = false
 	s.run(2 * idleEvery)
-	if p := a.core.peers[b.id]; p.vv[a.id].seq != 1 || p.hash != p.told || p.hash != a.core.hash || fulls != 1 {
+	if p := a.core.peers[b.id]; p.vv[a.id].seq != 1 || p.hash != p.reportedHash || p.hash != a.core.hash || fulls != 1 {
 		t.Errorf("%+v after %d questions", p, fulls)
 	}
 	// Whatever came to be wrong.
 	p := a.core.peers[b.id]
-	p.vv[99], p.hash = heardOf{seq: 9}, p.hash^mix(99, 9)
+	p.vv[99], p.hash = peerAck{seq: 9}, p.hash^mix(99, 9)
 	s.run(2 * idleEvery)
 	if p.vv[a.id].seq != 1 || p.vv[99].seq != 0 || fulls != 2 {
 		t.Errorf("%+v after %d questions", p, fulls)
@@ -304,7 +304,7 @@ func TestSimResendingIsCautious(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	s.run(time.Second)
 	deaf := true
-	s.heard = func(n *simNode, _ uint64, kind byte, _ []byte) bool {
+	s.intercept = func(n *simNode, _ uint64, kind byte, _ []byte) bool {
 		return deaf && n == s.nodes[1] && (kind == frameUpdates || kind == frameCellsOf)
 	}
 	const many, size = 40, 30_000
@@ -341,7 +341,7 @@ func TestSimResendingWhereMostIsLost(t *testing.T) {
 			s := newSimNet(simConfig{seed: seed, nodes: 3, causal: causal})
 			s.run(time.Second)
 			lossy, dice := true, rand.New(rand.NewPCG(seed, 1))
-			s.heard = func(*simNode, uint64, byte, []byte) bool { return lossy && dice.IntN(100) < 60 }
+			s.intercept = func(*simNode, uint64, byte, []byte) bool { return lossy && dice.IntN(100) < 60 }
 			write := func(during time.Duration) {
 				for end := s.now + during; s.now < end; s.run(5 * time.Millisecond) {
 					s.nodes[int(s.now/(5*time.Millisecond))%3].set(fmt.Sprint("k", s.now), bytesOf(500))
@@ -434,7 +434,7 @@ func TestSimNodeBitsAreDistinct(t *testing.T) {
 func TestAllNodeBits(t *testing.T) {
 	k, _ := loneCore(t)
 	for i := range uint64(1<<nodeBits - 1) {
-		k.peers[i+1] = &peer{id: i + 1, heard: 1, node: uint16(i)}
+		k.peers[i+1] = &peer{id: i + 1, lastDigest: 1, node: uint16(i)}
 	}
 	if k.join(); k.clock.node != 1<<nodeBits-1 {
 		t.Errorf("picked %d", k.clock.node)
@@ -545,7 +545,7 @@ func checkCore(t *testing.T, k *core) {
 	}
 	hash := uint64(0)
 	for o, p := range k.vv {
-		hash ^= mix(o, p.told)
+		hash ^= mix(o, p.reported)
 	}
 	if hash != k.hash {
 		t.Error("the hash is not that of the vector")
@@ -574,7 +574,7 @@ func FuzzUpdates(f *testing.F) {
 func FuzzDigest(f *testing.F) {
 	d := digest{flags: digestFull | digestReady, time: simEpoch, node: 1, hash: 5, floor: 1, entries: []dependency{{1, 1}, {77, 5}}}
 	f.Add(d.append(nil))
-	d = digest{flags: digestDeaf, node: 0xffff, time: -1, collected: 1 << 60, entries: []dependency{{0, 0}, {1, 1 << 63}}}
+	d = digest{flags: digestMissesPeer, node: 0xffff, time: -1, collected: 1 << 60, entries: []dependency{{0, 0}, {1, 1 << 63}}}
 	f.Add(d.append(nil))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		k := fuzzCore(true)
@@ -604,7 +604,7 @@ func TestSimLateDigestsAreNoSkew(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	s.run(2 * time.Second)
 	busy := s.nodes[0]
-	s.heard = func(n *simNode, from uint64, kind byte, body []byte) bool {
+	s.intercept = func(n *simNode, from uint64, kind byte, body []byte) bool {
 		if n != busy || kind != frameDigest || s.now/time.Second%4 == 0 {
 			return false
 		}

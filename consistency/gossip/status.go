@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Status is what one member knows of its cluster.
+// Status is one member's view of its cluster.
 type Status struct {
 	ID         uint64
 	Causal     bool
@@ -38,7 +38,7 @@ type Status struct {
 	Repaired     uint64 // records copied by all of them
 	ReconcileIn  uint64 // bytes
 	ReconcileOut uint64
-	Cuts         uint64 // tombstone collections
+	Collections  uint64 // tombstone collections
 	Forgotten    uint64 // tombstones collected
 	Expelled     uint64 // members expelled
 	Waits        string // why tombstone collection is blocked; empty: it is not
@@ -69,7 +69,7 @@ func (st *Status) Add(o Status) {
 	st.Repaired += o.Repaired
 	st.ReconcileIn += o.ReconcileIn
 	st.ReconcileOut += o.ReconcileOut
-	st.Cuts += o.Cuts
+	st.Collections += o.Collections
 	st.Forgotten += o.Forgotten
 	st.Expelled += o.Expelled
 	st.Forwarded += o.Forwarded
@@ -109,12 +109,12 @@ type PeerStatus struct {
 
 // Repairs returns the backend's status.
 func (e *Engine) Repairs() repair.Status {
-	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
+	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.backfiller)
 }
 
-// Seek fetches the items that save lacks from peers: see [repair.Fetcher.Seek].
-func (e *Engine) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
-	return e.fetcher.Seek(ctx, save, fn)
+// FetchMissing fetches the items that save lacks from peers: see [repair.Fetcher.FetchMissing].
+func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
+	return e.fetcher.FetchMissing(ctx, save, fn)
 }
 
 // Status describes this member and its peers.
@@ -131,7 +131,7 @@ func (e *Engine) Status() Status {
 		Resent: k.resent, HeldBack: k.heldBack, Overflowed: k.overflowed, TooFar: k.tooFar,
 		Reconciles: k.reconciles, Differing: k.differing, Repaired: k.repaired,
 		ReconcileIn: k.rec.in, ReconcileOut: k.rec.out,
-		Cuts: k.gc.runs, Forgotten: k.gc.gcCounters.collected, Expelled: k.gc.expulsions, Waits: k.gc.waits,
+		Collections: k.gc.runs, Forgotten: k.gc.gcCounters.collected, Expelled: k.gc.expulsions, Waits: k.gc.waits,
 	}
 	st.Forwarded, st.Served, st.Refused, st.Unknown = owners.forwarded, owners.served, owners.refused, owners.unknown
 	if c := k.replica.Collected(); c != 0 {
@@ -139,8 +139,8 @@ func (e *Engine) Status() Status {
 	}
 	for _, p := range k.peers {
 		ps := PeerStatus{ID: p.id, Name: p.name, Alive: p.alive, Ready: p.ready && p.alive, Heard: -1, Offset: time.Duration(p.offset.most) * time.Millisecond}
-		if p.heard != 0 {
-			ps.Heard = now - p.heard
+		if p.lastDigest != 0 {
+			ps.Heard = now - p.lastDigest
 			for o, h := range p.vv {
 				if own := k.seqOf(o); h.seq > own {
 					ps.Behind += h.seq - own
@@ -151,7 +151,7 @@ func (e *Engine) Status() Status {
 					ps.Lag += own.seq - h
 				}
 			}
-			ps.Equal = p.told == k.hash && p.cell == k.sketch.Total()
+			ps.Equal = p.reportedHash == k.hash && p.cell == k.sketch.Total()
 		}
 		st.Peers = append(st.Peers, ps)
 	}

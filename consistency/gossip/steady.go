@@ -18,16 +18,16 @@ func (k *core) steady(mono time.Duration) int64 { return k.clock.began + mono.Mi
 // sender timed out is recognized at any clock skew. A member that is no neighbour sends
 // its time on request; until then its clock is assumed to be within max-skew, like that
 // of any serving member.
-func (k *core) deadlineAt(to uint64, patience time.Duration) int64 {
+func (k *core) deadlineAt(to uint64, timeout time.Duration) int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock.mono()
-	at := k.steady(now) + patience.Milliseconds()
+	at := k.steady(now) + timeout.Milliseconds()
 	p := k.peers[to]
 	if p == nil {
 		return at
 	}
-	if !p.neighbour && (p.heard == 0 || now-p.heard > offsetTurn) && (p.asked == 0 || now-p.asked > digestEvery) {
+	if !p.neighbour && (p.lastDigest == 0 || now-p.lastDigest > offsetTurn) && (p.asked == 0 || now-p.asked > digestEvery) {
 		p.asked = now
 		k.env.send(to, cluster.Control, frameFull, nil)
 	}
@@ -37,31 +37,31 @@ func (k *core) deadlineAt(to uint64, patience time.Duration) int64 {
 	return at + p.steady.most
 }
 
-// strangeAfter is how long a peer of an earlier release may be silent before ops in
+// staleAfter is how long a peer of an earlier release may be silent before ops in
 // transit to or from it may be too old to execute.
-const strangeAfter = 3 * idleEvery / 2
+const staleAfter = 3 * idleEvery / 2
 
-// strange reports whether p sends no steady clock and is silent for strangeAfter. The
+// stale reports whether p sends no steady clock and is silent for staleAfter. The
 // age of an op is then unknown. Called with k.mu.
-func (p *peer) strange(now time.Duration) bool {
-	return !p.steady.known && p.heard != 0 && now-p.heard > strangeAfter
+func (p *peer) stale(now time.Duration) bool {
+	return !p.steady.known && p.lastDigest != 0 && now-p.lastDigest > staleAfter
 }
 
-func (k *core) isStrange(id uint64) bool {
+func (k *core) isStale(id uint64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.peers[id]
-	return p != nil && p.strange(k.clock.mono())
+	return p != nil && p.stale(k.clock.mono())
 }
 
-// estranged are the members to which connections must be broken, as they have become
-// strange.
-func (k *core) estranged() (ids []uint64) {
+// stalePeers are the members to which connections must be broken, as they have become
+// stale.
+func (k *core) stalePeers() (ids []uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.near {
-		if !p.severed && p.strange(k.clock.mono()) {
-			p.severed = true
+		if !p.disconnected && p.stale(k.clock.mono()) {
+			p.disconnected = true
 			ids = append(ids, p.id)
 		}
 	}

@@ -59,7 +59,7 @@ func (e *Engine) backfillShard() {
 			if !p.Ready {
 				continue
 			}
-			if failed = e.filler.Pass(e.ctx, cluster.Member{Name: p.Name, ID: p.ID}); failed == nil && e.replica.Durable() {
+			if failed = e.backfiller.Pass(e.ctx, cluster.Member{Name: p.Name, ID: p.ID}); failed == nil && e.replica.Durable() {
 				failed = e.replica.Sync(e.ctx)
 			}
 			if failed == nil {
@@ -88,8 +88,8 @@ func (e *Engine) receiveBytes(id uint64) (int64, error) {
 	return n, errors.Join(err, e.replica.Sync(e.ctx))
 }
 
-// onItsWay is the replication lag that read repair waits for.
-const onItsWay = 500 * time.Millisecond
+// repairLag is the replication lag that read repair waits for.
+const repairLag = 500 * time.Millisecond
 
 // recoverTries is how often a key may change during read repair.
 const recoverTries = 5
@@ -113,7 +113,7 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 		case !missing:
 			return it, err
 		case it.Stored != lost.Stored: // it was written meanwhile
-		case a.Overtaken && time.Since(began) < onItsWay:
+		case a.Overtaken && time.Since(began) < repairLag:
 			tries-- // the newer version is being replicated
 			select {
 			case <-time.After(time.Millisecond):
@@ -128,7 +128,7 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 				return attune.Item{}, nil
 			}
 		case e.complete():
-			return absent(it), repair.ErrSilent // gossip will tell whether the silent member is alive
+			return absent(it), repair.ErrSilent // gossip will detect whether the silent member is alive
 		default:
 			return absent(it), nil
 		}
@@ -141,9 +141,9 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 // replaces exactly that version, and a read is a miss.
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
-// everybody is the other live members; all reports whether no further member can have the data,
+// livePeers is the other live members; all reports whether no further member can have the data,
 // as every absent one has left or was expelled.
-func (e *Engine) everybody() (ms []cluster.Member, all bool) {
+func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
 	members := e.cluster.Members()
 	ms = ranked(members)
 	known, expect := len(ms), 0
@@ -164,20 +164,20 @@ func (e *Engine) everybody() (ms []cluster.Member, all bool) {
 }
 
 func (e *Engine) complete() bool {
-	_, all := e.everybody()
+	_, all := e.livePeers()
 	return all
 }
 
-// heardOfAll reports a replica's progress per key.
-type heardOfAll struct{ r *replica.Replica }
+// keyProgress reports a replica's progress per key.
+type keyProgress struct{ r *replica.Replica }
 
-var _ repair.Progress = heardOfAll{}
+var _ repair.Progress = keyProgress{}
 
 // Begun is 0: there is no total order.
-func (heardOfAll) Begun() uint64 { return 0 }
+func (keyProgress) Begun() uint64 { return 0 }
 
 // Behind reports whether a version of a key may be still to come.
-func (h heardOfAll) Behind(_ uint64, key attune.Key, v attune.Version) bool {
+func (h keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
 	return !passed(h.r, key.Hash, replica.MarkOf(v, false))
 }
 

@@ -39,7 +39,7 @@ func (h *owners) announce(number uint64, hops []*hop, to uint64) {
 	}
 }
 
-// announced takes a TRACE frame.
+// announced handles a TRACE frame.
 func (h *owners) announced(from uint64, body []byte) {
 	if h.traceOf != nil {
 		h.mu.Lock()
@@ -48,7 +48,7 @@ func (h *owners) announced(from uint64, body []byte) {
 	}
 }
 
-// spansOf is what was announced of the hops of a frame. Called with h.mu.
+// spansOf returns the announced spans of the hops of a frame. Called with h.mu.
 func (h *owners) spansOf(from uint64, f *forwarded) []byte {
 	body := h.traced[from]
 	delete(h.traced, from)

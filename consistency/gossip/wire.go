@@ -59,7 +59,7 @@ func appendUpdate(b []byte, prev, u update) []byte {
 	return append(b, u.data...)
 }
 
-// appendData appends what the ring keeps of an update.
+// appendData appends an update in the ring's encoding.
 func appendData(b []byte, deps []dependency, record []byte) []byte {
 	b = appendDeps(b, deps)
 	b = binary.AppendUvarint(b, uint64(len(record)))
@@ -115,7 +115,7 @@ func (r *reader) uvarint() uint64 {
 	return v
 }
 
-// count reads the length of a list whose elements take at least so many bytes.
+// count reads the length of a list whose elements take at least the given bytes.
 func (r *reader) count(least int) int {
 	n := r.uvarint()
 	if n > uint64(len(r.b)/least) {
@@ -151,7 +151,7 @@ func (r *reader) next(prev *update, u *heldUpdate) bool {
 	return parseRecord(body, &u.rec)
 }
 
-// record reads what u carries.
+// record decodes the payload of u.
 func (u *update) record() (rec codec.Record, ok bool) {
 	r := reader{b: u.data}
 	for range r.count(9) {
@@ -206,11 +206,11 @@ type digest struct {
 }
 
 const (
-	digestFull  = 1 << iota // entries is the whole vector
-	digestReady             // it serves clients
-	digestDeaf              // it receives nothing directly from some peers
-	digestSlow              // backpressure: its backend is overloaded
-	digestFlags = 1<<iota - 1
+	digestFull       = 1 << iota // entries is the whole vector
+	digestReady                  // it serves clients
+	digestMissesPeer             // it receives nothing directly from some peers
+	digestSlow                   // backpressure: its backend is overloaded
+	digestFlags      = 1<<iota - 1
 )
 
 func (d *digest) append(b []byte) []byte {

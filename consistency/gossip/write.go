@@ -42,7 +42,7 @@ func (e *Engine) Write(c *attune.Call) bool {
 // route has the ops executed here or by the owners of their keys. It returns as Write does.
 func (e *Engine) route(c *attune.Call) bool {
 	c.Err = nil
-	if !e.alone() && !e.owners.hereAndNow(c.Ops) {
+	if !e.alone() && !e.owners.allLocal(c.Ops) {
 		return e.owners.write(c)
 	}
 	e.execute(c, 0, len(c.Ops))
@@ -207,11 +207,11 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 
 // Before returns the version for an item that another system stored, and that is read from
 // now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
-// member, as far apart as their clocks may be, and newer than what is collected.
+// member, as far apart as their clocks may be, and newer than the GC horizon.
 // A controller alone has no such version, and needs a claim.
 func (e *Engine) Before() attune.Version { return e.core.before() }
 
-// read gets what op is decided on.
+// read gets the item on which op is decided.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
 	if !op.NeedsValue() {
 		return e.replica.Peek(op.Key, bump), nil
@@ -255,7 +255,7 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, now int64) (applied bool, err error) {
 	c.Stamp(e.clock.next(now, c.Prior))
 	if applied, err = e.replica.Apply(c); applied && err == nil {
-		err = e.replica.Settle(ctx, c)
+		err = e.replica.AwaitStored(ctx, c)
 	}
 	return applied, err
 }

@@ -198,7 +198,7 @@ func TestConcurrentVerbs(t *testing.T) {
 		wait.Wait()
 		n.set("shared", "last")
 		n.want("shared", "last")
-		if staged := n.replica.Stats().Staged; staged != 0 {
+		if staged := n.replica.Stats().Queued; staged != 0 {
 			t.Errorf("%d keys still staged", staged)
 		}
 	})

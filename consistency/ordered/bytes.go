@@ -43,13 +43,13 @@ func (e *Engine) wall() int64 { return e.cluster.WallClock().UnixMilli() }
 
 func (e *Engine) fetchIndex(m *pb.Message) {
 	e.tasks.Go(func() {
-		cut, err := e.receiveCut(m)
-		e.post(func() { e.core.indexFetched(m, cut, err) })
+		indexSnap, err := e.receiveIndex(m)
+		e.post(func() { e.core.indexFetched(m, indexSnap, err) })
 	})
 }
 
-func (e *Engine) receiveCut(m *pb.Message) (*replica.Prepared, error) {
-	r, err := e.stream(m.GetFrom(), streamCut, m.GetSnapshot().GetData()[:8])
+func (e *Engine) receiveIndex(m *pb.Message) (*replica.Prepared, error) {
+	r, err := e.stream(m.GetFrom(), streamIndex, m.GetSnapshot().GetData()[:8])
 	if err != nil {
 		return nil, err
 	}
@@ -64,9 +64,9 @@ func (e *Engine) hydrate(index uint64) {
 	here := func() { e.core.valuesReceived(index) }
 	if !e.replica.Immediate() && !e.replica.Durable() {
 		e.tasks.Go(func() {
-			err := e.filler.Once(e.ctx)
+			err := e.backfiller.Once(e.ctx)
 			// The source of one of several shards may leave as soon as this replica serves.
-			for ; err != nil && e.o.Shard != nil; err = e.filler.Once(e.ctx) {
+			for ; err != nil && e.o.Shard != nil; err = e.backfiller.Once(e.ctx) {
 				e.log.Warn("values could not be fetched; trying again", zap.Error(err))
 				select {
 				case <-time.After(hydrateRetry):
@@ -160,20 +160,20 @@ func (p logProgress) Behind(position uint64, _ attune.Key, _ attune.Version) boo
 	return p.applied.Load() < position
 }
 
-func (e *Engine) saveState(snap *pb.Snapshot, cut *replica.Cut) {
+func (e *Engine) saveState(snap *pb.Snapshot, indexSnap *replica.IndexSnapshot) {
 	e.tasks.Go(func() {
-		defer cut.Close()
-		err := e.writeState(snap.GetMetadata(), snap.GetData()[8:], cut)
+		defer indexSnap.Close()
+		err := e.writeState(snap.GetMetadata(), snap.GetData()[8:], indexSnap)
 		e.post(func() { e.core.stateSaved(err) })
 	})
 }
 
 // writeState writes a state to disk, for load.
-func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, cut *replica.Cut) error {
+func (e *Engine) writeState(meta *pb.SnapshotMetadata, header []byte, indexSnap *replica.IndexSnapshot) error {
 	return e.store.SaveState(meta, func(w io.Writer) error {
 		err := disk.WriteHead(w, header)
 		if err == nil {
-			err = cut.WriteState(e.ctx, w)
+			err = indexSnap.WriteState(e.ctx, w)
 		}
 		if err != nil || !e.replica.Durable() {
 			return err
@@ -254,7 +254,7 @@ func (e *Engine) reclaim() {
 // awaitRoom implements env.
 func (e *Engine) awaitRoom() {
 	if e.status.Load() == nil { // the log of the previous run may be long, and there are no clients yet
-		e.replica.Queue().Room()
+		e.replica.Queue().AwaitRoom()
 	}
 }
 

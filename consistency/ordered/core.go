@@ -66,8 +66,8 @@ type env interface {
 	behind() bool
 	// overloaded reports whether that queue is full, so that the leader's appends are dropped.
 	overloaded() bool
-	// saveState writes cut and the values to disk, closes cut, and then calls core.stateSaved.
-	saveState(snap *pb.Snapshot, cut *replica.Cut)
+	// saveState writes indexSnap and the values to disk, closes it, and then calls core.stateSaved.
+	saveState(snap *pb.Snapshot, indexSnap *replica.IndexSnapshot)
 }
 
 // core is one member of a Raft group, and makes all of its decisions. It has no goroutine and no
@@ -469,7 +469,7 @@ func (c *core) applyRecords(e *pb.Entry) {
 		panic(fmt.Sprintf("log entry %d cannot be read, so this controller would diverge from its peers: %v", e.GetIndex(), err))
 	}
 	c.st.time = max(c.st.time, rd.Header.Time)
-	c.replica.Passed(c.st.time)
+	c.replica.SetTime(c.st.time)
 	if c.soft.RaftState != raft.StateLeader {
 		c.pace.observe(c.st.time, c.mono())
 	}

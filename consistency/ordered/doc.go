@@ -15,7 +15,7 @@
 //	read.go      read-index rounds
 //	member.go    learners, voters, leaving: one change at a time; lead.go: leader transfer
 //	snapshot.go  snapshots of the index for members whose log is too short, states on disk
-//	rest.go      what is left of a damaged directory
+//	salvage.go   the intact parts of a damaged directory
 //	bytes.go     read repair: values from a peer, of exactly one version
 //	state.go     the state of a log prefix besides the replica; the log clock
 //	origin.go    which leader issued a version

@@ -67,18 +67,18 @@ type Options struct {
 
 // Engine serves one replica, as a member of one Raft group. Its methods may be called concurrently.
 type Engine struct {
-	o       Options
-	log     *zap.Logger
-	start   time.Time
-	ctx     context.Context // ends with Close
-	cancel  context.CancelCauseFunc
-	replica *replica.Replica
-	cluster *cluster.Port
-	store   *raftlog.Log
-	core    *core
-	ident   disk.Identity
-	fetcher *repair.Fetcher
-	filler  *repair.Filler
+	o          Options
+	log        *zap.Logger
+	start      time.Time
+	ctx        context.Context // ends with Close
+	cancel     context.CancelCauseFunc
+	replica    *replica.Replica
+	cluster    *cluster.Port
+	store      *raftlog.Log
+	core       *core
+	ident      disk.Identity
+	fetcher    *repair.Fetcher
+	backfiller *repair.Backfiller
 
 	ready  chan struct{} // closed by the loop when the level is first served
 	status atomic.Pointer[Status]
@@ -485,13 +485,13 @@ func (e *Engine) ended() error {
 
 // leave waits for peers to take over, at most leaveTimeout or removalTimeout.
 func (e *Engine) leave() {
-	patience, forget := leaveTimeout, e.o.DataDir == ""
+	timeout, forget := leaveTimeout, e.o.DataDir == ""
 	if e.forGood.Load() {
-		patience, forget = removalTimeout, true
+		timeout, forget = removalTimeout, true
 	}
 	e.post(func() { e.core.memb.leaving, e.core.memb.forget = true, forget })
 	left := make(chan bool, 1)
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
 		e.post(func() {
 			e.gone = e.forGood.Load() && e.core.memb.removed
 			left <- e.core.left()
@@ -501,7 +501,7 @@ func (e *Engine) leave() {
 		}
 		if time.Now().After(end) {
 			if forget {
-				e.log.Warn("stopping before the cluster has removed this controller: while it is a member (attune show), it counts as missing", zap.Duration("waited", patience))
+				e.log.Warn("stopping before the cluster has removed this controller: while it is a member (attune show), it counts as missing", zap.Duration("waited", timeout))
 			}
 			break
 		}

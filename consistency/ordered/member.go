@@ -267,7 +267,7 @@ func (c *core) force() error {
 	c.writes, c.lead.inflight = nil, nil
 	c.lead.lost()
 	c.reads = reads{counter: c.reads.counter}
-	if err := c.applyRest(); err != nil {
+	if err := c.applyUncommitted(); err != nil {
 		return err
 	}
 	term := c.raft.BasicStatus().GetTerm() + 1
@@ -317,9 +317,9 @@ func (c *core) alone(term uint64) (entries []*pb.Entry) {
 	return entries
 }
 
-// applyRest applies the entries in the log here that are not known to be committed: the lost
+// applyUncommitted applies the entries in the log here that are not known to be committed: the lost
 // members may have committed them, and acknowledged them to clients.
-func (c *core) applyRest() error {
+func (c *core) applyUncommitted() error {
 	last, err := c.store.LastIndex()
 	if err != nil {
 		return err
@@ -336,5 +336,5 @@ func (c *core) applyRest() error {
 	return nil
 }
 
-// restChunk is how many bytes of log applyRest reads at a time.
+// restChunk is how many bytes of log applyUncommitted reads at a time.
 const restChunk = 1 << 20

@@ -25,7 +25,7 @@ import (
 // Kinds of calls and streams between members.
 const (
 	callJoin    byte = 2*cluster.MinKind + iota // a controller requests to become a member
-	streamCut                                   // the index of an announced snapshot
+	streamIndex                                 // the index of an announced snapshot
 	streamData                                  // all values
 	streamRelay                                 // one of these, of a third member
 )
@@ -87,13 +87,13 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	e.handle()
 	var founders map[uint64]string // nil: the group exists already
-	var rest *raftlog.Rest
+	var rest *raftlog.Salvage
 	if !known {
 		if founders, err = e.enter(ctx); err != nil {
 			return err
 		}
 		if founders != nil {
-			rest = e.rest()
+			rest = e.salvageable()
 		}
 		if err := e.store.Start(e.ident); err != nil {
 			return err
@@ -106,7 +106,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.replica.Queue().Log(e.log)
 	// An absent member is not waited for: it is a quorum that evicts.
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, logProgress{e.core})
-	e.filler = repair.NewFiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
+	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()
 	} else if founders != nil {
@@ -132,8 +132,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
 	if !e.replica.Immediate() {
-		e.tasks.Go(func() { e.filler.Run(e.ctx) })
-		e.tasks.Go(func() { e.replica.Tend(e.ctx) })
+		e.tasks.Go(func() { e.backfiller.Run(e.ctx) })
+		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
 	}
 	if e.replica.Durable() {
 		e.tasks.Go(e.reclaim)
@@ -172,7 +172,7 @@ func (e *Engine) openStore() (known bool, err error) {
 // found bootstraps a group: as the only member of a cluster that peers join one by one, and that
 // serves once it has Expect members; or as one of a shard's initial members, which all begin with
 // this state. It begins with the data of rest, if that is not nil.
-func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
+func (e *Engine) found(founders map[uint64]string, rest *raftlog.Salvage) error {
 	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(founders))}
 	if err := e.store.Install(1, 1, conf); err != nil {
 		return err
@@ -193,12 +193,12 @@ func (e *Engine) found(founders map[uint64]string, rest *raftlog.Rest) error {
 	if c.durable {
 		// The data directory must be complete before any write is acknowledged.
 		meta := &pb.SnapshotMetadata{Index: new(c.st.applied), Term: new(c.st.term), ConfState: conf}
-		cut, err := e.replica.Cut()
+		indexSnap, err := e.replica.IndexSnapshot()
 		if err != nil {
 			return err
 		}
-		defer cut.Close()
-		if err := e.writeState(meta, c.st.encode(nil), cut); err != nil {
+		defer indexSnap.Close()
+		if err := e.writeState(meta, c.st.encode(nil), indexSnap); err != nil {
 			return err
 		}
 	}
@@ -333,17 +333,17 @@ func (e *Engine) handle() {
 // serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
 // would take partial data for complete.
 func (e *Engine) serve() {
-	e.cluster.HandleStream(streamCut, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
+	e.cluster.HandleStream(streamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
 		if len(request) != 8 {
 			return errState
 		}
 		number := binary.LittleEndian.Uint64(request)
-		cut, err := e.core.takeCut(number)
+		indexSnap, err := e.core.acquireSnapshot(number)
 		if err != nil {
 			return err
 		}
-		defer e.core.closeCut(number)
-		_, err = cut.WriteTo(w)
+		defer e.core.closeSnapshot(number)
+		_, err = indexSnap.WriteTo(w)
 		return err
 	})
 	e.cluster.HandleStream(streamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {

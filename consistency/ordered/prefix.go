@@ -79,7 +79,7 @@ func (e *Engine) purge() {
 	p := replica.Purge{
 		Replica: e.replica, Remove: e.removeAll, Now: e.Now,
 		Active:   func() bool { return e.Health() == nil && e.status.Load().Role == "leader" },
-		MayEvict: func() bool { return e.filler.Status().From == "" },
+		MayEvict: func() bool { return e.backfiller.Status().From == "" },
 	}
 	p.Run(e.ctx, e.log)
 }

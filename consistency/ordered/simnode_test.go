@@ -220,9 +220,9 @@ func (n *simNode) restart() {
 	c.st.applied, c.st.term = n.disk.meta.GetIndex(), n.disk.meta.GetTerm()
 	n.store.SetConfState(n.disk.meta.GetConfState())
 	rd := bytes.NewReader(n.disk.data)
-	cut, err := n.rep.Prepare(rd)
+	indexSnap, err := n.rep.Prepare(rd)
 	if err == nil {
-		n.rep.Swap(cut)
+		n.rep.Swap(indexSnap)
 		_, err = n.rep.Import(c.ctx, rd)
 	}
 	if err != nil {
@@ -344,18 +344,18 @@ func (n *simNode) transfer(from uint64, get func(o *simNode, w io.Writer) error,
 func (n *simNode) fetchIndex(m *pb.Message) {
 	number := binary.LittleEndian.Uint64(m.GetSnapshot().GetData())
 	n.transfer(m.GetFrom(), func(o *simNode, w io.Writer) error {
-		cut, err := o.core.takeCut(number)
+		indexSnap, err := o.core.acquireSnapshot(number)
 		if err == nil {
-			_, err = cut.WriteTo(w)
-			o.core.closeCut(number)
+			_, err = indexSnap.WriteTo(w)
+			o.core.closeSnapshot(number)
 		}
 		return err
 	}, func(data []byte, err error) {
-		var cut *replica.Prepared
+		var indexSnap *replica.Prepared
 		if err == nil {
-			cut, err = n.rep.Prepare(bytes.NewReader(data))
+			indexSnap, err = n.rep.Prepare(bytes.NewReader(data))
 		}
-		n.core.indexFetched(m, cut, err)
+		n.core.indexFetched(m, indexSnap, err)
 	})
 }
 
@@ -375,14 +375,14 @@ func (n *simNode) hydrate(index uint64) {
 	})
 }
 
-func (n *simNode) saveState(snap *pb.Snapshot, cut *replica.Cut) {
+func (n *simNode) saveState(snap *pb.Snapshot, indexSnap *replica.IndexSnapshot) {
 	life := n.life
 	var buf bytes.Buffer
-	// What is written is what the cut is of, though it is written later.
-	if _, err := cut.WriteTo(&buf); err != nil {
+	// The state written is that of the snapshot, though it is written later.
+	if _, err := indexSnap.WriteTo(&buf); err != nil {
 		n.s.t.Fatal(err)
 	}
-	cut.Close()
+	indexSnap.Close()
 	n.s.after(time.Duration(n.s.rng.IntN(50))*time.Millisecond, func() {
 		if n.life != life {
 			return

@@ -27,20 +27,20 @@ const (
 )
 
 // snapshots tracks state transfers to or from this member, for entries that were compacted. Raft's
-// snapshot is only a few bytes, with the number of a Cut; the index is fetched separately, then the
-// values.
+// snapshot is only a few bytes, with the number of an IndexSnapshot; the index is fetched
+// separately, then the values.
 type snapshots struct {
 	rec codec.Record // scratch of apply
 
 	// Of a follower.
-	fetching  uint64       // index of the snapshot whose index is being fetched; 0 is none
-	prepared  *preparedCut // fetched, on its way through Raft
-	installed uint64       // index of the newest that was installed
-	hydrated  bool         // it has all values that its peers have
+	fetching  uint64         // index of the snapshot whose index is being fetched; 0 is none
+	prepared  *preparedIndex // fetched, on its way through Raft
+	installed uint64         // index of the newest that was installed
+	hydrated  bool           // it has all values that its peers have
 
 	// Of a leader, or of one that writes its state to disk.
 	number        uint64
-	open          openCut
+	open          openSnapshot
 	announcements map[uint64]announcement // of a snapshot, by follower
 
 	saving   bool // a state is being written to disk
@@ -48,18 +48,18 @@ type snapshots struct {
 	wanted   bool // one is due though the log is short
 }
 
-type preparedCut struct {
-	index  uint64
-	header []byte
-	cut    *replica.Prepared
+type preparedIndex struct {
+	index     uint64
+	header    []byte
+	indexSnap *replica.Prepared
 }
 
-// openCut is a cut that followers may fetch.
-type openCut struct {
-	sync.Mutex // guards the rest: streams take the cut away
+// openSnapshot is an index snapshot that followers may fetch.
+type openSnapshot struct {
+	sync.Mutex // guards the rest: streams acquire the snapshot
 	number     uint64
 	index      uint64
-	cut        *replica.Cut
+	indexSnap  *replica.IndexSnapshot
 	made       time.Duration
 	taken      bool
 }
@@ -78,20 +78,20 @@ func (s *snapshots) announced(m *pb.Message, now time.Duration) {
 }
 
 // snapshot is what Raft sends to a follower whose next entries are gone from the
-// log here. One cut is open at a time; a second follower waits.
+// log here. One index snapshot is open at a time; a second follower waits.
 func (c *core) snapshot() (*pb.Snapshot, error) {
 	o := &c.snaps.open
 	o.Lock()
 	defer o.Unlock()
-	if o.cut != nil || c.snaps.saving {
+	if o.indexSnap != nil || c.snaps.saving {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
-	cut, err := c.replica.Cut()
+	indexSnap, err := c.replica.IndexSnapshot()
 	if err != nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	c.snaps.number++
-	o.number, o.index, o.cut, o.made, o.taken = c.snaps.number, c.st.applied, cut, c.now, false
+	o.number, o.index, o.indexSnap, o.made, o.taken = c.snaps.number, c.st.applied, indexSnap, c.now, false
 	return c.snapshotOf(c.snaps.number), nil
 }
 
@@ -107,31 +107,31 @@ func (c *core) snapshotOf(number uint64) *pb.Snapshot {
 	}
 }
 
-// takeCut gives an announced cut to the stream that sends it. Any goroutine.
-func (c *core) takeCut(number uint64) (*replica.Cut, error) {
+// acquireSnapshot gives an announced snapshot to the stream that sends it. Any goroutine.
+func (c *core) acquireSnapshot(number uint64) (*replica.IndexSnapshot, error) {
 	o := &c.snaps.open
 	o.Lock()
 	defer o.Unlock()
-	if o.cut == nil || o.number != number || o.taken {
+	if o.indexSnap == nil || o.number != number || o.taken {
 		return nil, errors.New("that snapshot no longer exists")
 	}
 	o.taken = true
-	return o.cut, nil
+	return o.indexSnap, nil
 }
 
-// closeCut closes a cut after its stream has ended.
-func (c *core) closeCut(number uint64) { c.endCut(number, true) }
+// closeSnapshot closes a snapshot after its stream has ended.
+func (c *core) closeSnapshot(number uint64) { c.endSnapshot(number, true) }
 
-// dropCut ends a cut, unless a stream has taken it.
-func (c *core) dropCut(number uint64) { c.endCut(number, false) }
+// dropSnapshot ends a snapshot, unless a stream has taken it.
+func (c *core) dropSnapshot(number uint64) { c.endSnapshot(number, false) }
 
-func (c *core) endCut(number uint64, taken bool) {
+func (c *core) endSnapshot(number uint64, taken bool) {
 	o := &c.snaps.open
 	o.Lock()
 	defer o.Unlock()
-	if o.cut != nil && o.number == number && o.taken == taken {
-		o.cut.Close()
-		o.cut = nil
+	if o.indexSnap != nil && o.number == number && o.taken == taken {
+		o.indexSnap.Close()
+		o.indexSnap = nil
 	}
 }
 
@@ -139,17 +139,17 @@ func (c *core) endCut(number uint64, taken bool) {
 // the snapshot if no other follower is fetching it.
 func (c *core) snapshotFailed(id uint64) {
 	if data := c.snaps.announcements[id].m.GetSnapshot().GetData(); len(data) >= 8 {
-		c.dropCut(binary.LittleEndian.Uint64(data))
+		c.dropSnapshot(binary.LittleEndian.Uint64(data))
 	}
 	c.raft.ReportSnapshot(id, raft.SnapshotFailure)
 }
 
-// pinned is the index after which the log is kept for a follower that is about to install a cut.
+// pinned is the index after which the log is kept for a follower that is about to install a snapshot.
 func (c *core) pinned() uint64 {
 	o := &c.snaps.open
 	o.Lock()
 	defer o.Unlock()
-	if o.cut != nil {
+	if o.indexSnap != nil {
 		return o.index
 	}
 	return ^uint64(0)
@@ -171,14 +171,14 @@ func (c *core) snapshotAnnounced(m *pb.Message) {
 }
 
 // indexFetched handles the result of fetching a snapshot's index.
-func (c *core) indexFetched(m *pb.Message, cut *replica.Prepared, err error) {
+func (c *core) indexFetched(m *pb.Message, indexSnap *replica.Prepared, err error) {
 	c.snaps.fetching = 0
 	if err != nil {
 		c.log.Warn("a snapshot could not be fetched; it will be tried again", zap.String("from", c.nameOf(m.GetFrom())), zap.Error(err))
 		c.send(m.GetFrom(), controlClass, frameSnapFailed, nil)
 		return
 	}
-	c.snaps.prepared = &preparedCut{index: m.GetSnapshot().GetMetadata().GetIndex(), header: m.GetSnapshot().GetData()[8:], cut: cut}
+	c.snaps.prepared = &preparedIndex{index: m.GetSnapshot().GetMetadata().GetIndex(), header: m.GetSnapshot().GetData()[8:], indexSnap: indexSnap}
 	_ = c.raft.Step(m)
 }
 
@@ -200,7 +200,7 @@ func (c *core) install(snap *pb.Snapshot) {
 		panic(fmt.Sprintf("the Raft log cannot be written; this controller must not go on: %v", err))
 	}
 	c.begun.Store(st.applied)
-	c.replica.Swap(p.cut)
+	c.replica.Swap(p.indexSnap)
 	c.st = st
 	c.conf = meta.GetConfState()
 	c.pace = logClock{}
@@ -239,12 +239,12 @@ func (c *core) compact() {
 	c.store.Compact(min(budget, c.st.applied, c.pinned()))
 	o := &c.snaps.open
 	o.Lock()
-	stale := o.cut != nil && !o.taken && c.now-o.made > snapshotTimeout
+	stale := o.indexSnap != nil && !o.taken && c.now-o.made > snapshotTimeout
 	number := o.number
-	busy := o.cut != nil
+	busy := o.indexSnap != nil
 	o.Unlock()
 	if stale {
-		c.dropCut(number)
+		c.dropSnapshot(number)
 	}
 	if !busy && c.soft.RaftState == raft.StateLeader {
 		for _, id := range slices.Sorted(maps.Keys(c.snaps.announcements)) {
@@ -266,13 +266,13 @@ func (c *core) compact() {
 
 // saveState begins to write the state to disk.
 func (c *core) saveState() {
-	cut, err := c.replica.Cut()
+	indexSnap, err := c.replica.IndexSnapshot()
 	if err != nil {
 		return // another one is open
 	}
 	c.snaps.saving, c.snaps.wanted = true, false
 	snap := c.snapshotOf(0)
-	c.env.saveState(snap, cut)
+	c.env.saveState(snap, indexSnap)
 }
 
 // stateSaved completes saveState.

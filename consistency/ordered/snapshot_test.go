@@ -94,15 +94,15 @@ func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 		t.Fatal(s.describe())
 	}
 	n, c := s.nodes[1], s.nodes[1].core
-	cut, err := s.nodes[0].rep.Cut()
+	indexSnap, err := s.nodes[0].rep.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var index bytes.Buffer
-	if _, err := cut.WriteTo(&index); err != nil {
+	if _, err := indexSnap.WriteTo(&index); err != nil {
 		t.Fatal(err)
 	}
-	cut.Close()
+	indexSnap.Close()
 	prepared, err := n.rep.Prepare(&index)
 	if err != nil {
 		t.Fatal(err)
@@ -112,13 +112,13 @@ func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 	c.lead.inflight = []*proposal{{index: c.st.applied + 3, term: c.st.term, waiters: []*request{r}}}
 	snap := c.snapshotOf(1)
 	snap.Metadata.Index = new(c.st.applied + 5)
-	c.snaps.prepared = &preparedCut{index: c.st.applied + 5, header: snap.GetData()[8:], cut: prepared}
+	c.snaps.prepared = &preparedIndex{index: c.st.applied + 5, header: snap.GetData()[8:], indexSnap: prepared}
 	if c.install(snap); !r.done || !errors.Is(call.Err, errUnknown) || len(c.writes) != 0 || len(c.lead.inflight) != 0 {
 		t.Errorf("answered %v with %v, %d are to be done", r.done, call.Err, len(c.writes))
 	}
 }
 
-// While a follower fetches a cut, the log behind that is kept for it, or it would need
+// While a follower fetches a snapshot, the log behind that is kept for it, or it would need
 // another one for ever.
 func TestSimTheLogBehindACutIsKept(t *testing.T) {
 	s := newSim(t, 1, broken{})
@@ -147,7 +147,7 @@ func TestSimTheLogBehindACutIsKept(t *testing.T) {
 	}
 	// Nobody comes for it: it is not kept for good.
 	s.run(s.now + snapshotTimeout)
-	if write(); c.store.Bytes() > 2*c.logBudget || c.snaps.open.cut != nil {
-		t.Errorf("%d bytes of log are kept, and a cut: %v", c.store.Bytes(), c.snaps.open.cut != nil)
+	if write(); c.store.Bytes() > 2*c.logBudget || c.snaps.open.indexSnap != nil {
+		t.Errorf("%d bytes of log are kept, and a cut: %v", c.store.Bytes(), c.snaps.open.indexSnap != nil)
 	}
 }

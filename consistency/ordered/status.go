@@ -85,12 +85,13 @@ func (e *Engine) Status() Status {
 
 // Repairs reports read repair and backfill.
 func (e *Engine) Repairs() repair.Status {
-	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.filler)
+	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.backfiller)
 }
 
-// Seek passes fn the peers' copies of the items that save lacks: see [repair.Fetcher.Seek].
-func (e *Engine) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
-	return e.fetcher.Seek(ctx, save, fn)
+// FetchMissing passes fn the peers' copies of the items that save lacks: see
+// [repair.Fetcher.FetchMissing].
+func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
+	return e.fetcher.FetchMissing(ctx, save, fn)
 }
 
 // describe makes a Status.

@@ -3,4 +3,4 @@ package repair
 import "time"
 
 // Every sets how often the store is looked at.
-func (f *Filler) Every(d time.Duration) { f.every = d }
+func (f *Backfiller) Every(d time.Duration) { f.every = d }

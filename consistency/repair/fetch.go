@@ -66,7 +66,7 @@ type Fetcher struct {
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
 	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress}
 	c.HandleCall(callFetch, f.serve) // only the response may be large
-	r.Queue().Ask(f.held)
+	r.Queue().SetPeerCheck(f.held)
 	return f
 }
 

@@ -27,7 +27,7 @@ type peer struct {
 	id      uint64
 	cluster *cluster.Cluster
 	fetcher *repair.Fetcher // nil: it answers nobody
-	filler  *repair.Filler
+	filler  *repair.Backfiller
 
 	all      bool          // those it asks are all there are
 	position atomic.Uint64 // in the order of all changes
@@ -80,7 +80,7 @@ func peers(t testing.TB, n int, mute ...int) []*peer {
 		if !silent {
 			t.Cleanup(p.Queue().Close)
 			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
-			p.filler = repair.NewFiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
+			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
 			attunetest.Eventually(t, "all know all", func() bool {
@@ -192,7 +192,7 @@ func TestSureIfAllSaidNo(t *testing.T) {
 			p.put(t, "freed", 7, "seven")
 			p.applied(t, attune.Change{Key: p.key("freed"), Prior: 7, Item: attune.Item{Size: 5, Stored: 7, Expires: 1000}}, 8)
 			p.Free(time.Now().UnixMilli(), 1<<20)
-			if l := p.Look(t.Context(), p.key("freed")); l.State != replica.Freed || l.Item.Stored != 7 {
+			if l := p.Inspect(t.Context(), p.key("freed")); l.State != replica.Freed || l.Item.Stored != 7 {
 				t.Fatalf("not freed: %+v", l)
 			}
 		},

@@ -35,10 +35,10 @@ type store struct {
 }
 
 var (
-	_ kvadapter.Backend = (*store)(nil)
-	_ kvadapter.Scanner = (*store)(nil)
-	_ kvadapter.Counter = (*store)(nil)
-	_ kvadapter.Mender  = (*store)(nil)
+	_ kvadapter.Backend      = (*store)(nil)
+	_ kvadapter.Scanner      = (*store)(nil)
+	_ kvadapter.Counter      = (*store)(nil)
+	_ kvadapter.SelfRepairer = (*store)(nil)
 )
 
 func newStore() *store {
@@ -160,7 +160,7 @@ func (n node) applied(t testing.TB, ch attune.Change, v attune.Version) *attune.
 func (n node) put(t testing.TB, text string, v attune.Version, value string) {
 	t.Helper()
 	ch := n.apply(t, text, v, value)
-	if err := n.Settle(t.Context(), ch); err != nil {
+	if err := n.AwaitStored(t.Context(), ch); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -18,13 +18,13 @@ type Status struct {
 	Asked   int64 // read repairs attempted
 	Found   int64 // of these, with success
 	Evicted int64 // items evicted everywhere, as no backend has their values
-	Fill    FillStatus
+	Fill    BackfillStatus
 }
 
 // StatusOf collects the status of the parts.
-func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Filler) Status {
+func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Backfiller) Status {
 	return Status{
-		Waiting: q.Bytes(), Behind: q.Behind() || q.Slow() || q.Crowded(), Lost: q.Lost(),
+		Waiting: q.Bytes(), Behind: q.Behind() || q.Slow() || q.Overloaded(), Lost: q.Lost(),
 		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load(),
 		Fill: fill.Status(),
 	}

@@ -153,7 +153,7 @@ func collectGossip(s *Scrape, st consistency.GossipStatus) {
 	s.Count(reconcilesDesc, float64(st.Reconciles))
 	s.Count(reconcileBytesDesc, float64(st.ReconcileIn), "in")
 	s.Count(reconcileBytesDesc, float64(st.ReconcileOut), "out")
-	s.Count(cutsDesc, float64(st.Cuts))
+	s.Count(cutsDesc, float64(st.Collections))
 	s.Count(forgottenDesc, float64(st.Forgotten))
 	s.Count(expelledDesc, float64(st.Expelled))
 	s.Count(homeDesc, float64(st.Forwarded), "sent")

@@ -119,7 +119,7 @@ func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
 	if sh == nil {
 		return Copy{Controller: a.o.Name, Error: errElsewhere}
 	}
-	l := sh.Replica.Look(ctx, key)
+	l := sh.Replica.Inspect(ctx, key)
 	c := Copy{
 		Controller: a.o.Name, State: l.State, Bytes: l.Bytes,
 		Version: l.Item.Version, Stored: l.Item.Stored, CAS: l.Item.CAS, Size: l.Item.Size, Flags: l.Item.Flags,
@@ -197,7 +197,7 @@ func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 // serves reports whether that controller can return the value at once.
 func (c *Copy) serves() bool {
 	switch c.Bytes {
-	case replica.InMemory, replica.Staged, replica.InHot, replica.InStore:
+	case replica.InMemory, replica.Queued, replica.InHot, replica.InStore:
 		return true
 	}
 	return false
@@ -258,7 +258,7 @@ func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
 		return "miss", fmt.Sprintf("expired %v ago", time.Duration(-c.TTL)*time.Millisecond)
 	case c.Bytes == replica.InMemory:
 		return "hit", version + " is in memory"
-	case c.Bytes == replica.Staged:
+	case c.Bytes == replica.Queued:
 		return "hit", version + " is in memory, and queued for the backend"
 	case c.Bytes == replica.InHot:
 		return "hit", version + " is in the hot cache"

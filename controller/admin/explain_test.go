@@ -33,7 +33,7 @@ func TestJudge(t *testing.T) {
 		"flushed":             {own: Copy{State: replica.Flushed, Version: 9}, get: "miss", why: "flush_all"},
 		"freed":               {own: Copy{State: replica.Freed, Version: 9}, get: "miss", why: "expired"},
 		"no quorum":           {own: has, refused: errors.New("no quorum"), get: "refused", why: "no quorum"},
-		"staged":              {own: Copy{State: replica.Present, Bytes: replica.Staged}, get: "hit", why: "queued"},
+		"staged":              {own: Copy{State: replica.Present, Bytes: replica.Queued}, get: "hit", why: "queued"},
 	} {
 		c.own.Controller, c.other.Controller = "n1", "n2"
 		x := Explanation{Controller: "n1", Copies: []Copy{c.own, c.other}, forgets: c.forgets}

@@ -126,8 +126,8 @@ func collectShards(s *Scrape, shards []Shard) {
 	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")
 	s.Count(goneDesc, float64(r.Evicted), "evicted")
 	s.Count(goneDesc, float64(r.Expired), "expired")
-	s.Count(lostDesc, float64(r.Gone-r.Strange), "missing")
-	s.Count(lostDesc, float64(r.Strange), "stale")
+	s.Count(lostDesc, float64(r.Gone-r.Mismatched), "missing")
+	s.Count(lostDesc, float64(r.Mismatched), "stale")
 	if shards[0].remote() {
 		s.Count(damageDesc, float64(r.Damages))
 		s.Gauge(hotDesc, float64(r.HotBytes))

@@ -147,7 +147,7 @@ func (a *Server) repair(ctx context.Context, engine consistency.Engine, save *re
 	}
 	short, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	found, err := peers.Seek(short, save, func(key []byte, it attune.Item) error {
+	found, err := peers.FetchMissing(short, save, func(key []byte, it attune.Item) error {
 		failed = add(key, it)
 		return failed
 	})

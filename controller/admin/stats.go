@@ -17,8 +17,8 @@ func (a *Server) Stats(emit func(string, any)) {
 	}
 	r := ReplicaStats(shards)
 	emit("flushed_prefixes", r.Prefixes)
-	emit("backend_missing", r.Gone-r.Strange)
-	emit("backend_stale", r.Strange)
+	emit("backend_missing", r.Gone-r.Mismatched)
+	emit("backend_stale", r.Mismatched)
 	if shards[0].remote() {
 		emit("hot_bytes", r.HotBytes)
 		emit("hot_hits", r.HotHits)
@@ -155,7 +155,7 @@ func gossipStats(st consistency.GossipStatus, emit func(string, any)) {
 	emit("reconciles", st.Reconciles)
 	emit("reconcile_differing", st.Differing)
 	emit("reconcile_repaired", st.Repaired)
-	emit("cuts", st.Cuts)
+	emit("cuts", st.Collections)
 	emit("collected", st.Forgotten)
 	emit("expelled", st.Expelled)
 	emit("forwarded", st.Forwarded)

@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	// waitingMost scales backpressure, in queued bytes: above an eighth peers write less, above a
+	// maxWaiting scales backpressure, in queued bytes: above an eighth peers write less, above a
 	// quarter local writes wait, and above half they are rejected.
-	waitingMost = 64 << 20
-	// rejectedMost is how many bytes a backend may have rejected before writes for the failing
+	maxWaiting = 64 << 20
+	// maxRejected is how many bytes a backend may have rejected before writes for the failing
 	// servers are rejected.
-	rejectedMost = 32 << 20
-	// mostShares keeps the bounds of a queue above the size of a batch.
-	mostShares = 4
-	// most is the hard limit of queued bytes, as peers decide writes, too.
-	most = 128 << 20
-	// poll is how often a write that waits for room checks for it, othersPoll the same for the
-	// backend of another controller, whose state is updated less often, and patience the longest
+	maxRejected = 32 << 20
+	// maxShares keeps the bounds of a queue above the size of a batch.
+	maxShares = 4
+	// maxQueued is the hard limit of queued bytes, as peers decide writes, too.
+	maxQueued = 128 << 20
+	// poll is how often a write that waits for room checks for it, peersPoll the same for the
+	// backend of another controller, whose state is updated less often, and maxDelay the longest
 	// wait.
-	poll       = time.Millisecond
-	othersPoll = 10 * time.Millisecond
-	patience   = 50 * time.Millisecond
+	poll      = time.Millisecond
+	peersPoll = 10 * time.Millisecond
+	maxDelay  = 50 * time.Millisecond
 	// A rejection counts for refusedFor, as a backend that goes on rejecting does so more often. It
 	// is logged every refusedEvery.
 	refusedFor   = 3 * time.Second
@@ -51,15 +51,15 @@ var (
 
 // pressure is the backpressure state of a Queue.
 type pressure struct {
-	shares   int64        // divides waitingMost and rejectedMost
+	shares   int64        // divides maxWaiting and maxRejected
 	waiting  atomic.Int64 // bytes not sent yet, or rejected by a durable backend
 	rejected atomic.Int64 // bytes rejected by any other backend
 	lost     atomic.Int64 // records that were dropped
 	failing  atomic.Int64 // servers that store nothing
 
-	log     *zap.Logger
-	refusal atomic.Pointer[refusal] // the newest
-	saidAt  atomic.Int64            // when one was logged, unix nanoseconds
+	log      *zap.Logger
+	refusal  atomic.Pointer[refusal] // the newest
+	loggedAt atomic.Int64            // when one was logged, unix nanoseconds
 }
 
 // refusal is why a backend rejected a record.
@@ -82,34 +82,34 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // instead of being slow, counts only as long as the backends of peers have the records; later,
 // writes fail.
 func (p *pressure) Behind() bool {
-	return p.waiting.Load() > waitingMost/4/p.shares || p.Crowded() && p.failing.Load() == 0
+	return p.waiting.Load() > maxWaiting/4/p.shares || p.Overloaded() && p.failing.Load() == 0
 }
 
-// Crowded reports whether so much was rejected that writes fail.
-func (p *pressure) Crowded() bool { return p.rejected.Load() > rejectedMost/p.shares }
+// Overloaded reports whether so much was rejected that writes fail.
+func (p *pressure) Overloaded() bool { return p.rejected.Load() > maxRejected/p.shares }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
-func (p *pressure) Full() bool { return p.waiting.Load() > waitingMost/2/p.shares }
+func (p *pressure) Full() bool { return p.waiting.Load() > maxWaiting/2/p.shares }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
 // it can. Then other controllers should write less, which they learn with a delay. A backend that
 // rejects records may do so for days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > waitingMost/8/p.shares || p.Behind()) && p.refuses() == nil
+	return (p.waiting.Load() > maxWaiting/8/p.shares || p.Behind()) && p.refuses() == nil
 }
 
 // Await applies backpressure: it returns when neither this backend nor, by others, a peer's is
-// Behind; or after patience unless this one is Full, as the writes of peers may keep it behind for
+// Behind; or after maxDelay unless this one is Full, as the writes of peers may keep it behind for
 // ever, and they slow down as well. It returns [ErrBehind] when ctx ends.
 func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	for began := time.Now(); ; {
 		pause := poll
 		if !q.Behind() {
-			if pause = othersPoll; !others() {
+			if pause = peersPoll; !others() {
 				return nil
 			}
 		}
-		if time.Since(began) > patience && !q.Full() {
+		if time.Since(began) > maxDelay && !q.Full() {
 			return nil
 		}
 		select {
@@ -122,8 +122,8 @@ func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	}
 }
 
-// Room returns when the queue of a durable backend, which drops nothing, is short, or q is closed.
-func (q *Queue) Room() {
+// AwaitRoom returns when the queue of a durable backend, which drops nothing, is short, or q is closed.
+func (q *Queue) AwaitRoom() {
 	for q.durable && q.Behind() && q.ctx.Err() == nil {
 		time.Sleep(poll)
 	}
@@ -131,14 +131,14 @@ func (q *Queue) Room() {
 
 // Rejects returns why a write of a key must not begin: too much was rejected by its server.
 func (q *Queue) Rejects(key attune.Key) error {
-	if !q.Crowded() {
+	if !q.Overloaded() {
 		return nil
 	}
-	why := q.lane(key).failing.Load()
+	why := q.serverQueue(key).failing.Load()
 	if why == nil {
 		return nil
 	}
-	q.told(*why)
+	q.noteRejection(*why)
 	return fmt.Errorf("%w: %w", ErrRejected, *why)
 }
 
@@ -151,8 +151,8 @@ func (q *Queue) Stuck() error {
 	return nil
 }
 
-// fails records why the server of a lane stores nothing, or, with nil, that it does.
-func (q *Queue) fails(l *lane, why error) {
+// fails records why the server of a serverQueue stores nothing, or, with nil, that it does.
+func (q *Queue) fails(l *serverQueue, why error) {
 	var p *error
 	if why != nil {
 		p = &why
@@ -165,12 +165,12 @@ func (q *Queue) fails(l *lane, why error) {
 	}
 }
 
-// told records that the backend rejects records, so that writes wait or fail. It logs that the
+// noteRejection records that the backend rejects records, so that writes wait or fail. It logs that the
 // first time, and then rarely.
-func (p *pressure) told(err error) {
+func (p *pressure) noteRejection(err error) {
 	now := time.Now()
 	p.refusal.Store(&refusal{now, err})
-	if last := p.saidAt.Load(); now.UnixNano()-last > int64(refusedEvery) && p.saidAt.CompareAndSwap(last, now.UnixNano()) {
+	if last := p.loggedAt.Load(); now.UnixNano()-last > int64(refusedEvery) && p.loggedAt.CompareAndSwap(last, now.UnixNano()) {
 		p.log.Error("the backend rejects values: writes wait or fail until it takes them", zap.Error(err))
 	}
 }

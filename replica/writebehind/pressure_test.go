@@ -41,7 +41,7 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 			t.Errorf("behind; full: %t, slow: %t", q.Full(), q.Slow())
 		}
 		began := time.Now()
-		if err := q.Await(t.Context(), well); err != nil || time.Since(began) < patience {
+		if err := q.Await(t.Context(), well); err != nil || time.Since(began) < maxDelay {
 			t.Errorf("there was some room: %v after %v", err, time.Since(began))
 		}
 		add(q.Full)
@@ -69,12 +69,12 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 func TestMostIsBounded(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		s.before = func(ctx context.Context, _, _ string) error { <-ctx.Done(); return ctx.Err() }
-		q.Ask(func(context.Context, []attune.Key, []attune.Version) []bool { return nil })
+		q.SetPeerCheck(func(context.Context, []attune.Key, []attune.Version) []bool { return nil })
 		value := string(make([]byte, 1<<20))
-		for i := range 2 * most >> 20 {
+		for i := range 2 * maxQueued >> 20 {
 			q.Put(set(fmt.Sprint("k", i), 1, value), nil)
 		}
-		if q.Bytes() > most || q.Lost() == 0 || q.Len()+q.Lost() != 2*most>>20 {
+		if q.Bytes() > maxQueued || q.Lost() == 0 || q.Len()+q.Lost() != 2*maxQueued>>20 {
 			t.Errorf("%d bytes are queued, %d records were dropped", q.Bytes(), q.Lost())
 		}
 		var err error
@@ -127,7 +127,7 @@ func TestWritesAreRejectedWhenTooMuchIsKept(t *testing.T) {
 			t.Errorf("there is room: %v", err)
 		}
 		fail.Store(false)
-		time.Sleep(3 * retryMost)
+		time.Sleep(3 * maxRetryAfter)
 		synctest.Wait()
 		if q.Len() != 0 || len(s.records) != n-n/2 {
 			t.Errorf("%d entries are left; %d records are stored, want %d", q.Len(), len(s.records), n-n/2)
@@ -139,7 +139,7 @@ func TestWritesAreRejectedWhenTooMuchIsKept(t *testing.T) {
 func TestRecordsOfOtherBackendsAreDropped(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		s.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
-		q.Ask(func(_ context.Context, keys []attune.Key, stored []attune.Version) []bool {
+		q.SetPeerCheck(func(_ context.Context, keys []attune.Key, stored []attune.Version) []bool {
 			has := make([]bool, len(keys))
 			for i, key := range keys {
 				has[i] = string(key.Text) == "k1" && stored[i] == 1
@@ -149,7 +149,7 @@ func TestRecordsOfOtherBackendsAreDropped(t *testing.T) {
 		for i := range 3 {
 			q.Put(set(fmt.Sprint("k", i), 1, "x"), nil)
 		}
-		time.Sleep(3 * retryMost)
+		time.Sleep(3 * maxRetryAfter)
 		synctest.Wait()
 		if q.Len() != 2 || q.Lost() != 1 || q.Value(keyOf("k1").Hash, 1) != nil {
 			t.Errorf("%d entries are left of 3, %d were dropped", q.Len(), q.Lost())
@@ -172,9 +172,9 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 		}
 		q := open(files{s})
 		defer q.Close()
-		q.Ask(func(_ context.Context, keys []attune.Key, _ []attune.Version) []bool { return make([]bool, len(keys)) })
+		q.SetPeerCheck(func(_ context.Context, keys []attune.Key, _ []attune.Version) []bool { return make([]bool, len(keys)) })
 		s.records["old"] = kvadapter.Record{}
-		value, n := string(make([]byte, 1<<20)), 2*most>>20
+		value, n := string(make([]byte, 1<<20)), 2*maxQueued>>20
 		for i := range n {
 			q.Put(set(fmt.Sprint("k", i), 1, value), nil) // as who cannot wait does, and should not
 		}
@@ -191,7 +191,7 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 			}
 			full.Store(false)
 		}()
-		if q.Room(); time.Since(began) < time.Minute {
+		if q.AwaitRoom(); time.Since(began) < time.Minute {
 			t.Error("there was no room")
 		}
 		if err := q.Drain(t.Context()); err != nil || len(s.records) != n || q.Bytes() != 0 || q.Stuck() != nil {

@@ -26,12 +26,12 @@ type Queue struct {
 	spread  kvadapter.Spread      // the same
 	durable bool                  // the backend outlives this process
 
-	shards [256]shard // by the highest byte of the hash
-	lanes  sync.Map   // server number (int) to *lane
+	shards  [256]shard // by the highest byte of the hash
+	servers sync.Map   // server number (int) to *serverQueue
 
 	pressure
-	elsewhere Elsewhere   // nil: there are no other controllers
-	asking    atomic.Bool // elsewhere is being asked
+	peerCheck PeerCheck   // nil: there are no other controllers
+	asking    atomic.Bool // peerCheck is being asked
 
 	running sync.WaitGroup
 	ctx     context.Context
@@ -52,9 +52,9 @@ type Options struct {
 	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
 }
 
-// Elsewhere reports for each of keys whether the backend of another controller has that version; it
+// PeerCheck reports for each of keys whether the backend of another controller has that version; it
 // returns nil if none can tell.
-type Elsewhere func(ctx context.Context, keys []attune.Key, stored []attune.Version) []bool
+type PeerCheck func(ctx context.Context, keys []attune.Key, stored []attune.Version) []bool
 
 // Entry is a key's newest write.
 type Entry struct {
@@ -100,7 +100,7 @@ const overhead = 256
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
 	q := &Queue{o: o}
-	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), mostShares))
+	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), maxShares))
 	q.batches, _ = o.Backend.(kvadapter.BatchWriter)
 	q.reads, _ = o.Backend.(kvadapter.Batcher)
 	q.spread, _ = o.Backend.(kvadapter.Spread)
@@ -109,9 +109,9 @@ func New(o Options) *Queue {
 	return q
 }
 
-// Ask sets the function that queries the backends of peers, before the first Put. Without it
+// SetPeerCheck sets the function that queries the backends of peers, before the first Put. Without it
 // nothing is dropped.
-func (q *Queue) Ask(elsewhere Elsewhere) { q.elsewhere = elsewhere }
+func (q *Queue) SetPeerCheck(elsewhere PeerCheck) { q.peerCheck = elsewhere }
 
 func (q *Queue) shard(h attune.KeyHash) *shard { return &q.shards[h[0]>>56] }
 
@@ -154,7 +154,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 	if done != nil {
 		e.waiters = append(e.waiters, waiter{n.Version, done})
 	}
-	if q.elsewhere != nil && !q.durable && q.waiting.Load()+q.rejected.Load() > most {
+	if q.peerCheck != nil && !q.durable && q.waiting.Load()+q.rejected.Load() > maxQueued {
 		defer q.drop(s, e)()
 	} else {
 		q.list(e)
@@ -182,7 +182,7 @@ func (q *Queue) drop(s *shard, e *entry) func() {
 	q.lost.Add(1)
 	q.remove(s, e)
 	waiters := e.outcome(e.Version)
-	return func() { tell(waiters, errOverrun) }
+	return func() { notify(waiters, errOverrun) }
 }
 
 func (q *Queue) remove(s *shard, e *entry) {
@@ -206,7 +206,7 @@ func (e *entry) outcome(v attune.Version) (waiters []waiter) {
 	return waiters
 }
 
-func tell(waiters []waiter, err error) {
+func notify(waiters []waiter, err error) {
 	for _, w := range waiters {
 		w.done(err)
 	}
@@ -315,7 +315,7 @@ func (q *Queue) Drain(ctx context.Context) error {
 		}
 		s.mu.Unlock()
 		for h, v := range owed {
-			for q.owes(h, v) {
+			for q.isPending(h, v) {
 				select {
 				case <-time.After(poll):
 				case <-ctx.Done():
@@ -329,7 +329,7 @@ func (q *Queue) Drain(ctx context.Context) error {
 	return nil
 }
 
-func (q *Queue) owes(h attune.KeyHash, v attune.Version) bool {
+func (q *Queue) isPending(h attune.KeyHash, v attune.Version) bool {
 	s := q.shard(h)
 	s.mu.Lock()
 	defer s.mu.Unlock()

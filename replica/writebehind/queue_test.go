@@ -296,7 +296,7 @@ func TestRejectedRecordsAreSentAgain(t *testing.T) {
 			}
 		}
 		fail.Store(false)
-		time.Sleep(3 * retryMost)
+		time.Sleep(3 * maxRetryAfter)
 		synctest.Wait()
 		if q.Len() != 0 || q.Bytes() != 0 || q.Lost() != 0 || q.failing.Load() != 0 {
 			t.Errorf("%d entries with %d bytes are left, %d were lost, %d servers fail", q.Len(), q.Bytes(), q.Lost(), q.failing.Load())

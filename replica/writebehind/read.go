@@ -15,9 +15,9 @@ const (
 	// value is fetched alone.
 	readKeys  = 64
 	readBytes = 1 << 20
-	// readTrips is how many round trips to a server are under way at most. Beyond the first there is
-	// one for each readKeys that wait.
-	readTrips = 4
+	// maxReadsInFlight is how many round trips to a server are under way at most. Beyond the first
+	// there is one for each readKeys that wait.
+	maxReadsInFlight = 4
 )
 
 // Got is a value that a reader lacks, and what the backend has of its key.
@@ -62,12 +62,12 @@ func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) 
 	}
 }
 
-// reading is the reads of a lane. Reads that arrive during a round trip share the next one, so that
-// under load a read costs a share of it.
+// reading is the reads of a serverQueue. Reads that arrive during a round trip share the next one,
+// so that under load a read costs a share of it.
 type reading struct {
-	readers sync.Mutex // guards the rest
-	wanted  []wanted
-	trips   int
+	readers  sync.Mutex // guards the rest
+	wanted   []wanted
+	inFlight int
 }
 
 // wanted is one value of a Read.
@@ -81,12 +81,12 @@ func (q *Queue) Get(r *Read) {
 	n := len(r.Keys)
 	r.left.Store(int32(n))
 	for i := range n { // r is not the caller's any more once the last is added
-		l := q.lane(r.Keys[i])
+		l := q.serverQueue(r.Keys[i])
 		l.readers.Lock()
 		l.wanted = append(l.wanted, wanted{r, i})
-		start := l.trips == 0 || l.trips < readTrips && len(l.wanted) >= l.trips*readKeys
+		start := l.inFlight == 0 || l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys
 		if start {
-			l.trips++
+			l.inFlight++
 		}
 		l.readers.Unlock()
 		if start {
@@ -95,18 +95,18 @@ func (q *Queue) Get(r *Read) {
 	}
 }
 
-// trip is the memory of one round trip.
-type trip struct {
+// readBatch is the memory of one round trip.
+type readBatch struct {
 	all  []wanted
 	keys []attune.Key
 	got  []*Got
 }
 
-var trips = sync.Pool{New: func() any { return new(trip) }}
+var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
 
-// read makes round trips for a lane until nothing is wanted.
-func (q *Queue) read(l *lane) {
-	t := trips.Get().(*trip)
+// read makes round trips for a serverQueue until nothing is wanted.
+func (q *Queue) read(l *serverQueue) {
+	t := readBatches.Get().(*readBatch)
 	for l.next(t) {
 		q.fetch(t)
 		for i, w := range t.all {
@@ -116,15 +116,15 @@ func (q *Queue) read(l *lane) {
 			}
 		}
 	}
-	trips.Put(t)
+	readBatches.Put(t)
 }
 
-// next moves the next batch of reads to t. If there is none, it decrements trips and returns false.
-func (r *reading) next(t *trip) bool {
+// next moves the next batch of reads to t. If there is none, it decrements inFlight and returns false.
+func (r *reading) next(t *readBatch) bool {
 	r.readers.Lock()
 	defer r.readers.Unlock()
 	if len(r.wanted) == 0 {
-		r.trips--
+		r.inFlight--
 		return false
 	}
 	t.all, t.keys, t.got = t.all[:0], t.keys[:0], t.got[:0]
@@ -144,7 +144,7 @@ func (r *reading) next(t *trip) bool {
 }
 
 // fetch makes one round trip for the reads that have not timed out, with their latest deadline.
-func (q *Queue) fetch(t *trip) {
+func (q *Queue) fetch(t *readBatch) {
 	var last time.Time
 	now, n, endless := time.Now(), 0, false
 	for i, w := range t.all {

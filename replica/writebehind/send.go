@@ -24,16 +24,16 @@ const (
 	batchBytes  = 1 << 20
 	sendTimeout = 2 * time.Second
 	// Rejected records are sent again after retryAfter, or retryShare times as long as it took to
-	// send them, up to retryMost.
-	retryAfter = 100 * time.Millisecond
-	retryShare = 8
-	retryMost  = time.Second
+	// send them, up to maxRetryAfter.
+	retryAfter    = 100 * time.Millisecond
+	retryShare    = 8
+	maxRetryAfter = time.Second
 )
 
-// lane is the queue of one server. One goroutine sends its records while there are any.
-type lane struct {
+// serverQueue is the queue of one server. One goroutine sends its records while there are any.
+type serverQueue struct {
 	failing atomic.Pointer[error] // why the server rejects all that is sent again, or nil
-	stirred chan struct{}         // capacity 1
+	wakeup  chan struct{}         // capacity 1
 
 	mu       sync.Mutex // taken under the lock of a shard
 	fresh    []*entry
@@ -44,16 +44,16 @@ type lane struct {
 	reading
 }
 
-func (q *Queue) lane(key attune.Key) *lane {
+func (q *Queue) serverQueue(key attune.Key) *serverQueue {
 	server := 0
 	if q.spread != nil {
 		server = q.spread.Server(key)
 	}
-	l, ok := q.lanes.Load(server)
+	l, ok := q.servers.Load(server)
 	if !ok {
-		l, _ = q.lanes.LoadOrStore(server, &lane{stirred: make(chan struct{}, 1)})
+		l, _ = q.servers.LoadOrStore(server, &serverQueue{wakeup: make(chan struct{}, 1)})
 	}
-	return l.(*lane)
+	return l.(*serverQueue)
 }
 
 // list schedules e if it is due. Its shard is locked.
@@ -61,7 +61,7 @@ func (q *Queue) list(e *entry) {
 	if e.due <= e.stored || e.sending || q.ctx.Err() != nil {
 		return // if it is being sent, a newer write follows
 	}
-	l := q.lane(e.Key)
+	l := q.serverQueue(e.Key)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !e.listed {
@@ -75,14 +75,14 @@ func (q *Queue) list(e *entry) {
 		q.running.Go(func() { q.serve(l) })
 	} else if urgent || len(l.fresh) == 1 {
 		select {
-		case l.stirred <- struct{}{}:
+		case l.wakeup <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// serve sends a lane's entries until it is empty.
-func (q *Queue) serve(l *lane) {
+// serve sends a serverQueue's entries until it is empty.
+func (q *Queue) serve(l *serverQueue) {
 	var departure, retry time.Time
 	for {
 		runtime.Gosched() // writers that can run now add to this batch
@@ -111,14 +111,14 @@ func (q *Queue) serve(l *lane) {
 			q.send(l, fresh, false)
 		case rejected > 0 && !now.Before(retry):
 			q.retry(l)
-			retry = time.Now().Add(min(max(retryAfter, retryShare*time.Since(now)), retryMost))
+			retry = time.Now().Add(min(max(retryAfter, retryShare*time.Since(now)), maxRetryAfter))
 		default:
 			next := retry
 			if len(fresh) > 0 && (rejected == 0 || departure.Before(retry)) {
 				next = departure
 			}
 			select {
-			case <-l.stirred:
+			case <-l.wakeup:
 			case <-time.After(time.Until(next)):
 			case <-q.ctx.Done():
 			}
@@ -128,7 +128,7 @@ func (q *Queue) serve(l *lane) {
 
 // retry sends rejected records again, as long as the server stores some. The rest is looked up in
 // the backends of peers.
-func (q *Queue) retry(l *lane) {
+func (q *Queue) retry(l *serverQueue) {
 	l.mu.Lock()
 	all := l.rejected
 	l.rejected = nil
@@ -148,17 +148,17 @@ func (q *Queue) retry(l *lane) {
 	left := append([]*entry(nil), l.rejected...)
 	l.mu.Unlock()
 	q.fails(l, why)
-	if len(left) > 0 && q.elsewhere != nil && !q.durable && q.asking.CompareAndSwap(false, true) {
+	if len(left) > 0 && q.peerCheck != nil && !q.durable && q.asking.CompareAndSwap(false, true) {
 		q.running.Go(func() {
 			defer q.asking.Store(false)
-			q.ask(left)
+			q.dropReplicated(left)
 		})
 	}
 }
 
 // send sends entries in batches, again if they were rejected. It returns how many the backend
 // stored, and why the rest failed.
-func (q *Queue) send(l *lane, all []*entry, again bool) (stored int, why error) {
+func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why error) {
 	for len(all) > 0 && q.ctx.Err() == nil {
 		var batch []*entry
 		var writes []kvadapter.Write
@@ -231,9 +231,9 @@ func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version
 }
 
 // end records the outcome of a write.
-func (q *Queue) end(l *lane, e *entry, w *kvadapter.Write, v attune.Version, err error) {
+func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Version, err error) {
 	if err != nil && q.durable {
-		q.told(err)
+		q.noteRejection(err)
 	}
 	s := q.shard(e.hash)
 	s.mu.Lock()
@@ -263,11 +263,11 @@ func (q *Queue) end(l *lane, e *entry, w *kvadapter.Write, v attune.Version, err
 	}
 	s.mu.Unlock()
 	q.o.Sent(w, last, err)
-	tell(waiters, err)
+	notify(waiters, err)
 }
 
-// ask drops the records that the backend of another controller has.
-func (q *Queue) ask(all []*entry) {
+// dropReplicated drops the records that the backend of another controller has.
+func (q *Queue) dropReplicated(all []*entry) {
 	for len(all) > 0 {
 		var of []*entry
 		var keys []attune.Key
@@ -285,7 +285,7 @@ func (q *Queue) ask(all []*entry) {
 		if len(of) == 0 {
 			return
 		}
-		has := q.elsewhere(q.ctx, keys, stored)
+		has := q.peerCheck(q.ctx, keys, stored)
 		if has == nil {
 			return
 		}

@@ -194,7 +194,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 	last := Newest(t, dir, "log-")
 	at := Starts(t, last)
 	identity := filepath.Join(dir, "identity")
-	charter := read(t, identity)
+	manifest := read(t, identity)
 	names := files(t, dir)
 	excused := 0
 	for _, name := range names {
@@ -234,7 +234,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 			default:
 				t.Fatalf("%v: damage at %d of %s: %s", s, i, name, got)
 			}
-			write(t, identity, charter)
+			write(t, identity, manifest)
 			write(t, name, whole)
 		}
 	}

@@ -61,8 +61,8 @@ func (r *reading) Complete() error {
 	return nil
 }
 
-// EachRest calls fn with the records that can be read. Errors: fn's, those of reading.
-func EachRest(r *disk.Rest, fn func(record []byte) error) error {
+// EachSalvaged calls fn with the records that can be read. Errors: fn's, those of reading.
+func EachSalvaged(r *disk.Salvage, fn func(record []byte) error) error {
 	return r.Records(func(typ byte, payload []byte) error {
 		if typ != disk.TypeBatch {
 			return nil

@@ -23,7 +23,7 @@ type Decoder struct {
 	secret Secret
 	limit  int
 
-	// cells are theirs less ours, less what was found.
+	// cells are the remote cells minus the local ones and the decoded items.
 	cells []Cell
 	// found has one item of each cell that was emptied, so never more than there
 	// are cells.

@@ -14,7 +14,7 @@ type Live struct {
 	deferred []deferred // a key's place is by its last bits
 }
 
-// deferred says that in the cells above 0 the mark of a key is still was.
+// deferred records that in the cells above 0 the mark of a key is still was.
 type deferred struct {
 	key, was, is uint64
 	sum          uint64 // of is
@@ -35,7 +35,7 @@ func NewLive(secret Secret, cells int) *Live {
 }
 
 // Replace takes out key with mark was and puts in key with mark is; 0 is none.
-// As with [Sketch.Insert], nothing decodes any more if that is not what was there.
+// As with [Sketch.Insert], nothing decodes any more if the old mark is wrong.
 func (l *Live) Replace(key, was, is uint64) {
 	d := l.place(key)
 	if d.key != key || d.is != was {

@@ -39,7 +39,7 @@ func New(secret Secret, from, to int) *Sketch {
 }
 
 // Insert adds an item that the set does not have. Adding it twice is not
-// noticed, and then nothing decodes any more; so is removing what is not there.
+// noticed, and then nothing decodes any more; so is removing an absent item.
 // To overwrite is to remove the old item and insert the new one. The time it
 // takes grows with the logarithm of the number of the last cell.
 func (s *Sketch) Insert(it Item) { s.add(it, 1) }

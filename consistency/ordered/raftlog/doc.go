@@ -8,7 +8,7 @@
 //	memory.go    entries in memory, and what Raft reads of them
 //	recover.go   whether the entries and states on disk fit together
 //	record.go    hard states and batches of entries as bytes
-//	rest.go      reading what is left of a damaged log
+//	salvage.go   reading the intact parts of a damaged log
 //
 // The main rule: a process that cannot prove that it has its whole log is a new member, under a new
 // id. A member that lost a vote or an entry and continues under its old id can lose acknowledged

@@ -37,7 +37,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 				}
 			})
 		}
-		n, err := r.Tidy(t.Context())
+		n, err := r.DeleteOrphans(t.Context())
 		if err != nil || n < keys/2 {
 			t.Errorf("%d records deleted, %v; want %d at least", n, err, keys/2)
 		}
@@ -67,7 +67,7 @@ func TestFlushedOnTheWay(t *testing.T) {
 	}
 	r.Flush(c.Item.Version)
 	r.queue.Release(c.Key.Hash, c.Item.Version)
-	if err := r.Settle(t.Context(), c); err != nil {
+	if err := r.AwaitStored(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	if kept := k.until[c.Key.Hash] - now; kept > 10_000 {
@@ -93,7 +93,7 @@ func TestTidyOfAFullBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n, err := r.Tidy(t.Context()); n != 0 || err != nil {
+		if n, err := r.DeleteOrphans(t.Context()); n != 0 || err != nil {
 			t.Errorf("%d records of another life deleted where there is room, %v", n, err)
 		}
 		k.refuse = kvadapter.ErrFull
@@ -101,14 +101,14 @@ func TestTidyOfAFullBackend(t *testing.T) {
 		if _, err := r.Apply(c); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.Settle(t.Context(), c); !errors.Is(err, kvadapter.ErrFull) {
+		if err := r.AwaitStored(t.Context(), c); !errors.Is(err, kvadapter.ErrFull) {
 			t.Fatal(err)
 		}
 		want := int64(10)
 		if shared {
 			want = 0
 		}
-		if n, err := r.Tidy(t.Context()); n != want || err != nil {
+		if n, err := r.DeleteOrphans(t.Context()); n != want || err != nil {
 			t.Errorf("shared %t: %d records of another life deleted from a full backend, %v; want %d", shared, n, err, want)
 		}
 	}
@@ -128,14 +128,14 @@ func TestSaveOfWhatTheBackendForgot(t *testing.T) {
 		r.take(t, &attune.Change{Key: keyOf(r, name), Item: it, Prior: attune.AnyVersion}, now, i)
 	}
 	now += 1500
-	r.Passed(now)
+	r.SetTime(now)
 	sv, err := r.Save(now, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sv.Close()
 	now += 1500
-	r.Passed(now)
+	r.SetTime(now)
 	for i := range 300 {
 		if i%3 > 0 {
 			k.forget(keyOf(r, fmt.Sprint(i)).Hash)

@@ -13,68 +13,68 @@ import (
 )
 
 const (
-	// An orphaned record counts if the backend keeps it longer than litterSoon. A search needs
-	// litterLeast of them, and 1/litterShare of all items.
-	litterSoon  = uint64(10 * time.Minute / time.Millisecond)
-	litterLeast = 10_000
-	litterShare = 8
-	// litterAge is the minimum age for deleting a record unknown to the index: another controller
+	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A search needs
+	// minOrphans of them, and 1/orphanShare of all items.
+	orphanMinTTL = uint64(10 * time.Minute / time.Millisecond)
+	minOrphans   = 10_000
+	orphanShare  = 8
+	// orphanMinAge is the minimum age for deleting a record unknown to the index: another controller
 	// with the same servers may know it already.
-	litterAge = uint64(time.Minute / time.Millisecond)
-	// tidyRest is how long after one search the next begins, at least and, if they find
-	// nothing, at most; and tidyShare times as long as it took. A flush does not wait.
-	tidyRest  = 10 * time.Second
-	tidyMost  = 10 * time.Minute
-	tidyShare = 10
+	orphanMinAge = uint64(time.Minute / time.Millisecond)
+	// minCleanupPause is how long after one search the next begins, at least and, if they find
+	// nothing, at most; and cleanupShare times as long as it took. A flush does not wait.
+	minCleanupPause = 10 * time.Second
+	maxCleanupPause = 10 * time.Minute
+	cleanupShare    = 10
 )
 
-// tidying deletes orphaned records that a backend would keep for long or for ever: flushed and
+// cleanup deletes orphaned records that a backend would keep for long or for ever: flushed and
 // evicted ones, failed deletions, and those of an earlier run. Finding them requires listing all
 // keys, so it needs a trigger: a flush, a full backend, or many orphans.
-type tidying struct {
-	littered chan struct{} // capacity 1: triggers a search
+type cleanup struct {
+	orphaned chan struct{} // capacity 1: triggers a search
 	flushed  chan struct{} // the same, which does not wait
-	litter   atomic.Int64  // records left behind since the last search
+	orphans  atomic.Int64  // records left behind since the last search
 	full     atomic.Bool   // the backend had no room since then
 	purged   atomic.Uint64 // the newest rule that was removed: no older record is unknown to the index
 }
 
-func (t *tidying) init() {
-	t.littered, t.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
+func (t *cleanup) init() {
+	t.orphaned, t.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
-// litterOf is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
+// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
 // that does not matter, as they are found anyway.
-func (r *Replica) litterOf(e *entry) uint64 {
+func (r *Replica) orphanExpiry(e *entry) uint64 {
 	if r.keeping.keeper == nil || e.version <= r.Floor() {
 		return 0
 	}
 	return e.keptUntil()
 }
 
-// leave counts an orphaned record that the backend keeps until that time.
-func (r *Replica) leave(until uint64) {
-	t := &r.keeping.tidying
-	if until == 0 || until != forever && until < r.reached()+litterSoon {
+// countOrphan counts an orphaned record that the backend keeps until that time.
+func (r *Replica) countOrphan(until uint64) {
+	t := &r.keeping.cleanup
+	if until == 0 || until != forever && until < r.reached()+orphanMinTTL {
 		return
 	}
-	if t.litter.Add(1) >= max(litterLeast, r.items.Load()/litterShare) {
-		poke(t.littered)
+	if t.orphans.Add(1) >= max(minOrphans, r.items.Load()/orphanShare) {
+		wake(t.orphaned)
 	}
 }
 
 // purged notes that a rule was removed. Its items were evicted, which left their records behind.
 func (r *Replica) purged(rule attune.Version) {
 	raise(&r.keeping.purged, uint64(rule))
-	poke(r.keeping.littered)
+	wake(r.keeping.orphaned)
 }
 
-// tidy calls Tidy whenever there is a reason, until ctx ends.
-func (r *Replica) tidy(ctx context.Context) {
-	t := &r.keeping.tidying
+// cleanupLoop calls DeleteOrphans whenever there is a reason, until ctx ends.
+func (r *Replica) cleanupLoop(ctx context.Context) {
+	t := &r.keeping.cleanup
 	var next time.Time
-	for rest := tidyRest; ; {
-		littered, rested := t.littered, (<-chan time.Time)(nil)
+	for rest := minCleanupPause; ; {
+		littered, rested := t.orphaned, (<-chan time.Time)(nil)
 		if wait := time.Until(next); wait > 0 {
 			littered, rested = nil, time.After(wait)
 		}
@@ -87,33 +87,33 @@ func (r *Replica) tidy(ctx context.Context) {
 			return
 		}
 		began := time.Now()
-		n, err := r.Tidy(ctx)
+		n, err := r.DeleteOrphans(ctx)
 		switch {
 		case errors.Is(err, ErrSaving):
-			poke(t.flushed)
+			wake(t.flushed)
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
 			}
 			continue
 		case n > 0:
-			rest = tidyRest
+			rest = minCleanupPause
 		default:
-			rest = min(2*rest, tidyMost)
+			rest = min(2*rest, maxCleanupPause)
 		}
-		next = time.Now().Add(max(rest, tidyShare*time.Since(began)))
+		next = time.Now().Add(max(rest, cleanupShare*time.Since(began)))
 	}
 }
 
-// Tidy deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
+// DeleteOrphans deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
 // number. Foreign items stay, and so do records of another cluster's generation, unless the backend
 // is full of them and none is new: then they are of an earlier run. Errors: the backend's, the
 // cause of ctx; [ErrSaving], as a Save may need them.
-func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
-	t := &r.keeping.tidying
-	t.litter.Store(0)
+func (r *Replica) DeleteOrphans(ctx context.Context) (n int64, err error) {
+	t := &r.keeping.cleanup
+	t.orphans.Store(0)
 	full, old, shared := t.full.Swap(false), false, false
-	began, young := since(r.began), r.reached()-min(r.reached(), litterAge)
+	began, young := since(r.began), r.reached()-min(r.reached(), orphanMinAge)
 	n, err = r.discardRecords(ctx, func(stamp kvadapter.Stamp) bool {
 		at := uint64(stamp.Version) >> timeShift
 		if stamp.Gen != r.gen {
@@ -130,8 +130,8 @@ func (r *Replica) Tidy(ctx context.Context) (n int64, err error) {
 	})
 }
 
-// discardRecords deletes those records that the index does not name and litter selects.
-func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stamp) bool) (n int64, err error) {
+// discardRecords deletes those records that the index does not name and isOrphan selects.
+func (r *Replica) discardRecords(ctx context.Context, isOrphan func(kvadapter.Stamp) bool) (n int64, err error) {
 	var batch []attune.Key
 	var failed error
 	flush := func() {
@@ -149,7 +149,7 @@ func (r *Replica) discardRecords(ctx context.Context, litter func(kvadapter.Stam
 			failed = ErrSaving
 			return false
 		}
-		if !litter(stamp) {
+		if !isOrphan(stamp) {
 			return true
 		}
 		batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: r.Hash(text)})

@@ -17,10 +17,10 @@ import (
 // A member with a damaged or incomplete directory gets a state transfer from its peers. One without
 // peers bootstraps a new cluster from the readable part of the directory.
 
-// rest returns that part, or nil. The new cluster keeps the old generation and seed, so that the
+// salvageable returns that part, or nil. The new cluster keeps the old generation and seed, so that the
 // backend's records still match the index.
-func (e *Engine) rest() *raftlog.Rest {
-	rest, err := e.store.Rest()
+func (e *Engine) salvageable() *raftlog.Salvage {
+	rest, err := e.store.Salvage()
 	if err == nil && rest == nil {
 		return nil
 	}
@@ -32,14 +32,14 @@ func (e *Engine) rest() *raftlog.Rest {
 		e.log.Warn("the new cluster starts empty; see attune snapshot salvage for the files that were set aside", zap.Error(err))
 		return nil
 	}
-	e.ident.Gen, e.ident.Seed = rest.Charter.ID.Gen, rest.Charter.ID.Seed
+	e.ident.Gen, e.ident.Seed = rest.Manifest.ID.Gen, rest.Manifest.ID.Seed
 	return rest
 }
 
 // takeOver loads the data of rest.
-func (e *Engine) takeOver(rest *raftlog.Rest) error {
+func (e *Engine) takeOver(rest *raftlog.Salvage) error {
 	c := e.core
-	err := readRest(e.ctx, rest, e.replica, &c.st, func(rec *codec.Record, size int) { c.applyRecord(rec, size) })
+	err := readSalvage(e.ctx, rest, e.replica, &c.st, func(rec *codec.Record, size int) { c.applyRecord(rec, size) })
 	if !e.replica.Forgets() {
 		err = errors.Join(err, e.replica.RemoveLost(e.ctx))
 	}
@@ -50,8 +50,8 @@ func (e *Engine) takeOver(rest *raftlog.Rest) error {
 	return err
 }
 
-// readRest reads the state of rest into r, and passes the later log records to apply.
-func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *state, apply func(*codec.Record, int)) error {
+// readSalvage reads the state of rest into r, and passes the later log records to apply.
+func readSalvage(ctx context.Context, rest *raftlog.Salvage, r *replica.Replica, st *state, apply func(*codec.Record, int)) error {
 	last := uint64(0)
 	err := rest.State(func(meta *pb.SnapshotMetadata, in *disk.StateReader) error {
 		header, err := disk.ReadHead(in, 1<<20)
@@ -59,7 +59,7 @@ func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *s
 			_, err = st.decode(header)
 		}
 		if err == nil {
-			err = r.InstallRest(ctx, in)
+			err = r.InstallSalvaged(ctx, in)
 		}
 		if err == nil {
 			last = meta.GetIndex()
@@ -79,7 +79,7 @@ func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *s
 			return err
 		}
 		st.time = max(st.time, in.Header.Time)
-		r.Passed(st.time)
+		r.SetTime(st.time)
 		for in.Next(&rec) {
 			ch := &rec.Change
 			if ch.Key.Text != nil {
@@ -98,14 +98,14 @@ func readRest(ctx context.Context, rest *raftlog.Rest, r *replica.Replica, st *s
 }
 
 // Salvage reads rest into r, which keeps bytes in this process, and returns the log clock.
-func Salvage(r *disk.Rest, into func(replica.Options) *replica.Replica) (*replica.Replica, int64, error) {
-	rest, err := raftlog.ReadRest(r)
+func Salvage(r *disk.Salvage, into func(replica.Options) *replica.Replica) (*replica.Replica, int64, error) {
+	rest, err := raftlog.ReadSalvage(r)
 	if err != nil {
 		return nil, 0, err
 	}
-	rep := into(replica.Options{Gen: r.Charter.ID.Gen, Seed: r.Charter.ID.Seed})
+	rep := into(replica.Options{Gen: r.Manifest.ID.Gen, Seed: r.Manifest.ID.Seed})
 	st := new(state)
-	err = readRest(context.Background(), rest, rep, st, func(rec *codec.Record, _ int) {
+	err = readSalvage(context.Background(), rest, rep, st, func(rec *codec.Record, _ int) {
 		switch rec.Kind {
 		case codec.KindChange:
 			_, _ = rep.Apply(&rec.Change)

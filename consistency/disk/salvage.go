@@ -16,11 +16,11 @@ import (
 // replaced: files written meanwhile are not valid.
 const takeoverName = "takeover"
 
-// Rest is the readable part of a damaged or incomplete directory. It is for a controller
+// Salvage is the readable part of a damaged or incomplete directory. It is for a controller
 // alone, and for operators: a cluster member copies the data of its peers.
-type Rest struct {
-	Charter Charter
-	Dir     string
+type Salvage struct {
+	Manifest Manifest
+	Dir      string
 	// Beyond also reads records after damage, so the result may have gaps.
 	Beyond bool
 	// Missing lists each damage, with its position and the bytes lost.
@@ -29,10 +29,10 @@ type Rest struct {
 	list    *listing
 }
 
-// OpenRest reads the identity file of a directory that no process uses, or the copy of it. It
+// OpenSalvage reads the identity file of a directory that no process uses, or the copy of it. It
 // changes nothing there. Errors: ErrFormat, those of reading, that there is no identity.
-func OpenRest(dir string, format Format) (*Rest, error) {
-	r := &Rest{Dir: dir, files: &files{Options: Options{Dir: dir}}}
+func OpenSalvage(dir string, format Format) (*Salvage, error) {
+	r := &Salvage{Dir: dir, files: &files{Options: Options{Dir: dir}}}
 	err := r.files.unused()
 	if err != nil {
 		return nil, err
@@ -40,10 +40,10 @@ func OpenRest(dir string, format Format) (*Rest, error) {
 	if r.list, err = r.files.list(); err != nil {
 		return nil, err
 	}
-	r.Charter, err = r.files.readCharter(identityName, format)
+	r.Manifest, err = r.files.readManifest(identityName, format)
 	if errors.Is(err, ErrBad) || errors.Is(err, fs.ErrNotExist) {
 		r.Missing = append(r.Missing, "the identity file is damaged or missing")
-		r.Charter, err = r.files.readCharter(copyName, format)
+		r.Manifest, err = r.files.readManifest(copyName, format)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: its identity cannot be read: %w", dir, err)
@@ -64,7 +64,7 @@ func (f *files) unused() error {
 }
 
 // Written is when the newest segment was written last.
-func (r *Rest) Written() (time.Time, error) {
+func (r *Salvage) Written() (time.Time, error) {
 	if n := len(r.list.Segments); n > 0 {
 		info, err := os.Stat(r.files.path(segmentName(r.list.Segments[n-1])))
 		if err != nil {
@@ -75,12 +75,12 @@ func (r *Rest) Written() (time.Time, error) {
 	return time.Now(), nil
 }
 
-func (r *Rest) missing(name string, at, bytes int64) {
+func (r *Salvage) missing(name string, at, bytes int64) {
 	r.note(fmt.Sprintf("%s is damaged at offset %d: %d bytes cannot be used", name, at, bytes))
 }
 
 // note adds to Missing, once: a state may be read several times.
-func (r *Rest) note(damage string) {
+func (r *Salvage) note(damage string) {
 	if !slices.Contains(r.Missing, damage) {
 		r.Missing = append(r.Missing, damage)
 	}
@@ -88,7 +88,7 @@ func (r *Rest) note(damage string) {
 
 // Records calls fn with the records of all segments, in order, up to the first damage, or
 // with Beyond with all that are whole. Errors: fn's, those of reading.
-func (r *Rest) Records(fn func(typ byte, payload []byte) error) error {
+func (r *Salvage) Records(fn func(typ byte, payload []byte) error) error {
 	if len(r.list.Segments) == 0 {
 		r.note("there is no log")
 	}
@@ -113,13 +113,13 @@ func (r *Rest) Records(fn func(typ byte, payload []byte) error) error {
 	return nil
 }
 
-func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte) error) (whole bool, err error) {
+func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []byte) error) (whole bool, err error) {
 	info, err := file.Stat()
 	if err != nil {
 		return false, err
 	}
 	whole = true
-	seed, size := seedOf(r.Charter.Nonce, 'l', n), info.Size()
+	seed, size := seedOf(r.Manifest.Nonce, 'l', n), info.Size()
 	if size == 0 {
 		r.note(segmentName(n) + " is empty")
 	}
@@ -131,7 +131,7 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 			if err != nil {
 				return false, err
 			}
-			if bad.at == 0 && next == r.Charter.Format.segmentHead() {
+			if bad.at == 0 && next == r.Manifest.Format.segmentHead() {
 				in.seek(file, next) // the head holds no data
 				continue
 			}
@@ -162,9 +162,9 @@ func (r *Rest) segment(file *os.File, n uint64, fn func(typ byte, payload []byte
 // State calls read with the newest readable state, if any, and its number. The reader
 // ends before each damage, and continues after it with [StateReader.Next]. read skips a
 // state by returning [io.ErrUnexpectedEOF]. Errors: I/O errors; other errors of read.
-func (r *Rest) State(read func(n uint64, in *StateReader) error) error {
+func (r *Salvage) State(read func(n uint64, in *StateReader) error) error {
 	for _, n := range slices.Backward(r.list.States) {
-		in, err := r.files.openState(r.Charter.Nonce, n)
+		in, err := r.files.openState(r.Manifest.Nonce, n)
 		if errors.Is(err, ErrBad) {
 			info, err := os.Stat(r.files.path(stateName(n)))
 			if err != nil {
@@ -183,19 +183,19 @@ func (r *Rest) State(read func(n uint64, in *StateReader) error) error {
 		}
 		r.note(stateName(n) + " cannot be used, as its beginning is damaged")
 	}
-	if l := r.list.Segments; len(l) > 0 && l[0] > r.Charter.Format.first() {
+	if l := r.list.Segments; len(l) > 0 && l[0] > r.Manifest.Format.first() {
 		r.note("there is no state with what was written before " + segmentName(l[0]))
 	}
 	return nil
 }
 
-// Rest is what can be read of the files that were set aside when this directory was opened, or nil.
+// Salvage is what can be read of the files that were set aside when this directory was opened, or nil.
 // Until a state is written a restart begins with them again.
-func (l *Log) Rest() (*Rest, error) {
+func (l *Log) Salvage() (*Salvage, error) {
 	if l.files == nil || l.aside == "" {
 		return nil, nil
 	}
-	r, err := OpenRest(l.path(l.aside), l.format)
+	r, err := OpenSalvage(l.path(l.aside), l.format)
 	l.taking = err == nil
 	return r, err
 }
@@ -220,7 +220,7 @@ func (f *files) dropTakeover() error {
 	return f.durableNames()
 }
 
-// setAside moves all files into a directory of their own, and notes its name for Rest.
+// setAside moves all files into a directory of their own, and notes its name for Salvage.
 // Nothing here ever removes that directory.
 func (f *files) setAside(l *listing, kind string) (to string, err error) {
 	if f.aside, err = f.newAside(kind); err != nil {

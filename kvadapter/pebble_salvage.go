@@ -32,8 +32,8 @@ import (
 const (
 	rebuiltName    = "bytes-rebuilt" // a complete store that is to take the place of the damaged one
 	rebuildingName = "bytes-rebuilding"
-	// restStep is the first step over damage in a table, of 2^64 hashes.
-	restStep = 1 << 40
+	// salvageStep is the first step over damage in a table, of 2^64 hashes.
+	salvageStep = 1 << 40
 )
 
 // rebuild replaces the damaged store at o.dir, which is moved to corrupt-TIME, by one with all
@@ -46,7 +46,7 @@ func rebuild(o pebbleOptions, log *zap.Logger) error {
 	parent := filepath.Dir(o.dir)
 	next := o
 	next.dir = filepath.Join(parent, rebuildingName)
-	records, missing, err := copyRest(o, next, log)
+	records, missing, err := copySalvaged(o, next, log)
 	if err = errors.Join(err, lock.Close()); err != nil {
 		return fmt.Errorf("recovering the values of %s, whose files are damaged: %w", o.dir, err)
 	}
@@ -83,8 +83,8 @@ func takePlace(o pebbleOptions) (aside string, err error) {
 	return aside, errors.Join(d.Sync(), d.Close())
 }
 
-// copyRest makes the store next, with the newest record of each key that can be read in o's.
-func copyRest(o, next pebbleOptions, log *zap.Logger) (records int, missing []string, err error) {
+// copySalvaged makes the store next, with the newest record of each key that can be read in o's.
+func copySalvaged(o, next pebbleOptions, log *zap.Logger) (records int, missing []string, err error) {
 	if err := o.fs.RemoveAll(next.dir); err != nil {
 		return 0, nil, err
 	}
@@ -92,7 +92,7 @@ func copyRest(o, next pebbleOptions, log *zap.Logger) (records int, missing []st
 	if err != nil {
 		return 0, nil, err
 	}
-	missing, err = eachRest(o.fs, o.dir, func(key, raw []byte) error {
+	missing, err = eachSalvaged(o.fs, o.dir, func(key, raw []byte) error {
 		if err := s.room.Err(); err != nil {
 			return fmt.Errorf("%w; or move the directory away to start empty", err)
 		}
@@ -120,18 +120,18 @@ func copyRest(o, next pebbleOptions, log *zap.Logger) (records int, missing []st
 	return records, missing, errors.Join(err, s.Close())
 }
 
-// EachRest calls fn with the records in all tables of the store below a directory, that of a
+// EachSalvaged calls fn with the records in all tables of the store below a directory, that of a
 // pebble URL, and of damaged stores that were moved aside there. It needs no list of the files,
 // and changes nothing; the store may be in use. The newest record of a key is among its records,
 // in no order. Key and value are valid until fn returns. missing says of each damaged table
 // how much cannot be read. Errors: fn's, those of reading.
-func EachRest(dir string, fn func(text []byte, rec Record) error) (missing []string, err error) {
+func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing []string, err error) {
 	stores, err := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
 	if err != nil {
 		return nil, err
 	}
 	for _, store := range append(stores, filepath.Join(dir, "bytes")) {
-		damages, err := eachRest(vfs.Default, store, func(_, raw []byte) error {
+		damages, err := eachSalvaged(vfs.Default, store, func(_, raw []byte) error {
 			if stamp, text, value, ok := decodePebble(raw); ok {
 				return fn(text, Record{stamp, value})
 			}
@@ -144,8 +144,8 @@ func EachRest(dir string, fn func(text []byte, rec Record) error) (missing []str
 	return missing, nil
 }
 
-// eachRest calls fn with the records of all tables in a directory, the oldest table first.
-func eachRest(fs vfs.FS, dir string, fn func(key, raw []byte) error) (missing []string, err error) {
+// eachSalvaged calls fn with the records of all tables in a directory, the oldest table first.
+func eachSalvaged(fs vfs.FS, dir string, fn func(key, raw []byte) error) (missing []string, err error) {
 	seen := make(map[string]bool)
 	for again := true; again; { // in a store that is in use, a compaction may replace tables meanwhile
 		again = false
@@ -204,7 +204,7 @@ func eachOfTable(fs vfs.FS, path string, fn func(key, raw []byte) error) (damage
 	if p, err := table.ReadPropertiesBlock(context.Background(), nil); err == nil {
 		total = fmt.Sprint(p.NumEntries - p.NumDeletions)
 	}
-	n, damaged, err := whole(make([]byte, 16), bytes.Repeat([]byte{0xff}, 17), restStep, fn, func(from, end []byte, fn func(key, value []byte) error) error {
+	n, damaged, err := whole(make([]byte, 16), bytes.Repeat([]byte{0xff}, 17), salvageStep, fn, func(from, end []byte, fn func(key, value []byte) error) error {
 		it, err := table.NewIter(sstable.NoTransforms, bytes.Clone(from), end, sstable.AssertNoBlobHandles)
 		if err != nil {
 			return err

@@ -51,7 +51,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 	no := errors.New("no")
 	found := int64(0)
 	attunetest.Eventually(t, "it ends with an error of who is given the items", func() bool {
-		more, err := a.fetcher.Seek(within(t), save, func(key []byte, it attune.Item) error {
+		more, err := a.fetcher.FetchMissing(within(t), save, func(key []byte, it attune.Item) error {
 			if err := add(key, it); err != nil {
 				return err
 			}
@@ -65,7 +65,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 	})
 	// One that is too slow to answer in time is asked again.
 	attunetest.Eventually(t, "all that somebody has is found", func() bool {
-		more, err := a.fetcher.Seek(within(t), save, add)
+		more, err := a.fetcher.FetchMissing(within(t), save, add)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := a.fetcher.Seek(ended, save, add); !errors.Is(err, context.Canceled) {
+	if _, err := a.fetcher.FetchMissing(ended, save, add); !errors.Is(err, context.Canceled) {
 		t.Errorf("it does not end with its context: %v", err)
 	}
 }

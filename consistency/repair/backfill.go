@@ -22,36 +22,36 @@ const (
 	streamKeys   byte = 3*cluster.MinKind + 1
 	streamValues byte = streamKeys + 1
 
-	// fillBatch is how many keys are looked up in the backend at a time.
-	fillBatch = 256
-	// fillEvery is how often the backend's item count is polled.
-	fillEvery = 2 * time.Second
-	// maxFillPause is the longest pause between two passes; the shortest is twice
-	// fillEvery.
-	maxFillPause = 10 * time.Minute
-	// The backend may lack fillSlack items, or one in fillShare if that is more, before a
+	// backfillBatch is how many keys are looked up in the backend at a time.
+	backfillBatch = 256
+	// backfillEvery is how often the backend's item count is polled.
+	backfillEvery = 2 * time.Second
+	// maxBackfillPause is the longest pause between two passes; the shortest is twice
+	// backfillEvery.
+	maxBackfillPause = 10 * time.Minute
+	// The backend may lack backfillSlack items, or one in backfillShare if that is more, before a
 	// backfill starts: read repair covers those.
-	fillSlack = 16
-	fillShare = 100
+	backfillSlack = 16
+	backfillShare = 100
 )
 
-// Filler is the backfill of a backend that started empty, lost values, or was replaced. It copies
+// Backfiller is the backfill of a backend that started empty, lost values, or was replaced. It copies
 // all missing values from peers, before clients read them, and before the backend of a peer is
 // replaced, too.
-type Filler struct {
+type Backfiller struct {
 	cluster *cluster.Port
 	replica *replica.Replica
 	peers   func() []cluster.Member
 	rate    *Limiter
-	every   time.Duration // fillEvery
+	every   time.Duration // backfillEvery
 	log     *zap.Logger
 
 	mu     sync.Mutex
-	status FillStatus
+	status BackfillStatus
 }
 
-// FillStatus is a backfill's progress.
-type FillStatus struct {
+// BackfillStatus is a backfill's progress.
+type BackfillStatus struct {
 	From    string // the source of the current pass; empty: there is none
 	Looked  int64  // keys checked in this pass, of about Of
 	Of      int64
@@ -60,24 +60,24 @@ type FillStatus struct {
 	Passes  int64 // completed
 }
 
-// NewFiller begins to serve peers; [Filler.Run] backfills the local backend. rate limits
+// NewBackfiller begins to serve peers; [Backfiller.Run] backfills the local backend. rate limits
 // the transfers.
-func NewFiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Filler {
-	f := &Filler{cluster: c, replica: r, peers: peers, rate: rate, every: fillEvery, log: log}
+func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
+	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, every: backfillEvery, log: log}
 	c.HandleStream(streamKeys, f.serveKeys)
 	c.HandleStream(streamValues, f.serveValues)
 	return f
 }
 
 // Status returns the progress.
-func (f *Filler) Status() FillStatus {
+func (f *Backfiller) Status() BackfillStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.status
 }
 
 // Run backfills as needed until ctx ends.
-func (f *Filler) Run(ctx context.Context) {
+func (f *Backfiller) Run(ctx context.Context) {
 	var seen backendState
 	pause, next, turn := 2*f.every, time.Time{}, 0
 	tick := time.NewTicker(f.every)
@@ -89,15 +89,15 @@ func (f *Filler) Run(ctx context.Context) {
 			return
 		}
 		short := f.short(ctx, &seen)
-		if seen.broke {
+		if seen.damaged {
 			next = time.Time{}
 		}
 		peers := f.peers()
 		if !short || time.Now().Before(next) || len(peers) == 0 {
 			continue
 		}
-		if seen.broke {
-			seen.broke, seen.owed = false, len(peers)
+		if seen.damaged {
+			seen.damaged, seen.passesDue = false, len(peers)
 		}
 		// Another peer each time, as one may have what another lacks.
 		m := peers[turn%len(peers)]
@@ -106,13 +106,13 @@ func (f *Filler) Run(ctx context.Context) {
 		err := f.Pass(ctx, m)
 		switch {
 		case err == nil:
-			seen.owed = max(seen.owed-1, 0)
+			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
 		}
 		// Back off if the backend still lacks values, perhaps for lack of memory.
 		if f.short(ctx, &seen) {
-			pause = min(2*pause, maxFillPause)
+			pause = min(2*pause, maxBackfillPause)
 		} else {
 			pause = 2 * f.every
 		}
@@ -125,22 +125,22 @@ type backendState struct {
 	gone int64 // reads that found nothing
 	held int64 // items in the backend
 	// restarts of its servers
-	restarts int64
-	damages  int64 // of the backend
-	broke    bool  // there is new damage
-	owed     int   // passes still due; after damage, one per peer
+	restarts  int64
+	damages   int64 // of the backend
+	damaged   bool  // there is new damage
+	passesDue int   // passes still due; after damage, one per peer
 }
 
 // short reports whether the backend seems to lack values.
-func (f *Filler) short(ctx context.Context, last *backendState) bool {
+func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	st := f.replica.Stats()
-	slack := max(fillSlack, st.Items/fillShare)
-	last.broke = last.broke || st.Damages > last.damages
-	is := last.broke || last.owed > 0 || st.Gone-last.gone >= fillSlack
+	slack := max(backfillSlack, st.Items/backfillShare)
+	last.damaged = last.damaged || st.Damages > last.damages
+	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
 	last.gone, last.damages = st.Gone, st.Damages
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()
-	held, err := f.replica.Held(ctx)
+	held, err := f.replica.BackendItems(ctx)
 	switch {
 	case errors.Is(err, replica.ErrNoCount):
 		return is
@@ -152,14 +152,14 @@ func (f *Filler) short(ctx context.Context, last *backendState) bool {
 	expected, steady := f.replica.Expected()
 	is = is || held+slack < expected || steady && held+slack < last.held
 	if n := f.replica.Restarts(); n > last.restarts {
-		last.restarts, last.owed, is = n, max(last.owed, 1), true
+		last.restarts, last.passesDue, is = n, max(last.passesDue, 1), true
 	}
 	last.held = held
 	return is
 }
 
 // Once makes one pass, trying the peers in order. It fails if all of them do.
-func (f *Filler) Once(ctx context.Context) error {
+func (f *Backfiller) Once(ctx context.Context) error {
 	failed := errors.New("no peer can list its keys")
 	for _, m := range f.peers() {
 		err := f.Pass(ctx, m)
@@ -176,7 +176,7 @@ func (f *Filler) Once(ctx context.Context) error {
 
 // Pass lists m's keys, and fetches the values that the index names and the local backend
 // lacks.
-func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
+func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
@@ -198,7 +198,7 @@ func (f *Filler) Pass(ctx context.Context, m cluster.Member) error {
 	return err
 }
 
-func (f *Filler) backfill(ctx context.Context, from uint64) error {
+func (f *Backfiller) backfill(ctx context.Context, from uint64) error {
 	return eachKeys(ctx, f.cluster, f.replica, from, func(keys []attune.Key) error {
 		lacking, err := f.replica.Lacking(ctx, keys)
 		if err != nil {
@@ -214,7 +214,7 @@ func (f *Filler) backfill(ctx context.Context, from uint64) error {
 	})
 }
 
-// eachKeys calls fn with all keys of a peer, fillBatch at a time, which are valid until
+// eachKeys calls fn with all keys of a peer, backfillBatch at a time, which are valid until
 // it returns.
 func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
 	stream, err := c.Stream(ctx, from, streamKeys, nil)
@@ -223,7 +223,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 	}
 	defer stream.Close()
 	in := bufio.NewReader(stream)
-	keys := make([]attune.Key, 0, fillBatch)
+	keys := make([]attune.Key, 0, backfillBatch)
 	for done := false; !done; {
 		text, err := readText(in)
 		if err != nil {
@@ -232,7 +232,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 		if done = len(text) == 0; !done {
 			keys = append(keys, attune.Key{Text: text, Hash: r.Hash(text)})
 		}
-		if len(keys) < fillBatch && !done {
+		if len(keys) < backfillBatch && !done {
 			continue
 		}
 		if err := fn(keys); err != nil {
@@ -244,7 +244,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 }
 
 // importValues copies the values of keys.
-func (f *Filler) importValues(ctx context.Context, from uint64, keys []attune.Key) (n int64, err error) {
+func (f *Backfiller) importValues(ctx context.Context, from uint64, keys []attune.Key) (n int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
@@ -260,7 +260,7 @@ func (f *Filler) importValues(ctx context.Context, from uint64, keys []attune.Ke
 	return f.replica.Import(ctx, f.rate.Reader(ctx, stream))
 }
 
-func (f *Filler) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 	out := bufio.NewWriter(w)
 	var buf []byte
 	var failed error
@@ -278,7 +278,7 @@ func (f *Filler) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer)
 	return out.Flush()
 }
 
-func (f *Filler) serveValues(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
+func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
 	var keys [][]byte
 	for len(request) > 0 {
 		n := int(request[0])

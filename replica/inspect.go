@@ -28,25 +28,25 @@ type Where string
 const (
 	Nowhere  Where = ""         // there are none to look for
 	InMemory Where = "memory"   // in this process
-	Staged   Where = "staged"   // in the write-behind queue
+	Queued   Where = "staged"   // in the write-behind queue
 	InHot    Where = "hot"      // in the hot cache
 	InStore  Where = "store"    // in the external backend, which was queried
 	Lost     Where = "missing"  // the backend has none, or another version
 	Unknown  Where = "no reply" // the backend failed
 )
 
-// Look describes a key on a replica, for operators.
-type Look struct {
+// KeyInfo describes a key on a replica, for operators.
+type KeyInfo struct {
 	Item  attune.Item // as indexed, without Value; with Present and Freed all of it, else the Version at most
 	State State
 	Bytes Where
 	Err   error // why Bytes is Unknown
 }
 
-// Look describes a key, and does not count as a read. An external backend is queried for the bytes,
+// Inspect describes a key, and does not count as a read. An external backend is queried for the bytes,
 // until ctx ends.
-func (r *Replica) Look(ctx context.Context, key attune.Key) Look {
-	l := r.glance(key)
+func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
+	l := r.inspectIndex(key)
 	if l.State != Present || l.Bytes != Nowhere {
 		return l
 	}
@@ -65,30 +65,30 @@ func (r *Replica) Look(ctx context.Context, key attune.Key) Look {
 	return l
 }
 
-// glance is Look without querying the backend.
-func (r *Replica) glance(key attune.Key) Look {
+// inspectIndex is Inspect without querying the backend.
+func (r *Replica) inspectIndex(key attune.Key) KeyInfo {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, _ := s.find(key.Hash)
 	switch {
 	case e == nil:
-		return Look{State: Absent}
+		return KeyInfo{State: Absent}
 	case e.version <= r.Floor() || r.hidden(e, key.Text):
-		return Look{State: Flushed, Item: attune.Item{Version: e.version}}
-	case e.dead():
-		l := Look{State: Deleted, Item: attune.Item{Version: e.version}}
+		return KeyInfo{State: Flushed, Item: attune.Item{Version: e.version}}
+	case e.isTombstone():
+		l := KeyInfo{State: Deleted, Item: attune.Item{Version: e.version}}
 		if e.flags == evicted {
 			l.State = Evicted
 		}
 		return l
 	case e.bare():
-		return Look{State: Freed, Item: e.full()}
+		return KeyInfo{State: Freed, Item: e.full()}
 	}
-	l := Look{State: Present, Item: e.full()}
+	l := KeyInfo{State: Present, Item: e.full()}
 	switch {
 	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
-		l.Bytes = Staged
+		l.Bytes = Queued
 	case r.isHot(&l.Item, key.Hash):
 		l.Bytes = InHot
 	}

@@ -10,26 +10,26 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// Rest is the readable part of a damaged or incomplete log.
-type Rest struct {
-	*disk.Rest
+// Salvage is the readable part of a damaged or incomplete log.
+type Salvage struct {
+	*disk.Salvage
 	// Entries are those that could be read, ascending; there may be gaps.
 	Entries []*pb.Entry
 }
 
-// Rest is the readable part of the log that Open set aside, or nil. Until the next SaveState
+// Salvage is the readable part of the log that Open set aside, or nil. Until the next SaveState
 // returned a restart begins with it again.
-func (l *Log) Rest() (*Rest, error) {
-	r, err := l.Log.Rest()
+func (l *Log) Salvage() (*Salvage, error) {
+	r, err := l.Log.Salvage()
 	if r == nil || err != nil {
 		return nil, err
 	}
-	return ReadRest(r)
+	return ReadSalvage(r)
 }
 
-// ReadRest reads the segments of a directory that no process uses.
-func ReadRest(r *disk.Rest) (*Rest, error) {
-	rest := &Rest{Rest: r}
+// ReadSalvage reads the segments of a directory that no process uses.
+func ReadSalvage(r *disk.Salvage) (*Salvage, error) {
+	rest := &Salvage{Salvage: r}
 	err := r.Records(func(typ byte, payload []byte) error {
 		if typ != disk.TypeBatch {
 			return nil
@@ -48,15 +48,15 @@ func ReadRest(r *disk.Rest) (*Rest, error) {
 	return rest, err
 }
 
-// State calls read with the newest state that can be read, as [disk.Rest.State] does.
-func (r *Rest) State(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) error {
-	return r.Rest.State(withMeta(read))
+// State calls read with the newest state that can be read, as [disk.Salvage.State] does.
+func (r *Salvage) State(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) error {
+	return r.Salvage.State(withMeta(read))
 }
 
 // Alone reports whether the group, as far as the log can be read, had no other member in the end:
 // then there is no other copy.
-func (r *Rest) Alone() (bool, error) {
-	id := r.Charter.ID.ID
+func (r *Salvage) Alone() (bool, error) {
+	id := r.Manifest.ID.ID
 	others := make(map[uint64]bool)
 	last := uint64(0)
 	err := r.State(func(meta *pb.SnapshotMetadata, _ *disk.StateReader) error {

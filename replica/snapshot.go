@@ -8,16 +8,16 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// cutPages is how many pages WriteTo encodes under one hold of a segment's lock: ten microseconds'
+// snapshotPages is how many pages WriteTo encodes under one hold of a segment's lock: ten microseconds'
 // work.
-const cutPages = 32
+const snapshotPages = 32
 
-// Cut is a snapshot of the index, to be written out while it changes.
+// IndexSnapshot is a snapshot of the index, to be written out while it changes.
 //
 // It is copy-on-write: a page of the index is copied when it is about to change and was not written
 // out yet. Pages, and not whole segments: a segment of a large index is megabytes, and the copy
 // delays a client's response.
-type Cut struct {
+type IndexSnapshot struct {
 	replica *Replica
 	floor   attune.Version
 	shadows [segments]shadow
@@ -25,18 +25,18 @@ type Cut struct {
 	closed  atomic.Bool
 }
 
-// shadow is a segment as a Cut sees it, guarded by the segment's lock. It is attached to the
-// segment until the Cut is closed.
+// shadow is a segment as an IndexSnapshot sees it, guarded by the segment's lock. It is attached to the
+// segment until the IndexSnapshot is closed.
 type shadow struct {
-	n    uint32 // entries at the cut
+	n    uint32 // entries at the snapshot
 	done uint32 // pages before it are written out
 
-	// saved are pages as they were at the cut, by number; where it is nil or too
+	// saved are pages as they were at the snapshot, by number; where it is nil or too
 	// short the segment's own page still is. The links in both mean nothing.
 	saved []*page
 }
 
-// pages is how many pages there were at the cut.
+// pages is how many pages there were at the snapshot.
 func (sh *shadow) pages() uint32 { return (sh.n + pageLen - 1) / pageLen }
 
 // wants reports whether page p must be copied before a change.
@@ -55,7 +55,7 @@ func (sh *shadow) keep(p int, pg *page) {
 	sh.saved[p] = pg
 }
 
-// save is called before the entry at position i changes in what is replicated,
+// save is called before the entry at position i changes a replicated field,
 // or is replaced.
 func (s *segment) save(i uint32) {
 	if i < s.n {
@@ -84,14 +84,14 @@ func (r *Replica) unlockAll() {
 	}
 }
 
-// Cut takes a snapshot: every Apply and Flush that returned is in the Cut, none that begins later
-// is. It takes some ten microseconds, whatever the index holds. The caller must Close it. Errors:
-// [ErrCutting].
-func (r *Replica) Cut() (*Cut, error) {
-	if !r.cutting.CompareAndSwap(false, true) {
-		return nil, ErrCutting
+// IndexSnapshot takes a snapshot: every Apply and Flush that returned is in the IndexSnapshot, none
+// that begins later is. It takes some ten microseconds, whatever the index holds. The caller must
+// Close it. Errors: [ErrSnapshotOpen].
+func (r *Replica) IndexSnapshot() (*IndexSnapshot, error) {
+	if !r.snapshotOpen.CompareAndSwap(false, true) {
+		return nil, ErrSnapshotOpen
 	}
-	c := &Cut{replica: r}
+	c := &IndexSnapshot{replica: r}
 	r.lockAll()
 	defer r.unlockAll()
 	c.floor = r.Floor()
@@ -105,10 +105,10 @@ func (r *Replica) Cut() (*Cut, error) {
 
 // WriteTo writes the index as [Replica.Install] reads it, once, from any goroutine, while the
 // replica is used. It implements [io.WriterTo]. Of the local state it includes the access time, so
-// that a new replica knows what to evict first. Errors: [ErrCutDone], w's.
-func (c *Cut) WriteTo(w io.Writer) (int64, error) {
+// that a new replica knows what to evict first. Errors: [ErrSnapshotDone], w's.
+func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 	if c.taken.Swap(true) {
-		return 0, ErrCutDone
+		return 0, ErrSnapshotDone
 	}
 	out := sumWriter{w: w}
 	b := append(make([]byte, 0, 4+blockLen*entryLen), indexFormat)
@@ -139,15 +139,15 @@ func (c *Cut) WriteTo(w io.Writer) (int64, error) {
 
 // block puts the next entries of segment i into b, in the order and with the
 // count of the format, and returns their number: 0 if there are no more.
-func (c *Cut) block(i int, b []byte) (int, error) {
+func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 	s, sh := &c.replica.segs[i], &c.shadows[i]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.closed.Load() {
-		return 0, ErrCutDone
+		return 0, ErrSnapshotDone
 	}
 	n := 0
-	for end := min(sh.done+cutPages, sh.pages()); sh.done < end; sh.done++ {
+	for end := min(sh.done+snapshotPages, sh.pages()); sh.done < end; sh.done++ {
 		var pg *page
 		if sh.saved != nil {
 			pg, sh.saved[sh.done] = sh.saved[sh.done], nil
@@ -164,9 +164,9 @@ func (c *Cut) block(i int, b []byte) (int, error) {
 	return n, nil
 }
 
-// Close ends the Cut: nothing is copied for it any more, and a WriteTo under way
+// Close ends the IndexSnapshot: nothing is copied for it any more, and a WriteTo under way
 // fails. Closing it again does nothing.
-func (c *Cut) Close() {
+func (c *IndexSnapshot) Close() {
 	if c.closed.Swap(true) {
 		return
 	}
@@ -177,5 +177,5 @@ func (c *Cut) Close() {
 		c.shadows[i].saved = nil
 		s.mu.Unlock()
 	}
-	c.replica.cutting.Store(false)
+	c.replica.snapshotOpen.Store(false)
 }

@@ -17,14 +17,14 @@ type Torn interface {
 	Next() bool
 }
 
-// InstallRest is [Replica.Install] for the intact parts of an index, and [Replica.Import] for what
+// InstallSalvaged is [Replica.Install] for the intact parts of an index, and [Replica.Import] for what
 // follows it, if the backend is memory in this process. Errors: those of reading,
 // [io.ErrUnexpectedEOF] if the beginning is missing.
 //
 // After a gap usually a block of the index or a record of bytes begins. In a state of an earlier
 // release that may be anywhere, so it is searched for. A false entry does no harm, as no client has
 // a key of that hash; and bytes count only if an entry names them.
-func (r *Replica) InstallRest(ctx context.Context, rd Torn) error {
+func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
 	in, src := r.prepared(), &sumReader{r: t.buf}
 	if err := in.readFloor(src); err != nil {

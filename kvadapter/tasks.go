@@ -6,18 +6,18 @@ import (
 	"sync/atomic"
 )
 
-// errands are short background tasks, such as asking a server for its limits.
-type errands struct {
+// tasks are short background tasks, such as asking a server for its limits.
+type tasks struct {
 	mu      sync.Mutex // held while one is added, and by close
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
-func (e *errands) open() { e.ctx, e.cancel = context.WithCancel(context.Background()) }
+func (e *tasks) open() { e.ctx, e.cancel = context.WithCancel(context.Background()) }
 
 // run calls fn in a goroutine, unless running is set, because one does already, or e is closed.
-func (e *errands) run(running *atomic.Bool, fn func(context.Context)) {
+func (e *tasks) run(running *atomic.Bool, fn func(context.Context)) {
 	if running.Swap(true) {
 		return
 	}
@@ -32,7 +32,7 @@ func (e *errands) run(running *atomic.Bool, fn func(context.Context)) {
 }
 
 // close cancels and awaits all. None starts after it.
-func (e *errands) close() {
+func (e *tasks) close() {
 	e.mu.Lock()
 	e.cancel()
 	e.mu.Unlock()

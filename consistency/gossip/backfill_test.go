@@ -60,7 +60,7 @@ func TestFillKeepsTheVow(t *testing.T) {
 	s := g.list[0]
 	before := s.Before()
 	s.core.mu.Lock()
-	s.core.gc.vow = &vow{horizon: before, heard: s.core.clock.mono() + time.Hour}
+	s.core.gc.promise = &promise{horizon: before, lastFrame: s.core.clock.mono() + time.Hour}
 	s.core.mu.Unlock()
 	op := s.op(attune.Set, "k", "old")
 	op.Mode, op.Compare = attune.IfCAS|attune.Vivify, uint64(before)

@@ -54,7 +54,7 @@ func TestInstallRestKeepsWhatIsAroundAGap(t *testing.T) {
 		p.rest = append(p.rest, all[from:])
 		p.Next()
 		b := Open(Options{Backend: newMemory(), Gen: 1})
-		if err := b.InstallRest(t.Context(), p); err != nil {
+		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
 		if err := b.RemoveLost(t.Context()); err != nil {
@@ -98,7 +98,7 @@ func TestInstallRestWithoutTheFirstLength(t *testing.T) {
 		index := snapshot(t, a)
 		p := &parts{Reader: bytes.NewReader(index[:9]), rest: [][]byte{index[10:]}}
 		b := Open(Options{Backend: newMemory(), Gen: 1})
-		if err := b.InstallRest(t.Context(), p); err != nil {
+		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
 		if lost := keys - b.Len(); lost > blockLen {

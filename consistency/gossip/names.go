@@ -24,7 +24,7 @@ func (e *Engine) Origin(v attune.Version) string {
 	}
 	for id, p := range k.peers {
 		node := id & bits
-		if p.heard != 0 { // it may have chosen others after a collision
+		if p.lastDigest != 0 { // it may have chosen others after a collision
 			node = uint64(p.node)
 		}
 		if uint64(v)&bits != node {

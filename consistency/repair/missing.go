@@ -9,11 +9,11 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Seek fetches the exact versions that save lacks from peers, and passes them to fn. It
+// FetchMissing fetches the exact versions that save lacks from peers, and passes them to fn. It
 // lists all keys of each peer, as the index has only hashes, and requests the values one
 // by one; so it may take long, and ends with ctx. found is their number. Errors: fn's,
 // which end it; the cause of ctx; failures of peers or the local backend.
-func (f *Fetcher) Seek(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, failed error) {
+func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, failed error) {
 	ms, _ := f.peers()
 	for _, m := range ms {
 		if save.Missing() == 0 {
@@ -30,7 +30,7 @@ func (f *Fetcher) Seek(ctx context.Context, save *replica.Save, fn func(key []by
 				if items[i].Value = a.Value; a.Value == nil {
 					continue
 				}
-				if fnErr = save.Give(key, items[i], fn); fnErr != nil {
+				if fnErr = save.Emit(key, items[i], fn); fnErr != nil {
 					return fnErr
 				}
 				found++

@@ -89,7 +89,7 @@ func audit(t rapid.TB, r *Replica) {
 
 func snapshot(t rapid.TB, r *Replica) []byte {
 	t.Helper()
-	c, err := r.Cut()
+	c, err := r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +213,7 @@ func (m *meanwhile) Write(b []byte) (int, error) {
 	return m.Buffer.Write(b)
 }
 
-// Whatever happens to the index while a Cut is written, it is that of its
+// Whatever happens to the index while an IndexSnapshot is written, it is that of its
 // moment; and the log from there on leads to where its source is.
 func TestCutIsOneMoment(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -223,7 +223,7 @@ func TestCutIsOneMoment(t *testing.T) {
 		h.grow = rapid.IntRange(1, 10).Draw(t, "grow")
 
 		want, digest, floor, position := dump(h.r), h.r.Digest(), h.r.Floor(), len(h.log)
-		c, err := h.r.Cut()
+		c, err := h.r.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -274,7 +274,7 @@ func TestCutWhileApplying(t *testing.T) {
 		h.steps(t, 20_000)
 		h.grow = 6
 		want := dump(h.r)
-		c, err := h.r.Cut()
+		c, err := h.r.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -362,47 +362,47 @@ func TestCutLifecycle(t *testing.T) {
 	h := newHistory(1, 3000)
 	h.grow = 10
 	h.steps(t, 5000)
-	c, err := h.r.Cut()
+	c, err := h.r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := h.r.Cut(); !errors.Is(err, ErrCutting) {
+	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
 		t.Error("a second cut:", err)
 	}
 	if _, err := c.WriteTo(io.Discard); err != nil {
 		t.Error(err)
 	}
-	if n, err := c.WriteTo(io.Discard); n != 0 || !errors.Is(err, ErrCutDone) {
+	if n, err := c.WriteTo(io.Discard); n != 0 || !errors.Is(err, ErrSnapshotDone) {
 		t.Error("written twice:", n, err)
 	}
-	if _, err := h.r.Cut(); !errors.Is(err, ErrCutting) {
+	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
 		t.Error("a cut that was written and not closed:", err)
 	}
 	c.Close()
 
-	c, err = h.r.Cut()
+	c, err = h.r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var later *Cut
+	var later *IndexSnapshot
 	out := &meanwhile{}
 	writes := 0
 	out.do = func() {
 		if writes++; writes == 2 {
 			h.steps(t, 100)
 			c.Close()
-			if later, err = h.r.Cut(); err != nil {
+			if later, err = h.r.IndexSnapshot(); err != nil {
 				t.Fatal(err)
 			}
 			h.steps(t, 100)
 		}
 	}
 	want := errors.New("disk full")
-	if _, err := c.WriteTo(out); !errors.Is(err, ErrCutDone) {
+	if _, err := c.WriteTo(out); !errors.Is(err, ErrSnapshotDone) {
 		t.Error("closed meanwhile:", err)
 	}
 	c.Close() // again: the later one stays open
-	if _, err := h.r.Cut(); !errors.Is(err, ErrCutting) {
+	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
 		t.Error(err)
 	}
 	if _, err := later.WriteTo(failing{want}); !errors.Is(err, want) {
@@ -428,7 +428,7 @@ func TestCutKeepsPagesGivenBack(t *testing.T) {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
 	}
 	want := dump(h.r)
-	c, err := h.r.Cut()
+	c, err := h.r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -451,13 +451,13 @@ func TestCutKeepsPagesGivenBack(t *testing.T) {
 	}
 }
 
-// A cut copies pages that change, once, and no others.
+// A snapshot copies pages that change, once, and no others.
 func TestCutCopiesWhatChanges(t *testing.T) {
 	h := newHistory(1, 20_000)
 	for i := range h.keys {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
 	}
-	c, err := h.r.Cut()
+	c, err := h.r.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -472,7 +472,7 @@ func TestCutCopiesWhatChanges(t *testing.T) {
 		}
 		return n
 	}
-	for i := range h.keys { // reads, and entries beyond the cut
+	for i := range h.keys { // reads, and entries beyond the snapshot
 		h.r.Peek(h.key(i), true)
 	}
 	mustApply(t, h.r, put(h.key(h.keys), 1<<40, ""))
@@ -543,7 +543,7 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 func BenchmarkCut(b *testing.B) {
 	r, _ := benchmarkKeys(b, 1_000_000)
 	for b.Loop() {
-		c, err := r.Cut()
+		c, err := r.IndexSnapshot()
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -555,7 +555,7 @@ func BenchmarkWriteTo(b *testing.B) {
 	const n = 1_000_000
 	r, _ := benchmarkKeys(b, n)
 	for b.Loop() {
-		c, _ := r.Cut()
+		c, _ := r.IndexSnapshot()
 		if _, err := c.WriteTo(io.Discard); err != nil {
 			b.Fatal(err)
 		}

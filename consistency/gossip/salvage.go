@@ -18,13 +18,13 @@ import (
 // A member with an incomplete directory copies all data from its peers. Without peers it
 // bootstraps a new cluster from the readable part of the directory.
 
-// rest returns that part, or nil. The new cluster keeps the old generation and seed, so
+// salvageable returns that part, or nil. The new cluster keeps the old generation and seed, so
 // that the backend's records still match the index.
-func (e *Engine) rest() *disk.Rest {
+func (e *Engine) salvageable() *disk.Salvage {
 	if e.journal == nil {
 		return nil
 	}
-	rest, err := e.journal.Rest()
+	rest, err := e.journal.Salvage()
 	if err == nil && rest == nil {
 		return nil
 	}
@@ -32,14 +32,14 @@ func (e *Engine) rest() *disk.Rest {
 		e.log.Warn("the new cluster starts empty; see attune snapshot salvage for the files that were set aside", zap.Error(err))
 		return nil
 	}
-	e.ident.Gen, e.ident.Seed = rest.Charter.ID.Gen, rest.Charter.ID.Seed
+	e.ident.Gen, e.ident.Seed = rest.Manifest.ID.Gen, rest.Manifest.ID.Seed
 	return rest
 }
 
 // takeOver loads rest, and saves it as a state.
-func (k *core) takeOver(ctx context.Context, rest *disk.Rest) error {
+func (k *core) takeOver(ctx context.Context, rest *disk.Salvage) error {
 	k.mu.Lock()
-	err := readRest(ctx, rest, k.replica, func(rec *codec.Record) { k.apply(rec, k.clock.mono()) })
+	err := readSalvage(ctx, rest, k.replica, func(rec *codec.Record) { k.apply(rec, k.clock.mono()) })
 	if !k.replica.Forgets() {
 		err = errors.Join(err, k.replica.RemoveLost(ctx))
 	}
@@ -57,8 +57,8 @@ func (k *core) takeOver(ctx context.Context, rest *disk.Rest) error {
 	return err
 }
 
-// readRest reads the state of rest into r, and passes later records to apply.
-func readRest(ctx context.Context, rest *disk.Rest, r *replica.Replica, apply func(*codec.Record)) error {
+// readSalvage reads the state of rest into r, and passes later records to apply.
+func readSalvage(ctx context.Context, rest *disk.Salvage, r *replica.Replica, apply func(*codec.Record)) error {
 	err := rest.State(func(_ uint64, in *disk.StateReader) error {
 		head, err := disk.ReadHead(in, 64<<20)
 		if err != nil {
@@ -69,14 +69,14 @@ func readRest(ctx context.Context, rest *disk.Rest, r *replica.Replica, apply fu
 			return errState
 		}
 		collected := attune.Version(h.u64())
-		err = r.InstallRest(ctx, in)
+		err = r.InstallSalvaged(ctx, in)
 		r.SetCollected(collected)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return journal.EachRest(rest, func(record []byte) error {
+	return journal.EachSalvaged(rest, func(record []byte) error {
 		if len(record) == 0 {
 			return errState
 		}
@@ -104,9 +104,9 @@ func readRest(ctx context.Context, rest *disk.Rest, r *replica.Replica, apply fu
 }
 
 // Salvage reads rest into r, which keeps bytes in this process.
-func Salvage(rest *disk.Rest, into func(replica.Options) *replica.Replica) (*replica.Replica, error) {
-	r := into(replica.Options{Gen: rest.Charter.ID.Gen, Seed: rest.Charter.ID.Seed, Tombstones: true, Start: time.Now()})
-	return r, readRest(context.Background(), rest, r, func(rec *codec.Record) {
+func Salvage(rest *disk.Salvage, into func(replica.Options) *replica.Replica) (*replica.Replica, error) {
+	r := into(replica.Options{Gen: rest.Manifest.ID.Gen, Seed: rest.Manifest.ID.Seed, Tombstones: true, Start: time.Now()})
+	return r, readSalvage(context.Background(), rest, r, func(rec *codec.Record) {
 		if rec.Kind == codec.KindFlush {
 			r.Flush(rec.Version)
 			return
