@@ -5,8 +5,8 @@ package kvadapter
 import (
 	"errors"
 	"net"
-	"os"
 	"testing"
+	"time"
 
 	"github.com/valkey-io/valkey-go"
 )
@@ -31,7 +31,8 @@ func TestValkeyEndsConnectionsOfItsClient(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+	_ = c.SetDeadline(time.Time{}) // as the library does; it fails if c is closed already
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("a read after Close: %v", err)
 	}
 	if _, err := s.dial(t.Context(), l.Addr().String(), new(net.Dialer), nil); !errors.Is(err, valkey.ErrClosing) {

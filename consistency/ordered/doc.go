@@ -11,8 +11,9 @@
 //	propose.go   changes become log entries; completing their requests
 //	forward.go   requests to the leader, by package forward; broken connections
 //	messages.go  the frames of a turn: Raft's messages, with responses in them
+//	protobuf.go  their encoding
 //	lost.go      sending lost messages again; relay.go: a path by a third member
-//	read.go      read-index rounds
+//	read.go      read-index rounds; read_short.go: those of two messages
 //	member.go    learners, voters, leaving: one change at a time; lead.go: leader transfer
 //	snapshot.go  snapshots of the index for members whose log is too short, states on disk
 //	salvage.go   the intact parts of a damaged directory

@@ -228,12 +228,13 @@ func TestAnnouncedTraces(t *testing.T) {
 		call := &attune.Call{Done: func() {}, Ops: []attune.Op{{Verb: attune.Set, Key: attune.Key{Text: []byte("k")}}}, Res: make([]attune.Result, 1)}
 		me := &core{env: w, id: 1, pending: 1, traces: 1, sender: forward.NewSender[*request](0)}
 		r := &request{call: call, ops: call.Ops, res: call.Res, trace: tr}
-		frame, id := me.sender.Append([]byte{}, 0, byte(r.kind), 0, r.spanOf(), r.encode)
+		frame, id := me.sender.Append(nil, 0, byte(r.kind), 0, r.spanOf(), r.encode)
 		r.id = id
 		frame, _ = me.sender.Append(frame, 0, byte(r.kind), 0, attune.SpanContext{}, r.encode) // one that is not traced
 		me.sender.Sent(2, r.id, 0, r, 0)
 		if old {
-			frame[8] = 200 // a kind that it does not know, as that of traces is to an older release
+			const clockRecord = 8 + 1 + 4 + 4 + 8
+			frame[clockRecord+8] = 200 // a kind that it does not know, as that of traces is to an older release
 		}
 		backend, err := kvadapter.Open("embedded")
 		if err != nil {
