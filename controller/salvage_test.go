@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -170,7 +171,7 @@ func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
 			}
 		}
 		// With pebble the damaged part may have only entries that the log has, too.
-		if now, _ := filepath.Glob(filepath.Join(cfg.DataDir, "corrupt-*")); len(now) <= len(aside) {
+		if now, _ := filepath.Glob(filepath.Join(cfg.DataDir, "corrupt-*")); slices.Equal(now, aside) {
 			t.Errorf("the damaged state was not set aside: %v", now)
 		}
 		if dir, _ := kvadapter.PebbleDir(cfg.Backend); dir == "" && left == len(all) || left < len(all)/4 {
