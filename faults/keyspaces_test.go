@@ -37,7 +37,7 @@ func verified(t *testing.T, args ...string) (report verify.Report) {
 // starved of CPU do not recover from a fault while the load lasts.
 func TestKeyspacesKeepTheirLevels(t *testing.T) {
 	for _, cluster := range [][]string{{"--local=3"}, {"--local=3", "--durable"}, {"--local=5"}}[:pick(1, 3)] {
-		report := verified(t, append(cluster, "--time", pick("6s", "60s"), "--level", sequential,
+		report := verified(t, append(cluster, "--time", pick("6s", "60s"), "--conns", pick("26", "48"), "--level", sequential,
 			"--keyspace", "lock: level=linearizable", "--keyspace", "feed: level=causal", "--keyspace", "thumb: level=eventual shards=2")...)
 		if want := "sequential, thumb: eventual, feed: causal, lock: linearizable"; report.Level != want || len(report.Workloads) != 4*len(verify.Workloads()) || len(report.Faults) == 0 {
 			t.Errorf("%v: %d workloads: %s", cluster, len(report.Workloads), report.Summary())
