@@ -306,7 +306,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 	}
 }
 
-// An index that is older than what is queued breaks a promise; still nobody
+// An index that is older than what is queued violates the contract of Install; even so no caller
 // waits for ever.
 func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
 	ctx := context.Background()

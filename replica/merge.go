@@ -43,7 +43,7 @@ func (e *entry) mark(floor attune.Version) Mark {
 }
 
 // key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the
-// word that picks the bucket.
+// word that picks the slot.
 func key64(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 
 // evicts reports whether c is the eviction of exactly one version. It is no write: it removes the

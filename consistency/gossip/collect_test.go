@@ -245,7 +245,7 @@ func orphaned(t testing.TB, tune func(c *collector)) *gcNet {
 	n.set(0, "k", "old")
 	n.run(5 * time.Second)
 	for _, m := range n.nodes {
-		m.core.rec.notBefore = time.Hour // it would see to it, where nobody writes; here somebody always does
+		m.core.rec.notBefore = time.Hour // reconciliation would repair it in an idle cluster; this one always has writes
 	}
 	dying := n.nodes[3]
 	drop := true
