@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 )
 
 // Peers take over the keys of an owner that was paused or unreachable for seconds: they
@@ -62,7 +61,7 @@ func (h *owners) holds(ops []attune.Op) bool {
 // deadline, if there is one.
 func (h *owners) present(deadline time.Time) bool {
 	for h.k.absent() {
-		if h.ctx.Err() != nil || !deadline.IsZero() && !time.Now().Before(deadline) {
+		if h.ctx.Err() != nil || overdue(deadline) {
 			return false
 		}
 		time.Sleep(digestEvery / 5)
@@ -126,7 +125,7 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 func (k *core) askAll() {
 	for _, p := range k.near {
 		if p.alive && !p.answered {
-			k.env.send(p.id, cluster.Control, frameFull, nil)
+			k.requestDigest(p.id)
 		}
 	}
 }

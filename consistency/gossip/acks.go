@@ -65,17 +65,11 @@ func (k *core) confirmed() uint64 {
 	if n < want-1 && want != All {
 		return 0 // too few live peers
 	}
-	seq := k.own.reported
-	for range n { // the n-th largest
-		best := -1
-		for i, s := range seqs {
-			if best < 0 || s > seqs[best] {
-				best = i
-			}
-		}
-		seq, seqs[best] = seqs[best], 0
+	if n == 0 {
+		return k.own.reported
 	}
-	return seq
+	slices.Sort(seqs)
+	return seqs[len(seqs)-n]
 }
 
 // onDigest completes the writes that a peer's digest has just acknowledged.

@@ -189,11 +189,7 @@ func (k *core) commit(c *attune.Change) (applied bool, err error) {
 		return false, nil // the promise rules out versions this old
 	}
 	c.Stamp(v)
-	was, is, applied, err := k.replica.Merge(c, true, now)
-	if applied {
-		k.publish(c, was, is, now)
-	}
-	return applied, err
+	return k.publish(c, now)
 }
 
 // before is a version that is older than now on every member's clock: a clock that is
@@ -224,16 +220,18 @@ func (k *core) evictKey(key attune.Key, v attune.Version) bool {
 			return false
 		}
 	}
-	c, now := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, k.clock.mono()
-	was, is, applied, _ := k.replica.Merge(c, true, now)
-	if applied {
-		k.publish(c, was, is, now)
-	}
+	c := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}
+	applied, _ := k.publish(c, k.clock.mono())
 	return applied
 }
 
-// publish adds a local change that the replica has merged to the sketch, and queues it for the peers.
-func (k *core) publish(c *attune.Change, was, is replica.Mark, now time.Duration) {
+// publish merges a local change into the replica. If it is applied, publish adds it to the sketch
+// and queues it for the peers.
+func (k *core) publish(c *attune.Change, now time.Duration) (applied bool, err error) {
+	was, is, applied, err := k.replica.Merge(c, true, now)
+	if !applied {
+		return false, err
+	}
 	k.sketched(c.Key.Hash, was, is)
 	k.build.BeginBare()
 	k.build.Change(c)
@@ -241,6 +239,7 @@ func (k *core) publish(c *attune.Change, was, is replica.Mark, now time.Duration
 	if k.logged() {
 		k.follow(c)
 	}
+	return true, err
 }
 
 // flushAll invalidates all local items, and earlier writes of peers.

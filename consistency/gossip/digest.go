@@ -57,7 +57,7 @@ func (k *core) digest(from uint64, body []byte) {
 	}
 	if p.hash != p.reportedHash && now-p.asked > digestEvery {
 		p.asked = now
-		k.env.send(p.id, cluster.Control, frameFull, nil)
+		k.requestDigest(p.id)
 	}
 	if first {
 		p.cursor = k.ring.first
@@ -68,6 +68,9 @@ func (k *core) digest(from uint64, body []byte) {
 	k.rec.onDigest(p, now)
 	k.gc.onDigest(p, now)
 }
+
+// requestDigest asks a member for a full digest.
+func (k *core) requestDigest(id uint64) { k.env.send(id, cluster.Control, frameFull, nil) }
 
 // wantsFull receives a FULL frame.
 func (k *core) wantsFull(from uint64) {
@@ -171,7 +174,7 @@ func (k *core) askFar() {
 	}
 	for _, p := range k.peers {
 		if p.alive && !p.neighbour && p.vv[k.id].seq < k.own.seq {
-			k.env.send(p.id, cluster.Control, frameFull, nil)
+			k.requestDigest(p.id)
 		}
 	}
 }

@@ -342,10 +342,7 @@ func (e *Engine) flushAll(exptime int64) {
 	defer e.flush.Unlock()
 	if at > now {
 		e.flush.at = at
-		select {
-		case e.flush.changed <- struct{}{}:
-		default:
-		}
+		wake(e.flush.changed)
 		return
 	}
 	e.flush.at = 0

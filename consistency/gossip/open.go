@@ -40,9 +40,7 @@ const (
 	removalTimeout = 30 * time.Second
 )
 
-var (
-	errClosed = errors.New("this controller is shutting down")
-)
+var errClosed = errors.New("this controller is shutting down")
 
 // members is an Engine's part in its cluster.
 type members struct {
@@ -388,7 +386,7 @@ func (e *Engine) Replicated(ctx context.Context) error {
 		for _, p := range k.peers {
 			if p.vv[k.id].seq < written {
 				all = false
-				k.env.send(p.id, cluster.Control, frameFull, nil)
+				k.requestDigest(p.id)
 			}
 		}
 		k.mu.Unlock()

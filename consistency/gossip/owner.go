@@ -234,7 +234,7 @@ func (h *owners) local(ops []attune.Op) (n int) {
 func (h *owners) proceed(t *routedCall) bool {
 	c := t.call
 	for t.next < len(c.Ops) {
-		if t.late() {
+		if overdue(t.deadline) {
 			for i := t.next; i < len(c.Ops); i++ {
 				c.Res[i] = attune.Result{Status: attune.Failed, Err: errNotDone}
 			}
@@ -303,7 +303,8 @@ func weight(op *attune.Op) int {
 	return n
 }
 
-func (t *routedCall) late() bool { return !t.deadline.IsZero() && !time.Now().Before(t.deadline) }
+// overdue reports whether a deadline has passed; the zero one never does.
+func overdue(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
 // dispatch sends ops of a Call to their owners.
 func (h *owners) dispatch(t *routedCall, ops []int, tried []uint64) {
@@ -404,7 +405,7 @@ func (h *owners) lost(p *hop) {
 // unsure fails a hop that was, or may have been, executed.
 func (h *owners) unsure(p *hop, err error) {
 	left := time.Duration(0)
-	if err == errUnknown && !p.routed.late() {
+	if err == errUnknown && !overdue(p.routed.deadline) {
 		// The connection broke. The owner may have the op, and wait for changes that it needs.
 		left = needsTimeout + stuckAfter
 		if t := p.routed; !t.deadline.IsZero() {
@@ -485,7 +486,7 @@ func (h *owners) tick() {
 	defer h.unlock()
 	h.sender.DeleteFunc(func(hops []*hop) bool {
 		for _, p := range hops {
-			if p.routed.late() {
+			if overdue(p.routed.deadline) {
 				h.lost(p)
 			}
 		}
@@ -493,7 +494,7 @@ func (h *owners) tick() {
 	})
 	for id, queue := range h.queues {
 		for _, p := range queue {
-			if !p.done && p.routed.late() {
+			if !p.done && overdue(p.routed.deadline) {
 				h.fail(p, errNotDone)
 			}
 		}

@@ -42,10 +42,7 @@ func (k *core) flushPrefix(c *attune.Change) error {
 		return errBound
 	}
 	c.Stamp(v)
-	was, is, applied, err := k.replica.Merge(c, true, now)
-	if applied {
-		k.publish(c, was, is, now)
-	}
+	_, err := k.publish(c, now)
 	return err
 }
 

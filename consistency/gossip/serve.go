@@ -24,9 +24,6 @@ type forwarded struct {
 	spans    []byte // of each hop, if any of them is traced: see trace.go
 }
 
-// late reports whether f has timed out.
-func (f *forwarded) late() bool { return !f.deadline.IsZero() && !time.Now().Before(f.deadline) }
-
 // parseForward reads a FORWARD frame, but for the hashes of keys.
 func parseForward(body []byte) (f *forwarded, ok bool) {
 	r := reader{b: body}
@@ -144,7 +141,7 @@ func (h *owners) executeForwarded(from uint64, f *forwarded) {
 	}
 	c.Res = make([]attune.Result, len(c.Ops))
 	if len(c.Ops) > 0 && (h.room == nil || h.room(c)) {
-		if f.late() {
+		if overdue(f.deadline) {
 			clear(accepted) // this process was suspended meanwhile
 			c.Ops = nil
 		}
@@ -184,7 +181,7 @@ func (h *owners) accept(f *forwarded) []bool {
 	}
 	serves := h.k.serves()
 	h.k.mu.Unlock()
-	if !serves || !h.present(f.deadline) || f.late() || h.ctx.Err() != nil {
+	if !serves || !h.present(f.deadline) || overdue(f.deadline) || h.ctx.Err() != nil {
 		return accepted
 	}
 	most := needsTimeout

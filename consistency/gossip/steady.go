@@ -1,10 +1,6 @@
 package gossip
 
-import (
-	"time"
-
-	"github.com/attunekv/attune/cluster"
-)
+import "time"
 
 // Clocks of different controllers agree only on their rate. So the deadline of a
 // forwarded op is expressed in the owner's steady clock, as estimated from its digests.
@@ -29,7 +25,7 @@ func (k *core) deadlineAt(to uint64, timeout time.Duration) int64 {
 	}
 	if !p.neighbour && (p.lastDigest == 0 || now-p.lastDigest > offsetTurn) && (p.asked == 0 || now-p.asked > digestEvery) {
 		p.asked = now
-		k.env.send(to, cluster.Control, frameFull, nil)
+		k.requestDigest(to)
 	}
 	if !p.steady.known {
 		return at + k.maxSkew.Milliseconds()
