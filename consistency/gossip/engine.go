@@ -85,8 +85,11 @@ type Engine struct {
 	clock   *clock
 	core    *core         // nil alone
 	ready   chan struct{} // closed when the level is first served
-	stop    chan struct{} // closed by Close
 	running sync.WaitGroup
+
+	ctx    context.Context // ends with Close, and so do all goroutines
+	cancel context.CancelCauseFunc
+	stop   <-chan struct{} // ctx.Done()
 
 	flush struct {
 		sync.Mutex               // guards at; held while a flush takes effect
@@ -103,9 +106,9 @@ type Engine struct {
 // Open starts an Engine. Alone, it is ready at once. Otherwise Open returns when the
 // cluster is known, or ctx ends, and the Engine is ready after its initial sync.
 func Open(ctx context.Context, o Options) (*Engine, error) {
-	e := &Engine{
-		o: o, ready: make(chan struct{}), stop: make(chan struct{}),
-	}
+	e := &Engine{o: o, ready: make(chan struct{})}
+	e.ctx, e.cancel = context.WithCancelCause(context.Background())
+	e.stop = e.ctx.Done()
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)
 	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
@@ -123,10 +126,8 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		close(e.ready)
 	}
 	e.running.Go(e.sweep)
-	tending, cancel := context.WithCancel(context.Background())
-	e.running.Go(func() { e.replica.Maintain(tending) })
-	e.running.Go(func() { e.purge(tending) })
-	e.running.Go(func() { defer cancel(); <-e.stop })
+	e.running.Go(func() { e.replica.Maintain(e.ctx) })
+	e.running.Go(e.purge)
 	return e, nil
 }
 
@@ -251,15 +252,16 @@ func (e *Engine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool 
 // comes.
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
-		if !e.alone() {
-			e.owners.close()
-			if !e.cluster.Obsolete() {
-				e.leave()
-			}
+		if e.alone() {
 			e.cancel(errClosed)
-			e.replica.Queue().GiveUp()
+			return
 		}
-		close(e.stop)
+		e.owners.close()
+		if !e.cluster.Obsolete() {
+			e.leave()
+		}
+		e.cancel(errClosed)
+		e.replica.Queue().GiveUp()
 	})
 	e.running.Wait()
 	if !e.alone() {

@@ -45,8 +45,6 @@ var errClosed = errors.New("this controller is shutting down")
 // members is an Engine's part in its cluster.
 type members struct {
 	log        *zap.Logger
-	ctx        context.Context // ends with Close
-	cancel     context.CancelCauseFunc
 	cluster    *cluster.Port
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
@@ -68,7 +66,6 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
 	e.changed, e.flushWanted = make(chan struct{}, 1), make(chan struct{}, 1)
-	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	defer func() {
 		if err != nil {
 			e.cancel(err)

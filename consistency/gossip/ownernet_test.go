@@ -95,7 +95,7 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 	for i := range n {
 		x := &ownerNode{net: s, at: i, id: uint64(1000 + i), stirs: make(chan struct{}, 1), links: make(map[ownerLink]chan ownerFrame), down: make(map[int]bool)}
 		r := replica.Open(replica.Options{Backend: embedded(t), Gen: 1, Seed: 1, Tombstones: true})
-		e := &Engine{replica: r, stop: make(chan struct{})}
+		e := &Engine{replica: r}
 		e.flush.changed = make(chan struct{}, 1)
 		e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
 		wall := start

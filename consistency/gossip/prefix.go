@@ -57,9 +57,9 @@ func (h *owners) prefixDeps(to uint64, ops []attune.Op) []dependency {
 	return nil
 }
 
-// purge removes the items of flushed prefixes until ctx ends. Every member does so, as the key of
+// purge removes the items of flushed prefixes until Close. Every member does so, as the key of
 // an entry may be in the backend of only one.
-func (e *Engine) purge(ctx context.Context) {
+func (e *Engine) purge() {
 	p := replica.Purge{
 		Replica: e.replica, Now: e.Now,
 		Remove: func(_ context.Context, removals []attune.Change) {
@@ -80,5 +80,5 @@ func (e *Engine) purge(ctx context.Context) {
 	if log == nil {
 		log = zap.NewNop()
 	}
-	p.Run(ctx, log)
+	p.Run(e.ctx, log)
 }

@@ -179,7 +179,6 @@ func (s *site) kill() {
 	s.Engine.closing.Do(func() {
 		s.owners.close()
 		s.cancel(errClosed)
-		close(s.stop)
 	})
 	s.running.Wait()
 	if err := errors.Join(s.left(), s.backend.Close()); err != nil {
