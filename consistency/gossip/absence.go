@@ -80,6 +80,16 @@ func (k *core) noticeGap(p *peer, d *digest, now time.Duration) {
 	k.away.lastDigest = max(now, 1)
 }
 
+// servesForwarded reports whether this member may execute ops that a peer has just sent.
+func (k *core) servesForwarded() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if now := k.clock.mono(); k.isolated(now) {
+		k.beginCatchUp(now) // the network works again, and their frame is earlier than any digest
+	}
+	return k.serves()
+}
+
 // isolated reports whether no serving peer has sent a digest for so long that the peers
 // have taken over this member's keys.
 func (k *core) isolated(now time.Duration) bool {
@@ -103,23 +113,19 @@ func (k *core) beginCatchUp(now time.Duration) {
 // CatchUp waits for all changes that the peers had when it was called, as after an
 // absence: for a client that used a peer before. An error is the cause of ctx.
 func (e *Engine) CatchUp(ctx context.Context) error {
-	k := e.core
-	for began := k.clock.mono(); ; {
-		k.mu.Lock()
-		if k.away.since == 0 && k.away.began <= began {
-			k.beginCatchUp(k.clock.mono())
-		}
-		done := k.away.since == 0
-		k.mu.Unlock()
-		if done {
-			return nil
-		}
-		select {
-		case <-time.After(digestEvery / 5):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+	began := e.clock.mono()
+	return poll(ctx, func() bool { return e.core.catchUp(began) })
+}
+
+// catchUp begins to catch up, unless that has begun after the given time, and reports whether it
+// is complete.
+func (k *core) catchUp(after time.Duration) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.away.since == 0 && k.away.began <= after {
+		k.beginCatchUp(k.clock.mono())
 	}
+	return k.away.since == 0
 }
 
 func (k *core) askAll() {

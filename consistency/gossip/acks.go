@@ -17,7 +17,7 @@ var errSlowDisk = errors.New("the change took effect here, and was not written t
 type acks struct {
 	want  atomic.Int64 // members that must have a change, this one included; 0 and 1 are this one
 	queue []ack
-	ended bool // by close: there will be no more acknowledgements
+	ended bool // by closeAcks: there will be no more acknowledgements
 }
 
 // ack waits until all changes of this origin up to seq are acknowledged.
@@ -70,6 +70,21 @@ func (k *core) confirmed() uint64 {
 	}
 	slices.Sort(seqs)
 	return seqs[len(seqs)-n]
+}
+
+// replicated reports whether all members have acknowledged the local updates up to seq. It requests
+// a digest from those that have not.
+func (k *core) replicated(seq uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := true
+	for _, p := range k.peers {
+		if p.vv[k.id].seq < seq {
+			all = false
+			k.requestDigest(p.id)
+		}
+	}
+	return all
 }
 
 // onDigest completes the writes that a peer's digest has just acknowledged.
@@ -127,14 +142,14 @@ func (a *acks) expire(now time.Time) {
 	a.queue = kept
 }
 
-// close fails waiting and future Calls.
-func (a *acks) close(k *core) {
+// closeAcks fails waiting and future Calls.
+func (k *core) closeAcks() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, w := range a.queue {
+	for _, w := range k.acks.queue {
 		w.fail(errClosed)
 	}
-	a.queue, a.ended = nil, true
+	k.acks.queue, k.acks.ended = nil, true
 }
 
 func (w *ack) fail(err error) {

@@ -123,6 +123,22 @@ func newCore(id uint64, causal bool, r *replica.Replica, c *clock, w env, log *z
 	return k
 }
 
+// tune applies settings, also to writes that wait for acknowledgements.
+func (k *core) tune(t Tuning) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.maxSkew, k.gc.maxAge = t.MaxSkew, t.TombstoneMaxAge
+	k.acks.want.Store(int64(t.WriteAcks))
+	k.acks.onDigest(k)
+}
+
+// written returns the sequence number of the newest local update.
+func (k *core) written() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.own.seq
+}
+
 // reach returns an origin's entry, creating it if needed.
 func (k *core) reach(origin uint64) *progress {
 	p := k.vv[origin]

@@ -1,5 +1,31 @@
 package gossip
 
+// frame dispatches a frame of another member, for any part of the engine.
+func (h *owners) frame(from uint64, kind byte, body []byte) {
+	switch kind {
+	case frameForward, frameAnswer, frameTrace:
+		switch {
+		case h.k.drops(from, kind):
+		case kind == frameForward:
+			h.forward(from, body)
+		case kind == frameTrace:
+			h.announced(from, body)
+		default:
+			h.answered(from, body)
+		}
+	default:
+		h.k.frame(from, kind, body)
+		h.progress()
+	}
+}
+
+// drops reports whether tombstone collection requires that a frame be dropped.
+func (k *core) drops(from uint64, kind byte) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.gc.drops(from, kind)
+}
+
 // frame receives a frame of another member. The core may keep the body, which must not be
 // modified. Frames of unknown kinds, or from controllers that are no members, are dropped.
 func (k *core) frame(from uint64, kind byte, body []byte) {

@@ -35,6 +35,11 @@
 //	simnet.go      simulated clusters; simtime.go: their time; simstore.go: their backends;
 //	               simulate.go: attune simulate
 //
+// Engine and the simulations drive the core alike. Its inputs are commit (a local change), frame (of
+// a peer), setMembers and tick; flush sends the pending updates, and all frames leave through env.
+// The reconciler and the collector are parts of the core, under its mutex. The owners are a layer
+// above it, with goroutines and a mutex of their own.
+//
 // A set passes Engine.Write, route, execute, decide and apply in write.go; core.commit stamps it,
 // merges it into the replica and appends it to the ring; the client gets its response. Within a
 // millisecond core.flush sends it to the peers, whose core.deliver applies it and acknowledges it

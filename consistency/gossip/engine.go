@@ -145,15 +145,9 @@ type Tuning struct {
 // Tune changes the settings to t, also for writes that wait for acknowledgements already.
 func (e *Engine) Tune(t Tuning) {
 	e.maxItem.Store(int64(t.MaxItem))
-	if e.alone() {
-		return
+	if !e.alone() {
+		e.core.tune(t)
 	}
-	k := e.core
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.maxSkew, k.gc.maxAge = t.MaxSkew, t.TombstoneMaxAge
-	k.acks.want.Store(int64(t.WriteAcks))
-	k.acks.onDigest(k)
 }
 
 // Now is the clock for expiry, in unix milliseconds: the wall clock at Open plus the

@@ -63,3 +63,15 @@ func (k *core) handOverTo(ctx context.Context, id uint64, ask askOwners) {
 		}
 	}
 }
+
+// unreplicated reports whether there is a live peer to wait for, and none has all local writes.
+func (k *core) unreplicated() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	has, alive := false, false
+	for _, p := range k.peers {
+		alive = alive || p.alive && p.lastDigest != 0
+		has = has || p.alive && p.vv[k.id].seq >= k.own.seq
+	}
+	return alive && !has
+}

@@ -1,10 +1,6 @@
 package gossip
 
-import (
-	"errors"
-
-	"github.com/attunekv/attune"
-)
+import "github.com/attunekv/attune"
 
 // Owner is the name of the member that now executes read-modify-write commands on a key.
 func (e *Engine) Owner(key attune.KeyHash) string {
@@ -13,14 +9,15 @@ func (e *Engine) Owner(key attune.KeyHash) string {
 
 // Origin is the name of the member that issued a version; "" if the version's ten node
 // bits match no known member, or several.
-func (e *Engine) Origin(v attune.Version) string {
+func (e *Engine) Origin(v attune.Version) string { return e.nameOf(e.core.origin(v)) }
+
+// origin is the id of that member, or 0.
+func (k *core) origin(v attune.Version) (origin uint64) {
 	const bits = 1<<nodeBits - 1
-	k := e.core
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	name := ""
 	if uint64(v)&bits == k.clock.node {
-		name = e.o.Node
+		origin = k.id
 	}
 	for id, p := range k.peers {
 		node := id & bits
@@ -30,12 +27,12 @@ func (e *Engine) Origin(v attune.Version) string {
 		if uint64(v)&bits != node {
 			continue
 		}
-		if name != "" {
-			return ""
+		if origin != 0 {
+			return 0
 		}
-		name = p.name
+		origin = id
 	}
-	return name
+	return origin
 }
 
 // nameOf is a member's name, "" if it is none any more.
@@ -53,19 +50,4 @@ func (k *core) nameOf(id uint64) string {
 		return p.name
 	}
 	return ""
-}
-
-// LeaveForGood makes Close wait up to 30 s for replication, as this member never
-// returns. It fails if no peer serves.
-func (e *Engine) LeaveForGood() error {
-	k := e.core
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, p := range k.peers {
-		if p.alive && p.ready {
-			e.forGood.Store(true)
-			return nil
-		}
-	}
-	return errors.New("no other controller serves: the data would be gone; to stop this one, send SIGTERM")
 }

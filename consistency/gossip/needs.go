@@ -72,6 +72,16 @@ func (k *core) unacknowledged(to uint64) (deps []dependency) {
 	return deps
 }
 
+// skipApplied returns deps from the first one on that is not applied here.
+func (k *core) skipApplied(deps []dependency) []dependency {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for len(deps) > 0 && k.seqOf(deps[0].origin) >= deps[0].seq {
+		deps = deps[1:]
+	}
+	return deps
+}
+
 // wait is a wait for needs. A change that was applied stays applied, so each is checked until
 // it is, and never again.
 type wait struct {
@@ -84,11 +94,7 @@ type wait struct {
 // covered reports whether all changes of w are applied here.
 func (h *owners) covered(w *wait) bool {
 	if len(w.deps) > 0 {
-		h.k.mu.Lock()
-		for len(w.deps) > 0 && h.k.seqOf(w.deps[0].origin) >= w.deps[0].seq {
-			w.deps = w.deps[1:]
-		}
-		h.k.mu.Unlock()
+		w.deps = h.k.skipApplied(w.deps)
 	}
 	if len(w.deps) > 0 || h.k.replica.Floor() < w.floor {
 		return false

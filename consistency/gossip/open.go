@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -119,9 +120,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.clock.wrong = e.cluster.Cluster().ClockOffset
 	k := newCore(id, e.o.Causal, e.replica, e.clock, e, e.log)
 	k.ring = newRing(ringBytes / max(e.o.Shares, 1))
-	k.maxSkew, k.synced = e.o.MaxSkew, founded
-	k.acks.want.Store(int64(e.o.WriteAcks))
-	k.gc.maxAge = e.o.TombstoneMaxAge
+	k.synced = founded
+	k.tune(Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge})
 	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
 		k.rec.rate = e.o.RepairRate
 	}
@@ -343,7 +343,7 @@ func (e *Engine) tickLoop() {
 		case <-tick.C:
 			e.core.tick()
 			e.owners.tick()
-			e.cluster.SetReady(e.unfit() == nil)
+			e.cluster.SetReady(e.core.unfit() == nil)
 		case <-e.changed:
 			e.core.setMembers(e.memberList())
 			e.owners.refresh()
@@ -373,29 +373,30 @@ func (e *Engine) Admission() cluster.Admission {
 // Replicated returns when all members have acknowledged all local writes made before the call. An
 // error is the cause of ctx.
 func (e *Engine) Replicated(ctx context.Context) error {
-	k := e.core
-	k.mu.Lock()
-	written := k.own.seq
-	k.mu.Unlock()
-	for {
-		all := true
-		k.mu.Lock()
-		for _, p := range k.peers {
-			if p.vv[k.id].seq < written {
-				all = false
-				k.requestDigest(p.id)
-			}
-		}
-		k.mu.Unlock()
-		if all {
-			return nil
-		}
+	seq := e.core.written()
+	return poll(ctx, func() bool { return e.core.replicated(seq) })
+}
+
+// poll calls done until it reports true. An error is the cause of ctx.
+func poll(ctx context.Context, done func() bool) error {
+	for !done() {
 		select {
 		case <-time.After(digestEvery / 5):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
+	return nil
+}
+
+// LeaveForGood makes Close wait up to 30 s for replication, as this member never
+// returns. It fails if no peer serves.
+func (e *Engine) LeaveForGood() error {
+	if !slices.ContainsFunc(e.core.status().Peers, func(p PeerStatus) bool { return p.Ready }) {
+		return errors.New("no other controller serves: the data would be gone; to stop this one, send SIGTERM")
+	}
+	e.forGood.Store(true)
+	return nil
 }
 
 // leave hands the keys over, waits until a peer has all local writes, and leaves the cluster.
@@ -412,17 +413,7 @@ func (e *Engine) leave() {
 			return owners, ok
 		})
 	}
-	for ; ; time.Sleep(10 * time.Millisecond) {
-		k.mu.Lock()
-		has, alive := false, false
-		for _, p := range k.peers {
-			alive = alive || p.alive && p.lastDigest != 0
-			has = has || p.alive && p.vv[k.id].seq >= k.own.seq
-		}
-		k.mu.Unlock()
-		if has || !alive || e.died.Load() {
-			break
-		}
+	for ; k.unreplicated() && !e.died.Load(); time.Sleep(handoverPoll) {
 		if time.Now().After(end) {
 			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Duration("waited", timeout))
 			break
@@ -440,6 +431,6 @@ func (e *Engine) left() error {
 	if e.journal != nil {
 		err = errors.Join(err, e.core.persist(), e.journal.Close())
 	}
-	e.core.acks.close(e.core)
+	e.core.closeAcks()
 	return err
 }

@@ -170,9 +170,7 @@ func ownerOf(live []uint64, self uint64, key attune.KeyHash, not []uint64) uint6
 // refresh updates live. It is called when the membership has changed, by the goroutine
 // that calls tick.
 func (h *owners) refresh() {
-	h.k.mu.Lock()
 	live := h.k.owners()
-	h.k.mu.Unlock()
 	if was := h.live.Load(); was != nil && slices.Equal(*was, live) {
 		return
 	}
@@ -193,6 +191,8 @@ func (h *owners) refresh() {
 // are known by membership gossip alone; one that does not serve rejects the ops, which then
 // go to the owner that its neighbours know.
 func (k *core) owners() []uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	now := k.clock.mono()
 	var ids []uint64
 	if k.serves() {

@@ -29,9 +29,7 @@ func (e *Engine) initialSync() {
 	k := e.core
 	began, loggedAt := time.Now(), time.Now()
 	for {
-		k.mu.Lock()
-		synced, serves, wrote := k.synced, k.serves(), k.own.seq > 0
-		k.mu.Unlock()
+		synced, serves := k.readiness()
 		if serves {
 			e.log.Info("initial sync complete", zap.Int("items", e.replica.Len()))
 			e.untilKnown()
@@ -40,15 +38,13 @@ func (e *Engine) initialSync() {
 		}
 		if !synced {
 			done := make(chan error, 1)
-			if e.sync(done) {
+			if k.beginSync(done) {
 				select {
 				case err := <-done:
 					if err == nil {
 						e.backfill()
 						e.fetchAwaited()
-						k.mu.Lock()
-						k.join()
-						k.mu.Unlock()
+						k.endSync()
 						continue
 					}
 					e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
@@ -56,11 +52,9 @@ func (e *Engine) initialSync() {
 					return
 				}
 				began = time.Now()
-			} else if wait := time.Since(began); wrote && wait > peerWait && !e.awaitsDigest() || wait > orphanedAfter && e.hasLowestID() {
+			} else if k.orphaned(time.Since(began)) {
 				e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
-				k.mu.Lock()
-				k.join()
-				k.mu.Unlock()
+				k.endSync()
 				continue
 			}
 		}
@@ -76,9 +70,8 @@ func (e *Engine) initialSync() {
 	}
 }
 
-// sync starts a state transfer from a serving peer, and reports false if there is none.
-func (e *Engine) sync(done chan error) bool {
-	k := e.core
+// beginSync starts a state transfer from a serving peer, and reports false if there is none.
+func (k *core) beginSync(done chan error) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, id := range k.order {
@@ -90,30 +83,34 @@ func (e *Engine) sync(done chan error) bool {
 	return false
 }
 
-// awaitsDigest reports whether a live neighbour has sent no digest yet.
-func (e *Engine) awaitsDigest() bool {
-	k := e.core
+// orphaned reports whether this member, which has found no serving peer for so long, continues with
+// its own data: if it has written before and has a digest of every live neighbour; or later, if it
+// is the live member with the lowest id.
+func (k *core) orphaned(waited time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, p := range k.near {
-		if p.alive && p.lastDigest == 0 {
-			return true
+	silent, lowest := false, true
+	for _, p := range k.peers {
+		if p.alive {
+			silent = silent || p.neighbour && p.lastDigest == 0
+			lowest = lowest && p.id > k.id
 		}
 	}
-	return false
+	return k.own.seq > 0 && waited > peerWait && !silent || waited > orphanedAfter && lowest
 }
 
-// hasLowestID reports whether no live member has a lower id.
-func (e *Engine) hasLowestID() bool {
-	k := e.core
+// endSync completes the initial sync.
+func (k *core) endSync() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for id, p := range k.peers {
-		if p.alive && id < k.id {
-			return false
-		}
-	}
-	return true
+	k.join()
+}
+
+// readiness reports whether the initial sync is complete, and whether clients may be served.
+func (k *core) readiness() (synced, serves bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.synced, k.serves()
 }
 
 // untilKnown returns when all live members agree with this one on which members own keys, or
@@ -194,7 +191,7 @@ func (e *Engine) Health() error {
 	if e.alone() {
 		return nil
 	}
-	if err := e.unfit(); err != nil {
+	if err := e.core.unfit(); err != nil {
 		return err
 	}
 	select {
@@ -206,15 +203,15 @@ func (e *Engine) Health() error {
 }
 
 // unfit is why this controller must execute no commands, neither of clients nor of peers.
-func (e *Engine) unfit() error {
-	e.core.mu.Lock()
-	defer e.core.mu.Unlock()
+func (k *core) unfit() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	switch {
-	case !e.core.synced:
+	case !k.synced:
 		return errors.New("taking over the data of the cluster")
-	case e.core.skewed.Load():
+	case k.skewed.Load():
 		return errSkewed
-	case e.core.gc.lagging():
+	case k.gc.lagging():
 		return errors.New("catching up after an absence in which peers collected tombstones")
 	}
 	return nil

@@ -62,28 +62,6 @@ func parseForward(body []byte) (f *forwarded, ok bool) {
 	return f, len(f.needs.marks) == 0 || len(f.needs.marks) == len(f.ops)
 }
 
-// frame dispatches a frame of another member, for any part of the engine.
-func (h *owners) frame(from uint64, kind byte, body []byte) {
-	switch kind {
-	case frameForward, frameAnswer, frameTrace:
-		h.k.mu.Lock()
-		drops := h.k.gc.drops(from, kind)
-		h.k.mu.Unlock()
-		switch {
-		case drops:
-		case kind == frameForward:
-			h.forward(from, body)
-		case kind == frameTrace:
-			h.announced(from, body)
-		default:
-			h.answered(from, body)
-		}
-	default:
-		h.k.frame(from, kind, body)
-		h.progress()
-	}
-}
-
 // forward receives a FORWARD frame. One whose number is not larger than the newest of its
 // sender is a duplicate or arrives out of order, and must not be executed. Its sender reports
 // an unknown outcome.
@@ -175,13 +153,7 @@ func (h *owners) executeForwarded(from uint64, f *forwarded) {
 // own controller.
 func (h *owners) accept(f *forwarded) []bool {
 	accepted := make([]bool, len(f.hops))
-	h.k.mu.Lock()
-	if now := h.k.clock.mono(); h.k.isolated(now) {
-		h.k.beginCatchUp(now) // the network works again, and this frame is earlier than any digest
-	}
-	serves := h.k.serves()
-	h.k.mu.Unlock()
-	if !serves || !h.present(f.deadline) || overdue(f.deadline) || h.ctx.Err() != nil {
+	if !h.k.servesForwarded() || !h.present(f.deadline) || overdue(f.deadline) || h.ctx.Err() != nil {
 		return accepted
 	}
 	most := needsTimeout
@@ -211,9 +183,7 @@ func (h *owners) answer(to uint64, f *forwarded, accepted []bool, c *attune.Call
 	if c != nil && len(c.Ops) > 0 {
 		n, res = h.needsOf(to, c.Ops), c.Res
 		if !h.k.causal {
-			h.k.mu.Lock()
-			n.deps = []dependency{{h.k.id, h.k.own.seq}}
-			h.k.mu.Unlock()
+			n.deps = []dependency{{h.k.id, h.k.written()}}
 		}
 	}
 	b := make([]byte, 0, 48+10*len(n.deps)+8*len(n.marks)+len(accepted)+40*len(res))

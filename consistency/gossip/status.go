@@ -119,8 +119,12 @@ func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(k
 
 // Status describes this member and its peers.
 func (e *Engine) Status() Status {
-	k := e.core
-	owners := e.owners.counters()
+	st, owners := e.core.status(), e.owners.counters()
+	st.Forwarded, st.Served, st.Refused, st.Unknown = owners.forwarded, owners.served, owners.refused, owners.unknown
+	return st
+}
+
+func (k *core) status() Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock.mono()
@@ -133,7 +137,6 @@ func (e *Engine) Status() Status {
 		ReconcileIn: k.rec.in, ReconcileOut: k.rec.out,
 		Collections: k.gc.runs, Forgotten: k.gc.gcCounters.collected, Expelled: k.gc.expulsions, Waits: k.gc.waits,
 	}
-	st.Forwarded, st.Served, st.Refused, st.Unknown = owners.forwarded, owners.served, owners.refused, owners.unknown
 	if c := k.replica.Collected(); c != 0 {
 		st.Collected = time.UnixMilli(millis(c))
 	}
