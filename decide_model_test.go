@@ -321,7 +321,7 @@ func (s *shelf) apply(c *Change) error {
 	case it.Deleted && !reflect.DeepEqual(it, Item{Deleted: true, Version: it.Version}):
 		return fmt.Errorf("a tombstone with more than a version: %+v", it)
 	case it.Fetched || it.Accessed != 0:
-		return fmt.Errorf("a change with what one replica alone remembers: %+v", it)
+		return fmt.Errorf("a change with state that is local to a replica: %+v", it)
 	case it.Deleted:
 	case it.Stored == it.Version:
 		if it.Value == nil || len(it.Value) != it.Size {

@@ -263,7 +263,7 @@ func TestDecideStories(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			d := &decider{now: 1_790_000_000_000, shelf: shelf{items: map[string]Item{}, last: 1000}}
 			for _, line := range s.lines {
-				if got := d.tell(t, line[0]); got != line[1] {
+				if got := d.send(t, line[0]); got != line[1] {
 					t.Fatalf("%s\n got %s\nwant %s", line[0], got, line[1])
 				}
 			}
@@ -275,8 +275,8 @@ func TestDecideStories(t *testing.T) {
 // does not support are skipped, and so are those that take time.
 func TestMemcachedStories(t *testing.T) {
 	m := startMemcached(t)
-	old := strings.HasPrefix(m.tell(t, "ms probe 1 E1 = a"), "CLIENT_ERROR")
-	told := 0
+	old := strings.HasPrefix(m.send(t, "ms probe 1 E1 = a"), "CLIENT_ERROR")
+	ran := 0
 	for _, s := range tellStories(t) {
 		waits := false
 		for _, line := range s.lines {
@@ -285,7 +285,7 @@ func TestMemcachedStories(t *testing.T) {
 		if waits || old && strings.HasSuffix(s.name, "(new)") {
 			continue
 		}
-		told++
+		ran++
 		t.Run(s.name, func(t *testing.T) {
 			// The clock of memcached may tick during a story, and while its maintenance thread
 			// uses an item, a number that becomes shorter is not padded.
@@ -297,10 +297,10 @@ func TestMemcachedStories(t *testing.T) {
 				time.Sleep(time.Duration(try) * 20 * time.Millisecond)
 				wrong = ""
 				for _, key := range []string{"k", "n", "x"} {
-					m.tell(t, "md "+key)
+					m.send(t, "md "+key)
 				}
 				for _, line := range s.lines {
-					if got := m.tell(t, line[0]); got != line[1] {
+					if got := m.send(t, line[0]); got != line[1] {
 						wrong += fmt.Sprintf("%s\n memcached %s\n the story %s\n", line[0], got, line[1])
 					}
 				}
@@ -310,8 +310,8 @@ func TestMemcachedStories(t *testing.T) {
 			}
 		})
 	}
-	if told < 9 {
-		t.Errorf("only %d stories were told", told)
+	if ran < 9 {
+		t.Errorf("only %d stories ran", ran)
 	}
 }
 
@@ -346,7 +346,7 @@ func startMemcached(t *testing.T) *memcached {
 	return &memcached{conn, bufio.NewReader(conn)}
 }
 
-func (m *memcached) tell(t *testing.T, line string) string {
+func (m *memcached) send(t *testing.T, line string) string {
 	c := readCommand(t, line)
 	out := strings.Join(c.words, " ") + "\r\n"
 	if c.data {
@@ -381,7 +381,7 @@ type decider struct {
 	shelf
 }
 
-func (d *decider) tell(t *testing.T, line string) string {
+func (d *decider) send(t *testing.T, line string) string {
 	c := readCommand(t, line)
 	if c.words[0] == "wait" {
 		n, _ := strconv.Atoi(c.words[1])

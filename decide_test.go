@@ -77,7 +77,7 @@ func TestDecideNeverShowsNil(t *testing.T) {
 	}
 	op.Mode = 0
 	if _, res := op.Decide(&Item{Version: 7, Value: []byte("a")}, 0, nil); res.Item.Value != nil {
-		t.Errorf("nobody asked for %q", res.Item.Value)
+		t.Errorf("unrequested value %q", res.Item.Value)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestDecideFill(t *testing.T) {
 			t.Errorf("%s: it found the claim: %+v", name, res)
 		}
 		if res := do(fill(claimed.Item.CAS)); res.Status != between.want {
-			t.Errorf("%s: the fill came to %v, want %v", name, res.Status, between.want)
+			t.Errorf("%s: the fill returned %v, want %v", name, res.Status, between.want)
 		}
 	}
 	cur = Item{}

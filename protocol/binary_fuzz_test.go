@@ -37,15 +37,15 @@ func FuzzBinary(f *testing.F) {
 		data[0] = 0x80
 		protocol.FirstKey(data)
 
-		tell := func(feed func(s *binSession)) (*binSession, []string) {
+		run := func(feed func(s *binSession)) (*binSession, []string) {
 			s := newBinSession(newBinStore())
 			s.p.MaxItem = 1000
 			feed(s)
 			return s, binReplies(t, s.out, new(binUniques))
 		}
-		whole, want := tell(func(s *binSession) { s.feed(data) })
+		whole, want := run(func(s *binSession) { s.feed(data) })
 		at := int(cut) % (len(data) + 1)
-		halves, got := tell(func(s *binSession) {
+		halves, got := run(func(s *binSession) {
 			s.feed(data[:at])
 			s.feed(data[at:])
 		})
@@ -54,7 +54,7 @@ func FuzzBinary(f *testing.F) {
 				at, halves.requests, got, halves.closed, whole.requests, want, whole.closed)
 		}
 		if len(data) < 2000 {
-			trickle, got := tell(func(s *binSession) {
+			trickle, got := run(func(s *binSession) {
 				for i := range data {
 					s.feed(data[i : i+1])
 				}

@@ -177,7 +177,7 @@ func TestTextStories(t *testing.T) {
 				p.outcome = s.log
 				got := p.String()
 				if got != want && !*rewrite {
-					t.Errorf("told:\n%s\nhappened:\n%s", want, got)
+					t.Errorf("want:\n%s\ngot:\n%s", want, got)
 				}
 				rewritten = append(rewritten, got)
 			}

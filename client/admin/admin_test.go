@@ -75,7 +75,7 @@ func TestRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	free.Close()
-	says := func(status int, text string) string {
+	responds := func(status int, text string) string {
 		return serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status); io.WriteString(w, text) })
 	}
 	for name, c := range map[string]struct {
@@ -83,16 +83,16 @@ func TestRefusals(t *testing.T) {
 		status int
 		want   string
 	}{
-		"a reason":   {Client{Addr: says(409, "not now\n")}, 409, "refuses: not now"},
-		"tricks":     {Client{Addr: says(409, "not\x1b[2Jnow")}, 409, `refuses: "not\x1b[2Jnow"`},
-		"no reason":  {Client{Addr: says(503, "")}, 503, "refuses: 503 Service Unavailable"},
-		"older":      {Client{Addr: says(404, "404 page not found")}, 404, "unknown path /p: it is an older release"},
-		"leads away": {Client{Addr: says(302, "")}, 302, "302 Found"},
-		"no JSON":    {Client{Addr: says(200, "<html>")}, 0, "cannot decode the response"},
+		"a reason":   {Client{Addr: responds(409, "not now\n")}, 409, "refuses: not now"},
+		"tricks":     {Client{Addr: responds(409, "not\x1b[2Jnow")}, 409, `refuses: "not\x1b[2Jnow"`},
+		"no reason":  {Client{Addr: responds(503, "")}, 503, "refuses: 503 Service Unavailable"},
+		"older":      {Client{Addr: responds(404, "404 page not found")}, 404, "unknown path /p: it is an older release"},
+		"leads away": {Client{Addr: responds(302, "")}, 302, "302 Found"},
+		"no JSON":    {Client{Addr: responds(200, "<html>")}, 0, "cannot decode the response"},
 		"nobody":     {Client{Addr: free.Addr().String()}, 0, "attune show"},
 		"no address": {Client{Addr: "a b"}, 0, `admin address "a b"`},
 		"off":        {Client{Addr: "off"}, 0, "--admin host:port"},
-		"no token":   {Client{Addr: says(200, "{}"), TokenFile: filepath.Join(t.TempDir(), "token")}, 0, "the admin token: open"},
+		"no token":   {Client{Addr: responds(200, "{}"), TokenFile: filepath.Join(t.TempDir(), "token")}, 0, "the admin token: open"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var v struct{}
@@ -107,7 +107,7 @@ func TestRefusals(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := (&Client{Addr: says(200, "")}).Get(ctx, "/", nil); !errors.Is(err, context.Canceled) {
+	if _, err := (&Client{Addr: responds(200, "")}).Get(ctx, "/", nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of ctx: %v", err)
 	}
 }

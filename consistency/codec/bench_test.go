@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// batch is n sets of 100 bytes, on each step of their way.
+// batch is n sets of 100 bytes, in each of their representations.
 func batch(n int) (changes []attune.Change, ops []attune.Op, res []attune.Result) {
 	for i := range n {
 		key := attune.Key{Text: fmt.Appendf(nil, "key:%06d", i)}

@@ -12,14 +12,13 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// now and base are what a leader's clock says and issues at one moment.
+// now and base are a leader's time and version at one moment.
 const (
 	now  = int64(1_790_000_000_000)
 	base = attune.Version(now-1577836800000) << 22
 )
 
-// fill draws every field of v, also one that was added since: a codec that does
-// not know it is found out.
+// fill randomizes every field of v, so that a new field that the codec lacks is detected.
 func fill(t *rapid.T, v reflect.Value, name string) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -176,7 +175,7 @@ func TestOpsComeBack(t *testing.T) {
 		ops := rapid.SliceOfN(rapid.Custom(op), 0, 5).Draw(t, "ops")
 		data := codec.AppendOps([]byte("before"), ops)
 		if string(data[:6]) != "before" {
-			t.Fatal("what was in the buffer is gone")
+			t.Fatal("the previous content of the buffer was lost")
 		}
 		data = data[6:]
 		var err error

@@ -8,8 +8,8 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// The three fuzz targets hold that any bytes are refused, or are what encoding
-// gives for what they were decoded to.
+// The three fuzz targets check that any input is rejected, or decodes and encodes to the same
+// bytes.
 
 func FuzzEntry(f *testing.F)   { fuzz(f, "entry", entries()) }
 func FuzzOps(f *testing.F)     { fuzz(f, "ops", opLists()) }

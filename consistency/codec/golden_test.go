@@ -15,7 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/golden.txt; members of two versions then cannot talk unless a format's version is another")
 
-// sample is one thing of each sort, in its encoding.
+// sample is an encoded example of one kind.
 type sample struct {
 	name string
 	data []byte
@@ -95,9 +95,8 @@ func resultLists() []sample {
 	}
 }
 
-// TestFormatsStay compares with what was written once. Controllers of two
-// versions meet while a cluster is upgraded, so a change here needs another
-// version of the format.
+// TestFormatsStay compares with the golden files. Controllers of two versions meet while a cluster
+// is upgraded, so a change here needs another version of the format.
 func TestFormatsStay(t *testing.T) {
 	const file = "testdata/golden.txt"
 	var got []byte

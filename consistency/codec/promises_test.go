@@ -32,8 +32,8 @@ func touched(it attune.Item) attune.Item {
 	return it
 }
 
-// TestSizes keeps small what is sent most. The sizes are exact: a format that
-// grows or shrinks is another format.
+// TestSizes keeps the most frequent messages small. The sizes are exact: a format that grows or
+// shrinks is another format.
 func TestSizes(t *testing.T) {
 	const key = "0123456789"
 	text := attune.Key{Text: []byte(key)}
@@ -110,8 +110,8 @@ func TestOtherVersionsAreNamed(t *testing.T) {
 	}
 }
 
-// TestACountIsNotBelieved has a megabyte that claims to be a quarter million ops
-// and is none: in memory they would be forty.
+// TestACountIsNotBelieved decodes 1 MB of garbage whose count is a quarter million ops, which would
+// take 40 MB.
 func TestACountIsNotBelieved(t *testing.T) {
 	data := binary.AppendUvarint([]byte{1}, 1<<18)
 	for range 1 << 20 {
@@ -133,7 +133,7 @@ func TestACountIsNotBelieved(t *testing.T) {
 	}
 }
 
-// TestKeysAreNeverCut: the same cut key in all replicas would go unnoticed.
+// TestKeysAreNeverCut: the same truncated key in all replicas would go unnoticed.
 func TestKeysAreNeverCut(t *testing.T) {
 	long := attune.Key{Text: make([]byte, 256)}
 	for name, f := range map[string]func(){

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// recode decodes data of a form and encodes what came of it.
+// recode decodes data of a form and encodes the result again.
 var recode = map[string]func(data []byte) (again []byte, err error){
 	"entry": func(data []byte) ([]byte, error) {
 		h, recs, err := records(data)
@@ -58,7 +58,7 @@ func TestWhatIsRefused(t *testing.T) {
 		{"entry", "a deletion with a value", header + "14 00 016b", header + "1c 00 016b"},
 		{"entry", "a deletion with details", header + "14 00 016b", header + "34 00 016b"},
 		{"entry", "details without any", header + "2c 00 016b 08 0176", header + "2c 00 016b 00 0176"},
-		{"entry", "a detail that nobody knows", header + "2c 00 016b 18 0176", header + "2c 00 016b 28 0176"},
+		{"entry", "an unknown detail", header + "2c 00 016b 18 0176", header + "2c 00 016b 28 0176"},
 		{"entry", "an expiry given as never", header + "2c 00 016b 01 fdaf83c59868 0176", header + "2c 00 016b 01 ffaf83c59868 0176"},
 		{"entry", "flags given as 0", header + "2c 00 016b 02 01 0176", header + "2c 00 016b 02 00 0176"},
 		{"entry", "flags of more than 32 bits", header + "2c 00 016b 02 ffffffff0f 0176", header + "2c 00 016b 02 8080808010 0176"},
@@ -68,15 +68,15 @@ func TestWhatIsRefused(t *testing.T) {
 		{"entry", "a value longer than what is there", header + "0c 00 016b 0176", header + "0c 00 016b 0276"},
 		{"entry", "a key longer than what is there", header + "14 00 016b", header + "14 00 026b"},
 
-		{"ops", "a verb that nobody knows", "01 01 0a 00 00 00", "01 01 0b 00 00 00"},
+		{"ops", "an unknown verb", "01 01 0a 00 00 00", "01 01 0b 00 00 00"},
 		{"ops", "an unknown mode", "01 01 00 8010 00 00", "01 01 00 8020 00 00"},
-		{"ops", "a field that nobody knows", "01 01 00 00 8002 00 01", "01 01 00 00 8004 00 01"},
+		{"ops", "an unknown field", "01 01 00 00 8002 00 01", "01 01 00 00 8004 00 01"},
 		{"ops", "a field given as 0", "01 01 00 00 04 00 01", "01 01 00 00 04 00 00"},
 		{"ops", "flags of more than 32 bits", "01 01 00 00 02 00 ffffffff0f", "01 01 00 00 02 00 8080808010"},
 		{"ops", "more ops than bytes", "01 01 00 00 00 00", "01 02 00 00 00 00"},
 
-		{"results", "a status that nobody knows", "01 01 0e 00", "01 01 0f 00"},
-		{"results", "a field that nobody knows", "01 01 00 808010", "01 01 00 808020"},
+		{"results", "an unknown status", "01 01 0e 00", "01 01 0f 00"},
+		{"results", "an unknown field", "01 01 00 808010", "01 01 00 808020"},
 		{"results", "a field given as 0", "01 01 00 01 01", "01 01 00 01 00"},
 		{"results", "flags of more than 32 bits", "01 01 00 04 ffffffff0f", "01 01 00 04 8080808010"},
 		{"results", "a size of more than 31 bits", "01 01 00 01 ffffffff07", "01 01 00 01 8080808008"},
@@ -104,8 +104,8 @@ func unhex(t *testing.T, s string) []byte {
 	return data
 }
 
-// TestDamageIsNoticedOrMeansSomethingElse never a panic, and never what would
-// have been written otherwise.
+// TestDamageIsNoticedOrMeansSomethingElse: damaged input never panics, and never decodes to a value
+// with another encoding.
 func TestDamageIsNoticedOrMeansSomethingElse(t *testing.T) {
 	for form, samples := range map[string][]sample{"entry": entries(), "ops": opLists(), "results": resultLists()} {
 		t.Run(form, func(t *testing.T) {

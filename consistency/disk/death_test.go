@@ -16,7 +16,7 @@ import (
 var long = strings.Repeat("x", segmentBytes)
 
 var story = []disktest.Step[*words]{
-	{Name: "start", Nobody: true, Do: func(w *words) error { return w.Start(me) }},
+	{Name: "start", NoIdentity: true, Do: func(w *words) error { return w.Start(me) }},
 	{Name: "first", Do: func(w *words) error { return w.put("1") }},
 	{Name: "end of a segment", Do: func(w *words) error { return w.put(long) }},
 	{Name: "behind it", Do: func(w *words) error { return w.put("3") }},
@@ -37,14 +37,14 @@ var story = []disktest.Step[*words]{
 func TestDeathAtAnyMoment(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for i, v := range k.Death(t, s, story) {
-			if (v == disktest.Nobody) != (i == 0) {
-				t.Fatalf("the story does not go as told: step %d: %s", i, v)
+			if (v == disktest.NoIdentity) != (i == 0) {
+				t.Fatalf("unexpected contents: step %d: %s", i, v)
 			}
 		}
 	})
 }
 
-// A process that dies while it opens has lost nothing; nor has the machine.
+// A crash of the process or the machine during Open loses nothing.
 func TestDeathWhileOpening(t *testing.T) {
 	type opening struct {
 		was, is disk.Sync

@@ -79,7 +79,7 @@ func TestNoIdentity(t *testing.T) {
 	}
 }
 
-// Data of the other engine, or of another version, can be read by somebody else.
+// Data of the other engine, or of another version, is still readable by that one.
 func TestAnotherFormatIsNoDamage(t *testing.T) {
 	for _, format := range []Format{Raft, Journal, Journal + 1} {
 		f := taken(t, t.TempDir(), OS)
@@ -128,7 +128,7 @@ func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 		}
 	}
 	if err := f.quarantine(io.ErrUnexpectedEOF); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Error("not what is on disk:", err)
+		t.Error("an error that is no damage must be returned:", err)
 	}
 }
 
@@ -169,8 +169,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 	}
 }
 
-// Damage is found also if the reader does not look at errors; and the state before
-// is the newest then.
+// Damage is detected even if the reader ignores errors; the previous state is then the newest.
 func TestStateThatIsDamaged(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	for n := range uint64(2) {
@@ -204,8 +203,8 @@ func TestStateThatIsDamaged(t *testing.T) {
 	}
 }
 
-// A directory that power takes with it keeps nothing, whoever made it, and made those
-// that it is in.
+// A directory that a power failure removes keeps no data, regardless of which process created it
+// and its parents.
 func TestTheWayToADirectoryIsSynced(t *testing.T) {
 	dir := t.TempDir()
 	failed := errors.New("no")
@@ -239,8 +238,8 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 	}
 }
 
-// A machine without random numbers at its start may repeat a boot id: what was last written
-// before it was started is of another boot all the same.
+// A machine without random numbers at its start may repeat a boot id: files last written before the
+// boot still count as of another one.
 func TestARepeatedBootID(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	c := f.found(Raft, me)
@@ -252,7 +251,7 @@ func TestARepeatedBootID(t *testing.T) {
 	}
 	booted := bootedAt()
 	if booted.IsZero() {
-		t.Skip("this system does not say when it was started")
+		t.Skip("this system does not report its boot time")
 	}
 	for _, name := range []string{identityName, copyName} {
 		if err := os.Chtimes(f.path(name), booted, booted.Add(-time.Minute)); err != nil {
@@ -264,7 +263,7 @@ func TestARepeatedBootID(t *testing.T) {
 	}
 }
 
-// Of a damaged state all records are read but the damaged ones, and what is missing is told.
+// All intact records of a damaged state are read, and the missing ones are reported.
 func TestWhatIsWholeOfADamagedState(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	record := func(i int) string { return strings.Repeat(string(rune('a'+i)), 100) }

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/disk/disktest"
 )
 
-// An Append that did not return is there or not. So is the newest segment.
+// An interrupted Append may or may not survive, and so may the newest segment.
 func TestTornAppendIsDroppedWhereverItWasCut(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		dir := disktest.NewDir(t)
@@ -199,14 +199,14 @@ func TestForgetLeavesNothing(t *testing.T) {
 		if left := disktest.Named(t, dir, ""); len(left) != 1 {
 			t.Error("left besides the lock:", left)
 		}
-		if got := k.Reopened(t, dir, s); got != disktest.Nobody {
+		if got := k.Reopened(t, dir, s); got != disktest.NoIdentity {
 			t.Error(got)
 		}
 	})
 }
 
-// What was written without syncs is whole as long as the machine runs, or if it was closed; else it
-// must not be used from then on, with whatever Sync it is opened.
+// Unsynced data is complete until a reboot, or if the log was closed; otherwise it must never be
+// used again, with any Sync.
 func TestAnotherBoot(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -232,14 +232,14 @@ func TestAnotherBoot(t *testing.T) {
 	} {
 		for _, format := range formats {
 			dir := disktest.NewDir(t)
-			want := disktest.Nobody
+			want := disktest.NoIdentity
 			for i, s := range c.syncs {
 				w, err := open(format, disk.Options{Dir: dir, Sync: s, BootID: c.boots[i : i+1]})
 				if err != nil {
 					t.Fatal(err)
 				}
 				if i == len(c.syncs)-1 && !c.known {
-					want = disktest.Nobody
+					want = disktest.NoIdentity
 				}
 				if got := view(t, w); got != want {
 					t.Errorf("%s: format %x, open %d:\n%s\nwant\n%s", c.name, format, i, got, want)
@@ -261,7 +261,7 @@ func TestAnotherBoot(t *testing.T) {
 	}
 }
 
-// With OS everything is synced before the identity file says that it survives more.
+// With OS everything is synced before the identity file records a higher durability.
 func TestWhatWasNotSyncedIsWhenItMustBe(t *testing.T) {
 	for _, format := range formats {
 		for _, last := range []string{"close", "open as always"} {
@@ -322,7 +322,7 @@ func TestAlwaysSyncsEveryAppend(t *testing.T) {
 	})
 }
 
-// Close relies on it that with Always nothing is left to sync.
+// Close assumes that Always leaves nothing to sync.
 func TestCutOfATornAppendIsSynced(t *testing.T) {
 	for _, format := range formats {
 		dir := disktest.NewDir(t)
@@ -341,7 +341,7 @@ func TestCutOfATornAppendIsSynced(t *testing.T) {
 	}
 }
 
-// After a failed write or sync nothing that is done to the files means anything.
+// After a failed write or sync, no later operation on the files can be trusted.
 func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for _, failing := range []string{"write", "sync", "create"} {
@@ -360,7 +360,7 @@ func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 				t.Errorf("%s failed, Append did not: %v", failing, err)
 			}
 			if w.Mark() != end {
-				t.Error("what failed counts")
+				t.Error("a failed write took effect")
 			}
 			w.Hook = func(op, name string) error { t.Errorf("%s of %s after a failure", op, name); return nil }
 			for what, err := range writes(w) {
@@ -378,7 +378,7 @@ func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	})
 }
 
-// full writes the beginning of what it prevents, as a disk does that has no more room.
+// full makes a partial write before it fails, as a full disk does.
 func full(dir string) func(op, name string) error {
 	return func(op, name string) error {
 		if op != "write" {
@@ -393,8 +393,8 @@ func full(dir string) func(op, name string) error {
 	}
 }
 
-// A state that finds no room leaves the one before, and the log goes on. A record that finds none is
-// not acknowledged, and those before it are there after a restart.
+// On a full disk, a failed state leaves the previous one, and the log continues. A failed record is
+// not acknowledged, and earlier ones survive a restart.
 func TestFullDisk(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		dir := disktest.NewDir(t)
@@ -481,13 +481,13 @@ func TestStateThatFailsLeavesTheOneBefore(t *testing.T) {
 			t.Errorf("%s\nand\n%s\nwant\n%s", got, view(t, w), want)
 		}
 		if err := errors.Join(w.save("four"), w.Close()); err != nil {
-			t.Error("it does not go on:", err)
+			t.Error("the log does not continue:", err)
 		}
 	})
 }
 
-// What a directory that could not be synced has is unknown, and another state that could be would
-// remove the one before.
+// The content of a directory is unknown after a failed sync, and a later state whose sync succeeds
+// would remove the previous one.
 func TestDirectoryThatCannotBeSynced(t *testing.T) {
 	for _, format := range formats {
 		dir := disktest.NewDir(t)
@@ -552,8 +552,7 @@ func TestCloseEndsAState(t *testing.T) {
 	})
 }
 
-// Records, states and renames go on beside each other. What they leave is whole, and the disk does not
-// fill up.
+// Appends, states and renames run concurrently. The directory stays valid, and its size bounded.
 func TestStatesAreSavedWhileTheLogGoesOn(t *testing.T) {
 	for _, format := range formats {
 		dir := disktest.NewDir(t)

@@ -13,8 +13,8 @@ func record(b []byte, typ byte, seed uint32, payload string) []byte {
 	return append(b, rec...)
 }
 
-// Whatever a file holds: records end at the first bad one, those before it are as
-// they would be written, and memory is only taken for what is there.
+// For any file: records end at the first bad one, those before it encode to the same bytes, and
+// allocation is bounded by its size.
 func FuzzRecords(f *testing.F) {
 	const seed = 7
 	b := record(nil, TypeBatch, seed, "one")
@@ -39,7 +39,7 @@ func FuzzRecords(f *testing.F) {
 					t.Fatalf("bad at %d, after %d bytes of records", bad.at, len(again))
 				}
 				if _, _, err := r.next(); !errors.Is(err, ErrBad) {
-					t.Fatal("it goes on behind a bad record:", err)
+					t.Fatal("reading continues after a bad record:", err)
 				}
 				if _, err := headFrom(bytes.NewReader(b), bad.at+1, int64(len(b)), seed); err != nil {
 					t.Fatal(err)
@@ -74,8 +74,7 @@ func TestRecordIsOneWhereItWasWritten(t *testing.T) {
 	}
 }
 
-// A record is found behind damage at any distance, across the borders of what is
-// read at a time.
+// A record is found at any distance after damage, across buffer boundaries.
 func TestHeadFrom(t *testing.T) {
 	for _, gap := range []int{0, 1, 100, readAhead - HeadLen, readAhead - HeadLen + 1, readAhead - 1, readAhead, 2*readAhead + 5} {
 		for _, behind := range []bool{false, true} {

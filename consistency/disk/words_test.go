@@ -18,10 +18,10 @@ var me = disk.Identity{ID: 77, Cluster: [16]byte{1, 2, 3}, Gen: 4, Seed: 5, Name
 // segmentBytes of tests: a few records.
 const segmentBytes = 170
 
-// chunkLen is what a state is written in pieces of.
+// chunkLen is the size of the pieces in which a state is written.
 const chunkLen = 256 << 10
 
-// words is an engine that remembers words. Numbers of its states count words in the format Raft, and
+// words is an engine that stores words. Numbers of its states count words in the format Raft, and
 // bytes in the format Journal, as those of the engines do.
 type words struct {
 	*disk.Log
@@ -53,7 +53,7 @@ func (w *words) saveAt(n uint64, data string) error {
 	})
 }
 
-// found is what is in a directory: the words behind a state.
+// found is the content of a directory: the words after a state.
 type found struct {
 	*words
 	state, end uint64
@@ -115,9 +115,9 @@ func view(t disktest.T, w *words) string {
 	id, known := w.Identity()
 	if !known {
 		if w.Mark() != 0 || w.Saved() != 0 {
-			t.Fatal("nobody has something")
+			t.Fatal("a log without identity has data")
 		}
-		return disktest.Nobody
+		return disktest.NoIdentity
 	}
 	s := fmt.Sprintf("%v end %d", id, w.Mark())
 	f := &found{words: w, state: w.Saved()}
@@ -154,7 +154,7 @@ func memories(format disk.Format) disktest.Memory[*words] {
 	}
 }
 
-// each runs a test for both formats, and with what a memory must survive.
+// each runs a test for both formats, with OS and with Always.
 func each(t *testing.T, test func(t *testing.T, k disktest.Memory[*words], s disk.Sync)) {
 	for _, format := range formats {
 		for _, s := range []disk.Sync{disk.OS, disk.Always} {

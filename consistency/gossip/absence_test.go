@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Increments that others acknowledge while a controller stands still, or is cut off, are
-// not lost to the first one that it executes afterwards.
+// Increments that peers acknowledge while a controller is paused or partitioned are not lost to the
+// first one that it executes afterwards.
 func TestIncrAfterAnAbsence(t *testing.T) {
 	for name, absent := range map[string]func(s *ownerNet) (back func()){
 		"stopped": func(s *ownerNet) func() {
@@ -27,7 +27,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 			})
 			return func() {
 				s.ways(was)
-				for heard := s.nodes[2].got[frameDigest].Load(); s.nodes[2].got[frameDigest].Load() == heard; {
+				for digests := s.nodes[2].got[frameDigest].Load(); s.nodes[2].got[frameDigest].Load() == digests; {
 					time.Sleep(time.Millisecond)
 				}
 				synctest.Wait() // a frame is counted before it is handled
@@ -40,7 +40,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 				x.set(key, "0")
 				time.Sleep(time.Second)
 				back := absent(s)
-				time.Sleep(4 * time.Second) // the others take over
+				time.Sleep(4 * time.Second) // its peers take over
 				for i := range uint64(10) {
 					o := s.nodes[i%2]
 					if res := o.one(o.incr(key, 1)); res.Number != i+1 {

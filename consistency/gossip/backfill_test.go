@@ -7,8 +7,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// TestFillLosesToAllWritesSince: an item that was read elsewhere before a write began must
-// not win over that write, whichever arrives first, and though a clock is ahead.
+// TestFillLosesToAllWritesSince: an item that was read elsewhere before a write began must not win
+// over that write, whichever arrives first, even if a clock is ahead.
 func TestFillLosesToAllWritesSince(t *testing.T) {
 	t.Parallel()
 	bothSites(t, func(s *site) {
@@ -38,14 +38,14 @@ func TestFillLosesToAllWritesSince(t *testing.T) {
 		g.all("deleted", "")
 		g.all("only there", "old")
 
-		// The other way around: it was here, and the write comes to a member that lacks it.
+		// The other way around: it was here, and the write arrives at a member that lacks it.
 		a.must(attune.Stored, fill(a, "late", a.Before()))
 		late := b.op(attune.Delete, "late", "")
 		late.Mode = attune.Vivify
 		b.do(late)
 		g.all("late", "")
 
-		// As old as what is collected, it comes to nothing.
+		// With a version at the GC horizon, it has no effect.
 		if res := a.do(fill(a, "too old", 1))[0]; res.Status != attune.Stored && res.Status != attune.NotFound {
 			t.Errorf("too old: %+v", res)
 		}
@@ -53,8 +53,8 @@ func TestFillLosesToAllWritesSince(t *testing.T) {
 	})
 }
 
-// TestFillKeepsTheVow: what a member has promised not to write any more it does not.
-func TestFillKeepsTheVow(t *testing.T) {
+// TestFillKeepsThePromise: a member writes no version that its promise rules out.
+func TestFillKeepsThePromise(t *testing.T) {
 	t.Parallel()
 	g := openSites(t, 1, nil)
 	s := g.list[0]

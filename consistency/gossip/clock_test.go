@@ -12,8 +12,7 @@ import (
 
 func testClock() *clock { return clockFrom(1, time.Now()) }
 
-// Versions grow whatever happens to the clock they are made from: it stands
-// still, steps back, or the key met is ahead of it.
+// Versions increase even if the clock stops, steps back, or is behind the key's version.
 func TestVersionsOnlyGrow(t *testing.T) {
 	c := testClock()
 	now := time.Now().UnixMilli()
@@ -59,8 +58,8 @@ func TestVersionsTellTheTime(t *testing.T) {
 	}
 }
 
-// Of two writes at two controllers, one after the other, the later one is newer, though
-// both are of one millisecond, whatever the moment that each controller began.
+// Of two consecutive writes on two controllers the later one is newer, even within one millisecond,
+// regardless of when each controller started.
 func TestVersionsTellFractionsOfAMillisecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(25 * 365 * 24 * time.Hour) // past the epoch

@@ -22,7 +22,7 @@ func TestSimDeletedNeverComesBack(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			wrong, n := randomCuts(t, uint64(seed), nil)
+			wrong, n := randomGCRun(t, uint64(seed), nil)
 			if wrong != "" {
 				t.Error(wrong)
 				n.dump()
@@ -32,7 +32,7 @@ func TestSimDeletedNeverComesBack(t *testing.T) {
 	}
 }
 
-// What is broken on purpose shows in some random run soon, too.
+// The random runs also detect each injected bug soon.
 func TestSimRandomRunsShowWhatIsBroken(t *testing.T) {
 	if raceEnabled {
 		t.Skip("it is about the checks, and slow")
@@ -47,7 +47,7 @@ func TestSimRandomRunsShowWhatIsBroken(t *testing.T) {
 			if name == "no floor" {
 				seed = runs + runs&^3 + 4 // those in which nodes are expelled
 			}
-			seen, _ = randomCuts(t, seed, tune)
+			seen, _ = randomGCRun(t, seed, tune)
 		}
 		t.Logf("%s, after %d runs: %s", name, runs, seen)
 		if seen == "" {
@@ -56,10 +56,10 @@ func TestSimRandomRunsShowWhatIsBroken(t *testing.T) {
 	}
 }
 
-// randomCuts runs one seed. In half of them nodes lose their memory, in half they are
-// expelled, and in a quarter there is neither, and no acknowledged write is lost.
-// It returns the first promise that was broken, or "".
-func randomCuts(t *testing.T, seed uint64, tune func(c *collector)) (wrong string, n *gcNet) {
+// randomGCRun runs one seed. In half of them nodes lose their data, in half they are expelled, and
+// in a quarter there is neither, and no acknowledged write is lost. It returns the first violation,
+// or "".
+func randomGCRun(t *testing.T, seed uint64, tune func(c *collector)) (wrong string, n *gcNet) {
 	crashes, expels := seed&2 != 0, seed&4 != 0
 	n = newGCNet(t, simConfig{
 		seed: seed, nodes: 3 + int(seed%3), causal: seed&1 != 0, delay: 5 * time.Millisecond,
@@ -114,7 +114,7 @@ func randomCuts(t *testing.T, seed uint64, tune func(c *collector)) (wrong strin
 			n.partition(nil)
 		case 3:
 			if crashes && !slices.ContainsFunc(n.nodes, func(o *simNode) bool { return o.core == nil || !o.core.synced }) {
-				n.crash(m.slot) // the others have everything
+				n.crash(m.slot) // its peers have everything
 			}
 		case 4:
 			for _, o := range n.nodes {
@@ -134,7 +134,7 @@ func randomCuts(t *testing.T, seed uint64, tune func(c *collector)) (wrong strin
 			n.run(20 * time.Second)
 		case 8:
 			for _, o := range n.live() {
-				o.core.ring.limit = 1 + n.rng.IntN(4000) // so that not everything comes by itself
+				o.core.ring.limit = 1 + n.rng.IntN(4000) // so that replication alone does not deliver everything
 			}
 		}
 		n.run(time.Duration(n.rng.IntN(400)) * time.Millisecond)
@@ -148,7 +148,7 @@ func randomCuts(t *testing.T, seed uint64, tune func(c *collector)) (wrong strin
 			n.restart(o.slot)
 		}
 	}
-	n.run(3 * time.Second) // what was to expire has
+	n.run(3 * time.Second) // all ttls have run out
 	equal := n.until(3*time.Minute, 50*time.Millisecond, func() bool {
 		for _, m := range n.live() {
 			m.replica.Free(m.core.clock.now(), 100)

@@ -18,7 +18,7 @@ func eachGossipLevel(t *testing.T, f func(t *testing.T, causal bool)) {
 	}
 }
 
-func TestSimTheDeadAreForgottenByAll(t *testing.T) {
+func TestSimAllCollectTombstones(t *testing.T) {
 	eachGossipLevel(t, func(t *testing.T, causal bool) {
 		for _, nodes := range []int{1, 2, 3, 7, 20} {
 			n := newGCNet(t, simConfig{seed: 1, nodes: nodes, causal: causal, delay: 2 * time.Millisecond}, nil)
@@ -31,7 +31,7 @@ func TestSimTheDeadAreForgottenByAll(t *testing.T) {
 			full := n.nodes[0].replica.Stats().IndexBytes
 			n.run(500 * time.Millisecond)
 			if n.tombstones() == 0 {
-				t.Fatal("nothing to forget")
+				t.Fatal("no tombstones to collect")
 			}
 			n.eventually(20*time.Second, "nothing dead is left", n.forgotten)
 			for _, m := range n.nodes {
@@ -39,15 +39,15 @@ func TestSimTheDeadAreForgottenByAll(t *testing.T) {
 					t.Errorf("%d items, %d bytes of index, and %d when it was full", st.Items, st.IndexBytes, full)
 				}
 				if m.core.gc.aborted > 0 {
-					t.Errorf("%d cuts failed: %s", m.core.gc.aborted, m.core.gc.waits)
+					t.Errorf("%d collections failed: %s", m.core.gc.aborted, m.core.gc.waits)
 				}
 			}
 		}
 	})
 }
 
-// Expiry, eviction and a flush leave dead entries, too.
-func TestSimAllKindsOfDeadAreForgotten(t *testing.T) {
+// Expiry, eviction and a flush leave entries to collect, too.
+func TestSimAllKindsOfTombstonesAreCollected(t *testing.T) {
 	n := newGCNet(t, simConfig{seed: 1, nodes: 3}, nil)
 	for i := range 30 {
 		key := fmt.Sprint("k", i)
@@ -63,7 +63,7 @@ func TestSimAllKindsOfDeadAreForgotten(t *testing.T) {
 		}
 		return n.forgotten() && n.nodes[0].replica.Len() == 5
 	})
-	// Evictions of what is older than the horizon, at the moment that falls.
+	// Items older than the horizon are evicted just as it is committed.
 	for i := 20; i < 30; i += 2 {
 		n.nodes[i%3].evict(fmt.Sprint("k", i))
 		n.run(300 * time.Millisecond)
@@ -71,8 +71,7 @@ func TestSimAllKindsOfDeadAreForgotten(t *testing.T) {
 	n.eventually(30*time.Second, "the evicted are forgotten", func() bool { return n.forgotten() && n.nodes[0].replica.Len() == 0 })
 }
 
-// TestSimAbsentMembersAreWaitedFor: what died meanwhile is kept until they are back, or
-// will never be.
+// TestSimAbsentMembersAreWaitedFor: tombstones are kept until they return, or never will.
 func TestSimAbsentMembersAreWaitedFor(t *testing.T) {
 	eachGossipLevel(t, func(t *testing.T, causal bool) {
 		for _, back := range []string{"healed", "restarted", "left"} {
@@ -108,7 +107,7 @@ func TestSimAbsentMembersAreWaitedFor(t *testing.T) {
 	})
 }
 
-// expelled is row 21 of the test matrix: a member that was away for too long returns.
+// expelled has a member return that was absent for too long.
 func expelled(t testing.TB, causal bool, tune func(c *collector)) *gcNet {
 	n := newGCNet(t, simConfig{seed: 3, nodes: 3, causal: causal}, func(c *collector) {
 		c.maxAge = 20 * time.Second
@@ -128,7 +127,7 @@ func expelled(t testing.TB, causal bool, tune func(c *collector)) *gcNet {
 	n.set(2, "early", "of the one away")
 	n.nodes[2].delete("struck")
 	for _, m := range n.nodes {
-		m.core.ring.limit = 1 // it would still be told
+		m.core.ring.limit = 1 // else the updates would still be sent to it
 	}
 	n.set(0, "other", "v")
 	n.set(1, "other", "v")
@@ -155,14 +154,14 @@ func TestExpelledMemberBringsNothingBack(t *testing.T) {
 		n.wantShown("kept", "kept", "kept", "kept")
 		n.wantShown("early", "", "", "")
 		n.wantShown("late", "of the one away", "of the one away", "of the one away")
-		n.wantShown("struck", "", "", "") // a delete of what all have is not lost
+		n.wantShown("struck", "", "", "") // a delete of a fully replicated item is not lost
 		if c := n.nodes[2].core; c.gc.lagging() || c.rec.obsolete != 2 {
 			t.Errorf("behind %v, %d items dropped, want the two that no other member had", c.gc.lagging(), c.rec.obsolete)
 		}
 	})
 }
 
-// The checks see what happens without the floor.
+// The checks detect a missing floor.
 func TestWithoutTheFloorTheDeletedComeBack(t *testing.T) {
 	eachGossipLevel(t, func(t *testing.T, causal bool) {
 		n := expelled(t, causal, func(c *collector) { c.forgets = true })
@@ -174,8 +173,8 @@ func TestWithoutTheFloorTheDeletedComeBack(t *testing.T) {
 	})
 }
 
-// TestSimExpiredReplacementKeepsTheOldAway is row 22: a value with a ttl replaced one
-// that a member still has; it expired, and is forgotten.
+// TestSimExpiredReplacementKeepsTheOldAway: a value with a ttl replaced one that a member still
+// has; it expired, and is collected.
 func TestSimExpiredReplacementKeepsTheOldAway(t *testing.T) {
 	eachGossipLevel(t, func(t *testing.T, causal bool) {
 		for _, away := range []time.Duration{5 * time.Second, time.Minute} { // the latter is expelled
@@ -199,7 +198,7 @@ func TestSimExpiredReplacementKeepsTheOldAway(t *testing.T) {
 	})
 }
 
-// starved is a member whose write the others have not got when the horizon is to fall.
+// starved is a member whose write has not reached its peers when the horizon is due.
 func starved(t testing.TB, causal bool, tune func(c *collector)) *gcNet {
 	n := newGCNet(t, simConfig{seed: 5, nodes: 3, causal: causal}, tune)
 	n.fill(10)
@@ -229,7 +228,7 @@ func TestCutWaitsForEverythingBelowIt(t *testing.T) {
 	})
 }
 
-// The checks see what happens without waiting.
+// The checks detect a collection that does not wait.
 func TestWithoutWaitingWritesAreLost(t *testing.T) {
 	n := starved(t, false, func(c *collector) { c.hasty = true })
 	n.run(20 * time.Second)
@@ -238,8 +237,8 @@ func TestWithoutWaitingWritesAreLost(t *testing.T) {
 	}
 }
 
-// orphaned has a controller that told one other of a delete, and of nothing before,
-// and then died: no vector shows that it did.
+// orphaned has a controller that sent a delete, but no earlier update, to one peer and then
+// crashed: no version vector covers the delete.
 func orphaned(t testing.TB, tune func(c *collector)) *gcNet {
 	n := newGCNet(t, simConfig{seed: 6, nodes: 4}, tune)
 	n.set(0, "k", "old")
@@ -256,7 +255,7 @@ func orphaned(t testing.TB, tune func(c *collector)) *gcNet {
 	n.run(20 * time.Millisecond)
 	drop = false
 	dying.delete("k")
-	// What it tells is the newest only.
+	// It sends only its newest update.
 	for _, p := range dying.core.peers {
 		p.cursor = dying.core.ring.next() - 1
 	}
@@ -269,25 +268,25 @@ func orphaned(t testing.TB, tune func(c *collector)) *gcNet {
 	return n
 }
 
-func TestWhatTheDepartedToldOneIsTakenOver(t *testing.T) {
+func TestUpdatesOfDepartedMembersAreGathered(t *testing.T) {
 	n := orphaned(t, nil)
 	n.wantShown("k", "", "", "")
 	n.eventually(30*time.Second, "they agree, and forget", n.forgotten)
 }
 
-func TestWithoutGatheringTheDepartedAreForgotten(t *testing.T) {
+func TestWithoutGatheringUpdatesAreLost(t *testing.T) {
 	n := orphaned(t, func(c *collector) { c.trusts = true })
 	if got := n.shows("k"); got[0] == "" {
 		t.Errorf("nothing is left over: %q", got)
 	}
 }
 
-// TestSimCollectsUnderLoad: with writes everywhere all the time no two members ever
-// hold the same, and now and then one comes or goes.
+// TestSimCollectsUnderLoad: with writes everywhere all the time no two members ever hold the same
+// data, and members join and leave.
 func TestSimCollectsUnderLoad(t *testing.T) {
 	for nodes, within := range map[int]time.Duration{
 		4:  10 * time.Second,
-		20: 45 * time.Second, // to gather takes long: they come to one of them, who serves few at a time
+		20: 45 * time.Second, // gathering is slow: all reconcile with one member, which serves few at a time
 	} {
 		if raceEnabled && nodes > fullMesh {
 			continue
@@ -315,14 +314,14 @@ func TestSimCollectsUnderLoad(t *testing.T) {
 			t.Errorf("%d nodes: the last horizon was at %v of %v; waits for %q", nodes, c.lastRun, first.mono(), c.waits)
 		}
 		if left := first.replica.Stats().Tombstones; left > int64(within/(5*time.Millisecond)) {
-			t.Errorf("%d nodes: %d of %d dead are kept", nodes, left, dead)
+			t.Errorf("%d nodes: %d of %d tombstones are kept", nodes, left, dead)
 		}
 		t.Logf("%d nodes: %s", nodes, n.sum())
 		n.eventually(30*time.Second, "they agree, and forget", n.forgotten)
 	}
 }
 
-// TestSimCoordinatorDiesHalfway: at any step, and for good or with all its memory.
+// TestSimCoordinatorDiesHalfway: at any step, permanently or returning with its data.
 func TestSimCoordinatorDiesHalfway(t *testing.T) {
 	eachGossipLevel(t, func(t *testing.T, causal bool) {
 		for step := stepPrepare; step <= stepCommit; step++ {
@@ -339,7 +338,7 @@ func TestSimCoordinatorDiesHalfway(t *testing.T) {
 					if kind != frameGC || body[0] != step || died || from != first.id && m != first {
 						return false
 					}
-					died = true // the others' frames of this step get nowhere
+					died = true // the peers' frames of this step are dropped
 					if heals {
 						n.partition(func(from, to int) bool { return (from == first.slot) != (to == first.slot) })
 					} else {
@@ -349,7 +348,7 @@ func TestSimCoordinatorDiesHalfway(t *testing.T) {
 				}
 				n.nodes[1].delete("k")
 				n.eventually(20*time.Second, "the coordinator died", func() bool { return died })
-				n.mustRun(25 * time.Second) // the others go on without it
+				n.mustRun(25 * time.Second) // its peers continue without it
 				for _, m := range n.live() {
 					if m != first && m.replica.Stats().Tombstones != 0 {
 						t.Errorf("step %d, heals %v: %s still has a tombstone; waits for %q", step, heals, m.name, m.core.gc.waits)
@@ -426,16 +425,16 @@ func TestSimCutIsRefused(t *testing.T) {
 		}
 	}
 	if a := c.prepare(from, &good, now); a.step != stepFixed {
-		t.Errorf("it refuses what is right: %q", a.why)
+		t.Errorf("a valid request was rejected: %q", a.why)
 	}
 	if !c.bars(99) || c.bars(from) || !c.drops(99, frameUpdates) || c.drops(99, frameWant) || c.drops(from, frameUpdates) {
-		t.Error("it takes what it must not, or the other way round")
+		t.Error("it accepts frames that it must drop, or the reverse")
 	}
 }
 
-// TestSimTooManyDeadExpelSooner: memory must not fill with them. Both parts of a cluster
-// may go on without the other then; the larger one's horizon wins.
-func TestSimTooManyDeadExpelSooner(t *testing.T) {
+// TestSimTooManyTombstonesExpelSooner: memory must not fill with them. Both parts of a cluster may
+// continue without the other then; the larger one's horizon wins.
+func TestSimTooManyTombstonesExpelSooner(t *testing.T) {
 	n := newGCNet(t, simConfig{seed: 11, nodes: 3}, func(c *collector) { c.maxTombstones = 1000 })
 	n.set(0, "k", "old")
 	n.fill(100)
@@ -509,11 +508,11 @@ func FuzzGCFrame(f *testing.F) {
 		if got, ok := parseGC(b); ok && !bytes.Equal(got.append(nil), b) {
 			t.Errorf("%x is read as %+v, which is %x", b, got, got.append(nil))
 		}
-		s.nodes[0].core.frame(s.nodes[1].id, frameGC, b) // whatever it says
+		s.nodes[0].core.frame(s.nodes[1].id, frameGC, b) // with any content
 	})
 }
 
-// BenchmarkPass is what a tick costs while there is a pass: writes wait.
+// BenchmarkPass measures a tick during a pass: writes wait.
 func BenchmarkPass(b *testing.B) {
 	s := newSimNet(simConfig{seed: 1, nodes: 1})
 	m := s.nodes[0]

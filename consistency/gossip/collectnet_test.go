@@ -16,7 +16,7 @@ type gcNet struct {
 	t    testing.TB
 	tune func(c *collector)
 	keys map[string]attune.KeyHash
-	// floor is, by life and key, the newest version the node ever knew of.
+	// floor is, by process and key, the newest version the node has seen.
 	floor map[uint64]map[string]attune.Version
 	wrong string // the first promise broken
 }
@@ -38,8 +38,8 @@ func newGCNet(t testing.TB, c simConfig, tune func(c *collector)) *gcNet {
 	return n
 }
 
-// check holds what a client of one node must be able to rely on: what it knew to be
-// gone does not come back.
+// check verifies the guarantee for a client of one node: an item that it saw removed does not
+// reappear.
 func (n *gcNet) check(m *simNode) {
 	floor := n.floor[m.id]
 	if floor == nil {
@@ -87,7 +87,7 @@ func (n *gcNet) dump() {
 	}
 }
 
-// sum tells what it took.
+// sum adds up the counters of all collectors.
 func (n *gcNet) sum() string {
 	var collections, aborted, expulsions, pulls uint64
 	for _, m := range n.live() {
@@ -105,7 +105,7 @@ func (n *gcNet) tombstones() (sum int64) {
 	return sum
 }
 
-// forgotten reports whether all live nodes hold the same, and nothing dead.
+// forgotten reports whether all live nodes hold the same data, and no tombstones.
 func (n *gcNet) forgotten() bool {
 	for _, m := range n.live() {
 		if c := m.core; c.sketch.Total() != n.live()[0].core.sketch.Total() || int(c.sketch.Total().Count) != m.replica.Len() {

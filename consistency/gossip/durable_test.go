@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// filed is a store in files, as far as a crash is concerned: what was put and deleted
-// after the last Sync may be lost, from some moment on.
+// filed simulates a backend on disk: a crash may lose any suffix of the puts and deletes since the
+// last Sync.
 type filed struct {
 	mu     sync.Mutex
 	ops    []filedOp
@@ -33,7 +33,7 @@ var (
 	_ kvadapter.Scanner = (*filed)(nil)
 )
 
-// crashed is what may be found after a crash.
+// crashed returns a possible state after a crash.
 func (f *filed) crashed(rng *rand.Rand) *filed {
 	n := f.synced + rng.IntN(len(f.ops)-f.synced+1)
 	return &filed{ops: append([]filedOp(nil), f.ops[:n]...), synced: n}
@@ -90,17 +90,17 @@ func (f *filed) Scan(_ context.Context, fn func(key []byte, stamp kvadapter.Stam
 func (f *filed) Sync(context.Context) error { f.synced = len(f.ops); return nil }
 func (f *filed) Close() error               { return nil }
 
-// TestStoreFollowsTheJournal: whenever the process dies, over a store that outlives
-// it, each key is what the journal had last, with its bytes.
+// TestStoreFollowsTheJournal: after a crash at any time, over a durable backend, each key has its
+// last version in the journal, with its bytes.
 func TestStoreFollowsTheJournal(t *testing.T) {
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 5))
 			dir, store := t.TempDir(), &filed{}
-			said := map[string]string{} // by the journal
+			journaled := map[string]string{} // by the journal
 			for life := range 4 {
 				l, queue := liveOverFiles(t, dir, store)
-				for key, want := range said {
+				for key, want := range journaled {
 					if got := l.get(key); got != want {
 						t.Fatalf("life %d: %s is %q, want %q", life, key, got, want)
 					}
@@ -120,18 +120,18 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 				persist := func() {
 					l.persists()
 					for key, value := range is {
-						said[key] = value
+						journaled[key] = value
 					}
 				}
 				l.disk.drain = func(context.Context) error {
-					if rng.IntN(2) == 0 { // the store gets bytes that the journal does not have yet
+					if rng.IntN(2) == 0 { // the backend gets bytes that the journal does not have yet
 						write()
 						queue.send(len(queue.changes))
 						l.stirs = persist
 						return nil
 					}
 					queue.send(len(queue.changes))
-					if rng.IntN(2) == 0 { // what comes while the state is written
+					if rng.IntN(2) == 0 { // writes during a checkpoint
 						write()
 						persist()
 						queue.send(rng.IntN(len(queue.changes) + 1))
@@ -158,7 +158,7 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 						write()
 					}
 				}
-				if rng.IntN(2) == 0 { // what the log forgot is overwritten, and nobody knows yet
+				if rng.IntN(2) == 0 { // overwrite data that the journal has dropped, without journaling that yet
 					persist()
 					if err := l.saveNow(t.Context()); err != nil {
 						t.Fatal(err)
@@ -175,7 +175,7 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 	}
 }
 
-// sending are changes on their way to a store.
+// sending are changes queued for a backend.
 type sending struct {
 	replica *replica.Replica
 	changes []unsent
@@ -185,7 +185,7 @@ func (q *sending) send(n int) {
 	for _, u := range q.changes[:n] {
 		q.replica.Queue().Release(u.hash, u.version)
 	}
-	_ = q.replica.Queue().Drain(context.Background()) // its store refuses nothing
+	_ = q.replica.Queue().Drain(context.Background()) // its backend rejects nothing
 	q.changes = q.changes[n:]
 }
 

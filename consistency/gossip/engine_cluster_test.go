@@ -25,7 +25,7 @@ func TestThreeSpread(t *testing.T) {
 		}
 		g.list[1].must(attune.Deleted, g.list[1].op(attune.Delete, "k", ""))
 		g.all("k", "")
-		// Through any; what one did the next one finds.
+		// Each controller sees the write made through the previous one.
 		g.list[0].must(attune.Stored, g.list[0].op(attune.Set, "n", "10"))
 		for i, s := range []*site{g.list[0], g.list[1], g.list[2], g.list[0]} {
 			soon(t, func() error { return s.has("n", strconv.Itoa(10+i)) })
@@ -46,7 +46,7 @@ func TestThreeSpread(t *testing.T) {
 		m.must(attune.Stored, m.op(attune.Set, "big", big))
 		g.all("big", big)
 
-		// Flushes, of which a later one comes to all as well.
+		// Flushes reach all controllers, delayed ones too.
 		m.must(attune.Flushed, attune.Op{Verb: attune.Flush})
 		m.must(attune.Stored, m.op(attune.Set, "after", "1"))
 		g.all("after", "1")
@@ -67,7 +67,7 @@ func TestThreeSpread(t *testing.T) {
 	})
 }
 
-// TestVolatileSiteReturns: it comes back empty, as somebody else, and is filled.
+// TestVolatileSiteReturns: it restarts empty, with a new id, and receives the data.
 func TestVolatileSiteReturns(t *testing.T) {
 	t.Parallel()
 	bothSites(t, nil, func(t *testing.T, g *sites) {
@@ -89,7 +89,7 @@ func TestVolatileSiteReturns(t *testing.T) {
 			if s.core.id == id {
 				t.Error("it is the same origin, without its memory")
 			}
-			// It is ready: so what was written is there.
+			// It is ready, so it has the earlier writes.
 			for key, value := range map[string]string{"k77": "v77", "while away": s.o.Node} {
 				if err := s.has(key, value); err != nil {
 					t.Error(err)
@@ -102,8 +102,8 @@ func TestVolatileSiteReturns(t *testing.T) {
 	})
 }
 
-// TestDurableSitesReturn: with a data-dir each is who it was, whether it was stopped
-// or killed, alone or all together.
+// TestDurableSitesReturn: with a data-dir each keeps its id, whether it was stopped or killed,
+// alone or all together.
 func TestDurableSitesReturn(t *testing.T) {
 	t.Parallel()
 	bothSites(t, durable, func(t *testing.T, g *sites) {
@@ -118,7 +118,7 @@ func TestDurableSitesReturn(t *testing.T) {
 		a.must(attune.Stored, a.op(attune.Set, "while away", "1"))
 		g.start(b)
 		if b.core.id != id {
-			t.Error("it lost who it is")
+			t.Error("it lost its identity")
 		}
 		if err := errors.Join(b.has("while away", "1"), b.has("k77", "v77"), b.has("k0", "")); err != nil {
 			t.Error(err)
@@ -142,8 +142,8 @@ func TestDurableSitesReturn(t *testing.T) {
 	})
 }
 
-// TestWriteAcks: with enough members each write waits for them; with too few it fails
-// at its deadline, and says why.
+// TestWriteAcks: with enough members each write waits for them; with too few it fails at its
+// deadline, with the reason.
 func TestWriteAcks(t *testing.T) {
 	t.Parallel()
 	together(map[string]int{"two": 2, "all": All}, func(name string, want int) {
@@ -175,7 +175,7 @@ func TestWriteAcks(t *testing.T) {
 				t.Errorf("with too few: %+v", res)
 			}
 			if err := a.has("l", "v"); err != nil {
-				t.Error("it said it took effect:", err)
+				t.Error("the write was reported as applied:", err)
 			}
 			if st := a.Status(); st.Waiting != 0 {
 				t.Errorf("%d wait still", st.Waiting)
@@ -184,8 +184,7 @@ func TestWriteAcks(t *testing.T) {
 	})
 }
 
-// TestAcksWhenClosed: who waits is answered when the engine closes, and so is who
-// comes later.
+// TestAcksWhenClosed: waiting writes get a response when the engine closes, and so do later ones.
 func TestAcksWhenClosed(t *testing.T) {
 	t.Parallel()
 	g := openSites(t, 3, func(s *site) { s.o.WriteAcks = 3 })
@@ -197,7 +196,7 @@ func TestAcksWhenClosed(t *testing.T) {
 	go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()
 	soon(t, func() error {
 		if a.Status().Waiting == 0 {
-			return errors.New("nobody waits")
+			return errors.New("no write waits")
 		}
 		return nil
 	})
@@ -211,8 +210,8 @@ func TestAcksWhenClosed(t *testing.T) {
 	<-failed
 }
 
-// TestSitesUnderPressure: evictions converge, also on a controller that nobody writes
-// to, or that has less memory than the others.
+// TestSitesUnderPressure: evictions converge, also on a controller without clients, or that has
+// less memory than its peers.
 func TestSitesUnderPressure(t *testing.T) {
 	t.Parallel()
 	const limit = 6 << 20
@@ -251,8 +250,8 @@ func TestSitesUnderPressure(t *testing.T) {
 	})
 }
 
-// TestSitesLoseBytes: those that one has lost it gets from another; those that all
-// have lost are gone for all.
+// TestSitesLoseBytes: read repair restores values that one backend has lost; those that all have
+// lost are evicted everywhere.
 func TestSitesLoseBytes(t *testing.T) {
 	t.Parallel()
 	together(map[string]func() kvadapter.Backend{
@@ -268,7 +267,7 @@ func TestSitesLoseBytes(t *testing.T) {
 						}
 					}
 				}
-				stored := func(key, value string) { // in the stores, too
+				stored := func(key, value string) { // in the backends, too
 					for _, s := range g.list {
 						soon(t, func() error {
 							rec, err := s.backend.Get(context.Background(), s.key(key), nil)
@@ -287,7 +286,7 @@ func TestSitesLoseBytes(t *testing.T) {
 					if err := s.has("k", "v"); err != nil {
 						t.Error(i, err)
 					}
-					stored("k", "v") // what was fetched is kept
+					stored("k", "v") // the fetched value is stored
 					lose("n", s)
 					if res := s.do(s.op(attune.Incr, "n", ""))[0]; res.Number != 8 {
 						t.Errorf("incr of lost bytes: %+v", res)
@@ -300,12 +299,12 @@ func TestSitesLoseBytes(t *testing.T) {
 					t.Error(err)
 				}
 				if res := g.list[2].do(g.list[2].op(attune.Incr, "n", ""))[0]; res.Status != attune.NotFound {
-					t.Errorf("incr of bytes that nobody has: %+v", res)
+					t.Errorf("incr of bytes that no controller has: %+v", res)
 				}
 				g.all("k", "")
 				g.all("n", "")
 
-				// Those that a clock wrote that was ahead look young for an hour.
+				// Items written by a clock that was ahead look recent for an hour.
 				a := g.list[0]
 				if _, err := a.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: time.Hour}, cluster.MaxFault); err != nil {
 					t.Fatal(err)
@@ -321,9 +320,9 @@ func TestSitesLoseBytes(t *testing.T) {
 	})
 }
 
-// TestWritersWaitForTheStoresOfOthers: what one store is slow to take slows down all
-// who write, so that there is room left for those who write where it is.
-func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
+// TestBackpressureOfPeers: one slow backend applies backpressure on all controllers,
+// which leaves room for the clients of its own controller.
+func TestBackpressureOfPeers(t *testing.T) {
 	t.Parallel()
 	store := func() kvadapter.Backend { return newRemote() }
 	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
@@ -333,7 +332,7 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 			soon(t, func() error {
 				for _, s := range g.list {
 					if s != b && s.open && s.core.backpressure.Load() != want {
-						return fmt.Errorf("%s: somebody is behind: %t", s.o.Node, !want)
+						return fmt.Errorf("%s: backpressure: %t", s.o.Node, !want)
 					}
 				}
 				return nil
@@ -355,7 +354,7 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 			<-done
 		}
 		if took := time.Since(began); took < 20*time.Millisecond || call.Res[0].Status != attune.Stored {
-			t.Errorf("a write took %v while a store was behind: %+v", took, call.Res[0])
+			t.Errorf("a write took %v while a backend was behind: %+v", took, call.Res[0])
 		}
 		if !slices.ContainsFunc(trace.Steps(), func(s attune.Step) bool { return s.Phase == "store room" }) {
 			t.Errorf("the trace of a write that waited: %+v", trace.Steps())
@@ -368,9 +367,8 @@ func TestWritersWaitForTheStoresOfOthers(t *testing.T) {
 	})
 }
 
-// A store that comes back with old bytes, of an image or of the other side of a
-// partition, is not believed: their stamp is another one. What is current comes from a
-// peer, and is in that store again.
+// Old bytes in a backend, from an image or the other side of a partition, have another stamp and
+// are not used. Read repair fetches the current ones from a peer, and stores them in that backend.
 func TestRow17OldBytes(t *testing.T) {
 	t.Parallel()
 	store := func() kvadapter.Backend { return newRemote() }
@@ -379,7 +377,7 @@ func TestRow17OldBytes(t *testing.T) {
 		stored := func(value string) (rec kvadapter.Record) {
 			soon(t, func() (err error) {
 				if rec, err = b.backend.Get(context.Background(), b.key("k"), nil); err == nil && string(rec.Value) != value {
-					err = fmt.Errorf("%q in the store, want %q", rec.Value, value)
+					err = fmt.Errorf("%q in the backend, want %q", rec.Value, value)
 				}
 				return err
 			})
@@ -400,8 +398,9 @@ func TestRow17OldBytes(t *testing.T) {
 	})
 }
 
-// TestRow13SkewedClock: its clock is an hour ahead. It says so, serves nobody, and changes
-// nothing; the others go on. One that is an hour behind is set, and is one of them.
+// TestRow13SkewedClock: a controller whose clock is an hour ahead reports that, serves no clients,
+// and changes nothing; its peers continue. A clock that is an hour behind is corrected, and its
+// controller serves.
 func TestRow13SkewedClock(t *testing.T) {
 	t.Parallel()
 	together(map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour}, func(name string, skew time.Duration) {

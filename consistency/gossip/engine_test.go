@@ -39,7 +39,7 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
-// What expired gives its memory back though nobody reads it.
+// Expired items are freed without being read.
 func TestExpiredItemsAreSwept(t *testing.T) {
 	scenario(t, func(t *testing.T, n *node) {
 		used := n.replica.Stats().UsedBytes
@@ -105,7 +105,7 @@ func TestFlushLater(t *testing.T) {
 	})
 }
 
-// There is one pending flush: the newest replaces it, also one at once.
+// At most one flush is pending: a newer one replaces it, even an immediate one.
 func TestFlushReplaced(t *testing.T) {
 	scenario(t, func(t *testing.T, n *node) {
 		n.flushAll(2)
@@ -130,8 +130,8 @@ func TestFlushReplaced(t *testing.T) {
 	})
 }
 
-// A touch decided before a flush and applied after it carries nothing over, and
-// what is added after the flush stays.
+// A touch decided before a flush and applied after it carries nothing over, and an item added after
+// the flush stays.
 func TestFlushBetweenDecisionAndEffect(t *testing.T) {
 	scenario(t, func(t *testing.T, n *node) {
 		n.set("k", "v")
@@ -175,7 +175,7 @@ func TestCloseTwice(t *testing.T) {
 	}
 }
 
-// A sweep at rest must not be felt: see BenchmarkSweep for the cost of a tick.
+// An idle sweep must be cheap: see BenchmarkSweep for the cost of a tick.
 func BenchmarkSweep(b *testing.B) {
 	n := open(b, embedded(b), 0)
 	for i := range 1_000_000 {
@@ -189,8 +189,8 @@ func BenchmarkSweep(b *testing.B) {
 	b.ReportMetric(100*perTick/float64(sweepEvery), "%cpu")
 }
 
-// Items written in one millisecond are of one age, and yet what was just written
-// stays: it is the others that make room for it.
+// Items written in one millisecond have the same age, but the one just written stays: the others
+// are evicted for it.
 func TestRoomAmongItemsOfOneAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := open(t, embedded(t), 4<<20)

@@ -15,10 +15,10 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// TestLostBytesOfWhichAPeerIsNotSure: while the only other store that may have them
-// cannot be reached, a read is a miss where the store here is a cache, which forgets, and
-// else fails; what is decided on them fails, at its deadline and not later; nothing is
-// evicted, and when that store is back, so are the bytes.
+// TestLostBytesOfWhichAPeerIsNotSure: while the only other backend that may have them is
+// unreachable, a read is a miss if the local backend is a cache, and fails otherwise. A
+// read-modify-write fails at its deadline, not later. Nothing is evicted, and the bytes return with
+// that backend.
 func TestLostBytesOfWhichAPeerIsNotSure(t *testing.T) {
 	t.Parallel()
 	for name, forgets := range map[string]bool{"cache": true, "memory": false} {
@@ -66,20 +66,21 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 		t.Errorf("found %+v, %v at the deadline", it, err)
 	}
 	if it, err := find(time.Time{}); it.Live(a.Now()) || forgets && err != nil || !forgets && !errors.Is(err, repair.ErrSilent) {
-		t.Errorf("found %+v, %v where nobody is sure", it, err)
+		t.Errorf("found %+v, %v although no controller is sure", it, err)
 	}
-	// The owner of the key is either of them: who asks, or whose store does not answer.
+	// The owner of the key is either the requesting controller, or the one whose backend does not
+	// respond.
 	if res := a.do(a.op(attune.Append, "k", "w"))[0]; res.Status != attune.Failed {
 		t.Errorf("appended: %+v", res)
 	}
 	fail(nil)
 	if it, err := find(time.Time{}); err != nil || string(it.Value) != "v" {
-		t.Errorf("found %+v, %v when the store was back", it, err)
+		t.Errorf("found %+v, %v when the backend was back", it, err)
 	}
 }
 
-// TestLostBytesThatWereOverwritten: who is asked has them no more, because there is
-// something newer, which is on its way. That is no miss, and no error of the store here.
+// TestLostBytesThatWereOverwritten: the peer has replaced them with a newer version, which is in
+// transit. That is neither a miss nor an error of the local backend.
 func TestLostBytesThatWereOverwritten(t *testing.T) {
 	t.Parallel()
 	together(map[string]error{"lost": nil, "out of reach": kvadapter.ErrUnavailable}, func(how string, down error) {
@@ -121,7 +122,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 	})
 }
 
-// missing reads what a site has lost: a miss, at once or not.
+// missing reads a value that a site has lost: a miss, at once or not.
 func (s *site) missing(keys ...string) {
 	s.t.Helper()
 	for _, key := range keys {
@@ -137,10 +138,10 @@ func (s *site) missing(keys ...string) {
 	}
 }
 
-// TestWhoIsCutOffEvictsNothing: its store was emptied, and those who have the values are
-// out of reach, or not known at all, as after a restart. It goes on without them, and when
-// it reaches the others again all is there that was, but for what was written instead.
-func TestWhoIsCutOffEvictsNothing(t *testing.T) {
+// TestPartitionedMemberEvictsNothing: its backend was emptied, and the peers with the values are
+// unreachable, or unknown, as after a restart. It continues without them, and once it reaches them,
+// all values are back that were not overwritten.
+func TestPartitionedMemberEvictsNothing(t *testing.T) {
 	t.Parallel()
 	bothSites(t, func(s *site) {
 		r := newRemote()
@@ -156,7 +157,7 @@ func TestWhoIsCutOffEvictsNothing(t *testing.T) {
 		c.loses("k", "n", "l")
 		c.missing("k", "n", "l")
 		if res := c.do(c.op(attune.Incr, "n", ""))[0]; res.Status != attune.NotFound {
-			t.Errorf("incr of what is out of reach: %+v", res)
+			t.Errorf("incr of an unavailable value: %+v", res)
 		}
 		lease := c.op(attune.Get, "l", "")
 		lease.Mode = attune.WantValue | attune.Vivify
@@ -164,7 +165,7 @@ func TestWhoIsCutOffEvictsNothing(t *testing.T) {
 			t.Errorf("a get that creates the item: %+v", res)
 		}
 
-		// It comes back, and finds nobody.
+		// It restarts, and finds no peer.
 		c.close()
 		for _, s := range []*site{a, b} {
 			soon(t, func() error {
@@ -199,13 +200,13 @@ func TestWhoIsCutOffEvictsNothing(t *testing.T) {
 	})
 }
 
-// TestWhoIsBehindIsNotSure: it is about to have the only bytes that there are, and says
-// so, however long it takes.
-func TestWhoIsBehindIsNotSure(t *testing.T) {
+// TestLaggingPeerIsNotSure: it is about to have the only bytes that there are, and reports that,
+// however long it takes.
+func TestLaggingPeerIsNotSure(t *testing.T) {
 	t.Parallel()
 	bothSites(t, func(s *site) { s.store = func() kvadapter.Backend { return newRemote() } }, func(t *testing.T, g *sites) {
 		a, b, c := g.list[0], g.list[1], g.list[2]
-		b.core.mu.Lock() // nothing comes to it
+		b.core.mu.Lock() // it receives nothing
 		unlock := sync.OnceFunc(b.core.mu.Unlock)
 		defer unlock()
 		a.must(attune.Stored, a.op(attune.Set, "k", "v"))

@@ -14,13 +14,13 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// TestMain passes over memberlist's probes: its Shutdown does not wait for one that is
-// under way, which may take a second more for an answer that never comes.
+// TestMain ignores memberlist's probes: its Shutdown does not wait for one in flight, which may
+// take another second to time out.
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
-// remote is a backend outside this process, in this process.
+// remote is a fake of an external backend.
 type remote struct {
 	mu    sync.Mutex
 	recs  map[attune.KeyHash]kvadapter.Record
@@ -88,7 +88,7 @@ func (f *remote) Delete(_ context.Context, key attune.Key) error {
 
 func (f *remote) Close() error { return nil }
 
-// node is an engine and what is under it.
+// node is an engine and its dependencies.
 type node struct {
 	*Engine
 	t testing.TB

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// first has the nodes of slots hear nothing of the first frame of updates that a sends.
+// first drops the first frame of updates from a to the nodes of slots.
 func first(s *simNet, a *simNode, slots ...int) {
 	lost := make(map[int]bool)
 	s.intercept = func(n *simNode, from uint64, kind byte, _ []byte) bool {
@@ -19,7 +19,7 @@ func first(s *simNet, a *simNode, slots ...int) {
 	}
 }
 
-// What was lost on the way comes as soon as later updates show it, and alone.
+// Lost updates, and only these, are sent again as soon as later ones reveal the gap.
 func TestSimMissingIsAskedFor(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal})
@@ -47,12 +47,12 @@ func TestSimMissingIsAskedFor(t *testing.T) {
 		}
 		s.run(2 * time.Second)
 		if a.core.resent != 0 || b.core.received > 52 {
-			t.Errorf("all was sent again %d times, and %d updates came", a.core.resent, b.core.received)
+			t.Errorf("all was sent again %d times, and %d updates arrived", a.core.resent, b.core.received)
 		}
 	})
 }
 
-// An origin that is gone is not asked: another one has what it made.
+// The updates of an origin that is down are requested from another member.
 func TestSimMissingOfTheDead(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3, causal: true})
 	s.run(time.Second)
@@ -72,8 +72,8 @@ func TestSimMissingOfTheDead(t *testing.T) {
 	}
 }
 
-// What waits for updates that nobody has any more is forgotten, and what others make is
-// not held up by it.
+// Updates whose predecessors no member has any more are dropped, and do not delay those of other
+// origins.
 func TestSimMissingForGood(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3, causal: true})
 	s.run(time.Second)

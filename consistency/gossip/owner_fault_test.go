@@ -20,8 +20,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// An owner that is killed costs what was under way, which is not tried again, and
-// nothing else.
+// Killing an owner fails only the ops in flight, which are not retried.
 func TestTheOwnerIsKilled(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, b := s.nodes[0], s.nodes[1]
@@ -51,7 +50,7 @@ func TestTheOwnerIsKilled(t *testing.T) {
 		s.kill(2)
 		wg.Wait()
 		mute.Store(false)
-		a.want(key, "1") // it was carried out, once
+		a.want(key, "1") // it was executed once
 		time.Sleep(2 * time.Second)
 		if live := *a.owners.live.Load(); len(live) != 2 {
 			t.Fatalf("%d owners", len(live))
@@ -65,7 +64,7 @@ func TestTheOwnerIsKilled(t *testing.T) {
 	})
 }
 
-// A connection that cannot be made is no reason to wait: the next owner decides.
+// A failed connection causes no wait: the next owner executes the op.
 func TestTheOwnerCannotBeReached(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a := s.nodes[0]
@@ -91,8 +90,8 @@ func TestTheOwnerCannotBeReached(t *testing.T) {
 	})
 }
 
-// An owner that does not answer costs its clients the deadline, and no more; one that
-// does not serve, nothing.
+// An owner that does not respond delays clients until their deadline at most; one that does not
+// serve causes no delay.
 func TestTheOwnerIsSilent(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, owner := s.nodes[0], s.nodes[2]
@@ -138,8 +137,8 @@ func TestTheOwnerIsSilent(t *testing.T) {
 	})
 }
 
-// An owner that cannot get what the client has written says so, and the client's own
-// controller decides: nothing that was acknowledged is taken back.
+// An owner that cannot get the client's writes rejects the op, and the client's own controller
+// executes it: no acknowledged write is undone.
 func TestTheOwnerIsBehind(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, b := s.nodes[0], s.nodes[1]
@@ -160,8 +159,8 @@ func TestTheOwnerIsBehind(t *testing.T) {
 	})
 }
 
-// An owner whose store is behind has what it is asked wait, and says so if that is in vain:
-// nothing was done.
+// An owner with an overloaded backend delays forwarded ops, and reports them as not executed if
+// they time out.
 func TestTheOwnerHasNoRoom(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, owner := s.nodes[0], s.nodes[2]
@@ -191,7 +190,7 @@ func TestTheOwnerHasNoRoom(t *testing.T) {
 	})
 }
 
-// Nothing is lost or counted twice without the client being told that nobody knows.
+// No op is lost or counted twice unless its client gets "outcome unknown".
 func TestLostFrames(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
@@ -239,7 +238,7 @@ func TestLostFrames(t *testing.T) {
 	})
 }
 
-// One frame, however often it comes.
+// A duplicated frame is executed once.
 func TestAFrameIsCarriedOutOnce(t *testing.T) {
 	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
 		a, owner := s.nodes[0], s.nodes[1]
@@ -259,7 +258,7 @@ func TestAFrameIsCarriedOutOnce(t *testing.T) {
 	})
 }
 
-// Whoever closes is not held up by what is under way.
+// Ops in flight do not delay closing.
 func TestCloseWithCallsUnderWay(t *testing.T) {
 	ownerCluster(t, 3, true, func(t *testing.T, s *ownerNet) {
 		a := s.nodes[0]
@@ -268,7 +267,7 @@ func TestCloseWithCallsUnderWay(t *testing.T) {
 			c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{a.incr(s.keyOf(1+i%2), 1)}, Res: make([]attune.Result, 1), Done: func() {}}
 			a.Write(c)
 		}
-		// And an owner that waits for what never comes.
+		// And an owner that waits for changes that never arrive.
 		a.set("never sent", "1")
 		s.nodes[1].owners.forward(a.id, forwardFrame(a, s.nodes[1], s.keyOf(1)))
 		time.Sleep(time.Millisecond)
@@ -289,7 +288,7 @@ func FuzzForward(f *testing.F) {
 	start := time.Now()
 	k := newCore(1, false, r, newClock(1, start.UnixMilli(), func() time.Duration { return time.Since(start) }), nowhere{}, zap.NewNop())
 	h := newOwners(k, 1, func(*attune.Call, int, int) {})
-	h.cancel(errClosed) // nobody waits
+	h.cancel(errClosed) // so that nothing blocks
 	op := attune.Op{Verb: attune.Incr, Key: attune.Key{Text: []byte("k")}, Delta: 1}
 	good := h.encode(5, []*hop{{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{op, op}}}, ops: []int{0, 1}}}, 2, 100)
 	f.Add(good)
@@ -320,7 +319,7 @@ type nowhere struct{}
 func (nowhere) send(uint64, cluster.Class, byte, []byte) bool { return false }
 func (nowhere) scheduleFlush()                                {}
 
-// A member that goes on purpose refuses, so that nobody is left in doubt.
+// A member that shuts down rejects ops, so that no outcome is unknown.
 func TestAnOwnerThatCloses(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		key := s.keyOf(2)
@@ -342,8 +341,8 @@ func TestAnOwnerThatCloses(t *testing.T) {
 	})
 }
 
-// An op whose client was told that the outcome is unknown is not carried out later,
-// wherever it waited and however far apart the clocks are.
+// An op that failed with an unknown outcome is not executed later, wherever it was delayed and at
+// any clock skew.
 func TestALateOpIsRefused(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, ahead := range []time.Duration{0, 3 * time.Second, -3 * time.Second} {
@@ -371,8 +370,8 @@ func TestALateOpIsRefused(t *testing.T) {
 	}
 }
 
-// What was acknowledged is there for the client that did it, though the network loses
-// changes; and so it is for as long as nobody replaces it.
+// A client reads its acknowledged write until that is overwritten, even if the network loses
+// changes.
 func TestReadYourWritesThroughLoss(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
@@ -416,8 +415,8 @@ func TestReadYourWritesThroughLoss(t *testing.T) {
 	})
 }
 
-// After an op of unknown outcome a client's delete, or set, is newer than what became of
-// the op, which nobody but the owner may know of for long.
+// After an op of unknown outcome, a client's delete or set is newer than the op's change, which
+// only the owner may have for a long time.
 func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, ahead := range []time.Duration{-400 * time.Millisecond, 400 * time.Millisecond} {
@@ -454,15 +453,15 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 				}
 				a.run(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
 				if m := a.replica.MarkOf(a.key("never there").Hash); m != 0 {
-					t.Error("a delete of what was never there leaves a tombstone")
+					t.Error("a delete of a key that never existed leaves a tombstone")
 				}
 			})
 		}
 	}
 }
 
-// A member of an earlier release does not say until when its clients wait. What it sent
-// before it fell silent is not carried out, and connections to it are broken.
+// A member of an earlier release sends no deadline. Ops that it sent before it fell silent are not
+// executed, and connections to it are closed.
 func TestALateOpOfAnEarlierRelease(t *testing.T) {
 	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
 		a, owner := s.nodes[0], s.nodes[1]
@@ -497,8 +496,8 @@ func TestALateOpOfAnEarlierRelease(t *testing.T) {
 	})
 }
 
-// An op may still wait at the owner for what it needs when the connection breaks. What
-// the client writes next is newer all the same.
+// An op may still wait for its dependencies at the owner when the connection breaks. The client's
+// next write is newer nevertheless.
 func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, owner := s.nodes[0], s.nodes[2]
@@ -522,7 +521,7 @@ func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
 		s.ways(fast)
 		time.Sleep(10 * time.Second)
 		if owner.owners.counters().served == 0 {
-			t.Error("the op was not carried out: nothing is tested")
+			t.Error("the op was not executed: nothing is tested")
 		}
 		for _, x := range s.nodes {
 			x.wantMiss(key)

@@ -82,14 +82,14 @@ func TestWhatNeedsItsOwner(t *testing.T) {
 	}
 }
 
-// While all agree on who is there, no increment is lost and no two get the same
-// number, whatever the network does to frames short of losing them.
+// While all agree on the membership, no increment is lost and no two get the same number, whatever
+// the network does to frames short of losing them.
 func TestIncrIsExactAmongMembers(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
 			ways := []time.Duration{s.between(100*time.Microsecond, 10*time.Millisecond)}
 			for s.chance(0.2) {
-				// Not before those that were sent earlier: such are overtaken for good.
+				// Not before earlier frames: overtaken ones are never executed.
 				ways = append(ways, s.between(30*time.Millisecond, 80*time.Millisecond))
 			}
 			if kind == frameUpdates && s.chance(0.05) {
@@ -131,8 +131,8 @@ func TestIncrIsExactAmongMembers(t *testing.T) {
 	})
 }
 
-// What a client has set here it increments at the owner, and what the owner made of it
-// it reads here, though changes travel slower than ops do.
+// The owner increments the value that a client has set here, and the client reads the result here,
+// although changes travel slower than ops.
 func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		key := s.keyOf(2)
@@ -151,7 +151,7 @@ func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 				}
 				x.want(key, strconv.Itoa(100*i+j+1))
 			}
-			// A change that is a refusal elsewhere, and dead entries.
+			// A change that is a refusal elsewhere, and tombstones.
 			x.wantStatus(x.one(x.op(attune.Delete, key, "")), attune.Deleted)
 			x.wantStatus(x.one(x.op(attune.Add, key, "a")), attune.Stored)
 			x.want(key, "a")
@@ -163,7 +163,7 @@ func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 	})
 }
 
-// What another client was told, and this client found here, it finds at the owner.
+// Another client's acknowledged write, once read here, is visible at the owner.
 func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		a, b, owner := s.nodes[0], s.nodes[1], s.nodes[2]
@@ -184,13 +184,13 @@ func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 	})
 }
 
-// At the causal level nothing that an owner answers is known before what it may come of,
-// and nothing it decides is known elsewhere before what the asking client knew.
+// At the causal level an owner's response is not visible before its dependencies, and its change is
+// not visible on any member before those that the client had seen.
 func TestOwnersKeepCauses(t *testing.T) {
 	ownerCluster(t, 4, true, func(t *testing.T, s *ownerNet) {
 		a, b, c, owner := s.nodes[0], s.nodes[1], s.nodes[2], s.nodes[3]
 		key := s.keyOf(3)
-		slow := func(to ...*ownerNode) { // what c writes, to these
+		slow := func(to ...*ownerNode) { // delays the updates from c to these
 			s.ways(func(from, x *ownerNode, kind byte) []time.Duration {
 				if from == c && kind == frameUpdates && slices.Contains(to, x) {
 					return []time.Duration{100 * time.Millisecond}
@@ -201,7 +201,7 @@ func TestOwnersKeepCauses(t *testing.T) {
 		slow(a)
 		owner.set(key, "0")
 		time.Sleep(time.Second)
-		// The owner knows x of c, and a does not. Even a refusal tells of it.
+		// The owner has x of c, and a does not. Even a failed condition reveals it.
 		c.set("x", "1")
 		c.one(c.incr(key, 1))
 		a.wantMiss("x")
@@ -210,8 +210,8 @@ func TestOwnersKeepCauses(t *testing.T) {
 		a.wantStatus(a.one(cas), attune.Exists)
 		a.want("x", "1")
 
-		// The other way round: a knows y of c; b and the owner do not.
-		time.Sleep(100 * time.Millisecond) // what c sent to a is there
+		// The other way round: a has y of c; b and the owner do not.
+		time.Sleep(100 * time.Millisecond) // the updates of c have reached a
 		slow(b, owner)
 		c.set("y", "1")
 		time.Sleep(10 * time.Millisecond)
@@ -272,7 +272,7 @@ func TestOneWinner(t *testing.T) {
 	})
 }
 
-// One client's pipelined ops come to the same as on one controller alone.
+// One client's pipelined ops have the same results as on one controller alone.
 func TestPipelinedOpsKeepTheirOrder(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
@@ -370,7 +370,7 @@ func TestOwnersWaitForAcknowledgements(t *testing.T) {
 	})
 }
 
-// What is decided here costs what it did.
+// Routing adds no cost to ops that are executed locally.
 func TestLocalOpsAllocateNothing(t *testing.T) {
 	ownerCluster(t, 3, false, func(t *testing.T, s *ownerNet) {
 		x := s.nodes[0]

@@ -19,15 +19,14 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// ownerNet are engines with all their goroutines, and a network that a test decides
-// about.
+// ownerNet are engines with all their goroutines, and a network that a test controls.
 type ownerNet struct {
 	nodes []*ownerNode
 	wg    sync.WaitGroup
 	ctx   context.Context
 	stop  context.CancelFunc
-	// way says what becomes of a frame: the copies that arrive, each after how long.
-	// Those of one connection that take equally long keep their order.
+	// way returns the delay of each copy of a frame that arrives. Frames of one connection with
+	// equal delays keep their order.
 	way way
 	mu  sync.Mutex // guards way and rng
 	rng *rand.Rand
@@ -39,7 +38,7 @@ func fast(*ownerNode, *ownerNode, byte) []time.Duration {
 	return []time.Duration{200 * time.Microsecond}
 }
 
-// ways sets the way, and returns what it was.
+// ways sets the way, and returns the previous one.
 func (s *ownerNet) ways(w way) way {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +47,7 @@ func (s *ownerNet) ways(w way) way {
 	return was
 }
 
-// silence loses what one says of a kind, and returns what the way was.
+// silence drops a member's frames of one kind, and returns the previous way.
 func (s *ownerNet) silence(one *ownerNode, lost byte) way {
 	was := s.ways(fast)
 	s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
@@ -69,7 +68,7 @@ type ownerNode struct {
 	dead  atomic.Bool
 	mu    sync.Mutex
 	links map[ownerLink]chan ownerFrame // guarded by mu
-	down  map[int]bool                  // guarded by mu: whom it knows to be dead
+	down  map[int]bool                  // guarded by mu: the peers that it considers down
 	got   [framesEnd]atomic.Int64       // frames, by kind
 	// severed is the sum of the members to which connections were broken on purpose.
 	severed atomic.Uint64
@@ -112,10 +111,10 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 	}
 	for _, x := range s.nodes {
 		x.updateMembers()
-		s.wg.Go(x.tell)
+		s.wg.Go(x.flushLoop)
 		s.wg.Go(x.tick)
 	}
-	time.Sleep(1500 * time.Millisecond) // all have heard of all
+	time.Sleep(1500 * time.Millisecond) // all have exchanged digests
 	for _, x := range s.nodes {
 		if live := *x.owners.live.Load(); len(live) != n {
 			t.Fatalf("%d owners of %d members", len(live), n)
@@ -132,7 +131,7 @@ func (s *ownerNet) close() {
 	s.wg.Wait()
 }
 
-// ownerCluster runs test with n members, in a time of its own.
+// ownerCluster runs test with n members, in simulated time.
 func ownerCluster(t *testing.T, n int, causal bool, test func(t *testing.T, s *ownerNet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,7 +159,7 @@ func (x *ownerNode) updateMembers() {
 	x.core.setMembers(ms)
 }
 
-func (x *ownerNode) tell() {
+func (x *ownerNode) flushLoop() {
 	for {
 		select {
 		case <-x.stirs:
@@ -245,7 +244,7 @@ func (x *ownerNode) receive(from *ownerNode, kind byte, body []byte) {
 	}
 }
 
-// kill ends a member: its connections break at once, and all know a second later.
+// kill ends a member: its connections break at once, and its peers consider it down a second later.
 func (s *ownerNet) kill(at int) {
 	s.nodes[at].dead.Store(true)
 	for _, x := range s.nodes {
@@ -264,7 +263,7 @@ func (s *ownerNet) kill(at int) {
 	}
 }
 
-// submit has a Call carried out and waits for its end.
+// submit executes a Call and waits until it is complete.
 func (x *ownerNode) submit(timeout time.Duration, ops ...attune.Op) []attune.Result {
 	c := &attune.Call{Ctx: context.Background(), Ops: ops, Res: make([]attune.Result, len(ops))}
 	if timeout > 0 {

@@ -10,10 +10,10 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// TestOneWinnerFromTheFirstMoment: three that are new answer clients as soon as each of
-// them is ready, and a lock has one winner all the same, and no increment is lost. That holds
-// while they agree on who owns a key: on a machine that is so busy that one does not hear from
-// another for seconds, each may execute what it was asked, as in a partition.
+// TestOneWinnerFromTheFirstMoment: three new controllers serve clients as soon as each is ready;
+// still a lock has one winner, and no increment is lost. That holds while they agree on the owners:
+// on a machine so busy that digests are seconds late, each may execute its clients' ops itself, as
+// in a partition.
 func TestOneWinnerFromTheFirstMoment(t *testing.T) {
 	t.Parallel()
 	const keys, rounds = 100, 4
@@ -64,8 +64,8 @@ func TestOneWinnerFromTheFirstMoment(t *testing.T) {
 	}
 }
 
-// TestReadyWithoutAnAnswer: one whose others never agree with it serves all the same, and
-// so does one that finds nobody.
+// TestReadyWithoutAnAnswer: a controller serves even if its peers never agree on the owners, or if
+// it finds no peer.
 func TestReadyWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
 	g := openSites(t, 2, durable)
@@ -79,7 +79,7 @@ func TestReadyWithoutAnAnswer(t *testing.T) {
 	began := time.Now()
 	g.start(a)
 	if took := time.Since(began); took < knownAfter {
-		t.Errorf("with one that does not answer it took %v", took)
+		t.Errorf("with an unresponsive peer it took %v", took)
 	}
 	g.stop(a, b)
 	g.start(a)

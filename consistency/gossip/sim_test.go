@@ -15,10 +15,10 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// simBroken is what a simulation does wrong on purpose.
+// simBroken selects the bugs to inject into a simulation.
 type simBroken struct {
 	noDeps   bool // updates take effect as they come
-	earlyAck bool // a member says now and then it has what it dropped
+	earlyAck bool // a member sometimes acknowledges updates that it dropped
 }
 
 const (
@@ -27,7 +27,7 @@ const (
 	storyQuiet = 30 * time.Second
 )
 
-// story is a random run of a cluster, and what must be true of it.
+// story is a random run of a cluster, and its invariants.
 type story struct {
 	t   *testing.T
 	s   *simNet
@@ -38,8 +38,8 @@ type story struct {
 	hash   []attune.KeyHash
 	issued []map[replica.Mark]*storyWrite // by key
 	byMark map[simMark]*storyWrite
-	// safe is up to which seq the updates of an origin that crashed were held by
-	// somebody at every moment since.
+	// safe is up to which seq the updates of an origin that crashed were held by some member at
+	// every moment since.
 	safe   map[uint64]uint64
 	floors []attune.Version
 	bad    []string
@@ -51,11 +51,11 @@ type simMark struct {
 	mark replica.Mark
 }
 
-// storyWrite is a change that a client was told took effect.
+// storyWrite is an acknowledged change.
 type storyWrite struct {
 	origin, seq uint64
 	value       string
-	past        []replica.Mark // what its node had of each key when it was made
+	past        []replica.Mark // the state of each key on its node at that time
 }
 
 func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
@@ -65,7 +65,7 @@ func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
 		drift: 1e-4, detect: time.Duration(100+rng.IntN(2000)) * time.Millisecond,
 	}
 	if seed%8 == 0 {
-		c.nodes = 20 // more than everybody tells
+		c.nodes = 20 // more than a full mesh
 	}
 	if rng.IntN(2) == 0 {
 		c.loss, c.dup, c.reorder = 0.2*rng.Float64(), 0.1*rng.Float64(), 0.2*rng.Float64()
@@ -99,7 +99,7 @@ func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
 	return w
 }
 
-// attend has a core tell of every change from elsewhere as it takes effect.
+// attend observes every remote change that a core applies.
 func (w *story) attend(n *simNode) {
 	if w.b.noDeps {
 		n.core.causal = false
@@ -113,13 +113,13 @@ func (w *story) fault(format string, args ...any) {
 	}
 }
 
-// arrived checks that nothing is readable before what it depends on.
+// arrived checks that nothing is readable before its dependencies.
 func (w *story) arrived(n *simNode, c *attune.Change) {
 	i := slices.Index(w.hash, c.Key.Hash)
 	mark := replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Item.Version == c.Prior)
 	made := w.byMark[simMark{i, mark}]
 	if made == nil {
-		w.fault("%s has %x of %s, which nobody wrote", n.name, uint64(mark), w.keys[i])
+		w.fault("%s has %x of %s, which was never written", n.name, uint64(mark), w.keys[i])
 		return
 	}
 	if w.s.causal && n.core.synced {
@@ -127,7 +127,7 @@ func (w *story) arrived(n *simNode, c *attune.Change) {
 	}
 }
 
-// begins checks the same of all that one who begins to serve shows.
+// begins checks the same for all items of a member that begins to serve.
 func (w *story) begins(n *simNode) {
 	for i, h := range w.hash {
 		if made := w.issued[i][n.replica.MarkOf(h)]; made != nil && w.s.causal {
@@ -176,7 +176,7 @@ func (w *story) note(n *simNode, i int, mark replica.Mark, value string, past []
 		if !mark.Evicted() {
 			w.fault("two changes of %s are %x", w.keys[i], uint64(mark))
 		}
-		past = nil // which of both arrives cannot be told
+		past = nil // either of them may arrive
 	}
 	made := &storyWrite{n.id, n.core.own.seq, value, past}
 	w.byMark[simMark{i, mark}], w.issued[i][mark] = made, made
@@ -211,7 +211,7 @@ func (w *story) act() {
 	}
 }
 
-// crash ends a node, and notes what nobody has after it.
+// crash ends a node, and notes the updates that are lost with it.
 func (w *story) crash(slot int) {
 	gone := w.s.nodes[slot]
 	if gone.core == nil {
@@ -228,7 +228,7 @@ func (w *story) crash(slot int) {
 	}
 }
 
-// trouble is one thing that goes wrong, or right again.
+// trouble injects or heals one fault.
 func (w *story) trouble() {
 	slot := w.rng.IntN(len(w.s.nodes))
 	n := w.s.nodes[slot]
@@ -260,8 +260,8 @@ func (w *story) trouble() {
 	}
 }
 
-// tell runs the story and returns what was wrong with it.
-func (w *story) tell() []string {
+// play runs the story and returns the violations.
+func (w *story) play() []string {
 	s := w.s
 	s.run(time.Second)
 	for end := s.now + 20*time.Second; s.now < end; {
@@ -294,7 +294,7 @@ func (w *story) tell() []string {
 	return w.bad
 }
 
-// settle checks what a cluster that agrees has.
+// settle checks the data of a cluster that has converged.
 func (w *story) settle() {
 	n := w.s.nodes[0]
 	floor := attune.Version(0)
@@ -302,15 +302,15 @@ func (w *story) settle() {
 		floor = max(floor, f)
 	}
 	if f := n.replica.Floor(); f > floor {
-		w.fault("floor %x, which nobody set", uint64(f))
+		w.fault("floor %x, which was never set", uint64(f))
 	} else {
-		floor = f // of a flush that died with its node nobody knows
+		floor = f // a flush may have been lost with its node
 	}
 	for i, key := range w.keys {
 		has := n.replica.MarkOf(w.hash[i])
 		made := w.issued[i][has]
 		if has != 0 && made == nil {
-			w.fault("%s is %x, which nobody wrote", key, uint64(has))
+			w.fault("%s is %x, which was never written", key, uint64(has))
 			continue
 		}
 		for mark, m := range w.issued[i] {
@@ -338,8 +338,8 @@ func (w *story) settle() {
 	}
 }
 
-// simSeeds are few in a test of everything; ATTUNE_SIM_SEEDS=1000 is for a night,
-// ATTUNE_SIM_SEED=17 for one.
+// simSeeds are few by default; ATTUNE_SIM_SEEDS=1000 is for a nightly run, and ATTUNE_SIM_SEED=17
+// selects one.
 func simSeeds(t *testing.T, few int) []uint64 {
 	t.Helper()
 	number := func(name string) uint64 {
@@ -363,7 +363,7 @@ func TestSimStoriesEndWell(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, seed := range simSeeds(t, 8) {
 			t.Run(fmt.Sprintf("causal=%v/%d", causal, seed), func(t *testing.T) {
-				if bad := newStory(t, seed, causal, simBroken{}).tell(); len(bad) > 0 {
+				if bad := newStory(t, seed, causal, simBroken{}).play(); len(bad) > 0 {
 					t.Errorf("ATTUNE_SIM_SEED=%d:\n%s", seed, strings.Join(bad, "\n"))
 				}
 			})
@@ -371,7 +371,7 @@ func TestSimStoriesEndWell(t *testing.T) {
 	}
 }
 
-// TestSimStoriesCatch: a check that catches nothing is none.
+// TestSimStoriesCatch: the checks detect injected bugs.
 func TestSimStoriesCatch(t *testing.T) {
 	for name, b := range map[string]simBroken{
 		"dependencies ignored":           {noDeps: true},
@@ -379,7 +379,7 @@ func TestSimStoriesCatch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(20) {
-				if bad := newStory(t, seed+1, true, b).tell(); len(bad) > 0 {
+				if bad := newStory(t, seed+1, true, b).play(); len(bad) > 0 {
 					t.Logf("seed %d: %s", seed+1, bad[0])
 					return
 				}

@@ -22,7 +22,7 @@ func TestSimulatedClusterConverges(t *testing.T) {
 	}
 }
 
-// TestSimOneSeedOneRun is what makes a failure worth its seed.
+// TestSimOneSeedOneRun: a failure can be reproduced from its seed.
 func TestSimOneSeedOneRun(t *testing.T) {
 	run := func() uint64 {
 		s := newSimNet(simConfig{seed: 7, nodes: 20, delay: 5 * time.Millisecond, loss: 0.05, dup: 0.05, reorder: 0.05, causal: true})

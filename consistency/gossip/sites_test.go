@@ -166,8 +166,8 @@ func (s *site) close() {
 	}
 }
 
-// kill ends a site without a word to the others, and without sealing its journal:
-// what it finds when it comes back is what a process that was killed would.
+// kill ends a site without notifying its peers or sealing its journal: it restarts as after
+// SIGKILL.
 func (s *site) kill() {
 	s.t.Helper()
 	if s.o.DataDir != "" {
@@ -221,7 +221,7 @@ func (s *site) try(d time.Duration, ops ...attune.Op) []attune.Result {
 
 func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(attunetest.Patience/4, ops...) }
 
-// must has ops executed, each with a result like this.
+// must executes ops, and expects this status of each.
 func (s *site) must(want attune.Status, ops ...attune.Op) {
 	s.t.Helper()
 	for i, res := range s.do(ops...) {
@@ -245,7 +245,7 @@ func (s *site) get(key string) (attune.Item, error) {
 	return it, err
 }
 
-// has says what is wrong with the value of a key.
+// has returns an error unless a key has the value.
 func (s *site) has(key, value string) error {
 	if it, err := s.get(key); err != nil || string(it.Value) != value {
 		return fmt.Errorf("%s: %s = %.20q %w, want %.20q", s.o.Node, key, it.Value, cmp.Or(err, errors.New("and no error")), value)
@@ -261,7 +261,7 @@ func (g *sites) all(key, value string) {
 	}
 }
 
-// equal waits until all that are open are the same.
+// equal waits until all open sites have converged.
 func (g *sites) equal() {
 	g.t.Helper()
 	soon(g.t, func() error {
@@ -290,19 +290,19 @@ func soon(t testing.TB, cond func() error) {
 	t.Fatal(err)
 }
 
-// keeps waits until a site's store has a value.
+// keeps waits until a site's backend has a value.
 func (s *site) keeps(key, value string) {
 	s.t.Helper()
 	soon(s.t, func() error {
 		rec, err := s.backend.Get(context.Background(), s.key(key), nil)
 		if err != nil || string(rec.Value) != value {
-			return fmt.Errorf("the store of %s: %s=%q %v", s.o.Node, key, rec.Value, err)
+			return fmt.Errorf("the backend of %s: %s=%q %v", s.o.Node, key, rec.Value, err)
 		}
 		return nil
 	})
 }
 
-// loses has a site's store forget values, also those that are on their way there.
+// loses removes values from a site's backend, including those queued for it.
 func (s *site) loses(keys ...string) {
 	s.t.Helper()
 	for _, key := range keys {
@@ -316,7 +316,7 @@ func (s *site) loses(keys ...string) {
 	}
 }
 
-// cutOff cuts a site off from the others, and returns when it takes them for dead.
+// cutOff partitions a site from its peers, and returns when it considers them down.
 func (s *site) cutOff(others ...string) {
 	s.t.Helper()
 	if _, err := s.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: others}, cluster.MaxFault); err != nil {

@@ -32,14 +32,14 @@ func overServers(t *testing.T, n int, query string) (*node, []*attunetest.Memcac
 	return open(t, b, 0), servers
 }
 
-// As long as nothing happens to them, memcached servers lose nothing.
+// Without faults, memcached servers lose nothing.
 func TestSoakMemcached(t *testing.T) {
 	n, _ := overServers(t, 2, "?timeout=10s")
 	s := &soak{node: n}
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
 	}
-	s.tell()
+	s.report()
 	if gone := s.replica.Stats().Gone; gone != 0 {
 		t.Errorf("the bytes of %d items were lost", gone)
 	}
@@ -60,7 +60,7 @@ func TestSoakMemcachedWithFaults(t *testing.T) {
 				time.Sleep(rand.N(30 * time.Millisecond))
 				server.Start()
 			case 1:
-				// What clients send meanwhile is read when it goes on, given up or not.
+				// When it resumes it reads the requests sent meanwhile, including abandoned ones.
 				server.Pause()
 				time.Sleep(rand.N(100 * time.Millisecond))
 				server.Resume()
@@ -73,10 +73,10 @@ func TestSoakMemcachedWithFaults(t *testing.T) {
 		t.Fail()
 	}
 	wait.Wait()
-	s.tell()
+	s.report()
 	st := n.replica.Stats()
 	for late := time.Now().Add(10 * time.Second); st.Queued != 0 && time.Now().Before(late); st = n.replica.Stats() {
-		time.Sleep(10 * time.Millisecond) // what was given up is still on its way to the servers
+		time.Sleep(10 * time.Millisecond) // abandoned requests are still in transit to the servers
 	}
 	if st.Gone == 0 || st.Queued != 0 {
 		t.Errorf("%+v", st)
@@ -93,8 +93,7 @@ func TestSoakMemcachedWithFaults(t *testing.T) {
 	}
 }
 
-// meddle is somebody else with access to the servers, who does to the items of
-// the soak what one would rather not see.
+// meddle is another program with access to the servers, which tampers with the items of the soak.
 func (s *soak) meddle(servers []*attunetest.Memcached, end time.Time) {
 	var old *memcache.Item
 	for time.Now().Before(end) {
@@ -102,7 +101,7 @@ func (s *soak) meddle(servers []*attunetest.Memcached, end time.Time) {
 		c := memcache.New(servers[rand.N(len(servers))].Addr)
 		c.Timeout = 20 * time.Millisecond
 		key := s.text(rand.N(soakKeys))
-		// Errors are the servers': they are being mistreated.
+		// Errors come from the faults injected into the servers.
 		switch rand.N(8) {
 		case 0:
 			_ = c.FlushAll()
@@ -116,7 +115,7 @@ func (s *soak) meddle(servers []*attunetest.Memcached, end time.Time) {
 			if item, err := c.Get(key); err == nil {
 				old = item
 			}
-		case 6, 7: // as if the server came back with what it held a while ago
+		case 6, 7: // as if the server restarted with old data
 			if old != nil {
 				_ = c.Set(old)
 			}

@@ -12,15 +12,15 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// asked is one command on one key, in terms of the numbers that are its values:
-// each is written once, so it says which write a read saw. 0 is no item.
+// asked is one command on one key, in terms of the numbers that are its values: each is written
+// once, so it identifies the write that a read saw. 0 is no item.
 type asked struct {
 	verb    attune.Verb
 	value   int64 // Set, Add, Replace: what is written
 	compare int64 // Set: the value whose unique was given; 0 for no cas
 }
 
-// answered is what came back: with Hit and Counted, the value.
+// answered is the response: with Hit and Counted, the value.
 type answered struct {
 	status attune.Status
 	value  int64
@@ -52,8 +52,8 @@ func register(lossy bool) porcupine.Model {
 	}).ToModel()
 }
 
-// step returns the values that a key which has value may have once in was
-// answered with out; none if that is no answer to give.
+// step returns the values that a key which has value may have once in was answered with out; none
+// if that response is invalid.
 func step(value int64, in asked, out answered) []int64 {
 	works := in.works(value)
 	becomes := map[attune.Verb]int64{attune.Incr: value + 1, attune.Delete: 0, attune.Flush: 0, attune.Touch: value, attune.Get: value}
@@ -62,7 +62,7 @@ func step(value int64, in asked, out answered) []int64 {
 		next = in.value
 	}
 	switch out.status {
-	case attune.Failed, attune.OutOfMemory: // it happened or not, and may have cost the item
+	case attune.Failed, attune.OutOfMemory: // outcome unknown, and the item may be lost
 		if !works {
 			next = value
 		}
@@ -91,7 +91,7 @@ func step(value int64, in asked, out answered) []int64 {
 	return nil
 }
 
-// works reports whether in does what it says to a key that has value.
+// works reports whether in succeeds on a key that has value.
 func (in asked) works(value int64) bool {
 	switch in.verb {
 	case attune.Set:
@@ -105,7 +105,7 @@ func (in asked) works(value int64) bool {
 	}
 }
 
-// check reports whether h is linearizable, and if not, tells it.
+// check reports whether h is linearizable, and logs it if not.
 func check(t testing.TB, key string, h history, lossy bool) bool {
 	t.Helper()
 	switch porcupine.CheckOperationsTimeout(register(lossy), h, 20*time.Second) {
@@ -125,7 +125,7 @@ func check(t testing.TB, key string, h history, lossy bool) bool {
 	return false
 }
 
-// A checker is worth what it rejects.
+// The checker must reject invalid histories.
 func TestRegister(t *testing.T) {
 	at := int64(0)
 	then := func(in asked, out answered) porcupine.Operation {

@@ -37,7 +37,7 @@ func soakTime(t *testing.T) time.Duration {
 const (
 	soakClients = 8
 	soakKeys    = 4
-	soakOps     = 80 // of a client in a round; what is longer takes long to check
+	soakOps     = 80 // of a client in a round; longer histories are slow to check
 )
 
 // soak has clients do everything at once to a few keys, in rounds with keys of
@@ -45,7 +45,7 @@ const (
 type soak struct {
 	*node
 	lossy bool
-	// hurry has a context end now and then before its op does.
+	// hurry sometimes cancels a context before its op ends.
 	hurry bool
 	// distort, if set, changes what reads show: a bug to be found.
 	distort func(key string, it *attune.Item)
@@ -87,8 +87,8 @@ func (s *soak) run(end time.Time) (ok bool) {
 	return true
 }
 
-// tell logs what the soak consisted of, and fails if it missed something.
-func (s *soak) tell() {
+// report logs the coverage of the soak, and fails if that is incomplete.
+func (s *soak) report() {
 	var b strings.Builder
 	for verb := range s.ops {
 		c := &s.ops[verb]
@@ -262,7 +262,7 @@ func TestSoakEmbedded(t *testing.T) {
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
 	}
-	s.tell()
+	s.report()
 }
 
 // Under a memory limit items get lost, and nothing else happens.
@@ -287,13 +287,13 @@ func TestSoakEmbeddedFull(t *testing.T) {
 	}
 	close(stop)
 	wait.Wait()
-	s.tell()
+	s.report()
 	if n.replica.Stats().Evicted == 0 {
 		t.Error("nothing was evicted")
 	}
 }
 
-// A backend elsewhere that takes its time loses nothing.
+// A slow external backend loses nothing.
 func TestSoakSlowBackend(t *testing.T) {
 	f := newRemote()
 	f.delay = 100 * time.Microsecond
@@ -301,14 +301,14 @@ func TestSoakSlowBackend(t *testing.T) {
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
 	}
-	s.tell()
+	s.report()
 	if st := s.replica.Stats(); st.Gone != 0 || st.Queued != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// late is a backend that fails now and then, and does what it was asked later,
-// as a server does that was not heard from in time.
+// late is a backend that sometimes fails a request and executes it later, like a server after a
+// timeout.
 type late struct {
 	*remote
 	wait sync.WaitGroup
@@ -342,7 +342,7 @@ func (f *late) Close() error {
 	return nil
 }
 
-// What a backend does late costs items, and never brings back an old value.
+// Requests that a backend executes late may lose items, but never restore an old value.
 func TestSoakLateBackend(t *testing.T) {
 	f := &late{remote: newRemote()}
 	f.delay = 200 * time.Microsecond
@@ -350,17 +350,18 @@ func TestSoakLateBackend(t *testing.T) {
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
 	}
-	s.tell()
-	// What the backend rejected, and the engine evicted then, is dropped with the next retry.
+	s.report()
+	// A value that the backend rejected, and the engine then evicted, is dropped with the next
+	// retry.
 	attunetest.Eventually(t, "nothing is queued", func() bool { return s.replica.Stats().Queued == 0 })
 	if st := s.replica.Stats(); st.Gone == 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// The soak finds an engine that now and then shows the value before the newest.
+// The soak detects an engine with occasional stale reads.
 func TestSoakSeesStaleReads(t *testing.T) {
-	quiet := &told{TB: t}
+	quiet := &muted{TB: t}
 	n := open(t, embedded(t), 0)
 	n.t = quiet
 	var mu sync.Mutex
@@ -374,17 +375,17 @@ func TestSoakSeesStaleReads(t *testing.T) {
 		}
 	}}
 	if s.run(time.Now().Add(20 * time.Second)) {
-		t.Error("nobody noticed stale reads")
+		t.Error("stale reads were not detected")
 	}
 	if quiet.logged == 0 {
-		t.Error("the history is not told")
+		t.Error("the history was not logged")
 	}
 }
 
-// told keeps to itself what is expected to go wrong.
-type told struct {
+// muted suppresses the log of expected failures.
+type muted struct {
 	testing.TB
 	logged int
 }
 
-func (q *told) Logf(string, ...any) { q.logged++ }
+func (q *muted) Logf(string, ...any) { q.logged++ }

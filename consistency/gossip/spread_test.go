@@ -57,7 +57,7 @@ func TestRingIsBounded(t *testing.T) {
 	if r.next()-r.first != 1 {
 		t.Error("others are kept beyond the limit")
 	}
-	// What is not in the journal yet is kept, whatever it takes.
+	// Updates that are not in the journal yet are kept, even beyond the limit.
 	r.keep = r.next()
 	for seq := uint64(3003); seq < 3103; seq++ {
 		r.add(update{origin: 1, seq: seq, data: bytesOf(100)})
@@ -71,8 +71,8 @@ func TestRingIsBounded(t *testing.T) {
 	}
 }
 
-// TestTheRingKeepsWhatItIsGiven: small updates and large ones, in any order; it changes
-// none that it was given, and what is dropped takes no memory.
+// TestTheRingKeepsWhatItIsGiven: small updates and large ones, in any order; it changes none that
+// it was given, and dropped ones take no memory.
 func TestTheRingKeepsWhatItIsGiven(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	sizes := []int{0, 1, 100, 3000, ringOwn - 1, ringOwn, chunkSize, 2 * chunkSize}
@@ -109,7 +109,7 @@ func TestTheRingKeepsWhatItIsGiven(t *testing.T) {
 	}
 }
 
-// madeBy is a change of an origin that is nobody here, encoded.
+// madeBy is a change of an origin that is no member, encoded.
 func madeBy(origin, seq uint64, key, value string, deps ...dependency) update {
 	c := attune.Change{Key: attune.Key{Text: []byte(key)}, Item: attune.Item{Value: []byte(value), Size: len(value)}, Prior: attune.AnyVersion}
 	c.Stamp(versionAt(simEpoch) + attune.Version(seq))
@@ -163,7 +163,7 @@ func TestSimTheRingKeepsNoFrames(t *testing.T) {
 	})
 }
 
-// TestSimBehindTheRing: who lacks more than anybody keeps takes it over.
+// TestSimBehindTheRing: a member that lacks more than any ring holds reconciles.
 func TestSimBehindTheRing(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal})
@@ -182,10 +182,10 @@ func TestSimBehindTheRing(t *testing.T) {
 			t.Fatal("they do not agree")
 		}
 		if took := s.now - healed; took > lagFor/2 {
-			t.Errorf("%v until they agree: that nobody keeps what is missing can be told at once", took)
+			t.Errorf("%v until they agree: updates that are in no ring should be detected at once", took)
 		}
 		if s.nodes[2].core.reconciles == 0 {
-			t.Error("and nothing was taken over: what did this test?")
+			t.Error("nothing was reconciled: nothing is tested")
 		}
 		if d := arrives(t, s, "after", nil, s.nodes[0], s.nodes[1:]...); d > 20*time.Millisecond {
 			t.Errorf("the next change took %v", d)
@@ -193,8 +193,8 @@ func TestSimBehindTheRing(t *testing.T) {
 	})
 }
 
-// TestSimRelayWhileTheDirectWayIsCut: within about a second of the cut changes come by
-// way of a third, and then as fast as ever, for as long as it lasts.
+// TestSimRelayWhileTheDirectWayIsCut: within about a second of the partition a third member relays
+// changes, at the usual speed, for as long as it lasts.
 func TestSimRelayWhileTheDirectWayIsCut(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		for name, blocked := range map[string]func(from, to int) bool{
@@ -262,7 +262,7 @@ func TestSimHeldBackIsBounded(t *testing.T) {
 	}
 }
 
-// TestSimDigestsAreLost: a peer that missed some asks for all of it.
+// TestSimDigestsAreLost: a peer that missed some asks for a full one.
 func TestSimDigestsAreLost(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	s.run(time.Second)
@@ -275,7 +275,7 @@ func TestSimDigestsAreLost(t *testing.T) {
 		return n == a && kind == frameDigest && lost
 	}
 	a.set("k", nil)
-	s.run(200 * time.Millisecond) // b has told, once
+	s.run(200 * time.Millisecond) // b has sent one digest
 	if a.core.peers[b.id].vv[a.id].seq != 0 {
 		t.Fatal("a digest came through")
 	}
@@ -284,7 +284,7 @@ func TestSimDigestsAreLost(t *testing.T) {
 	if p := a.core.peers[b.id]; p.vv[a.id].seq != 1 || p.hash != p.reportedHash || p.hash != a.core.hash || fulls != 1 {
 		t.Errorf("%+v after %d questions", p, fulls)
 	}
-	// Whatever came to be wrong.
+	// A corrupted copy of the peer's vector is repaired, too.
 	p := a.core.peers[b.id]
 	p.vv[99], p.hash = peerAck{seq: 9}, p.hash^mix(99, 9)
 	s.run(2 * idleEvery)
@@ -298,8 +298,8 @@ func TestSimDigestsAreLost(t *testing.T) {
 	}
 }
 
-// TestSimResendingIsCautious: a peer that takes nothing is sent all of it again once, and
-// then no more than the beginning; when it takes that, the rest follows at once.
+// TestSimResendingIsCautious: a peer that acknowledges nothing is sent all updates again once, and
+// then only the first frame; when it acknowledges that, the rest follows at once.
 func TestSimResendingIsCautious(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2})
 	s.run(time.Second)
@@ -332,8 +332,8 @@ func TestSimResendingIsCautious(t *testing.T) {
 	}
 }
 
-// TestSimResendingWhereMostIsLost: how long it was bad does not matter once it is not,
-// though there always is something new, so that nobody reconciles.
+// TestSimResendingWhereMostIsLost: the time to recover does not depend on how long the loss lasted,
+// although continuous writes prevent reconciliation.
 func TestSimResendingWhereMostIsLost(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		var worst time.Duration
@@ -364,7 +364,7 @@ func TestSimResendingWhereMostIsLost(t *testing.T) {
 		}
 		t.Log("at most", worst)
 		if worst > 2*stuckAfter {
-			t.Errorf("what was written while most was lost came up to %v after", worst)
+			t.Errorf("writes made during the loss arrived up to %v after it", worst)
 		}
 	})
 }
@@ -379,8 +379,7 @@ func (w *fullWorld) send(to uint64, class cluster.Class, kind byte, body []byte)
 	return !w.full && w.simNode.send(to, class, kind, body)
 }
 
-// TestSimQueuesAreFull: what could not be sent is sent later, though nothing is written
-// any more.
+// TestSimQueuesAreFull: updates that could not be sent are sent later, even without further writes.
 func TestSimQueuesAreFull(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	s.run(time.Second)
@@ -396,8 +395,8 @@ func TestSimQueuesAreFull(t *testing.T) {
 	}
 }
 
-// TestSimNodeBitsAreDistinct: two members whose clocks could issue one version for two
-// changes part, whoever came first, and also if they came together.
+// TestSimNodeBitsAreDistinct: two members whose clocks could issue the same version choose
+// different node bits, whether they join in either order or together.
 func TestSimNodeBitsAreDistinct(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 5})
 	for _, together := range []bool{false, true} {
@@ -474,8 +473,8 @@ func TestSimSkewedMayNotWrite(t *testing.T) {
 }
 
 // TestSimPausedMachine: monotonic time stands still while it is paused. Soon afterwards the
-// controller has the time of the others, and writes again. One of a pair has it if its wall
-// clock was set, too.
+// controller has the time of its peers, and writes again. One of a pair has it if its wall clock
+// was set, too.
 func TestSimPausedMachine(t *testing.T) {
 	for nodes, pause := range map[int]time.Duration{2: time.Hour, 3: 6 * time.Second, 4: time.Hour} {
 		s := newSimNet(simConfig{seed: 1, nodes: nodes})
@@ -501,7 +500,7 @@ func TestSimPausedMachine(t *testing.T) {
 	}
 }
 
-// TestSimMostClocksJumpAhead: the one that was right goes with them, and back.
+// TestSimMostClocksJumpAhead: the correct clock follows them ahead, and back.
 func TestSimMostClocksJumpAhead(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	for _, skew := range []time.Duration{time.Hour, 0} {
@@ -515,7 +514,7 @@ func TestSimMostClocksJumpAhead(t *testing.T) {
 	}
 }
 
-// loneCore is one of which nobody hears.
+// loneCore is a core whose frames are discarded.
 func loneCore(t testing.TB) (*core, *replica.Replica) {
 	b := embedded(t)
 	t.Cleanup(func() { b.Close() })
@@ -534,7 +533,7 @@ func fuzzCore(causal bool) *core {
 	return k
 }
 
-// checkCore checks what must hold whatever came.
+// checkCore checks the invariants that hold after any input.
 func checkCore(t *testing.T, k *core) {
 	t.Helper()
 	if k.held.bytes > heldBytes || k.held.count() == 0 && k.held.bytes != 0 {
@@ -598,8 +597,7 @@ func FuzzDigest(f *testing.F) {
 	})
 }
 
-// TestSimLateDigestsAreNoSkew: on a busy machine they wait for seconds, and it is not the
-// clocks that are off.
+// TestSimLateDigestsAreNoSkew: a busy machine delays digests by seconds, which is not clock skew.
 func TestSimLateDigestsAreNoSkew(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 3})
 	s.run(2 * time.Second)
@@ -621,8 +619,8 @@ func TestSimLateDigestsAreNoSkew(t *testing.T) {
 	}
 }
 
-// TestSimAcknowledgedByAllOfMany: also by those that are no neighbours, who mostly tell this
-// member nothing.
+// TestSimAcknowledgedByAllOfMany: also by those that are no neighbours, which normally send this
+// member no digests.
 func TestSimAcknowledgedByAllOfMany(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: fullMesh + 8})
 	a := s.nodes[0]
@@ -632,7 +630,7 @@ func TestSimAcknowledgedByAllOfMany(t *testing.T) {
 		v := a.set("k", bytesOf(i+1))
 		acked := false
 		if !a.core.await(&attune.Call{Done: func() { acked = true }}) {
-			t.Fatal("nobody is waited for")
+			t.Fatal("the write does not wait for acknowledgements")
 		}
 		if !s.until(time.Second, time.Millisecond, func() bool { return acked }) {
 			t.Fatalf("change %d is not acknowledged: %d", i, a.core.confirmed())

@@ -55,7 +55,7 @@ func TestVerbs(t *testing.T) {
 	})
 }
 
-// What is set is what is shown, also where the Result describes a write.
+// A Result has the value that was set, also if it describes a write.
 func TestResultDescribesTheItem(t *testing.T) {
 	backends(t, func(t *testing.T, backend kvadapter.Backend) {
 		n := open(t, backend, 0)
@@ -106,7 +106,7 @@ func TestABatchWaitsTogether(t *testing.T) {
 		ops = append(ops, n.op(attune.Set, fmt.Sprint(i), "v"))
 	}
 	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
-	for i := range ops { // what they are decided on must be read
+	for i := range ops { // their current values must be read
 		ops[i].Verb = attune.Append
 	}
 	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
@@ -141,7 +141,7 @@ func TestIncrIsExact(t *testing.T) {
 	})
 }
 
-// Of all who compare with the same unique exactly one wins.
+// Of all cas commands with the same unique, exactly one succeeds.
 func TestCASHasOneWinner(t *testing.T) {
 	backends(t, func(t *testing.T, backend kvadapter.Backend) {
 		n := open(t, backend, 0)
@@ -170,8 +170,8 @@ func TestCASHasOneWinner(t *testing.T) {
 	})
 }
 
-// Readers and writers of every kind at once: values are never mixed up, and
-// what was acknowledged last is what is read.
+// Readers and writers of every kind at once: values are never mixed up, and reads return the last
+// acknowledged write.
 func TestConcurrentVerbs(t *testing.T) {
 	backends(t, func(t *testing.T, backend kvadapter.Backend) {
 		n := open(t, backend, 0)
@@ -210,8 +210,7 @@ func TestBackendThatFails(t *testing.T) {
 	n.set("k", "old")
 	f.err = fmt.Errorf("backend 127.0.0.1:1: %w", kvadapter.ErrUnavailable)
 
-	// A write fails, and the value it was to replace is not served any more:
-	// it may have happened.
+	// After a write of unknown outcome, the value that it was to replace is not served any more.
 	res := n.set("k", "new")
 	n.wantStatus(res, attune.Failed)
 	if !errors.Is(res.Err, kvadapter.ErrUnavailable) {
@@ -274,7 +273,7 @@ func TestWriteHonoursItsContext(t *testing.T) {
 	}
 	n.wantMiss("k")
 
-	// What is not begun costs nothing: the old value stays.
+	// A write that has not begun leaves the old value.
 	n.set("k", "old")
 	n.run(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
 	n.wantStatus(res[0], attune.Failed)
@@ -298,8 +297,7 @@ func TestASetOvertakenGoesAgain(t *testing.T) {
 	n.want("k", "set")
 }
 
-// The limit holds while items of all sizes come and go, and what was just
-// acknowledged is there.
+// The limit holds while items of all sizes come and go, and the last acknowledged one is present.
 func TestMemoryLimitHolds(t *testing.T) {
 	limit := 8 << 20
 	if raceEnabled {
@@ -335,9 +333,9 @@ func TestItemThatCannotFit(t *testing.T) {
 	res := n.do(attune.Op{Verb: attune.Set, Key: n.key("k"), Value: make([]byte, limit+1)})
 	n.wantStatus(res, attune.OutOfMemory)
 	n.wantMiss("k")
-	n.want("other", "v") // nobody made room for what cannot fit
+	n.want("other", "v") // nothing was evicted for an item that cannot fit
 
-	// The value fits, but not with what the index needs.
+	// The value fits, but not with its index entry.
 	res = n.do(attune.Op{Verb: attune.Set, Key: n.key("k"), Value: make([]byte, limit-100)})
 	n.wantStatus(res, attune.OutOfMemory)
 	n.wantMiss("k")

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// fleet is what the controllers of a simulated cluster do.
+// fleet simulates the controllers of a cluster.
 type fleet struct {
 	cs     []Controller
 	filled map[replica]bool // those that have the data
@@ -32,7 +32,7 @@ func (f *fleet) stateOf(shard int, s Seat) State {
 	return Absent
 }
 
-// fill has all replicas copied that can be, and those end that were given up.
+// fill completes all possible copies of replicas, and ends those that were given up.
 func (f *fleet) fill(m *Map) {
 	clear(f.filled)
 	for i := range m.Shards {
@@ -60,7 +60,7 @@ func (f *fleet) settle(t *testing.T, m *Map) (*Map, int) {
 		m = next
 		f.fill(m)
 	}
-	t.Fatal("it never comes to rest")
+	t.Fatal("the map does not converge")
 	return nil, 0
 }
 
@@ -107,7 +107,7 @@ func (f *fleet) check(m *Map) error {
 	return nil
 }
 
-// Whatever happens to the controllers, the bounds hold once the map has come to rest, and a replica
+// Whatever happens to the controllers, the bounds hold once the map has converged, and a replica
 // that was given up never returns under its id.
 func TestBounds(t *testing.T) {
 	for seed := range uint64(200) {
@@ -188,7 +188,7 @@ func TestNoMoreMovesThanTheExcess(t *testing.T) {
 	if err := f.check(m); err != nil || moves != 32 {
 		t.Errorf("%d replicas of 192 moved to the sixth controller, %v", moves, err)
 	}
-	// One that is away for a while keeps its replicas.
+	// A controller that is briefly absent keeps its replicas.
 	f.cs[0].Alive, f.cs[0].Takes = false, false
 	if next := m.Next(f.cs, f.stateOf, 0); next != m {
 		t.Error("an absence changed the map")
@@ -227,7 +227,7 @@ func TestOneThingAtATime(t *testing.T) {
 	}
 }
 
-// A shard whose data is nowhere any more begins anew; one that may have it somewhere does not.
+// A shard whose data is certainly lost restarts empty; one whose data may still exist does not.
 func TestLostShards(t *testing.T) {
 	for _, kept := range []bool{false, true} {
 		f := &fleet{filled: make(map[replica]bool)}

@@ -30,7 +30,7 @@ func TestQuantiles(t *testing.T) {
 			rank := max(int(q*float64(len(all))+.999999), 1)
 			exact := float64(all[rank-1])
 			if got := 1000 * float64(l.quantile(q)); got < exact/2.01 || got > exact*2.01 {
-				t.Fatalf("seed %d: the %v quantile of %d is %v us, the histogram says %v", seed, q, len(all), exact, got)
+				t.Fatalf("seed %d: the %v quantile of %d is %v us, the histogram has %v", seed, q, len(all), exact, got)
 			}
 		}
 	}
@@ -38,7 +38,7 @@ func TestQuantiles(t *testing.T) {
 		t.Errorf("nothing was counted, and half of it took %v", got)
 	}
 	var l Latencies
-	l[kvadapter.LatencyBuckets-1] = 1 // it took longer than can be told
+	l[kvadapter.LatencyBuckets-1] = 1 // beyond the range of the histogram
 	if got := l.quantile(.99); got != figure(1<<(kvadapter.LatencyBuckets-2))/1000 {
 		t.Errorf("beyond the last bucket: %v ms", got)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// Before there is an engine, the routes that need one say what the start waits for.
+// Before there is an engine, the routes that need one report what the start waits for.
 func TestRoutesWithoutAnEngine(t *testing.T) {
 	a, f := start(t, consistency.Eventual)
 	f.shards, f.ready = nil, errors.New("looking for peers")

@@ -59,7 +59,7 @@ func TestWebFiles(t *testing.T) {
 	}
 }
 
-// A view is a fraction of itself on its way, for who can read that.
+// A view is compressed to a fraction of its size, for clients that accept that.
 func TestViewsAreCompressed(t *testing.T) {
 	a, _ := start(t, consistency.Eventual)
 	url := serve(t, a)
@@ -77,7 +77,7 @@ func TestViewsAreCompressed(t *testing.T) {
 				t.Fatal(err)
 			}
 			req.Close = true
-			req.Header.Set("Accept-Encoding", accepts) // set here, so nobody unpacks it
+			req.Header.Set("Accept-Encoding", accepts) // set here, so the transport does not decompress it
 			resp, err := http.DefaultClient.Do(req)
 			if err != nil {
 				t.Fatal(err)
@@ -174,7 +174,7 @@ func TestAdminOf(t *testing.T) {
 	}
 }
 
-// Many who look cost what one does.
+// Many viewers cost as much as one.
 func TestClusterViewIsShared(t *testing.T) {
 	a, _ := start(t, consistency.Eventual)
 	p := newPeerViews(a)

@@ -41,7 +41,7 @@ func TestReplicated(t *testing.T) {
 		{"two orders of one key", begin().set(1, "a;", 1).set(2, "b;", 2).get(3, "a;", 1).get(3, "b;", 2).get(4, "b;", 2).get(4, "a;", 1), false, false},
 		{"a write under what it knows", begin().set(1, "a;", 5).get(2, "a;", 5).set(2, "b;", 3), false, false},
 		{"a write under what it knows from another key", begin().set(1, "a;", 5).on("x").set(1, "b;", 6).on("y").get(2, "b;", 6).on("y").set(2, "c;", 3).on("x"), false, true},
-		{"a value that nobody wrote", begin().set(1, "a;", 1).get(2, "c;", 2), false, false},
+		{"a value that was never written", begin().set(1, "a;", 1).get(2, "c;", 2), false, false},
 		{"a value of another key", begin().set(1, "a;", 1).on("x").get(2, "a;", 1).on("y"), false, false},
 		{"a value that was refused", add(begin().set(1, "a;", 1), 2, "b;", Outcome{Status: NotStored}).get(3, "b;", 2), false, false},
 		{"a value before it was written", begin().get(1, "a;", 1).set(2, "a;", 1), false, false},
@@ -49,7 +49,7 @@ func TestReplicated(t *testing.T) {
 		{"garbage behind a value", begin().set(1, "a;", 1).get(2, "a;x", 0), false, false},
 		{"two values of a version", begin().set(1, "a;", 1).unknown(2, "b;").get(3, "b;", 1), false, false},
 		{"two versions of a value", begin().set(1, "a;", 1).get(3, "a;", 2), false, false},
-		{"two versions of a value nobody told", begin().set(1, "a;", 0).get(2, "a;", 1).get(3, "a;", 2), false, false},
+		{"two versions of an unacknowledged value", begin().set(1, "a;", 0).get(2, "a;", 1).get(3, "a;", 2), false, false},
 		{"two writes of a version", begin().set(1, "a;", 1).set(2, "b;", 1), false, false},
 		{"an unknown write that happened", begin().unknown(2, "b;").get(3, "b;", 2).set(3, "c;", 3), true, true},
 		{"an unknown write that happened, and went", begin().unknown(2, "b;").get(3, "b;", 2).miss(3), false, false},
@@ -73,19 +73,19 @@ func TestReplicated(t *testing.T) {
 		{"a cas", begin().set(1, "a;", 1).get(2, "a;", 1).cas(2, "b;", 1, Stored, 2).get(1, "b;", 2), true, true},
 		{"a cas of less than one knows", begin().set(1, "a;", 1).set(1, "b;", 2).cas(1, "c;", 1, Stored, 3), false, false},
 		{"a cas of what one knows to be deleted", begin().set(1, "a;", 1).del(1, Deleted).cas(1, "c;", 1, Stored, 3), false, false},
-		{"what the one who is compared with knew", begin().set(1, "a;", 1).on("x").set(1, "b;", 2).on("y").cas(2, "c;", 2, Stored, 3).on("y").miss(2).on("x"), false, true},
+		{"dependencies of the compared version", begin().set(1, "a;", 1).on("x").set(1, "b;", 2).on("y").cas(2, "c;", 2, Stored, 3).on("y").miss(2).on("x"), false, true},
 		{"two cas of one version, apart", begin().set(1, "a;", 1).cas(1, "b;", 1, Stored, 2).cas(2, "c;", 1, Stored, 3), true, true},
 		{"an append", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored, Version: 2}).get(3, "a;b;", 2), true, true},
 		{"half an append", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored, Version: 2}).get(3, "b;", 2), false, false},
-		{"half an append nobody told", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored}).get(3, "b;", 2), false, false},
+		{"half of an unacknowledged append", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored}).get(3, "b;", 2), false, false},
 		{"an append under another version", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored, Version: 2}).get(3, "a;b;", 3), false, false},
 		{"a prepend without a version", begin().set(1, "a;", 1).at(2, Op{Kind: Prepend, Value: "b;"}, Outcome{Status: Stored}).get(3, "b;a;", 2), true, true},
-		{"what the one who appended knew", begin().set(1, "x;", 1).on("x").set(1, "a;", 2).at(1, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored, Version: 3}).
+		{"dependencies of an append", begin().set(1, "x;", 1).on("x").set(1, "a;", 2).at(1, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored, Version: 3}).
 			get(3, "a;b;", 3).miss(3).on("x"), false, true},
 		{"a counter", begin().set(1, "5", 1).incr(2, 6, 2).get(2, "6", 2), true, true},
 		{"a counter that shows another number", begin().set(1, "5", 1).incr(2, 6, 2).get(2, "7", 2), false, false},
-		{"a counter of a version nobody made", begin().set(1, "5", 1).incr(2, 6, 2).get(3, "7", 3), false, false},
-		{"a counter of a version nobody was told", begin().set(1, "5", 1).incr(2, 6, 0).get(3, "6", 3), true, true},
+		{"a counter of a version that was never written", begin().set(1, "5", 1).incr(2, 6, 2).get(3, "7", 3), false, false},
+		{"a counter of a version that was never returned", begin().set(1, "5", 1).incr(2, 6, 0).get(3, "6", 3), true, true},
 		{"a flush", flush(begin().set(1, "a;", 1), 1).miss(1).get(2, "a;", 1).miss(2), true, true},
 		{"what one flushed", flush(begin().set(1, "a;", 1), 1).get(1, "a;", 1), false, false},
 		{"an answer that is none", begin().at(1, Op{}, Outcome{Status: Broken, Value: "STORED"}), false, false},
@@ -136,12 +136,12 @@ func TestRules(t *testing.T) {
 	}
 	h = begin().set(1, "a;", 1).miss(1).get(1, "a;", 1).h
 	if err := Causal(h, Rules{Lossy: true}); err == nil {
-		t.Error("what was lost is back unnoticed")
+		t.Error("a lost write reappeared undetected")
 	}
 }
 
 // The error has the path of dependencies between the two commands.
-func TestCausalViolationIsTold(t *testing.T) {
+func TestCausalViolationIsReported(t *testing.T) {
 	s := begin().set(9, "z;", 1).on("other").set(1, "a;", 1).on("x").set(1, "b;", 2).on("y").
 		get(2, "b;", 2).on("y").set(2, "c;", 3).on("z").get(3, "c;", 3).on("z").miss(3).on("x")
 	err := Causal(s.h, Rules{})
@@ -158,7 +158,7 @@ func TestCausalViolationIsTold(t *testing.T) {
 		at += i
 	}
 	if strings.Contains(err.Error(), "other") {
-		t.Errorf("it tells what has nothing to do with it: %v", err)
+		t.Errorf("the error names unrelated commands: %v", err)
 	}
 }
 
@@ -178,10 +178,10 @@ func TestCircle(t *testing.T) {
 
 func TestConnectionsAreInOrder(t *testing.T) {
 	if err := Causal(begin().unknown(1, "a;").miss(1).h, Rules{}); err == nil {
-		t.Error("a connection goes on though it was not answered")
+		t.Error("reuse of a connection after a missing response was not detected")
 	}
 	if err := Causal(begin().set(1, "a;", 1).set(2, "a;", 2).h, Rules{}); err == nil {
-		t.Error("two writers of one value cannot be told apart")
+		t.Error("two writers of one value are ambiguous")
 	}
 }
 

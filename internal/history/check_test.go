@@ -84,7 +84,7 @@ func TestCheckers(t *testing.T) {
 		{"going back between clients", begin().set(1, "a;", 1).unknown(2, "b;").get(3, "b;", 2).get(4, "a;", 1), false, false, true},
 		{"an unknown write that happens late", begin().unknown(2, "b;").set(1, "a;", 1).get(3, "a;", 1).get(3, "b;", 2), true, true, true},
 		{"an unknown write that never happens", begin().set(1, "a;", 1).unknown(2, "b;").get(3, "a;", 1), true, true, true},
-		{"a value that nobody wrote", begin().set(1, "a;", 1).get(2, "c;", 2), false, true, false},
+		{"a value that was never written", begin().set(1, "a;", 1).get(2, "c;", 2), false, true, false},
 		{"a version of two values", begin().set(1, "a;", 1).unknown(2, "b;").get(3, "b;", 1).get(4, "a;", 1), false, false, false},
 		{"a lost write", begin().set(1, "a;", 1).miss(2), false, false, true},
 		{"a lost write of one's own", begin().set(1, "a;", 1).miss(1), false, false, false},
@@ -151,7 +151,7 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-func TestViolationIsToldAndDrawn(t *testing.T) {
+func TestViolationIsReportedAndDrawn(t *testing.T) {
 	dir := t.TempDir()
 	s := begin()
 	for i := range 50 {
@@ -167,7 +167,7 @@ func TestViolationIsToldAndDrawn(t *testing.T) {
 		t.Fatalf("the error lacks the wrong response: %v", err)
 	}
 	if strings.Contains(err.Error(), "b7;") {
-		t.Errorf("tells what came later: %v", err)
+		t.Errorf("the error names later commands: %v", err)
 	}
 	files, _ := os.ReadDir(dir)
 	if len(files) != 1 {

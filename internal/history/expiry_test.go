@@ -45,7 +45,7 @@ func TestExpired(t *testing.T) {
 		{"not added over it", rules, History{add(0, 1, "a;", Stored), add(second, 1, "b;", NotStored), get(second+9, 1, "a;")}, true},
 		{"added after it", rules, History{add(0, 1, "a;", Stored), add(3*second, 1, "b;", Stored), get(4*second, 1, "b;")}, true},
 		{"an unknown comes late", rules, History{add(0, 1, "a;", Unknown), get(4*second, 2, "a;")}, true},
-		{"nobody wrote it", rules, History{get(0, 2, "a;")}, false},
+		{"value never written", rules, History{get(0, 2, "a;")}, false},
 		{"no answer", rules, History{{Out: Outcome{Status: Broken}}}, false},
 	} {
 		if err := Expired(c.h, c.rules); (err == nil) != c.ok {

@@ -152,7 +152,7 @@ func TestReadGivesUp(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if out, err := history.Read(ctx, history.Target{Name: "none", Addr: attunetest.FreeAddr(t)}, "k"); err == nil {
-		t.Errorf("read %v from nobody", out)
+		t.Errorf("read %v without a server", out)
 	}
 }
 

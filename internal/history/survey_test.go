@@ -24,8 +24,8 @@ func TestConverged(t *testing.T) {
 		{"the older survives", begin().set(1, "a;", 1).set(2, "b;", 2), hit("a;", 1), false},
 		{"nothing survives", begin().set(1, "a;", 1), missing, false},
 		{"nothing survives of what has no version", begin().set(1, "a;", 0), missing, false},
-		{"nobody wrote", begin().miss(1), missing, true},
-		{"nobody wrote it", begin().set(1, "a;", 1), hit("c;", 2), false},
+		{"no writes", begin().miss(1), missing, true},
+		{"value never written", begin().set(1, "a;", 1), hit("c;", 2), false},
 		{"an unknown never was", begin().unknown(9, "a;"), missing, true},
 		{"an unknown survives", begin().set(1, "a;", 1).unknown(2, "b;"), hit("b;", 2), true},
 		{"an unknown does not survive", begin().set(1, "a;", 1).unknown(2, "b;"), hit("a;", 1), true},
@@ -37,7 +37,7 @@ func TestConverged(t *testing.T) {
 		{"deleted before it", begin().set(1, "a;", 1).del(2, Deleted).set(2, "b;", 2), missing, false},
 		{"deleted before one without version", begin().set(1, "a;", 1).del(2, Deleted).set(2, "b;", 0), missing, false},
 		{"deleted, and back", begin().set(1, "a;", 1).get(2, "a;", 1).del(2, Deleted), hit("a;", 1), false},
-		{"deleted by who did not know it", begin().set(1, "a;", 1).set(2, "b;", 2).get(1, "a;", 1).del(1, Deleted), hit("b;", 2), true},
+		{"deleted by a client that had not seen it", begin().set(1, "a;", 1).set(2, "b;", 2).get(1, "a;", 1).del(1, Deleted), hit("b;", 2), true},
 		{"an unknown delete", begin().set(1, "a;", 1).at(2, Op{Kind: Delete}, Outcome{}), missing, true},
 		{"an unknown delete that was not", begin().set(1, "a;", 1).at(2, Op{Kind: Delete}, Outcome{}), hit("a;", 1), true},
 		{"missed, and back", begin().set(1, "a;", 1).get(2, "a;", 1).at(3, Op{Kind: Delete}, Outcome{}).miss(2), hit("a;", 1), false},
@@ -64,7 +64,7 @@ func TestConvergedRules(t *testing.T) {
 	}
 	gone := everywhere(100, map[string]Outcome{"k": missing})
 	if err := Converged(h, gone, rules); err == nil {
-		t.Error("what was not on the one that was killed is lost unnoticed")
+		t.Error("undetected loss of a write that was not on the killed controller")
 	}
 	if err := Converged(h, gone, Rules{Lossy: true}); err != nil {
 		t.Error(err)
@@ -109,7 +109,7 @@ func TestSettled(t *testing.T) {
 		{"it is replaced", begin().set(1, "a;", 1), hit("a;", 1), func(s *tale) *tale { return s.set(1, "b;", 2).get(3, "b;", 2) }, true},
 		{"it stays away", begin().set(1, "a;", 1).del(1, Deleted), missing, func(s *tale) *tale { return s.miss(3) }, true},
 		{"it is back", begin().set(1, "a;", 1).del(1, Deleted), missing, func(s *tale) *tale { return s.get(3, "a;", 1) }, false},
-		{"it is back, and its version was never told", begin().set(1, "a;", 0).del(1, Deleted), missing, func(s *tale) *tale { return s.get(3, "a;", 1) }, false},
+		{"it is back, and its version was never returned", begin().set(1, "a;", 0).del(1, Deleted), missing, func(s *tale) *tale { return s.get(3, "a;", 1) }, false},
 		{"it is back with what was appended", begin().set(1, "a;", 1).at(2, Op{Kind: Append, Value: "b;"}, Outcome{Status: Stored}).del(1, Deleted), missing,
 			func(s *tale) *tale { return s.get(3, "a;b;", 2) }, false},
 		{"it was never answered, and happens late", begin().set(1, "a;", 1).unknown(2, "b;").del(1, Deleted), missing, func(s *tale) *tale { return s.get(3, "b;", 2) }, true},
@@ -129,6 +129,6 @@ func TestSettled(t *testing.T) {
 		t.Error(err)
 	}
 	if err := Settled(h.With(everywhere(200, map[string]Outcome{"k": hit("a;", 1)})), first, Rules{}); err == nil {
-		t.Error("a later survey shows what was gone, unnoticed")
+		t.Error("a removed item reappeared in a later survey undetected")
 	}
 }

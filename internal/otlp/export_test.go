@@ -16,15 +16,15 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// told collects the calls of Told.
-type told struct {
+// observer collects the calls of Told.
+type observer struct {
 	Counts
-	said chan error
+	errs chan error
 }
 
-func open(t *testing.T, url string) (*Exporter, *told) {
-	to := &told{said: make(chan error, 100)}
-	x := New(Options{Endpoint: url, Counts: &to.Counts, Told: func(err error) { to.said <- err }})
+func open(t *testing.T, url string) (*Exporter, *observer) {
+	to := &observer{errs: make(chan error, 100)}
+	x := New(Options{Endpoint: url, Counts: &to.Counts, Told: func(err error) { to.errs <- err }})
 	t.Cleanup(func() {
 		select {
 		case <-x.stop:
@@ -108,24 +108,24 @@ func TestSendAgain(t *testing.T) {
 	defer s.Close()
 	x, to := open(t, s.URL)
 	ended(x, 3)
-	if err := <-to.said; err == nil || !strings.Contains(err.Error(), "503") {
+	if err := <-to.errs; err == nil || !strings.Contains(err.Error(), "503") {
 		t.Error(err)
 	}
-	if err := <-to.said; err != nil || asked.Load() != 2 {
+	if err := <-to.errs; err != nil || asked.Load() != 2 {
 		t.Errorf("%v after %d requests", err, asked.Load())
 	}
 	ended(x, 1)
-	if err := <-to.said; !errors.Is(err, errRefused) || !strings.Contains(err.Error(), "404") || !strings.Contains(err.Error(), "not here") {
+	if err := <-to.errs; !errors.Is(err, errRefused) || !strings.Contains(err.Error(), "404") || !strings.Contains(err.Error(), "not here") {
 		t.Error(err)
 	}
 	ended(x, 1) // is rejected; Told is not called, as there was no success since
 	x.Close()
-	if sent, dropped := to.Sent.Load(), to.Dropped.Load(); sent != 3 || dropped != 2 || asked.Load() != 4 || len(to.said) != 0 {
-		t.Errorf("%d sent, %d dropped in %d requests, %d more told", sent, dropped, asked.Load(), len(to.said))
+	if sent, dropped := to.Sent.Load(), to.Dropped.Load(); sent != 3 || dropped != 2 || asked.Load() != 4 || len(to.errs) != 0 {
+		t.Errorf("%d sent, %d dropped in %d requests, %d more notifications", sent, dropped, asked.Load(), len(to.errs))
 	}
 	ended(x, 1)
 	if to.Dropped.Load() != 3 {
-		t.Error("what comes after the end is not counted")
+		t.Error("spans after the end are not counted")
 	}
 }
 

@@ -97,7 +97,7 @@ func TestBatchTellsEachResult(t *testing.T) {
 		}
 	}
 	if n, _ := rawio.Read(reader, make([]byte, 8<<20)); n <= 0 {
-		t.Error("nothing arrived of what was said to be written")
+		t.Error("the bytes reported as written did not arrive")
 	}
 }
 

@@ -82,7 +82,7 @@ func TestEnds(t *testing.T) {
 		a.SetWriteDeadline(time.Now().Add(time.Second))
 		n, err := a.Write(make([]byte, 64<<20))
 		if n == 0 || n == 64<<20 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("wrote %d bytes to one who reads nothing, %v", n, err)
+			t.Errorf("wrote %d bytes to a peer that does not read, %v", n, err)
 		}
 	})
 	t.Run("closed here", func(t *testing.T) {

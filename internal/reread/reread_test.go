@@ -51,7 +51,7 @@ func TestChanges(t *testing.T) {
 	if !errors.Is(f.Err(), mismatch) {
 		t.Errorf("Err() = %v", f.Err())
 	}
-	expect("told once", false, nil, "2")
+	expect("reported once", false, nil, "2")
 	os.Remove(a)
 	expect("a file is missing", false, nil, "2")
 	expect("and stays so", true, os.ErrNotExist, "2")
@@ -72,9 +72,9 @@ func TestWatches(t *testing.T) {
 	if err := os.WriteFile(path, []byte("1"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	told := make(chan error, 1)
+	reported := make(chan error, 1)
 	used := make(chan string, 2)
-	f, err := Open(func(raw [][]byte) error { used <- string(raw[0]); return nil }, func(err error) { told <- err }, path)
+	f, err := Open(func(raw [][]byte) error { used <- string(raw[0]); return nil }, func(err error) { reported <- err }, path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestWatches(t *testing.T) {
 	if err := os.WriteFile(path, []byte("2"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-told; err != nil || <-used != "1" || <-used != "2" {
-		t.Errorf("told %v", err)
+	if err := <-reported; err != nil || <-used != "1" || <-used != "2" {
+		t.Errorf("reported %v", err)
 	}
 }

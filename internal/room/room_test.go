@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestRoomIsToldOf(t *testing.T) {
+func TestRoomIsReported(t *testing.T) {
 	dir := t.TempDir()
 	enough := room.New(func(error) {}, room.Reserved{Dir: dir, Reserve: 1})
 	defer enough.Close()
@@ -38,8 +38,8 @@ func TestRoomIsToldOf(t *testing.T) {
 // TestRoomComesBack uses its own small file system.
 func TestRoomComesBack(t *testing.T) {
 	dir := attunetest.SmallDisk(t, 16<<20)
-	var told atomic.Int64
-	w := room.New(func(error) { told.Add(1) }, room.Reserved{Dir: dir, Reserve: 8 << 20})
+	var reported atomic.Int64
+	w := room.New(func(error) { reported.Add(1) }, room.Reserved{Dir: dir, Reserve: 8 << 20})
 	defer w.Close()
 	if err := w.Err(); err != nil {
 		t.Fatal(err)
@@ -53,5 +53,5 @@ func TestRoomComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	attunetest.Eventually(t, "the free space is detected", func() bool { return w.Err() == nil })
-	attunetest.Eventually(t, "both are told", func() bool { return told.Load() == 2 })
+	attunetest.Eventually(t, "both are reported", func() bool { return reported.Load() == 2 })
 }

@@ -87,7 +87,7 @@ func TestLinesAsTheyCome(t *testing.T) {
 		t.Errorf("%q after the end", got)
 	}
 	if _, more := <-next; more {
-		t.Error("goes on after an error")
+		t.Error("continues after an error")
 	}
 }
 

@@ -60,7 +60,7 @@ func TestPasswords(t *testing.T) {
 		}
 	}
 	if next := u.Slow([]byte("new"), []byte("next")); !next.ReadOnly {
-		t.Error("the second line of a user has what the first one says")
+		t.Error("the second line of a user has the rights of the first one")
 	}
 }
 

@@ -13,12 +13,12 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// Step is an atomic change on disk; with Nobody, an interruption may also leave no
+// Step is an atomic change on disk; with NoIdentity, an interruption may also leave no
 // identity.
 type Step[M any] struct {
-	Name   string
-	Nobody bool
-	Do     func(m M) error
+	Name       string
+	NoIdentity bool
+	Do         func(m M) error
 }
 
 // Death runs the steps, crashing the process before each change of the directory in
@@ -29,7 +29,7 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 	t.Helper()
 	dir := NewDir(t)
 	m := k.Open(t, dir, s)
-	views = []string{Nobody}
+	views = []string{NoIdentity}
 	changes := 0
 	k.Log(m).Hook = func(op, name string) error { changes++; return nil }
 	for _, st := range story {
@@ -57,7 +57,7 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 		for ; i < len(story) && story[i].Do(m) == nil; i++ {
 		}
 		if i == len(story) {
-			t.Fatal("nobody died at change", c)
+			t.Fatal("the process did not die at change", c)
 		}
 		images := map[string]string{"as it is": dir}
 		if s == disk.Always {
@@ -66,7 +66,7 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 		Kill(t, k.Log(m))
 		for what, image := range images {
 			got := k.Reopened(t, image, s)
-			if got != views[i] && got != views[i+1] && !(story[i].Nobody && got == Nobody) {
+			if got != views[i] && got != views[i+1] && !(story[i].NoIdentity && got == NoIdentity) {
 				t.Fatalf("%v: died in step %q at change %d; %s:\n%.500s\nwant\n%.500s\nor\n%.500s", s, story[i].Name, c, what, got, views[i], views[i+1])
 			}
 			if again := k.Reopened(t, image, s); again != got {

@@ -21,14 +21,14 @@ type T interface {
 	Fatal(...any)
 }
 
-// Nobody is the view of a log without identity.
-const Nobody = "nobody"
+// NoIdentity is the view of a log without identity.
+const NoIdentity = "no identity"
 
 // Memory adapts one kind of log to the checks.
 type Memory[M any] struct {
 	Open func(t T, dir string, s disk.Sync) M
 	Log  func(m M) *disk.Log
-	View func(t T, m M) string // its contents, or Nobody
+	View func(t T, m M) string // its contents, or NoIdentity
 	Add  func(m M) error       // appends a record
 }
 
@@ -212,7 +212,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 			write(t, name, damaged)
 			got := k.Reopened(t, dir, s)
 			switch {
-			case got == Nobody:
+			case got == NoIdentity:
 				aside := slices.DeleteFunc(Named(t, dir, "corrupt-*/"), func(name string) bool {
 					return strings.HasSuffix(name, "-copy") // of the identity: only for salvage
 				})
@@ -253,7 +253,7 @@ func (k Memory[M]) MissingFiles(t *testing.T, dir string, s disk.Sync, closed bo
 		}
 		clone := CopyDir(t, dir)
 		_ = os.Remove(filepath.Join(clone, filepath.Base(name)))
-		if got := k.Reopened(t, clone, s); got != Nobody {
+		if got := k.Reopened(t, clone, s); got != NoIdentity {
 			t.Errorf("%v, closed %v, without %s: %s", s, closed, filepath.Base(name), got)
 		}
 	}

@@ -45,7 +45,7 @@ func BenchmarkAppend(b *testing.B) {
 	}
 }
 
-// Open and Replay of 64 MiB: what a restart takes, apart from what is done with it.
+// Open and Replay of 64 MiB: the time of a restart, without applying the records.
 func BenchmarkReplay(b *testing.B) {
 	dir := b.TempDir()
 	o := disk.Options{Dir: dir, Sync: disk.OS, BootID: "boot1"}

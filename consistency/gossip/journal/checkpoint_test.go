@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/consistency/disk/disktest"
 )
 
-// Checkpoints, appends, bounds and questions go on beside each other; what they leave
-// is whole, and the disk does not fill up.
+// Checkpoints, appends, bounds and queries run concurrently. The directory stays valid, and its
+// size bounded.
 func TestCheckpointsWhileAppendsGoOn(t *testing.T) {
 	dir := disktest.NewDir(t)
 	j := started(t, dir, disk.OS)
@@ -56,7 +56,7 @@ func TestCheckpointsWhileAppendsGoOn(t *testing.T) {
 				t.Error(err, j.Bound())
 			}
 			if _, known := j.Identity(); !known {
-				t.Error("nobody")
+				t.Error("no identity")
 			}
 		}
 	})

@@ -76,7 +76,7 @@ func TestMissingRecordsAreNoticed(t *testing.T) {
 		}
 		do(t, j, dir)
 		kill(t, j)
-		if got := journals.Reopened(t, dir, disk.OS); got != disktest.Nobody {
+		if got := journals.Reopened(t, dir, disk.OS); got != disktest.NoIdentity {
 			t.Errorf("%s: %s", what, got)
 		}
 	}

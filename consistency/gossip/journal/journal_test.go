@@ -81,15 +81,15 @@ func saveAt(j *Journal, at uint64, data string) error {
 	})
 }
 
-// view is what a journal knows, as text.
+// view is the content of a journal, as text.
 func view(t disktest.T, j *Journal) string {
 	t.Helper()
 	id, known := j.Identity()
 	if !known {
 		if j.Bound() != 0 || j.Saved() != 0 || j.Mark() != 0 {
-			t.Fatal("nobody has something")
+			t.Fatal("a journal without identity has data")
 		}
-		return disktest.Nobody
+		return disktest.NoIdentity
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v bound %d size %d end %d", id, j.Bound(), j.Mark()-j.Saved(), j.Mark())

@@ -17,8 +17,8 @@ import (
 // childDir is where this test binary, started again, appends until it is killed.
 const childDir = "JOURNAL_TEST_DIR"
 
-// child appends numbers and tells them on its standard output as they are
-// acknowledged, with checkpoints meanwhile.
+// child appends numbers and prints them on its standard output as they are acknowledged, with
+// checkpoints meanwhile.
 func child() {
 	j, err := Open(disk.Options{Dir: os.Getenv(childDir), Sync: disk.OS, BootID: "boot1", SegmentBytes: 4096})
 	if err == nil {
@@ -36,8 +36,8 @@ func child() {
 	os.Exit(1)
 }
 
-// A process that is killed loses nothing that it acknowledged; as long as it lives,
-// nobody else gets its directory.
+// A killed process loses no acknowledged record; while it runs, no other process can open its
+// directory.
 func TestKilledProcess(t *testing.T) {
 	for round := range 5 {
 		dir := disktest.NewDir(t)
@@ -65,10 +65,10 @@ func TestKilledProcess(t *testing.T) {
 		for lines.Scan() {
 			last = lines.Text()
 		}
-		_ = cmd.Wait() // it says that it was killed
+		_ = cmd.Wait() // the error is the kill
 		var acknowledged, got int
 		if _, err := fmt.Sscan(last, &acknowledged); err != nil {
-			t.Fatal("the child said:", last)
+			t.Fatal("the child printed:", last)
 		}
 		j := openAt(t, dir, disk.OS)
 		err = errors.Join(j.LoadState(func(_ uint64, r *disk.StateReader) error {
@@ -82,7 +82,7 @@ func TestKilledProcess(t *testing.T) {
 			got = n
 			return nil
 		}))
-		// One more may have been appended than told.
+		// One more may have been appended than printed.
 		if err != nil || got != acknowledged && got != acknowledged+1 {
 			t.Errorf("%d were acknowledged, and %d are there: %v", acknowledged, got, err)
 		}

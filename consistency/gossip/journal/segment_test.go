@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/consistency/disk/disktest"
 )
 
-// What is no batch is none; of what is one, the records give it again, if its
-// lengths are as short as they can be.
+// Invalid batches are rejected. The records of a valid one encode to the same bytes, if its lengths
+// are minimal.
 func FuzzBatch(f *testing.F) {
 	f.Add(appendBatch(nil, [][]byte{[]byte("one"), nil, make([]byte, 200)}))
 	f.Add([]byte{5, 1, 2})

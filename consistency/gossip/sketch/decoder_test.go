@@ -83,7 +83,7 @@ func split(rnd *rand.Rand, d int) (ours, theirs []sketch.Item) {
 	return items[:d/2], items[d/2:]
 }
 
-// TestOverhead holds what the paper found, and that nothing is left undecoded.
+// TestOverhead checks the figures of the paper, and that nothing is left undecoded.
 func TestOverhead(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for _, c := range []struct {
@@ -126,7 +126,7 @@ func TestEqualSetsNeedOneCell(t *testing.T) {
 	if len(d.Ours())+len(d.Theirs()) != 0 {
 		t.Error("found", d.Ours(), d.Theirs())
 	}
-	// Done is done: what comes later is not looked at.
+	// Cells that are added after it is done are ignored.
 	if done, err := d.Add(make([]sketch.Cell, 9), s.Cells()[:9]); !done || err != nil {
 		t.Fatalf("after the end: %v, %v", done, err)
 	}
@@ -145,7 +145,7 @@ func TestDecoderGivesUpAtItsLimit(t *testing.T) {
 	}
 }
 
-// TestInconsistentCells are what decoding must notice, not search in for ever.
+// TestInconsistentCells: decoding detects them, and terminates.
 func TestInconsistentCells(t *testing.T) {
 	x, y := sketch.Item{Key: 1, Mark: 1}, sketch.Item{Key: 2, Mark: 2}
 	items := random(rand.New(rand.NewPCG(5, 6)), 100)
@@ -157,7 +157,7 @@ func TestInconsistentCells(t *testing.T) {
 			return c
 		}()},
 		"an item in all cells": {make([]sketch.Cell, 64), slices.Repeat(of(0, 1, x).Cells(), 64)},
-		// The first cells of before a change, the next of after it.
+		// The first cells are from before a change, the next from after it.
 		"a set that changed": {make([]sketch.Cell, 64), append(of(0, 10, x).Cells(), of(10, 64, x, y).Cells()...)},
 		"something besides": {make([]sketch.Cell, 64), func() []sketch.Cell {
 			c := of(0, 64, items[:20]...).Cells()
@@ -185,7 +185,7 @@ func TestInconsistentCells(t *testing.T) {
 	}
 }
 
-// checkDecode adds any cells and holds what must be so whatever they are.
+// checkDecode adds arbitrary cells and checks the invariants.
 func checkDecode(t interface{ Fatalf(string, ...any) }, ours, theirs []sketch.Cell, block int) {
 	d := sketch.NewDecoder(secret, len(ours))
 	for from := 0; from < len(ours); from += block {
@@ -203,11 +203,11 @@ func checkDecode(t interface{ Fatalf(string, ...any) }, ours, theirs []sketch.Ce
 		if !done {
 			continue
 		}
-		// What is believed explains all cells that were seen.
+		// An accepted result explains all cells that were added.
 		a, b := of(0, to, d.Ours()...).Cells(), of(0, to, d.Theirs()...).Cells()
 		for i := range to {
 			if minus(theirs[i], ours[i]) != minus(b[i], a[i]) {
-				t.Fatalf("cell %d is not that of what was found", i)
+				t.Fatalf("cell %d does not match the decoded items", i)
 			}
 		}
 		return

@@ -18,7 +18,7 @@ func Example() {
 	theirs.Remove(sketch.Item{Key: 42, Mark: 7})
 	theirs.Insert(sketch.Item{Key: 42, Mark: 8})
 
-	// Their answers to our questions for blocks are of one moment.
+	// All blocks that they send are from one snapshot.
 	moment := slices.Clone(theirs.Cells())
 	items := moment[0].Count
 	ask := func(from, to int) []byte { return sketch.AppendCells(nil, from, items, moment[from:to]) }

@@ -8,10 +8,9 @@ import (
 	"testing"
 )
 
-// TestGoldenPlaces holds where items are. The numbers were computed by another
-// program, in another language. If this fails on one machine alone, that one
-// rounds differently; if you changed something, nodes of before and after would
-// find differences that do not exist.
+// TestGoldenPlaces pins the cells of items. The numbers were computed by another program, in
+// another language. If this fails on one machine alone, that one rounds differently; if you changed
+// something, old and new controllers would find differences that do not exist.
 func TestGoldenPlaces(t *testing.T) {
 	for _, g := range []struct {
 		secret Secret
@@ -121,7 +120,7 @@ func TestGapIsTheIntegerAboveTheRealNumber(t *testing.T) {
 	}
 }
 
-// splitmix is what the paper of the generator has (Steele, Lea, Flood 2014).
+// splitmix is the generator as published (Steele, Lea, Flood 2014).
 func splitmix(state uint64) uint64 {
 	z := state + 0x9e3779b97f4a7c15
 	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9

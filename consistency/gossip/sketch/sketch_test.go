@@ -31,7 +31,7 @@ func random(rnd *rand.Rand, n int) []sketch.Item {
 	return items
 }
 
-// drawItem draws one of few keys and marks, so that sets meet.
+// drawItem draws one of few keys and marks, so that sets overlap.
 func drawItem(t *rapid.T) sketch.Item {
 	return sketch.Item{
 		Key:  rapid.Uint64Range(0, 60).Draw(t, "key"),

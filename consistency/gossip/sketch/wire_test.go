@@ -41,8 +41,7 @@ func TestCellsSurviveTheWire(t *testing.T) {
 	})
 }
 
-// TestGoldenWire holds the format: without another format version around it, it
-// must not change.
+// TestGoldenWire pins the format: without another format version around it, it must not change.
 func TestGoldenWire(t *testing.T) {
 	// Key, mark, sum and what the count is off; both items are in cell 0, where of
 	// 3 items 3 are expected, and the first in cells 1 and 2, where 2 and 1 are. The

@@ -51,7 +51,7 @@ func BenchmarkSave(b *testing.B) {
 	}
 }
 
-// Compact of one entry, of a log that has few or many: the same.
+// Compacting one entry takes the same time in a short and a long log.
 func BenchmarkCompact(b *testing.B) {
 	for _, n := range []uint64{1000, 1_000_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

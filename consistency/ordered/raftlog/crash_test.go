@@ -11,7 +11,7 @@ import (
 )
 
 var story = []disktest.Step[*Log]{
-	{Name: "start", Nobody: true, Do: func(l *Log) error { return l.Start(me) }},
+	{Name: "start", NoIdentity: true, Do: func(l *Log) error { return l.Start(me) }},
 	{Name: "first", Do: func(l *Log) error { return put(l, 1, 1, 3) }},
 	{Name: "second", Do: func(l *Log) error { return put(l, 1, 4, 6) }},
 	{Name: "third", Do: func(l *Log) error { return put(l, 1, 7, 9) }},
@@ -23,17 +23,17 @@ var story = []disktest.Step[*Log]{
 	{Name: "newer state", Do: func(l *Log) error { return saveState(l, 14, 3, strings.Repeat("x", 2*chunkLen)) }},
 	{Name: "same state", Do: func(l *Log) error { return saveState(l, 14, 3, strings.Repeat("x", 2*chunkLen)) }},
 	{Name: "rename", Do: func(l *Log) error { id := me; id.Cluster[0]++; return l.Rename(id) }},
-	{Name: "install", Nobody: true, Do: func(l *Log) error { return l.Install(100, 4, metaAt(100, 4).GetConfState()) }},
-	{Name: "behind it", Nobody: true, Do: func(l *Log) error { return put(l, 4, 101, 103) }},
-	{Name: "and its state", Nobody: true, Do: func(l *Log) error { return saveState(l, 101, 4, "installed") }},
+	{Name: "install", NoIdentity: true, Do: func(l *Log) error { return l.Install(100, 4, metaAt(100, 4).GetConfState()) }},
+	{Name: "behind it", NoIdentity: true, Do: func(l *Log) error { return put(l, 4, 101, 103) }},
+	{Name: "and its state", NoIdentity: true, Do: func(l *Log) error { return saveState(l, 101, 4, "installed") }},
 	{Name: "another", Do: func(l *Log) error { return put(l, 4, 104, 105) }},
 }
 
 func TestDeathAtAnyMoment(t *testing.T) {
 	for _, s := range []disk.Sync{disk.OS, disk.Always} {
 		views := logs.Death(t, s, story)
-		if views[len(views)-1] == disktest.Nobody || views[13] != disktest.Nobody || views[15] == disktest.Nobody {
-			t.Fatalf("the story does not go as told: %q", views)
+		if views[len(views)-1] == disktest.NoIdentity || views[13] != disktest.NoIdentity || views[15] == disktest.NoIdentity {
+			t.Fatalf("unexpected contents: %q", views)
 		}
 	}
 }

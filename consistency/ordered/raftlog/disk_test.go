@@ -23,7 +23,7 @@ var me = disk.Identity{ID: 77, Cluster: [16]byte{1, 2, 3}, Gen: 4, Seed: 5, Name
 // segmentSize of tests: a few Saves.
 const segmentSize = 250
 
-// chunkLen is what a state is written in pieces of.
+// chunkLen is the size of the pieces in which a state is written.
 const chunkLen = 256 << 10
 
 func openAt(t disktest.T, dir string, s disk.Sync) *Log {
@@ -63,12 +63,12 @@ func saveState(l *Log, index, term uint64, data string) error {
 	})
 }
 
-// view is what a log knows, as text, save for the commit index, which is a lower bound.
+// view is the content of a log, as text, save for the commit index, which is a lower bound.
 func view(t disktest.T, l *Log) string {
 	t.Helper()
 	id, known := l.Identity()
 	if !known {
-		return disktest.Nobody
+		return disktest.NoIdentity
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v term %d vote %d voters %v base %d/%d", id, l.hard.term, l.hard.vote, l.conf.GetVoters(), l.memory.base, l.memory.baseTerm)
@@ -165,7 +165,7 @@ func TestWhatWasSavedIsThereAgain(t *testing.T) {
 						l.SetConfState(metaAt(at, 0).GetConfState())
 					},
 					"reopen": func(t *rapid.T) {
-						// A restart has what is behind the state.
+						// A restart has the entries after the state.
 						l.Compact(state)
 						want := view(t, l)
 						if rapid.Bool().Draw(t, "kill") {
@@ -250,13 +250,13 @@ func TestMissingRecordsAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		kill(t, l)
-		if got := logs.Reopened(t, dir, disk.OS); got != disktest.Nobody {
+		if got := logs.Reopened(t, dir, disk.OS); got != disktest.NoIdentity {
 			t.Errorf("%s: %s", c.name, got)
 		}
 	}
 }
 
-// A vote that is the last in its segment says nothing of the entries there.
+// A vote that is the last in its segment implies nothing about the entries there.
 func TestSegmentIsKeptForItsHighestEntry(t *testing.T) {
 	dir := disktest.NewDir(t)
 	l := openAt(t, dir, disk.OS)

@@ -120,7 +120,7 @@ func same(t *rapid.T, l *Log, own *raft.MemoryStorage) {
 		t.Fatalf("an entry behind the last: %v", err)
 	}
 
-	// What IndexFor promises, counted one by one.
+	// IndexFor is compared with counting entries one by one.
 	budget := rapid.SampledFrom([]int64{-1, 0, 300, 5000, 1 << 40}).Draw(t, "budget")
 	want, sum := last, int64(0)
 	for ; want >= first; want-- {
