@@ -39,7 +39,7 @@
 // controller returns, as that would double the number of switches per restart. List the nearest
 // controller first; processes that should share the load list them in different orders.
 //
-// The error of an operation tells whether it may have been executed:
+// The error of an operation shows whether it may have been executed:
 //
 //   - [ErrUnreachable]: no controller accepted a connection. Nothing was sent. Every controller
 //     was tried once, for at most Timeout each.

@@ -2,7 +2,8 @@ package protocol
 
 import "github.com/attunekv/attune"
 
-// RejectHint turns an mg into a Reply that says what is wrong with its Hint. why must have no line end.
+// RejectHint turns an mg into a Reply that explains what is wrong with its Hint. why must have no
+// line end.
 func (r *Request) RejectHint(why string) { r.setReply("CLIENT_ERROR " + why) }
 
 // RejectValue turns a command into what it would be if its value exceeded [Parser.MaxItem].

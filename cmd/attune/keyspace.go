@@ -96,7 +96,7 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 		cancel()
 		switch last := &now.Last; {
 		case err != nil || last.ID > change:
-			return now, fmt.Errorf("outcome unknown, see attune keyspace: %w", cmp.Or(err, errors.New("another change has followed")))
+			return now, fmt.Errorf("outcome unknown, see attune keyspace: %w", cmp.Or(err, errors.New("superseded by a later change")))
 		case last.ID < change:
 		case last.Error != "":
 			return now, fmt.Errorf("nothing has changed: %s", last.Error)

@@ -275,7 +275,7 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 func memcachedAddrs(hosts []string, port string, secure bool) (addrs []string, err error) {
 	for _, host := range strings.Split(strings.Join(hosts, ","), ",") {
 		host, plain := strings.CutPrefix(host, "notls:")
-		tls := tlsPrefix(host) // btls: or mtls:, whatever -o ssl_verify_mode says
+		tls := tlsPrefix(host) // btls: or mtls:, regardless of -o ssl_verify_mode
 		host = host[len(tls):]
 		switch {
 		case tls != "" && !secure:

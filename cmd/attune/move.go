@@ -422,5 +422,5 @@ func (e *exporter) removeChanged(ctx context.Context) error {
 	if err := e.send(ctx, batch); err != nil || e.refused == before {
 		return err
 	}
-	return errors.New("the plain servers have outdated values: they rejected to remove them")
+	return errors.New("the plain servers have outdated values: they refused to remove them")
 }

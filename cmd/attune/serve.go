@@ -146,7 +146,7 @@ func serve(s settings, read func() (settings, error)) error {
 	return failed
 }
 
-// stayAway handles the end of a controller that has left its cluster for good. Exit status 0
+// stayAway handles the end of a controller that has left its cluster permanently. Exit status 0
 // prevents a restart by supervisors that restart only after failures.
 func stayAway(s settings, why string, signals <-chan os.Signal) error {
 	s.Log.Warn(why)

@@ -19,7 +19,7 @@
 //
 // A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the
 // engine begins under a new ID. An engine that continued under its old one could contradict what it
-// has acknowledged, or told its peers.
+// has acknowledged, or sent to its peers.
 //
 // # Files
 //

@@ -115,7 +115,7 @@ type files struct {
 func take(o Options) (*files, error) {
 	switch {
 	case o.Dir == "":
-		return nil, errors.New("it needs a directory")
+		return nil, errors.New("no directory given")
 	case o.Sync != OS && o.Sync != Always:
 		return nil, fmt.Errorf("sync=%s and a directory: want os or always", o.Sync)
 	case o.SegmentBytes < 0:

@@ -24,7 +24,7 @@ func NewID() uint64 { return max(newNonce()>>16, 1) }
 // Validate returns why id is invalid, or nil.
 func (id *Identity) Validate() error {
 	if id.ID == 0 {
-		return errors.New("id is 0: draw another")
+		return errors.New("id must not be 0")
 	}
 	if len(id.Name) > 255 {
 		return fmt.Errorf("name of %d bytes: at most 255", len(id.Name))

@@ -130,7 +130,7 @@ func (l *Log) Start(id Identity) error {
 	defer l.mu.Unlock()
 	err := l.usable()
 	if err == nil {
-		err = errors.New("it has an identity")
+		err = errors.New("it already has an identity")
 	} else if err == errNotStarted {
 		err = id.Validate()
 	}
@@ -198,10 +198,10 @@ func (l *Log) Rename(id Identity) error {
 	return nil
 }
 
-// Append appends a record, as durable as Sync says: one write, and with [Always] one sync. After a
-// crash all of it is there, or nothing. record appends the payload, of at most [MaxRecord] bytes, to
-// b, and returns with it the end of the log then: the number of a state that has all records. It
-// receives the end before. After an error the caller must exit: see [ErrUnknown].
+// Append appends a record, as durable as Sync requires: one write, and with [Always] one sync.
+// After a crash all of it is there, or nothing. record appends the payload, of at most [MaxRecord]
+// bytes, to b, and returns with it the end of the log then: the number of a state that has all
+// records. It receives the end before. After an error the caller must exit: see [ErrUnknown].
 func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64)) error {
 	if l.files == nil {
 		return nil

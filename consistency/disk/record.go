@@ -136,7 +136,7 @@ func noEOF(err error) error {
 	return err
 }
 
-// seek goes on at an offset where a record begins.
+// seek continues at an offset where a record begins.
 func (r *records) seek(file io.ReaderAt, at int64) {
 	r.r.Reset(io.NewSectionReader(file, at, r.size-at))
 	r.at, r.bad = at, nil

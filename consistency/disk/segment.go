@@ -65,7 +65,7 @@ func (a *active) truncate() error {
 	return a.files.durable(a.file)
 }
 
-// append appends a record, as durable as Sync says: HeadLen bytes of room, then the payload.
+// append appends a record, as durable as Sync requires: HeadLen bytes of room, then the payload.
 func (a *active) append(typ byte, rec []byte) error {
 	seal(rec, typ, a.seed, a.size)
 	if err := a.files.write(a.file, rec); err != nil {

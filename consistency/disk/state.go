@@ -219,7 +219,7 @@ func (r *StateReader) Next() bool {
 func (r *StateReader) next() error {
 	typ, payload, err := r.recs.next()
 	if err == io.EOF {
-		return fmt.Errorf("it has no end: %w", ErrBad)
+		return fmt.Errorf("its end is missing: %w", ErrBad)
 	}
 	if err != nil {
 		return err

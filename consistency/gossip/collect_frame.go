@@ -42,7 +42,7 @@ const (
 
 func (r refusal) String() string {
 	return [refusalsEnd]string{
-		"", "it is still taking over the data", "it has another horizon", "it is busy with another horizon",
+		"", "its initial sync is not complete", "it has another horizon", "it is busy with another horizon",
 		"it knows other members", "it sees one that was to be expelled", "its clock is too far behind",
 	}[r]
 }

@@ -64,7 +64,7 @@ type core struct {
 	held  held
 	batch []heldUpdate // buffer of updates, with deps
 	deps  []dependency
-	data  []byte // buffer of tell
+	data  []byte // buffer of appendOwn
 	rec   reconciler
 	gc    collector
 	acks  acks

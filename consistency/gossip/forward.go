@@ -29,7 +29,7 @@ import (
 //
 //	uvarint count, each: origin u64, seq uvarint | floor u64 | uvarint count, each: mark u64
 //
-// At the eventual level the dependencies of an ANSWER only say which member has the changes,
+// At the eventual level the dependencies of an ANSWER only name the member with the changes,
 // in case they must be requested.
 
 // Outcomes of a hop.

@@ -45,8 +45,8 @@ func (r *reader) needs() (n needs) {
 	return n
 }
 
-// needsOf is what member to must have applied before it goes on with ops that are executed
-// here, or sent from here, at this time.
+// needsOf is what member to must have applied before it continues with ops that are executed here,
+// or sent from here, at this time.
 func (h *owners) needsOf(to uint64, ops []attune.Op) (n needs) {
 	k := h.k
 	if !k.causal {

@@ -287,7 +287,7 @@ func (e *Engine) sendLoop() {
 // die stops this controller: the state on disk after a failed write is unknown.
 func (e *Engine) die(err error) {
 	e.died.Store(true)
-	e.log.Error("this controller stops: its journal cannot go on", zap.Error(err))
+	e.log.Error("journal failed: this controller stops", zap.Error(err))
 	select {
 	case e.fatal <- err:
 	default:

@@ -53,9 +53,9 @@ const (
 
 var (
 	// errUnknown: the op was sent to its owner, which did not respond.
-	errUnknown = errors.New("outcome unknown: the controller that was to carry it out does not answer")
+	errUnknown = errors.New("outcome unknown: the owner of the key does not respond")
 	// errUnseen: it was executed, and must not be visible before its dependencies.
-	errUnseen = errors.New("carried out, but changes that it depends on did not arrive here in time")
+	errUnseen = errors.New("executed, but changes that it depends on did not arrive here in time")
 	// errNotDone: it was not executed.
 	errNotDone = errors.New("timed out before it could be carried out; see op-timeout")
 )
@@ -140,8 +140,8 @@ func newOwners(k *core, nonce uint64, execute func(c *attune.Call, from, to int)
 	return h
 }
 
-// needsOwner reports whether an op must be executed by its key's owner. A plain delete need
-// not, although its response tells whether there was an item: it takes effect in any case.
+// needsOwner reports whether an op must be executed by its key's owner. A plain delete need not,
+// although its response shows whether there was an item: it takes effect in any case.
 func needsOwner(op *attune.Op) bool {
 	switch op.Verb {
 	case attune.Flush:

@@ -208,7 +208,7 @@ func (k *core) unfit() error {
 	defer k.mu.Unlock()
 	switch {
 	case !k.synced:
-		return errors.New("taking over the data of the cluster")
+		return errors.New("initial sync in progress: copying the data of the cluster")
 	case k.skewed.Load():
 		return errSkewed
 	case k.gc.lagging():

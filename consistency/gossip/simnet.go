@@ -110,7 +110,7 @@ type simNode struct {
 	replica     *replica.Replica
 	store       *simStore
 	paused      bool
-	gone        bool // left for good: no node lists it
+	gone        bool // left permanently: no node lists it
 	flushWanted bool
 	updating    bool
 	backlog     []simEvent // events queued while paused

@@ -75,7 +75,7 @@ func (k *core) slew() {
 	k.skew = time.Duration(median) * time.Millisecond
 	skewed := max(median, -median) > most
 	if k.skewed.Swap(skewed) != skewed {
-		k.log.Warn("clock against the median of all controllers", zap.Int64("ms", -median), zap.Duration("max-skew", k.maxSkew), zap.Bool("refusing writes", skewed))
+		k.log.Warn("clock offset from the median of all controllers crossed max-skew", zap.Int64("ms", -median), zap.Duration("max-skew", k.maxSkew), zap.Bool("refusing writes", skewed))
 	}
 	// The delay of a digest looks like a clock that is behind. If clocks followed that, all
 	// would run slow, so small differences are ignored.

@@ -67,7 +67,7 @@ func (k *core) stream(p *peer, last *sentFrame) {
 		}
 		if body != nil {
 			if !k.env.send(p.id, cluster.Log, frameUpdates, body) {
-				return // the connection is busy: the next flush goes on
+				return // the connection is busy: the next flush continues
 			}
 			k.sent += uint64(len(body))
 		}

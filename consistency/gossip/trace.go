@@ -14,7 +14,7 @@ import (
 
 const spanLen = 16 + 8
 
-// announce tells an owner which hops of a frame are traced. Called with h.mu.
+// announce notifies an owner which hops of a frame are traced. Called with h.mu.
 func (h *owners) announce(number uint64, hops []*hop, to uint64) {
 	var b []byte
 	for i, p := range hops {
@@ -86,7 +86,7 @@ func (ts traces) accepted(accepted []bool) {
 		case accepted[i]:
 			t.Ended("arrival", "received the changes that it depends on")
 		default:
-			t.End("refused: what it needs is not here")
+			t.End("refused: its dependencies have not arrived")
 			ts[i] = nil
 		}
 	}

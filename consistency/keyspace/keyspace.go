@@ -35,7 +35,7 @@ type Keyspace struct {
 	Reads
 }
 
-// Reads says how old a replica may be that serves reads, and what happens if it is older.
+// Reads sets how old a replica may be that serves reads, and what happens if it is older.
 type Reads struct {
 	MaxStaleness time.Duration `json:"max_staleness,omitempty"` // 0: any age
 	WhenBehind   string        `json:"when_behind,omitempty"`   // Ask, the default, or Refuse

@@ -122,7 +122,7 @@ func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64
 	next.Epoch++
 	next.Migration = &Migration{ID: next.Epoch, Prefix: prefix, Spaces: next.allot(t)}
 	if len(next.Shards) > maxNumber {
-		return nil, fmt.Errorf("a cluster can create %d shards in its life: restore a snapshot into a new one", maxNumber)
+		return nil, fmt.Errorf("a cluster can create %d shards in its lifetime: restore a snapshot into a new one", maxNumber)
 	}
 	if !next.Migrates([]byte(prefix)) {
 		return next.End(nil), nil

@@ -15,10 +15,10 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 )
 
-// Map says which controllers hold which shard. It is an item that all controllers agree on.
+// Map assigns shards to controllers. It is an item that all controllers agree on.
 type Map struct {
 	Epoch    uint64  `json:"epoch"`    // grows by one with each change
-	Replicas int     `json:"replicas"` // wanted of each shard, unless its keyspace says
+	Replicas int     `json:"replicas"` // wanted of each shard, unless its keyspace sets a number
 	Shards   []Shard `json:"shards"`   // from number 1; zero where one is retired
 	// Leaving are the names of controllers that are to hold nothing any more.
 	Leaving []string `json:"leaving,omitempty"`
@@ -49,20 +49,20 @@ type Seat struct {
 	Kept bool   `json:"kept"` // on disk: it survives its process
 }
 
-// Controller is what is known of one.
+// Controller is the state of a controller, as input to planning.
 type Controller struct {
 	Name  string
 	ID    uint64
 	Zone  string
 	Alive bool
-	// Gone says that its replicas are to be replaced: it has been away for long, or is leaving.
+	// Gone means that its replicas are to be replaced: it has been away for long, or is leaving.
 	Gone bool
-	// Away says that it does not answer. Where the replicas of a shard need a quorum, the other
-	// one of two cannot go on alone, and does not wait until this controller is Gone.
+	// Away means that it does not respond. Where the replicas of a shard need a quorum, the other
+	// one of two cannot continue alone, and does not wait until this controller is Gone.
 	Away bool
-	// Takes says that it may get more replicas.
+	// Takes means that it may get more replicas.
 	Takes bool
-	// Keeps says that its replicas are on disk.
+	// Keeps means that its replicas are on disk.
 	Keeps bool
 }
 

@@ -71,7 +71,7 @@ type Controller interface {
 	// Execute executes memcache commands as those of a connection, and returns the replies and
 	// the Trace, which the caller ends.
 	Execute(commands []byte) (reply string, t *attune.Trace, err error)
-	// Leave stops the controller for good.
+	// Leave stops the controller permanently.
 	Leave()
 }
 

@@ -69,7 +69,7 @@ type Copy struct {
 func (a *Server) serveExplain(w http.ResponseWriter, r *http.Request) {
 	key := r.URL.Query().Get("key")
 	if len(key) == 0 || len(key) > maxKey {
-		http.Error(w, fmt.Sprintf("say which key: /explain?key=..., of 1 to %d bytes", maxKey), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("missing or invalid key: /explain?key=..., of 1 to %d bytes", maxKey), http.StatusBadRequest)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 2*explainTimeout)
@@ -92,7 +92,7 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 		} else if g, ok := sh.Engine.(consistency.Gossiping); ok {
 			x.Home, x.forgets = g.Owner(key.Hash), sh.Replica.Forgets()
 		}
-		barred, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("the level cannot be kept now: its barrier takes too long"))
+		barred, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("consistency level unavailable: the read barrier timed out"))
 		refused = consistency.Barrier(barred, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout)
 		cancel()
 	}
@@ -112,7 +112,7 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 
 // copyOf returns the local state of a key.
 func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
-	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("the store does not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("the backend does not respond"))
 	defer cancel()
 	key := attune.Key{Text: text}
 	sh, _, _ := a.c.Route(&key)
@@ -160,7 +160,7 @@ func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 	if c == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("no answer in time"))
+	ctx, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("timed out waiting for a response"))
 	defer cancel()
 	var own uint64
 	members := c.Members()
@@ -178,16 +178,16 @@ func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 			continue
 		}
 		wait.Go(func() {
-			var told Copy
+			var remote Copy
 			answer, err := c.Call(ctx, m.ID, callExplain, slices.Clone(key))
 			if err == nil {
-				err = json.Unmarshal(answer, &told)
+				err = json.Unmarshal(answer, &remote)
 			}
 			if err != nil {
-				told = Copy{Error: err.Error()}
+				remote = Copy{Error: err.Error()}
 			}
-			told.Controller = m.Name
-			copies[i] = told
+			remote.Controller = m.Name
+			copies[i] = remote
 		})
 	}
 	wait.Wait()

@@ -73,7 +73,7 @@ func parseFault(r *http.Request) (f cluster.Fault, lasts time.Duration, err erro
 		}
 	}
 	if lasts, err = time.ParseDuration(r.PostFormValue("for")); err != nil {
-		err = fmt.Errorf("for: say how long it lasts, such as 30s, and at most %v; have %q", cluster.MaxFault, r.PostFormValue("for"))
+		err = fmt.Errorf("for: want a duration such as 30s, and at most %v; have %q", cluster.MaxFault, r.PostFormValue("for"))
 	}
 	return f, lasts, err
 }

@@ -58,7 +58,7 @@ func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	a.o.Log.Info("leaving the cluster for good on request")
+	a.o.Log.Info("leaving the cluster permanently on request")
 	a.c.Leave()
 	answerJSON(w, map[string]string{"status": "leaving", "controller": a.o.Name})
 }

@@ -62,7 +62,7 @@ func (a *Server) Serve(ln net.Listener) {
 	go func() {
 		defer close(a.serving)
 		if err := a.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			a.o.Log.Error("admin server ended; health checks and metrics are gone until a restart", zap.Error(err))
+			a.o.Log.Error("admin server stopped; health checks and metrics are unavailable until a restart", zap.Error(err))
 		}
 	}()
 	a.observing.Go(a.observe)
@@ -97,7 +97,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 			h(w, r)
 		}
 	}
-	// What cannot be collected is left out, and the rest is shown.
+	// Metrics that cannot be collected are left out, and the rest is served.
 	mux.HandleFunc("GET /metrics", a.whileOpen(promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, ErrorLog: zap.NewStdLog(a.o.Log),
 	}).ServeHTTP))

@@ -63,7 +63,7 @@ func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, out)
 }
 
-// notMeasured says what a trace at this controller cannot show.
+// notMeasured describes what a trace at this controller cannot show.
 func (a *Server) notMeasured() string {
 	if g, ok := a.group(); ok {
 		if st := g.Status(); st.Role != "leader" && st.Leader != "" {

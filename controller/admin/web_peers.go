@@ -113,7 +113,7 @@ func (p *peerViews) view() []byte {
 	defer cancel()
 	var asking sync.WaitGroup
 	if s := p.a.c.Sharding(); s != nil {
-		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // without a map, the health says so
+		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // without a map, the health reports that
 	}
 	for i, m := range members {
 		v := &all.Nodes[i]

@@ -95,7 +95,7 @@ func newRing(addrs []string, hash, prefix string) (*ring, error) {
 		}
 	}
 	if r.digest = digests[digest]; r.digest == nil {
-		return nil, fmt.Errorf("hash=%s:%s: want default, md5, crc, fnv1_32, fnv1a_32, fnv1_64 or fnv1a_64 behind the colon", hash, digest)
+		return nil, fmt.Errorf("hash=%s:%s: want default, md5, crc, fnv1_32, fnv1a_32, fnv1_64 or fnv1a_64 after the colon", hash, digest)
 	}
 	switch hash {
 	case "gomemcache":

@@ -178,20 +178,20 @@ func (x *Exporter) post(body []byte) (after time.Duration, err error) {
 		return 0, err
 	}
 	defer resp.Body.Close()
-	said, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // a date is ignored
 		return time.Duration(seconds) * time.Second, fmt.Errorf("the collector responds with %s", resp.Status)
 	}
 	if resp.StatusCode/100 != 2 {
-		return 0, fmt.Errorf("%w: %s: %.200s", errRefused, resp.Status, bytes.TrimSpace(said))
+		return 0, fmt.Errorf("%w: %s: %.200s", errRefused, resp.Status, bytes.TrimSpace(reply))
 	}
 	if err != nil {
 		return 0, nil // accepted
 	}
 	var r response
-	if json.Unmarshal(said, &r) == nil && r.PartialSuccess.Rejected != "" && r.PartialSuccess.Rejected != "0" {
+	if json.Unmarshal(reply, &r) == nil && r.PartialSuccess.Rejected != "" && r.PartialSuccess.Rejected != "0" {
 		return 0, fmt.Errorf("%w: %s spans: %.200s", errRefused, r.PartialSuccess.Rejected, r.PartialSuccess.Message)
 	}
 	return 0, nil

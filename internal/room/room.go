@@ -40,8 +40,8 @@ type Reserved struct {
 	Reserve uint64
 }
 
-// New starts to monitor existing directories. told is called when Err becomes an error, and
-// when it is nil again. The caller closes the Watch.
+// New starts to monitor existing directories. report is called when Err becomes an error, and when
+// it is nil again. The caller closes the Watch.
 func New(report func(err error), dirs ...Reserved) *Watch {
 	w := &Watch{dirs: dirs, report: report, stop: make(chan struct{})}
 	w.check()

@@ -19,7 +19,7 @@ func ParseCA(cert, key []byte) (*CA, error) {
 	}
 	private, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
 	if !ok || !pair.Leaf.IsCA {
-		return nil, errors.New("it is no CA that attune certs has created")
+		return nil, errors.New("this CA was not created by attune certs")
 	}
 	return &CA{pair.Leaf, private}, nil
 }

@@ -29,7 +29,7 @@ func (r *reading) Segment(start uint64, head []byte) (uint64, error) {
 		return 0, disk.ErrBad
 	}
 	if !r.begun && start > r.from {
-		return 0, disk.Damaged("what was appended from %d to %d is missing", r.from, start)
+		return 0, disk.Damaged("the records from %d to %d are missing", r.from, start)
 	}
 	r.begun, r.at = true, start
 	return start, nil

@@ -27,7 +27,7 @@
 //
 // One reconciliation: both sides copy their cells of one moment. One sends its
 // copy in blocks; the other hands them, with its own, to [Decoder.Add], until
-// that says done. A difference that needs more cells than are kept has each side
+// that is done. A difference that needs more cells than are kept has each side
 // fill another [Sketch], of the cells from there on, by walking through its
 // records once. What changes meanwhile must be inserted and removed there as well;
 // order does not matter.

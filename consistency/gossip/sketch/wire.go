@@ -20,7 +20,7 @@ func AppendCells(b []byte, from int, items int64, cells []Cell) []byte {
 		b = binary.LittleEndian.AppendUint64(b, c.Key)
 		b = binary.LittleEndian.AppendUint64(b, c.Mark)
 		b = binary.LittleEndian.AppendUint64(b, c.Sum)
-		// Sums of counts wrap around, so no count is out of reach.
+		// Sums of counts wrap around, so every count can occur.
 		b = binary.AppendVarint(b, c.Count-expected(items, from+i))
 	}
 	return b

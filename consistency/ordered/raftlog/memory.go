@@ -191,9 +191,8 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 // needs compacted entries.
 func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = snapshot }
 
-// SetConfState sets the members that [Log.InitialState] returns, and keeps cs. It
-// is not written to disk: there they are part of a state, and a restart goes on
-// from that.
+// SetConfState sets the members that [Log.InitialState] returns, and keeps cs. It is not written to
+// disk: there they are part of a state, and a restart continues from that.
 func (l *Log) SetConfState(cs *pb.ConfState) { l.conf = cs }
 
 // Bytes is the length of the entries in memory, encoded. Go's overhead, some 150 bytes each, is not
