@@ -37,6 +37,8 @@ const (
 	copyBelow = 4 << 10
 	// tlsRecord is the most that TLS encrypts and writes at a time.
 	tlsRecord = 16 << 10
+	// congestedBytes is the backlog above which a connection counts as congested.
+	congestedBytes = 128 << 10
 	// maxYields bounds how often a link yields before it writes.
 	maxYields = 4
 	// keepScratch is the largest write buffer that a link keeps.
@@ -493,6 +495,9 @@ func (c *Cluster) handshake(ctx context.Context, at endpoint, id uint64, class C
 		timeout = stuckAfter
 	}
 	setUserTimeout(tcp.(*net.TCPConn), timeout)
+	if class == Log {
+		limitUnsent(tcp.(*net.TCPConn), congestedBytes)
+	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	if at.tls && c.o.TLS.Files != nil {
 		if err = c.startTLS(ctx, conn); err != nil {

@@ -310,6 +310,10 @@ func (p *Port) Backlog(to uint64, class Class) int {
 	return l.bytes
 }
 
+// Congested reports whether frames of class Log wait for the connection to a peer. Then those without
+// an acknowledgement are probably late, not lost, and retransmissions would delay all others further.
+func (p *Port) Congested(to uint64) bool { return p.Backlog(to, Log) > congestedBytes }
+
 // address identifies the sending and the receiving replica of a frame. On the Port of shard 0 it is
 // zero, and not sent.
 type address struct{ shard, from, to uint16 } // from and to are lives

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"net"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -11,13 +10,17 @@ import (
 // setUserTimeout ends a connection whose peer does not acknowledge data for d. Keepalive does
 // not detect that: it is for idle connections.
 func setUserTimeout(conn *net.TCPConn, d time.Duration) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return // closed: the next use returns the error
+	setTCPOption(conn, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond))
+}
+
+// limitUnsent has writes block while the kernel holds that many bytes that it could not send yet.
+// Otherwise it takes megabytes, which [Port.Backlog] does not count.
+func limitUnsent(conn *net.TCPConn, bytes int) { setTCPOption(conn, unix.TCP_NOTSENT_LOWAT, bytes) }
+
+// setTCPOption ignores errors: a connection works without these options, and the next use of a closed
+// one fails.
+func setTCPOption(conn *net.TCPConn, option, value int) {
+	if raw, err := conn.SyscallConn(); err == nil {
+		raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value) })
 	}
-	raw.Control(func(fd uintptr) {
-		// It cannot fail on a TCP socket, and if it did, a dead peer would merely be detected
-		// later.
-		_ = unix.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond))
-	})
 }

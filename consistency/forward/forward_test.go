@@ -197,6 +197,23 @@ func TestLostFrames(t *testing.T) {
 	}
 }
 
+// Lost answers are found behind later ones.
+func TestLostAnswersAmongOthers(t *testing.T) {
+	c := newControllers(1)
+	for _, name := range []string{"a", "lost", "b", "lost too", "c"} {
+		if answer := c.receive(c.request(name)); len(name) == 1 {
+			c.outcomes(2, answer)
+		}
+	}
+	var done []string
+	c.Ask(time.Second, 0, func(to uint64, frame []byte) {
+		_, again := c.Asked(1, frame, 5)
+		done, _ = c.outcomes(to, again)
+	})
+	slices.Sort(done)
+	want(t, "answered again", done, "lost", "lost too")
+}
+
 // Answers without room on their connection are sent later, until their receiver has timed out.
 func TestAnswersWithoutRoom(t *testing.T) {
 	var r forward.Receiver

@@ -3,6 +3,7 @@ package forward
 import (
 	"encoding/binary"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -48,6 +49,8 @@ type answers struct {
 	to    uint64
 	frame []byte
 	until time.Duration // then its receiver has given up
+	// newest is the last request that its process had sent by then: no earlier frame answers a later one.
+	newest uint64
 }
 
 // Take records the number of a request. A sender uses them in ascending order: fresh means that
@@ -137,10 +140,16 @@ func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Req
 func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Duration) {
 	switch {
 	case !wasSent && (r.lateSize == 0 || r.lateSize+len(frame) <= lateBytes):
-		r.late = append(r.late, answers{to, frame, now + lateTimeout})
+		r.late = append(r.late, answers{to: to, frame: frame, until: now + lateTimeout})
 		r.lateSize += len(frame)
 	case wasSent && len(frame) <= sentBytes/4:
-		r.sent = append(r.sent, answers{to: to, frame: frame})
+		a := answers{to: to, frame: frame}
+		if number, _, _, _, _, ok := nextRecord(frame, answerHead); ok {
+			if n := r.numbers[process{to, number >> numberBits}]; n != nil {
+				a.newest = n.newest
+			}
+		}
+		r.sent = append(r.sent, a)
 		r.sentSize += len(frame) + frameCost
 		n := 0
 		for ; r.sentSize > sentBytes; n++ {
@@ -174,7 +183,7 @@ func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint6
 		return nil, nil
 	}
 	same := term != 0 && binary.LittleEndian.Uint64(frame) == term
-	answered := make(map[uint64]bool)
+	answered, oldest := make(map[uint64]bool), uint64(math.MaxUint64)
 	for data := frame[8:]; len(data) >= 8; data = data[8:] {
 		number := binary.LittleEndian.Uint64(data)
 		if same {
@@ -183,9 +192,13 @@ func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint6
 				continue
 			}
 		}
-		answered[number] = true
+		answered[number], oldest = true, min(oldest, number)
 	}
-	for _, a := range r.sent {
+	// An overloaded receiver is asked most, and must not search all of its answers each time.
+	for _, a := range slices.Backward(r.sent) {
+		if len(answered) == 0 || a.to == from && a.newest>>numberBits == oldest>>numberBits && a.newest < oldest {
+			break
+		}
 		for data := a.frame; a.to == from && len(data) > 0; {
 			number, _, _, _, rest, ok := nextRecord(data, answerHead)
 			if !ok {

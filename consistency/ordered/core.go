@@ -44,6 +44,8 @@ const (
 type env interface {
 	// send queues a frame for a peer. False means that it will certainly not be sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// congested reports whether appends wait for the connection to a peer.
+	congested(to uint64) bool
 	// reconnect makes the next frames to a peer use new connections.
 	reconnect(to uint64)
 	// announced returns a peer's name according to gossip, "" if it is unknown.
@@ -142,15 +144,17 @@ type core struct {
 	paths     []path        // to peers
 	ballots   []*pb.Message // requests for votes in the current campaign
 	raftInbox []*pb.Message // Raft messages received in this turn
-	acked     acked
+	acked     sentIndex     // the last acknowledgement
 	// outdated means that the log lacks entries that this member has acknowledged.
 	outdated bool
 	commits  []commit // deferred commit announcements, one per follower
+	sweeping bool     // since a flush, every sweep has found items to remove
+
 	// out holds the outgoing frames of this turn, per peer and connection. They are in order of
 	// creation, so that simulations are deterministic.
-	sweeping bool // since a flush, every sweep has found items to remove
-
 	out []outFrame
+	// Up to separateUntil no frame shares the connection of the appends.
+	separateUntil time.Duration
 }
 
 // outFrame collects the messages for one connection to a peer.
@@ -356,6 +360,7 @@ func (c *core) serving() bool {
 
 // tick runs ten times a second.
 func (c *core) tick() {
+	c.separate(0)
 	c.raft.Tick()
 	c.reads.quickest = 0
 	c.watchPaths()

@@ -1,7 +1,9 @@
 package ordered
 
 import (
+	"math/bits"
 	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -12,10 +14,17 @@ import (
 
 // Any message may be lost, with or without its connection. Raft sends an entry again after the next
 // heartbeats, which takes four messages, and a vote after an election timeout, which takes seconds.
-// So messages without a response are sent again on every tick.
+// So messages without a response are sent again on every tick. Large ones are not, and none over a
+// congested connection: there they are only late, and copies would keep it congested.
 
-// repeatBytes limits the bytes of log that are resent: more may still be in flight.
-const repeatBytes = 64 << 10
+const (
+	// repeatBytes limits the bytes of log that are resent: more may still be in flight.
+	repeatBytes = 64 << 10
+	// cheapBytes is how much of that is resent on every tick. For more the interval doubles.
+	cheapBytes = 4 << 10
+	// slowFor is how long a connection counts as slow after a message was overdue.
+	slowFor = time.Second
+)
 
 // repeat resends overdue messages.
 func (c *core) repeat() {
@@ -59,14 +68,22 @@ func (c *core) repeatAppends() {
 			return
 		}
 		if pr.Match != match || sent <= match || p.silent > unheardTicks {
+			p.stalled = 0
 			return
+		}
+		if c.separate(slowFor); c.env.congested(id) {
+			return
+		}
+		limit := uint64(cheapBytes)
+		if p.stalled++; p.stalled > 1 && bits.OnesCount(uint(p.stalled)) == 1 {
+			limit = repeatBytes
 		}
 		term, err := c.store.Term(match)
 		if err != nil {
 			return // it needs a snapshot
 		}
-		entries, err := c.store.Entries(match+1, sent+1, repeatBytes)
-		if err != nil || len(entries) == 0 || len(entries) == 1 && len(entries[0].GetData()) > repeatBytes {
+		entries, err := c.store.Entries(match+1, sent+1, limit)
+		if err != nil || len(entries) == 0 || len(entries) == 1 && len(entries[0].GetData()) > int(limit) {
 			return
 		}
 		c.queueRaft(&pb.Message{
@@ -76,13 +93,28 @@ func (c *core) repeatAppends() {
 	})
 }
 
+// duplicateAppend reports whether m repeats an append that probably still waits for the connection.
+// While Raft probes a follower, it sends up to a megabyte again after each heartbeat.
+func (c *core) duplicateAppend(m *pb.Message) bool {
+	last := &c.path(m.GetTo()).appended
+	if last.term == m.GetTerm() && last.index == m.GetIndex() && c.now < last.at+slowFor && c.env.congested(m.GetTo()) {
+		return true
+	}
+	*last = sentIndex{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
+	return false
+}
+
 // askAgain asks the receivers of overdue requests for their outcome.
 func (c *core) askAgain() {
-	c.sender.Ask(c.now, tickEvery, func(to uint64, body []byte) { c.send(to, cluster.Calls, frameAsk, body) })
+	c.sender.Ask(c.now, tickEvery, func(to uint64, body []byte) {
+		c.separate(slowFor) // else the next question, too, overtakes the request and cancels it
+		c.send(to, cluster.Calls, frameAsk, body)
+	})
 }
 
 // receiveAsk resends answers, and rejects requests that never arrived here.
 func (c *core) receiveAsk(f *inFrame) {
+	c.separate(slowFor)
 	term := uint64(0)
 	if c.soft.RaftState == raft.StateLeader {
 		term = c.raft.BasicStatus().GetTerm()

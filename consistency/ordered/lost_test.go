@@ -2,6 +2,7 @@ package ordered
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/cryptotest"
 	"time"
@@ -51,5 +52,26 @@ func TestSimLossAndAKilledLeader(t *testing.T) {
 	}
 	if slices.Max(pauses) > 5*time.Second || slices.Max(returns) > 5*time.Second || failed > done/10 {
 		t.Errorf("pauses %v, returns %v, %d of %d failed", pauses, returns, failed, failed+done)
+	}
+}
+
+// Over a slow connection appends are late, not lost: copies of them would take all of its bandwidth.
+func TestSimSlowConnection(t *testing.T) {
+	for _, size := range []int{50_000, 500_000} {
+		cryptotest.SetGlobalRandom(t, 1)
+		s := newSim(t, 1, broken{})
+		leader, other := s.roles(t)
+		s.perByte, leader.busy = 4*time.Microsecond, make(map[uint64]time.Duration)
+		each := time.Duration(size) * s.perByte
+		for range 20 {
+			if size > repeatBytes { // only Raft repeats these, while it probes
+				leader.core.raft.ReportUnreachable(other.id)
+			}
+			leader.do(simInput{verb: attune.Set, key: "k", value: strings.Repeat("v", size)}, func(simOutput) {})
+			s.run(s.now + 3*each)
+		}
+		if backlog := leader.busy[other.id] - s.now; backlog > each {
+			t.Errorf("values of %d bytes take a third of the bandwidth, and leave a backlog of %v", size, backlog)
+		}
 	}
 }

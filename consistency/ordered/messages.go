@@ -18,7 +18,7 @@ func (c *core) sendRaft(m *pb.Message) {
 	class := cluster.Control
 	switch m.GetType() {
 	case pb.MsgApp:
-		if c.deferCommit(m) {
+		if c.deferCommit(m) || c.duplicateAppend(m) {
 			return
 		}
 		class = cluster.Log
@@ -30,9 +30,16 @@ func (c *core) sendRaft(m *pb.Message) {
 		c.snaps.announced(m, c.now)
 	case pb.MsgPreVote, pb.MsgVote:
 		c.keepVoteRequest(m)
+		c.separate(0)
+	case pb.MsgPreVoteResp, pb.MsgVoteResp, pb.MsgHeartbeatResp:
+		c.separate(0)
 	}
 	c.queueRaft(m, class)
 }
+
+// separate has frames use the connection of their class in this turn, and for d after it. Behind
+// appends they may be late, which must not look like a failed member or a lost request.
+func (c *core) separate(d time.Duration) { c.separateUntil = max(c.separateUntil, c.now+d) }
 
 func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 	to := c.outTo(m.GetTo(), class, frameRaft)
@@ -45,8 +52,8 @@ func (c *core) queueRaft(m *pb.Message, class cluster.Class) {
 // heartbeat interval, after which a leader that missed the acknowledgement retries.
 const ackSuppression = tickEvery / 5
 
-// acked is a follower's last acknowledgement.
-type acked struct {
+// sentIndex is the position in the log that a message named, and when it was sent.
+type sentIndex struct {
 	to, term, index uint64
 	at              time.Duration
 }
@@ -55,9 +62,9 @@ type acked struct {
 // commit in an empty append. Acknowledging those, as Raft does, would double the messages of an
 // up-to-date follower, and the wakeups of the leader.
 func (c *core) duplicateAck(m *pb.Message) bool {
-	a := acked{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
+	a := sentIndex{m.GetTo(), m.GetTerm(), m.GetIndex(), c.now}
 	if m.GetReject() {
-		a = acked{} // the leader will probe from another index, and needs that response
+		a = sentIndex{} // the leader will probe from another index, and needs that response
 	} else if w := c.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackSuppression {
 		return true
 	}

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"io"
@@ -45,6 +46,10 @@ type path struct {
 	until time.Duration
 	// At the last tick: the follower's match index, and the leader's last index.
 	match, sent uint64
+	// stalled counts the ticks for which the follower has acknowledged none of the entries sent.
+	stalled int
+	// appended is the last append with entries that Raft has sent to it.
+	appended sentIndex
 }
 
 // path returns a peer's path, creating it if needed.
@@ -111,6 +116,11 @@ func (c *core) receiveRelay(f *inFrame) {
 
 // reconnect implements env.
 func (e *Engine) reconnect(to uint64) { e.cluster.Reconnect(to) }
+
+// congested implements env.
+func (e *Engine) congested(to uint64) bool {
+	return e.cluster.Congested(cmp.Or(e.core.relayTo(to), to))
+}
 
 // announced implements env.
 func (e *Engine) announced(id uint64) string {

@@ -52,6 +52,7 @@ type sim struct {
 	drop     float64
 	dup      float64
 	delay    time.Duration
+	perByte  time.Duration   // that a connection of appends takes
 	cut      map[[2]int]bool // from, to
 	history  []porcupine.Operation
 	clients  int                   // identities given out

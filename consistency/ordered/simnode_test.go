@@ -25,6 +25,7 @@ import (
 
 // simNode is a controller, and what it has on disk.
 type simNode struct {
+	busy    map[uint64]time.Duration // until when the connection of appends to a peer is
 	s       *sim
 	slot    int
 	id      uint64
@@ -267,6 +268,10 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 		if s.delay > 0 {
 			delay += time.Duration(s.rng.Int64N(int64(s.delay)))
 		}
+		if class == cluster.Log && s.perByte > 0 {
+			n.busy[to] = max(n.busy[to], s.now) + time.Duration(len(body))*s.perByte
+			delay = n.busy[to] - s.now
+		}
 		from := n.id
 		s.after(delay, func() {
 			if o.core == nil || o.id != to {
@@ -278,6 +283,8 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 	}
 	return true
 }
+
+func (n *simNode) congested(to uint64) bool { return n.busy[to]-n.s.now > 256<<10*n.s.perByte }
 
 // keepsWord looks whether what is about to be sent to other members of Raft promises
 // nothing that is not on disk yet.

@@ -1,0 +1,30 @@
+package cluster
+
+import (
+	"sync"
+	"testing"
+
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// A connection is congested while its peer does not read, and no longer.
+func TestCongested(t *testing.T) {
+	t.Parallel()
+	a, b := pair(t)
+	blocked, resumed := make(chan struct{}, 64), make(chan struct{})
+	resume := sync.OnceFunc(func() { close(resumed) })
+	defer resume()
+	b.Handle(testKind, func(uint64, []byte) {
+		blocked <- struct{}{}
+		<-resumed
+	})
+	body := make([]byte, 256<<10)
+	for range cap(blocked) {
+		send(t, a, b.o.ID, Log, testKind, body)
+	}
+	if receive(t, "the first frame", blocked); !a.Congested(b.o.ID) {
+		t.Error("not congested with 16 MiB unread")
+	}
+	resume()
+	attunetest.Eventually(t, "the congestion ends", func() bool { return !a.Congested(b.o.ID) })
+}
