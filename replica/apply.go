@@ -52,7 +52,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	keyLen := len(c.Key.Text)
 	var kept uint64
 	if e != nil {
-		s.save(i)
+		s.beforeChange(i)
 		r.countExpiring(e, -1)
 	}
 	switch {

@@ -78,36 +78,18 @@ func (r *Replica) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
 	return r.names(s, key, stamp.Version, size)
 }
 
-// sending completes writes that are about to be sent: with the time that their records are needed,
-// and by copying, for a Save, what they replace in the backend. If the backend does not have that,
-// or does not respond, it is missing in the snapshot.
+// sending prepares writes that are about to be sent: it sets how long their records are needed, and
+// lets an open Save copy the records that they replace.
 func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
-	var keys []attune.Key
-	var saves []owed
 	for i := range writes {
 		w := &writes[i]
 		s := r.segment(w.Key.Hash)
 		s.mu.Lock()
 		w.Keep = r.keepOf(s, w)
-		if o, wanted := s.owing(w); wanted {
-			keys, saves = append(keys, w.Key), append(saves, o)
-		}
 		s.mu.Unlock()
 	}
-	if len(keys) == 0 {
-		return
-	}
-	for i, found := range r.queue.Fetch(ctx, keys) {
-		key, s := keys[i], r.segment(keys[i].Hash)
-		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
-			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
-		}
-		if found.Err != nil {
-			found.Record = kvadapter.Record{}
-		}
-		s.mu.Lock()
-		saves[i].save.rescued(s, key, saves[i].item, found.Record)
-		s.mu.Unlock()
+	if sv := r.save.Load(); sv != nil {
+		sv.beforeWrites(ctx, writes)
 	}
 }
 

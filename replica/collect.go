@@ -67,7 +67,7 @@ func (r *Replica) Free(now int64, n int) (met int) {
 			flushed := e.mark(r.Floor()) == 0
 			if !e.bare() && (flushed || e.expired(at)) {
 				met++
-				r.free(s, e)
+				r.free(s, e, i)
 			}
 			if flushed {
 				r.discard(s, e, i)
@@ -102,10 +102,10 @@ func (r *Replica) walk(p *pass, n int, fn func(s *segment, e *entry, i uint32)) 
 	return int(pos - stop)
 }
 
-// free releases the bytes of an expired or flushed item, and keeps its entry. No replicated state
-// changes, so an IndexSnapshot is not affected.
-func (r *Replica) free(s *segment, e *entry) {
-	s.leaves(e)
+// free releases the bytes of an expired or flushed item, and keeps its entry, which is at position i.
+// No replicated state changes.
+func (r *Replica) free(s *segment, e *entry, i uint32) {
+	s.beforeChange(i)
 	if ws := r.watches.Load(); ws != nil {
 		r.notifyRemoval(ws, e)
 	}
@@ -123,7 +123,7 @@ func (r *Replica) free(s *segment, e *entry) {
 // discard removes the entry at position i, and its bytes if there are any.
 func (r *Replica) discard(s *segment, e *entry, i uint32) {
 	if !e.bare() {
-		r.free(s, e)
+		r.free(s, e, i)
 	}
 	if e.rule() {
 		r.rules.drop(e.hash)

@@ -132,12 +132,12 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 // liveVictim is Victim for an index with tombstones.
 func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change, ok bool) {
 	best := ^uint64(0)
-	look := func(s *segment, e *entry) (live bool) {
+	look := func(s *segment, e *entry, i uint32) (live bool) {
 		if e.bare() || e.hash == spare {
 			return false
 		}
 		if e.mark(r.Floor()) == 0 || e.expired(r.freed.Load()) {
-			r.free(s, e) // no change is needed
+			r.free(s, e, i) // no change is needed
 			return false
 		}
 		used := e.usedAt()
@@ -156,7 +156,7 @@ func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change,
 			s := &r.segs[rand.Uint32N(segments)]
 			s.mu.Lock()
 			if s.n > 0 {
-				for i, left := rand.Uint32N(s.n), min(s.n, sampleReach); left > 0 && !look(s, s.at(i)); left-- {
+				for i, left := rand.Uint32N(s.n), min(s.n, sampleReach); left > 0 && !look(s, s.at(i), i); left-- {
 					i = (i + 1) % s.n
 				}
 			}
@@ -172,7 +172,7 @@ func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change,
 	p.Lock()
 	defer p.Unlock()
 	for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {
-		r.walk(p, collectChunk, func(s *segment, e *entry, _ uint32) { look(s, e) })
+		r.walk(p, collectChunk, func(s *segment, e *entry, i uint32) { look(s, e, i) })
 		if p.pos == ^uint32(0) {
 			p.segment %= segments
 			passed++

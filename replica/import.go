@@ -334,7 +334,7 @@ func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kep
 	}
 	e, i := s.find(key.Hash)
 	if e.keyLen() == 0 { // until now it was known by its hash only
-		s.save(i)
+		s.beforeChange(i)
 		r.count(s, e, -1)
 		e.meta |= uint64(len(key.Text)&0xff) << keyShift
 		r.count(s, e, 1)

@@ -173,10 +173,8 @@ type segment struct {
 
 	// former is the segment that Swap has replaced, until its records are taken over or freed.
 	former *segment
-	// shadow is the state of an open IndexSnapshot for this segment, or nil.
-	shadow *shadow
-	// part is the state of an open Save for this segment, or nil.
-	part *part
+	// views are those of an open IndexSnapshot and an open Save.
+	views []*view
 
 	counters
 	_ [64]byte // the next segment's mutex is on another cache line
@@ -210,7 +208,6 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 	if int(s.n) == len(s.pages)*pageLen {
 		s.pages = append(s.pages, new(page))
 	}
-	s.save(s.n)
 	if s.table.full(s.n) {
 		s.rehash()
 	}
@@ -218,17 +215,15 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 	e := s.at(s.n)
 	*e = entry{hash: h}
 	s.n++
-	s.enters(h)
 	return e
 }
 
 // remove removes the entry at position i.
 func (s *segment) remove(i uint32) {
-	s.moves(i)
+	s.beforeRemove(i)
 	s.table.remove(i, s.hashAt)
 	last := s.n - 1
 	if i != last {
-		s.save(i)
 		s.table.move(s.hashAt(last), last, i)
 		*s.at(i) = *s.at(last)
 	}
@@ -237,9 +232,6 @@ func (s *segment) remove(i uint32) {
 	}
 	// A quarter of a page of slack keeps a size that goes up and down from allocating.
 	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {
-		if s.shadow != nil {
-			s.shadow.keep(p, s.pages[p])
-		}
 		s.pages[p] = nil
 		s.pages = s.pages[:p]
 	}

@@ -28,7 +28,7 @@ import (
 const (
 	indexFormat = 1
 	entryLen    = 64 - 4 // without the link
-	blockLen    = snapshotPages * pageLen
+	blockLen    = 1024   // encoded under one hold of a segment's lock: ten microseconds' work
 
 	// The limits that Decide and the protocols enforce.
 	maxKey   = 250
@@ -303,17 +303,15 @@ func (r *Replica) Swap(in *Prepared) {
 func (r *Replica) swap(in *Prepared) {
 	r.lockAll()
 	defer r.unlockAll()
+	if sv := r.save.Load(); sv != nil {
+		sv.fail(ErrSaveReplaced) // the new index takes over the records
+	}
 	for i := range r.segs {
 		s, t := &r.segs[i], &in.segs[i]
-		if s.part != nil {
-			s.part.save.fail(ErrSaveReplaced)
+		for _, v := range s.views {
+			v.of = t
 		}
-		if s.shadow != nil {
-			for p, pg := range s.pages {
-				s.shadow.keep(p, pg)
-			}
-		}
-		s.former = t
+		s.views, s.former = nil, t
 		s.table, t.table = t.table, s.table
 		s.pages, t.pages = t.pages, s.pages
 		s.n, t.n = t.n, s.n

@@ -365,7 +365,7 @@ func BenchmarkInstall(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
 }
 
-// What an IndexSnapshot that is open costs the changes: at worst each copies a page.
+// What an IndexSnapshot that is open costs the changes: at worst each copies an entry.
 func BenchmarkApplyUnderCut(b *testing.B) {
 	r, keys := benchmarkKeys(b, 1_000_000)
 	v := attune.Version(len(keys))
@@ -373,7 +373,7 @@ func BenchmarkApplyUnderCut(b *testing.B) {
 	i := 0
 	var snap *IndexSnapshot
 	for n := 0; b.Loop(); n++ {
-		if n%8000 == 0 { // as many as there are pages
+		if n%8000 == 0 {
 			if snap != nil {
 				snap.Close()
 			}

@@ -147,7 +147,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		e = s.insert(c.Key.Hash)
 		r.account(s)
 	default:
-		s.save(i)
+		s.beforeChange(i)
 		bare = e.bare()
 		r.countSize(s, e, -1)
 		if had && !keeps {

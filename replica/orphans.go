@@ -145,7 +145,7 @@ func (r *Replica) discardRecords(ctx context.Context, isOrphan func(kvadapter.St
 		defer s.mu.Unlock()
 		return r.unnamed(s, h)
 	}, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if r.saving.Load() {
+		if r.save.Load() != nil {
 			failed = ErrSaving
 			return false
 		}

@@ -199,7 +199,7 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 		e = s.insert(c.Key.Hash)
 		r.account(s)
 	} else {
-		s.save(i)
+		s.beforeChange(i)
 		r.count(s, e, -1)
 		r.release(&e.record)
 	}

@@ -88,13 +88,13 @@ type Replica struct {
 	start time.Time
 	began int64
 
-	floor        atomic.Uint64 // entries up to this version are flushed
-	index        atomic.Int64  // size of the index in bytes
-	items        atomic.Int64  // entries that have bytes
-	bare         atomic.Int64  // entries that have none
-	expiring     atomic.Int64  // items with an expiry
-	snapshotOpen atomic.Bool   // an IndexSnapshot is open
-	saving       atomic.Bool   // a Save is open
+	floor        atomic.Uint64        // entries up to this version are flushed
+	index        atomic.Int64         // size of the index in bytes
+	items        atomic.Int64         // entries that have bytes
+	bare         atomic.Int64         // entries that have none
+	expiring     atomic.Int64         // items with an expiry
+	snapshotOpen atomic.Bool          // an IndexSnapshot is open
+	save         atomic.Pointer[Save] // the open one, or nil
 
 	collected  atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
 	freed      atomic.Uint64 // the latest time passed to Free, as an entry's time

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -29,10 +30,8 @@ const (
 	// segment's lock: ten microseconds' work.
 	saveItems = 32
 	saveBytes = 64 << 10
-	// touchCost is the approximate size of a hash in a part's set, in bytes.
-	touchCost = 40
-	// maxLost is how many items without their bytes are noted.
-	maxLost = 1 << 16
+	// itemCost is the approximate memory of a copied item without key and value, in bytes.
+	itemCost = 128
 )
 
 // Save is a snapshot of all items with their bytes, read while they change.
@@ -41,9 +40,7 @@ const (
 // changes. Copies are read before anything else, so the memory for them depends on how slow the
 // reader is. It is bounded: see [ErrSaveBehind].
 //
-// An [IndexSnapshot] copies pages of the index, and the bytes would have to be fetched later, when
-// they may have changed. There is one at a time, for the engines, which should not wait for a
-// snapshot.
+// Until it is read, an item is in exactly one place: pending in a view, in changed, or in copies.
 type Save struct {
 	replica *Replica
 	scanner kvadapter.Scanner
@@ -51,20 +48,20 @@ type Save struct {
 	floor   uint64
 	rules   *ruleSet
 	limit   int64
-	parts   [segments]part
 
-	counted atomic.Bool  // over is final
-	indexed int64        // items at the start, expired and flushed ones included
-	over    atomic.Int64 // expired or flushed ones found
-	given   int64        // items passed to fn; reader only
+	views [segments]view
+	// changed has the items that have changed and whose bytes could not be copied then: they are in
+	// an external backend, or missing. Each map is guarded by the lock of its segment.
+	changed [segments]map[attune.KeyHash]attune.Item
 
-	held   atomic.Int64 // bytes of aside, and of the sets of parts
+	unread atomic.Int64 // items that were neither emitted nor skipped
+	held   atomic.Int64 // bytes of changed and copies
 	failed atomic.Bool  // err is set
 
-	mu    sync.Mutex // guards the rest; taken under the lock of a segment
-	aside []saved
-	lost  map[attune.KeyHash]attune.Item // items whose bytes are not here, some of them
-	err   error
+	mu     sync.Mutex // guards the rest; taken under the lock of a segment
+	copies []saved
+	ended  bool // Each reads no further copies
+	err    error
 }
 
 // saved is an item with its key.
@@ -74,20 +71,10 @@ type saved struct {
 	buf  []byte // backs both; reused
 }
 
-func (s *saved) bytes() int64 { return int64(len(s.text)+len(s.item.Value)) + 128 }
+func (s *saved) bytes() int64 { return int64(len(s.text)+len(s.item.Value)) + itemCost }
 
-// part is a segment as a Save sees it, guarded by the segment's lock.
-type part struct {
-	save *Save
-	// pos: entries at and above it were emitted, or are in touched.
-	pos uint32
-	// touched are keys that changed since the snapshot, or that need not be emitted for another
-	// reason.
-	touched map[attune.KeyHash]struct{}
-	// owed are touched items whose bytes are still in an external backend, and must be read before
-	// they are overwritten.
-	owed map[attune.KeyHash]attune.Item
-}
+// itemFunc receives the items of a Save.
+type itemFunc = func(key []byte, it attune.Item) error
 
 // Save takes a snapshot: every change that was applied before is in the Save, none that comes later
 // is. now, in unix milliseconds, determines expiry. limit, in bytes, bounds the copies of items
@@ -98,437 +85,296 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 	if r.memory == nil && sv.scanner == nil {
 		return nil, ErrNoScan
 	}
-	if !r.saving.CompareAndSwap(false, true) {
-		return nil, ErrSaving
-	}
-	for i := range sv.parts {
-		sv.parts[i] = part{save: sv, touched: make(map[attune.KeyHash]struct{})}
-	}
 	r.lockAll()
 	defer r.unlockAll()
+	if !r.save.CompareAndSwap(nil, sv) {
+		return nil, ErrSaving
+	}
 	sv.floor, sv.rules = r.floor.Load(), r.rules.clone()
-	sv.indexed = r.items.Load()
+	sv.unread.Store(r.items.Load())
 	for i := range r.segs {
-		s, p := &r.segs[i], &sv.parts[i]
-		p.pos, s.part = s.n, p
+		s := &r.segs[i]
+		s.open(&sv.views[i], sv.preserve)
 		// A scan may miss queued records that reach the backend meanwhile.
-		var queued []attune.KeyHash
+		var queued []uint32
 		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
-			if e, _ := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == e.stored {
-				queued = append(queued, e.hash)
+			if e, at := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == e.stored {
+				queued = append(queued, at)
 			}
 		})
-		for _, h := range queued {
-			e, _ := s.find(h)
-			p.leave(s, e)
+		for _, at := range queued {
+			s.beforeChange(at)
 		}
 	}
 	return sv, nil
 }
 
-// Close ends the Save: nothing is kept for it any more.
+// Close ends the Save: nothing is copied for it any more.
 func (sv *Save) Close() {
-	for i := range sv.parts {
-		sv.end(i)
+	for i := range sv.views {
+		s := &sv.replica.segs[i]
+		s.mu.Lock()
+		s.close(&sv.views[i])
+		s.mu.Unlock()
 	}
-	sv.replica.saving.Store(false)
-}
-
-// end detaches the Save from segment i.
-func (sv *Save) end(i int) {
-	s := &sv.replica.segs[i]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.part != nil {
-		sv.held.Add(-touchCost * int64(len(s.part.touched)))
-		s.part = nil
-		sv.parts[i] = part{}
-	}
+	sv.replica.save.CompareAndSwap(sv, nil)
 }
 
 // Missing is the number of items of the snapshot that were not given to fn, as this replica does
 // not have their bytes: they have not arrived yet, or the backend has lost them. It is valid after
 // Each has returned, and changes as they are fetched.
-func (sv *Save) Missing() int64 { return max(sv.indexed-sv.over.Load()-sv.given, 0) }
+func (sv *Save) Missing() int64 { return sv.unread.Load() }
 
-// Each calls fn for every item of the snapshot that has its bytes here, in no order. With an
-// external backend there may be identical duplicates. Key and Value are valid until fn returns.
-// Each ends with fn's error, and is called once. Errors: [ErrSaveBehind], [ErrSaveReplaced], the
-// backend's, fn's.
-func (sv *Save) Each(ctx context.Context, fn func(key []byte, it attune.Item) error) error {
-	give := func(s *saved) error { return sv.emit(s.text, s.item, fn) }
-	var err error
-	if sv.replica.memory != nil {
-		err = sv.walk(give)
-	} else {
-		err = sv.scan(ctx, give)
-	}
-	if err == nil {
-		err = sv.emitCopied(give)
-	}
-	return err
-}
-
-// Lacking returns those of keys whose items are missing, and these items without their bytes. A
-// caller that gets the bytes of version Stored elsewhere passes them to [Save.Emit]. It is called
-// after Each has returned. Errors: the backend's.
-func (sv *Save) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, items []attune.Item, err error) {
-	for _, key := range keys {
-		sv.mu.Lock()
-		it, lost := sv.lost[key.Hash]
-		sv.mu.Unlock()
-		if !lost && sv.replica.memory == nil {
-			if it, lost = sv.wanted(key.Hash); lost {
-				rec, err := sv.replica.backend.Get(ctx, key, nil)
-				if err != nil && !errors.Is(err, kvadapter.ErrNotFound) {
-					return lacking, items, err
-				}
-				lost = err != nil || !sv.replica.wrote(&it, &rec)
-			}
-		}
-		if lost && it.Stored <= sv.rules.floor(sv.replica, key.Text) {
-			_ = sv.Emit(key, it, nil) // it is only counted
-		} else if lost {
-			lacking, items = append(lacking, key), append(items, it)
-		}
-	}
-	return lacking, items, nil
-}
-
-// Emit calls fn with an item of [Save.Lacking], as Each would have, once it has its
-// bytes. Errors: fn's.
-func (sv *Save) Emit(key attune.Key, it attune.Item, fn func(key []byte, it attune.Item) error) error {
-	s := sv.replica.segment(key.Hash)
-	s.mu.Lock()
-	if s.part != nil && s.part.save == sv {
-		s.part.touch(key.Hash)
-		delete(s.part.owed, key.Hash)
-	}
-	s.mu.Unlock()
-	sv.mu.Lock()
-	delete(sv.lost, key.Hash)
-	sv.mu.Unlock()
-	return sv.emit(key.Text, it, fn)
-}
-
-// emit counts an item as found, and calls fn unless its prefix was flushed.
-func (sv *Save) emit(text []byte, it attune.Item, fn func(key []byte, it attune.Item) error) error {
-	sv.given++
-	if it.Stored <= sv.rules.floor(sv.replica, text) {
-		return nil
-	}
-	return fn(text, it)
-}
-
-// lose notes an item whose bytes were not found.
-func (sv *Save) lose(h attune.KeyHash, it attune.Item) {
-	sv.mu.Lock()
-	defer sv.mu.Unlock()
-	if sv.lost == nil {
-		sv.lost = make(map[attune.KeyHash]attune.Item)
-	}
-	if len(sv.lost) < maxLost {
-		sv.lost[h] = it
-	}
-}
-
-// emitCopied emits the copied items.
-func (sv *Save) emitCopied(give func(*saved) error) error {
-	sv.mu.Lock()
-	aside, err := sv.aside, sv.err
-	sv.aside = nil
-	sv.mu.Unlock()
-	for i := range aside {
-		if err != nil {
+// Each calls fn once for every item of the snapshot that has its bytes here, in no order. Key and
+// Value are valid until fn returns. Each ends with fn's error, and is called once. Errors:
+// [ErrSaveBehind], [ErrSaveReplaced], the backend's, fn's.
+func (sv *Save) Each(ctx context.Context, fn itemFunc) error {
+	if sv.replica.memory == nil {
+		if err := sv.scanBackend(ctx, fn); err != nil {
 			return err
 		}
-		err = give(&aside[i])
-		sv.held.Add(-aside[i].bytes())
-		aside[i] = saved{}
+	}
+	if err := sv.scanIndex(fn); err != nil {
+		return err
+	}
+	sv.mu.Lock()
+	sv.ended = true
+	sv.mu.Unlock()
+	return sv.emitCopies(fn)
+}
+
+// Lacks returns the item of a key, without its bytes, if it is still to be read. After Each has
+// returned, a caller that gets the bytes of version Stored elsewhere passes them to [Save.Emit].
+func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
+	s := sv.replica.segment(key.Hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	it, ok = sv.changed[key.Hash[0]>>56][key.Hash]
+	v, dead := &sv.views[key.Hash[0]>>56], false
+	if e, i := v.of.find(key.Hash); e != nil && v.pending(i) && !e.bare() {
+		it, ok, dead = e.full(), true, sv.dead(e)
+	}
+	if ok && (dead || sv.flushed(key.Text, &it)) {
+		sv.takeLocked(key.Hash)
+		sv.unread.Add(-1)
+		return attune.Item{}, false
+	}
+	return it, ok
+}
+
+// Emit calls fn with an item of [Save.Lacks] and its bytes, unless it was read or copied
+// meanwhile. Errors: fn's.
+func (sv *Save) Emit(key attune.Key, it attune.Item, fn itemFunc) error {
+	s := sv.replica.segment(key.Hash)
+	s.mu.Lock()
+	ok := sv.takeLocked(key.Hash)
+	s.mu.Unlock()
+	if !ok {
+		return nil
+	}
+	return sv.emit(key.Text, &it, fn)
+}
+
+// takeLocked takes an item out of its view or of changed, and reports whether it was there.
+func (sv *Save) takeLocked(h attune.KeyHash) bool {
+	v, changed := &sv.views[h[0]>>56], sv.changed[h[0]>>56]
+	if e, i := v.of.find(h); e != nil && v.pending(i) {
+		v.take(i)
+		return true
+	}
+	_, ok := changed[h]
+	if ok {
+		delete(changed, h)
+		sv.held.Add(-itemCost)
+	}
+	return ok
+}
+
+// emit counts an item as read, and calls fn unless its prefix was flushed.
+func (sv *Save) emit(text []byte, it *attune.Item, fn itemFunc) error {
+	sv.unread.Add(-1)
+	if sv.flushed(text, it) {
+		return nil
+	}
+	return fn(text, *it)
+}
+
+func (sv *Save) flushed(text []byte, it *attune.Item) bool {
+	return it.Stored <= sv.rules.floor(sv.replica, text)
+}
+
+// dead reports whether an item was expired or flushed at the snapshot, or may have expired in the
+// backend since.
+func (sv *Save) dead(e *entry) bool {
+	return e.expired(sv.now) || uint64(e.version) <= sv.floor || sv.replica.forgotten(e)
+}
+
+// emitCopies emits the copied items, or returns why the Save has failed.
+func (sv *Save) emitCopies(fn itemFunc) error {
+	sv.mu.Lock()
+	copies, err := sv.copies, sv.err
+	sv.copies = nil
+	sv.mu.Unlock()
+	for i := 0; i < len(copies) && err == nil; i++ {
+		err = sv.emit(copies[i].text, &copies[i].item, fn)
+		sv.held.Add(-copies[i].bytes())
+		copies[i] = saved{}
 	}
 	return err
 }
 
-// walk iterates the index, for a backend in this process.
-func (sv *Save) walk(give func(*saved) error) error {
-	var batch [saveItems]saved
-	for i := range sv.parts {
-		for more := true; more; {
-			if err := sv.emitCopied(give); err != nil {
-				return err
-			}
-			var n int
-			n, more = sv.take(i, &batch)
-			for j := range n {
-				if err := give(&batch[j]); err != nil {
-					return err
-				}
-			}
-		}
-		sv.end(i)
-	}
-	return nil
-}
-
-// take copies the next items of segment i. Downwards, because a removal fills the
-// hole with the last entry.
-func (sv *Save) take(i int, batch *[saveItems]saved) (n int, more bool) {
-	s := &sv.replica.segs[i]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.part
-	if sv.failed.Load() {
-		return 0, false
-	}
-	p.pos = min(p.pos, s.n)
-	size := 0
-	for looked := 0; p.pos > 0 && n < saveItems && size < saveBytes && looked < 4*saveItems; looked++ {
-		p.pos--
-		e := s.at(p.pos)
-		if _, touched := p.touched[e.hash]; touched {
-			continue
-		}
-		if sv.gone(e) {
-			continue
-		}
-		b := &batch[n]
-		if !sv.load(e, b) {
-			sv.lose(e.hash, e.full())
-			continue
-		}
-		size += len(b.text) + len(b.item.Value)
-		n++
-	}
-	return n, p.pos > 0
-}
-
-// gone reports whether e was not live at the snapshot, and counts it. That includes items that may
-// have expired in the backend since.
-func (sv *Save) gone(e *entry) bool {
-	switch {
-	case e.bare():
-		return true
-	case e.expired(sv.now), uint64(e.version) <= sv.floor,
-		sv.replica.forgotten(e):
-		if !sv.counted.Load() {
-			sv.over.Add(1)
-		}
-		return true
-	}
-	return false
-}
-
-// countGone counts the expired and flushed items that the backend had dropped, and so did not list.
-func (sv *Save) countGone() {
-	for i := range sv.parts {
-		s := &sv.replica.segs[i]
-		s.mu.Lock()
-		if p := s.part; p != nil && p.save == sv {
-			for j := range min(p.pos, s.n) {
-				if _, touched := p.touched[s.at(j).hash]; !touched {
-					sv.gone(s.at(j))
-				}
-			}
-		}
-		s.mu.Unlock()
-	}
-	sv.counted.Store(true)
-}
-
-// load copies an item of an in-process backend.
-func (sv *Save) load(e *entry, to *saved) bool {
-	to.item = e.full()
-	to.text, to.item.Value = sv.replica.copyOut(e, &to.buf)
-	return to.text != nil
-}
-
-// scan lists an external backend, as the index has no key texts.
-func (sv *Save) scan(ctx context.Context, give func(*saved) error) error {
-	var to saved
+// scanBackend emits the items that an external backend lists, as the index has no key texts.
+func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
+	r := sv.replica
+	var buf []byte
 	var failed error
 	err := sv.scanner.Scan(ctx, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if failed = sv.emitCopied(give); failed != nil {
+		if failed = sv.emitCopies(fn); failed != nil {
 			return false
 		}
-		key := attune.Key{Text: text, Hash: sv.replica.Hash(text)}
-		it, ok := sv.wanted(key.Hash)
-		if !ok || stamp != sv.replica.stamp(&it) {
+		key := attune.Key{Text: text, Hash: r.Hash(text)}
+		it, ok := sv.Lacks(key)
+		if !ok || stamp != r.stamp(&it) {
 			return true
 		}
-		rec, err := sv.replica.backend.Get(ctx, key, to.buf)
-		if errors.Is(err, kvadapter.ErrNotFound) || err == nil && !sv.replica.wrote(&it, &rec) {
-			return true // overwritten, after they were copied
+		rec, err := r.backend.Get(ctx, key, buf)
+		if errors.Is(err, kvadapter.ErrNotFound) || err == nil && !r.wrote(&it, &rec) {
+			return true // overwritten, after it was copied
 		}
 		if failed = err; failed != nil {
 			return false
 		}
 		if len(rec.Value) < kvadapter.Large {
-			to.buf = rec.Value[:0]
+			buf = rec.Value[:0]
 		}
 		it.Value = notNil(rec.Value)
-		to.text, to.item = text, it
-		sv.markRead(key.Hash)
-		failed = give(&to)
+		failed = sv.Emit(key, it, fn)
 		return failed == nil
 	})
-	if failed != nil {
-		return failed
-	}
-	sv.countGone()
-	return err
+	return cmp.Or(failed, err)
 }
 
-// wanted returns the snapshot's item, if its bytes are still to be read.
-func (sv *Save) wanted(h attune.KeyHash) (it attune.Item, ok bool) {
-	s := sv.replica.segment(h)
+// scanIndex emits the pending items whose bytes are in this process, and skips the dead ones. Those
+// that stay pending are missing.
+func (sv *Save) scanIndex(fn itemFunc) error {
+	var batch [saveItems]saved
+	for i := range sv.views {
+		for n, more := 0, true; more; {
+			if err := sv.emitCopies(fn); err != nil {
+				return err
+			}
+			n, more = sv.nextBatch(i, &batch)
+			for j := range n {
+				if err := sv.emit(batch[j].text, &batch[j].item, fn); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// nextBatch copies the next n items of segment i.
+func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
+	s, v := &sv.replica.segs[i], &sv.views[i]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if it, ok = s.part.owed[h]; ok {
-		return it, true
+	for size, looked := 0, 0; n < saveItems && size < saveBytes && looked < 4*saveItems; looked++ {
+		switch e, at := v.next(); {
+		case e == nil || sv.failed.Load():
+			return n, false
+		case e.bare():
+		case sv.dead(e):
+			v.take(at)
+			sv.unread.Add(-1)
+		case sv.load(e, &batch[n]):
+			v.take(at)
+			size += int(e.bytes())
+			n++
+		}
 	}
-	if _, touched := s.part.touched[h]; touched {
-		return it, false
-	}
-	e, _ := s.find(h)
-	if e == nil {
-		return it, false
-	}
-	if sv.gone(e) {
-		s.part.touch(h) // once is enough
-		return it, false
-	}
-	return e.full(), true
+	return n, true
 }
 
-// markRead records that the bytes of an item were read.
-func (sv *Save) markRead(h attune.KeyHash) {
-	s := sv.replica.segment(h)
-	s.mu.Lock()
-	delete(s.part.owed, h)
-	s.mu.Unlock()
+// load copies an item, and reports whether its bytes are in this process: in the backend or its queue.
+func (sv *Save) load(e *entry, to *saved) bool {
+	r := sv.replica
+	to.text, to.item = nil, e.full()
+	if r.memory != nil {
+		to.text, to.item.Value = r.copyOut(e, &to.buf)
+	} else if q, ok := r.queue.Find(e.hash); ok && !q.Delete && q.Record.Stamp.Version == e.stored {
+		to.text, to.item.Value = q.Key.Text, notNil(q.Record.Value)
+	}
+	return to.text != nil
 }
 
-// put puts an item aside. A lock of a segment is held.
-func (sv *Save) put(it saved) {
-	sv.held.Add(it.bytes())
+// preserve moves an item that is about to change to copies, or else to changed.
+func (sv *Save) preserve(e *entry) {
+	var c saved
+	switch {
+	case e.bare():
+	case sv.dead(e):
+		sv.unread.Add(-1)
+	case sv.failed.Load():
+	case sv.held.Load() > sv.limit:
+		sv.fail(ErrSaveBehind)
+	case !sv.load(e, &c) || !sv.addCopy(c):
+		i := e.hash[0] >> 56
+		if sv.changed[i] == nil {
+			sv.changed[i] = make(map[attune.KeyHash]attune.Item)
+		}
+		sv.changed[i][e.hash] = e.full()
+		sv.held.Add(itemCost)
+	}
+}
+
+// beforeWrites copies the bytes of changed items that writes will replace in an external backend. If
+// it does not have them, or does not respond, they are missing.
+func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
+	r := sv.replica
+	var keys []attune.Key
+	for _, w := range writes {
+		s := r.segment(w.Key.Hash)
+		s.mu.Lock()
+		if it, ok := sv.changed[w.Key.Hash[0]>>56][w.Key.Hash]; ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
+			keys = append(keys, w.Key)
+		}
+		s.mu.Unlock()
+	}
+	if len(keys) == 0 {
+		return
+	}
+	for i, found := range r.queue.Fetch(ctx, keys) {
+		key, s := keys[i], r.segment(keys[i].Hash)
+		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
+			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
+		}
+		s.mu.Lock()
+		it, ok := sv.changed[key.Hash[0]>>56][key.Hash]
+		it.Value = notNil(found.Record.Value)
+		if ok && found.Err == nil && r.wrote(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
+			sv.takeLocked(key.Hash)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// addCopy adds c to copies, and reports true, if Each will still read them.
+func (sv *Save) addCopy(c saved) bool {
 	sv.mu.Lock()
-	sv.aside = append(sv.aside, it)
-	sv.mu.Unlock()
+	defer sv.mu.Unlock()
+	if sv.ended {
+		return false
+	}
+	sv.copies = append(sv.copies, c)
+	sv.held.Add(c.bytes())
+	return true
 }
 
 // fail aborts the Save; the first error is kept.
 func (sv *Save) fail(err error) {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
-	if sv.err == nil {
-		sv.err, sv.aside = err, nil
-		sv.failed.Store(true)
-	}
-}
-
-// leaves is called before e changes a replicated field, is removed, or loses its
-// bytes.
-func (s *segment) leaves(e *entry) {
-	if s.part != nil {
-		s.part.leave(s, e)
-	}
-}
-
-// leave puts the item aside, the first time.
-func (p *part) leave(s *segment, e *entry) {
-	sv := p.save
-	if sv.failed.Load() {
-		return
-	}
-	if _, touched := p.touched[e.hash]; touched {
-		return
-	}
-	if here, i := s.find(e.hash); here == nil || i >= p.pos {
-		return // emitted; or already unlinked, and visited before
-	}
-	p.touch(e.hash)
-	if sv.gone(e) {
-		return
-	}
-	var aside saved
-	switch {
-	case sv.replica.memory != nil:
-		if !sv.load(e, &aside) {
-			sv.lose(e.hash, e.full())
-			return
-		}
-	default:
-		it := e.full()
-		q, there := sv.replica.queue.Find(e.hash)
-		if !there || q.Delete || q.Record.Stamp.Version != it.Stored {
-			if p.owed == nil {
-				p.owed = make(map[attune.KeyHash]attune.Item)
-			}
-			p.owed[e.hash] = it
-			return
-		}
-		it.Value = notNil(q.Record.Value)
-		aside = saved{text: q.Key.Text, item: it}
-	}
-	sv.put(aside)
-}
-
-// touch excludes a key from the pass over the index.
-func (p *part) touch(h attune.KeyHash) {
-	if _, touched := p.touched[h]; touched {
-		return
-	}
-	p.touched[h] = struct{}{}
-	if p.save.held.Add(touchCost) > p.save.limit {
-		p.save.fail(ErrSaveBehind)
-	}
-}
-
-// enters is called when a hash gets an entry.
-func (s *segment) enters(h attune.KeyHash) {
-	if s.part != nil && !s.part.save.failed.Load() {
-		s.part.touch(h)
-	}
-}
-
-// moves is called before the entry at position i is removed, and the last one takes
-// its place.
-func (s *segment) moves(i uint32) {
-	p := s.part
-	if p == nil || p.save.failed.Load() {
-		return
-	}
-	p.leave(s, s.at(i))
-	if last := s.n - 1; i < p.pos && last >= p.pos {
-		p.touch(s.at(last).hash)
-	}
-}
-
-// owed is an item whose bytes a Save still needs from the backend.
-type owed struct {
-	save *Save
-	item attune.Item
-}
-
-// owing returns the owed item, if any, whose bytes w will replace or delete.
-func (s *segment) owing(w *kvadapter.Write) (o owed, ok bool) {
-	if s.part == nil {
-		return o, false
-	}
-	it, ok := s.part.owed[w.Key.Hash]
-	return owed{s.part.save, it}, ok && (w.Delete || w.Record.Stamp.Version != it.Stored)
-}
-
-// rescued keeps rec, the backend's record, if it matches the owed item. The lock of s is held.
-func (sv *Save) rescued(s *segment, key attune.Key, it attune.Item, rec kvadapter.Record) {
-	if s.part == nil || s.part.save != sv {
-		return
-	}
-	if sv.replica.wrote(&it, &rec) {
-		it.Value = notNil(rec.Value)
-		sv.put(saved{text: key.Text, item: it})
-	} else {
-		sv.lose(key.Hash, it)
-	}
-	delete(s.part.owed, key.Hash)
+	sv.err, sv.copies, sv.ended = cmp.Or(sv.err, err), nil, true
+	sv.failed.Store(true)
 }

@@ -185,7 +185,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 				if !ok || !bytes.Equal(it.Value, w.Value) || it.Flags != w.Flags || it.Expires != w.Expires || it.Version != w.Version || it.CAS != w.CAS {
 					t.Fatalf("seed %d: %s is saved as %.60q %+v, at the moment it was %v %.60q %+v", seed, text, it.Value, it.Version, ok, w.Value, w.Version)
 				}
-				if got[text] && m.r.memory != nil {
+				if got[text] {
 					t.Fatalf("seed %d: %s comes twice", seed, text)
 				}
 				got[text] = true
@@ -213,7 +213,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 				t.Fatalf("seed %d: %d items are said to be missing", seed, n)
 			}
 			sv.Close()
-			if held := sv.held.Load(); held != 0 && m.r.memory != nil {
+			if held := sv.held.Load(); held != 0 {
 				t.Fatalf("seed %d: %d bytes are still counted", seed, held)
 			}
 			m.step()
@@ -303,7 +303,12 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 				return nil
 			})
 		}
-		if err := each(2000, m.step); !errors.Is(err, ErrSaveBehind) {
+		overwrite := func() {
+			for _, text := range m.keys[:50] {
+				m.set(text)
+			}
+		}
+		if err := each(2000, overwrite); !errors.Is(err, ErrSaveBehind) {
 			t.Errorf("with all that is written and no room for it: %v", err)
 		}
 		var index bytes.Buffer
@@ -360,22 +365,50 @@ func TestSaveTellsWhatIsMissing(t *testing.T) {
 		was := m.r.Peek(lost, false)
 		m.set(m.keys[3])
 		m.set(m.keys[4])
-		var keys []attune.Key
-		for _, text := range append(m.keys, "a stranger's") {
-			keys = append(keys, keyOf(m.r, text))
+		for _, text := range append(m.keys, "unknown") {
+			if _, lacks := sv.Lacks(keyOf(m.r, text)); lacks != (text == m.keys[3]) {
+				t.Errorf("Lacks(%s) = %v", text, lacks)
+			}
 		}
-		lacking, items, err := sv.Lacking(t.Context(), keys)
-		if err != nil || len(lacking) != 1 || lacking[0].Hash != lost.Hash || items[0].Stored != was.Stored || items[0].Size != was.Size {
-			t.Fatalf("lacking %v, %+v, %v; want %+v", lacking, items, err, was)
+		it, _ := sv.Lacks(lost)
+		if it.Stored != was.Stored || it.Size != was.Size {
+			t.Fatalf("lacks %+v, want %+v", it, was)
 		}
-		items[0].Value = []byte("found")
+		it.Value = []byte("found")
 		given := ""
-		err = sv.Emit(lacking[0], items[0], func(key []byte, it attune.Item) error { given = string(key) + string(it.Value); return nil })
+		err = sv.Emit(lost, it, func(key []byte, it attune.Item) error { given = string(key) + string(it.Value); return nil })
 		if err != nil || given != m.keys[3]+"found" || sv.Missing() != 0 {
 			t.Errorf("given %q, %v; %d missing", given, err, sv.Missing())
 		}
-		if again, _, err := sv.Lacking(t.Context(), keys); len(again) != 0 || err != nil {
-			t.Errorf("lacking %v, %v, though all were given", again, err)
+		if _, lacks := sv.Lacks(lost); lacks {
+			t.Error("it lacks an item that was emitted")
+		}
+	})
+}
+
+// Overwriting items that were read already neither emits them again nor hides a missing item.
+func TestSaveCountsEachItemOnce(t *testing.T) {
+	saveKinds(t, func(t *testing.T, open func() *Replica) {
+		m := &mutator{t: t, r: open(), rnd: rand.New(rand.NewPCG(1, 1)), keys: crowded()[:10], ms: 1000}
+		for _, text := range m.keys {
+			m.set(text)
+		}
+		if err := m.r.backend.Delete(t.Context(), keyOf(m.r, m.keys[3])); err != nil {
+			t.Fatal(err)
+		}
+		sv, err := m.r.Save(0, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer sv.Close()
+		n := 0
+		err = sv.Each(t.Context(), func(key []byte, _ attune.Item) error {
+			n++
+			m.set(string(key))
+			return nil
+		})
+		if err != nil || n != 9 || sv.Missing() != 1 {
+			t.Errorf("%d saved, %d missing, %v; want 9 and 1", n, sv.Missing(), err)
 		}
 	})
 }

@@ -8,66 +8,39 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// snapshotPages is how many pages WriteTo encodes under one hold of a segment's lock: ten microseconds'
-// work.
-const snapshotPages = 32
-
-// IndexSnapshot is a snapshot of the index, to be written out while it changes.
-//
-// It is copy-on-write: a page of the index is copied when it is about to change and was not written
-// out yet. Pages, and not whole segments: a segment of a large index is megabytes, and the copy
-// delays a client's response.
+// IndexSnapshot is a snapshot of the index, to be written out while it changes. An entry that is
+// about to change, and was not written out yet, is copied first.
 type IndexSnapshot struct {
 	replica *Replica
 	floor   attune.Version
-	shadows [segments]shadow
-	taken   atomic.Bool // by WriteTo
+	views   [segments]view
+	copies  [segments]entryStack // guarded by the lock of the segment
+	taken   atomic.Bool          // by WriteTo
 	closed  atomic.Bool
 }
 
-// shadow is a segment as an IndexSnapshot sees it, guarded by the segment's lock. It is attached to the
-// segment until the IndexSnapshot is closed.
-type shadow struct {
-	n    uint32 // entries at the snapshot
-	done uint32 // pages before it are written out
-
-	// saved are pages as they were at the snapshot, by number; where it is nil or too
-	// short the segment's own page still is. The links in both mean nothing.
-	saved []*page
+// entryStack grows by pages: to grow one slice would copy megabytes while a client waits.
+type entryStack struct {
+	pages []*page
+	n     int
 }
 
-// pages is how many pages there were at the snapshot.
-func (sh *shadow) pages() uint32 { return (sh.n + pageLen - 1) / pageLen }
-
-// wants reports whether page p must be copied before a change.
-func (sh *shadow) wants(p uint32) bool {
-	return sh.done <= p && p < sh.pages() && (sh.saved == nil || sh.saved[p] == nil)
+func (st *entryStack) push(e *entry) {
+	if st.n == len(st.pages)*pageLen {
+		st.pages = append(st.pages, new(page))
+	}
+	st.pages[st.n/pageLen][st.n%pageLen] = *e
+	st.n++
 }
 
-// keep stores a page that will not be modified any more.
-func (sh *shadow) keep(p int, pg *page) {
-	if !sh.wants(uint32(p)) {
-		return
+// pop returns nil if the stack is empty, and then releases its memory.
+func (st *entryStack) pop() *entry {
+	if st.n == 0 {
+		st.pages = nil
+		return nil
 	}
-	if sh.saved == nil {
-		sh.saved = make([]*page, sh.pages())
-	}
-	sh.saved[p] = pg
-}
-
-// save is called before the entry at position i changes a replicated field,
-// or is replaced.
-func (s *segment) save(i uint32) {
-	if i < s.n {
-		s.leaves(s.at(i))
-	}
-	if s.shadow == nil || i >= s.shadow.n {
-		return
-	}
-	if p := i / pageLen; s.shadow.wants(p) {
-		pg := *s.pages[p]
-		s.shadow.keep(int(p), &pg)
-	}
+	st.n--
+	return &st.pages[st.n/pageLen][st.n%pageLen]
 }
 
 // lockAll locks all segments: to readers and writers of all keys, everything until unlockAll is
@@ -96,9 +69,7 @@ func (r *Replica) IndexSnapshot() (*IndexSnapshot, error) {
 	defer r.unlockAll()
 	c.floor = r.Floor()
 	for i := range r.segs {
-		s := &r.segs[i]
-		c.shadows[i].n = s.n
-		s.shadow = &c.shadows[i]
+		r.segs[i].open(&c.views[i], c.copies[i].push)
 	}
 	return c, nil
 }
@@ -117,7 +88,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 		return out.n, err
 	}
 	var total uint64
-	for i := range c.shadows {
+	for i := range c.views {
 		for {
 			n, err := c.block(i, b[:cap(b)])
 			if err != nil {
@@ -140,25 +111,21 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 // block puts the next entries of segment i into b, in the order and with the
 // count of the format, and returns their number: 0 if there are no more.
 func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
-	s, sh := &c.replica.segs[i], &c.shadows[i]
+	s, v := &c.replica.segs[i], &c.views[i]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.closed.Load() {
 		return 0, ErrSnapshotDone
 	}
 	n := 0
-	for end := min(sh.done+snapshotPages, sh.pages()); sh.done < end; sh.done++ {
-		var pg *page
-		if sh.saved != nil {
-			pg, sh.saved[sh.done] = sh.saved[sh.done], nil
+	for ; n < blockLen; n++ {
+		e, at := v.next()
+		if e != nil {
+			v.take(at)
+		} else if e = c.copies[i].pop(); e == nil {
+			break
 		}
-		if pg == nil {
-			pg = s.pages[sh.done]
-		}
-		for j := range min(pageLen, sh.n-sh.done*pageLen) {
-			pg[j].encode((*[entryLen]byte)(b[4+n*entryLen:]))
-			n++
-		}
+		e.encode((*[entryLen]byte)(b[4+n*entryLen:]))
 	}
 	le.PutUint32(b, uint32(n))
 	return n, nil
@@ -170,11 +137,11 @@ func (c *IndexSnapshot) Close() {
 	if c.closed.Swap(true) {
 		return
 	}
-	for i := range c.shadows {
+	for i := range c.views {
 		s := &c.replica.segs[i]
 		s.mu.Lock()
-		s.shadow = nil
-		c.shadows[i].saved = nil
+		s.close(&c.views[i])
+		c.copies[i] = entryStack{}
 		s.mu.Unlock()
 	}
 	c.replica.snapshotOpen.Store(false)

@@ -410,7 +410,7 @@ func TestCutLifecycle(t *testing.T) {
 	}
 	later.Close()
 	for i := range h.r.segs {
-		if h.r.segs[i].shadow != nil || later.shadows[i].saved != nil {
+		if len(h.r.segs[i].views) != 0 || later.copies[i].pages != nil {
 			t.Fatal("a closed cut keeps pages")
 		}
 	}
@@ -451,7 +451,7 @@ func TestCutKeepsPagesGivenBack(t *testing.T) {
 	}
 }
 
-// A snapshot copies pages that change, once, and no others.
+// A snapshot copies entries that change, once, and no others.
 func TestCutCopiesWhatChanges(t *testing.T) {
 	h := newHistory(1, 20_000)
 	for i := range h.keys {
@@ -463,12 +463,8 @@ func TestCutCopiesWhatChanges(t *testing.T) {
 	}
 	defer c.Close()
 	copies := func() (n int) {
-		for i := range c.shadows {
-			for _, pg := range c.shadows[i].saved {
-				if pg != nil {
-					n++
-				}
-			}
+		for i := range c.copies {
+			n += c.copies[i].n
 		}
 		return n
 	}
@@ -477,14 +473,14 @@ func TestCutCopiesWhatChanges(t *testing.T) {
 	}
 	mustApply(t, h.r, put(h.key(h.keys), 1<<40, ""))
 	if n := copies(); n != 0 {
-		t.Errorf("%d pages were copied for nothing", n)
+		t.Errorf("%d entries were copied for nothing", n)
 	}
 	for v := attune.Version(1); v < 10; v++ {
 		mustApply(t, h.r, put(h.key(0), 1<<41+v, ""))
 		mustApply(t, h.r, put(h.key(10_000), 1<<41+v, ""))
 	}
 	if n := copies(); n != 2 {
-		t.Errorf("%d pages were copied for changes on two", n)
+		t.Errorf("%d entries were copied for changes of two", n)
 	}
 }
 

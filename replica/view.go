@@ -1,0 +1,72 @@
+package replica
+
+import "slices"
+
+// view is a segment as it was at one moment, by copy-on-write. Each entry of that moment is pending
+// until it is taken, which happens once: by the reader of the view, or by preserve before the entry
+// changes. The segment's lock guards the view.
+type view struct {
+	of       *segment     // has the pending entries; after a Swap, the replaced segment
+	preserve func(*entry) // copies what the reader needs of an entry
+
+	n     uint32   // no position from n on is pending
+	taken []uint64 // a bit per position; nil until the first one is set
+	pos   uint32   // next continues below it
+}
+
+// open makes v a view of the segment as it is now.
+func (s *segment) open(v *view, preserve func(*entry)) {
+	*v = view{of: s, preserve: preserve, n: s.n, pos: s.n}
+	s.views = append(s.views, v)
+}
+
+// close ends a view: nothing is pending any more.
+func (s *segment) close(v *view) {
+	s.views = slices.DeleteFunc(s.views, func(open *view) bool { return open == v })
+	*v = view{of: s}
+}
+
+func (v *view) pending(i uint32) bool {
+	return i < v.n && (v.taken == nil || v.taken[i/64]&(1<<(i%64)) == 0)
+}
+
+// take takes the pending entry at position i.
+func (v *view) take(i uint32) {
+	if v.taken == nil {
+		v.taken = make([]uint64, (v.n+63)/64)
+	}
+	v.taken[i/64] |= 1 << (i % 64)
+}
+
+// next returns a pending entry and its position, or nil after the last one. It goes downwards, as
+// entries move only that way: none is missed, but one that is not taken may be returned again.
+func (v *view) next() (*entry, uint32) {
+	for v.pos > 0 {
+		if v.pos--; v.pending(v.pos) {
+			return v.of.at(v.pos), v.pos
+		}
+	}
+	return nil, 0
+}
+
+// beforeChange is called before the entry at position i changes a replicated field or loses its bytes.
+func (s *segment) beforeChange(i uint32) {
+	for _, v := range s.views {
+		if v.pending(i) {
+			v.take(i)
+			v.preserve(s.at(i))
+		}
+	}
+}
+
+// beforeRemove is called before the entry at position i is removed, and the last one moves there.
+func (s *segment) beforeRemove(i uint32) {
+	s.beforeChange(i)
+	last := s.n - 1
+	for _, v := range s.views {
+		if v.pending(last) {
+			v.taken[i/64] &^= 1 << (i % 64)
+		}
+		v.n = min(v.n, last)
+	}
+}
