@@ -1,14 +1,6 @@
 package replica
 
-import (
-	"math"
-
-	"github.com/attunekv/attune"
-)
-
-// collectChunk is how many entries Free and Collect look at under one hold of a
-// segment's lock: each may cost a deletion of bytes.
-const collectChunk = 128
+import "github.com/attunekv/attune"
 
 // collectable reports whether e may be dropped at the GC horizon. It uses no local clock, so
 // all replicas drop the same entries.
@@ -34,7 +26,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 	p.Lock()
 	defer p.Unlock()
 	if p.horizon != c {
-		p.horizon, p.segment, p.pos = c, 0, math.MaxUint32
+		p.horizon, p.segment, p.pos = c, 0, 0
 	}
 	for n > 0 && p.segment < segments {
 		n -= r.walk(&p.pass, n, func(s *segment, e *entry, i uint32) {
@@ -57,49 +49,19 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 // replicated state changes. It returns the number of items freed, and ends early after one round.
 func (r *Replica) Free(now int64, n int) (met int) {
 	defer r.compactAll()
-	p := &r.sweep
-	p.Lock()
-	defer p.Unlock()
 	at := since(now)
 	raise(&r.freed, at)
-	for passed := 0; n > 0 && passed < segments; {
-		n -= r.walk(p, n, func(s *segment, e *entry, i uint32) {
-			flushed := e.mark(r.Floor()) == 0
-			if !e.bare() && (flushed || e.expired(at)) {
-				met++
-				r.free(s, e, i)
-			}
-			if flushed {
-				r.discard(s, e, i)
-			}
-		})
-		if p.pos == math.MaxUint32 {
-			p.segment %= segments
-			passed++
+	r.cycle(&r.sweep, n, func(s *segment, e *entry, i uint32) {
+		flushed := e.mark(r.Floor()) == 0
+		if !e.bare() && (flushed || e.expired(at)) {
+			met++
+			r.free(s, e, i)
 		}
-	}
+		if flushed {
+			r.discard(s, e, i)
+		}
+	})
 	return met
-}
-
-// walk calls fn for at most n entries, all of one segment, and returns their
-// number. It goes on to the next segment, which may be behind the last. fn may
-// remove the entry it is given.
-func (r *Replica) walk(p *pass, n int, fn func(s *segment, e *entry, i uint32)) int {
-	s := &r.segs[p.segment]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// Downwards, because a removal fills the hole with the last entry: one that
-	// this pass has looked at already.
-	pos := min(p.pos, s.n)
-	stop := pos - min(pos, collectChunk, uint32(n))
-	for i := pos; i > stop; i-- {
-		fn(s, s.at(i-1), i-1)
-	}
-	if p.pos = stop; stop == 0 {
-		p.segment++
-		p.pos = math.MaxUint32
-	}
-	return int(pos - stop)
 }
 
 // free releases the bytes of an expired or flushed item, and keeps its entry, which is at position i.

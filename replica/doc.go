@@ -20,6 +20,7 @@
 //	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
 //	index.go    the index: 256 segments of dense pages; table.go: the hash table of each
 //	memory.go   records of a backend in this process, by the handles in the index
+//	pass.go     scanning the index while it changes
 //	view.go     copy-on-write of a segment, for IndexSnapshot and Save
 //	snapshot.go IndexSnapshot: a snapshot of the index, written while it changes
 //	install.go  Install: replacing the index by a peer's; Digest compares them

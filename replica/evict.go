@@ -2,7 +2,6 @@ package replica
 
 import (
 	"math/rand/v2"
-	"sync"
 	"unsafe"
 
 	"github.com/attunekv/attune"
@@ -14,16 +13,7 @@ const (
 	samples = 8
 	// sampleReach is how many entries Victim tries per sample, to skip tombstones.
 	sampleReach = 32
-	// sweepChunk is how many entries Dead looks at per locking.
-	sweepChunk = 512
 )
-
-// pass is the position of a scan of the index.
-type pass struct {
-	sync.Mutex
-	segment uint32
-	pos     uint32 // entries at and above it were looked at in this round
-}
 
 // Resize changes Options.MemoryLimit and HotCache. Above a smaller limit the engine evicts as
 // usual; the cache shrinks at once. Calls must not overlap.
@@ -118,13 +108,8 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 		}
 		sampled = ok
 	}
-	for i := 0; !sampled && i < segments; i++ {
-		s := &r.segs[i]
-		s.mu.Lock()
-		for j := range s.n {
-			look(s.at(j))
-		}
-		s.mu.Unlock()
+	if !sampled {
+		r.walkAll(func(_ *segment, e *entry, _ uint32) { look(e) })
 	}
 	return c, ok
 }
@@ -172,8 +157,8 @@ func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change,
 	p.Lock()
 	defer p.Unlock()
 	for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {
-		r.walk(p, collectChunk, func(s *segment, e *entry, i uint32) { look(s, e, i) })
-		if p.pos == ^uint32(0) {
+		r.walk(p, walkChunk, func(s *segment, e *entry, i uint32) { look(s, e, i) })
+		if p.pos == 0 {
 			p.segment %= segments
 			passed++
 		}
@@ -190,33 +175,14 @@ func removal(e *entry) attune.Change {
 // endless round over the index that are expired at now (unix milliseconds) or
 // flushed: with tombstones none, see Free. It ends early after one round, and never proposes an entry twice.
 func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
-	r.sweep.Lock()
-	defer r.sweep.Unlock()
 	if r.tombs {
 		return out
 	}
-	at := since(now)
-	for passed := 0; n > 0 && passed < segments; {
-		s := &r.segs[r.sweep.segment]
-		s.mu.Lock()
-		// Downwards, because a removal fills the hole with the last entry: one
-		// that this pass has looked at already.
-		pos := min(r.sweep.pos, s.n)
-		stop := pos - min(pos, sweepChunk, uint32(n))
-		n -= int(pos - stop)
-		floor := r.floor.Load()
-		for ; pos > stop; pos-- {
-			if e := s.at(pos - 1); e.expired(at) && !e.claims(at) || uint64(e.version) <= floor {
-				out = append(out, removal(e))
-			}
+	at, floor := since(now), r.Floor()
+	r.cycle(&r.sweep, n, func(_ *segment, e *entry, _ uint32) {
+		if e.expired(at) && !e.claims(at) || e.version <= floor {
+			out = append(out, removal(e))
 		}
-		s.mu.Unlock()
-		r.sweep.pos = pos
-		if pos == 0 {
-			r.sweep.segment = (r.sweep.segment + 1) % segments
-			r.sweep.pos = ^uint32(0)
-			passed++
-		}
-	}
+	})
 	return out
 }

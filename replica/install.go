@@ -337,28 +337,17 @@ func (r *Replica) Digest() uint64 {
 	floor := r.floor.Load()
 	le.PutUint64(b[:], floor)
 	sum := xxh3.Hash(b[:8])
-	for i := range r.segs {
-		s := &r.segs[i]
-		for at := uint32(0); ; {
-			s.mu.Lock()
-			for end := min(at+sweepChunk, s.n); at < end; at++ {
-				e := *s.at(at)
-				if uint64(e.version) <= floor {
-					continue
-				}
-				e.meta &^= usedMask << usedShift
-				if r.tombs {
-					e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
-				}
-				e.encode(&b)
-				sum += xxh3.Hash(b[:entryLen-4]) // used is last
-			}
-			last := at >= s.n
-			s.mu.Unlock()
-			if last {
-				break
-			}
+	r.walkAll(func(_ *segment, at *entry, _ uint32) {
+		e := *at
+		if uint64(e.version) <= floor {
+			return
 		}
-	}
+		e.meta &^= usedMask << usedShift
+		if r.tombs {
+			e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
+		}
+		e.encode(&b)
+		sum += xxh3.Hash(b[:entryLen-4]) // used is last
+	})
 	return sum
 }

@@ -3,7 +3,6 @@ package replica
 import (
 	"bytes"
 	"context"
-	"math"
 	"slices"
 	"time"
 
@@ -162,9 +161,9 @@ func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Versi
 	r := p.Replica
 	evict := !r.Durable() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
 	clean, now := newest, since(p.Now())
-	for round := (&pass{pos: math.MaxUint32}); round.segment < segments; {
+	for round := new(pass); round.segment < segments; {
 		var lost []attune.Change
-		r.walk(round, collectChunk, func(_ *segment, e *entry, _ uint32) {
+		r.walk(round, walkChunk, func(_ *segment, e *entry, _ uint32) {
 			if e.bare() || e.stored > newest || e.version <= r.Floor() || e.expired(now) {
 				return
 			}

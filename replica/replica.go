@@ -144,8 +144,6 @@ func Open(o Options) *Replica {
 		total += s.counted
 	}
 	r.index.Store(total)
-	r.sweep.pos = ^uint32(0)
-	r.victimScan.pos = ^uint32(0)
 	return r
 }
 

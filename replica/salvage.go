@@ -73,34 +73,24 @@ func (r *Replica) valuesFollow(in *Prepared, buf *bufio.Reader) bool {
 // RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
 // It is for a backend that is memory in this process, or Durable, before the replica is used.
 // Errors: the backend's.
-func (r *Replica) RemoveLost(ctx context.Context) error {
+func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 	buf := make([]byte, 0, kvadapter.Large)
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
-		for at := s.n; at > 0; at-- {
-			e := s.at(at - 1)
-			rec := content{key: attune.Key{Hash: e.hash}, stored: e.stored, size: int(e.size)}
-			if e.bare() || r.queue.Value(e.hash, e.stored) != nil { // queued for the backend
-				continue
-			}
-			_, has := r.textOf(e)
-			if r.memory == nil {
-				found, err := r.backend.Get(ctx, rec.key, buf)
-				if has, err = r.has(&rec, &found, err); err != nil {
-					s.mu.Unlock()
-					return err
-				}
-			}
-			if !has {
-				r.count(s, e, -1)
-				r.remove(s, at-1)
-			}
+	r.walkAll(func(s *segment, e *entry, i uint32) {
+		if failed != nil || e.bare() || r.queue.Value(e.hash, e.stored) != nil {
+			return
 		}
-		r.account(s)
-		s.mu.Unlock()
-	}
-	return nil
+		_, has := r.textOf(e)
+		if r.memory == nil {
+			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
+			has, failed = r.has(&content{stored: e.stored, size: int(e.size)}, &found, err)
+		}
+		if !has && failed == nil {
+			r.count(s, e, -1)
+			r.remove(s, i)
+			r.account(s)
+		}
+	})
+	return failed
 }
 
 // missing reports whether err comes from a gap, or from misidentified data.

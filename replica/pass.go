@@ -1,0 +1,58 @@
+package replica
+
+import "sync"
+
+// walkChunk is how many entries a pass visits under one hold of a segment's lock: each may cost a
+// deletion of bytes.
+const walkChunk = 128
+
+// pass is the position of a scan of the index while it changes. The zero value is the beginning.
+// Every entry that exists throughout is visited; one that a removal moves may be visited twice.
+type pass struct {
+	sync.Mutex
+	segment uint32
+	pos     uint32 // entries at and above it were visited; 0: the segment was not begun
+}
+
+// visitor is called under the lock of s with the entry at position i, which it may remove.
+type visitor func(s *segment, e *entry, i uint32)
+
+// walk visits at most n entries, all of one segment, and returns their number. After the last
+// entry of the index, p.segment is segments.
+func (r *Replica) walk(p *pass, n int, visit visitor) int {
+	s := &r.segs[p.segment]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	from := s.n
+	if p.pos != 0 {
+		from = min(from, p.pos)
+	}
+	p.pos = from - min(from, uint32(min(n, walkChunk)))
+	// Downwards, because a removal fills the hole with the last entry, which was visited already.
+	for i := from; i > p.pos; i-- {
+		visit(s, s.at(i-1), i-1)
+	}
+	if p.pos == 0 {
+		p.segment++
+	}
+	return int(from - p.pos)
+}
+
+// walkAll makes a whole pass.
+func (r *Replica) walkAll(visit visitor) {
+	for p := new(pass); p.segment < segments; {
+		r.walk(p, walkChunk, visit)
+	}
+}
+
+// cycle continues an endless pass for n entries, or one round if that is less.
+func (r *Replica) cycle(p *pass, n int, visit visitor) {
+	p.Lock()
+	defer p.Unlock()
+	for passed := 0; n > 0 && passed < segments; {
+		if n -= r.walk(p, n, visit); p.pos == 0 {
+			p.segment %= segments
+			passed++
+		}
+	}
+}
