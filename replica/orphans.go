@@ -69,7 +69,7 @@ func (r *Replica) purged(rule attune.Version) {
 	wake(r.keeping.orphaned)
 }
 
-// cleanupLoop calls DeleteOrphans whenever there is a reason, until ctx ends.
+// cleanupLoop calls deleteOrphans whenever there is a reason, until ctx ends.
 func (r *Replica) cleanupLoop(ctx context.Context) {
 	t := &r.keeping.cleanup
 	var next time.Time
@@ -87,7 +87,7 @@ func (r *Replica) cleanupLoop(ctx context.Context) {
 			return
 		}
 		began := time.Now()
-		n, err := r.DeleteOrphans(ctx)
+		n, err := r.deleteOrphans(ctx)
 		switch {
 		case errors.Is(err, ErrSaving):
 			wake(t.flushed)
@@ -105,11 +105,11 @@ func (r *Replica) cleanupLoop(ctx context.Context) {
 	}
 }
 
-// DeleteOrphans deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
+// deleteOrphans deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
 // number. Foreign items stay, and so do records of another cluster's generation, unless the backend
 // is full of them and none is new: then they are of an earlier run. Errors: the backend's, the
 // cause of ctx; [ErrSaving], as a Save may need them.
-func (r *Replica) DeleteOrphans(ctx context.Context) (n int64, err error) {
+func (r *Replica) deleteOrphans(ctx context.Context) (n int64, err error) {
 	t := &r.keeping.cleanup
 	t.orphans.Store(0)
 	full, old, shared := t.full.Swap(false), false, false

@@ -37,7 +37,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 				}
 			})
 		}
-		n, err := r.DeleteOrphans(t.Context())
+		n, err := r.deleteOrphans(t.Context())
 		if err != nil || n < keys/2 {
 			t.Errorf("%d records deleted, %v; want %d at least", n, err, keys/2)
 		}
@@ -93,7 +93,7 @@ func TestTidyOfAFullBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n, err := r.DeleteOrphans(t.Context()); n != 0 || err != nil {
+		if n, err := r.deleteOrphans(t.Context()); n != 0 || err != nil {
 			t.Errorf("%d records of another life deleted where there is room, %v", n, err)
 		}
 		k.refuse = kvadapter.ErrFull
@@ -108,7 +108,7 @@ func TestTidyOfAFullBackend(t *testing.T) {
 		if shared {
 			want = 0
 		}
-		if n, err := r.DeleteOrphans(t.Context()); n != want || err != nil {
+		if n, err := r.deleteOrphans(t.Context()); n != want || err != nil {
 			t.Errorf("shared %t: %d records of another life deleted from a full backend, %v; want %d", shared, n, err, want)
 		}
 	}

@@ -276,7 +276,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	}
 	rec := r.memory.Read(h, buf)
 	if !r.wrote(it, &rec) {
-		s.lost(rec.Stamp.Version != 0)
+		s.lost(true)
 		return ErrGone
 	}
 	it.Value = notNil(rec.Value)

@@ -222,19 +222,27 @@ func TestValuesAppendToTheBuffer(t *testing.T) {
 }
 
 func TestLostBytesAreGone(t *testing.T) {
-	mem, rem := newMemory(), &remote{store: newStore()}
-	for backend, st := range map[kvadapter.Backend]*store{mem: mem.store, rem: rem.store} {
+	for _, backend := range []kvadapter.Backend{newMemory(), &remote{store: newStore()}} {
 		r := Open(Options{Backend: backend, Gen: 1})
 		key := keyOf(r, "k")
 		mustApply(t, r, put(key, 10, "v"))
-		st.forget(key.Hash)
+		if r.memory != nil {
+			r.WithHandle(key.Hash, r.release)
+		} else {
+			backend.(*remote).forget(key.Hash)
+		}
 		it, err := r.Get(context.Background(), key, nil, false)
 		if !errors.Is(err, ErrGone) || it.Version != 10 || it.Value != nil {
 			t.Fatalf("%+v, %v", it, err)
 		}
 		// A record of another version, or of another generation, is no better.
 		for _, stamp := range []kvadapter.Stamp{{Gen: 1, Version: 9}, {Gen: 2, Version: 10}} {
-			_ = st.Put(context.Background(), key, kvadapter.Record{Stamp: stamp, Value: []byte("stale")})
+			stale := kvadapter.Record{Stamp: stamp, Value: []byte("stale")}
+			if r.memory != nil {
+				r.WithHandle(key.Hash, func(h *kvadapter.Handle) { _ = r.memory.Write(h, key, stale) })
+			} else {
+				_ = backend.Put(context.Background(), key, stale)
+			}
 			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
 				t.Fatalf("bytes stamped %v: %v", stamp, err)
 			}
