@@ -314,29 +314,33 @@ func (k *core) stateHead() []byte {
 	return appendDeps(b, deps)
 }
 
+// readStateHead reads what stateHead wrote.
+func readStateHead(in *disk.StateReader) (horizon attune.Version, vector []dependency, err error) {
+	head, err := disk.ReadHead(in, 64<<20)
+	if err != nil {
+		return 0, nil, err
+	}
+	r := reader{b: head}
+	format, horizon, vector := r.u8(), attune.Version(r.u64()), r.vector()
+	if format != stateFormat || !r.end() {
+		return 0, nil, errState
+	}
+	return horizon, vector, nil
+}
+
 // load restores the state from the journal. It is called first.
 func (k *core) load(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	d := &k.disk
 	err := d.journal.LoadState(func(_ uint64, r *disk.StateReader) error {
-		head, err := disk.ReadHead(r, 64<<20)
+		horizon, vector, err := readStateHead(r)
 		if err != nil {
 			return err
 		}
-		h := reader{b: head}
-		format, collected := h.u8(), attune.Version(h.u64())
-		for range h.count(9) {
-			origin, seq := h.u64(), h.uvarint()
-			k.advance(k.reach(origin), seq, 0)
-			k.ring.dropped[origin] = seq
-		}
-		if format != stateFormat || !h.end() {
-			return errState
-		}
-		err = k.replica.ReadState(ctx, r)
-		k.replica.SetCollected(collected)
-		return err
+		k.restoreVector(vector)
+		k.replica.SetCollected(horizon)
+		return k.replica.ReadState(ctx, r)
 	})
 	if err == nil {
 		err = d.journal.Replay(k.replay)
@@ -349,54 +353,85 @@ func (k *core) load(ctx context.Context) error {
 	}
 	d.safe, k.ring.keep = k.ring.next(), k.ring.next()
 	d.extra = nil // already journaled
-	k.resketch()
-	for i := range replica.Segments {
-		k.replica.Each(i, func(_ attune.KeyHash, m replica.Mark) { k.newest = max(k.newest, m.Version()) })
-	}
+	k.indexLoaded()
 	k.clock.observe(versionAt(d.journal.Bound() + 1))
 	k.log.Info("loaded the state from disk", zap.Int("items", k.replica.Len()), zap.Uint64("changes", k.own.seq))
 	return nil
 }
 
+// indexLoaded derives the sketch and the newest version from an index that was read from disk.
+func (k *core) indexLoaded() {
+	k.sketch = newSketch(k.replica)
+	for i := range replica.Segments {
+		k.replica.Each(i, func(h attune.KeyHash, m replica.Mark) {
+			k.sketched(h, 0, m)
+			k.newest = max(k.newest, m.Version())
+		})
+	}
+}
+
+// restoreVector advances the version vector by updates that are not in the ring.
+func (k *core) restoreVector(vector []dependency) {
+	for _, d := range vector {
+		if p := k.reach(d.origin); d.seq > p.seq {
+			k.advance(p, d.seq, 0)
+			k.ring.dropped[d.origin] = d.seq
+		}
+	}
+}
+
+// journalRecord is a decoded record of the journal. Fields that its kind lacks are zero.
+type journalRecord struct {
+	kind       byte
+	heldUpdate // of recordUpdate; of recordHeld and recordFloor only rec
+	horizon    attune.Version
+	vector     []dependency
+}
+
+func (j *journalRecord) decode(record []byte) error {
+	r, ok := reader{b: bytes.Clone(record)}, true // the ring and the backend keep parts of it
+	switch j.kind = r.u8(); j.kind {
+	case recordUpdate:
+		ok = r.next(&update{}, &j.heldUpdate)
+	case recordHeld:
+		j.rec.Change, ok = r.held()
+		j.rec.Version = j.rec.Change.Item.Version
+	case recordFloor:
+		j.rec = codec.Record{Kind: codec.KindFlush, Version: attune.Version(r.u64())}
+	case recordGC:
+		j.horizon = attune.Version(r.u64())
+	case recordVector:
+		j.vector = r.vector()
+	default:
+		ok = false
+	}
+	if !ok || !r.end() {
+		return errState
+	}
+	return nil
+}
+
 // replay applies a record of the journal.
 func (k *core) replay(record []byte) error {
-	if len(record) == 0 {
-		return errState
+	var j journalRecord
+	if err := j.decode(record); err != nil {
+		return err
 	}
-	r := reader{b: bytes.Clone(record[1:])} // it is kept
-	switch record[0] {
+	switch j.kind {
 	case recordUpdate:
-		var u heldUpdate
-		if !r.next(&update{}, &u) {
-			return errState
+		k.apply(&j.rec, k.clock.mono())
+		if p := k.reach(j.origin); j.seq > p.seq {
+			k.advance(p, j.seq, 0)
+			k.ring.add(j.update)
 		}
-		k.apply(&u.rec, k.clock.mono())
-		if p := k.reach(u.origin); u.seq > p.seq {
-			k.advance(p, u.seq, 0)
-			k.ring.add(u.update)
-		}
-	case recordGC:
-		k.replica.SetCollected(attune.Version(r.u64()))
-	case recordFloor:
-		k.raiseFloor(attune.Version(r.u64()))
 	case recordHeld:
-		c, ok := r.held()
-		if !ok {
-			return errState
-		}
-		k.apply(&codec.Record{Version: c.Item.Version, Change: c}, k.clock.mono())
+		k.apply(&j.rec, k.clock.mono())
+	case recordFloor:
+		k.raiseFloor(j.rec.Version)
+	case recordGC:
+		k.replica.SetCollected(j.horizon)
 	case recordVector:
-		for range r.count(9) {
-			if p, seq := k.reach(r.u64()), r.uvarint(); seq > p.seq {
-				k.advance(p, seq, 0)
-				k.ring.dropped[p.origin] = seq
-			}
-		}
-	default:
-		return errState
-	}
-	if !r.end() {
-		return errState
+		k.restoreVector(j.vector)
 	}
 	return nil
 }

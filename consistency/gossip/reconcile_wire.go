@@ -115,11 +115,7 @@ func (a *answer) append(b []byte) []byte {
 	b = le.AppendUint64(b, uint64(a.floor))
 	b = le.AppendUint64(b, uint64(a.horizon))
 	if a.flags&hasVector != 0 {
-		b = binary.AppendUvarint(b, uint64(len(a.vector)))
-		for _, e := range a.vector {
-			b = le.AppendUint64(b, e.origin)
-			b = binary.AppendUvarint(b, e.seq)
-		}
+		b = appendDeps(b, a.vector)
 	}
 	return b
 }
@@ -132,17 +128,24 @@ func parseAnswer(r *reader) (a answer, ok bool) {
 	}
 	a.floor, a.horizon = attune.Version(r.u64()), attune.Version(r.u64())
 	if a.flags&hasVector != 0 {
+		a.vector = r.vector()
 		last := uint64(0)
-		for range r.count(9) {
-			e := dependency{r.u64(), r.uvarint()}
+		for _, e := range a.vector {
 			if e.origin <= last || e.seq == 0 {
 				r.bad = true
 			}
 			last = e.origin
-			a.vector = append(a.vector, e)
 		}
 	}
 	return a, !r.bad && a.flags&^answerFlags == 0
+}
+
+// vector reads what appendDeps wrote.
+func (r *reader) vector() (deps []dependency) {
+	for range r.count(9) {
+		deps = append(deps, dependency{r.u64(), r.uvarint()})
+	}
+	return deps
 }
 
 // partOf is a source's response for one part: a list of items, or cells.

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -43,10 +42,7 @@ func (k *core) takeOver(ctx context.Context, rest *disk.Salvage) error {
 	if !k.replica.Forgets() {
 		err = errors.Join(err, k.replica.RemoveLost(ctx))
 	}
-	k.resketch()
-	for i := range replica.Segments {
-		k.replica.Each(i, func(_ attune.KeyHash, m replica.Mark) { k.newest = max(k.newest, m.Version()) })
-	}
+	k.indexLoaded()
 	k.clock.observe(k.newest)
 	k.mu.Unlock()
 	if err == nil {
@@ -60,44 +56,26 @@ func (k *core) takeOver(ctx context.Context, rest *disk.Salvage) error {
 // readSalvage reads the state of rest into r, and passes later records to apply.
 func readSalvage(ctx context.Context, rest *disk.Salvage, r *replica.Replica, apply func(*codec.Record)) error {
 	err := rest.State(func(_ uint64, in *disk.StateReader) error {
-		head, err := disk.ReadHead(in, 64<<20)
+		horizon, _, err := readStateHead(in)
 		if err != nil {
 			return err
 		}
-		h := reader{b: head}
-		if h.u8() != stateFormat {
-			return errState
-		}
-		collected := attune.Version(h.u64())
-		err = r.InstallSalvaged(ctx, in)
-		r.SetCollected(collected)
-		return err
+		r.SetCollected(horizon)
+		return r.InstallSalvaged(ctx, in)
 	})
 	if err != nil {
 		return err
 	}
 	return journal.EachSalvaged(rest, func(record []byte) error {
-		if len(record) == 0 {
-			return errState
+		var j journalRecord
+		if err := j.decode(record); err != nil {
+			return err
 		}
-		in := reader{b: bytes.Clone(record[1:])} // it is kept
-		switch record[0] {
-		case recordUpdate:
-			var u heldUpdate
-			if !in.next(&update{}, &u) {
-				return errState
-			}
-			apply(&u.rec)
+		switch j.kind {
+		case recordUpdate, recordHeld, recordFloor:
+			apply(&j.rec)
 		case recordGC:
-			r.SetCollected(attune.Version(in.u64()))
-		case recordFloor:
-			apply(&codec.Record{Kind: codec.KindFlush, Version: attune.Version(in.u64())})
-		case recordHeld:
-			c, ok := in.held()
-			if !ok {
-				return errState
-			}
-			apply(&codec.Record{Version: c.Item.Version, Change: c})
+			r.SetCollected(j.horizon)
 		}
 		return nil
 	})
