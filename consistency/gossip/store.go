@@ -33,20 +33,11 @@ func (e *Engine) reclaim() {
 // backfill copies the values to a joining member's durable backend, as reconciliation
 // transfers entries without them. Values that are unavailable are left to read repair.
 func (e *Engine) backfill() {
-	if e.o.Shard != nil && !e.replica.Immediate() {
+	switch {
+	case e.o.Shard != nil && !e.replica.Immediate():
 		e.backfillShard()
-		return
-	}
-	if !e.replica.Durable() || e.returned {
-		return
-	}
-	for _, m := range e.others() {
-		n, err := e.receiveBytes(m.ID)
-		if err == nil {
-			e.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
-			return
-		}
-		e.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
+	case e.replica.Durable() && !e.returned:
+		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.All(streamBytes, nil)) // it logs failures
 	}
 }
 
@@ -54,20 +45,13 @@ func (e *Engine) backfill() {
 // serves, so a joining member retries until it has the values, or no peer serves.
 func (e *Engine) backfillShard() {
 	for {
-		var failed error
+		var ready []cluster.Member
 		for _, p := range e.Status().Peers {
-			if !p.Ready {
-				continue
+			if p.Ready {
+				ready = append(ready, cluster.Member{Name: p.Name, ID: p.ID})
 			}
-			if failed = e.backfiller.Pass(e.ctx, cluster.Member{Name: p.Name, ID: p.ID}); failed == nil && e.replica.Durable() {
-				failed = e.replica.Sync(e.ctx)
-			}
-			if failed == nil {
-				return
-			}
-			e.log.Warn("values could not be fetched from a controller", zap.String("from", p.Name), zap.Error(failed))
 		}
-		if failed == nil || e.returned {
+		if len(ready) == 0 || e.backfiller.Once(e.ctx, ready, e.backfiller.Pass) == nil || e.returned {
 			return
 		}
 		select {
@@ -76,16 +60,6 @@ func (e *Engine) backfillShard() {
 			return
 		}
 	}
-}
-
-func (e *Engine) receiveBytes(id uint64) (int64, error) {
-	r, err := e.cluster.Stream(e.ctx, id, streamBytes, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer r.Close()
-	n, err := e.replica.Import(e.ctx, r)
-	return n, errors.Join(err, e.replica.Sync(e.ctx))
 }
 
 // repairLag is the replication lag that read repair waits for.

@@ -61,39 +61,20 @@ func (e *Engine) receiveIndex(m *pb.Message) (*replica.Prepared, error) {
 // them, so it is checked first. If peers cannot list their keys because their backends fail, read
 // repair fetches each value on demand.
 func (e *Engine) hydrate(index uint64) {
-	here := func() { e.core.valuesReceived(index) }
-	if !e.replica.Immediate() && !e.replica.Durable() {
-		e.tasks.Go(func() {
-			err := e.backfiller.Once(e.ctx)
-			// The source of one of several shards may leave as soon as this replica serves.
-			for ; err != nil && e.o.Shard != nil; err = e.backfiller.Once(e.ctx) {
-				e.log.Warn("values could not be fetched; trying again", zap.Error(err))
-				select {
-				case <-time.After(hydrateRetry):
-				case <-e.ctx.Done():
-					return
-				}
-			}
-			if err != nil {
-				e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read", zap.Error(err))
-			}
-			e.post(here)
-		})
-		return
+	// The source of one of several shards may leave as soon as this replica serves.
+	sharded := e.o.Shard != nil
+	sources, transfer := e.sources, e.backfiller.All(streamData, nil) // unlimited: no client is served yet
+	switch {
+	case e.replica.Forgets():
+		sources, transfer = e.peers, e.backfiller.Pass
+	case sharded:
+		transfer = e.backfiller.All(streamData, e.o.RepairRate)
 	}
 	e.tasks.Go(func() {
-		for {
-			for _, m := range e.sources() {
-				n, err := e.receiveData(m.ID)
-				if err == nil && e.replica.Durable() {
-					err = e.replica.Sync(e.ctx) // a voter's values must be as durable as its log
-				}
-				if err == nil {
-					e.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
-					e.post(here)
-					return
-				}
-				e.log.Warn("values could not be fetched; trying another controller", zap.String("from", m.Name), zap.Error(err))
+		for e.backfiller.Once(e.ctx, sources(), transfer) != nil {
+			if e.replica.Forgets() && !sharded {
+				e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
+				break
 			}
 			select {
 			case <-time.After(hydrateRetry):
@@ -101,19 +82,8 @@ func (e *Engine) hydrate(index uint64) {
 				return
 			}
 		}
+		e.post(func() { e.core.valuesReceived(index) })
 	})
-}
-
-func (e *Engine) receiveData(id uint64) (int64, error) {
-	r, err := e.cluster.Stream(e.ctx, id, streamData, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer r.Close()
-	if e.o.Shard == nil { // the controller serves no client before it has them
-		return e.replica.Import(e.ctx, r)
-	}
-	return e.replica.Import(e.ctx, e.o.RepairRate.Reader(e.ctx, r))
 }
 
 // peers returns the other live members, those with all data first.

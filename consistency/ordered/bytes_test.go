@@ -179,9 +179,9 @@ func TestAReplicaThatIsBeingReadIsNotGiven(t *testing.T) {
 	defer close(goOn)
 	<-begun
 	eventually(t, func() error {
-		n, err := g.members[0].receiveData(id)
+		err := g.members[0].backfiller.All(streamData, nil)(t.Context(), cluster.Member{ID: id})
 		if _, told := errors.AsType[*cluster.RemoteError](err); !told {
-			return fmt.Errorf("%d values came, and %v", n, err)
+			return fmt.Errorf("got %v, want an error from the peer", err)
 		}
 		return nil
 	})

@@ -158,20 +158,40 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	return is
 }
 
-// Once makes one pass, trying the peers in order. It fails if all of them do.
-func (f *Backfiller) Once(ctx context.Context) error {
-	failed := errors.New("no peer can list its keys")
-	for _, m := range f.peers() {
-		err := f.Pass(ctx, m)
+// Transfer copies values from a peer: [Backfiller.Pass] or [Backfiller.All].
+type Transfer func(context.Context, cluster.Member) error
+
+// Once gives a new replica its values, from the first of peers for which transfer succeeds. A durable
+// backend is synced, as the log does not have these values. It fails if all peers do.
+func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer Transfer) error {
+	failed := errors.New("no peer has sent its values")
+	for _, m := range peers {
+		err := transfer(ctx, m)
+		if f.replica.Durable() {
+			err = errors.Join(err, f.replica.Sync(ctx))
+		}
 		if err == nil {
 			return nil
 		}
+		f.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", m.Name, err))
 		if ctx.Err() != nil {
 			break
 		}
 	}
 	return failed
+}
+
+// All copies all values in one stream, which the engine serves with [replica.Replica.Export]. For an
+// empty backend that saves the round trips of Pass. rate may be nil.
+func (f *Backfiller) All(kind byte, rate *Limiter) Transfer {
+	return func(ctx context.Context, m cluster.Member) error {
+		n, err := f.importStream(ctx, m.ID, kind, nil, rate)
+		if err == nil {
+			f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
+		}
+		return err
+	}
 }
 
 // Pass lists m's keys, and fetches the values that the index names and the local backend
@@ -252,12 +272,16 @@ func (f *Backfiller) importValues(ctx context.Context, from uint64, keys []attun
 	for _, key := range keys {
 		request = appendText(request, key.Text)
 	}
-	stream, err := f.cluster.Stream(ctx, from, streamValues, request)
+	return f.importStream(ctx, from, streamValues, request, f.rate)
+}
+
+func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, rate *Limiter) (n int64, err error) {
+	stream, err := f.cluster.Stream(ctx, from, kind, request)
 	if err != nil {
 		return 0, err
 	}
 	defer stream.Close()
-	return f.replica.Import(ctx, f.rate.Reader(ctx, stream))
+	return f.replica.Import(ctx, rate.Reader(ctx, stream))
 }
 
 func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {

@@ -50,7 +50,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 	b.put(t, "dead", 1, "x")
 	b.put(t, "unheard", 1, "x")
 
-	if err := a.filler.Once(within(t)); err != nil {
+	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
 		t.Fatal(err)
 	}
 	for i, key := range lost {
@@ -87,11 +87,11 @@ func TestAPassGoesToWhoCanTell(t *testing.T) {
 		return nil
 	}
 	b.store.before = no
-	if err := a.filler.Once(within(t)); err == nil {
+	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err == nil {
 		t.Error("nobody could tell, and that was no error")
 	}
 	b.store.before = func(context.Context, string, string) error { return nil }
-	if err := a.filler.Once(within(t)); err != nil {
+	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
 		t.Error(err)
 	}
 	if a.store.has("k1") != 2 {
@@ -105,7 +105,7 @@ func TestAPassGoesToWhoCanTell(t *testing.T) {
 		}
 		return nil
 	}
-	if err := a.filler.Once(within(t)); !errors.Is(err, kvadapter.ErrUnavailable) {
+	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
 		t.Errorf("with the store here out of order: %v", err)
 	}
 }

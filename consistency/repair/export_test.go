@@ -1,6 +1,13 @@
 package repair
 
-import "time"
+import (
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+)
 
 // Every sets how often the store is looked at.
 func (f *Backfiller) Every(d time.Duration) { f.every = d }
+
+// Peers returns the sources of Run.
+func (f *Backfiller) Peers() []cluster.Member { return f.peers() }
