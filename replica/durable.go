@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -19,6 +21,8 @@ const (
 	// found by a sweep, sweepAgain after the last at the earliest.
 	reclaimQueue = 4096
 	sweepAgain   = time.Minute
+	// reclaimRetry is the pause after a failure. The next sweep finds the records that it left.
+	reclaimRetry = 10 * time.Second
 )
 
 // durable is the state for a backend that survives restarts, a [kvadapter.Syncer]. Dropped bytes
@@ -27,7 +31,7 @@ const (
 type durable struct {
 	store   kvadapter.Syncer // nil if the backend is none
 	orphans chan attune.KeyHash
-	missed  atomic.Bool // loose was full
+	missed  atomic.Bool // orphans may exist that are not queued
 }
 
 func (d *durable) init(b kvadapter.Backend) {
@@ -63,37 +67,42 @@ func (r *Replica) scheduleReclaim(h attune.KeyHash, until uint64) {
 }
 
 // Reclaim deletes orphaned records from a durable backend until ctx ends: those of expired or
-// evicted items, and those left by a crash or another generation. settled returns once the current
+// evicted items, and those left by a crash or another generation. persisted returns once the current
 // index would survive a crash: until then, the bytes may be needed again.
-func (r *Replica) Reclaim(ctx context.Context, settled func(context.Context) error) error {
+func (r *Replica) Reclaim(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
 	d := &r.durable
 	again := time.NewTimer(0)
 	defer again.Stop()
 	for {
+		var err error
 		select {
 		case h := <-d.orphans:
 			keys := append(make([]attune.Key, 0, reclaimChunk), attune.Key{Hash: h})
 			for len(d.orphans) > 0 && len(keys) < reclaimChunk {
 				keys = append(keys, attune.Key{Hash: <-d.orphans})
 			}
-			if err := r.reclaim(ctx, keys, settled); err != nil {
-				return err
-			}
+			err = r.reclaim(ctx, keys, persisted)
 		case <-again.C:
 			if d.missed.Swap(false) {
-				if err := r.SweepStore(ctx, settled); err != nil {
-					return err
-				}
+				err = r.SweepStore(ctx, persisted)
 			}
 			again.Reset(sweepAgain)
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return
+		}
+		if err != nil && ctx.Err() == nil {
+			log.Warn("cleanup of the backend failed; retrying", zap.Error(err))
+			d.missed.Store(true)
+			select {
+			case <-time.After(reclaimRetry):
+			case <-ctx.Done():
+			}
 		}
 	}
 }
 
 // SweepStore is one pass of Reclaim over the whole backend.
-func (r *Replica) SweepStore(ctx context.Context, settled func(context.Context) error) error {
+func (r *Replica) SweepStore(ctx context.Context, persisted func(context.Context) error) error {
 	scanner, ok := r.backend.(kvadapter.Scanner)
 	if !ok {
 		return nil
@@ -114,7 +123,7 @@ func (r *Replica) SweepStore(ctx context.Context, settled func(context.Context) 
 		if seen++; seen%reclaimChunk > 0 && len(keys) < reclaimChunk {
 			return true
 		}
-		failed = r.reclaim(ctx, keys, settled)
+		failed = r.reclaim(ctx, keys, persisted)
 		keys = keys[:0]
 		select {
 		case <-time.After(reclaimPause):
@@ -122,15 +131,15 @@ func (r *Replica) SweepStore(ctx context.Context, settled func(context.Context) 
 		}
 		return failed == nil
 	})
-	return errors.Join(err, failed, r.reclaim(ctx, keys, settled))
+	return errors.Join(err, failed, r.reclaim(ctx, keys, persisted))
 }
 
 // reclaim deletes the records of those keys that the index does not name.
-func (r *Replica) reclaim(ctx context.Context, keys []attune.Key, settled func(context.Context) error) error {
+func (r *Replica) reclaim(ctx context.Context, keys []attune.Key, persisted func(context.Context) error) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	if err := settled(ctx); err != nil {
+	if err := persisted(ctx); err != nil {
 		return err
 	}
 	_, err := r.deleteUnnamed(ctx, keys)

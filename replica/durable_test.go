@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
@@ -186,8 +189,12 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var asked atomic.Int64
-	done := make(chan error)
-	go func() { done <- r.Reclaim(ctx, func(context.Context) error { asked.Add(1); return nil }) }()
+	done := make(chan struct{})
+	core, logs := observer.New(zap.WarnLevel)
+	go func() {
+		defer close(done)
+		r.Reclaim(ctx, zap.New(core), func(context.Context) error { asked.Add(1); return nil })
+	}()
 	has := func(text string) bool {
 		_, _, ok := f.Load(r.Hash([]byte(text)), nil)
 		return ok
@@ -204,8 +211,8 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 		t.Error("deleted before the index was settled")
 	}
 	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Error(err)
+	if <-done; logs.Len() > 0 {
+		t.Error(logs.All())
 	}
 }
 

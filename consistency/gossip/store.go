@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
@@ -15,20 +13,7 @@ import (
 )
 
 // reclaim deletes records of a durable backend that the index does not name.
-func (e *Engine) reclaim() {
-	for {
-		err := e.replica.Reclaim(e.ctx, e.core.journaled)
-		if e.ctx.Err() != nil {
-			return
-		}
-		e.log.Warn("cleanup of the backend failed; retrying", zap.Error(err))
-		select {
-		case <-time.After(reclaimRetry):
-		case <-e.stop:
-			return
-		}
-	}
-}
+func (e *Engine) reclaim() { e.replica.Reclaim(e.ctx, e.log, e.core.journaled) }
 
 // backfill copies the values to a joining member's durable backend, as reconciliation
 // transfers entries without them. Values that are unavailable are left to read repair.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
@@ -21,10 +20,7 @@ import (
 // The engine is the core's env.
 var _ env = (*Engine)(nil)
 
-const (
-	hydrateRetry = 300 * time.Millisecond
-	reclaimRetry = 10 * time.Second
-)
+const hydrateRetry = 300 * time.Millisecond
 
 func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	// With many shards some append goes to each peer all the time, and frames on its connection share
@@ -207,18 +203,7 @@ func (e *Engine) fetchBytes(r *request, wants []wanted) {
 // reclaim deletes records from a durable backend that are no longer in the index. That is safe
 // because the index reflects only entries that are in the log on this disk.
 func (e *Engine) reclaim() {
-	for {
-		err := e.replica.Reclaim(e.ctx, func(context.Context) error { return nil })
-		if e.ctx.Err() != nil {
-			return
-		}
-		e.log.Warn("cleanup of the backend failed; retrying", zap.Error(err))
-		select {
-		case <-time.After(reclaimRetry):
-		case <-e.ctx.Done():
-			return
-		}
-	}
+	e.replica.Reclaim(e.ctx, e.log, func(context.Context) error { return nil })
 }
 
 // awaitRoom implements env.
