@@ -33,8 +33,6 @@ const (
 	batchDelay = time.Millisecond
 	// With fewer than few changes in about that time, the wait is shorter.
 	few = 4
-	// reclaimRetry is the delay after a failed cleanup of the backend.
-	reclaimRetry = 10 * time.Second
 	// leaveTimeout is how long Close waits until a peer has all local writes; removalTimeout
 	// applies if this member leaves permanently.
 	leaveTimeout   = 2 * time.Second
