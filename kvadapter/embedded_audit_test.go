@@ -75,7 +75,7 @@ func (s *Indexed) audit() error {
 	if records != s.records.Load() || int(largeRecords) != len(s.larges) {
 		return fmt.Errorf("%d records, %d large; counted %d and %d", records, largeRecords, s.records.Load(), len(s.larges))
 	}
-	// What the pages say.
+	// The state according to the pages.
 	var pages int64
 	free := make([]int64, len(s.classes))
 	perClass := make([]int64, len(s.classes))

@@ -13,8 +13,7 @@ func TestEmbeddedConforms(t *testing.T) {
 	storetest.Run(t, openEmbedded, storetest.Options{})
 }
 
-// TestEmbeddedDoesNotAllocate: what a cache does all day, with room in the
-// buffer, leaves nothing to the garbage collector.
+// TestEmbeddedDoesNotAllocate: common operations produce no garbage if the buffer is large enough.
 func TestEmbeddedDoesNotAllocate(t *testing.T) {
 	s := kvadapter.NewIndexed(1)
 	key, value := storetest.Key("k"), storetest.Value(5000, 1)

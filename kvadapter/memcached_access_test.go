@@ -104,7 +104,7 @@ func TestMemcachedWithTLSAndSASLHoldsToBackend(t *testing.T) {
 	}, storetest.Options{MaxValue: 900 << 10})
 }
 
-// TestMemcachedRefuses has errors say what is wrong with the access to a server.
+// TestMemcachedRefuses checks that errors explain why access to a server failed.
 func TestMemcachedRefuses(t *testing.T) {
 	g := startGuarded(t)
 	_, plain := startMemcached(t)

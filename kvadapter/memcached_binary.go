@@ -96,7 +96,7 @@ func (c *binaryConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Opaques of a noop, which say what it stands for.
+// Opaques of a noop, which encode its meaning.
 const (
 	opaqueEnd uint32 = iota // of a get
 	opaqueUnknown

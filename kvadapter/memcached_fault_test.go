@@ -94,7 +94,7 @@ func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
 		_ = nc.SetDeadline(time.Now().Add(10 * time.Second))
 		n, err := io.Copy(io.Discard, nc)
 		if n >= int64(size) || errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%d bytes of %d came after the request had failed, %v", n, size, err)
+			t.Errorf("%d bytes of %d arrived after the request had failed, %v", n, size, err)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestMemcachedHung(t *testing.T) {
 		t.Errorf("100 calls took %v", d)
 	}
 	if mstat(t, b, "server_0_down") != 1 || mstat(t, b, "server_1_down") != 0 {
-		t.Errorf("stats do not tell who hangs: %v", b.(kvadapter.Statter).Stats())
+		t.Errorf("stats do not name the server that hangs: %v", b.(kvadapter.Statter).Stats())
 	}
 
 	hung.Resume()
@@ -244,8 +244,8 @@ func awaitUp(t *testing.T, b kvadapter.Backend, server int) {
 	}
 }
 
-// TestMemcachedDown checks that a server that refuses connections is left alone but
-// for probes, is found when it is back, and that each change is told once.
+// TestMemcachedDown checks that a server that refuses connections receives only probes, that its
+// return is detected, and that each change is reported once.
 func TestMemcachedDown(t *testing.T) {
 	server, addr := startMemcached(t)
 	_, other := startMemcached(t)
@@ -287,19 +287,19 @@ func TestMemcachedDown(t *testing.T) {
 	}
 	for range 2 {
 		if line := <-told; !strings.HasPrefix(line, addr+": backend "+addr) {
-			t.Errorf("told %q, want that it is down", line)
+			t.Errorf("reported %q, want that it is down", line)
 		}
 		if line := <-told; line != addr+": <nil>" {
-			t.Errorf("told %q, want that it is up", line)
+			t.Errorf("reported %q, want that it is up", line)
 		}
 	}
 	if len(told) != 0 {
-		t.Errorf("told more: %q", <-told)
+		t.Errorf("unexpected report: %q", <-told)
 	}
 }
 
-// TestMemcachedReconfigured takes servers in and out under load: no call fails, and
-// what is kept on a server that stays where it was is found.
+// TestMemcachedReconfigured adds and removes servers under load: no call fails, and the records of a
+// server that keeps its position are found.
 func TestMemcachedReconfigured(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
@@ -347,7 +347,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 		}
 		mustGet(t, b, key, mrec(9, "kept"))
 	}
-	// A server that was there before keeps its figures, and who watches hears of new ones.
+	// A remaining server keeps its metrics, and the watcher is notified of new ones.
 	puts := mstat(t, b, "server_0_puts")
 	gone := attunetest.FreeAddr(t)
 	if err := fleet.Reconfigure("memcached://" + one + "," + gone + "?max_idle=3&timeout=10s"); err != nil || mstat(t, b, "server_0_puts") != puts {
@@ -358,7 +358,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 		mustFail(t, b.Put(t.Context(), mkey(lost), mrec(1, "v")), kvadapter.ErrUnavailable, gone)
 	}
 	if addr := <-told; addr != gone {
-		t.Errorf("told of %s", addr)
+		t.Errorf("notified of %s", addr)
 	}
 }
 

@@ -63,7 +63,7 @@ type fakeMemcached struct {
 	mu    sync.Mutex // guards what follows
 	conns map[net.Conn]bool
 	items map[string][]byte
-	// exptimes are as they came; ahead is by how much its clock is.
+	// exptimes are as received; ahead is the offset of its clock.
 	exptimes map[string]int64
 	ahead    time.Duration
 }

@@ -45,7 +45,7 @@ func TestMemcachedExptimes(t *testing.T) {
 				}
 			}
 			// Beyond 30 days it is unix time, by the server's clock, as soon as that is known.
-			attunetest.Eventually(t, "the server has told its time", func() bool { return write(size, 60*day, renew) != 0 })
+			attunetest.Eventually(t, "the server has reported its time", func() bool { return write(size, 60*day, renew) != 0 })
 			want := time.Now().Add(f.ahead + 60*day).Unix()
 			if got := write(size, 60*day, renew); got < want || got > want+60 {
 				t.Errorf("%d bytes for 60 days, renewed %t: exptime %d, want %d", size, renew, got, want)
@@ -94,7 +94,7 @@ func TestMemcachedRestartIsNoticed(t *testing.T) {
 	if n := restarts() + restarts(); n != 0 {
 		t.Errorf("%d restarts of servers that were only asked", n)
 	}
-	time.Sleep(2 * time.Second) // it tells its start in seconds
+	time.Sleep(2 * time.Second) // it reports its start in seconds
 	two.Kill()
 	two.Start()
 	attunetest.Eventually(t, "one restart is noticed", func() bool { return restarts() == 1 })

@@ -88,5 +88,5 @@ func (s *memcachedServer) takes(item int) error {
 	case s.limit.most.Load() != 0:
 		return s.tooLarge()
 	}
-	return s.unavailable("it has not said yet how large an item it takes; try again")
+	return s.unavailable("its item size limit is not known yet; try again")
 }

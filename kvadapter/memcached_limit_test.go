@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// limitOf is the largest value that b says it takes for a key.
+// limitOf is the size limit that b reports for a key.
 func limitOf(b kvadapter.Backend, key attune.Key) int {
 	low, high := 0, 64<<20
 	for low < high {
@@ -25,9 +25,9 @@ func limitOf(b kvadapter.Backend, key attune.Key) int {
 	return low
 }
 
-// TestMemcachedTakesWhatItSays: a value that is said to be taken is, for keys of any
-// length and kind, and one that is little larger is not.
-func TestMemcachedTakesWhatItSays(t *testing.T) {
+// TestMemcachedSizeLimit: a value within the reported limit is stored, for keys of any length
+// and kind, and a slightly larger one is not.
+func TestMemcachedSizeLimit(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		args []string
@@ -35,7 +35,7 @@ func TestMemcachedTakesWhatItSays(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			addr := attunetest.StartMemcached(t, test.args...).Addr
 			b := openMemcached(t, addr, "?timeout=5s")
-			attunetest.Eventually(t, "it has said", func() bool {
+			attunetest.Eventually(t, "the limit is known", func() bool {
 				err := b.(kvadapter.Bounded).Takes(mkey("k"), 5<<20)
 				return errors.Is(err, kvadapter.ErrTooLarge)
 			})
@@ -64,13 +64,13 @@ func TestMemcachedLimitChanges(t *testing.T) {
 	large, small := mkey(on(t, servers, 0, 1)[0]), mkey(on(t, servers, 1, 1)[0])
 	says := func(key attune.Key, size int, want error) {
 		t.Helper()
-		attunetest.Eventually(t, "it has said", func() bool { return errors.Is(b.(kvadapter.Bounded).Takes(key, size), want) })
+		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Bounded).Takes(key, size), want) })
 	}
 	says(large, 3<<19, nil)
 	says(small, 3<<19, kvadapter.ErrTooLarge)
 	mustPut(t, b, string(large.Text), mrec(1, "v"))
 	one.Kill()
-	says(large, 3<<19, nil) // who is away has not changed
+	says(large, 3<<19, nil) // an unreachable server keeps its limit
 	attunetest.StartMemcached(t, "-s", socket)
 	attunetest.Eventually(t, "it is back", func() bool { return b.Put(t.Context(), large, mrec(1, "v")) == nil })
 	says(large, 3<<19, kvadapter.ErrTooLarge)
@@ -87,8 +87,8 @@ func TestMemcachedThatIsAway(t *testing.T) {
 	mustFail(t, b.(kvadapter.Bounded).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
 }
 
-// TestMemcachedThatDoesNotSay takes what one without options does.
-func TestMemcachedThatDoesNotSay(t *testing.T) {
+// TestMemcachedWithUnknownLimit takes what one without options does.
+func TestMemcachedWithUnknownLimit(t *testing.T) {
 	b := openMemcached(t, answering(t, "ERROR\r\n"), "?timeout=5s")
 	if err := b.(kvadapter.Bounded).Takes(mkey("k"), 1000<<10); err != nil {
 		t.Error(err)

@@ -89,8 +89,7 @@ func FuzzMemcachedListLine(f *testing.F) {
 	})
 }
 
-// FuzzMemcachedOutcomes checks that each command has the outcome that its own line
-// says, whatever a server answers.
+// FuzzMemcachedOutcomes checks that each command gets the outcome of its own line, for any response.
 func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("STORED\r\nDELETED\r\nSTORED\r\nNOT_FOUND\r\n"), uint8(0b1010))
 	f.Add([]byte("STORED\r\nSERVER_ERROR object too large for cache\r\nSTORED\r\n"), uint8(0))

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// together puts a record under each of n keys at once, most of them in batches, and
-// returns what came of each.
+// together puts a record under each of n keys at once, most of them in batches, and returns their
+// outcomes.
 func together(ctx context.Context, b kvadapter.Backend, n int, value func(i int) string) []error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)
@@ -65,8 +65,8 @@ func TestMemcachedPutsWhenFull(t *testing.T) {
 	}
 }
 
-// TestMemcachedGivenUpBeforeItWasSent has puts wait for their turn while the server
-// hangs: who gives up then is not sent.
+// TestMemcachedGivenUpBeforeItWasSent queues puts while the server hangs: one that is cancelled
+// meanwhile is not sent.
 func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 	server, addr := startMemcached(t)
 	b := openMemcached(t, addr, "?timeout=10s")
@@ -100,8 +100,8 @@ func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 	mustGet(t, b, "first", mrec(1, "v"))
 }
 
-// TestMemcachedRestartsUnderPuts kills the server again and again under many puts:
-// each succeeds or says why not, and none is stored under another's key.
+// TestMemcachedRestartsUnderPuts kills the server repeatedly under many puts: each succeeds or
+// returns an error, and none is stored under another key.
 func TestMemcachedRestartsUnderPuts(t *testing.T) {
 	server, addr := startMemcached(t)
 	b := openMemcached(t, addr, "?timeout=10s")

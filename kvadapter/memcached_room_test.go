@@ -77,7 +77,7 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 			if list, err := listed(t, b); len(list) != 100 || err != nil {
 				t.Errorf("%d listed, %v", len(list), err)
 			}
-			attunetest.Eventually(t, "it takes what the server says", func() bool {
+			attunetest.Eventually(t, "it uses the limit of the server", func() bool {
 				return b.(kvadapter.Bounded).Takes(attune.Key{}, 3<<19) == nil
 			})
 			if n := mstat(t, b, "server_0_down"); n != 0 {
@@ -87,8 +87,8 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 	}
 }
 
-// TestMemcachedWithoutAnyConnection has a server that is full for long: that is said, and
-// it is no server that is down.
+// TestMemcachedWithoutAnyConnection keeps a server at its connection limit: the error reports that,
+// and the server does not count as down.
 func TestMemcachedWithoutAnyConnection(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-c", "40")
 	crowd(t, server.Addr, 0)
@@ -103,5 +103,5 @@ func TestMemcachedWithoutAnyConnection(t *testing.T) {
 	if n := mstat(t, b, "server_0_down"); n != 0 {
 		t.Error("it counts as down")
 	}
-	mustFail(t, b.(kvadapter.Bounded).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "has not said")
+	mustFail(t, b.(kvadapter.Bounded).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 }

@@ -319,7 +319,7 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 		bytes.Equal(line, []byte("ERROR an unknown error happened")): // its crawler starts or ends
 		return false, fmt.Errorf("%w: it answered %q; try again later", errListBusy, line)
 	case string(line) == notInBinary:
-		return false, s.unavailable("it cannot list its keys to who has to speak the binary protocol, as SASL requires")
+		return false, s.unavailable("it cannot list its keys over the binary protocol, which SASL requires")
 	case bytes.Contains(line, []byte("disabled")):
 		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):
@@ -413,8 +413,8 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 	return s.unavailable(err.Error())
 }
 
-// memcachedLine is the longest line of an answer, and what is read at a time. A key
-// of 250 bytes, quoted, and its fields are about a KiB.
+// memcachedLine is the longest line of a response, and the size of a read. A key of 250 bytes,
+// quoted, and its fields are about a KiB.
 const memcachedLine = 64 << 10
 
 var errLongLine = fmt.Errorf("it answered with a line longer than %d bytes", memcachedLine)

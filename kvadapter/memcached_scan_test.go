@@ -75,7 +75,7 @@ func TestMemcachedKeysFetchNothing(t *testing.T) {
 			return
 		}
 	}
-	t.Error("memcached does not tell")
+	t.Error("memcached does not report it")
 }
 
 func TestMemcachedScanPassesOverWhatIsNotOurs(t *testing.T) {
@@ -108,8 +108,8 @@ func TestMemcachedScanPassesOverWhatIsNotOurs(t *testing.T) {
 	}
 }
 
-// TestMemcachedScanWhileWritten checks that what is there throughout is listed
-// once, even if it is read and overwritten all the time.
+// TestMemcachedScanWhileWritten checks that a record that exists throughout is listed once, even if
+// it is constantly read and overwritten.
 func TestMemcachedScanWhileWritten(t *testing.T) {
 	const items = 20_000
 	server := attunetest.StartMemcached(t, "-m", "256")
@@ -174,8 +174,8 @@ func TestMemcachedScanOfServersThatAreDown(t *testing.T) {
 	}
 }
 
-// TestMemcachedScanAcrossRestart has the server lose all while it is scanned: what
-// was listed and is gone is passed over, and the next scan finds what is new.
+// TestMemcachedScanAcrossRestart empties the server during a scan: listed keys without a record are
+// skipped, and the next scan finds the new ones.
 func TestMemcachedScanAcrossRestart(t *testing.T) {
 	server, addr := startMemcached(t)
 	b := openMemcached(t, addr, "?timeout=10s")
@@ -210,8 +210,7 @@ func TestMemcachedScanAcrossRestart(t *testing.T) {
 	}
 }
 
-// TestMemcachedScanNeedsListing has servers that cannot list, or answer what
-// nobody asked for.
+// TestMemcachedScanNeedsListing uses servers that cannot list, or send unexpected responses.
 func TestMemcachedScanNeedsListing(t *testing.T) {
 	server := attunetest.StartMemcached(t)
 	nc := server.Dial()

@@ -114,7 +114,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 	return s.try(1, op)
 }
 
-// try is call for n callers, who have waited for their turn.
+// try is call for a batch of n queued requests.
 func (s *memcachedServer) try(n int, op func() error) error {
 	if err := s.refused(n); err != nil {
 		return err
@@ -197,7 +197,7 @@ func (s *memcachedServer) ping() error {
 	return nil
 }
 
-// close releases the server: calls under way go on, and keep no connection.
+// close releases the server: running calls continue, and keep no connection.
 func (s *memcachedServer) close() {
 	s.health.close()
 	s.tasks.close()
@@ -306,8 +306,7 @@ func (s *memcachedServer) appendStats(out []Stat, prefix string) []Stat {
 	return out
 }
 
-// explain turns an error of the client into one that says which server, what
-// happened, and what helps, on one line.
+// explain turns an error of the client into one line with the server, the cause and the remedy.
 func (s *memcachedServer) explain(err error) error {
 	text := err.Error()
 	var (
@@ -503,10 +502,9 @@ func (c *memcachedConn) Read(p []byte) (int, error) {
 	return n, c.classify(err)
 }
 
-// classify marks the errors of connections that served before. One that timed out
-// is about to be closed: with a reset, so that the kernel does not go on, for
-// minutes if packets are lost, to deliver a request that was given up, and
-// perhaps repeated or superseded since.
+// classify marks the errors of reused connections. One that timed out will be closed with a reset:
+// else the kernel may retransmit, for minutes, a request that was abandoned, and perhaps repeated or
+// superseded since.
 func (c *memcachedConn) classify(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		if tcp := memcachedSocket(c.Conn); tcp != nil {

@@ -188,7 +188,7 @@ func TestMemcachedURL(t *testing.T) {
 }
 
 func TestMemcachedHoldsToBackend(t *testing.T) {
-	_, addr := startMemcached(t, "-m", "512") // for all that the suite puts: what is evicted would be missed
+	_, addr := startMemcached(t, "-m", "512") // large enough that no record of the suite is evicted
 	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
 		b, err := kvadapter.Open("memcached://" + addr + "?timeout=10s")
 		if err != nil {
@@ -408,7 +408,7 @@ func TestMemcachedContext(t *testing.T) {
 	})
 	for end := time.Now().Add(slack); mstat(t, b, "server_0_busy") == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("no call is on its way")
+			t.Fatal("no call is in flight")
 		}
 	}
 	waiting, cancel := context.WithCancelCause(t.Context())
@@ -440,8 +440,8 @@ func TestMemcachedConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-// TestMemcachedConcurrent checks that calls side by side never see each other's
-// bytes: a value tells its key and its version.
+// TestMemcachedConcurrent checks that concurrent calls never see each other's bytes: a value encodes
+// its key and version.
 func TestMemcachedConcurrent(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)

@@ -36,10 +36,9 @@ const (
 	// pebbleScan is how many records Scan reads per iterator, as an open one keeps files from being
 	// deleted.
 	pebbleScan = 1024
-	// pebbleFiles is the format of the files that stores are brought to at their start,
-	// from which there is no way back. A Pebble that knows a newer one is released
-	// first, and the format raised by the release after it: so the release before can
-	// always open what a release leaves behind.
+	// pebbleFiles is the format that files are irreversibly upgraded to at the start. A Pebble that
+	// knows a newer one is released first, and the format raised one release later: so a downgrade by
+	// one release always works.
 	pebbleFiles = pebble.FormatValueSeparation
 	// pebbleClose is how long Close waits for the disk.
 	pebbleClose = 10 * time.Second
@@ -196,9 +195,9 @@ func (s *pebbleStore) unlock() error {
 	return s.lock.Close()
 }
 
-var errPebbleClosed = fmt.Errorf("%w: the store is closed", ErrUnavailable)
+var errPebbleClosed = fmt.Errorf("%w: the backend is closed", ErrUnavailable)
 
-// use locks using for reading, unless the store is closed. A shard may move away while an operator
+// use locks using for reading, unless the backend is closed. A shard may move away while an operator
 // reads it, and Pebble panics at a read after Close.
 func (s *pebbleStore) use() bool {
 	s.using.RLock()

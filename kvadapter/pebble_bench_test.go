@@ -17,10 +17,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// BenchmarkPebbleReadsBesideCompaction measures how long reads of random keys take while
-// nothing else goes on, and while values are overwritten: in the moments without and
-// with a compaction. They take turns, so that what else the machine does meets all. It
-// runs for its own time, whatever -benchtime says: once is enough.
+// BenchmarkPebbleReadsBesideCompaction measures reads of random keys in an idle backend, and during
+// overwrites with and without a compaction. The cases alternate, so that other load affects all
+// alike. It ignores -benchtime: one run is enough.
 func BenchmarkPebbleReadsBesideCompaction(b *testing.B) {
 	const (
 		keys, size = 500_000, 400

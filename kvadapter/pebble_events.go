@@ -45,7 +45,7 @@ func (s *pebbleStore) events() *pebble.EventListener {
 		BackgroundError: func(err error) {
 			switch {
 			case pebble.IsCorruptionError(err), errors.Is(err, os.ErrNotExist):
-				s.log.Debug("a damaged file is in the way", zap.Error(err))
+				s.log.Debug("a damaged file blocks background work", zap.Error(err))
 			case s.isClosing():
 				s.log.Warn("closing the backend failed", zap.Error(err))
 			case errors.Is(err, syscall.ENOSPC):
@@ -53,7 +53,7 @@ func (s *pebbleStore) events() *pebble.EventListener {
 				// waits again.
 				s.log.Warn("the disk is full again", zap.String("dir", s.dir), zap.Error(err))
 			default:
-				s.log.Fatal("the store's directory cannot be written or read; this controller stops, as nothing is known about what is on disk then. See to the disk, and start it again",
+				s.log.Fatal("the backend's directory cannot be written or read; this controller stops, as the state of the disk is unknown. Repair the disk and restart it",
 					zap.String("dir", s.dir), zap.Error(err))
 			}
 		},
@@ -216,8 +216,8 @@ type pebbleLogger struct{ s *pebbleStore }
 func (l pebbleLogger) Infof(format string, args ...any)  { l.s.log.Debug(fmt.Sprintf(format, args...)) }
 func (l pebbleLogger) Errorf(format string, args ...any) { l.s.log.Warn(fmt.Sprintf(format, args...)) }
 
-// Fatalf is called when Pebble cannot go on, with locks held, and must not return.
+// Fatalf is called when Pebble cannot continue, with locks held, and must not return.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
-	l.s.log.Fatal("the store cannot go on; this controller stops. See to the disk, and start it again: what was acknowledged is in its log",
+	l.s.log.Fatal("the backend failed; this controller stops. Repair the disk and restart it: acknowledged writes are in its log",
 		zap.String("dir", l.s.dir), zap.Error(fmt.Errorf(format, args...)))
 }

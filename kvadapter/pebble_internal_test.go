@@ -17,8 +17,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// TestPebbleLosesNoSyncedRecordToPowerLoss has the power fail at any moment, of a
-// disk that keeps nothing, or anything, of what was not synced.
+// TestPebbleLosesNoSyncedRecordToPowerLoss cuts the power at any moment; the disk keeps none, or any
+// part, of the unsynced data.
 func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -39,7 +39,7 @@ func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 						t.Fatalf("life %d: %s has version %d, want %d to %d", life, name, got, version, newest[name])
 					}
 				}
-				put := map[string]bool{} // since the crash: what was lost in it cannot be synced
+				put := map[string]bool{} // since the crash: records lost in it cannot be synced
 				for i := range 400 {
 					name := fmt.Sprint("k", rng.IntN(50))
 					newest[name]++

@@ -179,8 +179,8 @@ func tableNumber(name string) (n int) {
 	return n
 }
 
-// eachOfTable calls fn with the records of a table. damage says how much cannot be read.
-// Errors: fn's.
+// eachOfTable calls fn with the records of a table. damage describes the unreadable part. Errors:
+// fn's.
 func eachOfTable(fs vfs.FS, path string, fn func(key, raw []byte) error) (damage string, err error) {
 	f, err := fs.Open(path)
 	if errors.Is(err, os.ErrNotExist) {

@@ -23,7 +23,7 @@ import (
 const sealName = "attune-seal"
 
 // errSeal means that the manifest does not match its seal.
-var errSeal = errors.New("the list of the store's files is damaged")
+var errSeal = errors.New("the list of the backend's files is damaged")
 
 // seal describes the first size bytes of a manifest.
 type seal struct {
@@ -130,7 +130,7 @@ func compareSeal(fs vfs.FS, dir string) error {
 	name := fs.PathBase(now.ManifestFilename)
 	switch {
 	case manifestNumber(name) > manifestNumber(was.manifest):
-		return nil // a crash came before it was sealed
+		return nil // it was not sealed before a crash
 	case name != was.manifest:
 		return fmt.Errorf("%w: it is %s, and was %s", errSeal, name, was.manifest)
 	}

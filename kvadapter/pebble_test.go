@@ -135,15 +135,15 @@ func TestPebbleDirectoryIsUsedByOne(t *testing.T) {
 		t.Error("two have it")
 		closed(t, b)
 	} else if !strings.Contains(err.Error(), "another process") {
-		t.Errorf("%v: does not say that another has it", err)
+		t.Errorf("%v: does not mention the other process", err)
 	}
 	if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*")); len(aside) != 0 {
 		t.Errorf("the files of the other were moved to %v", aside)
 	}
 }
 
-// TestPebbleGivesUpWhatADamagedFileHas: its range of keys is lost, and everything
-// else goes on, writes to that range too.
+// TestPebbleGivesUpWhatADamagedFileHas: its range of keys is lost, and the backend continues, also
+// with writes to that range.
 func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 	for _, test := range []struct {
 		what   string
@@ -172,9 +172,9 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 				t.Error("nothing was damaged")
 			}
 			if logs.FilterMessageSnippet("is damaged").Len() == 0 {
-				t.Errorf("nobody is told: %v", logs.All())
+				t.Errorf("not logged: %v", logs.All())
 			}
-			// What comes back from others is kept, though the old file was in the way.
+			// Values from peers are stored, though the damaged file covered their range.
 			attunetest.Eventually(t, "the file is given up", func() bool {
 				putPebble(t, s, 0, 5000, 100)
 				return found(t, s, 5000, 100) == 5000 && given(s) > 0
@@ -192,7 +192,7 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 	}
 }
 
-// TestPebbleKeepsWhatIsAroundDamage in a file, and what is written there meanwhile.
+// TestPebbleKeepsWhatIsAroundDamage in a file, and concurrent writes to its range.
 func TestPebbleKeepsWhatIsAroundDamage(t *testing.T) {
 	const records = 5000
 	dir := t.TempDir()
@@ -384,7 +384,7 @@ func TestPebbleRecoversWhatItsTablesHave(t *testing.T) {
 			if test.told != "" {
 				told := logs.FilterMessageSnippet("recovered the readable values").All()
 				if len(told) != 1 || !strings.Contains(fmt.Sprint(told[0].ContextMap()["missing"]), test.told) {
-					t.Errorf("it says %v, want %q", logs.All(), test.told)
+					t.Errorf("logged %v, want %q", logs.All(), test.told)
 				}
 			}
 			if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*", "*")); test.told != "" && len(aside) == 0 {
@@ -419,9 +419,9 @@ func largestTable(t *testing.T, dir string) (path string) {
 	return path
 }
 
-// TestPebbleNoticesADamagedListOfItsFiles: Pebble takes damage there for its end, and
-// what was listed behind would be gone without a word. Behind what was there at the last
-// Sync there may be compactions; without them files are missing, which is told as well.
+// TestPebbleNoticesADamagedListOfItsFiles: Pebble takes damage in the manifest for its end, and would
+// silently lose the files listed later. Compactions may follow the last Sync; if their records are
+// lost, files are missing, which is logged, too.
 func TestPebbleNoticesADamagedListOfItsFiles(t *testing.T) {
 	const n = 300
 	for _, test := range []struct {
@@ -470,7 +470,7 @@ func TestPebbleNoticesADamagedListOfItsFiles(t *testing.T) {
 				t.Errorf("%d of %d records were recovered", there, n)
 			}
 			if logs.FilterMessageSnippet("files are damaged").Len() != 1 {
-				t.Errorf("nobody is told: %v", logs.All())
+				t.Errorf("not logged: %v", logs.All())
 			}
 			if got := s.(kvadapter.SelfRepairer).Damages(); got != 1 {
 				t.Errorf("%d damages, want 1", got)
@@ -556,11 +556,11 @@ func TestPebblePutsNothingWithoutRoom(t *testing.T) {
 	if err := s.Delete(t.Context(), storetest.Key("key1")); err != nil {
 		t.Errorf("Delete, which makes room: %v", err)
 	}
-	_ = s.Close() // it says that it could not write what is in memory
+	_ = s.Close() // it fails, as it cannot flush its memtable
 }
 
-// TestPebbleWaitsForAFullDisk: what was put before others filled the disk is written
-// when there is room again, and can be read meanwhile.
+// TestPebbleWaitsForAFullDisk: records put before the disk filled up are written when it has space
+// again, and can be read meanwhile.
 func TestPebbleWaitsForAFullDisk(t *testing.T) {
 	disk := attunetest.SmallDisk(t, 64<<20)
 	s, logs := openPebble(t, disk+"/store", "?reserve=16MiB")

@@ -268,8 +268,8 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 	}
 }
 
-// valkeyForever is an expiry that stands for none where the reply has to tell whether there
-// is a record: PERSIST does not.
+// valkeyForever stands for no expiry where the reply must show whether the record exists: that of
+// PERSIST does not.
 const valkeyForever = 100 * 365 * 24 * time.Hour
 
 func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) valkey.Completed {
@@ -446,7 +446,7 @@ func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, _ *tl
 	return c, nil
 }
 
-// reach makes a connection, by TLS if the URL says so.
+// reach opens a connection, with TLS if the URL requires it.
 func (s *valkeySite) reach(ctx context.Context, addr string, d *net.Dialer) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.options.timeout)
 	defer cancel()

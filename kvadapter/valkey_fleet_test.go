@@ -53,7 +53,7 @@ func startCluster(t *testing.T) (members []*testbed.Valkey) {
 			return strings.Contains(info, "cluster_state:ok") && strings.Contains(info, "cluster_known_nodes:4")
 		})
 	}
-	for _, m := range members { // from now on none is dead because the machine is busy
+	for _, m := range members { // from now on a busy machine causes no failover
 		say(t, m, "CONFIG SET cluster-node-timeout 60000")
 	}
 	say(t, members[3], "CLUSTER REPLICATE %s", say(t, members[0], "CLUSTER MYID"))
@@ -96,7 +96,7 @@ func TestValkeyCluster(t *testing.T) {
 		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
 	}
 	attunetest.Eventually(t, "the promotion is noticed", func() bool {
-		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the dead one is forgotten
+		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the failed server is removed
 		return b.(kvadapter.Keeper).Restarts() == 1
 	})
 }

@@ -106,7 +106,7 @@ func TestValkeyExpires(t *testing.T) {
 		return time.Duration(ms) * time.Millisecond
 	}
 	if err := write(kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
-		t.Errorf("renewed what is not there: %v", err)
+		t.Errorf("renewed an absent record: %v", err)
 	}
 	for _, step := range []struct {
 		w    kvadapter.Write
@@ -192,7 +192,7 @@ func TestValkeyComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	up()
-	mustGet(t, b, "k", mrec(1, "old")) // whose stamp tells that it is
+	mustGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
 	if items(); b.(kvadapter.Keeper).Restarts() != 1 {
 		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Keeper).Restarts())
 	}

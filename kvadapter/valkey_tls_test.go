@@ -87,7 +87,7 @@ func TestValkeyWithTLSHoldsToBackend(t *testing.T) {
 	}, storetest.Options{MaxValue: 100 << 10})
 }
 
-// Errors say what is wrong with the access to a server.
+// Errors explain why access to a server failed.
 func TestValkeyRefuses(t *testing.T) {
 	s := startSecureValkey(t)
 	for _, c := range []struct{ name, spec, want string }{

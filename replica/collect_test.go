@@ -9,8 +9,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Reading what expired and was freed shows an expired item, by any clock, and
-// what a peer is sent is the item as it was.
+// A freed item reads as expired by any clock, and peers receive its original entry.
 func TestFreedIsExpired(t *testing.T) {
 	for kind, open := range kinds {
 		t.Run(kind, func(t *testing.T) {
@@ -53,13 +52,13 @@ func TestFreedIsExpired(t *testing.T) {
 				}
 			})
 			if err := r.Restore(context.Background(), key, c.Item); err != nil || r.memory != nil && r.Usage() >= used {
-				t.Error("what was freed came back:", err)
+				t.Error("freed bytes were restored:", err)
 			}
-			// Decided before it was freed, this would keep what is not there.
+			// This touch was decided before the bytes were freed, and would keep missing bytes.
 			touch := attune.Change{Key: key, Item: c.Item, Prior: c.Item.Version}
 			touch.Item.Value, touch.Item.Version = nil, at(11, 0)
 			if _, _, applied, _ := r.Merge(&touch, true, 0); applied {
-				t.Error("touched what was freed")
+				t.Error("touched a freed item")
 			}
 			// A peer may have thought otherwise in time.
 			touch.Item.Expires = 0
@@ -80,7 +79,7 @@ func TestFreedIsExpired(t *testing.T) {
 	}
 }
 
-// What a flush killed is none, and goes when Free meets it.
+// A flushed item is absent, and Free removes it.
 func TestFreeDropsTheFlushed(t *testing.T) {
 	mem := newMemory()
 	r := gossiping(mem)
@@ -105,8 +104,8 @@ func TestFreeDropsTheFlushed(t *testing.T) {
 	audit(t, r)
 }
 
-// An entry that came without text and bytes is completed by Restore.
-func TestRestoreOfWhatCameByHash(t *testing.T) {
+// Restore completes an entry that arrived without text and bytes.
+func TestRestoreOfAnEntryWithoutKey(t *testing.T) {
 	for kind, open := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			r, peer := gossiping(open()), gossiping(open())
@@ -164,11 +163,11 @@ func TestBytesFollowTheChange(t *testing.T) {
 	}
 	mustGet(t, r, key, "one")
 	if n := r.Stats().Queued; n != 0 {
-		t.Errorf("%d keys still staged", n)
+		t.Errorf("%d keys still queued", n)
 	}
 }
 
-// So do bytes that a peer had, while others of the key are on their way.
+// So do bytes from a peer, while other bytes of the key are in flight.
 func TestRestoredBytesFollowTheChange(t *testing.T) {
 	b := newSlowly()
 	r := gossiping(b)
@@ -262,7 +261,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 		r.Flush(at(30, 0))
 		pass(at(31, 0), func(int) {})
 		if len(told) != 0 {
-			t.Errorf("told of %d that a flush had killed", len(told))
+			t.Errorf("%d flushed entries were reported", len(told))
 		}
 		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Usage() > empty+segments*(8<<10)+1<<20 {
 			t.Errorf("%+v is left; at first %d", st, empty)

@@ -17,8 +17,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// files is a store that outlives the process, as far as the replica can tell. It
-// refuses some Puts.
+// files is a fake durable backend. It rejects some Puts.
 type files struct {
 	*store
 	refuse atomic.Int64
@@ -75,7 +74,7 @@ func applyTo(t *testing.T, r *Replica, c attune.Change) *attune.Change {
 	return &c
 }
 
-// persist brings the bytes of an applied change to the store.
+// persist brings the bytes of an applied change to the backend.
 func persist(t *testing.T, r *Replica, c *attune.Change) {
 	t.Helper()
 	if err := r.AwaitStored(t.Context(), c); err != nil {
@@ -83,7 +82,7 @@ func persist(t *testing.T, r *Replica, c *attune.Change) {
 	}
 }
 
-// TestImportWaitsForRoomInADurableStore: what is given up there, nobody may have.
+// TestImportWaitsForRoomInADurableStore: a dropped value may be the last copy.
 func TestImportWaitsForRoomInADurableStore(t *testing.T) {
 	a := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
 	for i := range 10 {
@@ -99,7 +98,7 @@ func TestImportWaitsForRoomInADurableStore(t *testing.T) {
 	for i := range 10 {
 		mustGet(t, r, keyOf(r, fmt.Sprint("k", i)), "value")
 	}
-	// No longer than somebody wants it.
+	// It waits only until the context ends.
 	r, store = durableReplica()
 	defer r.Queue().Close()
 	mustInstall(t, r, snapshot(t, a))
@@ -164,12 +163,12 @@ func TestExportHasQueuedRecords(t *testing.T) {
 	}
 	// A record that leaves the queue during Export is in it twice.
 	if n, err := to.Import(t.Context(), &data); n < 10 || err != nil || len(f.recs) != 10 {
-		t.Errorf("%d of 10 came over, %d are in the store: %v", n, len(f.recs), err)
+		t.Errorf("%d of 10 were imported, %d are in the backend: %v", n, len(f.recs), err)
 	}
 }
 
-// TestReclaimDeletesWhatTheIndexDoesNotName, and nothing else: what a life before
-// left, another generation, and what is evicted.
+// TestReclaimDeletesWhatTheIndexDoesNotName, and nothing else: records of an earlier run, of another
+// generation, and of evicted items.
 func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 	r, f := durableReplica()
 	put := func(text string, gen uint32, v attune.Version) {
@@ -199,16 +198,16 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 		_, _, ok := f.Load(r.Hash([]byte(text)), nil)
 		return ok
 	}
-	attunetest.Eventually(t, "what was left is deleted", func() bool { return !has("unknown") && !has("foreign") })
+	attunetest.Eventually(t, "orphaned records are deleted", func() bool { return !has("unknown") && !has("foreign") })
 	evict := attune.Change{Key: attune.Key{Hash: gone.Key.Hash}, Item: attune.Item{Deleted: true}, Prior: 7}
 	evict.Stamp(8)
 	applyTo(t, r, evict)
-	attunetest.Eventually(t, "what is evicted is deleted", func() bool { return !has("evicted") })
+	attunetest.Eventually(t, "the evicted record is deleted", func() bool { return !has("evicted") })
 	if !has("kept") || !has("older") {
-		t.Error("what is named, or about to be replaced, is deleted")
+		t.Error("deleted a record that is named, or about to be replaced")
 	}
 	if asked.Load() < 2 {
-		t.Error("deleted before the index was settled")
+		t.Error("deleted before the index was persisted")
 	}
 	cancel()
 	if <-done; logs.Len() > 0 {
@@ -216,8 +215,8 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 	}
 }
 
-// What is evicted while a Save is open is in it, though its bytes are reclaimed before
-// they were taken.
+// A Save includes an item that is evicted meanwhile, even if its bytes are reclaimed before they were
+// read.
 func TestSaveOfWhatIsReclaimed(t *testing.T) {
 	r, f := durableReplica()
 	for v, text := range []string{"evicted", "kept"} {

@@ -132,13 +132,12 @@ func TestHitRateIsNearExactLRU(t *testing.T) {
 	}
 }
 
-// A few large items are spread thinly over the segments; what was used least
-// recently must go first all the same.
+// Eviction is in LRU order even if a few large items are spread thinly over the segments.
 func TestFewItemsAreEvictedInOrder(t *testing.T) {
 	r := Open(Options{Backend: newMemory()})
 	for i := range samples {
 		mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
-		time.Sleep(2 * time.Millisecond) // entries tell milliseconds apart
+		time.Sleep(2 * time.Millisecond) // entries have a resolution of a millisecond
 	}
 	r.Peek(keyOf(r, "0"), true)
 	for _, want := range []int{1, 2, 3, 4, 5, 6, 7, 0} {
@@ -154,7 +153,7 @@ func TestFewItemsAreEvictedInOrder(t *testing.T) {
 	}
 }
 
-func TestVictimPrefersTheDead(t *testing.T) {
+func TestVictimPrefersExpiredAndFlushed(t *testing.T) {
 	r := Open(Options{Backend: newMemory()})
 	var c *attune.Change
 	for i := range 10 {
@@ -216,8 +215,8 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	}
 }
 
-// One round of the sweep proposes exactly what is dead, whatever the steps, and
-// also when what it proposed is removed on the way.
+// One round of the sweep proposes exactly the expired and flushed items, for any step size, also if
+// they are removed meanwhile.
 func TestSweepMeetsEverything(t *testing.T) {
 	now := time.Now().UnixMilli()
 	for _, step := range []int{1, 7, 100, 100_000} {
@@ -252,7 +251,7 @@ func TestSweepMeetsEverything(t *testing.T) {
 		}
 	}
 	if got := Open(Options{Backend: newMemory()}).Dead(now, 1000, nil); len(got) != 0 {
-		t.Error("something was dead in an empty index")
+		t.Error("a removal was proposed in an empty index")
 	}
 }
 
@@ -265,7 +264,7 @@ func TestFits(t *testing.T) {
 		t.Error("there is no limit")
 	}
 	if !Open(Options{Backend: &remote{store: newStore()}, MemoryLimit: 1000}).Fits(1 << 40) {
-		t.Error("the bytes are elsewhere")
+		t.Error("the bytes are in an external backend")
 	}
 }
 
@@ -341,7 +340,7 @@ func BenchmarkDead(b *testing.B) {
 	}
 }
 
-// bounded is a store that takes so many bytes.
+// bounded is a backend that takes so many bytes.
 type bounded struct {
 	remote
 	most int
@@ -364,8 +363,8 @@ func TestTakes(t *testing.T) {
 	}
 }
 
-// Victim finds every live item among any number of dead ones, and says when
-// there is none. What expired it frees itself.
+// Victim finds every live item among any number of tombstones, and reports when there is none. It
+// frees expired items itself.
 func TestVictimAmongTombstones(t *testing.T) {
 	for _, dead := range []int{0, 500, 40_000} {
 		for _, live := range []int{0, 3, 300, 2000} {
@@ -404,8 +403,7 @@ func TestVictimAmongTombstones(t *testing.T) {
 	}
 }
 
-// The least recently used go first, if there are few items by how many dead ones
-// whatever.
+// A few items are evicted in LRU order among any number of tombstones.
 func TestFewAmongTombstonesGoInOrder(t *testing.T) {
 	r := gossiping(newMemory())
 	for i := range 3000 {

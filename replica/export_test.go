@@ -135,7 +135,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 		}
 	}
 	if n := b.Stats(); n.Queued != 0 {
-		t.Errorf("%d keys are still staged", n.Queued)
+		t.Errorf("%d keys are still queued", n.Queued)
 	}
 	audit(t, b)
 }
@@ -282,13 +282,13 @@ func TestImportFails(t *testing.T) {
 	if n, err := b.Import(context.Background(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
 		t.Errorf("full: %d, %v", n, err)
 	}
-	// A store outside this process that has no room for one may have some for another.
+	// A backend outside this process that has no room for one may have some for another.
 	some := &remote{store: newStore()}
 	some.refuse = kvadapter.ErrFull
 	c := Open(Options{Backend: some})
 	mustInstall(t, c, snapshot(t, a))
 	if n, err := c.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
-		t.Errorf("full, elsewhere: %d, %v", n, err)
+		t.Errorf("full external backend: %d, %v", n, err)
 	}
 	late := errors.New("late")
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -347,13 +347,13 @@ func TestRestore(t *testing.T) {
 			}
 			mustMiss(t, r, key)
 			if n := r.Stats().Queued; n != 0 {
-				t.Errorf("%d keys are still staged", n)
+				t.Errorf("%d keys are still queued", n)
 			}
 		})
 	}
 }
 
-// A change that comes while restored bytes are on their way goes after them.
+// A change is written after restored bytes that are in flight.
 func TestRestoreNeverOvertakes(t *testing.T) {
 	ctx := context.Background()
 	b := newSlowly()
@@ -446,8 +446,7 @@ func TestExportDoesNotAllocatePerRecord(t *testing.T) {
 	}
 }
 
-// cutRecords divides a stream: what comes before the records, each of them without its
-// checksum, and what comes behind, without it.
+// cutRecords splits a stream into header, records and trailer, without their checksums.
 func cutRecords(b []byte) (head []byte, recs [][]byte, end []byte) {
 	head, b = b[:min(1, len(b))], b[min(1, len(b)):]
 	for len(b) >= 13 && b[0] != 0 {
@@ -624,7 +623,7 @@ func (b *batched) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs
 	b.remote.WriteMulti(ctx, writes, errs)
 }
 
-// A store outside this process is asked for many records in a round trip, and brought
+// A backend outside this process is asked for many records in a round trip, and brought
 // many at a time.
 func TestTransfersTakeFewRoundTrips(t *testing.T) {
 	ctx := context.Background()

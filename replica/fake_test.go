@@ -75,8 +75,8 @@ func (s *store) Close() error { return nil }
 // forget loses a key's bytes behind the replica's back.
 func (s *store) forget(h attune.KeyHash) { _ = s.Delete(context.Background(), attune.Key{Hash: h}) }
 
-// getMulti reads many keys as a session does: what is not here is brought in one
-// round trip, and read again.
+// getMulti reads many keys as a session does: it fetches the missing values in one round trip, and
+// reads again.
 func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attune.Item, errs []error, bump bool) {
 	if r.memory != nil {
 		for i, key := range keys {
@@ -103,7 +103,7 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 	}
 }
 
-// memory is a store in this process.
+// memory is a backend in this process.
 type memory struct {
 	*store
 	refuse error            // of Put
@@ -191,7 +191,7 @@ func (m *memory) Scan(_ context.Context, fn func(key []byte, stamp kvadapter.Sta
 	return nil
 }
 
-// remote is a store that takes its time and sometimes fails, after the fact or
+// remote is a backend that takes its time and sometimes fails, after the fact or
 // before it.
 type remote struct {
 	*store

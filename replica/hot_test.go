@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// openHot is a replica with a cache of hot values over a store that counts. The
+// openHot is a replica with a cache of hot values over a backend that counts. The
 // cache takes in no more than one that was full.
 func openHot(bytes int64) (*Replica, *remote) {
 	b := &remote{store: newStore()}
@@ -34,7 +34,7 @@ func TestEveryValueIsHotWhileThereIsRoom(t *testing.T) {
 	r := Open(Options{Backend: b, Gen: 1, HotCache: bound})
 	value := strings.Repeat("v", 100)
 	var v attune.Version
-	// asked writes n keys, and is how often the store was asked when each is read.
+	// asked writes n keys, and is how often the backend was asked when each is read.
 	asked := func(n int) (asked int64) {
 		for range n {
 			v++
@@ -63,12 +63,12 @@ func TestEveryValueIsHotWhileThereIsRoom(t *testing.T) {
 	r.Resize(0, bound)
 	for i, want := range []int64{1, 0} {
 		if got := b.read(t, r, key, value); got != want {
-			t.Errorf("read %d asked the store %d times, want %d", i+1, got, want)
+			t.Errorf("read %d asked the backend %d times, want %d", i+1, got, want)
 		}
 	}
 }
 
-// read reads a key, as a client does, and reports how often the store was asked.
+// read reads a key, as a client does, and reports how often the backend was asked.
 func (f *remote) read(t testing.TB, r *Replica, key attune.Key, want string) (asked int64) {
 	t.Helper()
 	before := f.gets.Load() + f.multis.Load()
@@ -85,7 +85,7 @@ func TestValueReadAgainIsHot(t *testing.T) {
 	mustApply(t, r, put(key, 1, "one"))
 	for i, want := range []int64{1, 1, 0, 0} {
 		if got := b.read(t, r, key, "one"); got != want {
-			t.Errorf("read %d asked the store %d times, want %d", i+1, got, want)
+			t.Errorf("read %d asked the backend %d times, want %d", i+1, got, want)
 		}
 	}
 	// What replaces it is hot by being written; a value never read is not.
@@ -121,11 +121,11 @@ func TestTouchedValueStaysHot(t *testing.T) {
 		t.Error("a touch made the value cold")
 	}
 	if it := r.Peek(key, false); it.Version != 2 || it.Expires != epoch+1000 {
-		t.Errorf("the index says %+v", it)
+		t.Errorf("the index has %+v", it)
 	}
 }
 
-// Whatever the cache keeps, the index says what there is.
+// The index determines the result, whatever the cache has.
 func TestHotBytesOfAnotherVersionAreNoAnswer(t *testing.T) {
 	one := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: 1}, Value: []byte("one")}
 	for name, become := range map[string]func(r *Replica, key attune.Key) (want string){
@@ -186,7 +186,7 @@ func TestHotBytesOfAnotherGenerationOrSizeAreNoAnswer(t *testing.T) {
 		mustApply(t, r, put(key, 1, "one"))
 		r.hot.Load().add(key.Hash, rec)
 		if b.read(t, r, key, "one") != 1 {
-			t.Errorf("%v: the store was not asked", rec)
+			t.Errorf("%v: the backend was not asked", rec)
 		}
 	}
 }
@@ -260,7 +260,7 @@ func TestScanDoesNotDisplaceTheHot(t *testing.T) {
 		asked += b.read(t, r, used[rand.N(len(used))], value)
 	}
 	if asked > 500 {
-		t.Errorf("%d of 5000 reads of 50 hot keys asked the store", asked)
+		t.Errorf("%d of 5000 reads of 50 hot keys asked the backend", asked)
 	}
 }
 
@@ -302,9 +302,9 @@ func TestHotReadsDoNotAllocate(t *testing.T) {
 	}
 }
 
-// What must be fetched first counts as read when it is, and what was fetched is an
-// answer only while the index names it.
-func TestHereAnswersWhatTheIndexNames(t *testing.T) {
+// An item counts as read only after its fetch, and a fetched value is used only while the index names
+// it.
+func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 	r, b := openHot(1 << 20)
 	ctx := context.Background()
 	key := keyOf(r, "k")
@@ -342,7 +342,7 @@ func TestHereAnswersWhatTheIndexNames(t *testing.T) {
 	if r.Lacks(key, new(Got)) {
 		t.Error("read twice and not hot")
 	}
-	mustApply(t, r, put(key, 3, "new")) // replaces what is hot
+	mustApply(t, r, put(key, 3, "new")) // replaces the cached value
 	here(two, true, "new", nil)
 	r.hot.Load().drop(key.Hash)
 	b.forget(key.Hash)

@@ -72,10 +72,10 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 		buried := *e
 		buried.setTombstone(e.mark(0))
 		if buried.use(e.usedAt()); *e != buried {
-			return fmt.Errorf("%w: a dead entry that is not empty", ErrCorrupt)
+			return fmt.Errorf("%w: a tombstone that is not empty", ErrCorrupt)
 		}
 		if e.version == 0 {
-			return fmt.Errorf("%w: a dead entry without a version", ErrCorrupt)
+			return fmt.Errorf("%w: a tombstone without a version", ErrCorrupt)
 		}
 		return nil
 	}

@@ -234,9 +234,8 @@ func TestInstallForgetsBytesOfNoKey(t *testing.T) {
 	}
 }
 
-// An index comes while a Put is under way. Whatever it says of the key, the Put
-// and its AwaitStored end, what was queued is served if it is still the item, and
-// nothing stays in the write-behind queue.
+// An index is installed during a Put. Whatever its entry for the key, the Put and its AwaitStored
+// end, the queued value is served if it is still current, and the write-behind queue drains.
 func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 	ctx := context.Background()
 	for name, change := range map[string]func(peer *Replica, key attune.Key){
@@ -275,7 +274,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 				}
 				it.Value = []byte("newer")
 				go func() { restored <- r.Restore(ctx, key, it) }()
-				eventually(func() bool { // queued behind what is under way
+				eventually(func() bool { // queued behind the write in flight
 					got, err := r.Get(ctx, key, nil, false)
 					return err == nil && string(got.Value) == "newer"
 				})
@@ -295,9 +294,9 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 				t.Error(err)
 			}
 			if n := r.Stats().Queued; n != 0 {
-				t.Errorf("%d keys are still staged", n)
+				t.Errorf("%d keys are still queued", n)
 			}
-			if name == "deleted" { // and the log goes on
+			if name == "deleted" { // the log continues
 				go func() { <-b.begin; b.end <- nil }()
 				mustApply(t, r, put(key, 30, "again"))
 				mustGet(t, r, key, "again")
@@ -306,9 +305,9 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 	}
 }
 
-// An index that is older than what is queued violates the contract of Install; even so no caller
+// An index that is older than a queued write violates the contract of Install; even so no caller
 // waits for ever.
-func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
+func TestAwaitStoredEndsAfterAnOlderIndex(t *testing.T) {
 	ctx := context.Background()
 	b := newSlowly()
 	r, peer := Open(Options{Backend: b}), Open(Options{Backend: newMemory()})
@@ -320,7 +319,7 @@ func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
 	restored := make(chan error)
 	go func() { restored <- r.Restore(ctx, key, attune.Item{Stored: 10, Value: []byte("older")}) }()
 	if rec := <-b.begin; rec.Stamp.Version != 20 {
-		t.Error("what is staged went back to", rec.Stamp)
+		t.Error("the queued record went back to", rec.Stamp)
 	}
 	b.end <- nil
 	if err := <-restored; err != nil {
@@ -330,7 +329,7 @@ func TestSettleEndsAfterAnOlderIndex(t *testing.T) {
 		t.Error(err)
 	}
 	if n := r.Stats().Queued; n != 0 {
-		t.Errorf("%d keys are still staged", n)
+		t.Errorf("%d keys are still queued", n)
 	}
 }
 
@@ -366,7 +365,7 @@ func BenchmarkInstall(b *testing.B) {
 }
 
 // What an IndexSnapshot that is open costs the changes: at worst each copies an entry.
-func BenchmarkApplyUnderCut(b *testing.B) {
+func BenchmarkApplyUnderSnapshot(b *testing.B) {
 	r, keys := benchmarkKeys(b, 1_000_000)
 	v := attune.Version(len(keys))
 	c := attune.Change{Prior: attune.AnyVersion}
@@ -390,7 +389,7 @@ func BenchmarkApplyUnderCut(b *testing.B) {
 	snap.Close()
 }
 
-// Dead entries go along with the index, freed bytes are of one replica only.
+// A snapshot includes tombstones; the freeing of bytes is not replicated.
 func TestInstallOfTombstones(t *testing.T) {
 	r := gossiping(newMemory())
 	for i := range 3000 {
@@ -417,7 +416,7 @@ func TestInstallOfTombstones(t *testing.T) {
 	}
 	snap.Close()
 	if !bytes.Equal(before, whileOpen.Bytes()) || !bytes.Equal(before, snapshot(t, r)) {
-		t.Error("what was freed is in the cut")
+		t.Error("the snapshot shows that bytes were freed")
 	}
 	mem := newMemory()
 	peer := gossiping(mem)
@@ -449,7 +448,7 @@ func TestInstallOfTombstones(t *testing.T) {
 		e := grave
 		change(&e)
 		if err := peer.Install(bytes.NewReader(index(5, e))); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("%s of a dead entry: %v", name, err)
+			t.Errorf("%s of a tombstone: %v", name, err)
 		}
 	}
 }

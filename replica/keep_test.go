@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// keeper is a store that notes until when it is to keep each record.
+// keeper is a backend that notes until when it is to keep each record.
 type keeper struct {
 	*remote
 	now      func() int64 // unix milliseconds
@@ -202,8 +202,8 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 	}
 }
 
-// TestHotItemsAreUsedInTheBackend reads an item for ten minutes that is among the hot
-// ones: a backend that makes room by use must not take it for one that nobody reads.
+// TestHotItemsAreUsedInTheBackend reads an item from the hot cache for ten minutes: an LRU backend
+// must not evict it as unused.
 func TestHotItemsAreUsedInTheBackend(t *testing.T) {
 	now := int64(1_800_000_000_000)
 	k := newKeeper(func() int64 { return now })
@@ -222,8 +222,8 @@ func TestHotItemsAreUsedInTheBackend(t *testing.T) {
 	}
 }
 
-// TestExpiredItemsAreNotMissed has a backend forget items that expired, and the index name
-// them still: they are no bytes that were lost, and nobody looks for them.
+// TestExpiredItemsAreNotMissed: if the backend drops expired items that the index still names, they
+// neither count as lost nor are fetched.
 func TestExpiredItemsAreNotMissed(t *testing.T) {
 	now := int64(1_800_000_000_000)
 	r, k := openKeeper(true, &now)

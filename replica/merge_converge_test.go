@@ -20,9 +20,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Replicas that merged the same changes are equal, in whatever order and however
-// often these came, singly or all at once; and stay so when tombstone collection has dropped
-// what is dead, and all comes once more.
+// Replicas that merged the same changes are equal, for any order, duplication and batching. They stay
+// equal if all changes arrive again after tombstone collection.
 func TestMergingConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		kind := rapid.SampledFrom([]string{"memory", "remote", "embedded"})
@@ -87,7 +86,7 @@ func TestMergingConverges(t *testing.T) {
 			for _, r := range []*Replica{a, b} {
 				audit(t, r)
 				if n := r.Stats().Queued; n != 0 {
-					t.Fatalf("%d keys still staged", n)
+					t.Fatalf("%d keys still queued", n)
 				}
 			}
 		}
@@ -119,12 +118,12 @@ func TestMergingConverges(t *testing.T) {
 		deliver(a)
 		same("all merged again")
 		if a.Digest() != digest {
-			t.Fatal("something came back")
+			t.Fatal("a removed item returned")
 		}
 	})
 }
 
-// What is merged all at once, readers see at once.
+// MergeAll is atomic to readers.
 func TestMergeAllIsOneMoment(t *testing.T) {
 	const keys, rounds, readers = 50, 200, 3
 	r := gossiping(kinds["embedded"]())
@@ -162,7 +161,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 			want := other.Peek(all[0], false).Version
 			for _, key := range all {
 				if v := other.Peek(key, false).Version; v != want {
-					t.Errorf("versions %d and %d in a cut", v, want)
+					t.Errorf("versions %d and %d in a snapshot", v, want)
 					return
 				}
 			}
@@ -248,8 +247,8 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 	}
 }
 
-// All at once, on a backend that is slow and one that fails: no read sees bytes
-// of another version or key than the index says, and in the end all is settled.
+// Concurrent operations on a slow and on a failing backend: no read sees bytes of another version or
+// key than the index names, and the queue drains in the end.
 func TestConcurrentMerging(t *testing.T) {
 	for name, backend := range map[string]kvadapter.Backend{
 		"memory":          newMemory(),
@@ -361,7 +360,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 	audit(t, r)
 	eventually(func() bool { return r.Stats().Queued == 0 }) // a rejected record stays until its retry
 	if n := r.Stats().Queued; n != 0 {
-		t.Errorf("%d keys still staged", n)
+		t.Errorf("%d keys still queued", n)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// grave is a replica with tombstones as a map: what is known of every key, and
-// what bytes a backend that forgets nothing would still need to have.
+// grave models a replica with tombstones as a map: the state of every key, and the bytes that a
+// lossless backend must have.
 type grave struct {
 	memory  bool
 	keys    map[string]*known
@@ -23,7 +23,7 @@ type grave struct {
 }
 
 type known struct {
-	item  attune.Item // Deleted if dead
+	item  attune.Item // Deleted for a tombstone
 	mark  Mark
 	freed bool
 	bytes bool // the backend has those of item.Stored, for sure
@@ -44,7 +44,7 @@ func (k *known) collectable(horizon attune.Version) bool {
 func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, applied bool) {
 	k := g.live(text)
 	defer func() {
-		// What is not applied may still have the bytes for what is.
+		// A change that loses may still carry the bytes of the winner.
 		if !applied && g.memory && k != nil && !k.item.Deleted && !k.freed && c.Item.Value != nil && k.item.Stored == c.Item.Stored {
 			k.bytes = true
 		}
@@ -154,7 +154,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 				continue
 			}
 			if k.mark != was || k.item.Version <= g.floor || !k.collectable(g.horizon) {
-				t.Fatalf("%q was dropped: %+v, told as %x", text, k, was)
+				t.Fatalf("%q was dropped: %+v, reported as %x", text, k, was)
 			}
 			delete(g.keys, text)
 			return
@@ -165,7 +165,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 		"merge": func(t *rapid.T) {
 			text, c := draw()
 			guard := rapid.Bool().Draw(t, "guard")
-			before := fmt.Sprintf("%+v, floor %d, cut %d", g.keys[text], g.floor, g.horizon)
+			before := fmt.Sprintf("%+v, floor %d, horizon %d", g.keys[text], g.floor, g.horizon)
 			wantWas, wantIs, want := g.merge(text, &c, guard)
 			was, is, applied, err := r.Merge(&c, guard, 0)
 			if was != wantWas || is != wantIs || applied != want || err != nil {
@@ -195,7 +195,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 				}
 			})
 			if next != len(cs) {
-				t.Fatalf("told of %d changes of %d", next, len(cs))
+				t.Fatalf("reported %d changes of %d", next, len(cs))
 			}
 			for _, i := range applied {
 				settle(&cs[i])
@@ -247,7 +247,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 				if k.item.Deleted {
 					continue
 				}
-				// Free may have told of the time since.
+				// Free may have advanced the time since.
 				if x := k.item.Expires; x != 0 && uint64(x-epoch) <= r.freed.Load() {
 					k.freed, k.bytes = true, false
 				}
@@ -279,7 +279,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 	audit(t, r)
 }
 
-// check compares all that a replica tells of a key.
+// check compares everything that a replica returns for a key.
 func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	key := keyOf(r, text)
 	k := g.live(text)
@@ -309,7 +309,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	switch {
 	case want.Version == 0 || freed:
 		if err != nil || len(got.Value) != 0 || got.Version != want.Version || got.Live(epoch) {
-			t.Fatalf("%q: got %+v, %v of what is dead", text, got, err)
+			t.Fatalf("%q: got %+v, %v for a tombstone", text, got, err)
 		}
 	case err == nil:
 		if !bytes.Equal(got.Value, valueOf(text, want.Stored)) || g.memory && !k.bytes {

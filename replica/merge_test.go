@@ -81,8 +81,8 @@ func TestMarks(t *testing.T) {
 	}
 }
 
-// What is merged over what, decided here and elsewhere. Every case starts with
-// one key in one state, under a floor of 5 and a GC horizon of 8.
+// Which local and remote changes win over which entries. Every case starts with one key in one state,
+// under a floor of 5 and a GC horizon of 8.
 func TestMergeComparesMarks(t *testing.T) {
 	evicted := MarkOf(20, true)
 	states := map[string]struct {
@@ -100,8 +100,8 @@ func TestMergeComparesMarks(t *testing.T) {
 			mustMerge(t, r, c)
 			r.Free(since2020(2), 1000)
 		}},
-		"old and dead": {7, func(r *Replica) { mustMerge(t, r, deletion(r, "k", 7)) }},
-		"old and live": {7, func(r *Replica) { mustMerge(t, r, whole(r, "k", 7, 7)) }},
+		"old tombstone": {7, func(r *Replica) { mustMerge(t, r, deletion(r, "k", 7)) }},
+		"old and live":  {7, func(r *Replica) { mustMerge(t, r, whole(r, "k", 7, 7)) }},
 	}
 	const here, elsewhere, both, never = 1, 2, 3, 0
 	r := gossiping(newMemory()) // for the hash
@@ -124,7 +124,7 @@ func TestMergeComparesMarks(t *testing.T) {
 	for _, test := range []struct {
 		state string
 		c     attune.Change
-		by    int // who may
+		by    int // the origins from which it is applied
 	}{
 		{"nothing", set(30, any), both},
 		{"nothing", set(30, 0), both},
@@ -163,7 +163,7 @@ func TestMergeComparesMarks(t *testing.T) {
 		{"evicted", set(30, 0), both},
 		{"evicted", set(30, any), both},
 		{"evicted", set(30, 20), elsewhere},
-		{"evicted", set(20, any), never}, // what was evicted
+		{"evicted", set(20, any), never}, // the evicted version
 		{"evicted", retime(30), elsewhere},
 		{"evicted", lost(r, "k", 20), never},
 		{"freed", set(30, 20), both},
@@ -172,8 +172,8 @@ func TestMergeComparesMarks(t *testing.T) {
 		{"freed", retime(30), elsewhere},
 		{"freed", remove(30, 20), both},
 		{"freed", lost(r, "k", 20), both},
-		{"old and dead", set(8, 0), never}, // as if it were dropped
-		{"old and dead", set(9, 0), both},
+		{"old tombstone", set(8, 0), never}, // as if it were dropped
+		{"old tombstone", set(9, 0), both},
 		{"old and live", set(8, 7), both},
 		{"old and live", lost(r, "k", 7), both},
 		{"old and live", set(7, any), never},
@@ -218,7 +218,7 @@ func TestMergingKeepsAccount(t *testing.T) {
 	if it := mustGet(t, r, key, "value"); !it.Fetched || r.Stats().Bytes != int64(len("a keyvalue")) {
 		t.Errorf("touched: %+v, %+v", it, r.Stats())
 	}
-	other := touch // of what never came
+	other := touch // of a version that never arrived
 	other.Item.Version, other.Item.Stored = 13, 12
 	mustMerge(t, r, other)
 	if it := r.Peek(key, false); it.Fetched || len(mem.recs) != 0 {
@@ -229,7 +229,7 @@ func TestMergingKeepsAccount(t *testing.T) {
 	mustMerge(t, r, lost(r, "a key", 20))
 	mustMerge(t, r, *put(key, 21, "x"))
 	if r.Peek(key, false).Fetched {
-		t.Error("what was never read is fetched")
+		t.Error("an unread item is marked as fetched")
 	}
 	mustMerge(t, r, lost(r, "a key", 21))
 	if st := r.Stats(); st.Stored != 3 || st.Evicted != 2 || st.EvictedUnfetched != 1 || st.Expired != 0 {
@@ -243,8 +243,8 @@ func TestMergingKeepsAccount(t *testing.T) {
 	audit(t, r)
 }
 
-// An open IndexSnapshot does not see what is merged.
-func TestCutWhileMerging(t *testing.T) {
+// An open IndexSnapshot does not see later merges.
+func TestSnapshotWhileMerging(t *testing.T) {
 	r := gossiping(newMemory())
 	fill := func(ms uint64) {
 		for i := range 5000 {
@@ -278,7 +278,7 @@ func TestCutWhileMerging(t *testing.T) {
 	mustInstall(t, old, before)
 	mustInstall(t, now, b.Bytes())
 	if old.Digest() != now.Digest() {
-		t.Error("the cut has changed")
+		t.Error("the snapshot has changed")
 	}
 }
 

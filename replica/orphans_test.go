@@ -75,9 +75,9 @@ func TestFlushedOnTheWay(t *testing.T) {
 	}
 }
 
-// TestTidyOfAFullBackend restarts a controller, without its index, over a backend that is
+// TestCleanupOfAFullBackend restarts a controller, without its index, over a backend that is
 // full of what it wrote before, and perhaps of what another controller writes now.
-func TestTidyOfAFullBackend(t *testing.T) {
+func TestCleanupOfAFullBackend(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		now := int64(1_800_000_000_000)
 		k := newKeeper(func() int64 { return now })

@@ -31,10 +31,10 @@ var (
 var (
 	// ErrSnapshotOpen is returned by IndexSnapshot while an earlier one is open. Close that first,
 	// or retry later.
-	ErrSnapshotOpen = errors.New("a cut of the index is open already")
+	ErrSnapshotOpen = errors.New("an index snapshot is already open")
 	// ErrSnapshotDone is returned by WriteTo when the IndexSnapshot was closed or already written.
 	// Take a new one.
-	ErrSnapshotDone = errors.New("cut of the index is closed or was written already")
+	ErrSnapshotDone = errors.New("index snapshot is closed or already written")
 	// ErrCorrupt is returned by Install and Import for bytes that WriteTo and
 	// Export did not write, or that changed in transit. They must be sent again.
 	ErrCorrupt = errors.New("corrupt stream")

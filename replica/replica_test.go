@@ -90,15 +90,15 @@ func TestEntryKeepsEveryField(t *testing.T) {
 			t.Errorf("after set: %+v", e)
 		}
 	}
-	// Times out of range are dead, or as good as never.
+	// Times out of range are expired, or practically never expire.
 	var e entry
 	e.set(&attune.Item{Expires: 1}, 0)
 	if !e.expired(since(now)) {
-		t.Error("an exptime before 2020 is not dead")
+		t.Error("an exptime before 2020 is not expired")
 	}
 	e.set(&attune.Item{Expires: 1 << 62}, 0)
 	if e.expired(since(now)) {
-		t.Error("an exptime far off is dead")
+		t.Error("a distant exptime is expired")
 	}
 }
 
@@ -340,7 +340,7 @@ func TestLostBytesOfManyAreAskedForOnce(t *testing.T) {
 	}
 }
 
-// Who appends to a record in a shared store leaves its stamp as it was.
+// A program that appends to a record in a shared backend leaves its stamp unchanged.
 func TestBytesOfAnotherSizeAreGone(t *testing.T) {
 	f := &remote{store: newStore()}
 	r := Open(Options{Backend: f, Gen: 1})
@@ -353,10 +353,9 @@ func TestBytesOfAnotherSizeAreGone(t *testing.T) {
 	}
 }
 
-// A set that was stamped before a delete and applied after it, while the
-// deletion is still on its way to the backend: taken for older than what is
-// settled, its bytes would never be sent, and it would be acknowledged.
-func TestWhatIsStagedOnlyGetsNewer(t *testing.T) {
+// A set is stamped before a delete and applied after it, while the deletion is still queued. As it is
+// older than the queued write, it would be acknowledged and its bytes never sent.
+func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	f := &remote{store: newStore()}
 	r := Open(Options{Backend: f})
 	ctx, key := context.Background(), keyOf(r, "k")
@@ -370,7 +369,7 @@ func TestWhatIsStagedOnlyGetsNewer(t *testing.T) {
 	}
 	for _, late := range []attune.Version{20, 30} {
 		if applied, _ := r.Apply(put(key, late, "late")); applied {
-			t.Fatalf("version %d was staged behind the deletion at 30", late)
+			t.Fatalf("version %d was queued behind the deletion at 30", late)
 		}
 	}
 	newer := put(key, 31, "newer")

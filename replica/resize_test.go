@@ -7,8 +7,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// The cache of hot values becomes larger and smaller with what is in it, and comes
-// and goes.
+// The hot cache can grow and shrink with its contents, and be enabled and disabled.
 func TestResize(t *testing.T) {
 	r, _ := openHot(8 << 20)
 	key := func(i int) attune.KeyHash { return attune.KeyHash{uint64(i), 1} }

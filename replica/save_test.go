@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// listing is a store elsewhere that can list what it holds: as it was when the
-// listing began, so what is told of a key is mostly old.
+// listing is an external backend that lists its records as of the start of the scan, so most stamps
+// are stale.
 type listing struct{ *remote }
 
 var _ kvadapter.Scanner = listing{}
@@ -45,7 +45,7 @@ func saveKinds(t *testing.T, test func(t *testing.T, open func() *Replica)) {
 	}
 }
 
-// do applies a change as an engine would, and waits for the store.
+// do applies a change as an engine would, and waits for the backend.
 func do(t testing.TB, r *Replica, c attune.Change) {
 	var applied bool
 	var err error
@@ -147,7 +147,7 @@ func (m *mutator) content(now int64) map[string]attune.Item {
 	return all
 }
 
-// What is saved is the moment, to the item, whatever changes while it is taken.
+// A Save has exactly the items of its moment, whatever changes while it is read.
 func TestSaveIsOneMoment(t *testing.T) {
 	saveKinds(t, func(t *testing.T, open func() *Replica) {
 		for seed := range uint64(4) {
@@ -158,7 +158,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 			if seed%2 == 1 {
 				m.r.Flush(at(m.ms-300, 0))
 			}
-			var unsettled []*attune.Change // on their way to a store
+			var unsettled []*attune.Change // in the write-behind queue
 			for i := 0; m.r.memory == nil && i < 50; i++ {
 				c := m.change(m.keys[i])
 				if m.r.tombs {
@@ -210,7 +210,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 				t.Fatalf("seed %d: %d items were saved of %d", seed, len(got), len(want))
 			}
 			if n := sv.Missing(); n != 0 {
-				t.Fatalf("seed %d: %d items are said to be missing", seed, n)
+				t.Fatalf("seed %d: %d items are reported as missing", seed, n)
 			}
 			sv.Close()
 			if held := sv.held.Load(); held != 0 {
@@ -334,12 +334,12 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 	})
 	r := Open(Options{Backend: &remote{store: newStore()}})
 	if _, err := r.Save(0, 1); !errors.Is(err, ErrNoScan) {
-		t.Errorf("of a store that does not list: %v", err)
+		t.Errorf("of a backend that does not list: %v", err)
 	}
 }
 
-// Bytes that nobody has brought here yet are told of.
-func TestSaveTellsWhatIsMissing(t *testing.T) {
+// Items whose bytes are not here are reported as missing.
+func TestSaveReportsMissingItems(t *testing.T) {
 	saveKinds(t, func(t *testing.T, open func() *Replica) {
 		m := &mutator{t: t, r: open(), rnd: rand.New(rand.NewPCG(1, 1)), keys: crowded()[:10], ms: 1000}
 		for _, text := range m.keys {
@@ -360,7 +360,7 @@ func TestSaveTellsWhatIsMissing(t *testing.T) {
 		if n != 9 || sv.Missing() != 1 {
 			t.Errorf("%d saved, %d missing, of 10 of which one is lost", n, sv.Missing())
 		}
-		// Who finds it elsewhere gives it, as it was at the moment.
+		// A caller with a peer's bytes emits the item as of the snapshot.
 		lost := keyOf(m.r, m.keys[3])
 		was := m.r.Peek(lost, false)
 		m.set(m.keys[3])

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNoCount is returned by Held when the backend does not count.
-var ErrNoCount = errors.New("the backend does not tell how many records it has")
+var ErrNoCount = errors.New("the backend cannot count its records")
 
 // ErrNoScan is returned by Scan when the backend cannot list its keys: the
 // index knows hashes only.

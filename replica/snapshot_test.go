@@ -168,7 +168,7 @@ func (h *history) step(t rapid.TB) {
 	case 0:
 		c.Prior = attune.AnyVersion
 	case 1:
-		c.Prior = attune.Version(h.rng.Uint64N(uint64(h.last))) // decided on what never was
+		c.Prior = attune.Version(h.rng.Uint64N(uint64(h.last))) // decided on a version that never existed
 	}
 	switch {
 	case h.rng.IntN(10) >= h.grow:
@@ -260,14 +260,14 @@ func TestCutIsOneMoment(t *testing.T) {
 		}
 		audit(t, copied)
 		if copied.Digest() != h.r.Digest() || !maps.Equal(dump(copied), dump(h.r)) {
-			t.Fatalf("the log from the cut on leads elsewhere: %v\n%v\n%+v", dump(copied), dump(h.r), h.log[position:])
+			t.Fatalf("replaying the log from the snapshot gives another state: %v\n%v\n%+v", dump(copied), dump(h.r), h.log[position:])
 		}
 	})
 }
 
 // The same with real threads: the one that applies, the one that writes, and
 // readers.
-func TestCutWhileApplying(t *testing.T) {
+func TestSnapshotWhileApplying(t *testing.T) {
 	for seed := range uint64(4) {
 		h := newHistory(seed, 20_000)
 		h.grow = 10
@@ -313,15 +313,15 @@ func TestCutWhileApplying(t *testing.T) {
 		copied := Open(Options{Backend: newMemory()})
 		mustInstall(t, copied, out.Bytes())
 		if !maps.Equal(dump(copied), want) {
-			t.Fatal("it is not the index of the cut")
+			t.Fatal("it is not the index of the snapshot")
 		}
 		audit(t, h.r)
 	}
 }
 
-// With several threads that apply, whose order nobody wrote down: if the later
-// of one thread's changes is in, so is the earlier, in whatever segments.
-func TestCutOfConcurrentChanges(t *testing.T) {
+// With concurrent writers in unknown order: if a snapshot has a writer's later change, it has the
+// earlier one, in any segment.
+func TestSnapshotOfConcurrentChanges(t *testing.T) {
 	r := Open(Options{Backend: newMemory()})
 	h := &history{keys: 1000}
 	stop, stopped := make(chan struct{}), make(chan struct{})
@@ -350,7 +350,7 @@ func TestCutOfConcurrentChanges(t *testing.T) {
 		}
 		for _, e := range all {
 			if newest-e.version >= 8 {
-				t.Fatalf("version %d is in the cut, and that after %d is not", newest, e.version)
+				t.Fatalf("version %d is in the snapshot, and that after %d is not", newest, e.version)
 			}
 		}
 	}
@@ -358,7 +358,7 @@ func TestCutOfConcurrentChanges(t *testing.T) {
 	<-stopped
 }
 
-func TestCutLifecycle(t *testing.T) {
+func TestSnapshotLifecycle(t *testing.T) {
 	h := newHistory(1, 3000)
 	h.grow = 10
 	h.steps(t, 5000)
@@ -367,7 +367,7 @@ func TestCutLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
-		t.Error("a second cut:", err)
+		t.Error("a second snapshot:", err)
 	}
 	if _, err := c.WriteTo(io.Discard); err != nil {
 		t.Error(err)
@@ -376,7 +376,7 @@ func TestCutLifecycle(t *testing.T) {
 		t.Error("written twice:", n, err)
 	}
 	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
-		t.Error("a cut that was written and not closed:", err)
+		t.Error("a snapshot that was written and not closed:", err)
 	}
 	c.Close()
 
@@ -411,7 +411,7 @@ func TestCutLifecycle(t *testing.T) {
 	later.Close()
 	for i := range h.r.segs {
 		if len(h.r.segs[i].views) != 0 || later.copies[i].pages != nil {
-			t.Fatal("a closed cut keeps pages")
+			t.Fatal("a closed snapshot keeps pages")
 		}
 	}
 	mustInstall(t, Open(Options{Backend: newMemory()}), snapshot(t, h.r))
@@ -422,7 +422,7 @@ type failing struct{ err error }
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
 // A page that empties from its end changes in nothing before it is given back.
-func TestCutKeepsPagesGivenBack(t *testing.T) {
+func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
 	h := newHistory(1, 4*pageLen)
 	for i := range 2 * h.keys {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
@@ -447,12 +447,12 @@ func TestCutKeepsPagesGivenBack(t *testing.T) {
 	copied := Open(Options{Backend: newMemory()})
 	mustInstall(t, copied, out.Bytes())
 	if !maps.Equal(dump(copied), want) {
-		t.Error("it is not the index of the cut")
+		t.Error("it is not the index of the snapshot")
 	}
 }
 
 // A snapshot copies entries that change, once, and no others.
-func TestCutCopiesWhatChanges(t *testing.T) {
+func TestSnapshotCopiesWhatChanges(t *testing.T) {
 	h := newHistory(1, 20_000)
 	for i := range h.keys {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
@@ -521,7 +521,7 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 	if r.Digest() != digest {
 		t.Error("a read makes a difference")
 	}
-	// What a flush killed counts no more, swept or not; the floor does.
+	// Flushed entries do not count, swept or not; the floor does.
 	r.Flush(12)
 	flushed := r.Digest()
 	if flushed == digest {
@@ -536,7 +536,7 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 	}
 }
 
-func BenchmarkCut(b *testing.B) {
+func BenchmarkSnapshot(b *testing.B) {
 	r, _ := benchmarkKeys(b, 1_000_000)
 	for b.Loop() {
 		c, err := r.IndexSnapshot()

@@ -15,9 +15,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Writers and readers of a few keys on a slow backend that fails now and then:
-// no read ever sees a value of another version or key than the index says, and
-// in the end the backend has, for every key, what the index says it has.
+// Writers and readers of a few keys on a slow backend that sometimes fails: no read sees a value of
+// another version or key than the index names, and in the end the backend matches the index.
 func TestConcurrentWritesNeverShowAWrongValue(t *testing.T) {
 	for name, o := range map[string]Options{
 		"memory":          {Backend: newMemory()},

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// told is what a Watch has to tell now, a line each.
+// told returns the pending events of a Watch, a line each.
 func told(w *Watch) (lines []string) {
 	for {
 		select {
@@ -28,11 +28,11 @@ func told(w *Watch) (lines []string) {
 func wantTold(t *testing.T, w *Watch, want ...string) {
 	t.Helper()
 	if got := told(w); fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("told %q, want %q", got, want)
+		t.Errorf("events %q, want %q", got, want)
 	}
 }
 
-func TestWatchTellsWhatTakesEffect(t *testing.T) {
+func TestWatchReportsAppliedChanges(t *testing.T) {
 	r := Open(Options{Backend: newMemory(), Gen: 1})
 	all, some := NewWatch("", 100, r), NewWatch("user:", 100, r)
 	k, other := keyOf(r, "user:1"), keyOf(r, "page")
@@ -62,11 +62,11 @@ func TestWatchTellsWhatTakesEffect(t *testing.T) {
 	wantTold(t, all, "set user:1 30")
 	all.Close()
 	if r.watches.Load() != nil {
-		t.Error("somebody is told still")
+		t.Error("a watch is still registered")
 	}
 }
 
-func TestWatchTellsOfTombstones(t *testing.T) {
+func TestWatchReportsTombstones(t *testing.T) {
 	r := Open(Options{Backend: newMemory(), Gen: 1, Tombstones: true})
 	w := NewWatch("", 100, r)
 	defer w.Close()
@@ -84,8 +84,8 @@ func TestWatchTellsOfTombstones(t *testing.T) {
 	wantTold(t, w, "set a 10", "delete a 20", "set b 30", "evict b 30", "delete never here 40", "set c 50", "expire c 50")
 }
 
-// Where the store does not tell keys, evictions have none.
-func TestWatchBeforeAStoreElsewhere(t *testing.T) {
+// Evictions have no key if the backend cannot return it.
+func TestWatchWithAnExternalBackend(t *testing.T) {
 	r := Open(Options{Backend: &remote{store: newStore()}, Gen: 1})
 	all, some := NewWatch("", 10, r), NewWatch("k", 10, r)
 	defer all.Close()
@@ -97,7 +97,7 @@ func TestWatchBeforeAStoreElsewhere(t *testing.T) {
 	wantTold(t, some, "set k 10")
 }
 
-func TestSlowWatchIsToldWhatItLost(t *testing.T) {
+func TestSlowWatchCountsLostEvents(t *testing.T) {
 	r := Open(Options{Backend: newMemory(), Gen: 1})
 	w := NewWatch("", 2, r)
 	defer w.Close()
@@ -112,12 +112,12 @@ func TestSlowWatchIsToldWhatItLost(t *testing.T) {
 		mustApply(t, r, put(k, attune.Version(v+9), "v"))
 	}
 	if lost := w.Lost(); lost != 1 || w.Lost() != 0 {
-		t.Errorf("%d lost, want 1, and told once", lost)
+		t.Errorf("%d lost, want 1, reported once", lost)
 	}
 }
 
-// Nothing is told twice or neither told nor counted, with many writers and watches
-// that come and go.
+// Every event is either delivered once or counted as lost, with many writers and watches that open
+// and close.
 func TestWatchCountsEverything(t *testing.T) {
 	const writers, each = 4, 2000
 	r := Open(Options{Backend: newMemory(), Gen: 1})
@@ -150,11 +150,11 @@ func TestWatchCountsEverything(t *testing.T) {
 		}
 	}
 	if lost += w.Lost(); got+lost != writers*each {
-		t.Errorf("%d told and %d lost, want %d together", got, lost, writers*each)
+		t.Errorf("%d delivered and %d lost, want %d together", got, lost, writers*each)
 	}
 }
 
-func TestLook(t *testing.T) {
+func TestInspect(t *testing.T) {
 	for name, b := range backends() {
 		t.Run(name, func(t *testing.T) {
 			r := choosy(Open(Options{Backend: b, Gen: 1, HotCache: 1 << 20}))

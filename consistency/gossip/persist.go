@@ -46,7 +46,7 @@ const (
 var (
 	// errBound: the clock has passed the journal's bound; renew and retry.
 	errBound = errors.New("this controller was stopped for some seconds; try again")
-	errState = errors.New("what is in the data directory was not written by this version of attune")
+	errState = errors.New("the data directory was not written by this version of attune")
 )
 
 // persisted is the persistent half of a member.

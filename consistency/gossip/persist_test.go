@@ -100,7 +100,7 @@ func (l *life) get(key string) string {
 	return string(it.Value)
 }
 
-// hear has it hear of the other, which has what was made here up to seq.
+// hear delivers a digest of the peer, which has the local changes up to seq.
 func (l *life) hear(seq uint64) {
 	d := digest{flags: digestFull | digestReady, time: l.clock.now(), node: 2, hash: mix(1, seq), entries: []dependency{{1, seq}}}
 	l.frame(2, frameDigest, d.append(nil))
@@ -127,7 +127,7 @@ func (l *life) crash(dir string) string {
 		to, before := l.t.TempDir(), names()
 		err := os.CopyFS(to, os.DirFS(dir))
 		if names() != before {
-			continue // a state came or went meanwhile: that is of no one moment
+			continue // a state was created or removed meanwhile: the copy is inconsistent
 		}
 		if err != nil {
 			l.t.Fatal(err)
@@ -158,7 +158,7 @@ func TestNobodyHearsOfWhatIsNotInTheJournal(t *testing.T) {
 		}
 		l.flush()
 		if own, theirs := told(); own != 0 || theirs != 0 || len(l.sent[frameUpdates]) != 0 {
-			t.Errorf("told %d and %d, sent %d frames", own, theirs, len(l.sent[frameUpdates]))
+			t.Errorf("reported %d and %d, sent %d frames", own, theirs, len(l.sent[frameUpdates]))
 		}
 		c := &attune.Call{Res: []attune.Result{{Status: attune.Stored}}}
 		answered := false
@@ -171,17 +171,17 @@ func TestNobodyHearsOfWhatIsNotInTheJournal(t *testing.T) {
 			t.Error("not acknowledged, though written")
 		}
 		if l.await(c) {
-			t.Error("it waits for what is written")
+			t.Error("it waits for a journaled change")
 		}
 		l.flush()
 		if own, theirs := told(); own != 1 || theirs != 1 || len(l.sent[frameUpdates]) != 1 {
-			t.Errorf("told %d and %d, sent %d frames", own, theirs, len(l.sent[frameUpdates]))
+			t.Errorf("reported %d and %d, sent %d frames", own, theirs, len(l.sent[frameUpdates]))
 		}
 	})
 }
 
-// TestAWaitingPeerIsToldWhenItIsWritten, not a digest's time later.
-func TestAWaitingPeerIsToldWhenItIsWritten(t *testing.T) {
+// TestAWaitingPeerGetsADigestAfterTheJournalWrite, not a digest's time later.
+func TestAWaitingPeerGetsADigestAfterTheJournalWrite(t *testing.T) {
 	l := live(t, t.TempDir(), false, simEpoch)
 	l.hear(0)
 	l.sent = make(map[byte][][]byte)
@@ -189,22 +189,21 @@ func TestAWaitingPeerIsToldWhenItIsWritten(t *testing.T) {
 	frame[0] = wantDigest
 	l.frame(2, frameUpdates, frame)
 	if len(l.sent[frameDigest]) > 0 {
-		t.Error("told before it was written")
+		t.Error("reported before it was journaled")
 	}
 	l.persists()
 	if len(l.sent[frameDigest]) != 1 {
-		t.Error("not told")
+		t.Error("not reported")
 	}
 }
 
-// TestNothingAcknowledgedIsMissingAfterACrash: whenever that comes, and whatever is
-// being written then, what was acknowledged or told before is there; so no number is
-// given twice, and no version.
+// TestNothingAcknowledgedIsMissingAfterACrash: every acknowledged or reported change survives a crash
+// at any time, so no sequence number or version is issued twice.
 func TestNothingAcknowledgedIsMissingAfterACrash(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		dir := t.TempDir()
 		l := live(t, dir, causal, simEpoch)
-		var acked, theirs atomic.Uint64 // changes, as if told
+		var acked, theirs atomic.Uint64 // changes that count as reported
 		var last atomic.Uint64          // version
 		stop := make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -277,7 +276,7 @@ func TestNothingAcknowledgedIsMissingAfterACrash(t *testing.T) {
 			// Its wall clock is an hour behind, for good measure.
 			next := live(t, f.dir, causal, simEpoch-3600_000)
 			if next.own.seq < f.acked || next.seqOf(77) < f.their {
-				t.Errorf("at %d and %d, and told were %d and %d", next.own.seq, next.seqOf(77), f.acked, f.their)
+				t.Errorf("at %d and %d, but %d and %d were reported", next.own.seq, next.seqOf(77), f.acked, f.their)
 			}
 			for i := uint64(1); i <= f.acked/2; i++ {
 				if got := next.get(fmt.Sprint("k", i)); got != fmt.Sprint("v", i) {
@@ -286,7 +285,7 @@ func TestNothingAcknowledgedIsMissingAfterACrash(t *testing.T) {
 			}
 			for i := uint64(1); i <= f.their; i++ {
 				if got := next.get(fmt.Sprint("t", i)); got != "x" {
-					t.Fatalf("t%d is %q after a crash; told were %d changes", i, got, f.their)
+					t.Fatalf("t%d is %q after a crash; %d changes were reported", i, got, f.their)
 				}
 			}
 			if v := next.set("same", "after"); v <= f.version {
@@ -360,9 +359,8 @@ func TestStatesAreWrittenMeanwhile(t *testing.T) {
 	t.Logf("%d bytes to replay", size)
 }
 
-// TestTakenOverIsOnDisk: what came of a peer as a whole, records and vector, is there
-// after a crash, with a horizon and the updates that came behind it; or nothing of it is
-// believed to be.
+// TestTakenOverIsOnDisk: the records, vector and horizon of a state transfer, and later updates,
+// survive a crash; or else the vector covers none of them.
 func TestTakenOverIsOnDisk(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		dir := t.TempDir()
@@ -435,7 +433,7 @@ func TestNoVersionIsIssuedTwice(t *testing.T) {
 	}
 }
 
-// TestAFlushAfterARestartKillsAll: also what has a version far above this clock.
+// TestAFlushAfterARestartKillsAll: including items with a version far ahead of this clock.
 func TestAFlushAfterARestartKillsAll(t *testing.T) {
 	dir := t.TempDir()
 	l := live(t, dir, false, simEpoch)
@@ -464,8 +462,7 @@ func TestAFlushAfterARestartKillsAll(t *testing.T) {
 	}
 }
 
-// TestAJournalThatFails: nothing is acknowledged or told any more, and the process is
-// told to stop.
+// TestAJournalThatFails: no further change is acknowledged or reported, and the process stops.
 func TestAJournalThatFails(t *testing.T) {
 	t.Parallel()
 	g := openSites(t, 3, durable)
@@ -486,7 +483,7 @@ func TestAJournalThatFails(t *testing.T) {
 	case err := <-a.Fatal():
 		t.Log(err)
 	case <-time.After(5 * time.Second):
-		t.Error("it goes on")
+		t.Error("it did not stop")
 	}
 	for _, s := range g.list[1:] {
 		if err := errors.Join(s.has("k", "v"), s.has("l", "")); err != nil {
@@ -503,9 +500,8 @@ func TestAJournalThatFails(t *testing.T) {
 	}
 }
 
-// TestWhatWaitsForTheJournalIsBounded: a journal that waits, as for a store without room,
-// does not have changes of others gather in memory without end. What was not taken is
-// when it is sent again.
+// TestWhatWaitsForTheJournalIsBounded: while the journal is blocked, as by a full backend, updates of
+// peers use bounded memory. Dropped ones are accepted when they are sent again.
 func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 	defer func(n int) { maxUnsaved = n }(maxUnsaved)
 	maxUnsaved = 1 << 20
@@ -537,6 +533,6 @@ func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 	l.frame(2, frameUpdates, frameOf(madeBy(77, n+1, "k", value)))
 	l.persists()
 	if l.journalBehind() {
-		t.Error("swamped by what is in the journal")
+		t.Error("overloaded by updates that are journaled")
 	}
 }

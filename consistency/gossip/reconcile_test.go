@@ -58,8 +58,7 @@ func sentOf(s *simNet, kind byte) (n uint64) {
 	return n
 }
 
-// TestSimPullCostsWhatDiffers: the bytes grow with the difference, and not with what is
-// the same.
+// TestSimPullCostsWhatDiffers: the traffic grows with the difference, not with the common items.
 func TestSimPullCostsWhatDiffers(t *testing.T) {
 	stocked, differ := 100_000, []int{0, 1, 10, 1000, 50_000}
 	if raceEnabled {
@@ -150,7 +149,7 @@ func TestSimPullOverABadNetwork(t *testing.T) {
 	})
 }
 
-// checkSketches compares what is maintained with what there is.
+// checkSketches compares the sketches with the indexes.
 func checkSketches(t *testing.T, s *simNet) {
 	t.Helper()
 	for _, n := range s.live() {
@@ -162,9 +161,8 @@ func checkSketches(t *testing.T, s *simNet) {
 	}
 }
 
-// TestSimPullIsOneMoment: who reads y, written by one who had read x, also reads that
-// x, while updates are lost for good, and a pull takes many answers, between which
-// both change.
+// TestSimPullIsOneMoment: a client that reads y also reads the x that y depends on, although updates
+// are lost, and both change between the many responses of a pull.
 func TestSimPullIsOneMoment(t *testing.T) {
 	const pairs = 20
 	value := func(i int) []byte { return fmt.Appendf(nil, "%d %2000d", i, 0) }
@@ -224,7 +222,7 @@ func TestSimPullIsOneMoment(t *testing.T) {
 	}
 }
 
-// TestSimNewcomerTakesEverything, also while others write, and what is dead, too.
+// TestSimNewcomerTakesEverything, including tombstones, while peers write.
 func TestSimNewcomerTakesEverything(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal, delay: 5 * time.Millisecond, loss: 0.02})
@@ -248,13 +246,13 @@ func TestSimNewcomerTakesEverything(t *testing.T) {
 			t.Fatalf("synced %v, counters %+v", n.core.synced, n.core.counters)
 		}
 		if v, _ := n.get("stock0000300"); string(v) != "0000300" {
-			t.Errorf("a touched item came with %q", v)
+			t.Errorf("a touched item arrived with %q", v)
 		}
 		if v, _ := n.get("stock0000001"); v != nil {
-			t.Errorf("a deleted item came as %q", v)
+			t.Errorf("a deleted item arrived as %q", v)
 		}
 		if st := n.replica.Stats(); st.Tombstones != 200 {
-			t.Errorf("%d dead entries came, want 200", st.Tombstones)
+			t.Errorf("%d tombstones arrived, want 200", st.Tombstones)
 		}
 		t.Logf("%d bytes to compare, %d to fetch, in %v", compared(s), fetched(s), n.core.rec.took)
 		checkSketches(t, s)
@@ -288,9 +286,9 @@ func TestSimPullFollowsAFlush(t *testing.T) {
 	})
 }
 
-// TestSimPullDropsWhatOthersForgot: a member comes back to others that have passed a
-// horizon without it. Its old items that they do not know are dead; what is newer
-// stays, and so does what they have older.
+// TestSimPullDropsWhatOthersForgot: a member returns after its peers have passed a GC horizon. Its
+// old items that they lack are dropped; newer items stay, and so do those of which they have an older
+// version.
 func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
 		s := newSimNet(simConfig{seed: 1, nodes: 3, causal: causal, maxSkew: 100 * time.Millisecond})
@@ -366,11 +364,11 @@ func TestSimPullKeepsLittleAside(t *testing.T) {
 		}
 	}
 	if there*100 < asideBytes || there*100 > asideBytes+2*recordsBytes || gone+there != n {
-		t.Errorf("%d values came and %d did not", there, gone)
+		t.Errorf("%d values arrived and %d did not", there, gone)
 	}
 }
 
-// TestSimPullFails says why, when the source goes away, or is busy, or never answers.
+// TestSimPullFails with the reason if the source leaves, is busy, or never responds.
 func TestSimPullFails(t *testing.T) {
 	try := func(why error, spoil func(s *simNet)) {
 		t.Helper()
@@ -534,8 +532,8 @@ func TestRecordsComeAsTheyAre(t *testing.T) {
 	}
 }
 
-// TestSimPullTakesAnotherRound, when updates between are lost: for what changed since,
-// and not for what is kept aside.
+// TestSimPullTakesAnotherRound if intermediate updates are lost: for the keys that changed since, not
+// for the buffered records.
 func TestSimPullTakesAnotherRound(t *testing.T) {
 	s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
 	stock(s.nodes, 5000)

@@ -40,7 +40,7 @@ func TestLostBytes(t *testing.T) {
 		if it, err := m.replica.Get(context.Background(), m.key("k"), nil, false); err != nil || string(it.Value) != "v" {
 			t.Errorf("fetched and not kept: %+v %v", it, err)
 		}
-		lose("n", m) // what is decided on is fetched, too
+		lose("n", m) // read-modify-write commands fetch the value, too
 		if res := m.do(m.op(attune.Incr, "n", "")); res[0].Number != 8 {
 			t.Errorf("incr of lost bytes: %+v", res[0])
 		}
@@ -52,7 +52,7 @@ func TestLostBytes(t *testing.T) {
 	lose("n", all...)
 	all[1].want("k", "")
 	if res := all[2].do(all[2].op(attune.Incr, "n", "")); res[0].Status != attune.NotFound {
-		t.Errorf("incr of bytes that nobody has: %+v", res[0])
+		t.Errorf("incr of a value that no replica has: %+v", res[0])
 	}
 	var evicted int64
 	for _, m := range all {
@@ -66,8 +66,8 @@ func TestLostBytes(t *testing.T) {
 	g.equal()
 }
 
-// Bytes that one replica has lost are not given up while another that may have them
-// does not tell, because it or its store is slow.
+// An item whose bytes one replica has lost is not evicted while a peer that may have them does not
+// respond, because it or its backend is slow.
 func TestLostBytesOfASilentPeer(t *testing.T) {
 	const callFetch = 3*cluster.MinKind + 3
 	g := newGroup(t, 3, false)
@@ -80,21 +80,21 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 		}
 	}
 	if leader == nil {
-		t.Fatal("nobody leads")
+		t.Fatal("no leader")
 	}
 	if err := leader.backend.Delete(context.Background(), leader.key("n")); err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range g.members {
 		m.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
-			return nil, errors.New("the store is not there")
+			return nil, errors.New("the backend is not there")
 		})
 	}
 	if it, err := leader.get("n"); !errors.Is(err, repair.ErrSilent) {
 		t.Errorf("a get of bytes that others may have: %+v, %v", it, err)
 	}
 	for _, op := range []attune.Op{leader.op(attune.Incr, "n", ""), leader.op(attune.Append, "n", "x")} {
-		for _, m := range g.members { // those who forward it hear, too, that nothing was done
+		for _, m := range g.members { // forwarded commands are reported as not executed, too
 			if res := m.do(op); res[0].Status != attune.Failed || !errors.Is(res[0].Err, errNoValue) {
 				t.Errorf("%v of bytes that others may have: %+v", op.Verb, res[0])
 			}
@@ -110,8 +110,8 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 	g.equal()
 }
 
-// Who looks for lost bytes does so until the call's deadline, and no longer.
-func TestLostBytesAreSoughtUntilTheDeadline(t *testing.T) {
+// Read repair ends at the call's deadline.
+func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 	const callFetch = 3*cluster.MinKind + 3
 	g := newGroup(t, 3, false)
 	m := g.members[1]
@@ -122,7 +122,7 @@ func TestLostBytesAreSoughtUntilTheDeadline(t *testing.T) {
 	}
 	for _, other := range g.members {
 		other.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
-			<-t.Context().Done() // and not in time to say so
+			<-t.Context().Done() // it responds too late
 			return nil, t.Context().Err()
 		})
 	}
@@ -130,15 +130,15 @@ func TestLostBytesAreSoughtUntilTheDeadline(t *testing.T) {
 	if !errors.Is(err, replica.ErrGone) {
 		t.Fatalf("not lost: %v", err)
 	}
-	// Shorter than one of the others is waited for.
+	// Shorter than the timeout for one peer.
 	c := &attune.Call{Deadline: time.Now().Add(20 * time.Millisecond), Res: make([]attune.Result, 1)}
 	if wait(c, func(c *attune.Call) bool { return m.Recover(c, m.key("n"), it) }); !errors.Is(c.Err, errFetching) {
 		t.Errorf("recovered %+v, %v", c.Res[0].Item, c.Err)
 	}
 }
 
-// A newcomer takes the values from who has them. Another one that is not ready may just
-// as well be on its way to them, and would give what it has for all there is.
+// A new member copies the values from a peer that has all. One that is not ready may still be copying
+// them, and would send a part as if it were complete.
 func TestValuesAreTakenFromThoseWhoHaveThem(t *testing.T) {
 	member := func(name string, ready bool) cluster.Member {
 		return cluster.Member{Name: name, Alive: true, Cluster: 1, Ready: ready}

@@ -39,8 +39,8 @@ func TestSimAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
 	}
 }
 
-// When a snapshot takes the place of another whose values are still on their way, those
-// of the first do not make the replica whole: it would become a voter without some.
+// If a snapshot replaces one whose values are still in transit, these do not complete the replica: it
+// would become a voter with values missing.
 func TestSimValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -77,7 +77,7 @@ func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	call := &attune.Call{Deadline: time.Time{}.Add(s.now + time.Second), Done: func() {}}
 	n.in.calls = append(n.in.calls, localCall{call: call, kind: kindBarrier, deadline: s.now + time.Second})
 	if n.turn(); !errors.Is(call.Err, errNotReady) {
-		t.Errorf("a read came to %v", call.Err)
+		t.Errorf("a read returned %v", call.Err)
 	}
 	n.starved = false
 	if s.run(s.now + 5*time.Second); !s.whole() {
@@ -85,8 +85,7 @@ func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	}
 }
 
-// What was proposed here before a snapshot came may be among what that sums up: it must
-// not be done again.
+// A snapshot may include earlier local proposals: they must not be executed again.
 func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -120,7 +119,7 @@ func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 
 // While a follower fetches a snapshot, the log behind that is kept for it, or it would need
 // another one for ever.
-func TestSimTheLogBehindACutIsKept(t *testing.T) {
+func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]
@@ -140,14 +139,14 @@ func TestSimTheLogBehindACutIsKept(t *testing.T) {
 		}
 	}
 	if write(); c.store.Bytes() < 2*c.logBudget {
-		t.Fatalf("%d bytes of log say nothing", c.store.Bytes())
+		t.Fatalf("%d bytes of log are too few for this test", c.store.Bytes())
 	}
 	if first, _ := c.store.FirstIndex(); first > at+1 {
-		t.Errorf("the cut is at %d, and the log begins at %d", at, first)
+		t.Errorf("the snapshot is at %d, and the log begins at %d", at, first)
 	}
-	// Nobody comes for it: it is not kept for good.
+	// A snapshot that no follower fetches times out.
 	s.run(s.now + snapshotTimeout)
 	if write(); c.store.Bytes() > 2*c.logBudget || c.snaps.open.indexSnap != nil {
-		t.Errorf("%d bytes of log are kept, and a cut: %v", c.store.Bytes(), c.snaps.open.indexSnap != nil)
+		t.Errorf("%d bytes of log are kept, and a snapshot: %v", c.store.Bytes(), c.snaps.open.indexSnap != nil)
 	}
 }

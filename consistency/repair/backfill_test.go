@@ -31,8 +31,8 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 	return keys
 }
 
-// TestAPassFetchesWhatTheStoreLacksAndNothingElse: not what it has, what another
-// version took the place of, what is dead, or what this replica never heard of.
+// TestAPassFetchesWhatTheStoreLacksAndNothingElse: no values that are present, overwritten, deleted
+// or unknown to this replica.
 func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 	all := peers(t, 2)
 	a, b := all[0], all[1]
@@ -60,7 +60,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 	}
 	for _, key := range []string{"newer", "dead", "unheard"} {
 		if a.store.has(key) != 0 {
-			t.Errorf("the store has %s now", key)
+			t.Errorf("the backend has %s now", key)
 		}
 	}
 	for _, key := range keys[500:] {
@@ -74,8 +74,8 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 	}
 }
 
-// TestAPassGoesToWhoCanTell: a peer whose store is out of order cannot.
-func TestAPassGoesToWhoCanTell(t *testing.T) {
+// TestBackfillUsesAPeerThatCanList: a peer whose store is out of order cannot.
+func TestBackfillUsesAPeerThatCanList(t *testing.T) {
 	all := peers(t, 3, 2)
 	a, b := all[0], all[1]
 	same(t, all, 3)
@@ -88,7 +88,7 @@ func TestAPassGoesToWhoCanTell(t *testing.T) {
 	}
 	b.store.before = no
 	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err == nil {
-		t.Error("nobody could tell, and that was no error")
+		t.Error("no error, though no peer could list its keys")
 	}
 	b.store.before = func(context.Context, string, string) error { return nil }
 	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
@@ -97,7 +97,7 @@ func TestAPassGoesToWhoCanTell(t *testing.T) {
 	if a.store.has("k1") != 2 {
 		t.Error("k1 was not fetched")
 	}
-	// The store here is asked what it lacks; while it does not say, nothing is fetched.
+	// Nothing is fetched while the local backend does not respond to the check for missing values.
 	a.store.forget("k1")
 	a.store.before = func(_ context.Context, verb, _ string) error {
 		if verb == "get" {
@@ -106,7 +106,7 @@ func TestAPassGoesToWhoCanTell(t *testing.T) {
 		return nil
 	}
 	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
-		t.Errorf("with the store here out of order: %v", err)
+		t.Errorf("with the backend here out of order: %v", err)
 	}
 }
 
@@ -137,8 +137,8 @@ func TestAStoreThatLosesMuchIsFilledUnasked(t *testing.T) {
 	}
 }
 
-// TestADamagedStoreIsFilledUnasked, though it lost too little to be noticed otherwise,
-// and from all of the others: what one lacks another may have.
+// TestADamagedStoreIsFilledUnasked, even if the loss is below the threshold, and from all peers: one
+// may have values that another lacks.
 func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 	all := peers(t, 3)
 	a, b := all[0], all[1]
@@ -169,7 +169,7 @@ func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 	passes := a.filler.Status().Passes
 	time.Sleep(200 * time.Millisecond)
 	if n := a.filler.Status().Passes; n > passes+2 {
-		t.Errorf("%d passes more, of a store that lacks nothing", n-passes)
+		t.Errorf("%d passes more, of a backend that lacks nothing", n-passes)
 	}
 }
 

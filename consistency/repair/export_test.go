@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// Every sets how often the store is looked at.
+// Every sets how often the backend is looked at.
 func (f *Backfiller) Every(d time.Duration) { f.every = d }
 
 // Peers returns the sources of Run.

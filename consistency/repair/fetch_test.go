@@ -26,12 +26,12 @@ type peer struct {
 	node
 	id      uint64
 	cluster *cluster.Cluster
-	fetcher *repair.Fetcher // nil: it answers nobody
+	fetcher *repair.Fetcher // nil: it does not respond
 	filler  *repair.Backfiller
 
 	all      bool          // those it asks are all there are
 	position atomic.Uint64 // in the order of all changes
-	asked    chan struct{} // for which there is one whenever it is told
+	asked    chan struct{} // signalled whenever it is queried
 }
 
 var _ repair.Progress = (*peer)(nil)
@@ -46,8 +46,8 @@ func (p *peer) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
 	return p.position.Load() < position
 }
 
-// peers are n nodes that know each other. The first asks the others in order, and
-// all but those that are mute answer.
+// peers returns n connected controllers. The first asks its peers in order; all but the mute ones
+// respond.
 func peers(t testing.TB, n int, mute ...int) []*peer {
 	t.Helper()
 	var all []*peer
@@ -104,7 +104,7 @@ func (p *peer) lost(t testing.TB, text string, v attune.Version, value string) a
 	return it
 }
 
-// fetch asks the others for the bytes of an item.
+// fetch requests the bytes of an item from the peers.
 func (p *peer) fetch(t testing.TB, text string, it attune.Item) (value string, found, sure bool) {
 	t.Helper()
 	a, err := p.fetcher.Fetch(within(t), p.key(text), it)
@@ -114,8 +114,8 @@ func (p *peer) fetch(t testing.TB, text string, it attune.Item) (value string, f
 	return string(a.Value), a.Value != nil, a.Sure
 }
 
-// TestLostBytesComeFromAPeerAndAreKept: of exactly the version that is asked for,
-// from whoever has it, and only once.
+// TestLostBytesComeFromAPeerAndAreKept: exactly the requested version, from any peer that has it, and
+// only once.
 func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
@@ -125,9 +125,9 @@ func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
 	if value, found, sure := a.fetch(t, "k", it); value != "seven" || !found || !sure {
 		t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
 	}
-	attunetest.Eventually(t, "what was fetched is kept", func() bool { return a.store.has("k") == 7 })
+	attunetest.Eventually(t, "the fetched value is stored", func() bool { return a.store.has("k") == 7 })
 	if got, err := a.get(t, "k"); got != "seven" || err != nil {
-		t.Errorf("what was fetched reads %q, %v", got, err)
+		t.Errorf("the fetched value is %q, %v", got, err)
 	}
 
 	// A touch makes a version and no bytes: those of the version before it count.
@@ -139,8 +139,8 @@ func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
 		t.Errorf("a touch hid the bytes: %q, %v", value, found)
 	}
 
-	// The key may change while its bytes are looked for: they are good for who
-	// asked, and are not put over newer ones.
+	// If the key changes during read repair, the caller gets the fetched bytes, and they do not
+	// overwrite newer ones.
 	a.put(t, "k", 10, "ten")
 	if value, _, _ := a.fetch(t, "k", it); value != "seven" {
 		t.Errorf("fetched %q", value)
@@ -174,13 +174,13 @@ func TestALargeValueMayTakeItsTime(t *testing.T) {
 		return found && got == value
 	})
 	if _, found, sure := a.fetch(t, "small", small); found || sure {
-		t.Errorf("a small one is waited for (%v), or said to be lost (%v)", found, sure)
+		t.Errorf("a small one is waited for (%v), or reported as lost (%v)", found, sure)
 	}
 }
 
-// TestSureIfAllSaidNo: who never had the key, has another version of it, or has
-// lost the bytes itself has said no.
-func TestSureIfAllSaidNo(t *testing.T) {
+// TestSureIfAllPeersDeny: a peer denies a value if it never had the key, has another version, or has
+// lost the bytes.
+func TestSureIfAllPeersDeny(t *testing.T) {
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	for key, has := range map[string]func(*peer){
@@ -210,9 +210,9 @@ func TestSureIfAllSaidNo(t *testing.T) {
 	}
 }
 
-// TestNotSureIfSomebodyDidNotSay: who cannot answer may have the bytes, whoever
-// else says no.
-func TestNotSureIfSomebodyDidNotSay(t *testing.T) {
+// TestNotSureIfAPeerDoesNotRespond: a peer that cannot respond may have the bytes, even if all others
+// deny them.
+func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 	broken := func(err error) func(context.Context, string, string) error {
 		return func(context.Context, string, string) error { return err }
 	}
@@ -223,7 +223,7 @@ func TestNotSureIfSomebodyDidNotSay(t *testing.T) {
 	}{
 		{"no such handler", []int{1}, nil},
 		{"too late", nil, func(ctx context.Context, _, _ string) error { <-ctx.Done(); return context.Cause(ctx) }},
-		{"a store that cannot be reached", nil, broken(kvadapter.ErrUnavailable)},
+		{"a backend that cannot be reached", nil, broken(kvadapter.ErrUnavailable)},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			all := peers(t, 3, row.mute...)
@@ -236,7 +236,7 @@ func TestNotSureIfSomebodyDidNotSay(t *testing.T) {
 			if value, found, sure := a.fetch(t, "k", it); found || sure {
 				t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
 			}
-			// The next has them: that settles it.
+			// The next peer has them, so the result is sure.
 			c.put(t, "k", 7, "seven")
 			if value, found, sure := a.fetch(t, "k", it); value != "seven" || !found || !sure {
 				t.Errorf("then fetched %q, found %v, sure %v", value, found, sure)
@@ -245,8 +245,8 @@ func TestNotSureIfSomebodyDidNotSay(t *testing.T) {
 	}
 }
 
-// TestWhoIsBehindDoesNotSayNo: what it is about to have it gives when it has it.
-func TestWhoIsBehindDoesNotSayNo(t *testing.T) {
+// TestALaggingPeerDoesNotDeny: what it is about to have it gives when it has it.
+func TestALaggingPeerDoesNotDeny(t *testing.T) {
 	all := peers(t, 2)
 	a, b := all[0], all[1]
 	for i, row := range []struct {
@@ -283,7 +283,7 @@ func TestWhoIsBehindDoesNotSayNo(t *testing.T) {
 	}
 }
 
-// TestFetchEndsWithItsContext, and says why.
+// TestFetchEndsWithItsContext, and returns the cause.
 func TestFetchEndsWithItsContext(t *testing.T) {
 	all := peers(t, 2)
 	a, b := all[0], all[1]

@@ -21,15 +21,14 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
-// store is a backend outside this process, as far as a replica can tell. What a
-// test wants to go wrong it does in before, which sees every call first and may
-// wait, or fail it.
+// store is a fake external backend. Tests inject faults in before, which may delay or fail every
+// call.
 type store struct {
 	before func(ctx context.Context, verb, key string) error
 
 	mu      sync.Mutex
 	records map[string]kvadapter.Record
-	puts    map[string][]attune.Version // by key, as they came
+	puts    map[string][]attune.Version // by key, in the order of arrival
 
 	damages atomic.Int64
 }
@@ -122,7 +121,7 @@ func (s *store) has(key string) attune.Version {
 	return s.records[key].Stamp.Version
 }
 
-// node is a replica over a store.
+// node is a replica over a backend.
 type node struct {
 	*replica.Replica
 	store *store
@@ -137,7 +136,7 @@ func (n node) key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: n.Hash([]byte(text))}
 }
 
-// apply puts a version of a key into the index; its bytes are on their way.
+// apply puts a version of a key into the index, and queues its bytes.
 func (n node) apply(t testing.TB, text string, v attune.Version, value string) *attune.Change {
 	t.Helper()
 	ch := attune.Change{
@@ -156,7 +155,7 @@ func (n node) applied(t testing.TB, ch attune.Change, v attune.Version) *attune.
 	return &ch
 }
 
-// put is apply and the bytes in the store.
+// put is apply and the bytes in the backend.
 func (n node) put(t testing.TB, text string, v attune.Version, value string) {
 	t.Helper()
 	ch := n.apply(t, text, v, value)

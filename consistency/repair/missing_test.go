@@ -11,16 +11,16 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// TestSeekFindsWhatASaveLacks: of the versions of its moment, whoever has them, each
-// once; and leaves missing what nobody has.
-func TestSeekFindsWhatASaveLacks(t *testing.T) {
+// TestFetchMissingCompletesASave: the versions of the snapshot, each once, from any peer. Values that no
+// peer has stay missing.
+func TestFetchMissingCompletesASave(t *testing.T) {
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	keys := same(t, all, 300)
 	for i, key := range keys[:10] {
 		a.store.forget(key)
 		switch {
-		case i == 0: // nobody has it
+		case i == 0: // no replica has it
 			b.store.forget(key)
 			c.store.forget(key)
 		case i < 4:
@@ -34,7 +34,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer save.Close()
-	// What comes after the moment is not asked for.
+	// Writes after the snapshot are not requested.
 	a.put(t, "later", 1, "x")
 	b.put(t, "later", 1, "x")
 	saved := map[string]int{}
@@ -50,7 +50,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 	}
 	no := errors.New("no")
 	found := int64(0)
-	attunetest.Eventually(t, "it ends with an error of who is given the items", func() bool {
+	attunetest.Eventually(t, "an error of the callback ends it", func() bool {
 		more, err := a.fetcher.FetchMissing(within(t), save, func(key []byte, it attune.Item) error {
 			if err := add(key, it); err != nil {
 				return err
@@ -64,7 +64,7 @@ func TestSeekFindsWhatASaveLacks(t *testing.T) {
 		return errors.Is(err, no)
 	})
 	// One that is too slow to answer in time is asked again.
-	attunetest.Eventually(t, "all that somebody has is found", func() bool {
+	attunetest.Eventually(t, "all values that a peer has are found", func() bool {
 		more, err := a.fetcher.FetchMissing(within(t), save, add)
 		if err != nil {
 			t.Fatal(err)

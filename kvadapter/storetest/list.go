@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// putOddKeys puts keys that a store may have to keep in another form. It returns how
+// putOddKeys puts keys that a backend may have to keep in another form. It returns how
 // large their values are.
 func (s *suite) putOddKeys() map[string]int {
 	sizes := map[string]int{}

@@ -65,10 +65,10 @@ func Run(t *testing.T, open func(t *testing.T) kvadapter.Backend, o Options) {
 		name string
 		fn   func(*suite)
 	}{
-		{"what is put is got, of any size", (*suite).sizes},
+		{"Get returns the record of Put, of any size", (*suite).sizes},
 		{"a put replaces a record of any other size", (*suite).replace},
 		{"any bytes make a key", (*suite).keys},
-		{"what was not put, or deleted, is not found", (*suite).notFound},
+		{"absent and deleted keys are not found", (*suite).notFound},
 		{"stamps are kept and not compared", (*suite).stamps},
 		{"small values are copied, large ones never change", (*suite).ownership},
 		{"a small value lands in the buffer given", (*suite).buffers},
@@ -79,7 +79,7 @@ func Run(t *testing.T, open func(t *testing.T) kvadapter.Backend, o Options) {
 		{"a scan lists each record once", (*suite).scan},
 		{"any key is listed by its text", (*suite).scanKeys},
 		{"lists the keys alone", (*suite).listKeys},
-		{"a counter counts what is put", (*suite).count},
+		{"a counter counts the records", (*suite).count},
 		{"memory deletes by hash and counts what it holds", (*suite).memory},
 		{"a loader finds text and record by the hash", (*suite).load},
 		{"figures have proper names", (*suite).stats},
@@ -513,7 +513,7 @@ func (s *suite) memory() {
 		s.put(key, rec)
 	}
 	if used := memory.Used() - start; used < payload || used > payload*5/4 {
-		s.Errorf("%d bytes of keys and values are said to cost %d", payload, used)
+		s.Errorf("%d bytes of keys and values are accounted as %d", payload, used)
 	}
 	full := memory.Used()
 	for i := range 2000 { // once more: nothing is added

@@ -38,15 +38,15 @@ const (
 // Errors of writes that were not executed.
 var (
 	// ErrBehind: the write had to wait until the backend had stored earlier ones.
-	ErrBehind = errors.New("the store takes values slower than they come: add servers, or slow down")
+	ErrBehind = errors.New("backend overloaded: write rejected, retry later")
 	// ErrRejected: the backend stores nothing, and no more can be kept for it.
 	ErrRejected = errors.New("not executed: the backend has not taken earlier writes; retry when it does")
 )
 
 var (
-	errOverrun = errors.New("the store takes values slower than they come")
+	errOverrun = errors.New("backend overloaded")
 	errClosed  = errors.New("this controller is shutting down")
-	errStuck   = errors.New("what the others decide waits for the store here, which does not take it")
+	errStuck   = errors.New("backend rejects writes; replication is stalled")
 )
 
 // pressure is the backpressure state of a Queue.

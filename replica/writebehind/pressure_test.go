@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// TestWritersWaitForABackendThatIsBehind: for a while if it is slow, until it is not any more if
-// there is hardly any room left, and no longer than they have time. Others are told before.
+// TestWritersWaitForABackendThatIsBehind: briefly if it is slow, until it has caught up if the queue
+// is nearly full, and never beyond their deadline. Peers are notified earlier.
 func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		stored := make(chan struct{})
@@ -34,7 +34,7 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 		}
 		add(q.Slow)
 		if q.Behind() {
-			t.Error("others are told no earlier")
+			t.Error("peers are not notified earlier")
 		}
 		add(q.Behind)
 		if q.Full() || !q.Slow() {
@@ -64,8 +64,8 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestMostIsBounded: a backend stores nothing, and others go on writing. What does not fit is
-// dropped, if there are others that have it.
+// TestMostIsBounded: a backend stores nothing while peers keep writing. Records that do not fit are
+// dropped if peers have them.
 func TestMostIsBounded(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		s.before = func(ctx context.Context, _, _ string) error { <-ctx.Done(); return ctx.Err() }
@@ -157,8 +157,8 @@ func TestRecordsOfOtherBackendsAreDropped(t *testing.T) {
 	})
 }
 
-// TestDurableBackendGetsEverything: whoever puts more than may wait can wait for room, and nothing
-// is dropped. Deletions pass what the backend rejects, as they may make room.
+// TestDurableBackendGetsEverything: a writer can wait for space in a full queue, and nothing is
+// dropped. Deletions overtake rejected records, as they may free space.
 func TestDurableBackendGetsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
@@ -176,7 +176,7 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 		s.records["old"] = kvadapter.Record{}
 		value, n := string(make([]byte, 1<<20)), 2*maxQueued>>20
 		for i := range n {
-			q.Put(set(fmt.Sprint("k", i), 1, value), nil) // as who cannot wait does, and should not
+			q.Put(set(fmt.Sprint("k", i), 1, value), nil) // like a caller that ignores backpressure
 		}
 		q.Put(deletion("old", 2), nil)
 		began := time.Now()

@@ -76,7 +76,7 @@ func (s *store) has(key string) attune.Version {
 	return s.records[key].Stamp.Version
 }
 
-// batching is a store of two servers, by the last byte of the key, that takes many writes at a time.
+// batching is a backend of two servers, by the last byte of the key, that takes many writes at a time.
 type batching struct{ *store }
 
 func (batching) Server(key attune.Key) int { return int(key.Text[len(key.Text)-1] % 2) }
@@ -170,8 +170,8 @@ func TestAKeyKeepsItsOrder(t *testing.T) {
 	})
 }
 
-// TestBatches: what is put within 32 milliseconds shares a round trip, and of a key that is written
-// over and over the backend gets what is newest then. It is sent at once if somebody waits for it.
+// TestBatches: puts within 32 milliseconds share a round trip, with the newest record of each key. A
+// batch is sent at once if a caller waits for it.
 func TestBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
@@ -244,7 +244,7 @@ func TestOutcomes(t *testing.T) {
 		q.Put(set("other", 1, "y"), func(err error) { outcomes[0] = err }) // no newer one
 		answer <- kvadapter.ErrFull
 		synctest.Wait()
-		for range 2 { // also who asks only later
+		for range 2 { // also for a caller that asks later
 			if err := q.Wait(t.Context(), keyOf("other").Hash, 1); !errors.Is(err, kvadapter.ErrFull) || !errors.Is(outcomes[0], kvadapter.ErrFull) {
 				t.Errorf("rejected: %v, %v", err, outcomes[0])
 			}
@@ -257,8 +257,8 @@ func TestOutcomes(t *testing.T) {
 	})
 }
 
-// TestRejectedRecordsAreSentAgain: they can be read meanwhile, and of a key the backend gets what is
-// newest by then, unless the index does not need it any more. Every call has its time.
+// TestRejectedRecordsAreSentAgain: they can be read meanwhile, and the backend gets the newest record
+// of a key, unless the index does not need it any more. Every call has its own timeout.
 func TestRejectedRecordsAreSentAgain(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		var fail atomic.Bool
@@ -337,7 +337,7 @@ func TestHeldRecordsWait(t *testing.T) {
 	})
 }
 
-// TestClosedQueueCanBeRead: Close waits for no record, and what is queued stays.
+// TestClosedQueueCanBeRead: Close waits for no record, and queued records stay.
 func TestClosedQueueCanBeRead(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		s.before = func(ctx context.Context, _, _ string) error { <-ctx.Done(); return context.Cause(ctx) }

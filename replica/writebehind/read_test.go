@@ -19,7 +19,7 @@ import (
 type servers struct {
 	*store
 	trips [][]string // the keys of each
-	hold  sync.Map   // server to a channel that is closed when it goes on
+	hold  sync.Map   // server to a channel that is closed when it resumes
 }
 
 func (b *servers) Server(key attune.Key) int { return int(key.Text[len(key.Text)-1]) }
@@ -70,8 +70,8 @@ func overServers(t *testing.T, fn func(t *testing.T, q *Queue, b *servers)) {
 	})
 }
 
-// While a round trip is under way the reads of all connections gather for the next. A server that
-// hangs holds up those who wait for it, also if they want values of others besides, and nobody else.
+// During a round trip the reads of all connections gather for the next. A server that hangs delays
+// only the reads that need a value from it.
 func TestReadsShareRoundTrips(t *testing.T) {
 	overServers(t, func(t *testing.T, q *Queue, b *servers) {
 		hold := make(chan struct{})
