@@ -415,7 +415,7 @@ func TestInstallOfTombstones(t *testing.T) {
 		t.Fatal(err)
 	}
 	snap.Close()
-	if !bytes.Equal(before, whileOpen.Bytes()) || !bytes.Equal(before, snapshot(t, r)) {
+	if !maps.Equal(encodedEntries(before), encodedEntries(whileOpen.Bytes())) || !bytes.Equal(before, snapshot(t, r)) {
 		t.Error("the snapshot shows that bytes were freed")
 	}
 	mem := newMemory()
@@ -477,4 +477,16 @@ func FuzzInstallOfTombstones(f *testing.F) {
 			t.Fatal("written out and installed again it is another index")
 		}
 	})
+}
+
+// encodedEntries counts the entries of a snapshot by their bytes: their order is not defined.
+func encodedEntries(stream []byte) map[string]int {
+	all := make(map[string]int)
+	for b := stream[9:]; le.Uint32(b) != 0; {
+		n := le.Uint32(b)
+		for b = b[4:]; n > 0; n, b = n-1, b[entryLen:] {
+			all[string(b[:entryLen])]++
+		}
+	}
+	return all
 }
