@@ -30,6 +30,7 @@ func (r *Replica) walk(p *pass, n int, visit visitor) int {
 	p.pos = from - min(from, uint32(min(n, walkChunk)))
 	// Downwards, because a removal fills the hole with the last entry, which was visited already.
 	for i := from; i > p.pos; i-- {
+		s.prefetch(i - pageLen)
 		visit(s, s.at(i-1), i-1)
 	}
 	if p.pos == 0 {

@@ -43,6 +43,7 @@ func (v *view) take(i uint32) {
 func (v *view) next() (*entry, uint32) {
 	for v.pos > 0 {
 		if v.pos--; v.pending(v.pos) {
+			v.of.prefetch(v.pos - pageLen)
 			return v.of.at(v.pos), v.pos
 		}
 	}
