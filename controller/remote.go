@@ -42,7 +42,7 @@ const (
 
 var (
 	errNoHolder    = errors.New("no controller that holds this part of the keys can be reached; try again")
-	errHolderLost  = errors.New("outcome unknown: the controller that was to carry it out is gone")
+	errHolderLost  = errors.New("outcome unknown: the controller that was to execute it is unreachable")
 	errLate        = errors.New("timed out; the outcome is unknown")
 	errMoved       = errors.New("the controller that this connection used for these keys is out of reach: connect again")
 	errBadRequest  = errors.New("malformed request for commands")
@@ -56,6 +56,7 @@ func (k *keeper) send(sp *split) {
 	for _, p := range sp.parts {
 		if sh := routes.local[p.number]; sh != nil && !(p.gossips && usedAnother(p.call.Session, k.id)) {
 			p.begin(sh)
+			p.call.Trace = sp.trace
 			if p.gossips {
 				p.call.Session = attune.Session{Seen: k.id}
 			}
@@ -67,15 +68,11 @@ func (k *keeper) send(sp *split) {
 		if holders := k.holders(p.number); len(holders) > 0 {
 			to = holders[0]
 		}
-		if sp.trace != nil {
-			m, _ := k.c.Member(to)
-			sp.trace.Note(fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), p.number))
-		}
 		byHolder[to] = append(byHolder[to], p)
 	}
 	for to, parts := range byHolder {
 		k.loops.Go(func() {
-			k.forward(to, parts)
+			k.forward(to, parts, sp.trace)
 			for _, p := range parts {
 				p.ended = true
 				p.forwarded.Store(false)
@@ -92,8 +89,14 @@ func usedAnother(seen attune.Session, to uint64) bool {
 }
 
 // forward sends parts to a controller, and retries those not executed on other holders of their
-// shards.
-func (k *keeper) forward(to uint64, parts []*part) {
+// shards. trace may be nil.
+func (k *keeper) forward(to uint64, parts []*part, trace *attune.Trace) {
+	if trace != nil {
+		m, _ := k.c.Member(to)
+		span := trace.NewSpan().Span
+		trace.Left(span, "hop", fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), parts[0].number))
+		defer trace.Back(span, fmt.Sprint("result of shard ", parts[0].number))
+	}
 	ctx, cancel := k.ctx, context.CancelFunc(func() {})
 	if d := parts[0].conf.OpTimeout; d > 0 {
 		ctx, cancel = context.WithTimeoutCause(ctx, d, errNoHolder)

@@ -124,6 +124,13 @@ func (s *session) setPosition(shard int, to attune.Session) {
 // launch starts the parts of s.split. It returns false if the session has to wait.
 func (s *session) launch() bool {
 	s.split.running, s.split.end, s.placed = true, s.placed, 0
+	if parts := s.split.parts; s.tracer != nil && len(parts) > 0 {
+		ops := 0
+		for _, p := range parts {
+			ops += len(p.ops)
+		}
+		s.sample(&parts[0].ops[0], min(ops, s.split.end-s.next)) // a flush is in every part
+	}
 	s.split.trace = s.call.Trace
 	s.node.keeper.Load().send(s.split)
 	return s.await()
@@ -151,7 +158,7 @@ type split struct {
 	at      [batchSize]uint8 // index into that part's results
 	end     int              // index of the first command after the split
 	running bool
-	trace   *attune.Trace // requested by an operator; else nil
+	trace   *attune.Trace // of all parts; mostly nil
 	// waiting counts the parts that must respond before step is called again, plus 1 for the session
 	// until step returns. done is called when it reaches 0.
 	waiting atomic.Int32

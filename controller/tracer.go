@@ -148,6 +148,8 @@ func (s *session) sample(op *attune.Op, ops int) {
 	shard := 0
 	if s.only != nil {
 		shard = s.only.number
+	} else if s.split != nil {
+		shard = s.split.parts[0].number
 	}
 	aboutOps(t, shard, op, ops)
 	s.call.Trace = t
