@@ -2,6 +2,7 @@ package controller
 
 import (
 	"bufio"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -116,6 +118,26 @@ func TestReadsWithoutQuorum(t *testing.T) {
 	nodes[2].cluster.Load().ClearFaults()
 	for _, key := range keys {
 		c.comesTo("mg "+key, "HD")
+	}
+}
+
+// A load balancer must keep a controller that serves reads by a fallback, and drop one that refuses them.
+func TestReadinessDuringFallback(t *testing.T) {
+	t.Parallel()
+	for fallback, status := range map[string]int{keyspace.Local: 200, keyspace.Refuse: 503} {
+		t.Run(fallback, func(t *testing.T) {
+			t.Parallel()
+			n := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+				cfg.OpTimeout, cfg.Reads.Fallback = 500*time.Millisecond, fallback
+			})[2]
+			dial(t, n).comesTo("ms k 1\r\n1", "HD")
+			inject(t, n, cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
+			attunetest.Eventually(t, fmt.Sprint("/readyz without a quorum is ", status), func() bool {
+				lost := n.root.Load().engine.Health() != nil
+				got, _ := httpGet(t, n, "/readyz")
+				return lost && got == status
+			})
+		})
 	}
 }
 

@@ -55,6 +55,16 @@ func TestKeyspacesOfARunningCluster(t *testing.T) {
 	}
 }
 
+func TestKeyspacesOnThePage(t *testing.T) {
+	beside(t)
+	b := newBrowser(t)
+	c := attunetest.StartCluster(t, attunetest.ClusterOptions{Level: eventual, Args: []string{"--keyspaces", "<b>lock: level=linearizable shards=2"}})
+	b.open(c.Nodes[0].Admin)
+	b.shows(`[...document.querySelectorAll('#spaced:not([hidden]) tbody tr')].map((r) => [0, 1, 3].map((i) => r.cells[i].textContent)).sort().join(';') ===
+		'<b>lock:,linearizable,2;all other keys,eventual,1'`)
+	b.clean()
+}
+
 // Keyspaces change their level or shards back and forth. Each keeps the weaker of its two levels.
 func TestKeyspacesChangeUnderFaults(t *testing.T) {
 	onlyLong(t)
