@@ -39,8 +39,9 @@ const (
 	tlsRecord = 16 << 10
 	// congestedBytes is the backlog above which a connection counts as congested.
 	congestedBytes = 128 << 10
-	// maxYields bounds how often a link yields before it writes.
+	// maxYields bounds how often a link yields before it writes, and maxGather for how long.
 	maxYields = 4
+	maxGather = 5 * time.Millisecond
 	// keepScratch is the largest write buffer that a link keeps.
 	keepScratch = 256 << 10
 )
@@ -80,14 +81,14 @@ type link struct {
 	queue   []frame
 	bytes   int // of queue and of what is being written
 	conn    net.Conn
-	broken  bool // conn is unusable
-	renew   bool // reconnect, with a new HELLO, before the next frame
+	opened  time.Time // when conn was; only the goroutine writes it
+	broken  bool      // conn is unusable
+	renew   bool      // reconnect, with a new HELLO, before the next frame
 	closed  bool
 	failed  int       // consecutive failed attempts to connect
 	retryAt time.Time // frames are rejected until then; set if failed > 0
 
 	// Used by the goroutine only.
-	opened  time.Time
 	batch   []frame
 	scratch []byte
 	parts   net.Buffers
@@ -157,15 +158,23 @@ func (l *link) resetBackoff() {
 }
 
 // Reconnect has the next frames to a peer use new connections. The existing ones may take
-// seconds to notice that the network has recovered.
+// seconds to notice that the network has recovered. Recent ones are kept: each shard asks for this
+// when a peer is slow, and handshakes would delay its frames further.
 func (c *Cluster) Reconnect(id uint64) {
 	c.linksMu.RLock()
 	defer c.linksMu.RUnlock()
 	for class := range Bulk {
-		if l := c.links[linkKey{id, class}]; l != nil {
+		if l := c.links[linkKey{id, class}]; l != nil && !l.recent() {
 			l.reconnect()
 		}
 	}
+}
+
+// recent reports whether the link has a connection that is younger than deadAfter, or is opening one.
+func (l *link) recent() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failed == 0 && (l.conn == nil || time.Since(l.opened) < deadAfter)
 }
 
 // reconnect has the link send a new HELLO, on a new connection, before the next frame.
@@ -196,9 +205,12 @@ func (l *link) run() {
 }
 
 // gather yields while that adds frames to the queue, so that the shards that are about to send share
-// one write.
+// one write. On an overloaded controller each yield takes long, and heartbeats must not wait for that.
 func (l *link) gather() {
-	for had, left := 0, maxYields; l.c.Sharded() && left > 0; left-- {
+	if l.class == Control || !l.c.Sharded() {
+		return
+	}
+	for had, left, began := 0, maxYields, time.Now(); left > 0 && time.Since(began) < maxGather; left-- {
 		l.mu.Lock()
 		has := len(l.queue)
 		l.mu.Unlock()
@@ -347,9 +359,8 @@ func (l *link) connect() bool {
 		return false
 	}
 	l.mu.Lock()
-	l.conn, l.broken, l.failed = conn, false, 0
+	l.conn, l.opened, l.broken, l.failed = conn, time.Now(), false, 0
 	l.mu.Unlock()
-	l.opened = time.Now()
 	l.c.stats[l.class].connsOut.Add(1)
 	l.c.wg.Go(func() {
 		// This read notices a write that blocks, or a peer that closes the connection.

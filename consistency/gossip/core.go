@@ -19,6 +19,8 @@ import (
 type env interface {
 	// send queues a frame for a member and never blocks. False: certainly not sent.
 	send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// congested reports whether updates wait for the connection to a member.
+	congested(to uint64) bool
 	// scheduleFlush is called when there are updates to send.
 	scheduleFlush()
 }
@@ -106,6 +108,9 @@ type progress struct {
 	// the missing ones were last requested, and asks how often.
 	overtaken, asked time.Duration
 	asks             int
+	// probe is the last update that was requested although no gap showed its loss, at probed.
+	probe  uint64
+	probed time.Duration
 }
 
 func newCore(id uint64, causal bool, r *replica.Replica, c *clock, w env, log *zap.Logger) *core {

@@ -17,6 +17,10 @@ const (
 	// fetchAfter is how long to wait for the changes that a response depends on before
 	// requesting them from the owner; it doubles with each retry.
 	fetchAfter = 10 * time.Millisecond
+	// probeUpdates is how many of the last changes are requested then, and probeEvery how often
+	// while they have not arrived.
+	probeUpdates = 4
+	probeEvery   = missingAfter / 2
 	// missingBytes is the approximate size of a response to a request for updates.
 	missingBytes = 1 << 20
 	// maxSpans is how many gaps of an origin are asked for at a time.
@@ -82,7 +86,9 @@ func (k *core) askMissing(now time.Duration) {
 }
 
 // requestUpdates asks a member for the missing changes up to deps. It skips origins
-// whose updates are still arriving.
+// whose updates are still arriving. Those after the last one received may only be late, and a copy of
+// all for each waiting command would congest the connection for good. So it asks for the last few,
+// whose arrival shows any gap before them.
 func (k *core) requestUpdates(from uint64, deps []dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -93,16 +99,17 @@ func (k *core) requestUpdates(from uint64, deps []dependency) {
 	var spans []span
 	for _, d := range deps {
 		p := k.reach(d.origin)
-		if p.seq >= d.seq || now-p.moved < fetchAfter {
+		if p.seq >= d.seq || now-p.moved < fetchAfter || p.seq < p.probe && now-p.probed < probeEvery {
 			continue
 		}
+		p.probe, p.probed = d.seq, now
 		spans = append(spans, k.gaps(p)...)
 		last := p.seq
 		for seq := range k.held.origin[d.origin] {
 			last = max(last, seq)
 		}
 		if last < d.seq {
-			spans = append(spans, span{d.origin, last + 1, d.seq})
+			spans = append(spans, span{d.origin, d.seq + 1 - min(d.seq-last, probeUpdates), d.seq})
 		}
 	}
 	if len(spans) > 0 {
@@ -145,7 +152,7 @@ func (k *core) giveUp(p *progress) {
 func (k *core) missing(from uint64, body []byte) {
 	p := k.peers[from]
 	spans, ok := parseSpans(body)
-	if !ok || p == nil {
+	if !ok || p == nil || k.env.congested(from) {
 		return
 	}
 	wanted := make(map[uint64][]span)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/cluster"
 )
 
 // first drops the first frame of updates from a to the nodes of slots.
@@ -120,4 +122,44 @@ func FuzzMissing(f *testing.F) {
 		k.flush()
 		checkCore(t, k)
 	})
+}
+
+// slowLink is an env whose connections carry 1 MB of updates a second. It reports a backlog above
+// hidden bytes as congestion.
+type slowLink struct {
+	*simNode
+	hidden int
+	busy   map[uint64]time.Duration // until when
+}
+
+func (l *slowLink) backlog(to uint64) int { return int((l.busy[to] - l.net.now).Microseconds()) }
+
+func (l *slowLink) congested(to uint64) bool { return l.backlog(to) > l.hidden }
+
+func (l *slowLink) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
+	if class != cluster.Log {
+		return l.simNode.send(to, class, kind, body)
+	}
+	l.busy[to] = max(l.busy[to], l.net.now) + time.Duration(len(body))*time.Microsecond
+	l.later(l.busy[to]-l.net.now, func() { l.simNode.send(to, class, kind, body) })
+	return true
+}
+
+// After a stall, a connection with twice the necessary bandwidth catches up, although commands keep
+// asking for the late updates. A short backlog may be in buffers that the sender does not see.
+func TestSimCongestionEnds(t *testing.T) {
+	for stall, hidden := range map[time.Duration]int{300 * time.Millisecond: 4 << 20, 3 * time.Second: 256 << 10} {
+		s := newSimNet(simConfig{seed: 1, nodes: 2, causal: true})
+		s.run(time.Second)
+		a, b := s.nodes[0], s.nodes[1]
+		link := &slowLink{a, hidden, map[uint64]time.Duration{b.id: s.now + stall}}
+		a.core.env = link
+		for end := s.now + 3*stall; s.now < end; s.run(2 * time.Millisecond) {
+			a.set("k", bytesOf(1000))
+			b.core.requestUpdates(a.id, []dependency{{a.id, a.core.own.seq}})
+		}
+		if behind := a.core.own.seq - b.core.seqOf(a.id); behind > 20 {
+			t.Errorf("after a stall of %v: %d updates behind, with a backlog of %d bytes", stall, behind, link.backlog(b.id))
+		}
+	}
 }

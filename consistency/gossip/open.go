@@ -241,6 +241,9 @@ func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	return e.cluster.Send(to, class, kind, body)
 }
 
+// congested implements env.
+func (e *Engine) congested(to uint64) bool { return e.cluster.Congested(to) }
+
 // scheduleFlush implements env.
 func (e *Engine) scheduleFlush() { wake(e.flushWanted) }
 

@@ -317,6 +317,7 @@ func FuzzForward(f *testing.F) {
 type nowhere struct{}
 
 func (nowhere) send(uint64, cluster.Class, byte, []byte) bool { return false }
+func (nowhere) congested(uint64) bool                         { return false }
 func (nowhere) scheduleFlush()                                {}
 
 // A member that shuts down rejects ops, so that no outcome is unknown.

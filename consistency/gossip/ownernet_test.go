@@ -187,6 +187,8 @@ func (x *ownerNode) tick() {
 	}
 }
 
+func (x *ownerNode) congested(uint64) bool { return false }
+
 func (x *ownerNode) scheduleFlush() {
 	select {
 	case x.stirs <- struct{}{}:

@@ -415,6 +415,9 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 	return true
 }
 
+// congested implements env: simulated connections have no limit.
+func (n *simNode) congested(uint64) bool { return false }
+
 // scheduleFlush implements env.
 func (n *simNode) scheduleFlush() {
 	if n.flushWanted {

@@ -121,6 +121,9 @@ func (k *core) stuck(now time.Duration) {
 				delete(p.resend, o)
 			}
 		}
+		if k.env.congested(p.id) {
+			continue // they may only be late, and copies would be later still
+		}
 		again := false
 		for o, seq := range k.past {
 			h := p.vv[o]

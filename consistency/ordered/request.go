@@ -13,7 +13,7 @@ import (
 // Errors that end a request. Clients receive them as SERVER_ERROR.
 var (
 	// errUnknown: the request was sent or proposed, and it is unknown whether it took effect.
-	errUnknown = errors.New("outcome unknown: the controller that was to carry it out is gone")
+	errUnknown = errors.New("outcome unknown: the controller that was to execute it is unreachable")
 	// errTimeout: the same, at the op deadline.
 	errTimeout = errors.New("timed out; the outcome is unknown")
 	// errFetching: not executed.
@@ -25,9 +25,9 @@ var (
 	// errFull: not executed.
 	errFull = errors.New("a disk is full: see the log of the controller that leads")
 	// errNoValue: not executed, as the current value is unavailable.
-	errNoValue = errors.New("nothing was done: the value this goes by is out of reach; try again")
+	errNoValue = errors.New("nothing was done: the current value is unavailable; try again")
 	// errLate: not executed.
-	errLate = errors.New("nothing was done: its time was over before it could be carried out; see op-timeout")
+	errLate = errors.New("nothing was done: the deadline passed before its execution; see op-timeout")
 	// errNotReady: not executed.
 	errNotReady = errors.New("not ready: this controller is not a full member of its cluster yet")
 	// errClosed: this controller stops.
