@@ -64,14 +64,32 @@ func (k *core) handOverTo(ctx context.Context, id uint64, ask askOwners) {
 	}
 }
 
-// unreplicated reports whether there is a live peer to wait for, and none has all local writes.
-func (k *core) unreplicated() bool {
+// unreplicated returns how many local writes the most advanced live peer lacks; 0 if there is no such peer.
+func (k *core) unreplicated() uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	has, alive := false, false
+	has, alive := uint64(0), false
 	for _, p := range k.peers {
-		alive = alive || p.alive && p.lastDigest != 0
-		has = has || p.alive && p.vv[k.id].seq >= k.own.seq
+		if p.alive && p.lastDigest != 0 {
+			has, alive = max(has, p.vv[k.id].seq), true
+		}
 	}
-	return alive && !has
+	if !alive {
+		return 0
+	}
+	return k.own.seq - min(has, k.own.seq)
+}
+
+// awaitReplicated waits until unreplicated returns 0, and returns its last result. It gives up at end,
+// or up to maxLeaveDelay later while a peer is catching up.
+func awaitReplicated(end time.Time, unreplicated func() uint64) uint64 {
+	left, moved := unreplicated(), time.Time{}
+	for left > 0 && (time.Since(end) < 0 || time.Since(moved) < leaveTimeout && time.Since(end) < maxLeaveDelay) {
+		time.Sleep(handoverPoll)
+		was := left
+		if left = unreplicated(); left < was {
+			moved = time.Now()
+		}
+	}
+	return left
 }

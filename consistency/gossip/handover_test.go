@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -79,4 +80,18 @@ func TestHandoverIsBounded(t *testing.T) {
 			t.Errorf("the handover took %v", took)
 		}
 	})
+}
+
+// A member that stops waits longer for a peer that is catching up, but not for ever.
+func TestAwaitReplicated(t *testing.T) {
+	for _, c := range []struct{ writes, perSecond, left, seconds uint64 }{{0, 0, 0, 0}, {5, 0, 5, 2}, {5, 1, 0, 5}, {20, 1, 12, 8}} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			seconds := func() uint64 { return uint64(time.Since(began).Seconds()) }
+			left := awaitReplicated(began.Add(leaveTimeout), func() uint64 { return c.writes - c.perSecond*seconds() })
+			if left != c.left || seconds() != c.seconds {
+				t.Errorf("%+v: %d left after %d s", c, left, seconds())
+			}
+		})
+	}
 }

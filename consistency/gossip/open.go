@@ -37,6 +37,7 @@ const (
 	// applies if this member leaves permanently.
 	leaveTimeout   = 2 * time.Second
 	removalTimeout = 30 * time.Second
+	maxLeaveDelay  = 6 * time.Second
 )
 
 var errClosed = errors.New("this controller is shutting down")
@@ -413,11 +414,8 @@ func (e *Engine) leave() {
 			owners, _, ok := e.ownersAt(ctx, id)
 			return owners, ok
 		})
-	}
-	for ; k.unreplicated() && !e.died.Load(); time.Sleep(handoverPoll) {
-		if time.Now().After(end) {
-			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Duration("waited", timeout))
-			break
+		if left := awaitReplicated(end, k.unreplicated); left > 0 {
+			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Uint64("writes", left), zap.Duration("waited", timeout+time.Since(end)))
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)

@@ -38,6 +38,8 @@ func (l *life) send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	return true
 }
 
+func (l *life) congested(uint64) bool { return false }
+
 func (l *life) scheduleFlush() {
 	if l.stirs != nil {
 		l.stirs()

@@ -26,7 +26,7 @@ func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	// With many shards some append goes to each peer all the time, and frames on its connection share
 	// a system call and a wakeup with it. Those of a tick keep their own connection open, whose end
 	// shows that the peer has died.
-	joins := e.o.Shard != nil && class != cluster.Log && !e.core.ticked && len(body)+e.cluster.Backlog(to, cluster.Log) <= smallBacklog
+	joins := e.o.Shard != nil && class != cluster.Log && e.core.now > e.core.separateUntil && len(body)+e.cluster.Backlog(to, cluster.Log) <= smallBacklog
 	return joins && e.cluster.Send(to, cluster.Log, kind, body) || e.cluster.Send(to, class, kind, body)
 }
 

@@ -1,0 +1,34 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+)
+
+// A get of keys in all shards is one trace, with the steps of the local shard and a hop for each peer.
+func TestTraceOverShards(t *testing.T) {
+	t.Parallel()
+	collector := newOtelCollector(t)
+	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
+		cfg.Shards, cfg.Replicas = 3, 1
+		exporting(collector, 1)(i, cfg)
+	})
+	get, shards := "get", make(map[int]bool)
+	for i := 0; len(shards) < 3; i++ {
+		key := attune.Key{Text: fmt.Append(nil, "k", i)}
+		if number := nodes[0].keeper.Load().routes.Load().number(&key); !shards[number] {
+			get, shards[number] = get+" "+string(key.Text), true
+		}
+	}
+	dial(t, nodes[1]).comesTo(get, "END")
+	dial(t, nodes[0]).ask(get+"\r\n", "END\r\n")
+	root, spans := collector.root(t, "n1", "get", 1)
+	find(t, spans, "n1", "read index", root.SpanID)
+	if hops := slices.DeleteFunc(spans, func(s *otelSpan) bool { return s.Name != "hop" }); len(hops) != 2 {
+		t.Errorf("%d hops, want 2", len(hops))
+	}
+}
