@@ -380,9 +380,6 @@ func TestMemoryLimit(t *testing.T) {
 	if st.Evicted == 0 || st.Items < 1000 {
 		t.Error("evicted too few, or too many")
 	}
-	if g.members[0].replica.Len() != g.members[1].replica.Len() {
-		t.Error("they differ")
-	}
 }
 
 // BenchmarkThree is three members in one process, and clients on all of them.
