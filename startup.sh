@@ -50,8 +50,8 @@ args() {
 	fi
 }
 
-# running NAME: the process that start wrote down under this name is alive. A
-# process that got its number later has another command line.
+# running NAME: the process that start recorded under this name is alive. A process that reuses its
+# pid has another command line.
 running() {
 	local pid want
 	[ -f "$run/$1.pid" ] || return 1
@@ -70,7 +70,7 @@ start() {
 	until running "$name" || ! kill -0 $! 2>/dev/null; do sleep 0.01; done
 }
 
-# process_at NAME HOST:PORT: prints what a server says of itself, its process among it.
+# process_at NAME HOST:PORT: prints a server's statistics, which include its pid.
 process_at() {
 	case $1 in
 	valkey-*) (exec 3<>"/dev/tcp/${2/:/\/}" && printf 'INFO server\r\nQUIT\r\n' >&3 && tr -d '\r' <&3) ;;
@@ -78,8 +78,8 @@ process_at() {
 	esac
 }
 
-# await NAME ADDRESS: returns when the process answers there. Its number tells it
-# from another server that has the port already.
+# await NAME ADDRESS: returns when the process responds there. Its pid distinguishes it from another
+# server that already has the port.
 await() {
 	local pid
 	pid=$(head -n 1 "$run/$1.pid")
@@ -320,7 +320,7 @@ for i in $(seq "$NODES"); do
 done
 for i in $(seq 0 $((NODES - 1))); do ready n$((i + 1)) "$HOST" $((ADMIN + i)); done
 
-# Each is ready, and the first hears of it a moment later.
+# All are ready, but the first controller's member list lags by a moment.
 for _ in $(seq 50); do
 	shown=$(bin/attune show --server "$HOST:$PORT")
 	if [ "$NODES" = 1 ] || [ "$(grep -c "   ready   " <<<"$shown")" = "$NODES" ]; then break; fi

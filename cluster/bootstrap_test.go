@@ -32,7 +32,7 @@ func settle(t *testing.T, all ...*Cluster) (founders []*Cluster) {
 		}()
 	}
 	for range all {
-		s := receive(t, "everybody settles", out)
+		s := receive(t, "AwaitBootstrap returns on all controllers", out)
 		if s.err != nil {
 			t.Fatalf("%s: %v", s.c.o.Name, s.err)
 		}
@@ -56,7 +56,7 @@ func TestOneControllerBootstraps(t *testing.T) {
 			}
 			founders := settle(t, all...)
 			if len(founders) != 1 || founders[0].o.Name != "a" {
-				t.Fatalf("%d founders", len(founders))
+				t.Fatalf("%d controllers bootstrapped a cluster", len(founders))
 			}
 			for _, c := range all {
 				if w := c.BootstrapStatus(); w != "" {
@@ -211,7 +211,7 @@ func TestBootstrapNeedsAllPromises(t *testing.T) {
 	}
 }
 
-func TestSettleEndsWithClose(t *testing.T) {
+func TestAwaitBootstrapEndsWithClose(t *testing.T) {
 	t.Parallel()
 	a := start(t, options("a"))
 	out := make(chan error, 1)

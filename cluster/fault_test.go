@@ -87,7 +87,7 @@ func TestFaultPartition(t *testing.T) {
 		attunetest.Eventually(t, text, func() bool { return from.Send(to.o.ID, Log, testKind, []byte(text)) })
 	}
 	all := func() bool { return talks(a, b) && talks(b, a) }
-	attunetest.Eventually(t, "both talk", all)
+	attunetest.Eventually(t, "both communicate", all)
 	frame(a, b, "1")
 	frame(b, a, "1")
 	receive(t, "a frame", got)
@@ -121,7 +121,7 @@ func TestFaultPartition(t *testing.T) {
 	frame(b, a, "2")
 	for range 2 {
 		if text := receive(t, "a frame", got); strings.Contains(text, "lost") {
-			t.Errorf("%s came", text)
+			t.Errorf("received %s", text)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func TestFaultDrop(t *testing.T) {
 		// in are only read.
 		attunetest.Eventually(t, "all is written", func() bool { return side.from.Stats().Class[Log].Queued == 0 })
 		if side.from == b {
-			attunetest.Eventually(t, "some came", func() bool { return len(got) > frames/10 })
+			attunetest.Eventually(t, "some frames arrive", func() bool { return len(got) > frames/10 })
 		}
 		a.ClearFaults()
 		attunetest.Eventually(t, "the last", func() bool { return side.from.Send(side.to.o.ID, Log, testKind, make([]byte, frames)) })

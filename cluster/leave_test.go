@@ -65,7 +65,7 @@ func TestLateGossipDoesNotUndoLeaving(t *testing.T) {
 
 // A member that is partitioned while another leaves takes that one for failed, and learns that
 // it left from a third one.
-func TestPartitionedMemberLearnsWhoLeft(t *testing.T) {
+func TestPartitionedMemberLearnsOfALeave(t *testing.T) {
 	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))
@@ -104,7 +104,7 @@ func TestLeftBeforeItWasSeen(t *testing.T) {
 	}
 	a.members.mergeLeft(said(0))
 	if !gone(t, a, id) {
-		t.Error("not believed")
+		t.Error("ignored a current announcement")
 	}
 	if got := a.members.encodeLeft(); len(got) != 16 || binary.LittleEndian.Uint64(got) != id {
 		t.Errorf("passes on %x", got)

@@ -37,7 +37,7 @@ func TestOpenEventual(t *testing.T) {
 	}
 	c := attune.Call{
 		Ctx:  t.Context(),
-		Done: func() { t.Error("answered at once, and later too") },
+		Done: func() { t.Error("Done was called for a call that completed synchronously") },
 		Ops:  []attune.Op{{Verb: attune.Set, Key: key, Value: []byte("v")}},
 		Res:  make([]attune.Result, 1),
 	}
@@ -75,8 +75,8 @@ func (hung) Put(ctx context.Context, _ attune.Key, _ kvadapter.Record) error {
 func (hung) Delete(context.Context, attune.Key) error { return nil }
 func (hung) Close() error                             { return nil }
 
-// TestEventualGivesUpAtTheDeadline: a backend that hangs keeps a request no
-// longer than that, or than somebody is interested.
+// TestEventualGivesUpAtTheDeadline: a request to a hung backend ends at its deadline, or when its
+// context is canceled.
 func TestEventualGivesUpAtTheDeadline(t *testing.T) {
 	var r *replica.Replica
 	engine, err := Open(t.Context(), Eventual, Options{Node: "n1", Alone: true, OpenReplica: func(o replica.Options) (*replica.Replica, error) {

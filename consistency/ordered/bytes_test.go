@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Bytes that one replica has lost are fetched from another; those that all have
-// lost are gone for all.
+// A value that one replica has lost is fetched from a peer; one that all have lost is evicted
+// everywhere.
 func TestLostBytes(t *testing.T) {
 	g := newGroup(t, 3, false)
 	lose := func(key string, members ...*member) {
@@ -139,7 +139,7 @@ func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 
 // A new member copies the values from a peer that has all. One that is not ready may still be copying
 // them, and would send a part as if it were complete.
-func TestValuesAreTakenFromThoseWhoHaveThem(t *testing.T) {
+func TestValuesAreCopiedFromCompleteReplicas(t *testing.T) {
 	member := func(name string, ready bool) cluster.Member {
 		return cluster.Member{Name: name, Alive: true, Cluster: 1, Ready: ready}
 	}
@@ -158,9 +158,9 @@ func TestValuesAreTakenFromThoseWhoHaveThem(t *testing.T) {
 	}
 }
 
-// A member that comes back has nothing to give before it has read what it has on disk:
-// a part of it, or nothing, would be taken for all there is.
-func TestAReplicaThatIsBeingReadIsNotGiven(t *testing.T) {
+// A restarted member must not serve a state transfer before it has loaded its data directory: the
+// receiver would treat a partial or empty replica as complete.
+func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 	g := newGroup(t, 3, true)
 	away := g.members[2]
 	id := away.core.id

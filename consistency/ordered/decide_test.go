@@ -10,9 +10,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// What was proposed in an earlier term, and lies behind an entry of a later one,
-// will never be in the log. It must not keep its place among what is under way, or
-// a member that leads again could propose nothing any more.
+// A proposal of an earlier term that follows an entry of a later term will never be in the log. It
+// must not stay in flight, or a re-elected leader could not propose any more.
 func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -29,11 +28,11 @@ func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 	}
 	c.completeProposals(&pb.Entry{Index: new(c.st.applied + 1), Term: new(term)})
 	if len(c.lead.inflight) != 5 {
-		t.Fatal("an entry of the same term settled proposals behind it")
+		t.Fatal("an entry of the same term resolved later proposals")
 	}
 	c.completeProposals(&pb.Entry{Index: new(c.st.applied + 2), Term: new(term + 1)})
 	if len(c.lead.inflight) != 0 || len(c.writes) != len(waiting) {
-		t.Fatalf("%d are still under way, %d wait to be decided", len(c.lead.inflight), len(c.writes))
+		t.Fatalf("%d still in flight, %d queued", len(c.lead.inflight), len(c.writes))
 	}
 	for _, r := range waiting {
 		if r.begun || r.done {
@@ -42,9 +41,8 @@ func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 	}
 }
 
-// Another leader's entry at the place of a proposal is not the proposal: who waits for
-// that must not be told that it was done.
-func TestSimAProposalWhosePlaceWasTakenWasNotDone(t *testing.T) {
+// If another leader's entry takes the index of a proposal, the proposal must not be acknowledged.
+func TestSimOverwrittenProposalIsNotAcknowledged(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[0].core
@@ -56,12 +54,12 @@ func TestSimAProposalWhosePlaceWasTakenWasNotDone(t *testing.T) {
 	c.lead.inflight = []*proposal{{index: at, term: c.st.term, waiters: []*request{r}}}
 	c.completeProposals(&pb.Entry{Index: new(at), Term: new(c.st.term + 1)})
 	if r.done || r.begun || len(c.writes) != 1 || len(c.lead.inflight) != 0 {
-		t.Errorf("%+v, %d wait to be decided, %d are under way", r, len(c.writes), len(c.lead.inflight))
+		t.Errorf("%+v, %d queued, %d in flight", r, len(c.writes), len(c.lead.inflight))
 	}
 }
 
-// A version is above every other, also if those were given by a clock far ahead.
-func TestVersionsGrowWhateverTheClockSays(t *testing.T) {
+// A new version exceeds all earlier ones, even those issued by a clock that was far ahead.
+func TestVersionsGrowRegardlessOfTheClock(t *testing.T) {
 	c := &core{}
 	const now = epoch + 1000
 	c.st.version = 1 << 60
@@ -77,8 +75,8 @@ func TestVersionsGrowWhateverTheClockSays(t *testing.T) {
 	}
 }
 
-// What a leader promised itself with entries that Raft did not take is void: a flush_all
-// that is not in the log hides nothing.
+// The leader discards the pending state of proposals that Raft dropped: a flush_all that is not in
+// the log hides nothing.
 func TestSimADroppedProposalLeavesNothingBehind(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -96,6 +94,6 @@ func TestSimADroppedProposalLeavesNothingBehind(t *testing.T) {
 	was := c.lead.pendingFlushes
 	leader.turn()
 	if len(c.writes) != 1 || !reflect.DeepEqual(c.lead.pendingFlushes, was) || len(c.lead.inflight) != 0 {
-		t.Errorf("%d wait, %+v is promised and was %+v, %d under way", len(c.writes), c.lead.pendingFlushes, was, len(c.lead.inflight))
+		t.Errorf("%d queued, pending flushes %+v, want %+v, %d in flight", len(c.writes), c.lead.pendingFlushes, was, len(c.lead.inflight))
 	}
 }

@@ -48,7 +48,7 @@ func newGroup(t testing.TB, n int, durable bool) *group {
 	return newTunedGroup(t, n, durable, func(*member) {})
 }
 
-// newTunedGroup does, after tune has changed them.
+// newTunedGroup is newGroup with tune applied before the members open.
 func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *group {
 	g := &group{t: t}
 	var join []string
@@ -145,7 +145,7 @@ func (m *member) key(text string) attune.Key {
 	return k
 }
 
-// do has ops executed and waits.
+// do executes ops and waits for the results.
 func (m *member) do(ops ...attune.Op) []attune.Result {
 	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4), Ops: ops, Res: make([]attune.Result, len(ops))}
 	wait(c, m.Write)
@@ -166,7 +166,7 @@ func (m *member) op(verb attune.Verb, key, value string) attune.Op {
 	return attune.Op{Verb: verb, Key: m.key(key), Value: []byte(value), Delta: 1}
 }
 
-// get reads behind a barrier.
+// get reads after a barrier.
 func (m *member) get(key string) (attune.Item, error) {
 	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4)}
 	if wait(c, m.Barrier); c.Err != nil {
@@ -205,7 +205,7 @@ func (g *group) equal() {
 	})
 }
 
-// eventually waits until cond has no objection.
+// eventually waits until cond returns nil.
 func eventually(t testing.TB, cond func() error) {
 	t.Helper()
 	var err error
@@ -280,7 +280,7 @@ func TestIncrFromEverywhere(t *testing.T) {
 				if res.Status != attune.Counted {
 					t.Error(res)
 				} else if _, again := seen.LoadOrStore(res.Number, true); again {
-					t.Errorf("%d was given twice", res.Number)
+					t.Errorf("%d was returned twice", res.Number)
 				}
 			}
 		})
@@ -294,8 +294,8 @@ func TestIncrFromEverywhere(t *testing.T) {
 	t.Logf("%d increments took %d log entries", workers*each, proposals)
 }
 
-// A flush is ordered among writes; a delayed one comes when it is due, also for
-// what was written after it was asked for.
+// A flush is ordered among writes. A delayed one takes effect when it is due, also on items written
+// after it was requested.
 func TestFlush(t *testing.T) {
 	g := newGroup(t, 3, false)
 	a, b := g.members[0], g.members[1]
@@ -315,8 +315,8 @@ func TestFlush(t *testing.T) {
 	g.equal()
 }
 
-// Items expire everywhere, though nobody writes, and count as expired, wherever the time
-// of the log began.
+// Items expire on all replicas without further writes, and count as expired, whatever the initial
+// log clock.
 func TestExpiry(t *testing.T) {
 	g := newTunedGroup(t, 3, false, func(m *member) { m.ahead = time.Hour })
 	a := g.members[0]
@@ -348,7 +348,7 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-// Under pressure all evict the same.
+// Under memory pressure all replicas evict the same items.
 func TestMemoryLimit(t *testing.T) {
 	const limit = 8 << 20
 	g := newTunedGroup(t, 3, false, func(m *member) { m.limit = limit })
@@ -432,7 +432,7 @@ func BenchmarkThree(b *testing.B) {
 	run("barrier", func(m *member, i int) func() { return call(m, nil, m.Barrier) })
 }
 
-// Health0 wants it to be bad.
+// Health0 returns an error while the member is healthy.
 func (m *member) Health0() error {
 	if m.Health() == nil {
 		return errors.New("still healthy")
@@ -440,7 +440,7 @@ func (m *member) Health0() error {
 	return nil
 }
 
-// kill ends a member without a word to the others.
+// kill stops a member without notifying its peers.
 func (m *member) kill() {
 	m.open = false
 	m.Engine.closing.Do(m.Engine.end)

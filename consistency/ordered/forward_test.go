@@ -19,7 +19,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// narrow is an env that has room for so many bytes on the way to each peer.
+// narrow is an env with a bounded send queue for each peer.
 type narrow struct {
 	env
 	room int
@@ -40,7 +40,7 @@ func (n *narrow) send(to uint64, _ cluster.Class, _ byte, body []byte) bool {
 	return true
 }
 
-// awaiting is a controller that has sent so many requests to another one.
+// awaiting is a controller with forwarded requests in flight.
 func awaiting(to uint64, requests uint64) *forward.Sender[uint64] {
 	s := forward.NewSender[uint64](0)
 	for id := range requests {
@@ -49,7 +49,7 @@ func awaiting(to uint64, requests uint64) *forward.Sender[uint64] {
 	return &s
 }
 
-// Answers of one turn may be more than fits a frame, or the connection: none is lost.
+// The responses of one turn may exceed a frame, or the send queue: none is lost.
 func TestLargeAnswersGoInPieces(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 400<<10)
 	w := &narrow{room: 8 << 20, sent: make(map[uint64][][]byte)}
@@ -79,10 +79,10 @@ func TestLargeAnswersGoInPieces(t *testing.T) {
 	}
 }
 
-// Whoever is told that the one it asked does not lead asks another. So nobody may be who
-// asked for what is in the log already, also not by a leader that stops, and has so much
-// to say that it does not wait for the end of its turn.
-func TestALeaderThatStopsDoesNotHaveItDoneAgain(t *testing.T) {
+// A controller that receives "not the leader" retries elsewhere. So a request that is already in
+// the log must never get that response, even from a stopping leader with so many responses that it
+// sends them before the end of its turn.
+func TestStoppingLeaderCausesNoDuplicateExecution(t *testing.T) {
 	w := &narrow{room: 1 << 30, sent: make(map[uint64][][]byte)}
 	c := &core{env: w}
 	const n = answerBytes / 10
@@ -97,17 +97,17 @@ func TestALeaderThatStopsDoesNotHaveItDoneAgain(t *testing.T) {
 	for _, body := range w.sent[2] {
 		for _, a := range s.Answers(1, body) {
 			if a.Outcome != outcomeUnknown {
-				t.Fatalf("an answer says %d", a.Outcome)
+				t.Fatalf("a response has outcome %d", a.Outcome)
 			}
 		}
 	}
 	if left := s.Len(1); left != 0 {
-		t.Errorf("%d of %d are not told", left, n)
+		t.Errorf("%d of %d got no response", left, n)
 	}
 }
 
-// Of the heartbeats of one peer only the last counts: answering all that a member finds
-// when it comes back kept leaders busy for seconds. But not if that is of an older term.
+// Only a peer's last heartbeat of a turn is answered, unless it is of an older term: responses to
+// the whole backlog of a returning member kept leaders busy for seconds.
 func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -156,12 +156,12 @@ func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 		t.Errorf("answered %v", answers)
 	}
 	if len(c.raftInbox) != 0 {
-		t.Error("took what is for another member")
+		t.Error("accepted a message for another member")
 	}
 }
 
-// What a leader could not carry out in time it does not carry out later: the client was
-// told long ago that nobody knows, and may have done it again.
+// A leader does not execute a request after its deadline: the client has received "outcome
+// unknown", and may have retried.
 func TestSimAForwardedRequestEndsWithItsSender(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, n := s.roles(t)
@@ -187,13 +187,13 @@ func TestSimAForwardedRequestEndsWithItsSender(t *testing.T) {
 	now := incr()
 	s.run(s.now + time.Second)
 	if now.number != 2 {
-		t.Errorf("the next increment came to %+v", now)
+		t.Errorf("the next increment returned %+v", now)
 	}
 }
 
-// The core may stand still, for a disk or a stopped process. What waited meanwhile for
-// longer than it may is not begun any more, and its client is told so.
-func TestSimWhatComesTooLateIsNotBegun(t *testing.T) {
+// The core may stall, on a disk or in a suspended process. A request whose deadline passed
+// meanwhile is not executed, and its error reports that.
+func TestSimExpiredRequestIsNotExecuted(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -213,14 +213,13 @@ func TestSimWhatComesTooLateIsNotBegun(t *testing.T) {
 		}
 		s.run(s.now + 5*time.Second)
 		if it := n.rep.Peek(key, false); it.Version != 0 {
-			t.Errorf("%s: it was done: %+v", n.name(), it)
+			t.Errorf("%s: the request was executed: %+v", n.name(), it)
 		}
 	}
 }
 
-// What announces that a request is traced is, to a release that does not know it, a
-// request of its own: it is refused, the one behind it is not, and who asked takes no
-// notice.
+// An older release parses a trace announcement as a separate request. It rejects that one and
+// accepts the next; the sender ignores the rejection.
 func TestAnnouncedTraces(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		w := &narrow{room: 8 << 20, sent: make(map[uint64][][]byte)}
@@ -234,7 +233,7 @@ func TestAnnouncedTraces(t *testing.T) {
 		me.sender.Sent(2, r.id, 0, r, 0)
 		if old {
 			const clockRecord = 8 + 1 + 4 + 4 + 8
-			frame[clockRecord+8] = 200 // a kind that it does not know, as that of traces is to an older release
+			frame[clockRecord+8] = 200 // an unknown kind, as that of traces is to an older release
 		}
 		backend, err := kvadapter.Open("embedded")
 		if err != nil {
@@ -252,7 +251,7 @@ func TestAnnouncedTraces(t *testing.T) {
 		}
 		leader.receive(&inFrame{from: 1, kind: frameForward, body: frame})
 		if len(leader.writes) != 2 || leader.writes[0].id != 2 || leader.writes[1].id != 3 || leader.writes[1].trace != nil {
-			t.Fatalf("old %v: %d requests are taken", old, len(leader.writes))
+			t.Fatalf("old %v: %d requests accepted", old, len(leader.writes))
 		}
 		if old != (len(begun) == 0) || !old && (begun[0].Trace != tr.ID.Trace || begun[0].Span != r.sent) {
 			t.Errorf("old %v: traced under %v, want %v of %v", old, begun, r.sent, tr.ID)
@@ -273,10 +272,9 @@ func TestAnnouncedTraces(t *testing.T) {
 	}
 }
 
-// A request that comes when its client has given up is not executed, though its frame
-// says that there is time left. One whose sender merely has a slow log clock is asked for
-// again.
-func TestARequestThatWaitedOnItsWay(t *testing.T) {
+// A request that arrives after its client timed out is not executed, although its frame has time
+// left. If the sender's log clock is merely behind, the request is resent.
+func TestRequestDelayedInTransit(t *testing.T) {
 	w := &narrow{room: 8 << 20, sent: make(map[uint64][][]byte)}
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
@@ -312,14 +310,14 @@ func TestARequestThatWaitedOnItsWay(t *testing.T) {
 		return taken
 	}
 	if n := send(900 * time.Millisecond); n != 1 {
-		t.Errorf("%d requests are taken that came in time", n)
+		t.Errorf("%d timely requests accepted", n)
 	}
 	if n := send(1100 * time.Millisecond); n != 0 {
-		t.Errorf("%d requests are taken that came late", n)
+		t.Errorf("%d late requests accepted", n)
 	}
 	me.pace.time -= 3000
 	if n := send(time.Millisecond); n != 0 || len(me.writes) != 1 {
-		t.Errorf("with a slow clock %d requests are taken, %d are to be sent again", n, len(me.writes))
+		t.Errorf("with a slow clock: %d requests accepted, %d to be resent", n, len(me.writes))
 	}
 	if n := send(time.Millisecond); n != 1 {
 		t.Errorf("%d requests are accepted from a peer that knows this clock, want 1", n)

@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// A leader that is killed hangs up, and nobody waits for an election timeout. One that
-// lives goes on, whoever has lost its connection to it.
-func TestSimALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
+// The connections of a killed leader close, so followers need not wait for an election timeout. A
+// live leader keeps its role when a follower loses its connection.
+func TestSimKilledLeaderIsDetectedAtOnce(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed)
@@ -34,13 +34,13 @@ func TestSimALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
 			term := leader.core.raft.BasicStatus().GetTerm()
 			s.run(s.now + 3*time.Second)
 			if !s.led() || !leader.core.leads() || leader.core.raft.BasicStatus().GetTerm() != term {
-				t.Errorf("it leads no more, or in another term than %d: %s", term, s.describe())
+				t.Errorf("leadership lost, or the term is not %d: %s", term, s.describe())
 			}
 			began := s.now
 			leader.crash(false)
 			for led := false; !led; s.run(s.now + time.Millisecond) {
 				if s.now-began > maxCampaignDelay+200*time.Millisecond {
-					t.Fatal("nobody leads: " + s.describe())
+					t.Fatal("no leader: " + s.describe())
 				}
 				for _, n := range s.nodes {
 					led = led || n.core != nil && n.core.leads()
@@ -50,8 +50,8 @@ func TestSimALeaderThatHangsUpIsMissedAtOnce(t *testing.T) {
 	}
 }
 
-// That an entry is committed is told at once, and not answered. An answer that was lost
-// is asked for again all the same.
+// A commit notification is sent at once, and not acknowledged. A lost acknowledgement is still
+// requested again.
 func TestSimAnEntryIsAcknowledgedOnce(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
@@ -76,7 +76,7 @@ func TestSimAnEntryIsAcknowledgedOnce(t *testing.T) {
 			s.cut[[2]int{n.slot, leader.slot}] = true
 		}
 		if set(time.Duration(i) * 2 * time.Millisecond) {
-			t.Fatal("done, and nobody could say so")
+			t.Fatal("a write completed although all acknowledgements were dropped")
 		}
 		clear(s.cut)
 		if s.run(s.now + 2*tickEvery); leader.core.pending > 0 || !applied() {
@@ -85,8 +85,8 @@ func TestSimAnEntryIsAcknowledgedOnce(t *testing.T) {
 	}
 }
 
-// What is committed is told with what follows, and with answers, or soon.
-func TestSimCommitsAreToldWithWhatFollows(t *testing.T) {
+// The commit index is piggybacked on later appends and on responses, or sent soon by itself.
+func TestSimCommitIndexIsPiggybacked(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
 	const writes = 20
@@ -134,7 +134,7 @@ func TestSimCommitsAreToldWithWhatFollows(t *testing.T) {
 	}
 }
 
-// Who is needed for a quorum of those that are left does not leave.
+// A voter that the remaining members need for a quorum does not leave.
 func TestTheLastOfAQuorumDoesNotLeave(t *testing.T) {
 	g := newGroup(t, 3, true)
 	dead, stays, leaver := g.members[0], g.members[1], g.members[2]
@@ -147,7 +147,7 @@ func TestTheLastOfAQuorumDoesNotLeave(t *testing.T) {
 	dead.close()
 	eventually(t, func() error {
 		if m, _ := leaver.cluster.Member(dead.ident.ID); m.Alive {
-			return errors.New("it is not missed")
+			return errors.New("the failure is not detected yet")
 		}
 		if err := leaver.LeaveForGood(); err == nil || errors.Is(err, errNoQuorum) {
 			return fmt.Errorf("it would leave: %v", err)
@@ -158,8 +158,8 @@ func TestTheLastOfAQuorumDoesNotLeave(t *testing.T) {
 	stays.want("k", "v")
 }
 
-// Who leaves for good takes the time that it needs: stopped as a voter, it would be
-// missed for ever.
+// A member that leaves for good waits for its removal: if it stopped as a voter, quorums would
+// count it forever.
 func TestLeaveForGoodIsConfirmed(t *testing.T) {
 	g := newGroup(t, 3, true)
 	leaver, stays := g.members[2], g.members[0]
@@ -175,7 +175,7 @@ func TestLeaveForGoodIsConfirmed(t *testing.T) {
 	leaver.close()
 	eventually(t, func() error {
 		if st := stays.Status(); st.Voters != 2 || st.Leader == "" {
-			return fmt.Errorf("%d voters, %q leads", st.Voters, st.Leader)
+			return fmt.Errorf("%d voters, leader %q", st.Voters, st.Leader)
 		}
 		return nil
 	})

@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// With a third of all messages lost and the leader killed, another one leads soon, both
-// of the others serve writes and reads, and the one that is started again is whole soon.
+// With a third of all messages lost and the leader killed, a new leader is elected soon, both
+// survivors serve writes and reads, and the restarted member catches up soon.
 func TestSimLossAndAKilledLeader(t *testing.T) {
 	var pauses, returns []time.Duration
 	failed, done := 0, 0

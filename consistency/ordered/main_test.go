@@ -6,8 +6,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// TestMain passes over memberlist's probes: its Shutdown does not wait for one that is
-// under way, which may take a second more for an answer that never comes.
+// TestMain ignores memberlist's probes: its Shutdown does not wait for a running probe, which may
+// take another second to time out.
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// A member that leaves and comes back empty is filled again.
+// A member that leaves and restarts empty receives a state transfer.
 func TestVolatileMemberReturns(t *testing.T) {
 	g := newGroup(t, 3, false)
 	m := g.members[0]
@@ -44,7 +44,7 @@ func TestVolatileMemberReturns(t *testing.T) {
 	})
 }
 
-// All go, and come back with what they had.
+// All members stop, and restart with their data.
 func TestDurableMembersReturn(t *testing.T) {
 	g := newGroup(t, 3, true)
 	m := g.members[0]
@@ -63,8 +63,7 @@ func TestDurableMembersReturn(t *testing.T) {
 	g.equal()
 }
 
-// A member that was removed while it was away, and comes back with its log, is
-// taken in again.
+// A member that was removed while it was down, and restarts with its log, is admitted again.
 func TestRemovedWhileAway(t *testing.T) {
 	g := newGroup(t, 3, true)
 	a, away := g.members[0], g.members[2]
@@ -90,8 +89,8 @@ func TestRemovedWhileAway(t *testing.T) {
 	away.want("k", "v")
 }
 
-// A member that is removed though it did not ask for it ends, and says what to do.
-func TestRemovedMemberSaysSo(t *testing.T) {
+// A member that is removed without requesting it stops, with an error that names the remedy.
+func TestRemovedMemberReportsAFatalError(t *testing.T) {
 	g := newGroup(t, 3, false)
 	gone := g.members[2]
 	id := gone.core.id
@@ -104,15 +103,15 @@ func TestRemovedMemberSaysSo(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(attunetest.Patience):
-		t.Fatalf("it goes on: %+v", gone.Status())
+		t.Fatalf("the removed member still runs: %+v", gone.Status())
 	}
 	if _, err := gone.get("k"); err == nil {
-		t.Error("it answers reads")
+		t.Error("the removed member serves reads")
 	}
 }
 
-// Seven vote at most; more are replicas that do not. Who takes the place of a voter of
-// its name is none more.
+// There are at most seven voters; further members are learners. A member that replaces a voter of
+// the same name does not count as an additional one.
 func TestSimSevenVoteAtMost(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -137,41 +136,41 @@ func TestSimSevenVoteAtMost(t *testing.T) {
 	}
 	leader.conf.Voters = leader.conf.Voters[:maxVoters]
 	if !proposed() {
-		t.Error("it does not take its own place")
+		t.Error("a restarted voter does not replace its previous instance")
 	}
 }
 
-// Who asked a leader to be removed, and was by another one, may come back. It must not
-// be removed again when that leader leads again.
-func TestSimALeaderThatWasForgetsWhatItWasAsked(t *testing.T) {
+// A member may request its removal from one leader, be removed by another, and rejoin. The first
+// leader must not remove it again when it is re-elected.
+func TestSimFormerLeaderDropsMembershipRequests(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	leader, other := s.roles(t)
 	leader.core.handOver()
 	leader.core.memb.leaves[other.id] = true
 	leader.core.memb.joins[1<<40] = "n9"
-	leader.core.memb.until = s.now + time.Hour // it has no time for it
+	leader.core.memb.until = s.now + time.Hour // postpones membership changes
 	s.run(s.now + 2*time.Second)
 	if leader.core.leads() || !s.led() {
-		t.Fatal("it did not hand over: " + s.describe())
+		t.Fatal("no leader transfer: " + s.describe())
 	}
 	if m := &leader.core.memb; len(m.leaves) != 0 || len(m.joins) != 0 {
-		t.Errorf("it remembers %v and %v", m.leaves, m.joins)
+		t.Errorf("still queued: leaves %v, joins %v", m.leaves, m.joins)
 	}
-	leader.core.receive(&inFrame{from: other.id, kind: frameLeave}) // asked for too late
+	leader.core.receive(&inFrame{from: other.id, kind: frameLeave}) // arrives too late
 	if len(leader.core.memb.leaves) != 0 {
-		t.Error("it remembers what a leader is to do")
+		t.Error("a follower queued a membership request")
 	}
 }
 
-// With two of three gone for good an operator has the third go on, with what it
-// has, and new members come in. The old ones are foreigners.
+// With two of three members lost for good, an operator forces a new cluster from the third one's
+// data. New members join; those of the old cluster are rejected.
 func TestForceNewCluster(t *testing.T) {
 	g := newGroup(t, 3, true)
 	a := g.members[0]
 	a.do(a.op(attune.Set, "k", "v"))
 	a.want("k", "v")
 	if err := a.ForceNewCluster(); err == nil {
-		t.Fatal("a cluster with a leader was given up")
+		t.Fatal("forced a new cluster although there is a leader")
 	}
 	for _, m := range g.members[1:] {
 		m.kill()
@@ -187,25 +186,25 @@ func TestForceNewCluster(t *testing.T) {
 	if res := a.do(a.op(attune.Set, "k", "w")); res[0].Status != attune.Stored {
 		t.Error(res[0])
 	}
-	// One comes back with its old data, and is refused; one without, and enters.
+	// One restarts with its old data and is rejected; one restarts empty and joins.
 	g.members[1].o.DataDir = t.TempDir()
 	g.start(g.members[1])
 	g.members[1].want("k", "w")
-	// The forced one remembers.
+	// The new cluster survives a restart of the forced member.
 	a.close()
 	g.start(a)
 	a.want("k", "w")
 }
 
-// What is in the survivor's log counts, known to be committed or not: those who are lost
-// may have committed it, and told a client.
+// All entries in the survivor's log are kept, known to be committed or not: the lost members may
+// have committed and acknowledged them.
 func TestForceNewClusterKeepsItsLog(t *testing.T) {
 	g := newGroup(t, 3, true)
 	a := g.members[0]
 	a.do(a.op(attune.Set, "k", "v"))
 	a.want("k", "v")
 	if a.Status().Role != "leader" {
-		t.Fatal("who founded the cluster does not lead it")
+		t.Fatal("the member that bootstrapped the cluster is not the leader")
 	}
 	for _, m := range g.members[1:] {
 		m.kill()
@@ -220,8 +219,8 @@ func TestForceNewClusterKeepsItsLog(t *testing.T) {
 	a.want("k", "w")
 }
 
-// The others may be lost for good, and then the power: what the survivor has must be
-// there at every moment of that, under the name of the new cluster.
+// A power failure may follow the loss of the peers: the survivor's data must be durable at every
+// step of the recovery, under the id of the new cluster.
 func TestForcedAndKilledAtOnce(t *testing.T) {
 	g := newGroup(t, 3, true)
 	a := g.members[0]
@@ -249,20 +248,19 @@ func TestForcedAndKilledAtOnce(t *testing.T) {
 	g.start(a)
 	a.want("k", "v")
 	if st := a.Status(); a.ident.Cluster == old || st.Voters != 1 || len(st.Members) != 1 {
-		t.Errorf("it came back as one of %x, which was %x: %+v", a.ident.Cluster, old, st)
+		t.Errorf("restarted in cluster %x, the old one was %x: %+v", a.ident.Cluster, old, st)
 	}
 }
 
-// Who is to be the only member may be in the middle of a change of members, and may
-// be about to be none itself.
+// A new cluster may be forced during a membership change, even one that removes the survivor.
 func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 	for name, change := range map[string]*pb.ConfChangeV2{
-		"learner comes": {Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(77))}}},
-		"two swap": {Changes: []*pb.ConfChangeSingle{
+		"add a learner": {Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(77))}}},
+		"swap two": {Changes: []*pb.ConfChangeSingle{
 			{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(uint64(77))}, {Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(2))},
 		}},
-		"it goes": {Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(1))}}},
-		"it is replaced": {Changes: []*pb.ConfChangeSingle{
+		"remove the survivor": {Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(1))}}},
+		"replace the survivor": {Changes: []*pb.ConfChangeSingle{
 			{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(uint64(77))}, {Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(1))},
 		}},
 	} {
@@ -284,7 +282,7 @@ func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 			}
 			last, _ := c.store.LastIndex()
 			hs, _, _ := c.store.InitialState()
-			// It is in the log here, and nobody knows whether it was committed.
+			// The change is in the local log; whether it was committed is unknown.
 			e := &pb.Entry{Type: pb.EntryConfChangeV2.Enum(), Term: hs.Term, Index: new(last + 1), Data: data}
 			if err := c.store.Save(hs, []*pb.Entry{e}); err != nil {
 				t.Fatal(err)
@@ -299,7 +297,7 @@ func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 			n.do(simInput{verb: attune.Set, key: "k", value: "v"}, func(o simOutput) { out = &o })
 			s.run(s.now + time.Second)
 			if out == nil || out.status != attune.Stored {
-				t.Errorf("a write came to %+v: %s", out, s.describe())
+				t.Errorf("a write returned %+v: %s", out, s.describe())
 			}
 			if len(c.st.members) != 1 || len(c.conf.GetVoters()) != 1 || !c.voter(1) || len(c.conf.GetLearners()) > 0 || !c.serving() {
 				t.Errorf("members %v: %s", c.st.members, s.describe())

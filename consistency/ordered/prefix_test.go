@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// purge has each node that takes itself for the leader take a step, again and again, and counts the
-// rules that these want removed.
+// purge repeatedly runs a purge step on each node that acts as leader, and counts the rules that
+// they propose to remove.
 func (s *sim) purge(rules *int) {
 	for _, n := range s.nodes {
 		if n.core == nil || n.paused || !n.core.leads() {

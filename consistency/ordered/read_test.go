@@ -14,10 +14,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// A member that comes back with its log has the id of its former process. What that one
-// asked may be answered now, with how far the log was then: that must not do for a read
-// of this one.
-func TestSimAnAnswerToAFormerProcessIsNone(t *testing.T) {
+// A member that restarts with its log keeps its id. A late response to its previous process has an
+// old read index, which must not be used for a read of the new one.
+func TestSimResponseToAPreviousProcessIsIgnored(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	var n *simNode
@@ -49,14 +48,14 @@ func TestSimAnAnswerToAFormerProcessIsNone(t *testing.T) {
 			t.Fatal(s.describe())
 		}
 	}
-	for _, o := range s.nodes { // nobody answers this one
+	for _, o := range s.nodes { // this read gets no response
 		s.cut[[2]int{n.slot, o.slot}] = true
 	}
 	var second bool
 	read(&second)
 	s.run(s.now + time.Second/100)
 	if n.core.reads.id == 0 {
-		t.Fatal("no round is under way")
+		t.Fatal("no round is in flight")
 	}
 	for id := begun + 1; id <= last; id++ {
 		ctx := binary.LittleEndian.AppendUint64(nil, n.id)
@@ -64,14 +63,13 @@ func TestSimAnAnswerToAFormerProcessIsNone(t *testing.T) {
 	}
 	s.run(s.now + time.Second/100)
 	if second {
-		t.Error("it was taken for an answer")
+		t.Error("the stale response was accepted")
 	}
 }
 
-// The first read of a connection at the sequential level asks how far the cluster is. If
-// nobody says so in time it is served what is there, and counted; but not less than what
-// its connection has seen.
-func TestSimAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
+// At sequential, the first read of a connection requests a read index. On a timeout it is served
+// from the local replica and counted, but never from a state older than the connection has seen.
+func TestSimUnanchoredConnectionReadsLocally(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]
@@ -93,23 +91,22 @@ func TestSimAConnectionWithoutAnAnchorIsServedWhatIsHere(t *testing.T) {
 	ahead, shown := read(n.core.st.applied + 10)
 	s.run(s.now + anchorTimeout - 10*time.Millisecond)
 	if *known || *shown {
-		t.Error("answered before anybody could have said anything")
+		t.Error("served before a read index could have arrived")
 	}
 	s.run(s.now + 2*expireEvery + 10*time.Millisecond)
 	if !*known || old.Err != nil || !old.Session.Anchored || n.core.unanchored.Load() != 2 {
 		t.Errorf("answered %v: %v, %+v; %d are counted", *known, old.Err, old.Session, n.core.unanchored.Load())
 	}
 	if *shown {
-		t.Error("it was shown less than it has seen")
+		t.Error("served an older state than the connection has seen")
 	}
 	if s.run(s.now + time.Second); !*shown || !errors.Is(ahead.Err, errNoQuorum) {
 		t.Errorf("answered %v: %v", *shown, ahead.Err)
 	}
 }
 
-// Who waits for a round joins the next one, and never the one under way: that may be
-// answered with how far the log was before.
-func TestSimAReadDoesNotJoinTheRoundUnderWay(t *testing.T) {
+// A read joins the next round, never the one in flight, whose read index may predate the read.
+func TestSimReadDoesNotJoinTheRoundInFlight(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() {
@@ -140,8 +137,8 @@ func TestSimAReadDoesNotJoinTheRoundUnderWay(t *testing.T) {
 	}
 }
 
-// A round that is lost on the way is asked again, and those who wait for it are answered.
-func TestSimALostRoundIsAskedAgain(t *testing.T) {
+// A lost round is retried, and its reads complete.
+func TestSimLostRoundIsRetried(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	if !s.whole() || !s.led() {
@@ -161,7 +158,7 @@ func TestSimALostRoundIsAskedAgain(t *testing.T) {
 	}
 }
 
-// A member of the other ordered level may be in the cluster: it reads by its own.
+// Both ordered levels may be in one cluster: each member serves reads at its own.
 func TestLevelsInOneCluster(t *testing.T) {
 	g := newGroup(t, 3, false)
 	seq := g.members[2]
@@ -178,7 +175,7 @@ func TestLevelsInOneCluster(t *testing.T) {
 			}
 		}
 	}
-	// Behind its first read a connection asks nobody.
+	// After the first read of a connection, its reads are local.
 	rounds := seq.core.counts.rounds.Load()
 	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
 	for range 10 {
@@ -219,7 +216,7 @@ func TestSimARequestProvesOnlyAQuorumOfTwo(t *testing.T) {
 
 	leader, follower = newSim(t, 1, broken{}).roles(t)
 	term := leader.core.st.term
-	for _, of := range []uint64{0, term - 1, term, term + 1} { // 0: a release that does not tell
+	for _, of := range []uint64{0, term - 1, term, term + 1} { // 0: a release that sends no term
 		m := &message{Message: pb.Message{LogTerm: new(of)}}
 		m.address(pb.MsgReadIndex, follower.id, leader.id)
 		if got := leader.core.shortRound(m); got != (of == term) {

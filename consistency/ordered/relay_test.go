@@ -10,10 +10,10 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// A network that fails between two members only, in one direction or both, keeps neither
-// of them from serving: a third one relays. What is asked while nobody has noticed yet is
-// answered as well, and the way back is as quiet.
-func TestSimACutBetweenTwoMembers(t *testing.T) {
+// If only the link between two members fails, in one direction or both, both keep serving: a third
+// one relays. Requests sent before the failure is detected succeed too, and the switch back causes
+// no errors either.
+func TestSimPartitionBetweenTwoMembers(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		for way, name := range []string{"both ways", "to the leader", "from the leader"} {
 			t.Run(fmt.Sprintf("%d controllers, %s", size, name), func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestANewcomerThatCannotReachTheLeader(t *testing.T) {
 		}
 	}
 	if leader == nil {
-		t.Fatal("nobody leads")
+		t.Fatal("no leader")
 	}
 	if res := leader.do(leader.op(attune.Set, "k", "1")); res[0].Status != attune.Stored {
 		t.Fatal(res[0])

@@ -8,10 +8,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Without a quorum there is nobody to send a write to, and nobody to ask for a read
-// index, for as long as it takes. What is answered meanwhile must not be kept until
-// there is again.
-func TestSimWithoutAQuorumNothingThatIsAnsweredIsKept(t *testing.T) {
+// Without a quorum, writes and read index requests cannot be sent, for an unlimited time. Requests
+// that complete meanwhile must not stay queued until the quorum returns.
+func TestSimCompletedRequestsAreReleasedWithoutAQuorum(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	n := s.nodes[0]
@@ -34,8 +33,8 @@ func TestSimWithoutAQuorumNothingThatIsAnsweredIsKept(t *testing.T) {
 	}
 }
 
-// A replica that is far behind hears read indexes that it will not have applied for
-// long. Who does not wait for them any more is not kept, either.
+// A lagging replica receives read indexes that it will not reach for a long time. Reads that no
+// longer wait for them are released too.
 func TestSimReadsThatAreAnsweredDoNotWaitForTheirIndex(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -48,13 +47,13 @@ func TestSimReadsThatAreAnsweredDoNotWaitForTheirIndex(t *testing.T) {
 	}
 	s.run(s.now + 2*time.Second)
 	if len(c.reads.applied) != 0 || c.pending != 0 {
-		t.Errorf("%d rounds are waited for by nobody, %d are not answered", len(c.reads.applied), c.pending)
+		t.Errorf("%d rounds are kept without waiters, %d requests are pending", len(c.reads.applied), c.pending)
 	}
 }
 
-// A controller whose disk is full takes what makes room, and nothing else; one that has
-// too much to do takes nothing.
-func TestWhatIsRefusedAtTheDoor(t *testing.T) {
+// With a full disk a controller accepts only commands that free space; an overloaded one accepts
+// none.
+func TestAdmissionControl(t *testing.T) {
 	full := errors.New("3 bytes left")
 	ops := func(verbs ...attune.Verb) (ops []attune.Op) {
 		for _, v := range verbs {
@@ -82,7 +81,7 @@ func TestWhatIsRefusedAtTheDoor(t *testing.T) {
 		r := &request{call: call, ops: c.ops, res: call.Res}
 		core.admit(r)
 		if !errors.Is(call.Err, c.want) || r.done != (c.want != nil) || len(core.writes) == 1 != (c.want == nil) {
-			t.Errorf("%v, full %v, %d pending: %v, %d are taken", c.ops, c.full, c.pending, call.Err, len(core.writes))
+			t.Errorf("%v, full %v, %d pending: %v, %d accepted", c.ops, c.full, c.pending, call.Err, len(core.writes))
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// keep does what controllers do for a shard: they learn, each in its own time, who should hold it; and a
-// replica that was given up leaves once its successors serve.
+// keep simulates the placement of a shard: each controller receives the set of holders after its
+// own delay, and a replaced replica leaves once its successors serve.
 func (s *sim) keep() {
 	s.after(100*time.Millisecond, s.keep)
 	if !s.stopped && s.whole() && s.nodes[0].core.st.formed && s.clients > 0 && s.rng.IntN(10) == 0 {

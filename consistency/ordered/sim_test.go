@@ -21,21 +21,21 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// The whole engine but its goroutines, on a network, clocks and disks made of
-// paper. Everything that happens follows from the seed.
+// The simulation runs the whole engine, except its goroutines, with a fake network, clocks and
+// disks. The seed determines the run.
 
 const (
 	simNodes    = 3
 	simClients  = 5
 	simKeys     = 3
-	simDuration = 20 * time.Second // of its own time
+	simDuration = 20 * time.Second // of simulated time
 	opTimeout   = time.Second
 )
 
-// broken is what a simulation does wrong on purpose.
+// broken selects defects that are injected on purpose.
 type broken struct {
 	staleReads   bool // reads pass no barrier
-	reuseID      bool // a member that lost its memory comes back under its old id
+	reuseID      bool // a member that lost its data restarts with its old id
 	retryUnknown bool // an op whose outcome is unknown is sent again
 }
 
@@ -86,7 +86,7 @@ func (h *eventHeap) Pop() any {
 	return e
 }
 
-// after has fn happen d from now.
+// after schedules fn to run in d.
 func (s *sim) after(d time.Duration, fn func()) {
 	s.seq++
 	heap.Push(&s.events, event{s.now + d, s.seq, fn})
@@ -119,8 +119,7 @@ func newSimOf(t testing.TB, seed uint64, size int, b broken) *sim {
 
 // Faults.
 
-// whole reports whether every node is up, complete and a voter: then one may
-// lose its memory, and not otherwise.
+// whole reports whether every node is up, complete and a voter: only then may one lose its data.
 func (s *sim) whole() bool {
 	if s.leaver != nil {
 		return false
@@ -136,7 +135,7 @@ func (s *sim) whole() bool {
 	return true
 }
 
-// fault does one, and has it end some time later.
+// fault injects a fault and schedules its end.
 func (s *sim) fault() {
 	if s.stopped {
 		return
@@ -186,14 +185,14 @@ func (s *sim) fault() {
 		if n.core != nil && n.core.soft.Lead == n.id {
 			n.core.handOver()
 		}
-	case 7: // its store takes nothing
+	case 7: // its backend rejects writes
 		n.full = true
 		s.after(lasts, func() { n.full = false })
 	}
 	s.after(time.Duration(200+s.rng.IntN(1500))*time.Millisecond, s.fault)
 }
 
-// simulate runs one seed, and returns what is wrong.
+// simulate runs one seed, and returns the violation, if any.
 func simulate(t testing.TB, seed uint64, b broken) error { return newSim(t, seed, b).judge(t, seed) }
 
 func (s *sim) judge(t testing.TB, seed uint64) error {
@@ -216,7 +215,7 @@ func (s *sim) judge(t testing.TB, seed uint64) error {
 	for _, n := range s.nodes {
 		n.full = false
 	}
-	// A leader that heard nobody steps down when it next counts who has answered.
+	// A leader that received no responses steps down at its next quorum check.
 	s.run(s.now + electionTicks*tickEvery)
 	for end := s.now + 60*time.Second; !s.whole() || !s.equal() || !s.led(); {
 		if s.now > end {
@@ -232,7 +231,7 @@ func (s *sim) judge(t testing.TB, seed uint64) error {
 		n.do(simInput{verb: attune.Set, key: "healed", value: "1"}, func(out simOutput) { got = &out })
 		s.run(s.now + 2*time.Second)
 		if got == nil || got.status != attune.Stored {
-			return fmt.Errorf("%s: a write after healing came to %+v: %s", n.name(), got, s.describe())
+			return fmt.Errorf("%s: a write after healing returned %+v: %s", n.name(), got, s.describe())
 		}
 		for call := range n.calls {
 			return fmt.Errorf("%s: a call was never answered: %+v", n.name(), call)
@@ -261,7 +260,7 @@ func (c *core) unanswered() (n int) {
 	return n
 }
 
-// led reports whether all follow one leader, who decides.
+// led reports whether all nodes follow one leader that is ready to decide writes.
 func (s *sim) led() bool {
 	leader := s.nodes[0].core.soft.Lead
 	for _, n := range s.nodes {
@@ -272,8 +271,7 @@ func (s *sim) led() bool {
 	return leader != 0
 }
 
-// story tells the end of the shortest beginning of a key's history that is not
-// linearizable.
+// story formats the end of the shortest prefix of a key's history that is not linearizable.
 func (s *sim) story() string {
 	for _, part := range simModel.Partition(s.history) {
 		if porcupine.CheckOperationsTimeout(simModel, part, 20*time.Second) != porcupine.Illegal {
@@ -283,7 +281,7 @@ func (s *sim) story() string {
 		n := sort.Search(len(part), func(n int) bool {
 			begun := slices.Clone(part[:n+1])
 			for _, op := range part[n+1:] {
-				if op.Call < part[n].Return { // under way then
+				if op.Call < part[n].Return { // in flight at that time
 					out := op.Output.(simOutput)
 					out.unknown = true
 					op.Output, op.Return = out, math.MaxInt64
@@ -302,7 +300,7 @@ func (s *sim) story() string {
 		}
 		return text
 	}
-	return " and yet it is, key by key"
+	return " but the history of each key is"
 }
 
 // equal reports whether all replicas are the same.
@@ -363,7 +361,7 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// The simulation finds what is wrong if something is.
+// The simulation detects injected defects.
 func TestSimulationFindsWhatIsBroken(t *testing.T) {
 	for name, b := range map[string]broken{
 		"a read without a barrier":                           {staleReads: true},
@@ -378,7 +376,7 @@ func TestSimulationFindsWhatIsBroken(t *testing.T) {
 					return
 				}
 			}
-			t.Error("not found")
+			t.Error("the defect was not detected")
 		})
 	}
 }
@@ -393,7 +391,7 @@ func mayPanic(fn func() error) (err error) {
 	return fn()
 }
 
-// roles has a new cluster run until it is whole, and returns who leads, and another one.
+// roles runs a new cluster until all members are complete, and returns the leader and a follower.
 func (s *sim) roles(t *testing.T) (leader, other *simNode) {
 	t.Helper()
 	s.run(10 * time.Second)

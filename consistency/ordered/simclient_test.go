@@ -26,7 +26,7 @@ type simInput struct {
 
 type simOutput struct {
 	unknown bool
-	refused bool // nothing was done, says the error
+	refused bool // the error means "not executed"
 	status  attune.Status
 	value   string
 	number  uint64
@@ -73,7 +73,7 @@ func (s *sim) client(id int) {
 	record := func(out simOutput) {
 		end := int64(s.now)
 		if out.refused {
-			return // and so the history must do without it
+			return // so it is omitted from the history
 		}
 		if out.unknown {
 			if in.read {
@@ -101,7 +101,7 @@ func (s *sim) client(id int) {
 	})
 }
 
-// do has the node carry out an op.
+// do executes an op on the node.
 func (n *simNode) do(in simInput, then func(simOutput)) {
 	s := n.s
 	key := attune.Key{Text: []byte(in.key)}
@@ -161,7 +161,7 @@ func (n *simNode) do(in simInput, then func(simOutput)) {
 	n.wake(time.Duration(s.rng.IntN(50)) * time.Microsecond)
 }
 
-// refuses reports whether an error tells a client that nothing was done.
+// refuses reports whether an error means "not executed".
 func refuses(err error) bool {
 	return slices.ContainsFunc([]error{errNoQuorum, errBusy, errFull, errNoValue, errLate, errFetching, errNotReady, repair.ErrBehind},
 		func(no error) bool { return errors.Is(err, no) })

@@ -23,9 +23,9 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// simNode is a controller, and what it has on disk.
+// simNode is a controller and its disk.
 type simNode struct {
-	busy    map[uint64]time.Duration // until when the connection of appends to a peer is
+	busy    map[uint64]time.Duration // by peer: when its connection for appends is idle again
 	s       *sim
 	slot    int
 	id      uint64
@@ -35,9 +35,9 @@ type simNode struct {
 	rep     *replica.Replica
 	life    int // counts restarts
 	paused  bool
-	choked  bool // writes here wait for its store
-	full    bool // its store takes nothing
-	starved bool // nobody gives it values
+	choked  bool // backpressure: local writes wait for its backend
+	full    bool // its backend rejects writes
+	starved bool // it receives no values from peers
 	in      inbox
 	turning bool
 	calls   map[*attune.Call]func(err error) // of clients, not answered
@@ -55,7 +55,7 @@ type simState struct {
 
 func (n *simNode) name() string { return "n" + strconv.Itoa(n.slot+1) }
 
-// boot starts a new member without memory.
+// boot starts a new member without data.
 func (n *simNode) boot(found bool) {
 	s := n.s
 	if n.id == 0 || !s.broken.reuseID {
@@ -82,7 +82,7 @@ func (n *simNode) boot(found bool) {
 	}
 }
 
-// open makes a core of what is on disk.
+// open creates a core from the data on disk.
 func (n *simNode) open() {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
@@ -134,7 +134,7 @@ func (n *simNode) turn() {
 	n.in = inbox{}
 	n.core.turn(n.s.now, &in)
 	if n.core.memb.removed && !n.core.memb.leaving {
-		// Another incarnation of it took its place, or so it must be.
+		// Another instance of this member must have replaced it.
 		n.crash(true)
 		n.boot(false)
 		return
@@ -153,7 +153,7 @@ func (n *simNode) post(fn func()) {
 	n.wake(time.Duration(n.s.rng.IntN(200)) * time.Microsecond)
 }
 
-// join asks whoever leads, again and again, until the node is a member.
+// join sends join requests to the current leader until the node is a member.
 func (n *simNode) join() {
 	life := n.life
 	n.s.after(300*time.Millisecond, func() {
@@ -169,7 +169,7 @@ func (n *simNode) join() {
 	})
 }
 
-// crash ends the process. With forget it lost its memory, and its disk.
+// crash kills the process. With forget, its data on disk is lost too.
 func (n *simNode) crash(forget bool) {
 	n.life++
 	n.core, n.paused = nil, false
@@ -182,7 +182,7 @@ func (n *simNode) crash(forget bool) {
 		n.disk = nil
 	}
 	id := n.id
-	for _, o := range n.s.nodes { // whoever was connected sees the end of it
+	for _, o := range n.s.nodes { // connected peers see the connection close
 		if o != n && o.core != nil && !n.s.cut[[2]int{o.slot, n.slot}] {
 			for _, class := range []cluster.Class{cluster.Control, cluster.Log, cluster.Calls} {
 				o.post(func() { o.core.peerDown(id, class) })
@@ -201,8 +201,7 @@ func sortedCalls(calls map[*attune.Call]func(error)) []*attune.Call {
 	return all
 }
 
-// remembers reports whether it could come back: whether its log goes on where its
-// state ends.
+// remembers reports whether the node can restart from disk: its log continues where its state ends.
 func (n *simNode) remembers() bool {
 	if n.disk == nil {
 		return false
@@ -211,7 +210,7 @@ func (n *simNode) remembers() bool {
 	return n.disk.meta.GetIndex()+1 >= first
 }
 
-// restart brings it back with what is on disk.
+// restart restarts the node from its disk.
 func (n *simNode) restart() {
 	n.open()
 	c := n.core
@@ -233,7 +232,7 @@ func (n *simNode) restart() {
 	n.start()
 }
 
-// What follows is the core's env.
+// The following methods implement the core's env.
 
 func (n *simNode) find(id uint64) *simNode {
 	for _, o := range n.s.nodes {
@@ -286,8 +285,7 @@ func (n *simNode) send(to uint64, class cluster.Class, kind byte, body []byte) b
 
 func (n *simNode) congested(to uint64) bool { return n.busy[to]-n.s.now > 256<<10*n.s.perByte }
 
-// keepsWord looks whether what is about to be sent to other members of Raft promises
-// nothing that is not on disk yet.
+// keepsWord checks that outgoing Raft messages depend only on state that is already on disk.
 func (n *simNode) keepsWord(body []byte) {
 	last, _ := n.store.LastIndex()
 	hard, _, _ := n.store.InitialState()

@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// An index that was fetched while the log brought the same is as large as the
-// replica's own: it must not be kept until the next snapshot, which may never come.
-func TestSimAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
+// A fetched index that the log has made redundant is as large as the replica's own: it must not be
+// kept until the next snapshot, which may never come.
+func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	leader := s.nodes[0].core.soft.Lead
@@ -41,7 +41,7 @@ func TestSimAFetchedIndexThatRaftDoesNotTakeIsForgotten(t *testing.T) {
 
 // If a snapshot replaces one whose values are still in transit, these do not complete the replica: it
 // would become a voter with values missing.
-func TestSimValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
+func TestSimValuesOfAReplacedSnapshotAreNotCounted(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
 	c := s.nodes[1].core
@@ -51,14 +51,14 @@ func TestSimValuesOfAFormerSnapshotAreNotThoseOfThis(t *testing.T) {
 	former := c.snaps.installed
 	c.snaps.installed, c.snaps.hydrated = former+10, false
 	if c.valuesReceived(former); c.snaps.hydrated {
-		t.Error("it counts as whole")
+		t.Error("the replica counts as complete")
 	}
 	if c.valuesReceived(former + 10); !c.snaps.hydrated {
-		t.Error("it does not count as whole")
+		t.Error("the replica does not count as complete")
 	}
 }
 
-// A newcomer that has the index and not the values answers nothing, and does not vote.
+// A new member that has the index but not the values neither serves nor votes.
 func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)
@@ -81,7 +81,7 @@ func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	}
 	n.starved = false
 	if s.run(s.now + 5*time.Second); !s.whole() {
-		t.Error("it does not become one: " + s.describe())
+		t.Error("not promoted to voter: " + s.describe())
 	}
 }
 
@@ -113,12 +113,12 @@ func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 	snap.Metadata.Index = new(c.st.applied + 5)
 	c.snaps.prepared = &preparedIndex{index: c.st.applied + 5, header: snap.GetData()[8:], indexSnap: prepared}
 	if c.install(snap); !r.done || !errors.Is(call.Err, errUnknown) || len(c.writes) != 0 || len(c.lead.inflight) != 0 {
-		t.Errorf("answered %v with %v, %d are to be done", r.done, call.Err, len(c.writes))
+		t.Errorf("answered %v with %v, %d writes queued", r.done, call.Err, len(c.writes))
 	}
 }
 
-// While a follower fetches a snapshot, the log behind that is kept for it, or it would need
-// another one for ever.
+// While a follower fetches a snapshot, the log after it is retained, or the follower would need one
+// snapshot after another.
 func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
 	s := newSim(t, 1, broken{})
 	s.run(10 * time.Second)

@@ -13,31 +13,31 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// A state that could not be written is tried again; but when nobody knows what is on
-// disk, nothing may go on, also if nothing is to be saved just now.
+// A failed write of the state is retried. But if the contents of the disk are unknown, the core
+// must stop, even if no save is due.
 func TestStateThatCannotBeSaved(t *testing.T) {
 	c := &core{log: zap.NewNop()}
 	c.stateSaved(errors.New("no space left on device"))
 	if !c.snaps.wanted {
-		t.Error("it is not tried again")
+		t.Error("the save is not retried")
 	}
 	defer func() {
 		if why := fmt.Sprint(recover()); !strings.Contains(why, "must not go on") {
-			t.Error("it goes on:", why)
+			t.Error("the core did not stop:", why)
 		}
 	}()
 	c.stateSaved(fmt.Errorf("save: %w", disk.ErrUnknown))
 }
 
-// The log clock goes on by this process's own between entries. Of the entries of some
-// seconds the one that came fastest sets it; after that the next one does, or two clocks
-// that differ in pace would part.
+// Between entries the log clock advances by the local clock. Within some seconds, the entry with
+// the lowest delay sets it; after that the next entry does, or clocks of different rates would
+// drift apart.
 func TestLogClock(t *testing.T) {
 	var c logClock
 	for i, step := range []struct{ time, mono, at, want int64 }{
 		{1_000_000, 500, 500, 1_000_000},
 		{1_000_000, 500, 700, 1_000_200},
-		{1_000_100, 800, 800, 1_000_300},                                          // it came late
+		{1_000_100, 800, 800, 1_000_300},                                          // delayed
 		{1_000_400, 810, 810, 1_000_400},                                          // faster than all before
 		{1_000_400, 810 + rebase, 810 + rebase, 1_000_400 + rebase},               // not later than rebase
 		{1_000_400 + rebase - 50, 811 + rebase, 811 + rebase, 1_000_350 + rebase}, // later
@@ -49,7 +49,7 @@ func TestLogClock(t *testing.T) {
 	}
 }
 
-// far is an env whose wall clock is somewhere else.
+// far is an env whose wall clock is offset.
 type far struct {
 	env
 	at int64
@@ -57,8 +57,8 @@ type far struct {
 
 func (f far) wall() int64 { return f.at }
 
-// An exptime that is unix time is meant by the clocks of clients, from which that of the
-// log may be far: what is left of it counts. Others are seconds, and need no clock.
+// An absolute exptime refers to the clients' wall clocks, which may be far from the log clock: the
+// remaining time counts. Relative exptimes need no clock.
 func TestExptimeThatIsUnixTime(t *testing.T) {
 	const wall = 1_800_000_000_000
 	for _, ahead := range []int64{0, 3_600_000, -86_400_000, 499, -499} {
@@ -68,7 +68,7 @@ func TestExptimeThatIsUnixTime(t *testing.T) {
 			t.Errorf("log %d ms ahead: %d, want %d", ahead, got, want)
 		}
 		if got := c.exptime(wall/1000-100, now); got >= now/1000 {
-			t.Errorf("log %d ms ahead: what is over is at %d, and now is %d", ahead, got, now/1000)
+			t.Errorf("log %d ms ahead: a past exptime became %d, and now is %d", ahead, got, now/1000)
 		}
 		for _, as := range []int64{-1, 0, 1, longestTTL} {
 			if got := c.exptime(as, now); got != as {
@@ -84,8 +84,8 @@ func TestExptimeThatIsUnixTime(t *testing.T) {
 	}
 }
 
-// However many members there are, a state that was written can be read: who cannot
-// read a snapshot can never come in.
+// A state can be read back with any number of members: a controller that cannot read a snapshot can
+// never join.
 func TestStateIsReadAsItWasWritten(t *testing.T) {
 	for _, members := range []int{0, 1, 7, 5000} {
 		was := state{time: 1_800_000_000_000, version: 1 << 60, flushAt: 5, formed: true, members: make(map[uint64]string)}
@@ -100,8 +100,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 	}
 }
 
-// What a peer or a disk says is read, or refused; whatever is read is written the
-// same.
+// Input from a peer or a disk is decoded or rejected; a decoded state survives a round trip.
 func FuzzState(f *testing.F) {
 	st := state{time: 1, version: 2, flushAt: 3, formed: true, members: map[uint64]string{1: "a", 2: ""}}
 	f.Add(st.encode(nil))

@@ -72,7 +72,7 @@ func TestReplies(t *testing.T) {
 	}
 }
 
-func TestNonsenseIsNoReply(t *testing.T) {
+func TestInvalidRepliesAreRejected(t *testing.T) {
 	const key, serial = "bench:07", 9
 	for _, c := range []struct {
 		dialect string
@@ -117,7 +117,7 @@ func TestNonsenseIsNoReply(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n, a, err := d.reply([]byte(c.reply), []byte(key), c.verb, serial); err == nil {
-			t.Errorf("%s %q was taken for a reply: %d bytes, kind %d", c.dialect, c.reply, n, a.kind)
+			t.Errorf("%s %q was parsed as a reply: %d bytes, kind %d", c.dialect, c.reply, n, a.kind)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func TestDurationEndsARound(t *testing.T) {
 // A server that stalls for 200 ms delays, at a constant rate over 500 ms, two requests in five,
 // by 100 ms on average. A generator that waits for a response before it schedules the next
 // request records only one slow request per connection.
-func TestOpenLoopChargesAStallToAllWhoWait(t *testing.T) {
+func TestOpenLoopChargesAStallToAllDelayedRequests(t *testing.T) {
 	for name, d := range drivers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -276,7 +276,7 @@ func TestErrorRepliesAreCountedAndShown(t *testing.T) {
 	}
 }
 
-func TestNonsenseCostsTheConnection(t *testing.T) {
+func TestInvalidResponseClosesTheConnection(t *testing.T) {
 	for name, d := range drivers {
 		for _, bad := range []string{hangup, "VALUE other 0 1\r\nx\r\nEND\r\n", "STORED\r\n", "END\r\nEND\r\n", "nonsense\r\n"} {
 			t.Run(fmt.Sprintf("%s/%q", name, bad), func(t *testing.T) {
@@ -292,7 +292,7 @@ func TestNonsenseCostsTheConnection(t *testing.T) {
 				r := run(t, o)
 				m := r.Targets[0].Rounds[0]
 				if m.ConnectionsLost != 1 || !strings.HasPrefix(m.FirstError, "connection ") {
-					t.Errorf("%d lost, first %q; want 1 and its story", m.ConnectionsLost, m.FirstError)
+					t.Errorf("%d lost, first %q; want 1 and its reason", m.ConnectionsLost, m.FirstError)
 				}
 				if err := r.Failure(); err == nil || !strings.Contains(err.Error(), "1 connections lost; the first: connection ") {
 					t.Errorf("failure: %v", err)
@@ -319,7 +319,7 @@ func TestAllConnectionsLost(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	if !r.Measured() || r.Targets[0].Total.Ops != 50 {
-		t.Errorf("what was measured before is not in the report: %+v", r)
+		t.Errorf("the report lacks the earlier results: %+v", r)
 	}
 }
 
@@ -419,7 +419,7 @@ func TestServersThatCannotBeMeasured(t *testing.T) {
 	l.Close()
 	o := small(nobody)
 	if _, err := Run(t.Context(), o); err == nil || !strings.Contains(err.Error(), "connection refused") {
-		t.Errorf("nobody listens: %v", err)
+		t.Errorf("closed port: %v", err)
 	}
 
 	other, err := net.Listen("tcp", "127.0.0.1:0")

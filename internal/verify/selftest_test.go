@@ -35,10 +35,10 @@ func TestSelfTestFails(t *testing.T) {
 	}
 }
 
-func TestSelfTestFailsWhoIsNotRight(t *testing.T) {
+func TestSelfTestRejectsABrokenStore(t *testing.T) {
 	t.Parallel()
 	liar := broken.Defect{Level: "linearizable", Log: broken.Forgetful}
 	if c := try(t.Context(), liar, 1, 0); c.OK {
-		t.Error("a broken store passes for a right one")
+		t.Error("a broken store passed as correct")
 	}
 }

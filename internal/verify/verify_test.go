@@ -47,7 +47,7 @@ func TestViolationIsReported(t *testing.T) {
 	}
 	for _, stage := range []string{"working", "settling", "judging"} {
 		if !stages[stage] {
-			t.Errorf("nobody was told of %s", stage)
+			t.Errorf("no progress was reported for %s", stage)
 		}
 	}
 	i := slices.IndexFunc(rep.Workloads[0].Checks, func(c Check) bool { return c.Name == "fresh reads" })
@@ -79,7 +79,7 @@ func TestViolationIsReported(t *testing.T) {
 		t.Errorf("%d bars in\n%s", rects, html.String())
 	}
 	if strings.Contains(html.String(), "src=") || strings.Contains(html.String(), "href=") {
-		t.Error("the page needs something else")
+		t.Error("the page is not self-contained")
 	}
 }
 
@@ -203,7 +203,7 @@ func TestTooFewAnswers(t *testing.T) {
 
 func TestRunRefuses(t *testing.T) {
 	if _, err := Run(t.Context(), Options{}); err == nil {
-		t.Error("nobody is asked")
+		t.Error("a run without controllers was accepted")
 	}
 	o := short(t, broken.Defect{Level: "eventual"})
 	o.Workloads = []string{"typo"}
@@ -246,7 +246,7 @@ func TestKeysAreRemoved(t *testing.T) {
 		}
 		for key, out := range read {
 			if !strings.HasPrefix(key, r.prefix) {
-				t.Errorf("%s is not one's own", key)
+				t.Errorf("%s lacks the prefix of the run", key)
 			}
 			if out.Status != history.Miss {
 				t.Errorf("%s is left: %v", key, out)
@@ -285,7 +285,7 @@ func TestPlan(t *testing.T) {
 		return taken
 	}
 	if !slices.Equal(take(7, 100), take(7, 100)) || slices.Equal(take(7, 10), take(8, 10)) {
-		t.Error("a seed is not a plan")
+		t.Error("the seed does not determine the plan")
 	}
 	for turn := range slices.Chunk(take(1, 60), 6) {
 		seen := make(map[int]bool)

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# What the scripts here have in common. They source it, with their arguments,
-# once they have their settings: from then on they take LIMIT seconds at most, and what
-# they have started and made is gone when they end.
+# Shared functions of these scripts. They source it, with their arguments, once they have their
+# settings: from then on they take LIMIT seconds at most, and their processes and files are removed
+# on exit.
 
 LIMIT=${LIMIT:-1800} # seconds, for everything
 here=$(cd "$(dirname "$0")" && pwd)
@@ -13,7 +13,7 @@ servers=() # processes of the part that runs
 loader=   # the process that loads them
 dirs=()    # to remove at the end
 
-# Ends what this script started; what does not end in 5 seconds is killed.
+# Stops the processes that this script started, and kills those still running after 5 seconds.
 stop() {
 	local pid tries
 	{
@@ -28,7 +28,7 @@ stop() {
 			done
 			wait "$pid" 2>/dev/null || true
 		done
-	} 2>/dev/null # the shell would announce who was killed
+	} 2>/dev/null # the shell would report killed jobs
 	servers=() loader=
 }
 
@@ -67,7 +67,7 @@ loads() {
 	return $status
 }
 
-# Sets free to a port that nobody listens on, below those the kernel hands out.
+# Sets free to an unused port below the kernel's ephemeral range.
 used=" "
 freeport() {
 	while :; do
