@@ -39,7 +39,8 @@ func openPort(t *testing.T, c *Cluster, shard uint16, lives map[uint64]uint16) *
 	return p
 }
 
-// Each shard has handlers of its own, for frames, calls and streams, which learn which replica asks.
+// Each shard has its own handlers for frames, calls and streams, which receive the sender's replica
+// id.
 func TestPortsOfShards(t *testing.T) {
 	a, b := sharded(t)
 	type got struct {
@@ -104,7 +105,7 @@ func TestPortsOfShards(t *testing.T) {
 	}
 }
 
-// A replica that is gone, or is another one by now, receives nothing, and a call says so.
+// A removed or replaced replica receives nothing, and a call to it returns an error.
 func TestAnotherReplica(t *testing.T) {
 	a, b := sharded(t)
 	p := openPort(t, a, 1, map[uint64]uint16{1: 1, 2: 1})
@@ -135,7 +136,7 @@ func TestAnotherReplica(t *testing.T) {
 	if _, err := b.OpenPort(1, map[uint64]uint16{2: 3}); err == nil {
 		t.Error("two replicas of a shard on one controller")
 	}
-	// Close waits for handlers, and lets none begin.
+	// Close waits for running handlers, and starts no new ones.
 	answered, closed := make(chan error, 1), make(chan bool)
 	go func() { answered <- ask(ReplicaID(2, 2)) }()
 	receive(t, "a call", calls)

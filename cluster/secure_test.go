@@ -75,7 +75,7 @@ func exchange(t testing.TB, a, b *Cluster) {
 	})
 	send(t, a, b.o.ID, Control, testKind, []byte("hello"))
 	if s := receive(t, "a frame", got); s != "hello" {
-		t.Errorf("%q came", s)
+		t.Errorf("received %q", s)
 	}
 	long := strings.Repeat("0123456789", 50_000)
 	attunetest.Eventually(t, "a stream", func() bool {

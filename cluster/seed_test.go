@@ -22,7 +22,7 @@ import (
 
 // AddSeed with an address has the effect of a seed: its controller is found at once, and a
 // bootstrap that waits for a seed continues.
-func TestMeet(t *testing.T) {
+func TestAddSeed(t *testing.T) {
 	t.Parallel()
 	o := options("a", attunetest.FreeAddr(t)) // no controller there
 	o.Expect = 2
@@ -76,7 +76,7 @@ func memcached(t *testing.T) string {
 }
 
 // Whatever listens at the address, the error names it and the address to give instead.
-func TestMeetErrors(t *testing.T) {
+func TestAddSeedErrors(t *testing.T) {
 	t.Parallel()
 	page := httptest.NewServer(http.NotFoundHandler())
 	defer page.Close()
@@ -151,7 +151,7 @@ func TestWrongAddressesToJoin(t *testing.T) {
 	}
 }
 
-func TestMeetOfTwoWithOneName(t *testing.T) {
+func TestAddSeedWithADuplicateName(t *testing.T) {
 	t.Parallel()
 	a := start(t, options("a"))
 	b := start(t, options("b", a.GossipAddr()))

@@ -165,7 +165,7 @@ func (nopConn) Close() error                    { return nil }
 func (nopConn) SetReadDeadline(time.Time) error { return nil }
 
 // The sender dies during the stream, or is closed.
-func TestStreamEndsWithTheOther(t *testing.T) {
+func TestStreamEndsWhenThePeerDoes(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
 	ended := make(chan error, 2)

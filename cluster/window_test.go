@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Each call is new once, in whatever order calls come and wherever their numbers begin.
-func TestCallsAreNewOnce(t *testing.T) {
+// Duplicate calls are detected, in any order of arrival and with any initial number.
+func TestDuplicateCallsAreDetected(t *testing.T) {
 	for _, begin := range []uint64{0, 5, 1 << 40, ^uint64(0) - 1000} {
 		var cs calls
 		seen := make(map[uint64]bool)
