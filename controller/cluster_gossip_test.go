@@ -121,8 +121,8 @@ func TestGossipClusterIsShown(t *testing.T) {
 	}
 }
 
-// One controller of three is enough to read and write. Of those that left nobody is
-// waited for, and who comes, under whatever name, has everything before it serves.
+// One controller of three is enough to read and write. It does not wait for peers that have left,
+// and a controller that joins, under any name, has all items before it serves.
 func TestGossipGoesOnAndIsRejoined(t *testing.T) {
 	for _, level := range gossipLevels {
 		t.Run(level.String(), func(t *testing.T) {

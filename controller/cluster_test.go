@@ -65,8 +65,8 @@ func closeAll(nodes ...*Node) {
 	wait.Wait()
 }
 
-// Who is stopped has left, at every level, and is no reason for an alarm; but for one that
-// keeps its data and votes again when it is back: quorums need it.
+// A stopped controller counts as left, at every level, and raises no alert. A voter with a data
+// directory counts as failed instead: quorums need it.
 func TestWhoIsStoppedHasLeft(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
 		for _, kept := range []bool{false, true} {
@@ -142,7 +142,7 @@ func TestVerbsAcrossTheCluster(t *testing.T) {
 				a.ask("touch "+k+" 100\r\n", "TOUCHED\r\n")
 				d := other()
 				d.send("mg " + k + " t v\r\n")
-				// Where each goes by its own clock, that of who touched it may be ahead.
+				// At causal and eventual, the clock of the controller that executed the touch may be ahead.
 				if line := d.line(); line != "VA 1 t100" && line != "VA 1 t99" && (level < consistency.Causal || line != "VA 1 t101") {
 					t.Errorf("after a touch: %q", line)
 				}
@@ -238,7 +238,7 @@ func TestNoQuorum(t *testing.T) {
 			dir := t.TempDir()
 			nodes := startThree(t, level, func(i int, cfg *Config) {
 				cfg.OpTimeout = time.Second
-				cfg.DataDir = fmt.Sprintf("%s/%d", dir, i) // else who leaves takes its vote along
+				cfg.DataDir = fmt.Sprintf("%s/%d", dir, i) // else a stopped controller is removed from the voters
 			})
 			c := dial(t, nodes[0])
 			c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")

@@ -64,7 +64,7 @@ func TestEveryIncrementCounts(t *testing.T) {
 			last := uint64(0)
 			for _, v := range list {
 				if seen[v] || v <= last || v > clients*each {
-					t.Fatalf("client %d was told %d after %d (by somebody already: %v)", i, v, last, seen[v])
+					t.Fatalf("client %d received %d after %d (duplicate: %v)", i, v, last, seen[v])
 				}
 				seen[v], last = true, v
 			}

@@ -129,7 +129,7 @@ func TestReadPromQL(t *testing.T) {
 // ofPrometheus are the names that it adds itself.
 var ofPrometheus = []string{"up"}
 
-// check finds what an expression names and nobody exports.
+// check finds the names in an expression that are not exported.
 func (e exported) check(expr string) (wrong []string) {
 	selectors, labels := readPromQL(expr)
 	if len(selectors) == 0 {

@@ -47,7 +47,7 @@ var differences = []difference{
 	},
 	{
 		name:  "how a key was spelled",
-		why:   "memcached remembers that a key came in base64 first and shows it so to whoever reads it; attune shows it the way it was asked for",
+		why:   "memcached remembers that a key came in base64 first and shows it so to every client that reads it; attune shows it the way it was asked for",
 		match: pattern(`(?m)^m[gsdae] .* b`),
 		fix: func(m, a []byte) ([]byte, []byte) {
 			return encodedKey.ReplaceAllFunc(m, decodeKey), encodedKey.ReplaceAllFunc(a, decodeKey)
@@ -154,7 +154,7 @@ var differences = []difference{
 	},
 	{
 		name:  "unique 0",
-		why:   "memcached can be told to store a unique of 0, which nobody can compare; to attune E0 chooses nothing",
+		why:   "memcached can be told to store a unique of 0, which no client can compare; to attune E0 chooses nothing",
 		match: pattern(`(?m)^m[gsda] .* E0+[ \r\n]`),
 	},
 	{

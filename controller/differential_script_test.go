@@ -346,7 +346,7 @@ func (w *writer) binary() string {
 		}
 		return packet(quietly(0x08, 0x18), w.pick("", be32(0), be32(5000)), "", "", cas)
 	default:
-		// What libmemcached's tests try, and opcodes that nobody has.
+		// What libmemcached's tests try, and undefined opcodes.
 		return packet([]byte{0x0a, 0x0a, 0x0b, 0x0b, 0x1b, 0x25, 0x50, 0xff}[w.IntN(8)], "", "", "", cas)
 	}
 }

@@ -15,8 +15,8 @@ import (
 // full is the backend of a controller whose disk has no room, whatever it has.
 func full(dir string) string { return "pebble://" + dir + "?reserve=1PiB" }
 
-// TestAFullDiskRefusesWritesAndIsReady for reads; and says so wherever somebody looks.
-// What counts is what the backend wants to be left free, too.
+// With a full disk a controller rejects writes, stays ready for reads, and shows that in every
+// status. The free space that the backend reserves counts, too.
 func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
 		t.Run(level.String(), func(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// What has expired is not read any more, also where items expire by the clock of a log in
-// which nobody writes, whichever controller and command is asked.
+// No controller and no command returns an expired item, even where expiry follows the clock of an
+// idle log.
 func TestExpiryWhileNobodyWrites(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
 		t.Run(level.String(), func(t *testing.T) {

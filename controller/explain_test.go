@@ -101,11 +101,11 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// A get without a quorum is refused, and who does not answer is named.
+// A get without a quorum is rejected, and the peers that do not respond are named.
 func TestExplainWithoutQuorum(t *testing.T) {
 	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
 		cfg.OpTimeout = 500 * time.Millisecond
-		cfg.DataDir = t.TempDir() // else who leaves takes its vote along
+		cfg.DataDir = t.TempDir() // else a stopped controller is removed from the voters
 	})
 	closeAll(nodes[1:]...)
 	attunetest.Eventually(t, "the leader is missed", func() bool { return nodes[0].Ready() != nil })

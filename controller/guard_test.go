@@ -84,7 +84,7 @@ func TestAdminRequestsForAnother(t *testing.T) {
 	}
 }
 
-// Who changes something, or is told keys or values, must say the token; figures are for all.
+// Requests that change state or read keys or values need the token; statistics do not.
 func TestAdminToken(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	write := func(text string) {
@@ -135,7 +135,7 @@ func TestAdminToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if with, without := ask("GET /snapshot", "other"), ask("GET /snapshot", ""); with != 500 || without != 500 {
-		t.Errorf("nobody knows the token, and it answers %d and %d", with, without)
+		t.Errorf("without a readable token, the statuses are %d and %d", with, without)
 	}
 	next := *n.inUse()
 	next.AdminTokenFile = ""

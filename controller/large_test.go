@@ -133,8 +133,8 @@ func TestHugeValueIsNotBufferedTwice(t *testing.T) {
 	}
 }
 
-// TestSlowReadersAreBounded: clients that ask for much and read nothing cost
-// their reply buffers and no more, and hold up nobody.
+// TestSlowReadersAreBounded: clients that ask for much and read nothing cost their reply buffers
+// and no more, and delay no other client.
 func TestSlowReadersAreBounded(t *testing.T) {
 	const slow = 20
 	eachDriver(t, func(t *testing.T, cfg Config) {
@@ -222,8 +222,8 @@ func TestIdleTimeout(t *testing.T) {
 	})
 }
 
-// TestGreedyReaderHoldsUpNobody: a client that reads as fast as it is served
-// gets its turn like everybody else.
+// TestGreedyReaderHoldsUpNobody: a client that reads as fast as it is served does not starve other
+// clients.
 func TestGreedyReaderHoldsUpNobody(t *testing.T) {
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)

@@ -21,7 +21,7 @@ type later struct {
 	fails   int            // of a hundred requests
 	delay   time.Duration  // at least
 	waiting sync.WaitGroup // requests not answered
-	changed atomic.Bool    // somebody changed what belonged to the engine
+	changed atomic.Bool    // a request was changed while the engine owned it
 }
 
 var (
@@ -110,8 +110,8 @@ func (e *later) answer(c *attune.Call, fill func(failed error)) bool {
 	return false
 }
 
-// sumOf is a hash of what a request points to: whoever changes it, or uses it
-// for something else, before the answer is found out. So does the race detector.
+// sumOf hashes the memory that a request points to, to detect a change or reuse before the
+// response, as the race detector does.
 func sumOf(c *attune.Call) uint64 {
 	var h maphash.Hash
 	h.SetSeed(laterSeed)
@@ -133,7 +133,7 @@ type held struct {
 	asked  chan *heldCall
 	health error
 	skew   int64 // of its clock, milliseconds
-	mute   bool  // Close answers nobody
+	mute   bool  // Close completes no call
 
 	mu  sync.Mutex
 	due map[*heldCall]bool // not answered; guarded by mu

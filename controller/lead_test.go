@@ -62,7 +62,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 		other = nodes[1]
 	}
 	if code, text := post(t, old, "/leader/transfer", url.Values{"to": {"nobody"}}); code != 409 || !strings.Contains(text, "no member") {
-		t.Errorf("to nobody: %d %s", code, text)
+		t.Errorf("to an unknown member: %d %s", code, text)
 	}
 	if code, text := post(t, other, "/leader/transfer", nil); code != 409 || !strings.Contains(text, old.cfg.Name+" leads: ask it (admin address "+old.cfg.Admin) {
 		t.Errorf("asked another: %d %s", code, text)
@@ -161,8 +161,8 @@ func TestLeaveForGood(t *testing.T) {
 	}
 }
 
-// A controller that has left for good is not to be started again before somebody says so, and
-// then enters the cluster as a new one does, with the directory that it had.
+// A controller that has left for good does not start until an operator allows it. It then joins as
+// a new member, with its old directory.
 func TestBackAfterLeavingForGood(t *testing.T) {
 	nodes := startThree(t, consistency.Sequential, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
 	voters := func(want int) {

@@ -52,7 +52,7 @@ func TestUnixSocket(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "s")
 		cfg.Listen = []string{"unix:" + path}
 
-		// What a killed process leaves: a socket file nobody answers on.
+		// A killed process leaves a socket file without a listener.
 		l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 		if err != nil {
 			t.Fatal(err)
@@ -245,7 +245,7 @@ func TestDrainAnswersOrRefuses(t *testing.T) {
 				}
 			})
 		}
-		// A connection that nobody has accepted yet is reset, as any server does.
+		// A connection that is not accepted yet is reset, as any server does.
 		attunetest.Eventually(t, "they count", func() bool { return done.Load() > 100 && begun.Load() == many })
 		if err := n.Close(context.Background()); err != nil {
 			t.Error(err)

@@ -292,7 +292,7 @@ func TestLoginsAreIntroduced(t *testing.T) {
 	})
 }
 
-// After a failed login the next one of that user has to wait, and nobody else.
+// A failed login delays the next one of that user only.
 func TestFailedLoginsWait(t *testing.T) {
 	cfg := testConfig()
 	cfg.AuthFile = authFile(t, "a:x", "b:x")

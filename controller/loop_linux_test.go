@@ -19,7 +19,7 @@ func parkedAlone(t *testing.T) (*loop, *loopConn) {
 	l.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	l.wakefd, err2 = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	low, err3 := unix.Eventfd(0, unix.EFD_CLOEXEC)
-	// The kernel hands out the lowest number: a high one nobody gets when it is free again.
+	// The kernel assigns the lowest free number, so a high one is not reused.
 	fd, err4 := unix.FcntlInt(uintptr(low), unix.F_DUPFD_CLOEXEC, 512)
 	if err := errors.Join(err, err2, err3, err4, unix.Close(low)); err != nil {
 		t.Fatal(err)
@@ -35,12 +35,12 @@ func parkedAlone(t *testing.T) (*loop, *loopConn) {
 	return l, lc
 }
 
-// TestLateAnswerFindsNobodyElse: the engine answers a connection that the end of a
-// drain has closed, and whose descriptor is somebody else's by now.
+// TestLateAnswerFindsNobodyElse: the engine answers a connection that the end of a drain has
+// closed, and whose descriptor has been reused.
 func TestLateAnswerFindsNobodyElse(t *testing.T) {
 	l, lc := parkedAlone(t)
 	l.close(lc)
-	if err := unix.Dup3(l.wakefd, lc.fd, unix.O_CLOEXEC); err != nil { // somebody else
+	if err := unix.Dup3(l.wakefd, lc.fd, unix.O_CLOEXEC); err != nil { // the descriptor is reused
 		t.Fatal(err)
 	}
 	l.answered(lc)

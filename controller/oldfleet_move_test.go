@@ -111,7 +111,7 @@ func (c *client) item(key string) (it oldItem) {
 
 // moved is what a move under load has shown.
 type moved struct {
-	reads, hits atomic.Int64 // of keys that nobody deletes
+	reads, hits atomic.Int64 // of keys that are never deleted
 	mu          sync.Mutex
 	faults      []string
 }
@@ -126,11 +126,11 @@ func (m *moved) fault(format string, args ...any) {
 // that grows with each write to its key, from 0 for what the old fleet had, and each key has
 // one writer. So a client knows what it must not see:
 //
-//   - who has written finds what it wrote, and nothing after it has deleted,
+//   - a client reads its own writes, and a miss after its own delete,
 //   - at one controller, the number of a key never goes back, and
 //   - in the end all controllers have what was written last.
 //
-// If strict, whoever reads finds what was acknowledged before, or later.
+// If strict, every read returns the last acknowledged write or a later one.
 func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 	m := new(moved)
 	var clients sync.WaitGroup

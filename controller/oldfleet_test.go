@@ -121,8 +121,8 @@ func TestOldValueLosesRaces(t *testing.T) {
 	}
 }
 
-// TestOldServerThatHangs: it holds up nobody for long, and once a key was written that it
-// could not be told of, no controller believes it any more, though it comes back.
+// An old server that hangs delays no client for long. Once it has missed a write, no controller
+// reads from it again, even after it recovers.
 func TestOldServerThatHangs(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestOldServerThatHangs(t *testing.T) {
 			}
 			attunetest.Eventually(t, "the other server is used", func() bool { return string(other.get(kept[0])) == "old" })
 
-			// The item that says so is flushed, and comes back for who starts later.
+			// The item that records this is flushed, and is written again for controllers that start later.
 			c.ask("flush_all\r\n", "OK\r\n")
 			mark := nodes[1].old.ended[nodes[1].old.fleet.Servers[0]]
 			attunetest.Eventually(t, "it is still given up", func() bool { return nodes[1].old.marked(mark) })

@@ -203,13 +203,13 @@ func TestCloseEndsWithoutTheEngine(t *testing.T) {
 			writer.end()
 			for _, h := range held {
 				if h.c.Ctx.Err() == nil {
-					t.Errorf("%s: nobody said that nobody waits", h.kind)
+					t.Errorf("%s: the call was not canceled", h.kind)
 				}
 				if len(h.c.Ops) == 1 && string(h.c.Ops[0].Key.Text) != "k" {
 					t.Errorf("what the engine still has was changed: %+v", h.c.Ops)
 				}
 				if mute {
-					h.c.Done() // long after: nobody is there
+					h.c.Done() // after its connection has closed
 				}
 			}
 			reader.Close()

@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// TestAControllerAloneKeepsWhatIsWhole of a data directory that somebody damaged: all that
-// is before the damage is served, the damaged files stay, and what is behind it can be
-// saved from them. Of a damaged state all is served that is not in the damaged part.
+// With a damaged data directory, a controller alone serves all writes before the damage. It keeps
+// the damaged files, from which later writes can be saved. Of a damaged state it serves the intact
+// parts.
 func TestAControllerAloneKeepsWhatIsWhole(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		for _, backend := range []string{"embedded", "pebble"} {

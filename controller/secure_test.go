@@ -50,8 +50,8 @@ func issued(t *testing.T) (names tlsfiles.Names, client *tls.Config) {
 	return names, client
 }
 
-// TestAdminTLS asks an admin address in each mode: without TLS, with it, and with a
-// certificate, while somebody holds half a handshake open.
+// TestAdminTLS asks an admin address in each mode: without TLS, with it, and with a certificate,
+// while another client holds half a handshake open.
 func TestAdminTLS(t *testing.T) {
 	names, known := issued(t)
 	unknown := known.Clone()

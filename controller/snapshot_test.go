@@ -108,9 +108,9 @@ func TestSnapshotHasEverything(t *testing.T) {
 	}
 }
 
-// One client writes the keys in turn, each time a greater number. At a moment of the
-// cluster those behind the last one written have the number before; and what was
-// acknowledged before the save began is in it, whoever saves.
+// One client writes the keys in turn, each time a greater number. At a moment of the cluster those
+// behind the last one written have the number before; and what was acknowledged before the save
+// began is in it, whichever controller saves.
 func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 	const keys = 60
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
@@ -172,7 +172,8 @@ func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 	}
 }
 
-// One at a time; a client that hangs up, or never reads, holds up nobody for good.
+// One snapshot runs at a time; a client that disconnects, or never reads, does not block the next
+// one for ever.
 func TestSnapshotsInEachOthersWay(t *testing.T) {
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"

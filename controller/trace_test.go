@@ -46,10 +46,10 @@ func wantSteps(t *testing.T, steps string, want ...string) {
 	}
 }
 
-// roles returns who leads, and one that follows.
+// roles returns the leader and a follower.
 func roles(t *testing.T, nodes []*Node) (leader, follower *Node) {
 	t.Helper()
-	attunetest.Eventually(t, "all know who leads", func() bool {
+	attunetest.Eventually(t, "all controllers know the leader", func() bool {
 		leader, follower = nil, nil
 		for _, n := range nodes {
 			if g, _ := n.group(); g.Status().Role == "leader" {

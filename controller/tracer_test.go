@@ -170,7 +170,7 @@ func nested(t *testing.T, spans []*otelSpan) {
 		switch {
 		case s.ParentSpanID == "":
 		case p == nil:
-			t.Errorf("%s of %s has a parent that nobody told of", s.Name, s.node)
+			t.Errorf("%s of %s has a parent that was not exported", s.Name, s.node)
 		case s.node != p.node && s.start() >= p.start() && s.start() <= p.end():
 			// It sends its answer before it ends.
 		case s.start() < p.start() || s.end() > p.end():

@@ -74,7 +74,7 @@ func TestWatch(t *testing.T) {
 				}
 				// A touch and an append are decided by their key's home, where there is one.
 				if leader != "" && ev.By != leader || leader == "" && ev.By == "" || leader == "" && ev.Verb == "delete" && ev.By != "n1" {
-					t.Errorf("%+v was decided by somebody else", ev)
+					t.Errorf("%+v was decided by another controller", ev)
 				}
 			}
 			if ev := other(); ev.Key != "page" || time.Since(time.UnixMilli(ev.Time)).Abs() > time.Minute {
@@ -84,7 +84,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// Who does not read holds nobody up, and is told what it missed.
+// A watcher that does not read blocks no client, and is notified of dropped events.
 func TestWatchOfWhoDoesNotRead(t *testing.T) {
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"

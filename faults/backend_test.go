@@ -24,8 +24,8 @@ func oneBackend(t *testing.T, level string, lose func(m *attunetest.Memcached)) 
 		workload:       history.Mixed,
 		keeps:          100,
 		faults: func(s *stage) {
-			// One and the same: bytes are brought back when they are read, so that by
-			// turns each of three would lose what nobody has asked for.
+			// Always the same backend: read repair restores only values that are read, so emptying all three
+			// in turn would lose the others.
 			n := s.Nodes[1]
 			for range pick(2, 12) {
 				at := s.rec.Now()
@@ -40,8 +40,8 @@ func oneBackend(t *testing.T, level string, lose func(m *attunetest.Memcached)) 
 	})
 }
 
-// All backends restart empty. What nobody has any more is removed, in order: after
-// a miss there is no hit without a write.
+// All backends restart empty. Items that no backend has are removed, in order: after a miss there
+// is no hit without a write.
 func TestRow15AllBackendsEmpty(t *testing.T) {
 	onlyLong(t)
 	allBackends(t, func(m *attunetest.Memcached) {

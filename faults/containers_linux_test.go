@@ -17,10 +17,9 @@ import (
 	"github.com/attunekv/attune/internal/testbed"
 )
 
-// TestContainers starts the cluster of docker-compose.yml and breaks it as people do
-// who run containers. Its clients know all controllers. Those that are stopped in
-// order, and memcacheds that come back empty, cost no client anything; those that
-// are killed, or cut off, at most the writes that were under way there.
+// TestContainers starts the cluster of docker-compose.yml and injects the faults of containers.
+// Its clients know all controllers. Graceful stops and memcacheds that restart empty fail no
+// command; a kill or a partition fails at most the writes in flight at that controller.
 func TestContainers(t *testing.T) {
 	beside(t)
 	images := buildImages(t)
@@ -100,7 +99,7 @@ type fleet struct {
 	*stage
 	voyage
 	project string
-	host    string // a loopback address that is nobody else's
+	host    string // a loopback address of its own
 	version string // the tag that services are started with
 	next    string // the one they are upgraded to
 	images  images
@@ -214,7 +213,7 @@ func (f *fleet) progress(when string) {
 
 func none(failure) bool { return false }
 
-// upgrade gives the controllers another image, one after the other. Nobody notices.
+// upgrade gives the controllers another image, one after the other. No command fails.
 func (f *fleet) upgrade() {
 	f.t.Helper()
 	f.version, f.next = f.next, f.version
@@ -238,8 +237,7 @@ func (f *fleet) replaceMemcached(service string) {
 	})
 }
 
-// unknown says that a command may fail: a write that was under way, and of which
-// nobody can know whether it was done.
+// unknown reports whether a command may fail: a write in flight, whose outcome is unknown.
 func unknown(x failure) bool {
 	return x.op.Kind != history.Get && x.unknown
 }
@@ -271,7 +269,7 @@ func (f *fleet) killed(service string) {
 	})
 }
 
-// paused stops a controller for a while that is longer than everybody's patience.
+// paused suspends a controller for longer than the timeouts of its peers and clients.
 func (f *fleet) paused(service string) {
 	f.t.Helper()
 	f.phase("pause of "+service, unknown, func() {

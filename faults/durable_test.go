@@ -44,7 +44,7 @@ func TestRow05AllKilledOverPebble(t *testing.T) {
 							if !s.WaitReady(s.Nodes...) {
 								return
 							}
-							s.progress("by all who came back")
+							s.progress("by the restarted controllers")
 						}
 					},
 				})
@@ -74,7 +74,7 @@ func TestRow05OneKilledOverPebble(t *testing.T) {
 					} else {
 						n.Kill()
 					}
-					s.progress("by those who are left")
+					s.progress("by the remaining controllers")
 					n.Start()
 					if !s.WaitReady(n) {
 						return

@@ -69,14 +69,14 @@ func pausedLeader(s *stage, key, level string) bool {
 			}
 		})
 	}
-	time.Sleep(50 * time.Millisecond) // they are in the sockets; nobody could tell
+	time.Sleep(50 * time.Millisecond) // until they are in the sockets, which cannot be observed
 	old.Resume()
 	wg.Wait()
 	return stored
 }
 
-// The leader's words reach nobody, or nobody's words reach the leader. It must not
-// go on for long believing that it leads, nor drive the others through terms.
+// All frames from the leader, or all frames to it, are lost. It must step down soon, and must not
+// force its peers through many terms.
 func TestRow09OneWayPartition(t *testing.T) {
 	beside(t)
 	cuts := []struct {
@@ -111,7 +111,7 @@ func TestRow09OneWayPartition(t *testing.T) {
 					if fresh == nil {
 						return
 					}
-					// One change; another may come of two who try at once.
+					// One leader change; a split vote may cause another.
 					if after := s.term(fresh); after > before+3 {
 						s.t.Errorf("the cut led from term %d to %d", before, after)
 					}

@@ -125,8 +125,8 @@ func (w *wires) must(cmd *exec.Cmd) {
 	}
 }
 
-// cut has what machine i sends to machine j go to a hardware address that nobody
-// has: it is lost, and nobody is told.
+// cut sends the packets from machine i to machine j to an unused hardware address, so they are
+// lost silently.
 func (w *wires) cut(i, j int) {
 	w.in(i, "ip", "neigh", "replace", w.addr(j), "lladdr", "02:00:00:00:00:99", "dev", "eth0", "nud", "permanent")
 }
@@ -258,7 +258,8 @@ func wiresApart(t *testing.T, level string, nodes int) {
 				}
 			}
 			both(w.cut)
-			// The clients would not do: who waits for a home beyond the cut goes elsewhere.
+			// The recorded clients cannot measure this: one that waits for an unreachable owner changes to
+			// another controller.
 			longest := time.Duration(0)
 			for end := time.Now().Add(60 * time.Second); time.Now().Before(end); pause(s.t, 100*time.Millisecond) {
 				for _, n := range s.Nodes {

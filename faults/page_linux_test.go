@@ -7,8 +7,8 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// A controller is cut off from the others, but not from who looks: the page of one of
-// these shows it as failed, its own that they are, and that it serves nobody.
+// A controller is partitioned from its peers, but not from the browser. The page of a peer shows
+// it as failed; its own page shows the peers as failed, and that it serves no clients.
 func TestPageOfAPartition(t *testing.T) {
 	beside(t)
 	if screenshots == "" {

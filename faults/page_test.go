@@ -201,8 +201,8 @@ func state(name, word string) string {
 	return fmt.Sprintf(`document.querySelector('#controllers tr[data-node="%s"]')?.dataset.state === %q`, name, word)
 }
 
-// The page shows who is there, and who is not any more; in the light, in the dark, and
-// on a phone; and the browser finds nothing wrong with it.
+// The page shows live and failed members, in the light and the dark theme and on a phone, without
+// errors in the browser.
 func TestPage(t *testing.T) {
 	beside(t)
 	b := newBrowser(t)
@@ -232,7 +232,7 @@ func TestPage(t *testing.T) {
 		c.Nodes[1].Memcached.Kill()
 		client := memcache.New(c.Nodes[1].Listen)
 		defer client.Close()
-		for i := range 10 { // a store that nobody asks is not known to be down
+		for i := range 10 { // only requests detect that a backend is down
 			_ = client.Set(&memcache.Item{Key: fmt.Sprint("lost", i), Value: []byte("v")})
 		}
 		b.shows(`[...document.querySelectorAll('#stores tbody tr')].filter((r) => r.cells[2].textContent === '✕ down').length === 1`)
@@ -255,7 +255,7 @@ func TestPage(t *testing.T) {
 		t.Errorf("on a phone the page is %v wide", wide)
 	}
 	if unnamed := b.number(`document.querySelectorAll('svg[role=img]:not([aria-label]), th:not([scope]), section:not([aria-labelledby])').length`); unnamed != 0 {
-		t.Errorf("%v parts of the page have no name for who does not see them", unnamed)
+		t.Errorf("%v parts of the page have no accessible name", unnamed)
 	}
 	if err := chromedp.Do(b.ctx, chromedp.EmulateViewport(1280, 900)); err != nil {
 		t.Fatal(err)

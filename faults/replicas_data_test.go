@@ -86,7 +86,7 @@ func keysOf(values map[string]string) (keys []string) {
 	return keys
 }
 
-// surveyOf is what some controllers hold, who must agree.
+// surveyOf returns the items of some controllers, which must agree.
 func (s *stage) surveyOf(nodes []*attunetest.Controller, keys []string) (sv history.Survey) {
 	s.t.Helper()
 	var targets []history.Target
@@ -113,9 +113,8 @@ func (s *stage) number(n *attunetest.Controller, name string) (value uint64) {
 	return value
 }
 
-// An item that expires soon takes the place of one that does not, where one
-// controller does not hear of it. It expires everywhere before that one hears
-// again: the old value is not shown by anybody who had missed it.
+// An item with a short TTL replaces one without, while one controller is partitioned. It expires
+// before the partition heals, and then no controller returns the old value.
 func TestRow22ExpiredOverMissed(t *testing.T) {
 	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
@@ -161,8 +160,8 @@ func TestRow22ExpiredOverMissed(t *testing.T) {
 	})
 }
 
-// Many connections on all controllers increment one key. Its home does it, so that
-// while nobody comes or goes none is lost.
+// Many connections on all controllers increment one key. Its owner executes the increments, so
+// none is lost while membership is stable.
 func TestRow27OneHotCounterOfReplicas(t *testing.T) {
 	onlyLong(t) // on a busy machine members lose each other; gossip has TestIncrIsExactAmongMembers
 	const key = "hot"
@@ -183,8 +182,8 @@ func TestRow27OneHotCounterOfReplicas(t *testing.T) {
 	})
 }
 
-// Frames come late, twice, and out of order, and yet while nobody comes or goes no
-// increment is lost.
+// Frames come late, twice, and out of order, and yet while membership is stable no increment is
+// lost.
 func TestRow27CounterInASlowNetwork(t *testing.T) {
 	beside(t)
 	const key = "slow"
@@ -235,8 +234,8 @@ func TestRow14OneReplicasBackendEmpty(t *testing.T) {
 	})
 }
 
-// All backends restart empty. What nobody has any more is a miss for all, and
-// stays one until it is written again.
+// All backends restart empty. An item that no backend has is a miss at all controllers, and stays
+// one until it is written again.
 func TestRow15AllReplicasBackendsEmpty(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {

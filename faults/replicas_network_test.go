@@ -79,7 +79,7 @@ func TestRow08ApartForMoreThanIsKept(t *testing.T) {
 			}
 		}
 		if reconciles == 0 {
-			t.Error("nobody had to find out what was different: the row does not test what it should")
+			t.Error("no controller had to reconcile: the row does not test what it should")
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// A controller without a disk is killed, and comes back empty, as somebody new. It
-// answers when it initial sync complete.
+// A controller without a disk is killed, and restarts empty with a new id. It serves once its
+// initial sync is complete.
 func TestRow02ReplicaKilled(t *testing.T) {
 	beside(t)
 	eachReplicaToo(t, func(t *testing.T, level string) {
@@ -133,7 +133,7 @@ func TestRow05AllDurableReplicasKilled(t *testing.T) {
 							if !s.WaitReady(s.Nodes...) {
 								return
 							}
-							s.progress("by all who came back")
+							s.progress("by the restarted controllers")
 						}
 					},
 				})
@@ -142,7 +142,7 @@ func TestRow05AllDurableReplicasKilled(t *testing.T) {
 	})
 }
 
-// One with a journal is killed while the others go on, and comes back as who it was.
+// A controller with a journal is killed while its peers continue, and restarts with the same id.
 func TestRow05OneDurableReplicaKilled(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
@@ -208,7 +208,7 @@ func TestRow12HomesKilled(t *testing.T) {
 				for i := range pick(3, 15) {
 					n := s.Nodes[i%len(s.Nodes)]
 					s.lose(n)
-					s.progress("by those who are left")
+					s.progress("by the remaining controllers")
 					n.Start()
 					if !s.WaitReady(n) {
 						return

@@ -59,7 +59,7 @@ func (s *stage) agree(keys []string) (sv history.Survey) {
 	}
 	sv, err := s.settle(ready, keys, settling)
 	if err != nil {
-		s.describe() // who waits for what
+		s.describe() // what each controller waits for
 		sv, err = s.settle(ready, keys, attunetest.Patience)
 	}
 	took := time.Since(began).Round(time.Millisecond)
@@ -81,7 +81,7 @@ func (s *stage) settle(targets []history.Target, keys []string, patience time.Du
 	return s.recorder().Settle(ctx, targets, keys)
 }
 
-// recorder is the one of the run, or one that nobody else has.
+// recorder returns the recorder of the run, or a new one.
 func (s *stage) recorder() *history.Recorder {
 	if s.rec == nil {
 		s.rec = &history.Recorder{}
@@ -98,8 +98,8 @@ func (s *stage) describe() {
 	}
 }
 
-// answering checks that from one moment to another no controller let its clients
-// wait for longer than most, with commands that it needs nobody else for.
+// answering checks that from one moment to another no controller let its clients wait for longer
+// than most, with commands that need no peer.
 func (s *stage) answering(h history.History, from, to int64, most time.Duration) {
 	s.t.Helper()
 	for _, n := range s.Nodes {
@@ -113,12 +113,11 @@ func (s *stage) answering(h history.History, from, to int64, most time.Duration)
 	}
 }
 
-// acquainted is how long controllers may take, after all are ready, to know that of
-// each other: from then on they agree on who decides what.
+// acquainted is how long controllers may take, after all are ready, to know that of each other:
+// from then on they agree on the owners of keys.
 const acquainted = time.Second * slack
 
-// busy is how long a controller may take for what it needs nobody else for, on a
-// machine that has much else to do.
+// busy is how long a command that needs no peer may take on a busy machine.
 const busy = 2 * time.Second * slack
 
 // spread waits until n has values.

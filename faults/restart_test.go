@@ -11,9 +11,8 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// A follower without a disk is killed and comes back, empty, as somebody new. It
-// takes part again when it has everything: then the other follower is killed, and
-// the majority needs it.
+// A follower without a disk is killed and comes back, empty, with a new id. It takes part again
+// when it has everything: then the other follower is killed, and the majority needs it.
 func TestRow02VolatileFollowerKilled(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
@@ -33,7 +32,7 @@ func TestRow02VolatileFollowerKilled(t *testing.T) {
 					}
 				}
 				followers[0].Kill()
-				s.progress("by a majority that needs who came back")
+				s.progress("by a majority that needs the restarted follower")
 				followers[0].Start()
 				s.WaitReady(followers...)
 			},
@@ -41,9 +40,8 @@ func TestRow02VolatileFollowerKilled(t *testing.T) {
 	}, linearizable, sequential)
 }
 
-// Two of three that had everything only in memory are gone. Nobody can know what
-// was acknowledged, so nobody may act as if: not the survivor alone, and not the
-// two with each other.
+// Two of three controllers without disks are lost, and acknowledged writes may be lost with them.
+// So neither the survivor alone nor the two restarted ones together may serve.
 func TestRow03VolatileMajorityLost(t *testing.T) {
 	onlyLong(t)
 	levels(t, func(t *testing.T, level string) {
@@ -113,8 +111,8 @@ func (s *stage) restartAll() {
 	s.WaitReady(s.Nodes...)
 }
 
-// All are killed, and have their logs: they are who they were, and everything that
-// was acknowledged is there.
+// All controllers are killed and restart from their logs, with the same ids and all acknowledged
+// writes.
 func TestRow05AllDurableKilled(t *testing.T) {
 	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
 	for _, memcached := range []bool{false, true}[:pick(1, 2)] {
@@ -125,7 +123,7 @@ func TestRow05AllDurableKilled(t *testing.T) {
 				faults: func(s *stage) {
 					for range pick(1, 5) {
 						s.restartAll()
-						s.progress("by all who came back")
+						s.progress("by the restarted controllers")
 					}
 				},
 			})

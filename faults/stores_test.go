@@ -40,9 +40,8 @@ func (s *stage) failed(h history.History, from, to int64) {
 	}
 }
 
-// TestStoresReplacedOneAfterTheOther: each memcached dies under load, is missed by
-// nobody, comes back empty, and is filled before the next one dies. What nobody read
-// in all that time is there at the end.
+// Each memcached is killed under load, unnoticed by clients, restarts empty, and is backfilled
+// before the next one is killed. Items that were never read meanwhile are there at the end.
 func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
@@ -93,8 +92,8 @@ func TestRow16StoreHangs(t *testing.T) {
 	}, sequential)
 }
 
-// TestRow17And19StoreWithOtherBytes: a memcached restored from an old image, and one
-// that somebody else writes to. Neither is ever believed, and both are mended.
+// One memcached is restored from an old image, and another program writes to one. The wrong values
+// are never returned, and are repaired.
 func TestRow17And19StoreWithOtherBytes(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
@@ -128,7 +127,7 @@ func TestRow17And19StoreWithOtherBytes(t *testing.T) {
 				if bytes.Equal(raw, record(t, n.Memcached, key)) {
 					t.Fatal("nothing was appended")
 				}
-			case 2: // bytes of somebody else
+			case 2: // bytes of another program
 				store(t, n.Memcached, "set", key, []byte("foreign"))
 			case 3: // the old bytes under a stamp cut short
 				store(t, n.Memcached, "set", key, image[key][:10])

@@ -247,7 +247,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "unknown level", args: []string{"--consistency", "evental"}, want: `--consistency: unknown consistency level "evental": choose linearizable, sequential, causal or eventual`},
 		{name: "no acknowledgement", args: []string{"--write-acks", "0"}, want: `--write-acks: want 1 or more, or all, have 0`},
 		{name: "word for acknowledgements", args: []string{"--write-acks", "most"}, want: `--write-acks: want a whole number or all, have "most"`},
-		{name: "acknowledgements of nobody", args: []string{"--write-acks", "2"}, want: `--write-acks: 2 controllers are to have each change, and this one is alone: set expect or join, or leave this out`},
+		{name: "acknowledgements without peers", args: []string{"--write-acks", "2"}, want: `--write-acks: 2 controllers are to have each change, and this one is alone: set expect or join, or leave this out`},
 		{name: "no skew", args: []string{"--max-skew", "0s", "--expect", "3"}, want: `--max-skew: want 10ms to 1h, have 0s`},
 		{name: "any skew", args: []string{"--max-skew", "2h"}, want: `--max-skew: want 10ms to 1h, have 2h0m0s`},
 		{name: "short memory of the dead", file: "expect = 3\ntombstone-max-age = 1s\n", want: `FILE:2: tombstone-max-age: want at least 1m, have 1s`},

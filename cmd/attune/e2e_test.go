@@ -327,7 +327,7 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("exit %d:\n%s", code, p.logged())
 	}
 	if out, errs, code := run(t, "", "ready"); code != 1 || !strings.Contains(errs, p.admin) {
-		t.Errorf("attune ready of nobody: exit %d, %q, %q", code, out, errs)
+		t.Errorf("attune ready without a controller: exit %d, %q, %q", code, out, errs)
 	}
 }
 

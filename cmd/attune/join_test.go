@@ -157,7 +157,7 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 		t.Errorf("%d %s", code, errs)
 	}
 	if _, errs, code := run(t, "", "cli", "-s", cluster[2].addr, "leave"); code != 2 || !strings.Contains(errs, "usage: leave NAME") {
-		t.Errorf("who means quit has said leave: %d %s", code, errs)
+		t.Errorf("leave in the shell, mistaken for quit: %d %s", code, errs)
 	}
 	c := dial(t, "tcp", cluster[2].addr)
 	c.send("mn\r\nset half 0 0 4\r\nab")

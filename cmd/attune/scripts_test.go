@@ -142,7 +142,7 @@ func (p scriptPorts) closed(t *testing.T) {
 	t.Helper()
 	for port := range 4 * p.n {
 		if !closed(p.addr(port)) {
-			t.Errorf("somebody still listens on %s", p.addr(port))
+			t.Errorf("a process still listens on %s", p.addr(port))
 		}
 	}
 }
@@ -463,7 +463,7 @@ func TestStartupWithMemcached(t *testing.T) {
 	servers := []string{"127.0.0.1:11201", "127.0.0.1:11202", "127.0.0.1:11203"}
 	for _, s := range servers {
 		if !closed(s) {
-			t.Skip("somebody listens on " + s)
+			t.Skip("another process listens on " + s)
 		}
 	}
 	dir, ports := clone(t), freePorts(t, 3)
@@ -498,7 +498,7 @@ func TestStartupWithMemcached(t *testing.T) {
 	}
 	for _, s := range servers {
 		if !closed(s) {
-			t.Errorf("stop.sh left somebody listening on %s", s)
+			t.Errorf("stop.sh left a process listening on %s", s)
 		}
 	}
 

@@ -147,7 +147,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		t.Errorf("of a damaged stream: %d %q", code, errs)
 	}
 	if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", "127.0.0.1:1"); code != 2 || errs == "" {
-		t.Errorf("from nobody: %d %q", code, errs)
+		t.Errorf("without a controller: %d %q", code, errs)
 	}
 	if _, errs, code := run(t, "", "snapshot", "save", file, "--rate", "5"); code != 2 || !strings.Contains(errs, "--rate") {
 		t.Errorf("at no rate: %d %q", code, errs)

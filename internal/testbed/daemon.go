@@ -74,7 +74,7 @@ func (d *Daemon) Kill() error {
 func (d *Daemon) Start() error {
 	err := d.start()
 	for tries := 0; err != nil && tries < 20; tries++ {
-		time.Sleep(50 * time.Millisecond) // somebody's connection may have the port for a moment
+		time.Sleep(50 * time.Millisecond) // an outgoing connection may have the port for a moment
 		err = d.start()
 	}
 	return err
