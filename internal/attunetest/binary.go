@@ -10,43 +10,56 @@ import (
 	"testing"
 )
 
-// built is the program under test: built once per test process, with the race detector if that
-// has it.
-var built struct {
-	once      sync.Once
-	dir, path string
-	err       error
+// program is a build of attune, made at most once per test process.
+type program struct {
+	once sync.Once
+	dir  string
+	err  error
+}
+
+var current, released program
+
+// path returns the path of the program. The first call has create write it to a new directory.
+func (p *program) path(t testing.TB, create func(dir string) error) string {
+	t.Helper()
+	p.once.Do(func() {
+		if p.dir, p.err = os.MkdirTemp("", "attune-binary-"); p.err == nil {
+			p.err = create(p.dir)
+		}
+	})
+	if p.err != nil {
+		t.Fatal(p.err)
+	}
+	return filepath.Join(p.dir, "attune")
 }
 
 // Binary returns the path of attune: the environment variable ATTUNE_TEST_BINARY, or else a
-// build of this tree, which [RemoveBinary] removes.
+// build of this tree, with the race detector if the test has it.
 func Binary(t testing.TB) string {
 	t.Helper()
-	built.once.Do(func() { built.err = build() })
-	if built.err != nil {
-		t.Fatal(built.err)
+	if path := os.Getenv("ATTUNE_TEST_BINARY"); path != "" {
+		return path
 	}
-	return built.path
+	return current.path(t, func(dir string) error {
+		tree, err := root()
+		if err != nil {
+			return err
+		}
+		return build(tree, dir, raceDetector)
+	})
 }
 
-func build() (err error) {
-	if built.path = os.Getenv("ATTUNE_TEST_BINARY"); built.path != "" {
-		return nil
+// build compiles attune of tree into dir. To find compiled libraries in the cache, it uses the
+// flags of make build, or with the race detector those of the test (GOFLAGS).
+func build(tree, dir string, race bool) error {
+	cmd := exec.Command("go", "build", "-C", tree, "-buildvcs=false", "-ldflags=-w", "-o", filepath.Join(dir, "attune"))
+	if race {
+		cmd.Args = append(cmd.Args, "-race")
+	} else {
+		cmd.Args = append(cmd.Args, "-trimpath", "-gcflags=all=-dwarf=false")
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	}
-	dir, err := root()
-	if err != nil {
-		return err
-	}
-	if built.dir, err = os.MkdirTemp("", "attune-binary-"); err != nil {
-		return err
-	}
-	built.path = filepath.Join(built.dir, "attune")
-	args := []string{"build", "-buildvcs=false", "-o", built.path}
-	if raceDetector {
-		args = append(args, "-race")
-	}
-	cmd := exec.Command("go", append(args, "./cmd/attune")...)
-	cmd.Dir = dir
+	cmd.Args = append(cmd.Args, "./cmd/attune")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", cmd, err, out)
 	}
@@ -62,9 +75,11 @@ func root() (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(mod))), nil
 }
 
-// RemoveBinary removes the build of Binary. Call it at the end of TestMain.
+// RemoveBinary removes the builds of [Binary] and [Released]. Call it at the end of TestMain.
 func RemoveBinary() {
-	if built.dir != "" {
-		_ = os.RemoveAll(built.dir) // the system cleans its temporary directory
+	for _, dir := range []string{current.dir, released.dir} {
+		if dir != "" {
+			_ = os.RemoveAll(dir) // the system cleans its temporary directory
+		}
 	}
 }

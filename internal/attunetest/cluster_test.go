@@ -72,11 +72,6 @@ func init() {
 
 // asFake makes Binary return this program for the duration of a test.
 func asFake(t *testing.T) {
-	reset := func() {
-		built.once, built.path, built.err = sync.Once{}, "", nil
-	}
-	reset()
-	t.Cleanup(reset)
 	t.Setenv("ATTUNE_TEST_BINARY", os.Args[0])
 	t.Setenv("ATTUNETEST_LEADER", filepath.Join(t.TempDir(), "leader"))
 }

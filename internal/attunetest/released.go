@@ -3,7 +3,6 @@ package attunetest
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"testing"
 )
 
@@ -11,8 +10,8 @@ import (
 // those of this tree.
 const release = "2b70598"
 
-// Released builds attune of the newest release, from the history of the repository, and returns
-// its path. Without that history the test is skipped.
+// Released returns the path of attune of the newest release, built from the history of the
+// repository. Without that history the test is skipped.
 func Released(t testing.TB) string {
 	t.Helper()
 	tree, err := root()
@@ -22,12 +21,10 @@ func Released(t testing.TB) string {
 	if err := exec.Command("git", "-C", tree, "cat-file", "-e", release+"^{commit}").Run(); err != nil {
 		t.Skipf("the release %s is not in the local history: %v", release, err)
 	}
-	dir := t.TempDir()
-	path := filepath.Join(dir, "attune")
-	cmd := exec.Command("sh", "-c", fmt.Sprintf("git -C \"$1\" archive %s | tar -x && go build -buildvcs=false -o attune ./cmd/attune", release), "sh", tree)
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the release %s: %v\n%s", release, err, out)
-	}
-	return path
+	return released.path(t, func(dir string) error {
+		if out, err := exec.Command("sh", "-c", `git -C "$1" archive "$2" | tar -x -C "$3"`, "sh", tree, release, dir).CombinedOutput(); err != nil {
+			return fmt.Errorf("unpack the release %s: %w\n%s", release, err, out)
+		}
+		return build(dir, dir, false)
+	})
 }
