@@ -10,18 +10,28 @@ NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server chromium rpm
 VERIFY ?= --local 3 --faults all --time 60s
 
+# Each set of flags compiles all libraries again, so checks and tests use those of make build.
+FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
+STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
+# The race detector needs cgo. The tag selects the zstd of make build, not the one in C.
+RACE = GOFLAGS='$(FLAGS) -tags=pebblegozstd'
+# For code whose speed does not matter: compiles in a fifth less time.
+NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
+# For commands that only compile: a tenth less time, for more memory.
+LAZY_GC = GOGC=400
+
 .PHONY: build operator test test-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults verify screenshots release bench deps clean
 .NOTPARALLEL:
 
 build:
-	CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
+	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
-# deploy/kubernetes is a module of its own. All of its commands have the same flags, so that the
-# libraries of Kubernetes are compiled once.
-KUBERNETES = cd deploy/kubernetes && export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false' PATH="$(CURDIR)/bin/tools:$$PATH"
+# deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so
+# that the libraries of Kubernetes are compiled once.
+KUBERNETES = cd deploy/kubernetes && export $(NO_INLINING) PATH="$(CURDIR)/bin/tools:$$PATH"
 
 operator:
-	$(KUBERNETES) && go build -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
+	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
 test: told deps lint fuzz race test-kubernetes
 
@@ -30,11 +40,11 @@ told:
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
-	go vet ./...
-	GOOS=darwin go vet ./...
-	GOOS=windows go build ./...
-	$(STATICCHECK) ./...
-	cd internal/bench/peers && go vet ./...
+	$(STATIC) $(LAZY_GC) go vet ./...
+	$(NO_INLINING) $(LAZY_GC) GOOS=darwin go vet ./...
+	$(NO_INLINING) $(LAZY_GC) GOOS=windows go build ./...
+	$(STATIC) $(STATICCHECK) ./...
+	cd internal/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
 # Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
@@ -45,8 +55,8 @@ WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAll
 # The longest packages begin first, so that none of them is left at the end. make lint has vetted
 # them.
 race:
-	go test -race -vet=off -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' ./faults ./controller ./cmd/attune ./...
-	go test -vet=off -run '^Test($(WITHOUT_RACE))$$' \
+	$(RACE) go test -race -vet=off -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' ./faults ./controller ./cmd/attune ./...
+	$(STATIC) go test -vet=off -timeout 30m -run '^Test($(WITHOUT_RACE))$$' \
 		$$(grep -rlE --include='*_test.go' '^func Test($(WITHOUT_RACE))\(' . | xargs -n 1 dirname | sort -u)
 
 # Every fuzz target of the tree for FUZZTIME, two at a time. One binary per package, in which
@@ -58,7 +68,7 @@ fuzz:
 	@bin=$$(mktemp -d) && trap 'rm -rf "$$bin"' EXIT; \
 	export bin cache="$$(go env GOCACHE)/fuzz/github.com/attunekv/attune" FUZZTIME=$(FUZZTIME); \
 	targets=$$(grep -roE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort); \
-	go test -c -ldflags='-s -w' -gcflags='github.com/attunekv/attune/...=-d=libfuzzer' -o "$$bin/" $$(echo "$$targets" | cut -d ' ' -f 1 | uniq) && \
+	$(STATIC) $(LAZY_GC) go test -c -ldflags='-s -w' -gcflags='github.com/attunekv/attune/...=-dwarf=false -d=libfuzzer' -o "$$bin/" $$(echo "$$targets" | cut -d ' ' -f 1 | uniq) && \
 	echo "$$targets" | xargs -P 2 -n 2 sh -c 'cd "$$0" || exit 1; \
 		fuzz() { "$$bin/$${0##*/}.test" -test.run "^\$$" -test.fuzz "^$$1\$$" -test.fuzztime $$FUZZTIME \
 			-test.fuzzminimizetime 5x -test.parallel 1 -test.fuzzcachedir "$$cache/$$0" 2>&1; }; \
@@ -67,12 +77,12 @@ fuzz:
 
 # helm, kube-apiserver and etcd, whose program is called server.
 kubernetes-tools:
-	$(KUBERNETES) && go build -ldflags '-s -w' -o ../../bin/tools/ tool
+	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
 # Chart and operator against an API server without nodes.
 test-kubernetes: kubernetes-tools
-	GOBIN="$(CURDIR)/bin/tools" $(subst go run,go install,$(STATICCHECK))
-	$(KUBERNETES) && go vet ./... && staticcheck ./... && go test -vet=off ./...
+	$(STATIC) GOBIN="$(CURDIR)/bin/tools" $(subst go run,go install,$(STATICCHECK))
+	$(KUBERNETES) && $(LAZY_GC) go vet ./... && staticcheck ./... && go test -vet=off ./...
 
 # The files that are generated from the chart and from the definition of the resource.
 manifests: kubernetes-tools

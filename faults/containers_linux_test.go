@@ -85,7 +85,7 @@ func buildImages(t *testing.T) images {
 func attuneFiles(t *testing.T, version string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "attune")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-X main.version="+version, "-o", binary, "../cmd/attune")
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-s -w -X main.version="+version, "-o", binary, "../cmd/attune")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		attune = filepath.Join(dir, "attune")
-		build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-X main.version=v1.2.3-test", "-o", attune, ".")
+		build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-s -w -X main.version=v1.2.3-test", "-o", attune, ".")
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
