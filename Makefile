@@ -13,8 +13,9 @@ VERIFY ?= --local 3 --faults all --time 60s
 # Each set of flags compiles all libraries again, so checks and tests use those of make build.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
-# The race detector needs cgo. The tag selects the zstd of make build, not the one in C.
-RACE = GOFLAGS='$(FLAGS) -tags=pebblegozstd'
+# The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
+# the detector sleeps for a second at each exit.
+RACE = GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For commands that only compile: a tenth less time, for more memory.
@@ -48,8 +49,10 @@ lint:
 
 # Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
-# memory: they run without it. So do the last ones, too, which leave something out under it.
-NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice
+# memory, or that move hundreds of megabytes (BULK): they run without it. So do the last ones, too,
+# which leave something out under it.
+BULK = Row17DamagedFiles|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody
+NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
 # The longest packages begin first, so that none of them is left at the end. make lint has vetted

@@ -129,7 +129,7 @@ func Environment() (env []string) {
 			env = append(env, kv)
 		}
 	}
-	return append(env, "GORACE=halt_on_error=1")
+	return append(env, "GORACE=halt_on_error=1 atexit_sleep_ms=100")
 }
 
 // httpDo sends a request and returns the response, up to 1 MiB of it.
