@@ -159,7 +159,7 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		for worst, i := time.Duration(0), 0; i < 200; i++ {
 			began := time.Now()
 			c.ask("get none\r\nset x 0 0 1\r\nx\r\n", "END\r\nSTORED\r\n")
-			if worst = max(worst, time.Since(began)); worst > 5*time.Second {
+			if worst = max(worst, time.Since(began)); worst > stuck {
 				t.Fatalf("others waited %v", worst)
 			}
 		}

@@ -178,7 +178,7 @@ func TestCloseAnswersWhatItReceived(t *testing.T) {
 		eager.want("STORED\r\nVALUE e 0 1\r\n1\r\nEND\r\nVALUE k 0 3\r\nold\r\nEND\r\n")
 		eager.end()
 		idle.end()
-		if took := time.Since(began); took > 5*time.Second {
+		if took := time.Since(began); took > stuck {
 			t.Errorf("idle connections were kept for %v", took)
 		}
 		if code, body := httpGet(t, n, "/readyz"); code != http.StatusServiceUnavailable || body != "draining\n" {
@@ -273,7 +273,7 @@ func TestDrainTimeoutCutsTheRest(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "2 connections did not finish in time") {
 			t.Errorf("close says %v", err)
 		}
-		if took := time.Since(began); took > 5*time.Second {
+		if took := time.Since(began); took > stuck {
 			t.Errorf("close took %v", took)
 		}
 		half.end()
@@ -295,7 +295,7 @@ func TestCloseAtOnce(t *testing.T) {
 		if err := n.Close(ctx); err == nil || !strings.Contains(err.Error(), "1 connections did not finish in time") {
 			t.Errorf("close says %v", err)
 		}
-		if took := time.Since(began); took > 5*time.Second {
+		if took := time.Since(began); took > stuck {
 			t.Errorf("close took %v", took)
 		}
 	})

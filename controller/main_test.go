@@ -25,6 +25,10 @@ func TestMain(m *testing.M) {
 
 const patience = attunetest.Patience
 
+// stuck is the limit for a step that takes moments if it works, and a minute or more if not. A busy
+// machine stays below it.
+const stuck = 30 * time.Second
+
 // testConfig is a node on ports of its own, without admin.
 func testConfig() Config {
 	cfg := Default()

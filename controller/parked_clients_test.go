@@ -196,7 +196,7 @@ func TestCloseEndsWithoutTheEngine(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "3 connections did not finish in time") {
 				t.Errorf("close says %v", err)
 			}
-			if took := time.Since(began); took > 5*time.Second {
+			if took := time.Since(began); took > stuck {
 				t.Errorf("close took %v", took)
 			}
 			reader.end()

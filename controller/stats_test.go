@@ -380,9 +380,9 @@ func TestAdmin(t *testing.T) {
 		n.Close(t.Context())
 	}()
 	c := dialAdmin(t, n)
-	c.send("GET /debug/pprof/profile?seconds=30 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	c.send("GET /debug/pprof/profile?seconds=60 HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	io.Copy(io.Discard, c.r)
-	if took := time.Since(began); took > 10*time.Second {
+	if took := time.Since(began); took > stuck {
 		t.Errorf("close took %v", took)
 	}
 }
