@@ -187,6 +187,7 @@ func TestWriteAcks(t *testing.T) {
 
 // Clusters of two levels that find each other stay two.
 func TestLevelsAreNotMixed(t *testing.T) {
+	t.Parallel()
 	one := clusterConfig(t, consistency.Eventual)
 	n := start(t, one)
 	for _, level := range []consistency.Level{consistency.Causal, consistency.Sequential} {

@@ -272,6 +272,7 @@ func TestNoQuorum(t *testing.T) {
 // A controller that comes back to a lost quorum serves no clients, but shows how far
 // it is and can be told to go on alone.
 func TestRecoverAfterARestart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
 		cfg.DataDir, cfg.Admin = fmt.Sprintf("%s/%d", dir, i), attunetest.FreeAddr(t)

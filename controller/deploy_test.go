@@ -251,6 +251,7 @@ func readDashboard(t *testing.T) map[string]string {
 
 // What dashboard and alerts name is exported, at some level.
 func TestDeployNamesWhatIsExported(t *testing.T) {
+	t.Parallel()
 	all := make(exported)
 	dir := t.TempDir()
 	certificates, users := newPKI(t).names, authFile(t, "a:b")

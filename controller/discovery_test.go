@@ -47,6 +47,7 @@ func (c *client) discover() (version int64, servers []string) {
 // TestClientsFindTheControllers that are ready, and a larger version when these are
 // others. It is the same at all of them: clients ask now here and now there.
 func TestClientsFindTheControllers(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			var addrs []string
@@ -100,6 +101,7 @@ func TestClientsFindTheControllers(t *testing.T) {
 // TestDiscoveryByTLS: a client gets addresses that speak what it speaks, and each is answered
 // there.
 func TestDiscoveryByTLS(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	for _, goroutines := range []bool{false, true} {
 		cfg := p.config()

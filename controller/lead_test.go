@@ -96,6 +96,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 // A controller with a data-dir is no member any more after it left for good, also the
 // leader; and the last one stays.
 func TestLeaveForGood(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
@@ -164,6 +165,7 @@ func TestLeaveForGood(t *testing.T) {
 // A controller that has left for good does not start until an operator allows it. It then joins as
 // a new member, with its old directory.
 func TestBackAfterLeavingForGood(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Sequential, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
 	voters := func(want int) {
 		t.Helper()

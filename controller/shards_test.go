@@ -25,6 +25,7 @@ import (
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
 // client notices nothing of it.
 func TestAnyControllerTakesAnyKey(t *testing.T) {
+	t.Parallel()
 	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
 		t.Run(level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 8, 2 })
@@ -274,6 +275,7 @@ func TestTags(t *testing.T) {
 // TestShardsReturnFromDisk: a controller that is stopped and started again has its shards, and what was
 // written meanwhile, at every level.
 func TestShardsReturnFromDisk(t *testing.T) {
+	t.Parallel()
 	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
 		t.Run(level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) {
@@ -304,6 +306,7 @@ func TestShardsReturnFromDisk(t *testing.T) {
 
 // TestTheNumberOfShardsStays: with another one, the items on disk would not be found.
 func TestTheNumberOfShardsStays(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		was, is int
 		want    string

@@ -64,6 +64,7 @@ func saved(t testing.TB, n *Node) (map[string]snapshot.Record, *snapshot.Reader)
 
 // What one controller was told, another one saves, at every level.
 func TestSnapshotHasEverything(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })

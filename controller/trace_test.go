@@ -87,6 +87,7 @@ func TestTraceWhereALeaderDecides(t *testing.T) {
 }
 
 func TestTraceWhereEachDecides(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Causal, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
 	var steps string
 	attunetest.Eventually(t, "a write waits for its peers, which may be faster", func() bool {
