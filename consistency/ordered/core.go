@@ -88,6 +88,7 @@ type core struct {
 	now       time.Duration // of this turn, since some start; monotonic
 	nextTick  time.Duration
 	ticked    bool // in this turn
+	aligned   bool // ticks are at multiples of tickEvery, so that the heartbeats of shards share writes
 	nextSweep time.Duration
 	closing   bool
 	durable   bool         // the state is written to disk
@@ -228,7 +229,9 @@ func (c *core) turn(now time.Duration, in *inbox) {
 	if c.ticked = c.now >= c.nextTick; c.ticked {
 		// Only one tick, however late: the time for which this process was suspended is no evidence
 		// that its peers were silent.
-		c.nextTick = c.now + tickEvery
+		if c.nextTick = c.now + tickEvery; c.aligned {
+			c.nextTick = c.nextTick.Round(tickEvery)
+		}
 		c.tick()
 	}
 	for i := range in.frames {

@@ -43,7 +43,7 @@ const (
 // and the engine joins one of its groups.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{
-		o: o, log: o.Log, start: time.Now(),
+		o: o, log: o.Log, start: processStart.Add(time.Since(processStart).Truncate(tickEvery)),
 		ready: make(chan struct{}), fatal: make(chan error, 1),
 		wake: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
@@ -80,7 +80,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		return err
 	}
 	e.core = &core{
-		id: e.ident.ID, name: e.o.Name, expect: max(e.o.Expect, 1), maxItem: e.o.MaxItem, log: e.log,
+		id: e.ident.ID, name: e.o.Name, expect: max(e.o.Expect, 1), maxItem: e.o.MaxItem, log: e.log, aligned: e.o.Shard != nil,
 		store: e.store, env: e, ctx: e.ctx, durable: e.o.DataDir != "",
 		syncs: e.o.Sync == disk.Always, full: e.o.Full, logBudget: defaultLogBudget / int64(max(e.o.Shares, 1)), traceOf: e.o.Trace,
 		mayFlushPrefix: e.cluster.Cluster().MayFlushPrefix,
@@ -355,3 +355,6 @@ func (e *Engine) serve() {
 	})
 	e.cluster.HandleStream(streamRelay, e.relayStream)
 }
+
+// processStart is a whole number of ticks before the clock of each engine starts.
+var processStart = time.Now()
