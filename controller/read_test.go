@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -153,4 +154,19 @@ func FuzzReadRule(f *testing.F) {
 			t.Errorf("%+v is another rule at a peer", rule)
 		}
 	})
+}
+
+// A replica that a connection moves to must have its writes, however long the former one is silent.
+func TestCatchUpOutlastsASilentPeer(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.OpTimeout = 2, attunetest.Patience })
+	before, k := nodes[0].keeper.Load(), nodes[1].keeper.Load()
+	if _, err := before.c.Inject(cluster.Fault{Kind: cluster.FaultDrop, Peers: []string{"n2", "n3"}, Percent: 100}, 3*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	dial(t, nodes[0]).comesTo("ms k 1\r\n1", "HD")
+	key := attune.Key{Text: []byte("k")}
+	sh := nodes[1].route(&key)
+	attunetest.Eventually(t, "n2 catches up", func() bool { return k.catchUp(t.Context(), sh, before.id) })
+	dial(t, nodes[1]).ask("mg k\r\n", "HD\r\n")
 }

@@ -307,7 +307,8 @@ func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
 		m, ok := k.c.Member(before)
 		return ok && (m.Alive || m.Left)
 	}
-	return alive() && sh.leaver.(consistency.Gossiping).CatchUp(ctx) == nil && alive()
+	c := new(attune.Call)
+	return alive() && await(ctx, k.n.inUse().OpTimeout, c, sh.leaver.(consistency.Gossiping).CatchUp) == nil && c.Err == nil && alive()
 }
 
 func appendSession(b []byte, s *attune.Session) []byte {

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -37,7 +36,6 @@ type absence struct {
 	// Guarded by core.mu.
 	since      time.Duration // when the absence ended, while catching up; else 0
 	lastDigest time.Duration // of the last digest of a serving peer; 0 never
-	began      time.Duration // when since was last set
 }
 
 // absent reports whether this member must not execute read-modify-write commands yet.
@@ -102,30 +100,11 @@ func (k *core) beginCatchUp(now time.Duration) {
 		return
 	}
 	k.away.since = max(now, 1)
-	k.away.began = k.away.since
 	k.away.until.Store(int64(forEver))
 	for _, p := range k.near {
 		p.answered, p.caughtUp = false, false
 	}
 	k.askAll()
-}
-
-// CatchUp waits for all changes that the peers had when it was called, as after an
-// absence: for a client that used a peer before. An error is the cause of ctx.
-func (e *Engine) CatchUp(ctx context.Context) error {
-	began := e.clock.mono()
-	return poll(ctx, func() bool { return e.core.catchUp(began) })
-}
-
-// catchUp begins to catch up, unless that has begun after the given time, and reports whether it
-// is complete.
-func (k *core) catchUp(after time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.away.since == 0 && k.away.began <= after {
-		k.beginCatchUp(k.clock.mono())
-	}
-	return k.away.since == 0
 }
 
 func (k *core) askAll() {

@@ -38,7 +38,7 @@ type Freshness struct {
 
 type freshRead struct {
 	*attune.Call
-	all bool // members must respond; else most
+	quorum func(members, alive int) int // how many must respond
 }
 
 // NewFreshness has e answer the rounds of its peers, and returns its own.
@@ -60,10 +60,19 @@ func (k *core) encodedVector() []byte {
 }
 
 // Latest waits for the changes that any member had at the call.
-func (f *Freshness) Latest(c *attune.Call) bool { return f.await(freshRead{c, true}) }
+func (f *Freshness) Latest(c *attune.Call) bool {
+	return f.await(freshRead{c, func(members, _ int) int { return members }})
+}
 
 // Recent waits for the changes of the responding members: a quorum, with this one.
-func (f *Freshness) Recent(c *attune.Call) bool { return f.await(freshRead{c, false}) }
+func (f *Freshness) Recent(c *attune.Call) bool {
+	return f.await(freshRead{c, func(members, _ int) int { return members/2 + 1 }})
+}
+
+// CatchUp waits for the changes that any live member had at the call: for a client that used a peer before.
+func (f *Freshness) CatchUp(c *attune.Call) bool {
+	return f.await(freshRead{c, func(_, alive int) int { return alive }})
+}
 
 // Monotonic waits for nothing: a replica never goes back, and has the writes of its connections.
 func (f *Freshness) Monotonic(c *attune.Call) bool { return f.e.Barrier(c) }
@@ -93,10 +102,7 @@ func (f *Freshness) run() {
 		}
 		members, alive, responded, err := f.round()
 		reads = slices.DeleteFunc(reads, func(r freshRead) bool {
-			quorum := members/2 + 1
-			if r.all {
-				quorum = members
-			}
+			quorum := r.quorum(members, alive)
 			if r.Err = err; responded < quorum {
 				r.Err = errUnreachable
 			}
