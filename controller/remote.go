@@ -308,7 +308,11 @@ func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
 		return ok && (m.Alive || m.Left)
 	}
 	c := new(attune.Call)
-	return alive() && await(ctx, k.n.inUse().OpTimeout, c, sh.leaver.(consistency.Gossiping).CatchUp) == nil && c.Err == nil && alive()
+	catchUp := func(c *attune.Call) bool {
+		m, _ := k.c.Member(before)
+		return sh.leaver.(consistency.Gossiping).CatchUp(c, m.Name)
+	}
+	return alive() && await(ctx, k.n.inUse().OpTimeout, c, catchUp) == nil && c.Err == nil && alive()
 }
 
 func appendSession(b []byte, s *attune.Session) []byte {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 )
 
 // A read that needs more than the level gives asks the other members for their version vectors, and
@@ -38,7 +39,15 @@ type Freshness struct {
 
 type freshRead struct {
 	*attune.Call
-	quorum func(members, alive int) int // how many must respond
+	quorum func(turnout) int // how many must respond
+}
+
+// turnout counts the members of a round, including this one.
+type turnout struct {
+	members, alive, responded int
+	// strangers are the names of live ones that rejected the request, and have never sent a digest. While a
+	// shard moves, its members include replicas that are not open yet, or were closed before this one opened.
+	strangers []string
 }
 
 // NewFreshness has e answer the rounds of its peers, and returns its own.
@@ -61,17 +70,23 @@ func (k *core) encodedVector() []byte {
 
 // Latest waits for the changes that any member had at the call.
 func (f *Freshness) Latest(c *attune.Call) bool {
-	return f.await(freshRead{c, func(members, _ int) int { return members }})
+	return f.await(freshRead{c, func(t turnout) int { return t.members }})
 }
 
 // Recent waits for the changes of the responding members: a quorum, with this one.
 func (f *Freshness) Recent(c *attune.Call) bool {
-	return f.await(freshRead{c, func(members, _ int) int { return members/2 + 1 }})
+	return f.await(freshRead{c, func(t turnout) int { return t.members/2 + 1 }})
 }
 
-// CatchUp waits for the changes that any live member had at the call: for a client that used a peer before.
-func (f *Freshness) CatchUp(c *attune.Call) bool {
-	return f.await(freshRead{c, func(_, alive int) int { return alive }})
+// CatchUp waits for the changes that any running member had at the call: for a client that used the
+// controller with the name before.
+func (f *Freshness) CatchUp(c *attune.Call, before string) bool {
+	return f.await(freshRead{c, func(t turnout) int {
+		if slices.Contains(t.strangers, before) {
+			return t.alive
+		}
+		return t.alive - len(t.strangers)
+	}})
 }
 
 // Monotonic waits for nothing: a replica never goes back, and has the writes of its connections.
@@ -100,13 +115,13 @@ func (f *Freshness) run() {
 		if len(reads) == 0 {
 			return
 		}
-		members, alive, responded, err := f.round()
+		t, err := f.round()
 		reads = slices.DeleteFunc(reads, func(r freshRead) bool {
-			quorum := r.quorum(members, alive)
-			if r.Err = err; responded < quorum {
+			quorum := r.quorum(t)
+			if r.Err = err; t.responded < quorum {
 				r.Err = errUnreachable
 			}
-			over := r.Err == nil || alive < quorum || f.e.ctx.Err() != nil || !r.Deadline.IsZero() && time.Now().After(r.Deadline)
+			over := r.Err == nil || t.alive < quorum || f.e.ctx.Err() != nil || !r.Deadline.IsZero() && time.Now().After(r.Deadline)
 			if over {
 				r.Done()
 			}
@@ -118,37 +133,45 @@ func (f *Freshness) run() {
 	}
 }
 
-// round returns member counts, including this one, and nil if it covers all vectors received.
-func (f *Freshness) round() (members, alive, responded int, err error) {
-	k := f.e.core
-	var peers []uint64
-	k.mu.Lock()
-	members = len(k.peers) + 1
-	for id, p := range k.peers {
-		if p.alive {
-			peers = append(peers, id)
-		}
-	}
-	k.mu.Unlock()
+// round returns nil if this replica covers all vectors received.
+func (f *Freshness) round() (t turnout, err error) {
 	ctx, cancel := context.WithTimeout(f.e.ctx, vectorTimeout)
 	defer cancel()
-	vectors := make(chan []byte)
-	for _, id := range peers {
+	type response struct {
+		vector   []byte // empty after an error
+		stranger string
+	}
+	k, responses := f.e.core, make(chan response)
+	k.mu.Lock()
+	t = turnout{members: len(k.peers) + 1, alive: 1, responded: 1}
+	for id, p := range k.peers {
+		if !p.alive {
+			continue
+		}
+		t.alive++
+		name, known := p.name, p.lastDigest != 0
 		go func() {
-			b, _ := f.e.cluster.Call(ctx, id, callVector, nil) // empty after an error, which is no vector
-			vectors <- b
+			b, err := f.e.cluster.Call(ctx, id, callVector, nil)
+			if known || !errors.Is(err, cluster.ErrNotSent) {
+				name = ""
+			}
+			responses <- response{b, name}
 		}()
 	}
+	k.mu.Unlock()
 	w := new(wait)
-	for range peers {
-		r := reader{b: <-vectors}
+	for range t.alive - 1 {
+		got := <-responses
+		r := reader{b: got.vector}
 		if n := r.needs(); !r.bad {
-			responded++
+			t.responded++
 			w.deps = append(w.deps, n.deps...)
+		} else if got.stranger != "" {
+			t.strangers = append(t.strangers, got.stranger)
 		}
 	}
 	if !f.e.owners.await(w, vectorTimeout) {
 		err = errCatchingUp
 	}
-	return members, len(peers) + 1, responded + 1, err
+	return t, err
 }
