@@ -9,8 +9,8 @@
 # etcd keeps its data on /dev/shm, where a sync costs nothing; etcd-disk keeps it
 # under DISK. redis is a primary that takes all writes and two replicas, so attune's sets
 # are measured twice: with the clients at all controllers, and with all of them at the
-# leader. LEVEL is attune's; with SYNC, os or always, its log is under DISK as well. ATTUNE is
-# the program to bench, built from this tree unless given.
+# leader. LEVEL is attune's; with SYNC, os or always, its log is under DISK as well, and with
+# BACKEND=pebble its values. ATTUNE is the program to bench, built from this tree unless given.
 set -euo pipefail
 
 ROUNDS=${ROUNDS:-5}
@@ -80,7 +80,10 @@ attune() { # sets leader
 	local i
 	if [ -n "${SYNC:-}" ]; then
 		directory "$DISK"
-		for i in 0 1 2; do own[i]="--data-dir $dir/n$i --sync $SYNC"; done
+		for i in 0 1 2; do
+			own[i]="--data-dir $dir/n$i --sync $SYNC"
+			[ "${BACKEND:-}" != pebble ] || own[i]+=" --backend pebble://$dir/values$i"
+		done
 	fi
 	controllers --consistency "$LEVEL"
 	leader=
