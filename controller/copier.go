@@ -192,6 +192,7 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 		return attune.Op{Verb: attune.Delete, Key: key}, err
 	}
 	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}
+	op.Compare = uint64(it.Version) // a replica that joins later continues above it, too
 	if it.Expires != 0 {
 		op.Delta = uint64(it.Expires - now)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -360,4 +361,28 @@ func TestKeyspacesByAdminAndInBinary(t *testing.T) {
 		}
 	}
 	c.ask("mg a\r\nmg ab\r\nmg b\r\n", "EN\r\nEN\r\nHD\r\n")
+}
+
+// No replica of the new shards issues a lower cas than the old ones did, even if their clock was ahead by
+// more than max-skew.
+func TestMigrationFromAClockAhead(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Keyspaces = tableOf(t, "a:") })
+	set := func(n *Node, key string) uint64 {
+		cas, _ := strconv.ParseUint(dial(t, n).comesTo("ms "+key+" 1 c\r\n1", `HD c\d+`)[4:], 10, 64)
+		return cas
+	}
+	key := attune.Key{Text: []byte("a:ahead")}
+	ahead := set(nodes[0], "a:ahead") + uint64(time.Hour.Milliseconds())<<22
+	attunetest.Eventually(t, "the versions are an hour ahead", func() bool {
+		sh := nodes[0].route(&key)
+		_, err := sh.do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
+		return err == nil
+	})
+	change(t, nodes[0], "a:", "level=causal")
+	for _, n := range nodes {
+		if cas := set(n, "a:"+n.cfg.Name); cas <= ahead {
+			t.Errorf("%s issues cas %d after %d", n.cfg.Name, cas, ahead)
+		}
+	}
 }

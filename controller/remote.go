@@ -11,7 +11,6 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/codec"
 )
 
@@ -307,12 +306,8 @@ func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
 		m, ok := k.c.Member(before)
 		return ok && (m.Alive || m.Left)
 	}
-	c := new(attune.Call)
-	catchUp := func(c *attune.Call) bool {
-		m, _ := k.c.Member(before)
-		return sh.leaver.(consistency.Gossiping).CatchUp(c, m.Name)
-	}
-	return alive() && await(ctx, k.n.inUse().OpTimeout, c, catchUp) == nil && c.Err == nil && alive()
+	m, _ := k.c.Member(before)
+	return alive() && sh.catchUp(ctx, k.n.inUse().OpTimeout, m.Name) == nil && alive()
 }
 
 func appendSession(b []byte, s *attune.Session) []byte {

@@ -201,10 +201,24 @@ func (sh *shard) do(ctx context.Context, op attune.Op) (attune.Status, error) {
 	return res[0].Status, res[0].Err
 }
 
+// catchUp waits for the barrier CatchUp of a gossip engine.
+func (sh *shard) catchUp(ctx context.Context, timeout time.Duration, before string) error {
+	c := new(attune.Call)
+	if err := await(ctx, timeout, c, func(c *attune.Call) bool { return sh.leaver.(consistency.Gossiping).CatchUp(c, before) }); err != nil {
+		return err
+	}
+	return c.Err
+}
+
 // sync makes replicas converge: once it has returned on all of them, each has every write that was
-// acknowledged before. At the ordered levels that holds for this replica as soon as it returns.
+// acknowledged before, and issues newer versions. At the ordered levels that holds for this replica as
+// soon as it returns.
 func (sh *shard) sync(ctx context.Context) error {
 	if g, ok := sh.leaver.(consistency.Gossiping); ok {
+		if err := sh.catchUp(ctx, copyTimeout, ""); err != nil {
+			return err
+		}
+		g.AdoptVersions()
 		return g.Replicated(ctx)
 	}
 	// A barrier at the sequential level does not wait for a quorum; a write without effect does.

@@ -118,3 +118,14 @@ func (k *core) pickBits() {
 		}
 	}
 }
+
+// AdoptVersions has this member continue above all versions that it has received, even those ahead by
+// more than max-skew: items that move between shards take their versions along.
+func (e *Engine) AdoptVersions() {
+	if e.alone() {
+		return
+	}
+	e.core.mu.Lock()
+	defer e.core.mu.Unlock()
+	e.clock.observe(e.core.newest)
+}
