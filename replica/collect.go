@@ -50,7 +50,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 func (r *Replica) Free(now int64, n int) (met int) {
 	defer r.compactAll()
 	at := since(now)
-	raise(&r.freed, at)
+	r.freed.Store(at) // also an earlier time: a clock that was ahead is set back
 	r.cycle(&r.sweep, n, func(s *segment, e *entry, i uint32) {
 		flushed := e.mark(r.Floor()) == 0
 		if !e.bare() && (flushed || e.expired(at)) {

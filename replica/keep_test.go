@@ -260,3 +260,20 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 		t.Errorf("%d reads found their bytes gone", st.Gone)
 	}
 }
+
+// An item whose bytes are not looked for any more is expired by any clock, and never an empty value. A clock
+// that was ahead for a moment has no effect afterwards.
+func TestClockAheadAndBack(t *testing.T) {
+	now := int64(1_800_000_000_000)
+	r, _ := openKeeper(true, &now)
+	r.Free(now+3_600_000, 1)
+	key := keyOf(r, "k")
+	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 60_000}, Prior: attune.AnyVersion}, now, 0)
+	if it, err := r.Get(t.Context(), key, nil, false); err != nil || it.Live(now) {
+		t.Errorf("while the clock is ahead: %+v, %v", it, err)
+	}
+	r.Free(now, 1)
+	if it, err := r.Get(t.Context(), key, nil, false); err != nil || !it.Live(now) || string(it.Value) != "v" {
+		t.Errorf("afterwards: %+v, %v", it, err)
+	}
+}

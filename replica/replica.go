@@ -97,7 +97,7 @@ type Replica struct {
 	save         atomic.Pointer[Save] // the open one, or nil
 
 	collected  atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
-	freed      atomic.Uint64 // the latest time passed to Free, as an entry's time
+	freed      atomic.Uint64 // the last time passed to Free, as an entry's time
 	expiryTime atomic.Uint64 // set by SetTime; 0 if unset
 
 	watches atomic.Pointer[[]*Watch] // nil without watchers
@@ -306,7 +306,7 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	it = e.item()
 	switch it.Value = r.queue.Value(key.Hash, it.Stored); {
 	case e.bare(), r.forgotten(e):
-		it.Value = []byte{}
+		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see entry.item
 	case it.Value != nil:
 	case r.isHot(&it, key.Hash):
 		s.hotHits++
