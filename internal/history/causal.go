@@ -401,7 +401,7 @@ func (w *graph) check(i int) error {
 		if e.Op.Kind == CAS && p.killer >= 0 && e.Op.Compare <= p.below {
 			return w.violation("a cas compares with a version whose removal it depends on", p.killer, i)
 		}
-	case e.removes():
+	case e.removes(), w.buries(e):
 		w.logs[key].removals = append(w.logs[key].removals, i)
 	}
 	if e.absent() {
@@ -409,6 +409,14 @@ func (w *graph) check(i int) error {
 	}
 	w.note(i, key, p)
 	return nil
+}
+
+// buries reports whether e is a delete that found nothing, but may have left a tombstone: it must win
+// over an earlier write of unknown outcome, and so wins over concurrent ones, too.
+func (w *graph) buries(e *Event) bool {
+	return e.Op.Kind == Delete && e.Out.Status == NotFound && slices.ContainsFunc(w.of[e.Op.Key], func(i int) bool {
+		return w.h[i].Out.Status == Unknown && w.h[i].Call < e.Return
+	})
 }
 
 // absent reports whether the response means that there was no item.
@@ -455,7 +463,7 @@ func (w *graph) explain(a absent) error {
 	if p.newest < 0 && len(writes) == 0 {
 		return nil
 	}
-	if w.removed(a.key, w.shown(p), writes, w.h[a.event].Return, func(removal int) bool { return !w.dependsOn(removal, a.event) }) {
+	if w.removed(a.key, w.shown(p), writes, w.h[a.event].Return, func(removal int) bool { return removal != a.event && !w.dependsOn(removal, a.event) }) {
 		return nil
 	}
 	culprit := p.newest
