@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -78,7 +79,12 @@ func (s *session) admit() bool {
 		s.work.ahead.reset() // the keys may be in another shard by now
 	}
 	s.unplace()
-	if s.rejected = false; !s.inside {
+	// The client may have given up, and a late write would replace newer ones.
+	if s.rejected = !s.work.held.IsZero() && s.conf.OpTimeout > 0 && s.turn.Sub(s.work.held) > s.conf.OpTimeout; s.rejected {
+		s.exit()
+		return true
+	}
+	if !s.inside {
 		s.inside = true
 		s.counts.inside.Add(1) // before loading the state: closing the gate uses the opposite order
 	}
@@ -105,6 +111,7 @@ func (s *session) passable(g *gate) (end int) {
 		s.exit()
 		if s.rejected = state == gateRejecting; !s.rejected {
 			s.pending, g.waiting = waitGate, append(g.waiting, s.call.Done)
+			s.work.held = cmp.Or(s.work.held, s.turn)
 		}
 	}
 	return end

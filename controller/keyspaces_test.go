@@ -386,3 +386,25 @@ func TestMigrationFromAClockAhead(t *testing.T) {
 		}
 	}
 }
+
+// A write that a cutover has held for longer than op-timeout is not executed.
+func TestHeldCommandsTimeOut(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Shards, cfg.OpTimeout = 2, 300*time.Millisecond
+	n := start(t, cfg)
+	c := dial(t, n)
+	n.gate.set(gateHolding, nil)
+	c.send("ms k 1\r\n1\r\n")
+	attunetest.Eventually(t, "it is held", func() bool {
+		n.gate.mu.Lock()
+		defer n.gate.mu.Unlock()
+		return len(n.gate.waiting) > 0
+	})
+	time.Sleep(2 * cfg.OpTimeout)
+	n.gate.set(gateOpen, nil)
+	if got := c.line(); got != "SERVER_ERROR "+errResharding.Error() {
+		t.Error(got)
+	}
+	c.comesTo("mg k", "EN")
+}

@@ -37,6 +37,8 @@ type workspace struct {
 	// Reads of the batch whose values are fetched together, as each fetch costs a round trip.
 	ahead ahead
 
+	held time.Time // when the gate began to hold the batch; zero: it has not
+
 	old oldReads // only with an old fleet
 }
 
@@ -398,7 +400,7 @@ func (s *session) run() want {
 		s.n, s.next, s.sampled = 0, 0, 0
 		s.unplace()
 		s.work.ahead.reset()
-		s.work.old = oldReads{}
+		s.work.old, s.work.held = oldReads{}, time.Time{}
 	}
 	return wantInput
 }
