@@ -41,7 +41,6 @@ var smaller = []string{
 	"--duration 10s", "--duration 200ms --keys 1000",
 	"--duration 3s --rounds 5", "--duration 100ms --rounds 1 --warmup 100ms --keys 1000",
 	"--duration 2s --rounds 3", "--duration 100ms --rounds 1 --warmup 100ms",
-	"--ratio 0:1 --keys 10000", "--duration 100ms --ratio 0:1 --keys 1000",
 	"--vs 127.0.0.1:11211   #", "--vs 127.0.0.1:11211 --duration 200ms --rounds 1 --keys 1000 #",
 	"--keys 1000000", "--keys 10000",
 	"--nodes 3,10,100,1000,5000 --writes 200 --svg docs/img/", "--nodes 3,10 --writes 20 --svg ",
