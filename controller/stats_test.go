@@ -75,10 +75,16 @@ func TestStatsCountWhatHappened(t *testing.T) {
 			}
 		}
 
-		c.ask("flush_all\r\nget a\r\n", "OK\r\nEND\r\n")
-		if st := c.stats(""); st["cmd_flush"] != "1" || st["get_flushed"] != "1" {
-			t.Errorf("cmd_flush %s, get_flushed %s, want 1 each", st["cmd_flush"], st["get_flushed"])
+		flushes := 0
+		attunetest.Eventually(t, "a get finds a flushed item before the sweep does", func() bool {
+			c.ask("set a 0 0 1\r\nx\r\nflush_all\r\nget a\r\n", "STORED\r\nOK\r\nEND\r\n")
+			st, flushes = c.stats(""), flushes+1
+			return st["get_flushed"] != "0"
+		})
+		if st["cmd_flush"] != strconv.Itoa(flushes) || st["get_flushed"] != "1" {
+			t.Errorf("cmd_flush %s, get_flushed %s, want %d and 1", st["cmd_flush"], st["get_flushed"], flushes)
 		}
+		attunetest.Eventually(t, "the sweep has counted the flushed items", func() bool { return c.stats("")["curr_items"] == "0" })
 		c.ask("stats reset\r\n", "RESET\r\n")
 		st = c.stats("")
 		for _, name := range []string{"cmd_set", "cmd_get", "get_hits", "get_misses", "cas_hits", "cmd_meta", "incr_hits", "cmd_flush",
