@@ -254,8 +254,8 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 	return cmp.Or(failed, err)
 }
 
-// scanIndex emits the pending items whose bytes are in this process, and skips the dead ones. Those
-// that stay pending are missing.
+// scanIndex emits the pending items whose bytes are in this process, and skips expired and flushed
+// ones. Those that stay pending are missing.
 func (sv *Save) scanIndex(fn itemFunc) error {
 	var batch [saveItems]saved
 	for i := range sv.views {

@@ -89,7 +89,6 @@ type Engine struct {
 
 	ctx    context.Context // ends with Close, and so do all goroutines
 	cancel context.CancelCauseFunc
-	stop   <-chan struct{} // ctx.Done()
 
 	flush struct {
 		sync.Mutex               // guards at; held while a flush takes effect
@@ -108,7 +107,6 @@ type Engine struct {
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{o: o, ready: make(chan struct{})}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
-	e.stop = e.ctx.Done()
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)
 	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
@@ -274,7 +272,7 @@ func (e *Engine) sweep() {
 	var dead []attune.Change
 	for {
 		select {
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		case <-tick.C:
 			dead = e.sweepTick(dead)

@@ -37,7 +37,8 @@ const (
 	// applies if this member leaves permanently.
 	leaveTimeout   = 2 * time.Second
 	removalTimeout = 30 * time.Second
-	maxLeaveDelay  = 6 * time.Second
+	// maxLeaveDelay is how much longer it waits while a peer is catching up.
+	maxLeaveDelay = 6 * time.Second
 )
 
 var errClosed = errors.New("this controller is shutting down")
@@ -275,12 +276,12 @@ func (e *Engine) sendLoop() {
 			if recent += e.core.flush(); recent < few {
 				wait /= 8 // a write may be waiting for it
 			}
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 		select {
 		case <-time.After(wait):
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}
@@ -330,7 +331,7 @@ func (e *Engine) every(d time.Duration, fn func() error) {
 			if fn() != nil {
 				return
 			}
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}
@@ -349,7 +350,7 @@ func (e *Engine) tickLoop() {
 		case <-e.changed:
 			e.core.setMembers(e.memberList())
 			e.owners.refresh()
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}
@@ -376,12 +377,7 @@ func (e *Engine) Admission() cluster.Admission {
 // error is the cause of ctx.
 func (e *Engine) Replicated(ctx context.Context) error {
 	seq := e.core.written()
-	return poll(ctx, func() bool { return e.core.replicated(seq) })
-}
-
-// poll calls done until it reports true. An error is the cause of ctx.
-func poll(ctx context.Context, done func() bool) error {
-	for !done() {
+	for !e.core.replicated(seq) {
 		select {
 		case <-time.After(digestEvery / 5):
 		case <-ctx.Done():

@@ -48,7 +48,7 @@ func (e *Engine) initialSync() {
 						continue
 					}
 					e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
-				case <-e.stop:
+				case <-e.ctx.Done():
 					return
 				}
 				began = time.Now()
@@ -64,7 +64,7 @@ func (e *Engine) initialSync() {
 		}
 		select {
 		case <-time.After(enterEvery):
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}
@@ -119,7 +119,7 @@ func (e *Engine) untilKnown() {
 	for end := time.Now().Add(knownAfter); !e.known() && time.Now().Before(end); {
 		select {
 		case <-time.After(digestEvery):
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}

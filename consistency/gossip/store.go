@@ -181,7 +181,7 @@ func (e *Engine) keepComplete() {
 		select {
 		case <-tick.C:
 			e.fetchAwaited()
-		case <-e.stop:
+		case <-e.ctx.Done():
 			return
 		}
 	}

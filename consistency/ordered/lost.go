@@ -14,7 +14,7 @@ import (
 
 // Any message may be lost, with or without its connection. Raft sends an entry again after the next
 // heartbeats, which takes four messages, and a vote after an election timeout, which takes seconds.
-// So messages without a response are sent again on every tick. Large ones are not, and none over a
+// So messages without a response are sent again on every tick. Large appends are not, and none over a
 // congested connection: there they are only late, and copies would keep it congested.
 
 const (
