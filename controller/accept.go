@@ -15,9 +15,9 @@ import (
 
 // tryListen checks that the client addresses are free before this node joins a cluster. They are
 // opened when it serves: until then clients are refused, and try another controller.
-func (n *Node) tryListen(context.Context) error {
-	for _, a := range n.cfg.Listen {
-		l, err := n.listenClients(a)
+func (srv *server) tryListen(context.Context) error {
+	for _, a := range srv.env.cfg.Listen {
+		l, err := srv.listenClients(a)
 		if err != nil {
 			return err
 		}
@@ -26,31 +26,31 @@ func (n *Node) tryListen(context.Context) error {
 	return nil
 }
 
-func (n *Node) openListeners(context.Context) error {
-	for _, a := range n.cfg.Listen {
-		l, err := n.listenClients(a)
+func (srv *server) openListeners(context.Context) error {
+	for _, a := range srv.env.cfg.Listen {
+		l, err := srv.listenClients(a)
 		if err != nil {
 			return err
 		}
-		n.listeners = append(n.listeners, l)
+		srv.listeners = append(srv.listeners, l)
 	}
-	n.connIDs.Store(uint64(len(n.listeners))) // stats conns lists them, too
-	for i, l := range n.listeners {
-		rule, _ := portRule(n.cfg.Listen[i]) // it was validated
-		n.accepting.Add(1)
-		go n.accept(l, rule)
+	srv.counts.lastID.Store(uint64(len(srv.listeners))) // stats conns lists them, too
+	for i, l := range srv.listeners {
+		rule, _ := portRule(srv.env.cfg.Listen[i]) // it was validated
+		srv.accepting.Add(1)
+		go srv.accept(l, rule)
 	}
 	return nil
 }
 
 // listenClients opens a client address.
-func (n *Node) listenClients(addr string) (net.Listener, error) {
+func (srv *server) listenClients(addr string) (net.Listener, error) {
 	plain, secure := splitTLS(addr)
 	l, err := listen(plain, "listen")
 	if err != nil || !secure {
 		return l, err
 	}
-	t, err := n.secure(l, n.cfg.clientsAt(addr))
+	t, err := srv.secure(l, srv.env.cfg.clientsAt(addr))
 	if err != nil {
 		l.Close()
 		return nil, err
@@ -80,8 +80,8 @@ func listen(addr, setting string) (net.Listener, error) {
 }
 
 // accept accepts connections until its listener is closed.
-func (n *Node) accept(l net.Listener, rule readRule) {
-	defer n.accepting.Done()
+func (srv *server) accept(l net.Listener, rule readRule) {
+	defer srv.accepting.Done()
 	var secure *tls.Config
 	if t, ok := l.(*tlsListener); ok {
 		secure = t.conf
@@ -93,75 +93,75 @@ func (n *Node) accept(l net.Listener, rule readRule) {
 		}
 		if err != nil {
 			// Out of descriptors, most likely: there are some again when a client disconnects.
-			n.log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
+			srv.env.log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
 			select {
 			case <-time.After(100 * time.Millisecond):
-			case <-n.ctx.Done():
+			case <-srv.env.ctx.Done():
 			}
 			continue
 		}
-		n.admit(c, secure, rule)
+		srv.admit(c, secure, rule)
 	}
 }
 
 // admit serves a connection, unless there are too many. With secure, it speaks TLS.
-func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
+func (srv *server) admit(c net.Conn, secure *tls.Config, rule readRule) {
 	host := connHost(c.RemoteAddr())
-	n.mu.Lock()
-	n.hosts[host]++
-	most := n.inUse().MaxConnsPerAddress
-	tooMany := most > 0 && host != "" && n.hosts[host] > most
-	n.mu.Unlock()
-	if n.curConns.Add(1) > int64(n.inUse().MaxConns) || tooMany {
-		n.curConns.Add(-1)
-		n.releaseHost(host)
-		n.rejectedConns.Add(1)
+	srv.mu.Lock()
+	srv.hosts[host]++
+	most := srv.env.inUse().MaxConnsPerAddress
+	tooMany := most > 0 && host != "" && srv.hosts[host] > most
+	srv.mu.Unlock()
+	if srv.counts.open.Add(1) > int64(srv.env.inUse().MaxConns) || tooMany {
+		srv.counts.open.Add(-1)
+		srv.releaseHost(host)
+		srv.counts.rejected.Add(1)
 		c.SetWriteDeadline(time.Now().Add(time.Second))
 		c.Write([]byte("ERROR Too many open connections\r\n"))
 		c.Close()
 		return
 	}
-	n.totalConns.Add(1)
-	id := n.connIDs.Add(1)
-	stripe := &n.stripes[id%uint64(len(n.stripes))]
+	srv.counts.accepted.Add(1)
+	id := srv.counts.lastID.Add(1)
+	stripe := &srv.env.stripes[id%uint64(len(srv.env.stripes))]
 	info := &connInfo{rule: rule, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
 	if host == "" { // clients of a unix socket have no name
 		info.remote = info.local
 	}
 	info.active.Store(time.Now().Unix())
 	left := func() {
-		n.mu.Lock()
-		delete(n.conns, id)
-		n.mu.Unlock()
-		n.releaseHost(host)
-		n.curConns.Add(-1)
+		srv.mu.Lock()
+		delete(srv.conns, id)
+		srv.mu.Unlock()
+		srv.releaseHost(host)
+		srv.counts.open.Add(-1)
 	}
-	looped := len(n.loops) > 0 && secure == nil
+	looped := len(srv.loops) > 0 && secure == nil
 	if !looped {
 		info.conn = c
 	}
-	n.mu.Lock()
-	n.conns[id] = info
-	n.mu.Unlock()
+	srv.mu.Lock()
+	srv.conns[id] = info
+	srv.mu.Unlock()
 	serve := func(t *secured) { // on an event loop
-		if err := n.loops[id%uint64(len(n.loops))].add(c, t, info, left); err != nil {
+		if err := srv.loops[id%uint64(len(srv.loops))].add(c, t, info, left); err != nil {
 			left()
-			n.log.Warn("connection dropped", zap.Error(err))
+			srv.env.log.Warn("connection dropped", zap.Error(err))
 		}
 	}
 	if looped {
 		serve(nil)
 		return
 	}
-	n.background.Go(func() {
+	srv.background.Go(func() {
 		if secure != nil {
-			t := n.handshake(c, secure)
+			t := srv.handshake(c, secure)
 			switch {
 			case t == nil:
 				c.Close()
 				left()
 				return
-			case len(n.loops) > 0:
+			case len(srv.loops) > 0:
 				serve(t)
 				return
 			}
@@ -169,16 +169,16 @@ func (n *Node) admit(c net.Conn, secure *tls.Config, rule readRule) {
 		}
 		defer left()
 		defer c.Close()
-		n.serveConn(c, info, stripe)
+		srv.serveConn(c, info, stripe)
 	})
 }
 
 // releaseHost decrements the connection count of an address.
-func (n *Node) releaseHost(host string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.hosts[host]--; n.hosts[host] == 0 {
-		delete(n.hosts, host)
+func (srv *server) releaseHost(host string) {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	if srv.hosts[host]--; srv.hosts[host] == 0 {
+		delete(srv.hosts, host)
 	}
 }
 

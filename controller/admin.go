@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -35,7 +37,7 @@ func (n *Node) newAdmin() *admin.Server {
 	}
 	if c.AdminTLS.Files.Or(c.TLS).CA != "" {
 		o.PeerTLS = func(name, host string) (*tls.Config, error) {
-			files, err := n.tlsFiles(c.AdminTLS.Files)
+			files, err := n.certificates.ofPort(c.AdminTLS.Files)
 			if err != nil {
 				return nil, err
 			}
@@ -54,7 +56,7 @@ func (n *Node) openAdmin(context.Context) error {
 	if err != nil {
 		return err
 	}
-	secured, err := secureAdmin(ln, &n.cfg.AdminTLS, func() (*tlsfiles.Files, error) { return n.tlsFiles(n.cfg.AdminTLS.Files) })
+	secured, err := secureAdmin(ln, &n.cfg.AdminTLS, func() (*tlsfiles.Files, error) { return n.certificates.ofPort(n.cfg.AdminTLS.Files) })
 	if err != nil {
 		return errors.Join(err, ln.Close())
 	}
@@ -75,23 +77,18 @@ func (n operated) Serving() bool { return n.opened.Load() && !n.draining.Load() 
 
 func (n operated) Cluster() *cluster.Cluster { return n.cluster.Load() }
 
-func (n operated) Shards() []admin.Shard {
-	if shards := n.engines.Load(); shards != nil {
-		return *shards
-	}
-	return nil
-}
+func (n operated) Shards() []admin.Shard { return n.shards.list() }
 
 func (n operated) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	number, of = 1, 1
-	if k := n.keeper.Load(); k != nil {
-		number, of = k.routes.Load().number(key), n.shardCount()
+	if k := n.shards.keeper.Load(); k != nil {
+		number, of = k.routes.Load().number(key), n.shards.count()
 	}
-	return n.route(key).adminView(), number, of
+	return n.shards.route(key).adminView(), number, of
 }
 
 func (n operated) Sharding() admin.Sharding {
-	if k := n.keeper.Load(); k != nil {
+	if k := n.shards.keeper.Load(); k != nil {
 		return sharding{k}
 	}
 	return nil
@@ -103,13 +100,13 @@ func (n operated) Reshard(ctx context.Context, shards, replicas int) error {
 	if err := c.validateShards(func(key, format string, args ...any) error { return fmt.Errorf(key+": "+format, args...) }); err != nil {
 		return err
 	}
-	switch k := n.keeper.Load(); {
+	switch k := n.shards.keeper.Load(); {
 	case k == nil && shards == 0:
 		return errors.New("with one shard every controller has all keys: name a number of shards")
 	case k == nil:
 		return n.resharder.start(ctx, c.Shards, c.Replicas)
 	case replicas != 0:
-		return k.setReplicas(ctx, replicas)
+		return k.planner.setReplicas(ctx, replicas)
 	}
 	return nil
 }
@@ -119,12 +116,7 @@ func (n operated) Resharding() *admin.Resharding { return n.resharder.status() }
 // sharding is the keeper as package admin uses it.
 type sharding struct{ *keeper }
 
-func (k sharding) Numbers() []int {
-	if plan := k.routes.Load().plan; plan != nil {
-		return plan.Spaces.Numbers()
-	}
-	return nil
-}
+func (k sharding) Numbers() []int { return k.numbers() }
 
 func (k sharding) Number(key []byte) int { return k.routes.Load().number(&attune.Key{Text: key}) }
 
@@ -141,19 +133,19 @@ func (k sharding) Holders(shard int) []uint64 { return k.holders(shard) }
 
 func (k sharding) Placement(ctx context.Context) (*admin.Placement, error) { return k.placement(ctx) }
 
-func (k sharding) Recover(ctx context.Context) (string, error) { return k.recover(ctx) }
+func (k sharding) Recover(ctx context.Context) (string, error) { return k.planner.recover(ctx) }
 
-func (n operated) Room() *room.Watch { return n.room }
+func (n operated) Room() *room.Watch { return n.storage.room }
 
 func (n operated) Counts() admin.Counts {
-	t := n.totals()
-	c := admin.Counts{Hits: t.n[getHits], Misses: t.n[getMisses], Failed: t.n[backendErrors], Connections: n.curConns.Load()}
+	t := n.stripes.totals()
+	c := admin.Counts{Hits: t.n[getHits], Misses: t.n[getMisses], Failed: t.n[backendErrors], Connections: n.server.counts.open.Load()}
 	for i := range numClasses {
 		of := &c.Writes
 		if i == classGet {
 			of = &c.Reads
 		}
-		buckets, _ := n.latency(i)
+		buckets, _ := n.stripes.latency(i)
 		for b := range of {
 			of[b] += buckets[b]
 		}
@@ -170,9 +162,19 @@ func (n operated) Leave() {
 		n.left.Store(true)
 		n.stopOnce.Do(func() { close(n.stop) })
 	}
-	if k := n.keeper.Load(); k != nil {
+	if k := n.shards.keeper.Load(); k != nil {
 		k.leave(stop)
 		return
 	}
 	stop()
+}
+
+func (n *Node) unprotected() string { return n.cfg.unprotected(n.certificates.plainGossip.Load()) }
+
+// warnUnprotected logs the unprotected ports once, at startup.
+func (n *Node) warnUnprotected(context.Context) error {
+	if ports := n.unprotected(); ports != "" {
+		n.log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
+	}
+	return nil
 }

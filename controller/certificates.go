@@ -6,114 +6,166 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/reread"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
 )
 
-// certificates are the TLS files of all ports. Ports with the same files share them.
+// certificates holds the TLS files of all ports and the gossip keys, and reloads them when they
+// change. Ports with the same files share them.
 type certificates struct {
+	cfg *Config
+	log *zap.Logger
+
+	gossipKeys  atomic.Pointer[reread.Files] // nil without a file, and before there is a cluster
+	plainGossip atomic.Bool                  // gossip also accepts plain text
+
 	mu   sync.Mutex
 	open map[tlsfiles.Names]*tlsfiles.Files // guarded by mu
 }
 
-// openTLS reads the files that all ports share, so that an error shows at the start.
-func (n *Node) openTLS(context.Context) error {
-	if n.cfg.TLS == (tlsfiles.Names{}) {
+// check reads the files that all ports share, so that an error shows at the start.
+func (c *certificates) check(context.Context) error {
+	if c.cfg.TLS == (tlsfiles.Names{}) {
 		return nil
 	}
-	_, err := n.tlsFiles(tlsfiles.Names{})
+	_, err := c.ofPort(tlsfiles.Names{})
 	return err
 }
 
-// tlsFiles returns the TLS files of a port: those in own, and the shared ones for the rest. They are
-// closed with the node.
-func (n *Node) tlsFiles(own tlsfiles.Names) (*tlsfiles.Files, error) {
-	names := own.Or(n.cfg.TLS)
-	if n.cfg.PeerTLS.on() && names == n.cfg.PeerTLS.Files.Or(n.cfg.TLS) {
+// ofPort returns the TLS files of a port: those in own, and the shared ones for the rest. They stay
+// open until close.
+func (c *certificates) ofPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
+	names := own.Or(c.cfg.TLS)
+	if c.cfg.PeerTLS.on() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
 		names.Peer = " " // the address may not be known before the cluster is
-		if host, _, _ := net.SplitHostPort(cmp.Or(n.cfg.PeerAdvertise, n.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
-			names.Peer = n.cfg.Name + " " + host
+		if host, _, _ := net.SplitHostPort(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
+			names.Peer = c.cfg.Name + " " + host
 		}
 	}
-	return n.openFiles(names)
+	return c.files(names)
 }
 
-// openFiles is tlsFiles without the shared ones, for backends.
-func (n *Node) openFiles(names tlsfiles.Names) (*tlsfiles.Files, error) {
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	if f := n.certificates.open[names]; f != nil {
+// files is ofPort without the shared ones, for backends.
+func (c *certificates) files(names tlsfiles.Names) (*tlsfiles.Files, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f := c.open[names]; f != nil {
 		return f, nil
 	}
 	f, err := tlsfiles.Open(names, func(err error) {
 		if err != nil {
-			n.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
+			c.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
 			return
 		}
-		n.log.Info("TLS files reloaded; new connections use them", zap.String("certificate", names.Cert), zap.String("ca", names.CA))
+		c.log.Info("TLS files reloaded; new connections use them", zap.String("certificate", names.Cert), zap.String("ca", names.CA))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("tls: %w", err)
 	}
 	if err := f.Err(); err != nil {
-		n.log.Error("clients and controllers will refuse this one", zap.Error(err))
+		c.log.Error("clients and controllers will refuse this one", zap.Error(err))
 	}
-	if n.certificates.open == nil {
-		n.certificates.open = make(map[tlsfiles.Names]*tlsfiles.Files)
+	if c.open == nil {
+		c.open = make(map[tlsfiles.Names]*tlsfiles.Files)
 	}
-	n.certificates.open[names] = f
+	c.open[names] = f
 	return f, nil
 }
 
-// refreshCerts answers `refresh_certs`, which scripts send to memcached after replacing its TLS
+// refresh answers `refresh_certs`, which scripts send to memcached after replacing its TLS
 // files. Here it only saves the wait for the next poll.
-func (n *Node) refreshCerts() string {
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	if len(n.certificates.open) == 0 {
+func (c *certificates) refresh() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.open) == 0 {
 		return "Error TLS not enabled"
 	}
-	for _, f := range n.certificates.open {
+	for _, f := range c.open {
 		if err := f.Reload(); err != nil {
-			n.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
+			c.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
 			return "Error loading the TLS files: see the log of this controller"
 		}
 	}
 	return "OK"
 }
 
-func (n *Node) closeTLS() {
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	for _, f := range n.certificates.open {
+func (c *certificates) close() {
+	if f := c.gossipKeys.Load(); f != nil {
+		f.Close()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.open {
 		f.Close()
 	}
 }
 
-// collectSecurity collects how long certificates are valid, whether the newest files are in use,
-// and the logins and handshakes of clients.
-func (n *Node) collectSecurity(s *admin.Scrape) {
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	for names, f := range n.certificates.open {
+// secureCluster configures the encryption of the peer and gossip ports.
+func (c *certificates) secureCluster(o *cluster.Options) (err error) {
+	if c.cfg.PeerTLS.on() {
+		if o.TLS.Files, err = c.ofPort(c.cfg.PeerTLS.Files); err != nil {
+			return err
+		}
+		o.TLS.Required = !c.cfg.PeerTLS.plain()
+	}
+	o.AdminTLS = c.cfg.AdminTLS.on()
+	if c.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	// watchGossipKeys reads them again when there is a cluster to use them.
+	f, err := reread.Open(func(raw [][]byte) (err error) {
+		o.GossipKeys, err = cluster.ParseGossipKeys(typed.Text(raw[0]))
+		return err
+	}, nil, c.cfg.GossipKeyFile)
+	if err != nil {
+		return fmt.Errorf("gossip-key-file %s: %w", c.cfg.GossipKeyFile, err)
+	}
+	f.Close()
+	return nil
+}
+
+// watchGossipKeys keeps the gossip keys of a cluster in sync with their file, until close.
+func (c *certificates) watchGossipKeys(of *cluster.Cluster) error {
+	if c.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	f, err := reread.Open(func(raw [][]byte) error {
+		keys, err := cluster.ParseGossipKeys(typed.Text(raw[0]))
+		if err == nil {
+			c.plainGossip.Store(keys.AcceptPlain)
+			of.SetGossipKeys(keys)
+		}
+		return err
+	}, func(err error) {
+		if err != nil {
+			c.log.Error("gossip keys were not reloaded; the previous ones stay in use", zap.String("file", c.cfg.GossipKeyFile), zap.Error(err))
+			return
+		}
+		c.log.Info("gossip keys reloaded")
+	}, c.cfg.GossipKeyFile)
+	c.gossipKeys.Store(f)
+	return err
+}
+
+// collect collects how long certificates are valid, and whether the newest files are in use.
+func (c *certificates) collect(s *admin.Scrape) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for names, f := range c.open {
 		s.Flag(tlsOKDesc, f.Err() == nil, names.Cert, names.CA)
 		for file, until := range f.Expires() {
 			s.Gauge(tlsDaysDesc, time.Until(until).Hours()/24, file)
 		}
 	}
-	if f := n.gossipKeys.Load(); f != nil {
-		s.Flag(tlsOKDesc, f.Err() == nil, n.cfg.GossipKeyFile, "")
-	}
-	s.Count(shakesDesc, float64(n.handshakes.full.Load()), "full")
-	s.Count(shakesDesc, float64(n.handshakes.resumed.Load()), "resumed")
-	s.Count(shakesDesc, float64(n.handshakes.failed.Load()), "failed")
-	if l := &n.logins; l.users != nil {
-		s.Count(loginsDesc, float64(l.ok.Load()), "accepted")
-		s.Count(loginsDesc, float64(l.wrong.Load()), "rejected")
-		s.Flag(usersDesc, l.users.Err() == nil)
+	if f := c.gossipKeys.Load(); f != nil {
+		s.Flag(tlsOKDesc, f.Err() == nil, c.cfg.GossipKeyFile, "")
 	}
 }

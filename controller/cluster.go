@@ -93,7 +93,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 		Peer: n.cfg.Peer, PeerAdvertise: n.cfg.PeerAdvertise, Gossip: n.cfg.Gossip, Join: n.cfg.Join,
 		Listen: announced(n.cfg.Listen[0]), ListenAlso: announced(n.cfg.listenAlso()), Admin: n.cfg.Admin, Log: n.log,
 	}
-	if err := n.secureCluster(&o); err != nil {
+	if err := n.certificates.secureCluster(&o); err != nil {
 		return nil, err
 	}
 	c, err := cluster.Open(o)
@@ -104,38 +104,18 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.watchGossipKeys(c); err != nil {
+	if err := n.certificates.watchGossipKeys(c); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	n.admin.AnswerPeers(c)
 	n.cluster.Store(c)
 	n.monitorFatal(c.Fatal())
-	n.watching.Go(n.keepServers)
+	n.watching.Go(func() { n.discovery.maintain(n.ctx, c) })
 	if n.cfg.sharded() {
 		return c.OpenDirectory()
 	}
 	n.resharder.serve(c)
 	return c.Port, nil
-}
-
-// monitorFatal stops the node when fatal delivers a reason.
-func (n *Node) monitorFatal(fatal <-chan error) {
-	n.watching.Go(func() {
-		select {
-		case err := <-fatal:
-			n.mustStop(err)
-		case <-n.ctx.Done():
-		}
-	})
-}
-
-// mustStop delivers a reason on Fatal, and aborts Open if it is still in progress.
-func (n *Node) mustStop(err error) {
-	n.abortOpen(err)
-	select {
-	case n.fatal <- err:
-	default: // it has a reason already
-	}
 }
 
 // Fatal delivers the reason why this node cannot continue, if there is one. Close it then.
@@ -146,8 +126,8 @@ var errOpening = errors.New("looking for the other controllers")
 
 // opening returns what Open waits for.
 func (n *Node) opening() error {
-	if sh := n.root.Load(); sh != nil {
-		if err := cmp.Or(sh.engine.Health(), n.service().Health()); err != nil {
+	if sh := n.shards.root.Load(); sh != nil {
+		if err := cmp.Or(sh.engine.Health(), n.shards.service().Health()); err != nil {
 			return err
 		}
 	}
@@ -157,12 +137,4 @@ func (n *Node) opening() error {
 		}
 	}
 	return errOpening
-}
-
-// stalled returns when no fault pauses this controller, or it stops.
-func (n *Node) stalled() {
-	c := n.cluster.Load()
-	for c != nil && c.Paused() && !n.draining.Load() {
-		time.Sleep(10 * time.Millisecond)
-	}
 }

@@ -13,29 +13,29 @@ const firstRead = 2 << 10
 
 // serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
 // loop.
-func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
-	s := newSession(n, stripe)
+func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
+	s := srv.newSession(stripe)
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
 	s.port, s.ruled = info.rule, info.rule.demands()
 	_, s.secure = c.(*secured)
 	answered := make(chan struct{}, 1) // room for a response after the connection was closed
 	s.call.Done = func() { answered <- struct{}{} }
-	defer s.abandon()
+	defer srv.endSession(s)
 	// An idle connection waits with this buffer, so as not to hold a workspace.
 	var first [firstRead]byte
 	for last := false; ; {
 		if last && s.idle() && !s.leaving {
 			s.leave(time.Now())
 		}
-		last = n.draining.Load()
-		switch d := n.inUse().IdleTimeout; {
+		last = srv.env.draining.Load()
+		switch d := srv.env.inUse().IdleTimeout; {
 		case s.leaving && s.idle():
 			c.SetReadDeadline(s.until)
 		case last && s.idle():
 			// Commands that already reached the socket are still answered.
 			c.SetReadDeadline(time.Now().Add(lastRead))
 		case last:
-			c.SetReadDeadline(n.drainDeadline())
+			c.SetReadDeadline(srv.drainDeadline())
 		case d > 0:
 			c.SetReadDeadline(time.Now().Add(d))
 		}
@@ -48,13 +48,13 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		} else {
 			got, err = c.Read(s.space())
 		}
-		n.stalled()
+		srv.env.stalled()
 		start := time.Now()
 		if got > 0 {
 			s.received(got)
 			info.active.Store(start.Unix())
 			s.tally.add(bytesRead, got)
-			if !n.pump(c, s, answered) {
+			if !s.pump(c, answered) {
 				return
 			}
 			s.tally.flush(stripe, time.Since(start))
@@ -65,10 +65,10 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		}
 		// A drain wakes readers by a deadline: see wakeConns.
 		now := time.Now()
-		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !n.draining.Load() {
-			n.idleConns.Add(1)
+		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !srv.env.draining.Load() {
+			srv.counts.idle.Add(1)
 		}
-		if !errors.Is(err, os.ErrDeadlineExceeded) || !n.draining.Load() || last && now.After(n.drainDeadline()) {
+		if !errors.Is(err, os.ErrDeadlineExceeded) || !srv.env.draining.Load() || last && now.After(srv.drainDeadline()) {
 			return
 		}
 		if s.leaving && s.idle() && !now.Before(s.until) {
@@ -84,11 +84,11 @@ func (n *Node) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 
 // pump steps the session until it wants input, and writes its responses. It reports whether the
 // connection stays open.
-func (n *Node) pump(c net.Conn, s *session, answered <-chan struct{}) bool {
+func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 	for {
 		w := s.step(time.Now())
 		if s.out.size > 0 && w != wantAnswer {
-			if d := n.inUse().IdleTimeout; d > 0 {
+			if d := s.env.inUse().IdleTimeout; d > 0 {
 				c.SetWriteDeadline(time.Now().Add(d))
 			}
 			wrote, err := writeAll(c, s.out.take())
@@ -104,13 +104,13 @@ func (n *Node) pump(c net.Conn, s *session, answered <-chan struct{}) bool {
 		case wantAnswer:
 			select {
 			case <-answered:
-			case <-n.ctx.Done(): // the drain has ended, even if the engine has not responded
+			case <-s.env.ctx.Done(): // the drain has ended, even if the engine has not responded
 				return false
 			}
 		case wantClose:
 			return false
 		case wantDetach:
-			if s.stream(deadlineWriter{c, n.inUse().IdleTimeout}) != nil {
+			if s.stream(deadlineWriter{c, s.env.inUse().IdleTimeout}) != nil {
 				return false
 			}
 		}
@@ -167,9 +167,6 @@ func (w deadlineWriter) Write(b []byte) (int, error) {
 // memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
 	s.exit()
-	if n := s.node; n.draining.Load() && !s.idle() && time.Now().After(n.drainDeadline()) {
-		n.aborted.Add(1)
-	}
 	s.tally.flush(s.counts, 0)
 	if t := s.call.Trace; t != nil && !s.callerTrace {
 		t.End("the connection was closed")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -36,7 +35,8 @@ const (
 
 // copier copies keys of a replica into other shards, by writes like those of clients.
 type copier struct {
-	k       *keeper
+	router  *router
+	rate    *consistency.Limiter // of the first pass
 	ctx     context.Context
 	old     *shard
 	to      *placement.Space
@@ -50,9 +50,9 @@ type copier struct {
 	texts map[attune.KeyHash]string
 }
 
-func (k *keeper) newCopier(ctx context.Context, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+func newCopier(ctx context.Context, rt *router, rate *consistency.Limiter, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
 	return &copier{
-		k: k, ctx: ctx, old: old, to: to, selects: selects, copied: copied,
+		router: rt, rate: rate, ctx: ctx, old: old, to: to, selects: selects, copied: copied,
 		changes: watchChanges(old.replica, changesBuffer/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
 	}
 }
@@ -75,7 +75,7 @@ func (c *copier) copyAll() error {
 	if r, ok := c.old.engine.(consistency.Repairing); ok && r.Repairs().Fill.From != "" {
 		return errors.New("the backend of this controller is being filled: retry later, or at another controller")
 	}
-	return c.pass(&c.k.n.repairRate, func(each func([]byte) bool) error { return c.old.replica.Keys(c.ctx, each) })
+	return c.pass(c.rate, func(each func([]byte) bool) error { return c.old.replica.Keys(c.ctx, each) })
 }
 
 func (c *copier) copyChanges() error {
@@ -121,7 +121,7 @@ func (c *copier) raiseVersions() error {
 		return errors.Join(errors.New("the old shard does not tell its newest version"), err)
 	}
 	ops[0].Compare = uint64(res[0].Item.Version)
-	return c.k.executeAll(c.ctx, c.to, ops)
+	return c.router.executeAll(c.ctx, c.to, ops)
 }
 
 // pass copies the current state of the keys in list from the old shard to the new ones. Without a
@@ -165,7 +165,7 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 			continue
 		}
 		began := time.Now()
-		if err := c.k.executeAll(ctx, c.to, ops); err != nil {
+		if err := c.router.executeAll(ctx, c.to, ops); err != nil {
 			return err
 		}
 		c.copied.Add(int64(len(ops)))
@@ -203,44 +203,6 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 		op.Mode |= attune.Lease
 	}
 	return op, nil
-}
-
-// executeAll executes writes of different keys, and returns an error if one fails. A flush and
-// versionKey go to every shard.
-func (k *keeper) executeAll(ctx context.Context, to *placement.Space, ops []attune.Op) error {
-	patient := *k.n.inUse()
-	patient.OpTimeout = copyTimeout
-	again := make(chan struct{}, 1)
-	sp := newSplit(func() { again <- struct{}{} })
-	newest := make(map[int]*part)
-	for i := range ops {
-		first, last := to.First, to.First+to.Shards-1
-		if ops[i].Verb != attune.Flush && string(ops[i].Key.Text) != versionKey {
-			first = k.routes.Load().numberIn(to, &ops[i].Key)
-			last = first
-		}
-		for number := first; number <= last; number++ {
-			if p := newest[number]; p == nil || len(p.ops) == batchSize {
-				newest[number] = k.newPart(number, attune.Session{}, sp.answered)
-				newest[number].conf = &patient
-				sp.parts = append(sp.parts, newest[number])
-			}
-			newest[number].add(&ops[i], readRule{})
-		}
-	}
-	k.send(sp)
-	if err := sp.wait(ctx, again); err != nil {
-		return err
-	}
-	defer sp.release()
-	for _, p := range sp.parts {
-		for _, res := range p.results {
-			if !res.Status.Changed() && res.Status != attune.NotFound {
-				return fmt.Errorf("shard %d: %w", p.number, cmp.Or(res.Err, errors.New("an item exceeds max-item-size, the memory of its shard, or what the backend takes")))
-			}
-		}
-	}
-	return nil
 }
 
 // changes tracks which keys of a replica change.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
@@ -94,6 +95,34 @@ type counters struct {
 		sum     atomic.Uint64                           // nanoseconds
 	}
 	_ [64]byte
+}
+
+// stripes are all counters of a controller.
+type stripes []counters
+
+// latency adds up one class's histogram over the stripes.
+func (all stripes) latency(c class) (buckets admin.Latencies, sum time.Duration) {
+	for i := range all {
+		h := &all[i].latency[c]
+		for b := range buckets {
+			buckets[b] += h.buckets[b].Load()
+		}
+		sum += time.Duration(h.sum.Load())
+	}
+	return buckets, sum
+}
+
+// totals is the sum of all stripes.
+type totals struct{ n [numCounters]uint64 }
+
+func (all stripes) totals() totals {
+	var t totals
+	for s := range all {
+		for i := range t.n {
+			t.n[i] += all[s].n[i].Load()
+		}
+	}
+	return t
 }
 
 // tally holds the counts that a session has not yet added to its stripe. It needs no atomic

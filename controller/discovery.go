@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"context"
 	"fmt"
 	"hash/fnv"
 	"net"
@@ -14,16 +15,16 @@ import (
 // discovery is the last response to `config get cluster`, in a cluster.
 type discovery struct {
 	mu         sync.Mutex // guards the rest
-	servers    directory
+	servers    serverList
 	advertised cluster.Servers // as advertised to peers
 }
 
-// directory lists the servers for clients: addresses with TLS, and without. A client gets the kind
+// serverList lists the servers for clients: addresses with TLS, and without. A client gets the kind
 // that its own connection uses.
-type directory struct{ plain, secure []protocol.Server }
+type serverList struct{ plain, secure []protocol.Server }
 
 // add adds an address of the setting listen of a controller that is reached at elsewhere.
-func (d *directory) add(addr, elsewhere string) {
+func (d *serverList) add(addr, elsewhere string) {
 	addr, secure := splitTLS(addr)
 	list := &d.plain
 	if secure {
@@ -32,7 +33,7 @@ func (d *directory) add(addr, elsewhere string) {
 	*list = appendServer(*list, addr, elsewhere)
 }
 
-func (d *directory) of(secure bool) []protocol.Server {
+func (d *serverList) of(secure bool) []protocol.Server {
 	if secure {
 		return d.secure
 	}
@@ -40,7 +41,7 @@ func (d *directory) of(secure bool) []protocol.Server {
 }
 
 // hash is the same on all controllers, and never 0.
-func (d *directory) hash() uint64 {
+func (d *serverList) hash() uint64 {
 	h := fnv.New64a()
 	for _, s := range d.plain {
 		fmt.Fprintf(h, "%s|%s ", s.Host, s.Port)
@@ -63,45 +64,29 @@ func (c *Config) listenAlso() string {
 	return ""
 }
 
-// config answers `config get cluster`: the addresses of ready controllers, for clients that update
-// their list of servers with it.
-func (s *session) config(r *protocol.Request) {
-	version, servers := s.node.servers(s.local, s.secure)
-	s.out.grew(r.AppendConfig(s.out.buf, version, servers))
-}
-
-// keepServers lists the controllers every second, so that all agree on the version of the list
+// maintain lists the controllers every second, so that all agree on the version of the list
 // before clients request it.
-func (n *Node) keepServers() {
+func (d *discovery) maintain(ctx context.Context, c *cluster.Cluster) {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
 	for {
 		select {
 		case <-ticks.C:
-			n.servers("", false)
-		case <-n.ctx.Done():
+			d.list(c, false)
+		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// servers lists the controllers that are ready. While none is, as without a quorum, the last list
-// stays: clients would find nothing better elsewhere. asked is the address at which the client has
-// reached this controller, and secure says that it speaks TLS.
+// list lists the controllers that are ready. While none is, as without a quorum, the last list
+// stays: clients would find nothing better elsewhere. secure says that the client speaks TLS.
 //
 // A client ignores lists that are older than its own, and asks all controllers in turn. So the
 // version grows with every change, from the unix time in seconds, which survives any restart; and
 // controllers exchange their versions, and use the highest that one of them has for the same list.
-func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
-	var all directory
-	c := n.cluster.Load()
-	if c == nil {
-		for _, a := range n.Addrs() {
-			all.add(a, asked)
-		}
-		servers = all.of(secure)
-		return n.started.Unix(), servers[:min(len(servers), 1)]
-	}
+func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, servers []protocol.Server) {
+	var all serverList
 	members := c.Members()
 	for _, m := range members {
 		if m.Ready {
@@ -109,7 +94,6 @@ func (n *Node) servers(asked string, secure bool) (version int64, servers []prot
 			all.add(m.ListenAlso, m.Peer)
 		}
 	}
-	d := &n.discovery
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.advertised

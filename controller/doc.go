@@ -1,36 +1,57 @@
 // Package controller is one controller: it accepts memcache connections and executes their commands
 // on an engine and a replica. Package admin, below it, is for operators.
 //
-//	controller.go    Node: opens its parts in order, and closes them in reverse
+// A [Node] connects the parts below. None of them refers to it: each is given those that it uses, and
+// an env with the settings, the log and the lifetime of the controller.
+//
+// The node:
+//
+//	controller.go    opens the parts in order, and closes them in reverse; env.go: what they share
 //	config*.go       its configuration; reload.go: what can change while it runs
-//	accept.go        connections of clients, up to the limits
-//	session.go       the commands of one connection: parse, batch, respond
-//	execute.go       requests to the engine, and their results
-//	loop_linux.go    the I/O of many sessions on one goroutine (epoll); turn_linux.go: its system calls
+//	cluster.go       the peer port; left.go: a controller that was removed from its cluster
+//	stats.go         commands about the controller as a whole; metrics.go: its metrics; rusage_*.go: its CPU time
+//	admin.go         the node as package admin sees it; gateway.go, trace.go: commands over HTTP
+//
+// The server has the connections of clients:
+//
+//	server.go        their counters, and the drain; accept.go: listeners and limits
+//	loop_*.go        the I/O of many sessions on one goroutine (epoll); turn_linux.go: its system calls
 //	conn.go          the I/O of one session on a goroutine of its own
-//	output.go        responses gathered for one write
 //	tls.go           clients with TLS; tls_linux.go: on an event loop
-//	certificates.go  TLS files of all ports; secure.go: how the other ports speak TLS
-//	login.go         users, and which commands they may execute
-//	counters.go      what sessions count; stats.go, metrics.go: their output
-//	tracer.go        sampled commands, for an OpenTelemetry collector; trace.go: one for an operator
-//	logsample.go     repeated lines of the log
-//	cluster.go       the peer port; discovery.go: the list of controllers for clients
-//	shard.go         an engine with its replica and backend; layout.go: which of them are on disk
-//	shards.go        the keeper of several shards; shard_*.go: its replicas, reports, recovery and cleanup
-//	placement.go     changes of the map of shards; routes.go: which shard has a key
-//	split.go         a batch, divided by shard; remote*.go: its parts for other controllers
-//	reshard.go       from one shard to several; reshard_coordinator.go: its coordinator
-//	keyspaces.go     changes of their table; keyspace_*.go: their limits and reports
-//	migration.go     keys move to other shards; copier.go: the copy; gate.go: held commands
+//
+// A session has the commands of one connection:
+//
+//	session.go       parse, batch, respond; output.go: responses gathered for one write
+//	execute.go       requests to the engine, and their results; counters.go: what is counted
 //	read_rule.go     what a port or request demands of a read; read_barrier.go: how that is met
-//	freshness.go     the age of replicas
-//	gateway.go       commands over HTTP
-//	fleet.go         servers of a backend
-//	oldfleet.go      memcached servers that this cluster takes over from; oldfleet_session.go: their sessions
-//	left.go          a controller that was removed from its cluster
+//	split.go         a batch, divided by shard; keyspace_limits.go: the limits of keyspaces
+//
+// The shard set finds the shard of a key:
+//
+//	shard_set.go     one shard, or the keeper of several; gate.go: commands that wait for a cutover
+//	shard.go         an engine with its replica and backend; freshness.go: the age of the replica
+//	storage.go       backends and data directory; layout.go: which shards are on disk
+//
+// With several shards:
+//
+//	keeper.go        the keeper opens and closes replicas as the map of shards says; shard_replicas.go:
+//	                 each of them; shard_sweep.go: what they leave in a backend
+//	shard_report.go  what a keeper reports of its replicas; keyspace_report.go: by keyspace
+//	router.go        the router sends commands to their shard; routes.go: its table; remote*.go: to peers
+//	placement.go     the planner changes the map; keyspaces.go: its keyspaces; shard_recover.go: without
+//	                 a quorum
+//	migration.go     a migration moves keys to other shards; copier.go: the copy
+//	reshard*.go      the resharder goes from one shard to several, with the same copier and gate
+//
+// Small parts:
+//
+//	certificates.go  TLS files and gossip keys; secure.go: TLS at the peer and admin ports
+//	login.go         users, and which commands they may execute
+//	oldfleet*.go     memcached servers that this cluster takes over from
+//	discovery.go     the list of controllers for clients
+//	tracer.go        sampled commands, for an OpenTelemetry collector
+//	logsample.go     repeated lines of the log
 //	salvage.go       the items of a damaged data directory
-//	admin.go         the controller as package admin sees it
 //
 // A request: an event loop (or a conn) reads from the socket to session.space and calls
 // session.step. That parses commands into a batch, serves reads from the replica after one barrier,

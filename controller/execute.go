@@ -108,7 +108,7 @@ func (s *session) read(r *protocol.Request) {
 		s.respond(r, &attune.Result{Status: attune.Failed, Err: err})
 		return
 	}
-	if s.node.old != nil && !item.Live(s.now) && s.readThrough(&item) {
+	if s.old != nil && !item.Live(s.now) && s.readThrough(&item) {
 		return
 	}
 	if s.basis.fallback {
@@ -297,7 +297,7 @@ func (s *session) write() {
 				s.logFlush(&r.Op)
 			}
 			if sh = s.only; sh == nil {
-				sh = s.node.root.Load()
+				sh = s.shards.root.Load()
 			}
 			break
 		}
@@ -307,7 +307,7 @@ func (s *session) write() {
 	if s.tracer != nil {
 		s.sample(&s.work.ops[0], len(s.work.ops))
 	}
-	if s.node.old != nil && s.prepareOldFleet() {
+	if s.old != nil && s.prepareOldFleet() {
 		return
 	}
 	if s.execute(sh, waitWrites) {
@@ -318,7 +318,7 @@ func (s *session) write() {
 // logFlush logs flush_all. Prefixes may be flushed as often as keys are deleted.
 func (s *session) logFlush(op *attune.Op) {
 	if !op.FlushesPrefix() {
-		s.node.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", op.Exptime))
+		s.env.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", op.Exptime))
 	}
 }
 

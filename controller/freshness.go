@@ -2,7 +2,6 @@ package controller
 
 import (
 	"cmp"
-	"iter"
 	"math"
 	"sync/atomic"
 	"time"
@@ -84,45 +83,30 @@ func (sh *shard) Health() error {
 	return sh.engine.Health()
 }
 
-// serving returns the replicas that clients use.
-func (n *Node) serving() iter.Seq[*shard] {
-	return func(yield func(*shard) bool) {
-		all := []*shard{n.root.Load()}
-		if k := n.keeper.Load(); k != nil {
-			all = k.routes.Load().local
-		}
-		for _, sh := range all {
-			if sh != nil && !yield(sh) {
-				return
-			}
-		}
-	}
-}
-
-// measureAges measures the replicas whose age is needed, until the node ends.
-func (n *Node) measureAges() {
+// measureAges measures the replicas whose age is needed, until the controller stops.
+func (set *shardSet) measureAges() {
 	for tick := time.Tick(minMeasureInterval); ; {
 		select {
-		case <-n.ctx.Done():
+		case <-set.env.ctx.Done():
 			return
 		case now := <-tick:
-			for sh := range n.serving() {
+			for sh := range set.serving() {
 				f := &sh.fresh
 				if f.due(now) && !f.recent.running.Swap(true) {
-					n.watching.Go(func() { n.measure(sh, &f.recent, sh.engine.Recent) })
+					set.env.watching.Go(func() { set.measure(sh, &f.recent, sh.engine.Recent) })
 				}
 				if now.Unix() < f.wanted.Load() && !f.latest.running.Swap(true) {
-					n.watching.Go(func() { n.measure(sh, &f.latest, sh.engine.Latest) })
+					set.env.watching.Go(func() { set.measure(sh, &f.latest, sh.engine.Latest) })
 				}
 			}
 		}
 	}
 }
 
-func (n *Node) measure(sh *shard, m *measurement, barrier func(*attune.Call) bool) {
+func (set *shardSet) measure(sh *shard, m *measurement, barrier func(*attune.Call) bool) {
 	f, c, began := &sh.fresh, new(attune.Call), time.Now()
 	defer m.running.Store(false)
-	if await(n.ctx, cmp.Or(n.inUse().OpTimeout, maxMeasureInterval), c, barrier) != nil {
+	if await(set.env.ctx, cmp.Or(set.env.inUse().OpTimeout, maxMeasureInterval), c, barrier) != nil {
 		return
 	}
 	if c.Err == nil {
@@ -132,8 +116,8 @@ func (n *Node) measure(sh *shard, m *measurement, barrier func(*attune.Call) boo
 	switch m.failed.Store(c.Err != nil); {
 	case f.degraded() == was:
 	case was:
-		n.log.Info("the quorum is back: reads no longer fall back", zap.Int("shard", sh.number))
+		set.env.log.Info("the quorum is back: reads no longer fall back", zap.Int("shard", sh.number))
 	default:
-		n.log.Warn("no quorum: reads fall back to what this replica has", zap.Int("shard", sh.number), zap.Error(c.Err))
+		set.env.log.Warn("no quorum: reads fall back to what this replica has", zap.Int("shard", sh.number), zap.Error(c.Err))
 	}
 }

@@ -17,7 +17,8 @@ import (
 // first command of a step until it waits for its client: a client that does not read must not keep
 // the gate from closing.
 type gate struct {
-	state atomic.Int32 // changes under mu
+	state   atomic.Int32 // changes under mu
+	stripes stripes      // count the sessions inside
 
 	mu      sync.Mutex
 	only    *placement.Map // the state is for the keys that migrate in it; nil: for all
@@ -49,10 +50,10 @@ func (g *gate) concerns(r *protocol.Request) bool {
 	return r.Kind == protocol.Op && (g.only == nil || r.Op.Verb == attune.Flush || g.only.Migrates(r.Op.Key.Text))
 }
 
-// awaitGate returns when all commands that passed the gate before it closed have completed.
-func (n *Node) awaitGate(ctx context.Context) error {
-	for i := range n.stripes {
-		for n.stripes[i].inside.Load() > 0 {
+// awaitEmpty returns when all commands that passed the gate before it closed have completed.
+func (g *gate) awaitEmpty(ctx context.Context) error {
+	for i := range g.stripes {
+		for g.stripes[i].inside.Load() > 0 {
 			if !sleep(ctx, time.Millisecond) {
 				return context.Cause(ctx)
 			}
@@ -66,7 +67,7 @@ func (s *session) admitted() bool {
 	if s.next < s.placed {
 		return s.inside || s.split != nil
 	}
-	return s.inside && s.node.keeper.Load() == nil
+	return s.inside && s.shards.keeper.Load() == nil
 }
 
 // admit passes the current command through the gate and routes it. It returns false if the session
@@ -89,13 +90,13 @@ func (s *session) admit() bool {
 		s.counts.inside.Add(1) // before loading the state: closing the gate uses the opposite order
 	}
 	end := s.n
-	if g := &s.node.gate; g.state.Load() != gateOpen {
+	if g := &s.shards.gate; g.state.Load() != gateOpen {
 		if end = s.passable(g); end == s.next {
 			return s.rejected
 		}
 	}
-	k := s.node.keeper.Load()
-	return k == nil || s.place(k, end)
+	k := s.shards.keeper.Load()
+	return k == nil || s.place(&k.router, end)
 }
 
 // passable returns the end of the commands that may pass. If there are none, the current one is held

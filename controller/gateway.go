@@ -28,17 +28,15 @@ func (n operated) Login(ctx context.Context, remote, name, password string) (adm
 	if l.users == nil || !l.users.HTTP() {
 		return nil, admin.ErrLogin
 	}
-	from := l.origin(remote, []byte(name))
-	user, sure := l.quick(from, []byte(name), []byte(password))
+	user, sure := l.quick(remote, []byte(name), []byte(password))
 	if !sure {
 		var err error
-		user, err = l.check(from, []byte(name), []byte(password), func() bool { return n.draining.Load() || ctx.Err() != nil })
+		user, err = l.check(remote, []byte(name), []byte(password), func() bool { return n.draining.Load() || ctx.Err() != nil })
 		if err != nil {
 			return nil, err
 		}
 	}
 	if user == nil {
-		n.loginFailed(remote, []byte(name))
 		return nil, admin.ErrLogin
 	}
 	return func(c admin.Command) ([]byte, error) { return n.executeHTTP(c, remote, user) }, nil
@@ -46,13 +44,13 @@ func (n operated) Login(ctx context.Context, remote, name, password string) (adm
 
 // executeHTTP executes a command of the HTTP gateway in a session of its own, and returns the reply.
 func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]byte, error) {
-	if !n.delayDrain() {
+	if !n.server.delayDrain() {
 		return nil, errLeaving
 	}
-	defer n.background.Done()
+	defer n.server.background.Done()
 	began := time.Now()
 	s, answered := n.socketless(&n.stripes[rand.IntN(len(n.stripes))])
-	defer s.abandon()
+	defer n.server.endSession(s)
 	s.remote = remote
 	s.parser.LoggedIn()
 	s.enter(user)
@@ -63,22 +61,11 @@ func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]
 		return nil, err
 	}
 	var reply captured
-	if n.pump(&reply, s, answered); reply.Len() == 0 {
+	if s.pump(&reply, answered); reply.Len() == 0 {
 		return nil, errors.New("outcome unknown: the session has ended")
 	}
 	s.tally.flush(s.counts, time.Since(began))
 	return reply.Bytes(), nil
-}
-
-// delayDrain makes a drain wait for n.background.Done. It returns false if a drain has begun.
-func (n *Node) delayDrain() bool {
-	n.mu.Lock() // Close takes it after it has set draining, and before it waits
-	defer n.mu.Unlock()
-	if n.draining.Load() {
-		return false
-	}
-	n.background.Add(1)
-	return true
 }
 
 // submit leaves a new session as if it had parsed the line of c and received its data block. The key

@@ -23,10 +23,10 @@ var (
 )
 
 // collectKeyspaces collects the metrics of the keyspaces, which without a map is the one of all keys.
-func (n *Node) collectKeyspaces(s *admin.Scrape) {
-	s.Count(fallbacksDesc, float64(n.fallbackReads.Load()))
-	spaces := placement.Spaces{{Keyspace: keyspace.Keyspace{Level: n.cfg.Level.String(), Shards: 1}}}
-	plan := n.plan()
+func (set *shardSet) collectKeyspaces(s *admin.Scrape) {
+	s.Count(fallbacksDesc, float64(set.env.fallbackReads.Load()))
+	spaces := placement.Spaces{{Keyspace: keyspace.Keyspace{Level: set.env.cfg.Level.String(), Shards: 1}}}
+	plan := set.plan()
 	if plan != nil {
 		spaces = plan.Spaces
 		s.Gauge(spaceVersionDesc, float64(plan.Version))
@@ -34,7 +34,7 @@ func (n *Node) collectKeyspaces(s *admin.Scrape) {
 	for i := range spaces {
 		var items, bytes, falling float64
 		space, age := &spaces[i], time.Duration(-1)
-		for sh := range n.serving() {
+		for sh := range set.serving() {
 			if spaces.Holding(sh.number) != space {
 				continue
 			}
@@ -58,13 +58,13 @@ func (n *Node) collectKeyspaces(s *admin.Scrape) {
 }
 
 // keyspaceStats emits their part of `stats attune`.
-func (n *Node) keyspaceStats(emit func(string, any)) {
-	if plan := n.plan(); plan != nil && len(plan.Spaces) > 1 {
+func (set *shardSet) keyspaceStats(emit func(string, any)) {
+	if plan := set.plan(); plan != nil && len(plan.Spaces) > 1 {
 		for i, k := range plan.Spaces.Table() {
 			emit(fmt.Sprint("keyspace_", i+1), k)
 		}
 	}
-	if reads := n.fallbackReads.Load(); reads > 0 {
+	if reads := set.env.fallbackReads.Load(); reads > 0 {
 		emit("fallback_reads", reads)
 	}
 }

@@ -20,8 +20,8 @@ import (
 
 // changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
 // returns the id of the change, which may be a migration that has only begun.
-func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
-	err = k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+	err = pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration != nil {
 			return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
 		}
@@ -30,12 +30,12 @@ func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(ke
 			return nil, err
 		}
 		t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
-		if err := k.n.inUse().checkKeyspaces(t, m.Replicas); err != nil {
+		if err := pl.env.inUse().checkKeyspaces(t, m.Replicas); err != nil {
 			return nil, err
 		}
-		cs, unfit := k.participants(m, k.reports(ctx, liveMembers(k.c)))
+		cs, unfit := pl.participants(m, pl.reports(ctx, liveMembers(pl.c)))
 		id = m.Epoch + 1
-		next, err := m.Change(t, prefix, cs, k.c.WallClock().UnixMilli())
+		next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
 		if err == nil && next.Migration != nil {
 			err = unfit
 		}
@@ -45,7 +45,7 @@ func (k *keeper) changeKeyspace(ctx context.Context, prefix string, edit func(ke
 }
 
 // participants returns the controllers, and why no migration can begin now.
-func (k *keeper) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
+func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
 	complete := !m.Moving() && len(m.Leaving) == 0
 	for i, sh := range m.Shards { // none is repaired during a migration
 		complete = complete && len(sh.Seats) >= min(m.Wanted(i+1), len(reports)) &&
@@ -54,7 +54,7 @@ func (k *keeper) participants(m *placement.Map, reports map[uint64]report) (cs [
 	if !complete {
 		err = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
 	}
-	for id, name := range k.members(m) {
+	for id, name := range pl.members(m) {
 		r, answers := reports[id]
 		if !answers {
 			err = fmt.Errorf("%s does not respond, or has just restarted: all controllers must run", name)
@@ -65,12 +65,12 @@ func (k *keeper) participants(m *placement.Map, reports map[uint64]report) (cs [
 }
 
 // members returns the names of the controllers that may be serving clients, by id.
-func (k *keeper) members(m *placement.Map) map[uint64]string {
+func (pl *planner) members(m *placement.Map) map[uint64]string {
 	all := make(map[uint64]string)
-	for _, of := range liveMembers(k.c) {
+	for _, of := range liveMembers(pl.c) {
 		all[of.ID] = of.Name
 	}
-	for _, of := range k.directory.group.Status().Members {
+	for _, of := range pl.directory.group.Status().Members {
 		all[of.ID] = of.Name
 	}
 	for _, of := range m.Controllers() {
@@ -81,10 +81,10 @@ func (k *keeper) members(m *placement.Map) map[uint64]string {
 
 // advance moves the migration to its next step once all controllers have completed the current one,
 // or ends it.
-func (k *keeper) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
+func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
 	mig, taken := m.Migration, true
 	var failed error
-	all := k.members(m)
+	all := pl.members(m)
 	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
 		failed = errors.New("a controller has joined, left or restarted")
 	}
@@ -104,19 +104,19 @@ func (k *keeper) advance(m *placement.Map, it attune.Item, reports map[uint64]re
 	case failed == nil && mig.Step < migrateSteps-1:
 		mig.Step++
 		m.Epoch++
-		return k.store(k.ctx, m, it)
+		return pl.store(pl.ctx, m, it)
 	}
-	err := k.store(k.ctx, m.End(failed), it)
+	err := pl.store(pl.ctx, m.End(failed), it)
 	if err == nil && failed != nil {
-		k.n.log.Warn("a keyspace could not be changed, and stays as it was", zap.String("prefix", mig.Prefix), zap.Error(failed))
+		pl.env.log.Warn("a keyspace could not be changed, and stays as it was", zap.String("prefix", mig.Prefix), zap.Error(failed))
 	} else if err == nil {
-		k.n.log.Info("the keys of a keyspace have migrated", zap.String("prefix", mig.Prefix), zap.Stringer("keyspaces", mig.Spaces.Table()))
+		pl.env.log.Info("the keys of a keyspace have migrated", zap.String("prefix", mig.Prefix), zap.Stringer("keyspaces", mig.Spaces.Table()))
 	}
 	return err
 }
 
 func (k sharding) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
-	return k.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
 		// A new one keeps the level and the backend that its keys have.
 		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
 		if of.Prefix != prefix {
@@ -128,7 +128,7 @@ func (k sharding) SetKeyspace(ctx context.Context, prefix string, options []stri
 }
 
 func (k sharding) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
-	return k.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
 		if prefix == "" {
 			return nil, errors.New(`keyspace "" has all other keys, and cannot be removed`)
 		}
@@ -140,7 +140,7 @@ func (k sharding) RemoveKeyspace(ctx context.Context, prefix string) (uint64, er
 }
 
 func (k sharding) CancelMigration(ctx context.Context) error {
-	return k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+	return k.planner.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration == nil {
 			return nil, errors.New("no keyspace is being changed")
 		}

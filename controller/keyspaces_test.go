@@ -32,7 +32,7 @@ func tableOf(t testing.TB, text string) keyspace.Table {
 // tryChange sets the options of a keyspace or, without any, removes it. It returns why that failed, or "".
 func tryChange(t *testing.T, n *Node, prefix string, options ...string) string {
 	t.Helper()
-	k := sharding{n.keeper.Load()}
+	k := sharding{n.shards.keeper.Load()}
 	var id uint64
 	var err error
 	if len(options) == 0 {
@@ -92,7 +92,9 @@ func TestKeyspacesChangeUnderLoad(t *testing.T) {
 		}
 	}
 	attunetest.Eventually(t, "the former shards are closed", func() bool {
-		return !slices.ContainsFunc(nodes, func(n *Node) bool { return len(n.keeper.Load().report().Holds) != n.plan().Held(n.cfg.Name) })
+		return !slices.ContainsFunc(nodes, func(n *Node) bool {
+			return len(n.shards.keeper.Load().report().Holds) != n.shards.plan().Held(n.cfg.Name)
+		})
 	})
 }
 
@@ -162,7 +164,7 @@ func TestOneShardThenKeyspace(t *testing.T) {
 	}
 	change(t, nodes[1], "a:", "level=eventual", "replicas=1")
 	for i, n := range nodes {
-		attunetest.Eventually(t, n.cfg.Name+" has cut over", func() bool { return n.plan().Migration == nil && n.gate.state.Load() == gateOpen })
+		attunetest.Eventually(t, n.cfg.Name+" has cut over", func() bool { return n.shards.plan().Migration == nil && n.shards.gate.state.Load() == gateOpen })
 		c := dial(t, n)
 		c.ask("mg a:kept v f c\r\nmg b v\r\n", "VA 1 f7 c42\r\n1\r\nVA 1\r\n2\r\n")
 		var lost, followed bool
@@ -242,7 +244,9 @@ func TestMigrationInterrupted(t *testing.T) {
 	works := func() {
 		t.Helper()
 		for _, n := range nodes {
-			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool { return n.Ready() == nil && n.plan().Migration == nil && n.gate.state.Load() == gateOpen })
+			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool {
+				return n.Ready() == nil && n.shards.plan().Migration == nil && n.shards.gate.state.Load() == gateOpen
+			})
 			count++
 			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))
 		}
@@ -252,7 +256,7 @@ func TestMigrationInterrupted(t *testing.T) {
 	c := dial(t, nodes[2])
 	at(migrateCopyRest, func() {
 		c.ask("ms other 1\r\n1\r\n", "HD\r\n")
-		_ = sharding{nodes[1].keeper.Load()}.CancelMigration(t.Context()) // or it has timed out
+		_ = sharding{nodes[1].shards.keeper.Load()}.CancelMigration(t.Context()) // or it has timed out
 	})
 	if tryChange(t, nodes[0], "n", "level=linearizable") == "" {
 		t.Fatal("it was not cancelled")
@@ -295,7 +299,7 @@ func TestAnotherTableIsRefused(t *testing.T) {
 		other := clusterConfig(t, consistency.Linearizable)
 		other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
 		if c.want == "" {
-			if ttl := start(t, other).plan().Spaces[0].TTL; ttl != 2*time.Second {
+			if ttl := start(t, other).shards.plan().Spaces[0].TTL; ttl != 2*time.Second {
 				t.Errorf("%q: ttl %v", c.table, ttl)
 			}
 		} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -340,7 +344,7 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 		c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
 	}
 	attunetest.Eventually(t, "m: keeps to its share", func() bool {
-		return n.route(&attune.Key{Text: []byte("m:")}).replica.Usage() <= cfg.MemoryLimit/10
+		return n.shards.route(&attune.Key{Text: []byte("m:")}).replica.Usage() <= cfg.MemoryLimit/10
 	})
 	c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 }
@@ -375,7 +379,7 @@ func TestMigrationFromAClockAhead(t *testing.T) {
 	key := attune.Key{Text: []byte("a:ahead")}
 	ahead := set(nodes[0], "a:ahead") + uint64(time.Hour.Milliseconds())<<22
 	attunetest.Eventually(t, "the versions are an hour ahead", func() bool {
-		sh := nodes[0].route(&key)
+		sh := nodes[0].shards.route(&key)
 		_, err := sh.do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
 		return err == nil
 	})
@@ -394,15 +398,15 @@ func TestHeldCommandsTimeOut(t *testing.T) {
 	cfg.Shards, cfg.OpTimeout = 2, 300*time.Millisecond
 	n := start(t, cfg)
 	c := dial(t, n)
-	n.gate.set(gateHolding, nil)
+	n.shards.gate.set(gateHolding, nil)
 	c.send("ms k 1\r\n1\r\n")
 	attunetest.Eventually(t, "it is held", func() bool {
-		n.gate.mu.Lock()
-		defer n.gate.mu.Unlock()
-		return len(n.gate.waiting) > 0
+		n.shards.gate.mu.Lock()
+		defer n.shards.gate.mu.Unlock()
+		return len(n.shards.gate.waiting) > 0
 	})
 	time.Sleep(2 * cfg.OpTimeout)
-	n.gate.set(gateOpen, nil)
+	n.shards.gate.set(gateOpen, nil)
 	if got := c.line(); got != "SERVER_ERROR "+errResharding.Error() {
 		t.Error(got)
 	}

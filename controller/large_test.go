@@ -176,7 +176,7 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		if bound := slow * perClient; grown > bound {
 			t.Errorf("%d clients hold %d MiB of heap, more than %d", slow, grown>>20, bound>>20)
 		}
-		if got := n.curConns.Load(); got != slow+1 {
+		if got := n.server.counts.open.Load(); got != slow+1 {
 			t.Errorf("%d connections, want %d: a slow one is no reason to close it", got, slow+1)
 		}
 	})
@@ -212,7 +212,7 @@ func TestIdleTimeout(t *testing.T) {
 		half.send("set k 0 0 10\r\nhal")
 		attunetest.Eventually(t, "only the one in use is left", func() bool {
 			c.ask("get none\r\n", "END\r\n") // so it outlives the timeout
-			return n.totalConns.Load() == 4 && n.curConns.Load() == 1
+			return n.server.counts.accepted.Load() == 4 && n.server.counts.open.Load() == 1
 		})
 		silent.end()
 		half.end()

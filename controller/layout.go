@@ -126,32 +126,3 @@ func (l *layout) attempt() (a *attempt, held bool) {
 	defer l.mu.Unlock()
 	return l.saved.Attempt, l.saved.Held
 }
-
-// becomeSharded records that this controller has several shards, and removes the files of the one that
-// it may have had, which is closed.
-func (n *Node) becomeSharded(shards int) error {
-	l := n.layout
-	err := l.update(func(saved *savedLayout) { saved.Shards, saved.Attempt, saved.Held = shards, nil, false })
-	if err != nil || l.dir == "" {
-		return err
-	}
-	if disk.Used(l.dir) {
-		if err := n.backends[""].Remove(0); err != nil {
-			return err
-		}
-	}
-	return disk.Supersede(l.dir)
-}
-
-// removeShard removes the files of a shard that is closed, or with 0 those of the directory.
-func (n *Node) removeShard(number int) error {
-	for _, b := range n.backends {
-		if number == 0 {
-			break
-		}
-		if err := b.Remove(number); err != nil {
-			return err
-		}
-	}
-	return os.RemoveAll(n.layout.shardDir(number))
-}

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"cmp"
-	"context"
 	"runtime"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
 )
@@ -27,6 +27,7 @@ const (
 // logins authenticates clients. A password is compared with its hash on a separate goroutine, as that
 // takes about 50 ms: see session.login.
 type logins struct {
+	log       *zap.Logger
 	users     *users.Users  // nil: authentication is disabled
 	hashing   chan struct{} // semaphore that bounds concurrent hashing
 	ok, wrong atomic.Uint64
@@ -35,30 +36,41 @@ type logins struct {
 	paused map[string]time.Time // until when, by address and user; guarded by mu
 }
 
-// openUsers reads the auth-file.
-func (n *Node) openUsers(context.Context) error {
-	l := &n.logins
-	if n.cfg.AuthFile == "" {
+// open reads the auth-file, if there is one. changed is called after each reload.
+func (l *logins) open(file string, log *zap.Logger, changed func()) (err error) {
+	if file == "" {
 		return nil
 	}
+	l.log = log
 	l.hashing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	l.paused = make(map[string]time.Time)
-	var err error
-	l.users, err = users.Open(n.cfg.AuthFile, func(err error) {
+	l.users, err = users.Open(file, func(err error) {
 		if err != nil {
-			n.log.Error("auth-file was not reloaded; the previous users stay", zap.Error(err))
+			log.Error("auth-file was not reloaded; the previous users stay", zap.Error(err))
 			return
 		}
-		n.log.Info("auth-file reloaded", zap.Bool("anonymous", l.users.Anonymous()))
-		n.reconfiguring.Lock()
-		defer n.reconfiguring.Unlock()
-		c := *n.inUse()
-		n.conf.Store(&c) // a new pointer makes sessions reload their user's permissions
+		log.Info("auth-file reloaded", zap.Bool("anonymous", l.users.Anonymous()))
+		changed()
 	})
 	if err == nil && l.users.Anonymous() {
-		n.log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", n.cfg.AuthFile))
+		log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", file))
 	}
 	return err
+}
+
+func (l *logins) close() {
+	if l.users != nil {
+		l.users.Close()
+	}
+}
+
+// collect collects the metrics of logins.
+func (l *logins) collect(s *admin.Scrape) {
+	if l.users != nil {
+		s.Count(loginsDesc, float64(l.ok.Load()), "accepted")
+		s.Count(loginsDesc, float64(l.wrong.Load()), "rejected")
+		s.Flag(usersDesc, l.users.Err() == nil)
+	}
 }
 
 // pause returns how long logins of a user from an address must wait; 0 for no delay.
@@ -69,12 +81,12 @@ func (l *logins) pause(from string) time.Duration {
 }
 
 // record counts a login and, if it failed, delays the next one.
-func (l *logins) record(from string, ok bool) {
+func (l *logins) record(remote string, name []byte, ok bool) {
 	if ok {
 		l.ok.Add(1)
 		return
 	}
-	l.wrong.Add(1)
+	l.failed(remote, name)
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,7 +95,13 @@ func (l *logins) record(from string, ok bool) {
 			delete(l.paused, other)
 		}
 	}
-	l.paused[from] = now.Add(loginPause)
+	l.paused[l.origin(remote, name)] = now.Add(loginPause)
+}
+
+// failed counts and logs a failed login. An unknown name is left out, as it may be a password.
+func (l *logins) failed(remote string, name []byte) {
+	l.wrong.Add(1)
+	l.log.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
 }
 
 // origin returns the key in l.paused of a user at a client's address.
@@ -98,23 +116,19 @@ func (l *logins) origin(remote string, name []byte) string {
 }
 
 // quick checks a name and password if that takes no time. Otherwise sure is false: call check.
-func (l *logins) quick(from string, name, password []byte) (user *users.User, sure bool) {
-	if l.pause(from) > 0 {
+func (l *logins) quick(remote string, name, password []byte) (user *users.User, sure bool) {
+	if l.pause(l.origin(remote, name)) > 0 {
 		return nil, false
 	}
 	if user, sure = l.users.Quick(name, password); sure {
-		l.record(from, user != nil)
+		l.record(remote, name, user != nil)
 	}
 	return user, sure
 }
 
-// loginFailed logs a failed login. An unknown name is left out, as it may be a password.
-func (n *Node) loginFailed(remote string, name []byte) {
-	n.log.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(n.logins.users.Known(name), "not in auth-file")))
-}
-
 // check waits for its turn, then verifies a name and password. It may block for long.
-func (l *logins) check(from string, name, password []byte, over func() bool) (*users.User, error) {
+func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
+	from := l.origin(remote, name)
 	for until := time.Now().Add(loginTimeout); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
 		l.hashing <- struct{}{}
 		if over() {
@@ -123,13 +137,13 @@ func (l *logins) check(from string, name, password []byte, over func() bool) (*u
 		}
 		if l.pause(from) == 0 { // other logins may have failed meanwhile
 			user := l.users.Slow(name, password)
-			l.record(from, user != nil)
+			l.record(remote, name, user != nil)
 			<-l.hashing
 			return user, nil
 		}
 		<-l.hashing
 		if time.Now().After(until) {
-			l.wrong.Add(1)
+			l.failed(remote, name)
 			return nil, nil
 		}
 	}
@@ -138,29 +152,26 @@ func (l *logins) check(from string, name, password []byte, over func() bool) (*u
 // login handles an authentication request. Slow checks are detached from the event loop, like long
 // responses.
 func (s *session) login(r *protocol.Request) {
-	n, l := s.node, &s.node.logins
+	l := s.logins
 	if r.User == nil { // another mechanism, or no message of this one
 		l.wrong.Add(1)
 		s.out.grew(r.AppendLogin(s.out.buf, false))
 		return
 	}
-	from := l.origin(s.remote, r.User)
 	entered := func(user *users.User) bool {
 		if user != nil {
 			s.parser.LoggedIn()
 			s.maxBatch = batchSize
 			s.enter(user)
-			return true
 		}
-		n.loginFailed(s.remote, r.User)
-		return false
+		return user != nil
 	}
-	if user, sure := l.quick(from, r.User, r.Password); sure {
+	if user, sure := l.quick(s.remote, r.User, r.Password); sure {
 		s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
 		return
 	}
 	s.detached = func(emit func([]byte) error) error {
-		user, err := l.check(from, r.User, r.Password, n.draining.Load)
+		user, err := l.check(s.remote, r.User, r.Password, s.env.draining.Load)
 		if err != nil {
 			return emit(r.AppendError(nil, err.Error()))
 		}

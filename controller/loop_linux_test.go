@@ -14,7 +14,7 @@ import (
 // the engine owes an answer.
 func parkedAlone(t *testing.T) (*loop, *loopConn) {
 	n := start(t, testConfig())
-	l := &loop{node: n, counts: &n.stripes[0]}
+	l := &loop{srv: n.server, env: &n.env, counts: &n.stripes[0]}
 	var err, err2 error
 	l.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	l.wakefd, err2 = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
@@ -29,7 +29,7 @@ func parkedAlone(t *testing.T) (*loop, *loopConn) {
 			unix.Close(fd)
 		}
 	})
-	lc := &loopConn{fd: fd, s: newSession(n, l.counts), parked: true, onClose: func() {}}
+	lc := &loopConn{fd: fd, s: n.newSession(l.counts), parked: true, onClose: func() {}}
 	l.conns, l.live = make([]*loopConn, fd+1), 1
 	l.conns[fd] = lc
 	return l, lc

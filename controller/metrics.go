@@ -2,7 +2,6 @@ package controller
 
 import (
 	"slices"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -78,32 +77,41 @@ const (
 
 // Collect collects what only the controller counts.
 func (n operated) Collect(s *admin.Scrape) {
-	t := n.totals()
+	t := n.stripes.totals()
 	for i, of := range series {
 		s.Count(of.desc, float64(t.n[i]), of.labels...)
 	}
 	for i, name := range classNames {
-		buckets, sum := n.latency(class(i))
+		buckets, sum := n.stripes.latency(class(i))
 		s.Histogram(durationDesc, &buckets, sum.Seconds(), name)
 	}
-	s.Gauge(connsDesc, float64(n.curConns.Load()))
-	s.Gauge(connsMaxDesc, float64(n.inUse().MaxConns))
-	s.Count(connsAllDesc, float64(n.totalConns.Load()))
-	s.Count(connsNoDesc, float64(n.rejectedConns.Load()))
-	if b := n.batched.Load(); b != 0 {
-		s.Flag(batchedDesc, b == batched)
-	}
-	s.Count(tracesDesc, float64(n.traceCounts.Sent.Load()), "sent")
-	s.Count(tracesDesc, float64(n.traceCounts.Dropped.Load()), "dropped")
+	s.Count(tracesDesc, float64(n.tracing.counts.Sent.Load()), "sent")
+	s.Count(tracesDesc, float64(n.tracing.counts.Dropped.Load()), "dropped")
 	s.Count(logDropDesc, float64(n.logSample.dropped.Load()))
-	n.collectSecurity(s)
-	n.collectKeyspaces(s)
-	if k := n.keeper.Load(); k != nil {
+	n.server.collect(s)
+	n.certificates.collect(s)
+	n.logins.collect(s)
+	n.shards.collectKeyspaces(s)
+	if k := n.shards.keeper.Load(); k != nil {
 		k.collect(s)
 	}
 	if n.opened.Load() && n.old != nil {
 		n.old.collect(s)
 	}
+}
+
+// collect collects the metrics of connections.
+func (srv *server) collect(s *admin.Scrape) {
+	s.Gauge(connsDesc, float64(srv.counts.open.Load()))
+	s.Gauge(connsMaxDesc, float64(srv.env.inUse().MaxConns))
+	s.Count(connsAllDesc, float64(srv.counts.accepted.Load()))
+	s.Count(connsNoDesc, float64(srv.counts.rejected.Load()))
+	if b := srv.batched.Load(); b != 0 {
+		s.Flag(batchedDesc, b == batched)
+	}
+	s.Count(shakesDesc, float64(srv.handshakes.full.Load()), "full")
+	s.Count(shakesDesc, float64(srv.handshakes.resumed.Load()), "resumed")
+	s.Count(shakesDesc, float64(srv.handshakes.failed.Load()), "failed")
 }
 
 // collect collects the metrics of the shards.
@@ -154,29 +162,4 @@ func (o *oldFleet) collect(s *admin.Scrape) {
 		s.Flag(oldUsedDesc, server.used, server.addr)
 		s.Count(oldNoDesc, float64(server.errors), server.addr)
 	}
-}
-
-// latency adds up one class's histogram over the stripes.
-func (n *Node) latency(c class) (buckets admin.Latencies, sum time.Duration) {
-	for i := range n.stripes {
-		h := &n.stripes[i].latency[c]
-		for b := range buckets {
-			buckets[b] += h.buckets[b].Load()
-		}
-		sum += time.Duration(h.sum.Load())
-	}
-	return buckets, sum
-}
-
-// totals is the sum of all stripes.
-type totals struct{ n [numCounters]uint64 }
-
-func (n *Node) totals() totals {
-	var t totals
-	for s := range n.stripes {
-		for i := range t.n {
-			t.n[i] += n.stripes[s].n[i].Load()
-		}
-	}
-	return t
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,17 +38,22 @@ const stepEvery = 2 * time.Millisecond
 
 // migration is the part of this controller in a [placement.Migration].
 type migration struct {
-	k        *keeper
+	router  *router
+	storage *storage
+	gate    *gate
+
 	plan     *placement.Map // in which it was first seen
 	from, to *placement.Space
-	ctx      context.Context // ends, under k.mu, when the routes have no migration any more, or another
+	ctx      context.Context // ends under mu: see stop
 	cancel   context.CancelFunc
-	ended    chan struct{} // closed when run has returned
+	late     bool           // this process started after it began
+	timeouts sync.WaitGroup // of holdLocked
+	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
 	copied   atomic.Int64
 
-	// Guarded by k.mu.
-	done int // steps
+	mu   sync.Mutex // guards the rest, and the changes of the gate
+	done int        // steps
 	err  error
 }
 
@@ -58,10 +64,48 @@ type migrationReport struct {
 	Error  string `json:"error,omitempty"`
 }
 
-func (m *migration) reportLocked() (r migrationReport) {
+// newMigration prepares the migration of plan. If this process missed its beginning, it holds the
+// commands for the keys at once.
+func newMigration(rt *router, st *storage, g *gate, plan *placement.Map) *migration {
+	next := plan.Migration
+	m := &migration{
+		router: rt, storage: st, gate: g, plan: plan,
+		from: plan.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
+	}
+	m.ctx, m.cancel = context.WithCancel(rt.ctx)
+	last, _ := st.layout.migration(rt.id)
+	if m.late = last >= next.ID || !slices.Contains(next.Members, rt.id); m.late { // it may be committed without this process
+		m.err = errors.New("it has started meanwhile")
+		m.locked(func() { m.holdLocked(plan) })
+	}
+	return m
+}
+
+// stop opens the gate, when the routes have no migration any more, or another.
+func (m *migration) stop() {
+	m.locked(func() {
+		m.cancel()
+		m.gate.set(gateOpen, nil)
+	})
+}
+
+// pace returns how long to wait before the next poll of the map.
+func pace(plan *placement.Map, g *gate, usual time.Duration) time.Duration {
+	switch {
+	case plan == nil || plan.Migration == nil:
+		return usual
+	case g.state.Load() == gateHolding:
+		return stepEvery
+	}
+	return reconcileEvery / 2
+}
+
+func (m *migration) report() (r migrationReport) {
 	if m == nil {
 		return r
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.err != nil {
 		r.Error = m.err.Error()
 	}
@@ -69,65 +113,31 @@ func (m *migration) reportLocked() (r migrationReport) {
 	return r
 }
 
-// pace returns how long to wait before the next poll of the map.
-func (k *keeper) pace(usual time.Duration) time.Duration {
-	switch plan := k.routes.Load().plan; {
-	case plan == nil || plan.Migration == nil:
-		return usual
-	case k.n.gate.state.Load() == gateHolding:
-		return stepEvery
-	}
-	return reconcileEvery / 2
-}
-
-// follow stops and starts migrations to match the map in the routes. k.mu is held.
-func (k *keeper) follow(plan *placement.Map) {
-	previous, next := k.migration, plan.Migration
-	if previous != nil && next != nil && previous.plan.Migration.ID == next.ID {
-		return
-	}
-	if previous != nil && previous.ctx.Err() == nil {
-		previous.cancel()
-		k.n.gate.set(gateOpen, nil)
-	}
-	if next == nil {
-		return
-	}
-	m := &migration{k: k, plan: plan, from: plan.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{})}
-	m.ctx, m.cancel = context.WithCancel(k.ctx)
-	last, _ := k.n.layout.migration(k.id)
-	late := last >= next.ID || !slices.Contains(next.Members, k.id)
-	if k.migration = m; late { // it may be committed without this process
-		m.err = errors.New("it has started meanwhile")
-		m.holdLocked(plan)
-	}
-	k.loops.Go(func() {
-		defer close(m.ended)
-		if previous != nil {
-			<-previous.ended
-		}
-		if !late {
-			m.run()
-		}
-	})
-}
-
-// locked calls fn with k.mu held, unless the migration is over.
+// locked calls fn with m.mu held, unless the migration is over.
 func (m *migration) locked(fn func()) {
-	m.k.mu.Lock()
-	defer m.k.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.ctx.Err() == nil {
 		fn()
 	}
 }
 
-func (m *migration) run() {
+// run takes the steps once the previous migration, which may be nil, has ended.
+func (m *migration) run(previous *migration) {
+	defer close(m.ended)
+	defer m.timeouts.Wait()
+	if previous != nil {
+		<-previous.ended
+	}
+	if m.late {
+		return
+	}
 	var err error
 	for step := 0; step < migrateSteps && err == nil; step++ {
 		if err = m.await(step); err == nil {
 			err = m.take(step)
 		}
-		if hook := m.k.n.cfg.migrated; hook != nil && err == nil {
+		if hook := m.router.env.cfg.migrated; hook != nil && err == nil {
 			hook(step)
 		}
 		m.locked(func() { m.done, m.err = step+1, cmp.Or(m.err, err) })
@@ -137,10 +147,10 @@ func (m *migration) run() {
 	}
 	<-m.ctx.Done()
 	// Migrated keys are unreachable in source shards that remain, and would only take up memory.
-	if now := m.k.routes.Load().plan.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
+	if now := m.router.routes.Load().plan.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
 		for _, c := range m.copiers {
-			if _, err := c.old.do(m.k.ctx, m.flush()); err != nil {
-				m.k.n.log.Warn("items that have migrated stay in their former shard until they are evicted", zap.Error(err))
+			if _, err := c.old.do(m.router.ctx, m.flush()); err != nil {
+				m.router.env.log.Warn("items that have migrated stay in their former shard until they are evicted", zap.Error(err))
 			}
 		}
 	}
@@ -154,7 +164,8 @@ func (m *migration) flush() attune.Op {
 // await returns when the map has reached step.
 func (m *migration) await(step int) error {
 	for {
-		if now := m.k.routes.Load().plan.Migration; now != nil && now.Step >= step || !sleep(m.ctx, m.k.pace(reconcileEvery)) {
+		plan := m.router.routes.Load().plan
+		if now := plan.Migration; now != nil && now.Step >= step || !sleep(m.ctx, pace(plan, m.gate, reconcileEvery)) {
 			return m.ctx.Err()
 		}
 		if step == migrateHold { // peers may take much longer
@@ -175,33 +186,33 @@ func (m *migration) take(step int) error {
 		return m.copy()
 	case migrateHold:
 		m.locked(func() { m.holdLocked(nil) }) // the gate does not know the keys of commands in progress
-		err := m.k.n.awaitGate(ctx)
-		m.locked(func() { m.k.n.gate.set(m.k.n.gate.state.Load(), m.plan) })
+		err := m.gate.awaitEmpty(ctx)
+		m.locked(func() { m.gate.set(m.gate.state.Load(), m.plan) })
 		return err
 	case migrateSyncSource:
-		return cmp.Or(m.k.sync(ctx, m.from), m.check())
+		return cmp.Or(m.router.sync(ctx, m.from), m.check())
 	case migrateCopyRest:
 		return cmp.Or(m.each((*copier).copyChanges), m.each((*copier).raiseVersions))
 	}
-	return cmp.Or(m.k.sync(ctx, m.to), m.check())
+	return cmp.Or(m.router.sync(ctx, m.to), m.check())
 }
 
 // merges reports whether the keys go to shards that clients use already.
 func (m *migration) merges() bool { return m.plan.Spaces.Holding(m.to.First) != nil }
 
 func (m *migration) open(ctx context.Context) error {
-	k, next := m.k, m.plan.Migration
-	err := cmp.Or(k.n.inUse().checkKeyspaces(next.Spaces.Table(), m.plan.Replicas), m.checkMemory(), k.n.layout.update(func(saved *savedLayout) {
-		saved.bind(k.id)
+	rt, next := m.router, m.plan.Migration
+	err := cmp.Or(rt.env.inUse().checkKeyspaces(next.Spaces.Table(), m.plan.Replicas), m.checkMemory(), m.storage.layout.update(func(saved *savedLayout) {
+		saved.bind(rt.id)
 		saved.Migration = next.ID
 	}))
-	for err == nil && !k.servesAll() {
+	for err == nil && !rt.servesAll() {
 		if !sleep(ctx, reconcileEvery/2) {
 			return context.Cause(ctx)
 		}
 	}
-	if err == nil && m.merges() && next.Members[0] == k.id { // they may have been there before
-		return k.executeAll(ctx, m.to, []attune.Op{m.flush()})
+	if err == nil && m.merges() && next.Members[0] == rt.id { // they may have been there before
+		return rt.executeAll(ctx, m.to, []attune.Op{m.flush()})
 	}
 	return err
 }
@@ -210,12 +221,12 @@ func (m *migration) open(ctx context.Context) error {
 // has its own share from the beginning.
 func (m *migration) checkMemory() error {
 	var need int64
-	for sh := range m.k.n.serving() {
+	for sh := range m.router.routes.Load().serving() {
 		if need += sh.replica.Usage(); m.plan.Migration.Spaces.Holding(sh.number) == nil {
 			need += sh.replica.Usage()
 		}
 	}
-	if limit := m.k.n.inUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.plan.Migration.Prefix {
+	if limit := m.router.env.inUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.plan.Migration.Prefix {
 		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
 	}
 	return nil
@@ -223,7 +234,7 @@ func (m *migration) checkMemory() error {
 
 // check returns an error if the target would differ from the source.
 func (m *migration) check() error {
-	for sh := range m.k.n.serving() {
+	for sh := range m.router.routes.Load().serving() {
 		switch s := m.plan.Space(sh.number); {
 		case s == m.from && sh.leaver.FlushPending():
 			return errFlushPending
@@ -236,14 +247,14 @@ func (m *migration) check() error {
 
 func (m *migration) copy() error {
 	for _, number := range m.from.Numbers() {
-		if m.plan.Shards[number-1].Seats[0].ID != m.k.id {
+		if m.plan.Shards[number-1].Seats[0].ID != m.router.id {
 			continue
 		}
-		sh := m.k.routes.Load().local[number]
+		sh := m.router.routes.Load().local[number]
 		if sh == nil {
 			return fmt.Errorf("shard %d is not served", number)
 		}
-		c := m.k.newCopier(m.ctx, sh, m.to, m.plan.Migrates, &m.copied)
+		c := newCopier(m.ctx, m.router, &m.storage.repairRate, sh, m.to, m.plan.Migrates, &m.copied)
 		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
 		if err := c.copyAll(); err != nil { // one at a time leaves CPU to clients
 			return err
@@ -263,12 +274,12 @@ func (m *migration) each(fn func(*copier) error) error {
 // holdLocked holds commands. After holdTimeout those for the keys that migrate are rejected: only the
 // directory knows where these are.
 func (m *migration) holdLocked(only *placement.Map) {
-	m.k.n.gate.set(gateHolding, only)
-	m.k.loops.Go(func() {
+	m.gate.set(gateHolding, only)
+	m.timeouts.Go(func() {
 		sleep(m.ctx, holdTimeout)
 		m.locked(func() {
 			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdTimeout))
-			m.k.n.gate.set(gateRejecting, m.plan)
+			m.gate.set(gateRejecting, m.plan)
 		})
 	})
 }

@@ -30,7 +30,8 @@ import (
 //
 // Sessions are parked while they wait for it, as for an external backend.
 type oldFleet struct {
-	n       *Node
+	env     *env
+	sh      *shard // the only one: warm-from rules out several
 	fleet   *oldfleet.Fleet
 	ended   map[*oldfleet.Server]*endedServer
 	running sync.WaitGroup
@@ -62,33 +63,26 @@ const (
 
 func isReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(reserved)) }
 
-// openOldFleet runs before this node serves: it may have to retire the old fleet on its peers, as its
-// own writes would not invalidate it.
-func (n *Node) openOldFleet(ctx context.Context) error {
-	if n.keeper.Load() != nil {
-		return nil
+// openOldFleet returns the old fleet of sh, nil without warm-from. It runs before this controller
+// serves: it may have to retire the old fleet on its peers, as its own writes would not invalidate it.
+func openOldFleet(ctx context.Context, e *env, sh *shard) (_ *oldFleet, err error) {
+	o := &oldFleet{env: e, sh: sh, ended: make(map[*oldfleet.Server]*endedServer)}
+	if e.cfg.WarmFrom == "" {
+		return nil, o.retireAll(ctx)
 	}
-	if n.cfg.WarmFrom == "" {
-		return n.endOldFleet(ctx)
+	if o.fleet, err = oldfleet.Open(e.cfg.WarmFrom); err != nil {
+		return nil, err
 	}
-	fleet, err := oldfleet.Open(n.cfg.WarmFrom)
-	if err != nil {
-		return err
-	}
-	o := &oldFleet{n: n, fleet: fleet, ended: make(map[*oldfleet.Server]*endedServer)}
-	for _, s := range fleet.Servers {
-		e := &endedServer{mark: attune.Key{Text: []byte(reserved + s.Addr)}}
-		n.route(&e.mark)
-		o.ended[s] = e
+	for _, s := range o.fleet.Servers {
+		o.ended[s] = &endedServer{mark: sh.key(reserved + s.Addr)}
 	}
 	if err := o.store(ctx, warmingKey, o.addrs()); err != nil {
-		fleet.Close()
-		return err
+		o.fleet.Close()
+		return nil, err
 	}
 	o.running.Go(o.maintainMarkers)
-	n.old = o
-	n.log.Info("misses are looked up in the old fleet, and kept", zap.String("servers", o.addrs()))
-	return nil
+	e.log.Info("misses are looked up in the old fleet, and kept", zap.String("servers", o.addrs()))
+	return o, nil
 }
 
 // addrs lists the servers.
@@ -100,46 +94,43 @@ func (o *oldFleet) addrs() string {
 	return strings.Join(all, ",")
 }
 
-// endOldFleet makes all controllers retire their old fleet, if any: this one has none, so its writes
+// retireAll makes all controllers retire their old fleet, if any: this one has none, so its writes
 // would leave stale values there.
-func (n *Node) endOldFleet(ctx context.Context) error {
-	key := attune.Key{Text: []byte(warmingKey)}
-	sh := n.route(&key)
-	if !n.has(key, false) {
+func (o *oldFleet) retireAll(ctx context.Context) error {
+	key := o.sh.key(warmingKey)
+	if !o.sh.has(key, false) {
 		return nil
 	}
-	it, err := sh.replica.Get(ctx, key, nil, false)
+	it, err := o.sh.replica.Get(ctx, key, nil, false)
 	if err != nil {
 		return fmt.Errorf("reading which servers to give up: %w", err)
 	}
-	o := &oldFleet{n: n}
 	for addr := range strings.SplitSeq(string(it.Value), ",") {
 		if err := o.store(ctx, reserved+addr, ""); err != nil {
 			return err
 		}
 	}
-	n.log.Warn("this controller has no warm-from, and others have: none of them uses the old fleet any more", zap.ByteString("servers", it.Value))
-	_, err = o.write(ctx, sh, []attune.Op{{Verb: attune.Delete, Key: key}})
+	o.env.log.Warn("this controller has no warm-from, and others have: none of them uses the old fleet any more", zap.ByteString("servers", it.Value))
+	_, err = o.write(ctx, []attune.Op{{Verb: attune.Delete, Key: key}})
 	return err
 }
 
-// close waits for requests in flight. The node's context has ended.
+// close waits for requests in flight. The controller's context has ended.
 func (o *oldFleet) close() {
 	o.fleet.Close()
 	o.running.Wait()
 }
 
 // write executes ops on the engine, and waits.
-func (o *oldFleet) write(ctx context.Context, sh *shard, ops []attune.Op) ([]attune.Result, error) {
-	return sh.write(ctx, o.n.inUse().OpTimeout, ops...)
+func (o *oldFleet) write(ctx context.Context, ops []attune.Op) ([]attune.Result, error) {
+	return o.sh.write(ctx, o.env.inUse().OpTimeout, ops...)
 }
 
 // store sets an internal item, and retries until it succeeds or ctx ends.
 func (o *oldFleet) store(ctx context.Context, name, value string) error {
-	key := attune.Key{Text: []byte(name)}
-	sh := o.n.route(&key)
+	key := o.sh.key(name)
 	for {
-		res, err := o.write(ctx, sh, []attune.Op{{Verb: attune.Set, Key: key, Value: []byte(value)}})
+		res, err := o.write(ctx, []attune.Op{{Verb: attune.Set, Key: key, Value: []byte(value)}})
 		if err == nil && res[0].Status == attune.Stored {
 			return nil
 		}
@@ -157,7 +148,7 @@ func (o *oldFleet) maintainMarkers() {
 	defer ticks.Stop()
 	for {
 		select {
-		case <-o.n.ctx.Done():
+		case <-o.env.ctx.Done():
 			return
 		case <-ticks.C:
 		}
@@ -166,28 +157,22 @@ func (o *oldFleet) maintainMarkers() {
 			if !o.retired(s) {
 				used = true
 			} else if !o.marked(e) {
-				_ = o.retire(s, errors.New("the item that says so is gone")) // tried again
+				_ = o.retire(s, errors.New("its marker is missing")) // tried again
 			}
 		}
-		if used && !o.n.has(attune.Key{Text: []byte(warmingKey)}, true) {
-			_ = o.store(o.n.ctx, warmingKey, o.addrs()) // an error: this node ends
+		if used && !o.sh.has(o.sh.key(warmingKey), true) {
+			_ = o.store(o.env.ctx, warmingKey, o.addrs()) // an error: this controller stops
 		}
 	}
 }
 
-func (o *oldFleet) marked(e *endedServer) bool { return o.n.has(e.mark, true) }
-
-// has reports whether a key has an item here.
-func (n *Node) has(key attune.Key, bump bool) bool {
-	it := n.route(&key).replica.Peek(key, bump)
-	return it.Live(n.now())
-}
+func (o *oldFleet) marked(e *endedServer) bool { return o.sh.has(e.mark, true) }
 
 // retired reports whether a server is no longer used.
 func (o *oldFleet) retired(s *oldfleet.Server) bool {
 	e := o.ended[s]
 	if !e.is.Load() && o.marked(e) && !e.is.Swap(true) {
-		o.n.log.Warn("an old server is not used any more: another controller has given it up, and its log says why", zap.String("server", s.Addr))
+		o.env.log.Warn("an old server is not used any more: another controller has given it up, and its log says why", zap.String("server", s.Addr))
 	}
 	return e.is.Load()
 }
@@ -201,13 +186,13 @@ func (o *oldFleet) retire(s *oldfleet.Server, why error) error {
 	if e.is.Load() && o.marked(e) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(o.n.ctx, cmp.Or(o.n.inUse().OpTimeout, time.Minute), errNotEnded)
+	ctx, cancel := context.WithTimeoutCause(o.env.ctx, cmp.Or(o.env.inUse().OpTimeout, time.Minute), errNotEnded)
 	defer cancel()
 	if err := o.store(ctx, string(e.mark.Text), ""); err != nil {
 		return fmt.Errorf("not executed: %w; %w", why, err)
 	}
 	if !e.is.Swap(true) {
-		o.n.log.Warn("an old server is not used any more: a written key could not be removed there", zap.String("server", s.Addr), zap.Error(why))
+		o.env.log.Warn("an old server is not used any more: a written key could not be removed there", zap.String("server", s.Addr), zap.Error(why))
 	}
 	return nil
 }
@@ -241,24 +226,20 @@ func (o *oldFleet) send(requests []oldfleet.Request) {
 
 // warm fetches missing items from the old fleet, and stores them.
 func (o *oldFleet) warm(keys []attune.Key) {
-	byShard := make(map[*shard][]attune.Key)
-	for _, key := range keys {
-		sh := o.n.route(&key)
-		byShard[sh] = append(byShard[sh], key)
+	for i := range keys {
+		keys[i] = o.sh.hashed(keys[i])
 	}
-	for sh, keys := range byShard {
-		if engine, ok := sh.engine.(interface{ Before() attune.Version }); ok {
-			o.fill(sh, keys, uint64(engine.Before()), nil)
-			continue
-		}
-		o.warmClaimed(sh, keys)
+	if engine, ok := o.sh.engine.(interface{ Before() attune.Version }); ok {
+		o.fill(keys, uint64(engine.Before()), nil)
+		return
 	}
+	o.warmClaimed(keys)
 }
 
 // warmClaimed is warm for the ordered levels. Only keys that exist in the old fleet are claimed, so
 // that a miss there costs no write.
-func (o *oldFleet) warmClaimed(sh *shard, keys []attune.Key) {
-	start, most := time.Now(), o.n.inUse().OpTimeout
+func (o *oldFleet) warmClaimed(keys []attune.Key) {
+	start, most := time.Now(), o.env.inUse().OpTimeout
 	for round := 0; len(keys) > 0 && round < fillRounds && (round == 0 || most == 0 || time.Since(start) < most); round++ {
 		looks := make([]oldfleet.Request, len(keys))
 		for i, key := range keys {
@@ -267,9 +248,9 @@ func (o *oldFleet) warmClaimed(sh *shard, keys []attune.Key) {
 		o.send(looks)
 		var claims []attune.Op
 		for i := range looks {
-			it := sh.replica.Peek(keys[i], false)
+			it := o.sh.replica.Peek(keys[i], false)
 			switch {
-			case it.Live(o.n.now()):
+			case it.Live(o.sh.engine.Now()):
 			case looks[i].Found:
 				claims = append(claims, attune.Op{Verb: attune.Get, Mode: attune.Vivify, VivifyTTL: -1, Key: keys[i]})
 			case it.Claim() && looks[i].Err == nil:
@@ -284,7 +265,7 @@ func (o *oldFleet) warmClaimed(sh *shard, keys []attune.Key) {
 		if len(claims) == 0 {
 			return
 		}
-		res, err := o.write(o.n.ctx, sh, claims)
+		res, err := o.write(o.env.ctx, claims)
 		if err != nil {
 			return
 		}
@@ -295,13 +276,13 @@ func (o *oldFleet) warmClaimed(sh *shard, keys []attune.Key) {
 				keys, uniques = append(keys, claims[i].Key), append(uniques, res[i].Item.CAS)
 			}
 		}
-		keys = o.fill(sh, keys, 0, uniques)
+		keys = o.fill(keys, 0, uniques)
 	}
 }
 
 // fill fetches values and stores each if its claim holds, or with the version before. It returns the
 // keys to retry.
-func (o *oldFleet) fill(sh *shard, keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
+func (o *oldFleet) fill(keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
 	gets := make([]oldfleet.Request, len(keys))
 	for i, key := range keys {
 		gets[i] = oldfleet.Request{Verb: oldfleet.Get, Key: key.Text}
@@ -318,8 +299,8 @@ func (o *oldFleet) fill(sh *shard, keys []attune.Key, before uint64, uniques []u
 			op.Compare = uniques[i]
 		}
 		switch {
-		case r.Found && len(r.Item.Value) <= o.n.inUse().MaxItemSize:
-			op.Value, op.Flags, op.Exptime = r.Item.Value, r.Item.Flags, exptime(r.Item.TTL, o.n.cluster.Load().WallClock())
+		case r.Found && len(r.Item.Value) <= o.env.inUse().MaxItemSize:
+			op.Value, op.Flags, op.Exptime = r.Item.Value, r.Item.Flags, exptime(r.Item.TTL, o.env.cluster.Load().WallClock())
 		case uniques != nil: // deleted since, or unreachable
 			op = attune.Op{Verb: attune.Delete, Mode: attune.IfCAS, Compare: uniques[i], Key: keys[i]}
 		default:
@@ -330,7 +311,7 @@ func (o *oldFleet) fill(sh *shard, keys []attune.Key, before uint64, uniques []u
 	if len(fills) == 0 {
 		return nil
 	}
-	res, err := o.write(o.n.ctx, sh, fills)
+	res, err := o.write(o.env.ctx, fills)
 	if err != nil {
 		return nil
 	}
@@ -383,7 +364,7 @@ func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 		if op.Blind() || op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == 0 {
 			continue
 		}
-		if !o.n.has(op.Key, false) {
+		if !o.sh.has(op.Key, false) {
 			needed = append(needed, op.Key)
 		}
 	}
@@ -413,8 +394,8 @@ func (o *oldFleet) prepare(ops []attune.Op) (removed uint32, err error) {
 			requests[left], of[left] = *r, of[i]
 			left++
 		}
-		if requests = requests[:left]; left == 0 || o.n.ctx.Err() != nil {
-			return removed, context.Cause(o.n.ctx)
+		if requests = requests[:left]; left == 0 || o.env.ctx.Err() != nil {
+			return removed, context.Cause(o.env.ctx)
 		}
 	}
 }

@@ -37,13 +37,13 @@ func (s *session) readThrough(item *attune.Item) bool {
 		if !isRead(&r.Op) {
 			break
 		}
-		if i == s.next || o.asked&(1<<i) == 0 && !s.node.has(r.Op.Key, false) {
+		if i == s.next || o.asked&(1<<i) == 0 && !s.old.sh.has(r.Op.Key, false) {
 			keys = append(keys, r.Op.Key)
 			o.asked |= 1 << i
 		}
 	}
 	s.pending = waitOldRead
-	old, done := s.node.old, s.call.Done
+	old, done := s.old, s.call.Done
 	old.running.Go(func() {
 		old.warm(keys)
 		done()
@@ -75,7 +75,7 @@ func (s *session) prepareOldFleet() bool {
 		return false
 	}
 	s.pending = waitOldWrite
-	old, done := s.node.old, s.call.Done
+	old, done := s.old, s.call.Done
 	old.running.Go(func() {
 		work.old.removed, work.old.err = old.prepare(work.ops)
 		work.old.prepared = true

@@ -26,20 +26,20 @@ func TestClientLeavesWhileParked(t *testing.T) {
 			h := engine.next(t, "write")
 			leave(c.Conn.(*net.TCPConn))
 			time.Sleep(50 * time.Millisecond) // it gets there, and changes nothing
-			if got := n.curConns.Load(); got != 1 {
+			if got := n.server.counts.open.Load(); got != 1 {
 				t.Fatalf("%d connections while the engine works for one", got)
 			}
 			h.answer()
 			engine.next(t, "barrier").answer()
 			engine.next(t, "write").answer() // it was sent, so it is done
-			attunetest.Eventually(t, "the connection is gone", func() bool { return n.curConns.Load() == 0 })
+			attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.counts.open.Load() == 0 })
 			attunetest.Eventually(t, "its descriptor is closed", func() bool { return openFiles(t) <= files })
 			c = dial(t, n)
 			c.send("get k\r\n")
 			engine.next(t, "barrier").answer()
 			c.want(fmt.Sprintf("VALUE k 0 1\r\n%d\r\nEND\r\n", i+5))
 			c.Close()
-			attunetest.Eventually(t, "the other is gone", func() bool { return n.curConns.Load() == 0 })
+			attunetest.Eventually(t, "the other is gone", func() bool { return n.server.counts.open.Load() == 0 })
 		}
 	})
 }

@@ -60,9 +60,9 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 				}
 			}
 			b.feed("set a 0 0 1\r\n1\r\nset lost 0 0 4\r\ngone\r\n")
-			sh := b.s.node.root.Load()
+			sh := b.n.shards.root.Load()
 			key := attune.Key{Text: []byte("lost")}
-			b.s.node.route(&key)
+			b.n.shards.route(&key)
 			if err := sh.backend.Delete(t.Context(), key); err != nil {
 				t.Fatal(err)
 			}

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 )
@@ -33,79 +34,114 @@ type presence struct {
 	since time.Time
 }
 
-// decide updates the shard map on membership changes, while this controller leads the directory.
-func (k *keeper) decide(f founding) {
-	seen := make(presences)
-	for sleep(k.ctx, k.pace(decideEvery)) {
-		if k.directory.group.Status().Role != "leader" {
-			if len(seen) > 0 {
-				clear(seen)
-				k.directory.group.SetHolders(nil)
-			}
-		} else if err := k.rebalance(f, seen); err != nil && k.ctx.Err() == nil {
-			k.n.log.Warn("the map of shards could not be changed; trying again", zap.Error(err))
+// planner reads and changes the map of shards. Any controller changes it for an operator; the leader of
+// the directory also does so when members change, and advances migrations. The planner knows replicas
+// only by the reports of their controllers.
+type planner struct {
+	env       *env
+	ctx       context.Context // ends when the keeper closes
+	c         *cluster.Cluster
+	id        uint64 // of this controller
+	directory *shard
+	ownReport func(context.Context, struct{}) (report, error)
+}
+
+// founding describes the first map of a cluster.
+type founding struct{ Shards, Replicas, Controllers int }
+
+// plan reads the map of shards from the directory; nil: there is none yet.
+func (pl *planner) plan() (m *placement.Map, it attune.Item, err error) {
+	key := pl.directory.key(mapKey)
+	it, err = pl.directory.replica.Get(pl.env.ctx, key, nil, false)
+	if err != nil || it.Version == 0 || it.Deleted {
+		return nil, it, err
+	}
+	m, err = placement.Decode(it.Value, pl.env.cfg.Level.String())
+	return m, it, err
+}
+
+// reportTimeout is how long a controller may take to report.
+const reportTimeout = time.Second
+
+// reports asks members, and returns the reports of those that respond.
+func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	all, _ := callAll(ctx, pl.c, members, callReport, pl.ownReport, struct{}{})
+	return all
+}
+
+// decide updates the shard map on membership changes, if this controller leads the directory. live is
+// that of the keeper.
+func (pl *planner) decide(f founding, seen presences, live bool) {
+	if pl.directory.group.Status().Role != "leader" {
+		if len(seen) > 0 {
+			clear(seen)
+			pl.directory.group.SetHolders(nil)
 		}
+	} else if err := pl.rebalance(f, seen, live); err != nil && pl.ctx.Err() == nil {
+		pl.env.log.Warn("the map of shards could not be changed; trying again", zap.Error(err))
 	}
 }
 
 // rebalance stores the next map, if it differs.
-func (k *keeper) rebalance(f founding, seen presences) error {
-	m, it, err := k.plan()
+func (pl *planner) rebalance(f founding, seen presences, live bool) error {
+	m, it, err := pl.plan()
 	if err != nil {
 		return err
 	}
-	reports := k.reports(k.ctx, liveMembers(k.c))
-	cs := k.controllers(seen, m, reports)
+	reports := pl.reports(pl.ctx, liveMembers(pl.c))
+	cs := pl.controllers(seen, m, reports)
 	if m == nil {
-		if k.directory.engine.Health() != nil || len(reports) < f.Controllers {
+		if pl.directory.engine.Health() != nil || len(reports) < f.Controllers {
 			return nil
 		}
-		return k.store(k.ctx, placement.New(k.n.cfg.Keyspaces.Complete(k.n.cfg.Level.String(), f.Shards), f.Replicas, cs, k.c.WallClock().UnixMilli()), it)
+		return pl.store(pl.ctx, placement.New(pl.env.cfg.Keyspaces.Complete(pl.env.cfg.Level.String(), f.Shards), f.Replicas, cs, pl.c.WallClock().UnixMilli()), it)
 	}
-	if !k.live() {
+	if !live {
 		return nil // a shard that restarted empty now would lose the items copied into it
 	}
 	if m.Migration != nil { // nothing moves meanwhile, for the same reason
-		return k.advance(m, it, reports, seen)
+		return pl.advance(m, it, reports, seen)
 	}
-	k.removeReplaced(cs)
-	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].of(shard, s).State }, k.c.WallClock().UnixMilli())
+	pl.removeReplaced(cs)
+	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].of(shard, s).State }, pl.c.WallClock().UnixMilli())
 	if next == m {
 		return nil
 	}
-	if err := k.store(k.ctx, next, it); err != nil {
+	if err := pl.store(pl.ctx, next, it); err != nil {
 		return err
 	}
-	k.logChanges(m, next)
+	pl.logChanges(m, next)
 	return nil
 }
 
 // removeReplaced removes replaced controllers from the directory. As voters they would count as
 // missing for ever, until one more failure costs the quorum. Three stay, as two are no safer.
-func (k *keeper) removeReplaced(cs []placement.Controller) {
+func (pl *planner) removeReplaced(cs []placement.Controller) {
 	var stay []uint64
 	for _, c := range cs {
 		if c.Alive || !c.Gone {
 			stay = append(stay, c.ID)
 		}
 	}
-	if len(stay) < 3 || !slices.ContainsFunc(k.directory.group.Status().Members, func(m consistency.MemberStatus) bool { return !slices.Contains(stay, m.ID) }) {
+	if len(stay) < 3 || !slices.ContainsFunc(pl.directory.group.Status().Members, func(m consistency.MemberStatus) bool { return !slices.Contains(stay, m.ID) }) {
 		stay = nil
 	}
-	k.directory.group.SetHolders(stay)
+	pl.directory.group.SetHolders(stay)
 }
 
 // logChanges logs the replicas that the next map adds.
-func (k *keeper) logChanges(m, next *placement.Map) {
+func (pl *planner) logChanges(m, next *placement.Map) {
 	for i := range next.Shards {
 		was, is := &m.Shards[i], &next.Shards[i]
 		if !slices.Equal(was.Founders, is.Founders) {
-			k.n.log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
+			pl.env.log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
 			continue
 		}
 		for _, s := range is.Seats {
 			if s.Life > was.Lives {
-				k.n.log.Info("copying a shard", zap.Int("shard", i+1), zap.String("to", s.Name))
+				pl.env.log.Info("copying a shard", zap.Int("shard", i+1), zap.String("to", s.Name))
 			}
 		}
 	}
@@ -113,8 +149,8 @@ func (k *keeper) logChanges(m, next *placement.Map) {
 
 // controllers lists, as input for placement, the controllers in gossip, the map or the directory.
 // Gossip alone is not enough: it drops absent members, and has no record of them after a restart.
-func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
-	patience := k.n.cfg.ReplaceAfter
+func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
+	patience := pl.env.cfg.ReplaceAfter
 	add := func(name string, id uint64) {
 		if slices.ContainsFunc(cs, func(c placement.Controller) bool { return c.Name == name }) {
 			return
@@ -132,7 +168,7 @@ func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint6
 			Takes: answers && !leaving && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
 		})
 	}
-	for _, of := range k.c.Members() {
+	for _, of := range pl.c.Members() {
 		if of.Cluster != 0 {
 			add(of.Name, of.ID)
 		}
@@ -142,79 +178,47 @@ func (k *keeper) controllers(seen presences, m *placement.Map, reports map[uint6
 			add(s.Name, s.ID)
 		}
 	}
-	for _, of := range k.directory.group.Status().Members {
+	for _, of := range pl.directory.group.Status().Members {
 		add(of.Name, of.ID)
 	}
 	return cs
 }
 
 // setReplicas changes the number of replicas of each shard. They are added or dropped later.
-func (k *keeper) setReplicas(ctx context.Context, replicas int) error {
-	return k.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+func (pl *planner) setReplicas(ctx context.Context, replicas int) error {
+	return pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		m.Replicas, m.Epoch = replicas, m.Epoch+1
-		return m, k.n.inUse().checkKeyspaces(m.Spaces.Table(), replicas)
+		return m, pl.env.inUse().checkKeyspaces(m.Spaces.Table(), replicas)
 	})
 }
 
 // update applies edit to the newest map and stores the result, unless edit returns an error. edit may
 // be called several times.
-func (k *keeper) update(ctx context.Context, edit func(*placement.Map) (*placement.Map, error)) error {
-	if err := k.directory.sync(ctx); err != nil {
+func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*placement.Map, error)) error {
+	if err := pl.directory.sync(ctx); err != nil {
 		return err
 	}
 	for {
-		m, it, err := k.plan()
+		m, it, err := pl.plan()
 		if err != nil || m == nil {
 			return cmp.Or(err, errNoMap)
 		}
 		if m, err = edit(m); err != nil {
 			return err
 		}
-		if err := k.store(ctx, m, it); !errors.Is(err, errMapChanged) {
+		if err := pl.store(ctx, m, it); !errors.Is(err, errMapChanged) {
 			return err
 		}
 	}
 }
 
-// leave moves this controller's replicas to peers, and calls done when it holds none.
-func (k *keeper) leave(done func()) {
-	k.leaving.Do(func() {
-		k.loops.Go(func() {
-			for sleep(k.ctx, reconcileEvery) {
-				if over, err := k.markLeaving(); err != nil {
-					k.n.log.Warn("the shards of this controller cannot be given up yet; trying again", zap.Error(err))
-				} else if over {
-					done()
-					return
-				}
-			}
-		})
-	})
-}
-
-// markLeaving marks this controller as leaving in the map, and reports whether it holds no more
-// replicas.
-func (k *keeper) markLeaving() (over bool, err error) {
-	m, it, err := k.plan()
-	if err != nil || m == nil {
-		return m == nil, err
-	}
-	if !slices.Contains(m.Leaving, k.n.cfg.Name) {
-		m.Leaving, m.Epoch = append(m.Leaving, k.n.cfg.Name), m.Epoch+1
-		return false, k.store(k.ctx, m, it)
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return m.Held(k.n.cfg.Name) == 0 && len(k.held) == 0, nil
-}
-
 // store replaces the shard map if it is unchanged since was, or adds the first one.
-func (k *keeper) store(ctx context.Context, m *placement.Map, was attune.Item) error {
-	op := attune.Op{Verb: attune.Add, Key: k.directory.key(mapKey), Value: m.Encode()}
+func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item) error {
+	op := attune.Op{Verb: attune.Add, Key: pl.directory.key(mapKey), Value: m.Encode()}
 	if was.Version != 0 {
 		op.Verb, op.Mode, op.Compare = attune.Set, attune.IfCAS, was.CAS
 	}
-	status, err := k.directory.do(ctx, op)
+	status, err := pl.directory.do(ctx, op)
 	if err == nil && status != attune.Stored {
 		return errMapChanged
 	}

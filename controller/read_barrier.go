@@ -131,7 +131,7 @@ func (s *session) satisfy(sh *shard, key attune.Key) (b basis, err error) {
 
 // fallBack prepares a read of a partitioned replica.
 func (s *session) fallBack(sh *shard, op *attune.Op, item *attune.Item) {
-	s.node.fallbackReads.Add(1)
+	s.env.fallbackReads.Add(1)
 	op.Mode &^= attune.Lease | attune.Vivify // it must not write
 	if age := sh.fresh.recent.age(s.turn); sh.group != nil && age != unknownAge && !item.Live(s.now+age.Milliseconds()) {
 		*item = attune.Item{} // the clock of the log stands still

@@ -83,7 +83,7 @@ func TestReadsWithoutQuorum(t *testing.T) {
 		c.comesTo("mg "+key+" Pread=eventual,age", `HD Page=[1-9]\d*`)
 	}
 	attunetest.Eventually(t, "the ages are measured", func() bool {
-		return !slices.ContainsFunc(slices.Collect(nodes[2].serving()), func(sh *shard) bool {
+		return !slices.ContainsFunc(slices.Collect(nodes[2].shards.serving()), func(sh *shard) bool {
 			return sh.fresh.policy.Load() != nil && sh.fresh.recent.at.Load() == nil
 		})
 	})
@@ -134,7 +134,7 @@ func TestReadinessDuringFallback(t *testing.T) {
 			dial(t, n).comesTo("ms k 1\r\n1", "HD")
 			inject(t, n, cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
 			attunetest.Eventually(t, fmt.Sprint("/readyz without a quorum is ", status), func() bool {
-				lost := n.root.Load().engine.Health() != nil
+				lost := n.shards.root.Load().engine.Health() != nil
 				got, _ := httpGet(t, n, "/readyz")
 				return lost && got == status
 			})
@@ -160,13 +160,13 @@ func FuzzReadRule(f *testing.F) {
 func TestCatchUpOutlastsASilentPeer(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.OpTimeout = 2, attunetest.Patience })
-	before, k := nodes[0].keeper.Load(), nodes[1].keeper.Load()
+	before, k := nodes[0].shards.keeper.Load(), nodes[1].shards.keeper.Load()
 	if _, err := before.c.Inject(cluster.Fault{Kind: cluster.FaultDrop, Peers: []string{"n2", "n3"}, Percent: 100}, 3*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	dial(t, nodes[0]).comesTo("ms k 1\r\n1", "HD")
 	key := attune.Key{Text: []byte("k")}
-	sh := nodes[1].route(&key)
+	sh := nodes[1].shards.route(&key)
 	attunetest.Eventually(t, "n2 catches up", func() bool { return k.catchUp(t.Context(), sh, before.id) })
 	dial(t, nodes[1]).ask("mg k\r\n", "HD\r\n")
 }

@@ -1,17 +1,10 @@
 package controller
 
 import (
-	"cmp"
 	"fmt"
-	"time"
 
-	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 )
-
-// inUse returns the configuration in use: that of Open, or of the last Reconfigure. It is never
-// modified; callers that need two values of it call this once.
-func (n *Node) inUse() *Config { return n.conf.Load() }
 
 // adopt copies the reloadable settings from next.
 func (c *Config) adopt(next *Config) {
@@ -39,7 +32,7 @@ func (n *Node) Reconfigure(next Config) error {
 		return err
 	}
 	if c.Backend != now.Backend {
-		fleet := n.backends[""].Fleet()
+		fleet := n.storage.backends[""].Fleet()
 		if fleet == nil {
 			return fmt.Errorf("backend %s: another one takes a restart", now.Backend)
 		}
@@ -47,42 +40,15 @@ func (n *Node) Reconfigure(next Config) error {
 			return err
 		}
 	}
-	n.repairRate.SetRate(c.RepairRate)
-	if sh := n.root.Load(); n.keeper.Load() == nil { // a keeper notices the change itself
+	n.storage.repairRate.SetRate(c.RepairRate)
+	if sh := n.shards.root.Load(); n.shards.keeper.Load() == nil { // a keeper notices the change itself
 		sh.tune(&c, new(keyspace.Keyspace), c.MemoryLimit, c.HotCache)
 	}
 	n.logSample.set(c.LogSample)
-	n.trace(&c)
+	n.tracing.configure(&c)
 	n.conf.Store(&c) // sessions reload their tracer with it
 	if c.IdleTimeout != now.IdleTimeout {
-		n.retime(c.IdleTimeout)
+		n.server.retime(c.IdleTimeout)
 	}
 	return nil
-}
-
-// tune applies the settings of c and of its keyspace to a shard, with its part of the memory.
-func (sh *shard) tune(c *Config, k *keyspace.Keyspace, memory, hot int64) {
-	sh.fresh.configure(k.Reads.Or(c.Reads))
-	sh.replica.Resize(memory, hot)
-	consistency.Tune(sh.engine, consistency.Tuning{
-		MaxItem: cmp.Or(k.MaxItemSize, c.MaxItemSize), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
-	})
-}
-
-// retime applies an idle timeout to connections that wait for their clients.
-func (n *Node) retime(idle time.Duration) {
-	for _, l := range n.loops {
-		l.wake()
-	}
-	until := time.Time{} // never
-	if idle > 0 {
-		until = time.Now().Add(idle)
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, info := range n.conns {
-		if info.conn != nil {
-			info.conn.SetDeadline(until)
-		}
-	}
 }

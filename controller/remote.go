@@ -49,29 +49,29 @@ var (
 )
 
 // send starts the parts of a split, locally or on the controllers that hold their shards.
-func (k *keeper) send(sp *split) {
-	routes := k.routes.Load()
+func (rt *router) send(sp *split) {
+	routes := rt.routes.Load()
 	byHolder := make(map[uint64][]*part)
 	for _, p := range sp.parts {
-		if sh := routes.local[p.number]; sh != nil && !(p.gossips && usedAnother(p.call.Session, k.id)) {
+		if sh := routes.local[p.number]; sh != nil && !(p.gossips && usedAnother(p.call.Session, rt.id)) {
 			p.begin(sh)
 			p.call.Trace = sp.trace
 			if p.gossips {
-				p.call.Session = attune.Session{Seen: k.id}
+				p.call.Session = attune.Session{Seen: rt.id}
 			}
 			continue
 		}
 		p.forwarded.Store(true)
 		sp.waiting.Add(1)
 		to := uint64(0)
-		if holders := k.holders(p.number); len(holders) > 0 {
+		if holders := rt.holders(p.number); len(holders) > 0 {
 			to = holders[0]
 		}
 		byHolder[to] = append(byHolder[to], p)
 	}
 	for to, parts := range byHolder {
-		k.loops.Go(func() {
-			k.forward(to, parts, sp.trace)
+		rt.forwarding.Go(func() {
+			rt.forward(to, parts, sp.trace)
 			for _, p := range parts {
 				p.ended = true
 				p.forwarded.Store(false)
@@ -89,29 +89,29 @@ func usedAnother(seen attune.Session, to uint64) bool {
 
 // forward sends parts to a controller, and retries those not executed on other holders of their
 // shards. trace may be nil.
-func (k *keeper) forward(to uint64, parts []*part, trace *attune.Trace) {
+func (rt *router) forward(to uint64, parts []*part, trace *attune.Trace) {
 	if trace != nil {
-		m, _ := k.c.Member(to)
+		m, _ := rt.c.Member(to)
 		span := trace.NewSpan().Span
 		trace.Left(span, "hop", fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), parts[0].number))
 		defer trace.Back(span, fmt.Sprint("result of shard ", parts[0].number))
 	}
-	ctx, cancel := k.ctx, context.CancelFunc(func() {})
+	ctx, cancel := rt.ctx, context.CancelFunc(func() {})
 	if d := parts[0].conf.OpTimeout; d > 0 {
 		ctx, cancel = context.WithTimeoutCause(ctx, d, errNoHolder)
 	}
 	defer cancel()
-	for _, p := range k.execute(ctx, to, parts) {
-		k.retry(ctx, to, p)
+	for _, p := range rt.execute(ctx, to, parts) {
+		rt.retry(ctx, to, p)
 	}
 }
 
 // retry sends a part that the controller failed did not execute to the holders of its shard, until
 // one executes it or ctx ends.
-func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
+func (rt *router) retry(ctx context.Context, failed uint64, p *part) {
 	for {
-		for _, to := range k.holders(p.number) {
-			if to != failed && len(k.execute(ctx, to, []*part{p})) == 0 {
+		for _, to := range rt.holders(p.number) {
+			if to != failed && len(rt.execute(ctx, to, []*part{p})) == 0 {
 				return
 			}
 		}
@@ -127,17 +127,17 @@ func (k *keeper) retry(ctx context.Context, failed uint64, p *part) {
 
 // holders returns the controllers that hold a shard, ready ones first; for a local shard, only this
 // controller.
-func (k *keeper) holders(shard int) []uint64 {
-	routes := k.routes.Load()
+func (rt *router) holders(shard int) []uint64 {
+	routes := rt.routes.Load()
 	if routes.local[shard] != nil {
-		return []uint64{k.id}
+		return []uint64{rt.id}
 	}
 	holders := slices.Clone(routes.holders[shard-1])
 	rank := func(id uint64) int {
-		switch m, _ := k.c.Member(id); {
+		switch m, _ := rt.c.Member(id); {
 		case !m.Alive:
 			return 2
-		case !m.Ready || k.peers.stops(id):
+		case !m.Ready || rt.peers.stops(id):
 			return 1
 		}
 		return 0
@@ -147,11 +147,11 @@ func (k *keeper) holders(shard int) []uint64 {
 }
 
 // execute sends parts to a controller, and returns those that are safe to retry.
-func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []*part) {
+func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left []*part) {
 	if to == 0 {
 		return parts
 	}
-	request := k.peers.appendDeadline(ctx, nil, to)
+	request := rt.peers.appendDeadline(ctx, nil, to)
 	for _, p := range parts {
 		request = binary.AppendUvarint(request, uint64(p.number))
 		seen := p.call.Session
@@ -166,21 +166,21 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 	}
 	var answer []byte
 	var err error
-	if to == k.id { // the shard became local meanwhile
-		answer, err = k.serveExecute(ctx, to, request)
+	if to == rt.id { // the shard became local meanwhile
+		answer, err = rt.serveExecute(ctx, to, request)
 	} else {
-		answer, err = k.c.Call(ctx, to, callExecute, request)
+		answer, err = rt.c.Call(ctx, to, callExecute, request)
 	}
 	if errors.Is(err, cluster.ErrNotSent) {
 		return parts
 	}
 	d := decoder{b: answer}
 	if err == nil {
-		switch verdict := k.peers.note(to, &d); {
+		switch verdict := rt.peers.note(to, &d); {
 		case d.bad:
 			err = errBadResponse
 		case verdict == verdictUnknownClock:
-			return k.execute(ctx, to, parts) // it is known now
+			return rt.execute(ctx, to, parts) // it is known now
 		case verdict != verdictExecuted:
 			return parts
 		}
@@ -226,20 +226,20 @@ func (k *keeper) execute(ctx context.Context, to uint64, parts []*part) (left []
 }
 
 // serveExecute executes commands that a peer forwarded for local shards.
-func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
-	k.executing.Add(1)
-	defer k.executing.Add(-1)
+func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (answer []byte, err error) {
+	rt.executing.Add(1)
+	defer rt.executing.Add(-1)
 	d := decoder{b: request}
-	deadline, verdict := k.peers.admit(&d)
+	deadline, verdict := rt.peers.admit(&d)
 	switch {
 	case d.bad:
 		return nil, errBadRequest
-	case k.n.draining.Load():
-		return k.peers.appendVerdict(nil, verdictStopping), nil
+	case rt.env.draining.Load():
+		return rt.peers.appendVerdict(nil, verdictStopping), nil
 	case verdict != verdictExecuted:
-		return k.peers.appendVerdict(nil, verdict), nil
+		return rt.peers.appendVerdict(nil, verdict), nil
 	}
-	routes := k.routes.Load()
+	routes := rt.routes.Load()
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
 	var all []*part // nil: its shard is not local
@@ -258,11 +258,11 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 			all = append(all, nil)
 			continue
 		}
-		if sh.gossips() && seen.Seen != 0 && !k.catchUp(ctx, sh, seen.Seen) {
+		if sh.gossips() && seen.Seen != 0 && !rt.catchUp(ctx, sh, seen.Seen) {
 			all = append(all, notCaughtUp)
 			continue
 		}
-		p := k.newPart(int(number), seen, sp.answered)
+		p := rt.newPart(int(number), seen, sp.answered)
 		for i := range ops {
 			p.add(&ops[i], rules[i])
 		}
@@ -272,12 +272,12 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 	}
 	if !deadline.IsZero() && time.Now().After(deadline) {
 		sp.release()
-		return k.peers.appendVerdict(nil, verdictLate), nil
+		return rt.peers.appendVerdict(nil, verdictLate), nil
 	}
 	if err := sp.wait(ctx, again); err != nil {
 		return nil, err
 	}
-	answer = k.peers.appendVerdict(nil, verdictExecuted)
+	answer = rt.peers.appendVerdict(nil, verdictExecuted)
 	for _, p := range all {
 		if p == nil {
 			answer = append(answer, 0, 0, 0)
@@ -290,7 +290,7 @@ func (k *keeper) serveExecute(ctx context.Context, _ uint64, request []byte) (an
 		answer = binary.AppendUvarint(answer, uint64(p.time)+2)
 		answer = appendSession(answer, &p.call.Session)
 		answer = appendSized(answer, codec.AppendResults(nil, p.results))
-		k.n.stripes[0].n[getExpired].Add(uint64(p.tally.n[getExpired]))
+		rt.env.stripes[0].n[getExpired].Add(uint64(p.tally.n[getExpired]))
 	}
 	sp.release()
 	return answer, nil
@@ -301,13 +301,13 @@ var notCaughtUp = new(part)
 
 // catchUp pulls the peers' writes into sh, for a connection that last used the controller before. It
 // returns false if that controller is unreachable.
-func (k *keeper) catchUp(ctx context.Context, sh *shard, before uint64) bool {
+func (rt *router) catchUp(ctx context.Context, sh *shard, before uint64) bool {
 	alive := func() bool { // or it left, and handed over its writes
-		m, ok := k.c.Member(before)
+		m, ok := rt.c.Member(before)
 		return ok && (m.Alive || m.Left)
 	}
-	m, _ := k.c.Member(before)
-	return alive() && sh.catchUp(ctx, k.n.inUse().OpTimeout, m.Name) == nil && alive()
+	m, _ := rt.c.Member(before)
+	return alive() && sh.catchUp(ctx, rt.env.inUse().OpTimeout, m.Name) == nil && alive()
 }
 
 func appendSession(b []byte, s *attune.Session) []byte {

@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"encoding/binary"
+	"math/rand/v2"
 	"sync"
 	"time"
 )
@@ -38,6 +39,10 @@ type holderStates struct {
 
 	mu sync.Mutex
 	of map[uint64]holderState // by id
+}
+
+func newHolderStates() holderStates {
+	return holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)}
 }
 
 func (h *holderStates) get(id uint64) holderState {

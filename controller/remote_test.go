@@ -17,7 +17,7 @@ import (
 func FuzzExecute(f *testing.F) {
 	cfg := clusterConfig(f, consistency.Sequential)
 	cfg.Shards, cfg.OpTimeout = 3, 50*time.Millisecond
-	k := start(f, cfg).keeper.Load()
+	k := start(f, cfg).shards.keeper.Load()
 	request := func(shard uint64, ops ...attune.Op) (b []byte) {
 		b = appendSession(binary.AppendUvarint(b, shard), &attune.Session{Seen: 1, Anchored: true})
 		b = appendSized(b, codec.AppendOps(nil, ops))
@@ -49,8 +49,8 @@ func FuzzExecute(f *testing.F) {
 func TestLateRequestIsNotExecuted(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 3, 1 })
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.route(&attune.Key{Text: []byte("k")}) != nil })
-	k, sender := nodes[holder].keeper.Load(), nodes[(holder+1)%3]
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.shards.route(&attune.Key{Text: []byte("k")}) != nil })
+	k, sender := nodes[holder].shards.keeper.Load(), nodes[(holder+1)%3]
 	c := dial(t, sender)
 	c.set("k", []byte("first"))
 	delayed := make(chan []byte, 1)

@@ -15,7 +15,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -79,8 +78,11 @@ type reshardStatus struct {
 
 // resharder runs this controller's side of resharding.
 type resharder struct {
-	n *Node
-	c *cluster.Cluster
+	env     *env
+	shards  *shardSet
+	storage *storage
+	ready   func() error     // whether this controller serves clients
+	c       *cluster.Cluster // nil if it has none, or began with several shards
 
 	resumed  atomic.Bool                   // the previous process's attempt, if any, was resumed
 	current  atomic.Pointer[participation] // nil: no attempt
@@ -100,18 +102,18 @@ type participation struct {
 	abort  context.CancelCauseFunc
 }
 
-// serve handles calls of peers, and stops the node if its cluster has resharded without it.
+// serve handles calls of peers, and stops the controller if its cluster has resharded without it.
 func (r *resharder) serve(c *cluster.Cluster) {
 	r.c = c
 	handleJSON(c, callReshard, r.step)
-	r.n.watching.Go(func() {
+	r.env.watching.Go(func() {
 		select {
 		case <-c.WhenSharded():
-			if p := r.current.Load(); p == nil || p.held.Load() == nil || !r.n.opened.Load() {
-				r.n.gate.set(gateRejecting, nil)
-				r.n.mustStop(errors.New("the cluster has shards by now: restart this controller, and it joins with them"))
+			if p := r.current.Load(); p == nil || p.held.Load() == nil || !r.env.opened.Load() {
+				r.shards.gate.set(gateRejecting, nil)
+				r.env.mustStop(errors.New("the cluster has shards by now: restart this controller, and it joins with them"))
 			}
-		case <-r.n.ctx.Done():
+		case <-r.env.ctx.Done():
 		}
 	})
 }
@@ -148,7 +150,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	case q.Step == stepHold:
 		err = r.hold(ctx, p)
 	case q.Step == stepSyncOld:
-		old := r.n.root.Load()
+		old := r.shards.root.Load()
 		if err = old.sync(ctx); err == nil && old.leaver.FlushPending() {
 			err = errFlushPending
 		}
@@ -168,15 +170,15 @@ var (
 
 // check returns why this controller cannot take part.
 func (r *resharder) check(a *attempt) error {
-	c := *r.n.inUse()
+	c := *r.env.inUse()
 	c.Shards, c.Replicas, c.foundShards = a.Shards, a.Replicas, true
 	if c.Level != a.Level {
 		return fmt.Errorf("its level is %v, not %v: with shards all controllers have the same", c.Level, a.Level)
 	}
-	if err := cmp.Or(c.Validate(), r.n.Ready(), r.sameMembers(a)); err != nil {
+	if err := cmp.Or(c.Validate(), r.ready(), r.sameMembers(a)); err != nil {
 		return err
 	}
-	old := r.n.root.Load()
+	old := r.shards.root.Load()
 	if old.leaver.FlushPending() {
 		return errFlushPending
 	}
@@ -212,10 +214,10 @@ func (r *resharder) sameMembers(a *attempt) error {
 func (r *resharder) open(a *attempt, held bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.busy || r.n.ctx.Err() != nil {
+	if r.busy || r.env.ctx.Err() != nil {
 		return errBusy
 	}
-	if err := r.n.layout.update(func(saved *savedLayout) { saved.Attempt = a }); err != nil {
+	if err := r.storage.layout.update(func(saved *savedLayout) { saved.Attempt = a }); err != nil {
 		return err
 	}
 	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
@@ -225,12 +227,13 @@ func (r *resharder) open(a *attempt, held bool) error {
 			as.Founders, as.First = founders, i == 0
 		}
 	}
-	k, err := r.n.openKeeper(r.n.ctx, a.founding, as)
+	openDirectory := func(uint64, string) (*cluster.Port, error) { return r.c.OpenDirectory() }
+	k, err := openKeeper(r.env.ctx, r.storage, &r.shards.gate, a.founding, as, openDirectory)
 	if err != nil {
-		return errors.Join(err, r.removeUnfinished())
+		return errors.Join(err, r.storage.removeUnfinished())
 	}
 	p := &participation{attempt: a, keeper: k}
-	p.ctx, p.abort = context.WithCancelCause(r.n.ctx)
+	p.ctx, p.abort = context.WithCancelCause(r.env.ctx)
 	if held {
 		p.held.Store(new(time.Time))
 	}
@@ -238,7 +241,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 	r.current.Store(p)
 	r.running.Go(func() { r.watchPeers(p) })
 	r.running.Go(func() { r.finish(p) })
-	r.n.log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
+	r.env.log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
 	return nil
 }
 
@@ -249,42 +252,14 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 	if err := cmp.Or(context.Cause(p.ctx), r.sameMembers(p.attempt)); err != nil {
 		return err
 	}
-	if err := r.n.layout.update(func(saved *savedLayout) { saved.Held = true }); err != nil {
+	if err := r.storage.layout.update(func(saved *savedLayout) { saved.Held = true }); err != nil {
 		return err
 	}
 	p.held.Store(new(time.Now()))
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
-	r.n.gate.set(gateHolding, nil)
-	return r.n.awaitGate(ctx)
-}
-
-// servesAll reports whether commands reach every replica that the map gives this controller.
-func (k *keeper) servesAll() bool {
-	routes, serving := k.routes.Load(), 0
-	for _, sh := range routes.local {
-		if sh != nil {
-			serving++
-		}
-	}
-	return routes.plan != nil && serving >= routes.plan.Held(k.n.cfg.Name)
-}
-
-// sync is shard.sync of the replicas of a keyspace that are here.
-func (k *keeper) sync(ctx context.Context, s *placement.Space) error {
-	routes := k.routes.Load()
-	errs := make([]error, s.Shards)
-	var syncing sync.WaitGroup
-	for i, sh := range routes.local[s.First:][:s.Shards] {
-		if sh != nil {
-			syncing.Go(func() { errs[i] = sh.sync(ctx) })
-		}
-	}
-	syncing.Wait()
-	if !k.servesAll() {
-		return errors.New("a shard is not served")
-	}
-	return errors.Join(errs...)
+	r.shards.gate.set(gateHolding, nil)
+	return r.shards.gate.awaitEmpty(ctx)
 }
 
 // propose adds an outcome to the directory, unless that has one.
@@ -313,8 +288,8 @@ func (r *resharder) watchPeers(p *participation) {
 		}
 		r.mu.Lock()
 		late := held != nil && time.Since(*held) > holdTimeout
-		if late && r.n.gate.state.Load() == gateHolding {
-			r.n.gate.set(gateRejecting, nil)
+		if late && r.shards.gate.state.Load() == gateHolding {
+			r.shards.gate.set(gateRejecting, nil)
 		}
 		if err := r.sameMembers(p.attempt); err != nil && p.held.Load() == nil {
 			p.abort(err)
@@ -338,39 +313,38 @@ func (r *resharder) finish(p *participation) {
 		}
 	}
 	switch {
-	case r.n.ctx.Err() != nil: // the next process resumes it
+	case r.env.ctx.Err() != nil: // the next process resumes it
 	case !r.c.Sharded():
 		r.discard(p)
-	case r.n.opened.Load() && p.held.Load() != nil: // else the node stops, or Open begins again
+	case r.env.opened.Load() && p.held.Load() != nil: // else the controller stops, or Open begins again
 		r.changeOver(p)
 	}
 }
 
 func (r *resharder) changeOver(p *participation) {
-	n, old := r.n, r.n.root.Load()
+	old := r.shards.root.Load()
 	r.mu.Lock()
-	p.keeper.goLive()
-	n.gate.set(gateOpen, nil)
+	r.shards.switchTo(p.keeper)
+	r.shards.gate.set(gateOpen, nil)
 	r.mu.Unlock()
-	n.log.Info("resharded: clients use the new shards", zap.Int("shards", p.Shards), zap.Duration("commands held", time.Since(*p.held.Load())))
-	if err := errors.Join(old.close(), n.becomeSharded(p.Shards), r.sweep(p, old.leaver.Admission().Gen)); err != nil && n.ctx.Err() == nil {
-		n.log.Warn("the data of the former shard could not be removed", zap.Error(err))
+	r.env.log.Info("resharded: clients use the new shards", zap.Int("shards", p.Shards), zap.Duration("commands held", time.Since(*p.held.Load())))
+	if err := errors.Join(old.close(), r.storage.becomeSharded(p.Shards), r.sweep(p, old.leaver.Admission().Gen)); err != nil && r.env.ctx.Err() == nil {
+		r.env.log.Warn("the data of the former shard could not be removed", zap.Error(err))
 	}
 }
 
 func (r *resharder) discard(p *participation) {
-	n := r.n
 	r.mu.Lock()
-	n.gate.set(gateOpen, nil)
+	r.shards.gate.set(gateOpen, nil)
 	r.current.Store(nil)
 	r.mu.Unlock()
-	n.log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
+	r.env.log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
 	if copying := r.progress.Load(); copying != nil {
 		<-copying.ended
 	}
-	err := errors.Join(p.keeper.close(), n.layout.update(func(saved *savedLayout) { saved.Held = false }), r.removeUnfinished())
-	if err := errors.Join(err, r.sweep(p, p.Admission.Gen)); err != nil && n.ctx.Err() == nil {
-		n.log.Warn("the data of the new shards could not be removed", zap.Error(err))
+	err := errors.Join(p.keeper.close(), r.storage.layout.update(func(saved *savedLayout) { saved.Held = false }), r.storage.removeUnfinished())
+	if err := errors.Join(err, r.sweep(p, p.Admission.Gen)); err != nil && r.env.ctx.Err() == nil {
+		r.env.log.Warn("the data of the new shards could not be removed", zap.Error(err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -380,11 +354,11 @@ func (r *resharder) discard(p *participation) {
 // sweep deletes the records of the old or the new shards, by their generation, from the servers of the
 // backend.
 func (r *resharder) sweep(p *participation, gen uint32) error {
-	if r.n.backends[""].Fleet() == nil {
+	if r.storage.backends[""].Fleet() == nil {
 		return nil
 	}
 	wanted := func(shard int) bool { return shard > 0 == (gen == p.Admission.Gen) }
-	return r.n.backends[""].Sweep(r.n.ctx, p.keeper.directory.replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
+	return r.storage.backends[""].Sweep(r.env.ctx, p.keeper.directory.replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
 		if stamp.Gen != gen {
 			return nil
 		}
@@ -392,32 +366,18 @@ func (r *resharder) sweep(p *participation, gen uint32) error {
 	})
 }
 
-// removeUnfinished removes the files of an attempt that cannot have been committed.
-func (r *resharder) removeUnfinished() error {
-	a, held := r.n.layout.attempt()
-	if a == nil || held {
-		return nil
-	}
-	for number := range a.Shards + 1 {
-		if err := r.n.removeShard(number); err != nil {
-			return err
-		}
-	}
-	return r.n.layout.update(func(saved *savedLayout) { *saved = savedLayout{} })
-}
-
 // resume continues an attempt whose outcome was unknown to the previous process.
 func (r *resharder) resume(context.Context) (err error) {
 	if r.c == nil {
 		return nil
 	}
-	switch a, held := r.n.layout.attempt(); {
+	switch a, held := r.storage.layout.attempt(); {
 	case r.c.Sharded():
 		return errResharding
 	case held && slices.ContainsFunc(a.Members, func(m cluster.Member) bool { return m.ID == r.c.ID() }):
 		err = r.open(a, true)
 	case a != nil:
-		err = errors.Join(r.n.layout.update(func(saved *savedLayout) { saved.Held = false }), r.removeUnfinished())
+		err = errors.Join(r.storage.layout.update(func(saved *savedLayout) { saved.Held = false }), r.storage.removeUnfinished())
 	}
 	r.resumed.Store(err == nil)
 	return err
@@ -445,13 +405,13 @@ func (r *resharder) awaitPeers(ctx context.Context) error {
 	return nil
 }
 
-// close ends an attempt in progress, and leaves its files. The node's context has ended.
+// close ends an attempt in progress, and leaves its files. The controller's context has ended.
 func (r *resharder) close() error {
 	r.mu.Lock()
 	r.busy = true
 	r.mu.Unlock()
 	r.running.Wait()
-	if p := r.current.Load(); p != nil && !p.keeper.live() {
+	if p := r.current.Load(); p != nil && !p.keeper.live.Load() {
 		return p.keeper.close()
 	}
 	return nil

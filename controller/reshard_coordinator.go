@@ -29,10 +29,10 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	if r.c == nil {
 		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
 	}
-	if err := r.n.Ready(); err != nil {
+	if err := r.ready(); err != nil {
 		return err
 	}
-	old := r.n.root.Load()
+	old := r.shards.root.Load()
 	a := &attempt{ID: rand.Uint64() | 1, Level: old.level, Admission: old.leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
 	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
 	for _, m := range liveMembers(r.c) {
@@ -62,7 +62,7 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		if err := r.coordinate(p, old, &c.copied); err != nil {
 			p.abort(err)
 		}
-		for !p.keeper.live() && sleep(p.ctx, outcomeEvery) {
+		for !p.keeper.live.Load() && sleep(p.ctx, outcomeEvery) {
 		}
 		c.err = context.Cause(p.ctx)
 	})
@@ -95,7 +95,7 @@ func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int6
 		}
 	}
 	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
-	c := p.keeper.newCopier(p.ctx, old, to, func([]byte) bool { return true }, copied)
+	c := newCopier(p.ctx, &p.keeper.router, &r.storage.repairRate, old, to, func([]byte) bool { return true }, copied)
 	defer c.changes.close()
 	// A write of one controller may be executed by another, so all hold before any syncs.
 	for i, next := range []func() error{
@@ -105,8 +105,8 @@ func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int6
 		if err := next(); err != nil {
 			return err
 		}
-		if r.n.cfg.resharded != nil {
-			r.n.cfg.resharded(i)
+		if r.env.cfg.resharded != nil {
+			r.env.cfg.resharded(i)
 		}
 	}
 	p.propose(committed)

@@ -72,7 +72,7 @@ func TestReshardKeepsItems(t *testing.T) {
 			c.set("changed", []byte("1"))
 			c.set("deleted", []byte("d"))
 			c.set("large", pattern(700_000, 1))
-			old := weak.Make(nodes[0].root.Load().replica)
+			old := weak.Make(nodes[0].shards.root.Load().replica)
 			if why := reshard(t, nodes[0], 4, 1); why != "" {
 				t.Fatal(why)
 			}
@@ -120,7 +120,7 @@ func TestReshardInterrupted(t *testing.T) {
 		t.Helper()
 		for _, n := range nodes {
 			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool {
-				return n.shardCount() == shards && n.Ready() == nil && (shards > 1 || n.resharder.current.Load() == nil)
+				return n.shards.count() == shards && n.Ready() == nil && (shards > 1 || n.resharder.current.Load() == nil)
 			})
 			count++
 			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/attunekv/attune"
@@ -42,6 +43,17 @@ func (r *routes) here(number int) *shard {
 		return nil
 	}
 	return r.local[number]
+}
+
+// serving returns the local replicas.
+func (r *routes) serving() iter.Seq[*shard] {
+	return func(yield func(*shard) bool) {
+		for _, sh := range r.local {
+			if sh != nil && !yield(sh) {
+				return
+			}
+		}
+	}
 }
 
 // number returns the number of the shard of key, 0 without a map, and sets the hash of the key if it

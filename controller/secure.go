@@ -1,20 +1,13 @@
 package controller
 
 import (
-	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 
-	"go.uber.org/zap"
-
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin"
-	"github.com/attunekv/attune/internal/reread"
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
 )
 
 // The values of PortTLS.Mode.
@@ -55,59 +48,12 @@ func (c *Config) validateTLS(bad func(key, format string, args ...any) error) er
 		return nil
 	}
 	if c.AdminTokenFile == "" {
-		return bad("admin-read-token-file", "needs admin-token-file as well, or whoever may not read could change everything")
+		return bad("admin-read-token-file", "needs admin-token-file as well, or a client that may not read could change everything")
 	}
 	if _, err := admin.ReadToken(c.AdminReadTokenFile); err != nil {
 		return bad("admin-read-token-file", "%v", err)
 	}
 	return nil
-}
-
-// secureCluster configures the encryption of the peer and gossip ports.
-func (n *Node) secureCluster(o *cluster.Options) (err error) {
-	if n.cfg.PeerTLS.on() {
-		if o.TLS.Files, err = n.tlsFiles(n.cfg.PeerTLS.Files); err != nil {
-			return err
-		}
-		o.TLS.Required = !n.cfg.PeerTLS.plain()
-	}
-	o.AdminTLS = n.cfg.AdminTLS.on()
-	if n.cfg.GossipKeyFile == "" {
-		return nil
-	}
-	// watchGossipKeys reads them again when there is a cluster to use them.
-	f, err := reread.Open(func(raw [][]byte) (err error) {
-		o.GossipKeys, err = cluster.ParseGossipKeys(typed.Text(raw[0]))
-		return err
-	}, nil, n.cfg.GossipKeyFile)
-	if err != nil {
-		return fmt.Errorf("gossip-key-file %s: %w", n.cfg.GossipKeyFile, err)
-	}
-	f.Close()
-	return nil
-}
-
-// watchGossipKeys keeps the gossip keys of c in sync with their file, until the node is closed.
-func (n *Node) watchGossipKeys(c *cluster.Cluster) error {
-	if n.cfg.GossipKeyFile == "" {
-		return nil
-	}
-	f, err := reread.Open(func(raw [][]byte) error {
-		keys, err := cluster.ParseGossipKeys(typed.Text(raw[0]))
-		if err == nil {
-			n.plainGossip.Store(keys.AcceptPlain)
-			c.SetGossipKeys(keys)
-		}
-		return err
-	}, func(err error) {
-		if err != nil {
-			n.log.Error("gossip keys were not reloaded; the previous ones stay in use", zap.String("file", n.cfg.GossipKeyFile), zap.Error(err))
-			return
-		}
-		n.log.Info("gossip keys reloaded")
-	}, n.cfg.GossipKeyFile)
-	n.gossipKeys.Store(f)
-	return err
 }
 
 // secureAdmin wraps ln in TLS according to the admin settings.
@@ -177,23 +123,23 @@ func (c *eitherConn) ConnectionState() tls.ConnectionState {
 }
 
 // unprotected lists the ports that other machines reach and that take plain text, in a line;
-// empty: there are none.
-func (n *Node) unprotected() string {
+// empty: there are none. plainGossip says that the gossip keys allow plain text.
+func (c *Config) unprotected(plainGossip bool) string {
 	var ports []string
 	add := func(setting, addr string, plain bool) {
 		if plain && addr != "" && !strings.HasPrefix(addr, "unix:") && !onlyLocal(addr) {
 			ports = append(ports, setting+" "+addr)
 		}
 	}
-	for _, addr := range n.cfg.Listen {
+	for _, addr := range c.Listen {
 		addr, secure := splitTLS(addr)
 		add("listen", addr, !secure)
 	}
-	if !n.cfg.Alone() {
-		add("peer", n.cfg.Peer, n.cfg.PeerTLS.plain())
-		add("gossip", n.cfg.Gossip, n.cfg.GossipKeyFile == "" || n.plainGossip.Load())
+	if !c.Alone() {
+		add("peer", c.Peer, c.PeerTLS.plain())
+		add("gossip", c.Gossip, c.GossipKeyFile == "" || plainGossip)
 	}
-	add("admin", n.cfg.Admin, n.cfg.AdminTLS.plain())
+	add("admin", c.Admin, c.AdminTLS.plain())
 	return strings.Join(ports, ", ")
 }
 
@@ -202,12 +148,4 @@ func onlyLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && ip.IsLoopback()
-}
-
-// warnUnprotected logs the unprotected ports once, at startup.
-func (n *Node) warnUnprotected(context.Context) error {
-	if ports := n.unprotected(); ports != "" {
-		n.log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
-	}
-	return nil
 }

@@ -102,12 +102,11 @@ func TestUnprotected(t *testing.T) {
 	cfg := testConfig()
 	cfg.Listen, cfg.Admin, cfg.Peer, cfg.Gossip = []string{"127.0.0.1:1", "unix:/x", "tls:0.0.0.0:2", ":3"}, "0.0.0.0:4", "10.0.0.1:5", "localhost:6"
 	cfg.Join = []string{"10.0.0.2:6"}
-	n := &Node{cfg: cfg}
-	if got := n.unprotected(); got != "listen :3, peer 10.0.0.1:5, admin 0.0.0.0:4" {
+	if got := cfg.unprotected(false); got != "listen :3, peer 10.0.0.1:5, admin 0.0.0.0:4" {
 		t.Error(got)
 	}
-	n.cfg.PeerTLS.Mode, n.cfg.AdminTLS.Mode, n.cfg.Listen = TLSAccept, TLSRequire, n.cfg.Listen[:3]
-	if got := n.unprotected(); got != "peer 10.0.0.1:5" {
+	cfg.PeerTLS.Mode, cfg.AdminTLS.Mode, cfg.Listen = TLSAccept, TLSRequire, cfg.Listen[:3]
+	if got := cfg.unprotected(false); got != "peer 10.0.0.1:5" {
 		t.Error(got)
 	}
 }

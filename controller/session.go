@@ -49,11 +49,16 @@ type want uint8
 
 const (
 	wantInput  want = iota // all complete commands are answered
-	wantOutput             // do not touch the session until call.Done is called, then step again
-	wantAnswer             // leave it alone until call.Done is called, then step again
-	wantDetach             // a long response follows: call detached, then step again
+	wantOutput             // highWater is reached: write what is gathered, then step again
+	wantAnswer             // do not touch the session until call.Done is called, then step again
+	wantDetach             // a long response follows: write what is gathered, call stream, then step again
 	wantClose              // write what is gathered, then close
 )
+
+// inspector answers the commands that concern the controller as a whole, such as stats.
+type inspector interface {
+	inspect(*session, *protocol.Request)
+}
 
 // session processes the commands of one connection, and does no I/O. Its driver reads into the buffer
 // that space returns, calls received, then step until it wants input, and writes out. So a goroutine
@@ -62,7 +67,14 @@ const (
 // If the engine responds asynchronously, step stops in the middle of the batch. The next call
 // continues at the same command, which finds the response: a request leaves nothing on the stack.
 type session struct {
-	node   *Node
+	env *env
+	// The parts of the controller that commands use. The session of a [part] has none of them.
+	shards    *shardSet
+	logins    *logins
+	tracing   *tracing
+	old       *oldFleet // nil without warm-from
+	inspector inspector
+
 	local  string  // the address that the client has connected to
 	remote string  // the address of the client
 	secure bool    // the connection has TLS
@@ -137,26 +149,26 @@ type session struct {
 	tally    tally
 }
 
-func newSession(n *Node, c *counters) *session {
-	s := &session{node: n, counts: c, maxBatch: batchSize, routed: n.cluster.Load() != nil}
-	if users := n.logins.users; users != nil && users.Anonymous() {
+// init prepares the session of a client, whose parts are set.
+func (s *session) init(c *counters) {
+	s.counts, s.maxBatch, s.routed = c, batchSize, s.env.cluster.Load() != nil
+	if users := s.logins.users; users != nil && users.Anonymous() {
 		s.parser.OfferLogin()
 	} else if users != nil {
 		s.parser.RequireLogin()
 		s.maxBatch = 1
 	}
-	s.call.Ctx = n.ctx
+	s.call.Ctx = s.env.ctx
 	s.configure()
-	return s
 }
 
 // configure applies the current settings.
 func (s *session) configure() {
-	s.conf = s.node.inUse()
+	s.conf = s.env.inUse()
 	s.parser.MaxItem = s.conf.MaxItemSize
 	s.parser.NoFlush = s.conf.DisableFlush
-	s.tracer = s.node.tracer.Load()
-	switch users := s.node.logins.users; {
+	s.tracer = s.tracing.tracer.Load()
+	switch users := s.logins.users; {
 	case users == nil:
 	case s.user == nil:
 		s.closing = !s.parser.Locked() && !users.Anonymous() // a login is required by now
@@ -232,7 +244,7 @@ func (s *session) advance(now time.Time) want {
 		return wantInput
 	}
 	s.turn = now
-	if s.conf != s.node.inUse() {
+	if s.conf != s.env.inUse() {
 		s.configure()
 	}
 	if s.pending != waitNothing {
@@ -249,13 +261,13 @@ func (s *session) advance(now time.Time) want {
 		if err != nil {
 			s.closing = true
 			if errors.Is(err, protocol.ErrTLS) {
-				s.node.log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.remote), zap.String("address", s.local))
+				s.env.log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.remote), zap.String("address", s.local))
 			}
 		}
 		if s.limited {
 			s.restrict()
 		}
-		if k := s.node.keeper.Load(); k != nil {
+		if k := s.shards.keeper.Load(); k != nil {
 			s.enforce(k.routes.Load())
 		}
 		if s.n == 0 && !more && err == nil {
@@ -491,18 +503,10 @@ func (s *session) control(r *protocol.Request) {
 		s.out.grew(r.AppendReply(s.out.buf))
 	case protocol.Version:
 		s.out.grew(r.AppendVersion(s.out.buf, wireVersion))
-	case protocol.Stats:
-		s.stats(r)
-	case protocol.Shutdown:
-		s.shutdown(r)
-	case protocol.Dump:
-		s.dump(r)
-	case protocol.Config:
-		s.config(r)
+	case protocol.Stats, protocol.Shutdown, protocol.Dump, protocol.Config, protocol.RefreshCerts:
+		s.inspector.inspect(s, r)
 	case protocol.Login:
 		s.login(r)
-	case protocol.RefreshCerts: // files may be slow to read
-		s.detached = func(emit func([]byte) error) error { return emit(r.AppendText(nil, s.node.refreshCerts())) }
 	case protocol.Quit:
 		s.closing = true
 		s.n = s.next + 1 // later commands are not executed

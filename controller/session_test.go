@@ -11,6 +11,7 @@ import (
 
 // bench is a session without a connection.
 type bench struct {
+	n   *Node
 	s   *session
 	t   testing.TB
 	out []byte
@@ -20,7 +21,8 @@ type bench struct {
 }
 
 func newBench(t testing.TB, cfg Config) *bench {
-	return &bench{s: newSession(start(t, cfg), new(counters)), t: t, now: time.Now()}
+	n := start(t, cfg)
+	return &bench{n: n, s: n.newSession(new(counters)), t: t, now: time.Now()}
 }
 
 // feed gives the session bytes and takes what it answers, as a driver would.
@@ -142,7 +144,7 @@ func TestLeavingSessionRefuses(t *testing.T) {
 			if string(out) != c.reply || w != wantClose {
 				t.Errorf("%.200q, then %d; want %.200q, then %d", out, w, c.reply, wantClose)
 			}
-			b.s = newSession(b.s.node, new(counters))
+			b.s = b.n.newSession(new(counters))
 			b.feed("get k n\r\n")
 			if want := "VALUE k 0 3\r\nold\r\nVALUE n 0 1\r\n0\r\nEND\r\n"; string(b.out) != want {
 				t.Errorf("afterwards there is %q, want %q", b.out, want)

@@ -1,12 +1,14 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -39,93 +41,13 @@ type shard struct {
 	due func(expires int64) bool
 }
 
-// openShards opens the backend, and the one shard or the directory of several.
-func (n *Node) openShards(ctx context.Context) (err error) {
-	n.backends = make(map[string]*kvadapter.Shards)
-	for name, spec := range n.cfg.backends() {
-		b, err := kvadapter.OpenShards(spec, kvadapter.Log(n.log), kvadapter.TLSFiles(n.openFiles))
-		if err != nil {
-			return err
-		}
-		n.backends[name] = b
-		n.watchFleet(b.Fleet())
-	}
-	n.repairRate.SetRate(n.cfg.RepairRate)
-	if n.cfg.sharded() {
-		return n.openSeveral(ctx)
-	}
-	sh := &shard{peers: !n.cfg.Alone()}
-	if sh.backend, sh.release, err = n.backends[""].Whole(); err != nil {
-		return err
-	}
-	if err := n.monitorDisk(); err != nil {
-		return errors.Join(err, sh.release())
-	}
-	if err := sh.open(ctx, n, n.cfg.Level, n.engineOptions(sh, n.cfg.dataDir())); err != nil {
-		return err
-	}
-	sh.fresh.configure(n.cfg.Reads)
-	n.monitorFatal(sh.fatal)
-	n.checkForeignKeys(sh)
-	n.root.Store(sh)
-	n.engines.Store(&[]admin.Shard{*sh.adminView()})
-	return nil
-}
-
-// closeShards closes the engines, the cluster and the backend, as far as they are open.
-func (n *Node) closeShards() error {
-	errs := []error{n.resharder.close()}
-	if k := n.keeper.Load(); k != nil {
-		errs = append(errs, k.close())
-	} else if sh := n.root.Load(); sh != nil {
-		errs = append(errs, sh.close())
-	}
-	if c := n.cluster.Load(); c != nil {
-		if n.keeper.Load() != nil { // else the one engine has done that
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			defer cancel()
-			_ = c.Leave(ctx) // a peer that misses it considers this controller failed
-		}
-		errs = append(errs, c.Close())
-	}
-	for _, b := range n.backends {
-		errs = append(errs, b.Close())
-	}
-	return errors.Join(errs...)
-}
-
-// engineOptions returns the options for the engine of sh; opening the engine sets sh.replica. dir is
-// its data directory, "" for none.
-func (n *Node) engineOptions(sh *shard, dir string) consistency.Options {
-	c := n.inUse()
-	o := consistency.Options{
-		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
-			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.backend, c.MemoryLimit, c.HotCache, sh.shares
-			sh.replica = replica.Open(o)
-			return sh.replica, nil
-		},
-		Alone: c.Alone(), Node: c.Name, Expect: c.Expect, OpenCluster: n.openCluster,
-		DataDir: dir, Sync: c.Sync, Shares: sh.shares,
-		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
-		RepairRate: &n.repairRate,
-		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
-			return n.traceFor(sh.number, span, ops)
-		},
-		Log: n.log,
-	}
-	if n.room != nil {
-		o.Full = n.room.Err
-	}
-	return o
-}
-
 // open opens the engine of a shard that has its backend. On error the backend is closed.
-func (sh *shard) open(ctx context.Context, n *Node, level consistency.Level, o consistency.Options) (err error) {
+func (sh *shard) open(ctx context.Context, cfg *Config, level consistency.Level, o consistency.Options) (err error) {
 	if sh.engine, err = consistency.Open(ctx, level, o); err != nil {
 		return errors.Join(err, sh.release())
 	}
 	sh.level, sh.remote = level, !sh.replica.Immediate()
-	sh.alone = !sh.remote && !sh.peers && n.cfg.wrap == nil
+	sh.alone = !sh.remote && !sh.peers && cfg.wrap == nil
 	if e, ok := sh.engine.(interface{ Fatal() <-chan error }); ok {
 		sh.fatal = e.Fatal()
 	}
@@ -134,8 +56,8 @@ func (sh *shard) open(ctx context.Context, n *Node, level consistency.Level, o c
 	}
 	sh.group, _ = sh.engine.(consistency.Group)
 	sh.leaver, _ = sh.engine.(consistency.Leaver)
-	if n.cfg.wrap != nil {
-		sh.engine = n.cfg.wrap(sh.engine)
+	if cfg.wrap != nil {
+		sh.engine = cfg.wrap(sh.engine)
 	}
 	return nil
 }
@@ -159,6 +81,20 @@ func (sh *shard) adminView() *admin.Shard {
 
 func (sh *shard) key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: sh.replica.Hash([]byte(text))}
+}
+
+// hashed returns key with its hash.
+func (sh *shard) hashed(key attune.Key) attune.Key {
+	if key.Hash == (attune.KeyHash{}) {
+		key.Hash = sh.replica.Hash(key.Text)
+	}
+	return key
+}
+
+// has reports whether a key has an item in the replica.
+func (sh *shard) has(key attune.Key, bump bool) bool {
+	it := sh.replica.Peek(sh.hashed(key), bump)
+	return it.Live(sh.engine.Now())
 }
 
 // await makes a request to an engine, and waits for its results. With timeout 0, only ctx limits the
@@ -224,4 +160,13 @@ func (sh *shard) sync(ctx context.Context) error {
 	// A barrier at the sequential level does not wait for a quorum; a write without effect does.
 	_, err := sh.do(ctx, attune.Op{Verb: attune.Delete, Key: sh.key(reserved + "sync")})
 	return err
+}
+
+// tune applies the settings of c and of its keyspace to a shard, with its part of the memory.
+func (sh *shard) tune(c *Config, k *keyspace.Keyspace, memory, hot int64) {
+	sh.fresh.configure(k.Reads.Or(c.Reads))
+	sh.replica.Resize(memory, hot)
+	consistency.Tune(sh.engine, consistency.Tuning{
+		MaxItem: cmp.Or(k.MaxItemSize, c.MaxItemSize), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+	})
 }

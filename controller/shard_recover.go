@@ -27,13 +27,13 @@ const (
 // recover continues without the controllers that do not respond, which an operator has declared lost.
 // Each shard without a quorum goes on with its most complete replica, or empty; the others are not
 // touched. It returns what was done.
-func (k *keeper) recover(ctx context.Context) (string, error) {
-	done, err := k.recoverDirectory(ctx)
+func (pl *planner) recover(ctx context.Context) (string, error) {
+	done, err := pl.recoverDirectory(ctx)
 	if err != nil {
 		return "", err
 	}
 	for {
-		shards, err := k.recoverShards(ctx)
+		shards, err := pl.recoverShards(ctx)
 		switch {
 		case errors.Is(err, errMapChanged):
 		case err != nil:
@@ -70,9 +70,9 @@ type renaming struct {
 
 // recoverDirectory gives the directory a quorum, if it has none. The live controllers become a new
 // cluster, as the lost ones would be a quorum of the old one if they returned.
-func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error) {
-	members := liveMembers(k.c)
-	reports, err := callAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
+func (pl *planner) recoverDirectory(ctx context.Context) (done []string, err error) {
+	members := liveMembers(pl.c)
+	reports, err := callAll(ctx, pl.c, members, callReport, pl.ownReport, struct{}{})
 	if err != nil {
 		return nil, fmt.Errorf("not executed: a live controller does not respond: %w", err)
 	}
@@ -89,10 +89,10 @@ func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error
 	}
 	request := renaming{Survivor: survivor}
 	rand.Read(request.Cluster[:]) // it never fails
-	if _, err := callAll(ctx, k.c, members, callRename, k.serveRename, request); err != nil {
+	if _, err := callAll(ctx, pl.c, members, callRename, pl.serveRename, request); err != nil {
 		return nil, err
 	}
-	for k.directory.sync(ctx) != nil || len(k.reports(ctx, liveMembers(k.c))) < len(members) {
+	for pl.directory.sync(ctx) != nil || len(pl.reports(ctx, liveMembers(pl.c))) < len(members) {
 		if !sleep(ctx, decideEvery) {
 			return nil, errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
 		}
@@ -100,26 +100,26 @@ func (k *keeper) recoverDirectory(ctx context.Context) (done []string, err error
 	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
 }
 
-func (k *keeper) serveRename(_ context.Context, r renaming) (struct{}, error) {
+func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) {
 	time.AfterFunc(renameAfter, func() {
-		err := k.directory.group.Rename(r.Cluster)
-		if err == nil && r.Survivor == k.id {
-			err = k.directory.group.Force()
+		err := pl.directory.group.Rename(r.Cluster)
+		if err == nil && r.Survivor == pl.id {
+			err = pl.directory.group.Force()
 		}
-		k.n.log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", zap.Error(err))
+		pl.env.log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", zap.Error(err))
 	})
 	return struct{}{}, nil
 }
 
-func (k *keeper) recoverShards(ctx context.Context) (done []string, err error) {
-	if err := k.directory.sync(ctx); err != nil {
+func (pl *planner) recoverShards(ctx context.Context) (done []string, err error) {
+	if err := pl.directory.sync(ctx); err != nil {
 		return nil, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)
 	}
-	m, it, err := k.plan()
+	m, it, err := pl.plan()
 	if err != nil || m == nil {
 		return nil, cmp.Or(err, errNoMap)
 	}
-	reports := k.reports(ctx, liveMembers(k.c))
+	reports := pl.reports(ctx, liveMembers(pl.c))
 	survivors := make(map[int]placement.Seat)
 	for i := range m.Shards {
 		replicas, seats, opening := make(map[uint64]holdReport), make(map[uint64]placement.Seat), false
@@ -141,5 +141,5 @@ func (k *keeper) recoverShards(ctx context.Context) (done []string, err error) {
 	if len(survivors) == 0 {
 		return nil, nil
 	}
-	return done, k.store(ctx, m.Recover(survivors, k.controllers(make(presences), nil, reports), k.c.WallClock().UnixMilli()), it)
+	return done, pl.store(ctx, m.Recover(survivors, pl.controllers(make(presences), nil, reports), pl.c.WallClock().UnixMilli()), it)
 }

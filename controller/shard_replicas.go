@@ -58,7 +58,7 @@ func (k *keeper) serves(h *holding) bool {
 	if !h.served || h.lost || !h.listed || !h.retired.IsZero() || h.reassigned && h.sh.engine.Health() != nil {
 		return false
 	}
-	return h.sh.group == nil || h.sh.group.Status().Voters > 1 || k.directory.group.Status().Leaderless < k.n.cfg.ReplaceAfter/2
+	return h.sh.group == nil || h.sh.group.Status().Voters > 1 || k.directory.group.Status().Leaderless < k.env.cfg.ReplaceAfter/2
 }
 
 // reconcileShard opens, maintains or closes the replica of a shard.
@@ -69,7 +69,7 @@ func (k *keeper) reconcileShard(number int, m *placement.Map) {
 	h := k.held[number]
 	switch {
 	// After a restart, a reassigned replica may still be the source of its successor.
-	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.cleaned[number] && k.n.layout.shardDir(number) != ""):
+	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.cleaned[number] && k.storage.layout.shardDir(number) != ""):
 		k.open(number, m, all[i])
 	case h == nil && !k.cleaned[number]:
 		k.cleaned[number] = true
@@ -98,7 +98,7 @@ func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 	select {
 	case <-h.sh.engine.Ready():
 		if !h.served && h.joins {
-			k.n.log.Info("a shard has moved to this controller", zap.Int("shard", h.number), zap.Int("items", h.sh.replica.Len()))
+			k.env.log.Info("a shard has moved to this controller", zap.Int("shard", h.number), zap.Int("items", h.sh.replica.Len()))
 		}
 		h.served = true
 	default:
@@ -106,10 +106,10 @@ func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 	select {
 	case err := <-h.sh.fatal:
 		if h.sh.gossips() {
-			k.n.mustStop(err) // the journal cannot be written
+			k.env.mustStop(err) // the journal cannot be written
 		} else if !h.lost && !h.reassigned {
 			h.lost = true
-			k.n.log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", h.number), zap.Error(err))
+			k.env.log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", h.number), zap.Error(err))
 		}
 	default:
 	}
@@ -120,10 +120,10 @@ func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 		k.loops.Go(func() { k.retire(h) })
 	case h.sh.group == nil || h.lost:
 	case k.survivor(h, sh):
-		k.n.log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", h.number))
+		k.env.log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", h.number))
 		k.loops.Go(func() {
 			if err := h.sh.group.Force(); err != nil {
-				k.n.log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", h.number), zap.Error(err))
+				k.env.log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", h.number), zap.Error(err))
 			}
 		})
 	case h.sh.group.Status().Role != "leader":
@@ -141,7 +141,7 @@ func (k *keeper) transferLeader(h *holding, to string) {
 	ctx, cancel := context.WithTimeout(k.ctx, transferEvery/2)
 	defer cancel()
 	if _, err := h.sh.group.Transfer(ctx, to); err != nil {
-		k.n.log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", h.number), zap.Error(err))
+		k.env.log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", h.number), zap.Error(err))
 	}
 }
 
@@ -199,23 +199,23 @@ func (k *keeper) open(number int, m *placement.Map, seat placement.Seat) {
 		defer k.mu.Unlock()
 		h.sh, h.lost, k.changed = sh, errors.Is(err, cluster.ErrForgotten), true
 		if h.lost {
-			k.n.log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
+			k.env.log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
 		} else if err != nil && k.ctx.Err() == nil {
 			h.failed = time.Now()
-			k.n.log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
+			k.env.log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
 		}
 	})
 }
 
 func (k *keeper) openReplica(h *holding, m *placement.Map) (*shard, error) {
 	plan, space := &m.Shards[h.number-1], m.Space(h.number)
-	backend := k.n.backends[space.Backend]
+	backend := k.storage.backends[space.Backend]
 	if backend == nil {
 		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
 	}
 	as := &consistency.Shard{
 		ID: cluster.ReplicaID(k.id, h.seat.Life), Admission: k.admission, Founded: plan.Founded,
-		First: plan.Seats[0] == h.seat, Returns: k.n.layout.ran(h.number, h.seat),
+		First: plan.Seats[0] == h.seat, Returns: k.storage.layout.ran(h.number, h.seat),
 	}
 	if slices.Contains(plan.Founders, h.seat) {
 		as.Founders = make(map[uint64]string)
@@ -232,20 +232,20 @@ func (k *keeper) openReplica(h *holding, m *placement.Map) (*shard, error) {
 		return nil, err
 	}
 	sh.release = sh.backend.Close
-	o := k.n.engineOptions(sh, k.n.layout.shardDir(h.number))
-	o.Shard, o.Log = as, k.n.log.With(zap.Int("shard", h.number))
+	o := k.storage.engineOptions(sh, k.storage.layout.shardDir(h.number))
+	o.Shard, o.Log = as, k.env.log.With(zap.Int("shard", h.number))
 	o.OpenCluster = func(uint64, string) (_ *cluster.Port, err error) {
 		h.port, err = k.c.OpenPort(uint16(h.number), lives(plan))
 		return h.port, err
 	}
-	if err := sh.open(k.ctx, k.n, levelOf(space), o); err != nil {
+	if err := sh.open(k.ctx, &k.env.cfg, levelOf(space), o); err != nil {
 		return nil, err
 	}
 	if sh.group != nil {
 		sh.group.SetHolders(replicas(plan))
 	}
 	if !as.Returns {
-		if err := k.n.layout.opened(h.number, h.seat); err != nil {
+		if err := k.storage.layout.opened(h.number, h.seat); err != nil {
 			return nil, errors.Join(err, sh.close())
 		}
 	}
@@ -289,9 +289,9 @@ func (k *keeper) retire(h *holding) {
 	}
 	err := h.sh.close()
 	if complete {
-		err = errors.Join(err, k.n.removeShard(h.number))
+		err = errors.Join(err, k.storage.removeShard(h.number))
 	}
-	k.n.log.Info("closed a replica whose keys have moved", zap.Int("shard", h.number), zap.Error(err))
+	k.env.log.Info("closed a replica whose keys have moved", zap.Int("shard", h.number), zap.Error(err))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.held, h.number)
@@ -322,7 +322,7 @@ func (k *keeper) kept(h *holding) bool {
 // cleanUp removes the files of a shard that was reassigned while this controller was down, once the
 // successor has caught up.
 func (k *keeper) cleanUp(number int) {
-	if _, err := os.Stat(k.n.layout.shardDir(number)); err != nil {
+	if _, err := os.Stat(k.storage.layout.shardDir(number)); err != nil {
 		return
 	}
 	for !k.complete(number) {
@@ -339,8 +339,8 @@ func (k *keeper) cleanUp(number int) {
 	if !free {
 		return
 	}
-	err := k.n.removeShard(number)
-	k.n.log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
+	err := k.storage.removeShard(number)
+	k.env.log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.held, number)
@@ -354,7 +354,7 @@ func (k *keeper) complete(number int) bool {
 	members := slices.DeleteFunc(liveMembers(k.c), func(m cluster.Member) bool {
 		return !slices.ContainsFunc(seats, func(s placement.Seat) bool { return s.ID == m.ID })
 	})
-	reports := k.reports(k.ctx, members)
+	reports := k.planner.reports(k.ctx, members)
 	serving := 0
 	for _, s := range seats {
 		r, answers := reports[s.ID]

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 )
@@ -57,27 +56,27 @@ func describe(sh *shard) holdReport {
 func (k *keeper) report() report {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	r := report{Zone: k.n.cfg.Zone, Keeps: k.n.cfg.dataDir() != "", Directory: describe(k.directory), Holds: make(map[int]holdReport)}
+	r := report{Zone: k.env.cfg.Zone, Keeps: k.env.cfg.dataDir() != "", Directory: describe(k.directory), Holds: make(map[int]holdReport)}
 	if plan := k.routes.Load().plan; plan != nil {
-		r.Epoch, r.Migration = plan.Epoch, k.migration.reportLocked()
+		r.Epoch, r.Migration = plan.Epoch, k.migration.report()
 	}
 	for number, h := range k.held {
-		var told holdReport
+		var held holdReport
 		if h.sh != nil {
-			told = describe(h.sh)
+			held = describe(h.sh)
 		}
 		switch {
 		case h.lost:
-			told.State = placement.Lost
+			held.State = placement.Lost
 		case h.sh == nil:
 			continue
 		case h.served && (k.checked || h.sh.gossips()) && h.sh.engine.Health() == nil:
-			told.State = placement.Serving
+			held.State = placement.Serving
 		case h.served:
-			told.State = placement.Stalled
+			held.State = placement.Stalled
 		}
-		told.Life, told.Leaves = h.seat.Life, h.reassigned
-		r.Holds[number] = told
+		held.Life, held.Leaves = h.seat.Life, h.reassigned
+		r.Holds[number] = held
 	}
 	return r
 }
@@ -99,24 +98,13 @@ func (k *keeper) serveReport(context.Context, struct{}) (report, error) {
 	return k.report(), k.ctx.Err()
 }
 
-// reportTimeout is how long a controller may take to report.
-const reportTimeout = time.Second
-
-// reports asks members, and returns the reports of those that respond.
-func (k *keeper) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	all, _ := callAll(ctx, k.c, members, callReport, k.serveReport, struct{}{})
-	return all
-}
-
 // placement asks all controllers what they hold.
 func (k *keeper) placement(ctx context.Context) (*admin.Placement, error) {
 	plan := k.routes.Load().plan
 	if plan == nil {
 		return nil, errNoMap
 	}
-	reports := k.reports(ctx, liveMembers(k.c))
+	reports := k.planner.reports(ctx, liveMembers(k.c))
 	d := &admin.Placement{Epoch: plan.Epoch, Replicas: plan.Replicas}
 	for i := range plan.Shards {
 		space := plan.Space(i + 1)

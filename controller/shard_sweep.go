@@ -50,11 +50,11 @@ func (k *keeper) sweep() {
 			continue
 		}
 		var err error
-		for name := range k.n.backends {
+		for name := range k.storage.backends {
 			err = errors.Join(err, k.sweepOnce(plan, name))
 		}
 		if err != nil && k.ctx.Err() == nil {
-			k.n.log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
+			k.env.log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
 			k.sweeper.done.Store(false)
 			pause = sweepRetry
 		}
@@ -62,7 +62,7 @@ func (k *keeper) sweep() {
 }
 
 func (k *keeper) sweepOnce(plan *placement.Map, backend string) error {
-	if k.n.backends[backend].Fleet() == nil || plan.Held(k.n.cfg.Name) == len(plan.Shards) {
+	if k.storage.backends[backend].Fleet() == nil || plan.Held(k.env.cfg.Name) == len(plan.Shards) {
 		return nil
 	}
 	shared, err := k.sharesServers(plan, backend)
@@ -75,7 +75,7 @@ func (k *keeper) sweepOnce(plan *placement.Map, backend string) error {
 		retired := shard <= len(plan.Shards) && plan.Space(shard) == nil
 		return shard > 0 && k.held[shard] == nil && (retired || !shared)
 	}
-	return k.n.backends[backend].Sweep(k.ctx, k.directory.replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
+	return k.storage.backends[backend].Sweep(k.ctx, k.directory.replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
 		k.sweeper.deleting.Lock()
 		defer k.sweeper.deleting.Unlock()
 		if stamp.Gen != k.admission.Gen || !away(shard) {
@@ -94,10 +94,10 @@ func (k *keeper) sharesServers(plan *placement.Map, backend string) (bool, error
 	nonce := rand.Uint64()
 	for i := range probes {
 		w := kvadapter.Write{Key: k.probeKey(nonce, i), Keep: sweepRetry}
-		if err := w.To(ctx, k.n.backends[backend].Fleet()); err != nil {
+		if err := w.To(ctx, k.storage.backends[backend].Fleet()); err != nil {
 			return false, err
 		}
-		defer k.n.backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
+		defer k.storage.backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
 	}
 	var peers []cluster.Member
 	for _, s := range plan.Controllers() {
@@ -115,7 +115,7 @@ func (k *keeper) probeKey(nonce uint64, i int) attune.Key {
 
 // serveProbe reports whether the servers of this controller have a record of sharesServers.
 func (k *keeper) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
-	for _, b := range k.n.backends {
+	for _, b := range k.storage.backends {
 		for i := 0; b.Fleet() != nil && i < probes; i++ {
 			if _, err := b.Fleet().Get(ctx, k.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
 				return true, err

@@ -161,7 +161,7 @@ func TestShardsMove(t *testing.T) {
 			holds := func(n *Node, want int) func() bool {
 				return func() bool {
 					serving := 0
-					for _, sh := range n.keeper.Load().routes.Load().local {
+					for _, sh := range n.shards.keeper.Load().routes.Load().local {
 						if sh != nil {
 							serving++
 						}
@@ -258,7 +258,9 @@ func TestTags(t *testing.T) {
 	cfg.Shards = 64
 	n := start(t, cfg)
 	used := make(map[int]int)
-	number := func(text string) int { return n.keeper.Load().routes.Load().number(&attune.Key{Text: []byte(text)}) }
+	number := func(text string) int {
+		return n.shards.keeper.Load().routes.Load().number(&attune.Key{Text: []byte(text)})
+	}
 	for i := range 64_000 {
 		used[number(fmt.Sprint("key", i))]++
 		if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
@@ -345,7 +347,7 @@ func awaitReplicas(t *testing.T, n *Node, replicas int) {
 	t.Helper()
 	attunetest.Eventually(t, fmt.Sprint(replicas, " replicas serve"), func() bool {
 		time.Sleep(reconcileEvery)
-		d, err := n.keeper.Load().placement(t.Context())
+		d, err := n.shards.keeper.Load().placement(t.Context())
 		return err == nil && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool {
 			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
 		})
@@ -432,7 +434,7 @@ func TestShardsOverMemcached(t *testing.T) {
 			records(servers * keys)
 			setReplicas(t, nodes[0], 2)
 			for _, n := range nodes {
-				k := n.keeper.Load()
+				k := n.shards.keeper.Load()
 				if shared, err := k.sharesServers(k.routes.Load().plan, ""); err != nil || shared != (servers == 1) {
 					t.Errorf("%s shares its servers: %v, %v", n.cfg.Name, shared, err)
 				}
@@ -441,7 +443,7 @@ func TestShardsOverMemcached(t *testing.T) {
 			dial(t, nodes[1]).wantKeys(keys)
 			setReplicas(t, nodes[0], 3)
 			records(servers * keys)
-			for _, sh := range nodes[0].keeper.Load().routes.Load().plan.Shards {
+			for _, sh := range nodes[0].shards.keeper.Load().routes.Load().plan.Shards {
 				if !slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return s.Life > 3 }) {
 					t.Errorf("a replica has returned under its id: %v", sh.Seats)
 				}
@@ -457,12 +459,12 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
 		dial(t, nodes[0]).fillKeys(40)
-		if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].removeShard(1)); err != nil {
+		if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].storage.removeShard(1)); err != nil {
 			t.Fatal(err)
 		}
 		nodes[2] = start(t, nodes[2].cfg)
 		awaitReplicas(t, nodes[2], 3)
-		if holds := nodes[2].keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
+		if holds := nodes[2].shards.keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
 			t.Errorf("%v: %+v", level, holds)
 		}
 		dial(t, nodes[2]).wantKeys(40)
@@ -498,7 +500,7 @@ func TestPipelineIsOneRequestPerController(t *testing.T) {
 	dial(t, nodes[0]).fillKeys(100) // all shards serve
 	var requests atomic.Int64
 	for _, n := range nodes[1:] {
-		k := n.keeper.Load()
+		k := n.shards.keeper.Load()
 		k.c.HandleCall(callExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 			requests.Add(1)
 			return k.serveExecute(ctx, from, body)
@@ -520,7 +522,7 @@ func TestValuesMoveWithTheirShard(t *testing.T) {
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
 		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+"?timeout=10s"
 	})
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.route(&attune.Key{Text: []byte("{one}")}) != nil })
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.shards.route(&attune.Key{Text: []byte("{one}")}) != nil })
 	c := dial(t, nodes[holder])
 	for i := range 10 {
 		c.set(fmt.Sprint("{one}", i), pattern(100, i))
@@ -544,7 +546,7 @@ func TestReadyWhenRefilled(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 6 })
 	nodes[2].Close(t.Context())
-	k := start(t, nodes[2].cfg).keeper.Load()
+	k := start(t, nodes[2].cfg).shards.keeper.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.servesAll() && time.Since(k.refilledAt) < startTimeout {

@@ -18,7 +18,7 @@ import (
 // route returns the shard of key if it is local, and sets the hash of the key if it has none.
 func (s *session) route(key *attune.Key) *shard {
 	if s.only == nil {
-		return s.node.route(key)
+		return s.shards.route(key)
 	}
 	if key.Hash == (attune.KeyHash{}) {
 		key.Hash = s.only.replica.Hash(key.Text)
@@ -31,7 +31,7 @@ func (s *session) clock() int64 {
 	if s.only != nil {
 		return s.only.engine.Now()
 	}
-	return s.node.now()
+	return s.shards.now()
 }
 
 // groupEnd returns the index after the last command of the batch that the current shard executes.
@@ -44,8 +44,8 @@ func (s *session) groupEnd() int {
 
 // place routes the next commands of the batch, up to end or a flush. It returns false if the session
 // has to wait for them.
-func (s *session) place(k *keeper, end int) bool {
-	routes := k.routes.Load()
+func (s *session) place(rt *router, end int) bool {
+	routes := rt.routes.Load()
 	number, several := 0, false
 	for s.placed = s.next; s.placed < end; s.placed++ {
 		r := &s.work.batch[s.placed]
@@ -71,7 +71,7 @@ func (s *session) place(k *keeper, end int) bool {
 		several = several || number != 0 && number != to
 		number = to
 	}
-	if sh := routes.local[number]; sh != nil && !several && !(sh.gossips() && usedAnother(s.position(number), k.id)) {
+	if sh := routes.local[number]; sh != nil && !several && !(sh.gossips() && usedAnother(s.position(number), rt.id)) {
 		s.only, s.barriers = sh, barriers{}
 		s.call.Session = s.position(number)
 		s.now = s.clock()
@@ -90,7 +90,7 @@ func (s *session) place(k *keeper, end int) bool {
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
 		if s.only.gossips() {
-			s.call.Session = attune.Session{Seen: s.node.keeper.Load().id}
+			s.call.Session = attune.Session{Seen: s.shards.keeper.Load().id}
 		}
 		s.setPosition(s.only.number, s.call.Session)
 		s.only = nil
@@ -132,7 +132,7 @@ func (s *session) launch() bool {
 		s.sample(&parts[0].ops[0], min(ops, s.split.end-s.next)) // a flush is in every part
 	}
 	s.split.trace = s.call.Trace
-	s.node.keeper.Load().send(s.split)
+	s.shards.keeper.Load().send(s.split)
 	return s.await()
 }
 
@@ -180,7 +180,7 @@ func (sp *split) add(s *session, shard, i int) {
 		}
 	}
 	if to == nil {
-		to = s.node.keeper.Load().newPart(shard, s.position(shard), sp.answered)
+		to = s.shards.keeper.Load().newPart(shard, s.position(shard), sp.answered)
 		sp.parts = append(sp.parts, to)
 	}
 	op := &s.work.batch[i].Op
@@ -282,14 +282,14 @@ type part struct {
 
 var parts = sync.Pool{New: func() any { return &part{session: session{work: new(workspace)}} }}
 
-func (k *keeper) newPart(shard int, seen attune.Session, done func()) *part {
+func (rt *router) newPart(shard int, seen attune.Session, done func()) *part {
 	p := parts.Get().(*part)
-	p.number, p.node, p.conf = shard, k.n, k.n.inUse()
-	if s := k.routes.Load().plan.Space(shard); s != nil {
+	p.number, p.env, p.conf = shard, rt.env, rt.env.inUse()
+	if s := rt.routes.Load().plan.Space(shard); s != nil {
 		p.gossips = s.Gossips()
 	}
 	p.session.part = p
-	p.call = attune.Call{Ctx: k.ctx, Done: done, Session: seen}
+	p.call = attune.Call{Ctx: rt.ctx, Done: done, Session: seen}
 	return p
 }
 

@@ -19,11 +19,42 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
+// inspect answers the commands that concern the controller as a whole.
+func (n *Node) inspect(s *session, r *protocol.Request) {
+	switch r.Kind {
+	case protocol.Stats:
+		n.stats(s, r)
+	case protocol.Shutdown:
+		n.shutdown(s, r)
+	case protocol.Dump:
+		n.dump(s, r)
+	case protocol.Config:
+		version, servers := n.servers(s.local, s.secure)
+		s.out.grew(r.AppendConfig(s.out.buf, version, servers))
+	case protocol.RefreshCerts: // files may be slow to read
+		s.detached = func(emit func([]byte) error) error { return emit(r.AppendText(nil, n.certificates.refresh())) }
+	}
+}
+
+// servers answers `config get cluster`: the addresses of ready controllers, for clients that update
+// their list of servers with it. asked is the address at which the client has reached this controller,
+// and secure says that it speaks TLS.
+func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
+	if c := n.cluster.Load(); c != nil {
+		return n.discovery.list(c, secure)
+	}
+	var own serverList
+	for _, a := range n.Addrs() {
+		own.add(a, asked)
+	}
+	servers = own.of(secure)
+	return n.started.Unix(), servers[:min(len(servers), 1)]
+}
+
 // stats answers the stats command. Names are those of memcached, if it has the figure, as
 // memcached_exporter, memcached-tool and dashboards expect them; figures without a meaning here are
 // omitted.
-func (s *session) stats(r *protocol.Request) {
-	n := s.node
+func (n *Node) stats(s *session, r *protocol.Request) {
 	section := ""
 	if len(r.Args) > 0 {
 		section = string(r.Args[0])
@@ -43,7 +74,7 @@ func (s *session) stats(r *protocol.Request) {
 	case "slabs":
 		n.slabStats(emit)
 	case "conns":
-		n.connStats(emit)
+		n.server.connStats(emit)
 	case "sizes":
 		// A scan of all items would block other connections.
 		s.detached = func(line func([]byte) error) error { return n.sizeStats(r, line) }
@@ -64,15 +95,15 @@ func (s *session) stats(r *protocol.Request) {
 			emit("old_fleet_failed", o.failed.Load())
 			emit("old_fleet_kept", o.kept.Load())
 		}
-		emit("level", n.level())
-		emit("shards", n.shardCount())
-		n.keyspaceStats(emit)
+		emit("level", n.shards.level())
+		emit("shards", n.shards.count())
+		n.shards.keyspaceStats(emit)
 		emit("name", n.cfg.Name)
 		emit("admin", cmp.Or(n.adminAddr, "-"))
 		if ports := n.unprotected(); ports != "" {
 			emit("unprotected", ports)
 		}
-		if err := n.room.Err(); err != nil {
+		if err := n.storage.room.Err(); err != nil {
 			emit("writes_refused", err)
 		}
 		n.admin.Stats(emit)
@@ -107,7 +138,7 @@ type figures struct {
 
 // figures returns the counters since the start, regardless of resets.
 func (n *Node) figures() figures {
-	return figures{n.totals(), n.replicaStats(), n.totalConns.Load(), n.rejectedConns.Load(), n.idleConns.Load()}
+	return figures{n.stripes.totals(), n.replicaStats(), n.server.counts.accepted.Load(), n.server.counts.rejected.Load(), n.server.counts.idle.Load()}
 }
 
 // sinceReset returns the counters since the last reset. Gauges of the replica, such as its items,
@@ -143,13 +174,13 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("rusage_user", user)
 	emit("rusage_system", system)
 	emit("max_connections", n.inUse().MaxConns)
-	emit("curr_connections", n.curConns.Load())
+	emit("curr_connections", n.server.counts.open.Load())
 	emit("total_connections", f.accepted)
 	emit("rejected_connections", f.rejected)
 	if n.inUse().IdleTimeout > 0 {
 		emit("idle_kicks", f.idle)
 	}
-	emit("connection_structures", n.curConns.Load())
+	emit("connection_structures", n.server.counts.open.Load())
 	for i, name := range counterNames {
 		emit(name, f.n[i])
 	}
@@ -158,12 +189,12 @@ func (n *Node) generalStats(emit func(string, any)) {
 	ok, wrong := n.logins.ok.Load(), n.logins.wrong.Load()
 	emit("auth_cmds", ok+wrong)
 	emit("auth_errors", wrong)
-	if n.clientsTLS() {
+	if n.cfg.clientsTLS() {
 		if !n.cfg.DisableTLSResumption {
-			emit("ssl_new_sessions", n.handshakes.full.Load())
+			emit("ssl_new_sessions", n.server.handshakes.full.Load())
 		}
-		emit("ssl_handshake_errors", n.handshakes.failed.Load())
-		if files, err := n.tlsFiles(n.cfg.ListenTLS); err == nil {
+		emit("ssl_handshake_errors", n.server.handshakes.failed.Load())
+		if files, err := n.certificates.ofPort(n.cfg.ListenTLS); err == nil {
 			emit("time_since_server_cert_refresh", int64(now.Sub(files.Read())/time.Second))
 		}
 	}
@@ -186,7 +217,7 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("evictions", r.Evicted)
 	emit("reclaimed", r.Expired)
 	emit("malloc_fails", 0)
-	emit("consistency", n.level())
+	emit("consistency", n.shards.level())
 }
 
 func (n *Node) settingStats(emit func(string, any)) {
@@ -213,8 +244,8 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("binding_protocol", "auto-negotiate")
 	emit("auth_enabled_sasl", yes(n.logins.users != nil))
 	emit("auth_enabled_ascii", cmp.Or(n.cfg.AuthFile, "no"))
-	emit("ssl_enabled", yes(n.clientsTLS()))
-	if n.clientsTLS() {
+	emit("ssl_enabled", yes(n.cfg.clientsTLS()))
+	if n.cfg.clientsTLS() {
 		files := n.cfg.ListenTLS.Or(n.cfg.TLS)
 		emit("ssl_chain_cert", files.Cert)
 		emit("ssl_key", cmp.Or(files.Key, files.Cert))
@@ -234,9 +265,9 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("dump_enabled", "yes")
 	emit("hash_algorithm", "xxh3")
 	emit("idle_timeout", int64(n.inUse().IdleTimeout/time.Second))
-	emit("consistency", n.level())
+	emit("consistency", n.shards.level())
 	emit("backend", n.inUse().Backend)
-	if n.backends[""].External() {
+	if n.storage.backends[""].External() {
 		emit("hot_cache", n.inUse().HotCache)
 	}
 	if n.cfg.WarmFrom != "" {
@@ -256,8 +287,8 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("gossip", n.cfg.Gossip)
 	emit("join", cmp.Or(strings.Join(n.cfg.Join, ","), "-"))
 	emit("expect", n.cfg.Expect)
-	emit("shards", n.shardCount())
-	if k := n.keeper.Load(); k != nil {
+	emit("shards", n.shards.count())
+	if k := n.shards.keeper.Load(); k != nil {
 		if plan := k.routes.Load().plan; plan != nil {
 			emit("replicas", plan.Replicas)
 		}
@@ -325,36 +356,6 @@ func (n *Node) slabStats(emit func(string, any)) {
 	emit("total_malloced", used)
 }
 
-func (n *Node) connStats(emit func(string, any)) {
-	for i, l := range n.listeners {
-		p := strconv.Itoa(i + 1)
-		emit(p+":addr", connAddr(l.Addr()))
-		emit(p+":state", "conn_listening")
-		emit(p+":secs_since_last_cmd", int64(time.Since(n.started)/time.Second))
-	}
-	n.mu.Lock()
-	ids := make([]uint64, 0, len(n.conns))
-	for id := range n.conns {
-		ids = append(ids, id)
-	}
-	n.mu.Unlock()
-	sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
-	now := time.Now().Unix()
-	for _, id := range ids {
-		n.mu.Lock()
-		c := n.conns[id]
-		n.mu.Unlock()
-		if c == nil {
-			continue
-		}
-		p := strconv.FormatUint(id, 10)
-		emit(p+":addr", c.remote)
-		emit(p+":listen_addr", c.local)
-		emit(p+":state", "conn_read")
-		emit(p+":secs_since_last_cmd", max(0, now-c.active.Load()))
-	}
-}
-
 // sizeStats scans all items for a histogram of their sizes in steps of 32 bytes, as in `stats
 // sizes`.
 func (n *Node) sizeStats(r *protocol.Request, line func([]byte) error) error {
@@ -383,8 +384,7 @@ func (n *Node) sizeStats(r *protocol.Request, line func([]byte) error) error {
 
 // dump answers `stats cachedump CLASS LIMIT`, `lru_crawler metadump` and
 // `lru_crawler mgdump`.
-func (s *session) dump(r *protocol.Request) {
-	n := s.node
+func (n *Node) dump(s *session, r *protocol.Request) {
 	limit := -1
 	form, begin, end := appendMetadump, "OK\r\n", "END\r\n"
 	switch string(r.Args[0]) {
@@ -479,8 +479,7 @@ func appendMetadump(dst, key []byte, it *attune.Item) []byte {
 }
 
 // shutdown stops the node if clients are allowed to.
-func (s *session) shutdown(r *protocol.Request) {
-	n := s.node
+func (n *Node) shutdown(s *session, r *protocol.Request) {
 	if !n.inUse().EnableShutdown {
 		s.out.grew(r.AppendText(s.out.buf, "SERVER_ERROR: shutdown not enabled"))
 		return
@@ -495,4 +494,4 @@ func (s *session) shutdown(r *protocol.Request) {
 }
 
 // replicaStats adds up the replicas of all shards.
-func (n *Node) replicaStats() replica.Stats { return admin.ReplicaStats(operated{n}.Shards()) }
+func (n *Node) replicaStats() replica.Stats { return admin.ReplicaStats(n.shards.list()) }

@@ -57,21 +57,21 @@ func (c *Config) clientsAt(addr string) TLSClients {
 }
 
 // secure enables TLS on l.
-func (n *Node) secure(l net.Listener, clients TLSClients) (net.Listener, error) {
-	files, err := n.tlsFiles(n.cfg.ListenTLS)
+func (srv *server) secure(l net.Listener, clients TLSClients) (net.Listener, error) {
+	files, err := srv.certificates.ofPort(srv.env.cfg.ListenTLS)
 	if err != nil {
 		return nil, err
 	}
 	return &tlsListener{l, files.Server(&tls.Config{
-		ClientAuth: clients.auth(), SessionTicketsDisabled: n.cfg.DisableTLSResumption,
+		ClientAuth: clients.auth(), SessionTicketsDisabled: srv.env.cfg.DisableTLSResumption,
 		// Small records are for browsers, which show the beginning of a page early.
 		DynamicRecordSizingDisabled: true,
 	})}, nil
 }
 
 // clientsTLS reports whether clients speak TLS at any address.
-func (n *Node) clientsTLS() bool {
-	return slices.ContainsFunc(n.cfg.Listen, func(a string) bool { _, secure := splitTLS(a); return secure })
+func (c *Config) clientsTLS() bool {
+	return slices.ContainsFunc(c.Listen, func(a string) bool { _, secure := splitTLS(a); return secure })
 }
 
 // TLSClients says whether clients need a certificate.
@@ -112,7 +112,7 @@ func (b *boundary) Read(p []byte) (int, error) {
 	n := copy(p, b.in)
 	if b.in = b.in[n:]; n == 0 {
 		b.in = nil
-		return 0, errNothingCame
+		return 0, errWouldBlock
 	}
 	return n, nil
 }
@@ -135,20 +135,20 @@ func (b *boundary) Close() error {
 // wouldBlock is the temporary net.Error for an empty input buffer.
 type wouldBlock struct{}
 
-var errNothingCame error = wouldBlock{}
+var errWouldBlock error = wouldBlock{}
 
-func (wouldBlock) Error() string   { return "nothing more has come yet" }
+func (wouldBlock) Error() string   { return "no input is buffered" }
 func (wouldBlock) Timeout() bool   { return true }
 func (wouldBlock) Temporary() bool { return true }
 
 // handshake runs the TLS handshake of a new client. On failure it returns nil, and sends the client
 // the reason as far as TLS does. At most half of all connections may be in a handshake, so that
 // stalled handshakes cannot lock out clients that complete theirs.
-func (n *Node) handshake(c net.Conn, conf *tls.Config) *secured {
-	defer n.handshaking.Add(-1)
-	if n.handshaking.Add(1) > int64(max(n.inUse().MaxConns/2, 1)) {
-		n.rejectedConns.Add(1)
-		n.log.Warn("TLS connection rejected: half of max-conns are in their handshake; max-conns-per-address limits a single client", zap.String("client", c.RemoteAddr().String()))
+func (srv *server) handshake(c net.Conn, conf *tls.Config) *secured {
+	defer srv.handshakes.running.Add(-1)
+	if srv.handshakes.running.Add(1) > int64(max(srv.env.inUse().MaxConns/2, 1)) {
+		srv.counts.rejected.Add(1)
+		srv.env.log.Warn("TLS connection rejected: half of max-conns are in their handshake; max-conns-per-address limits a single client", zap.String("client", c.RemoteAddr().String()))
 		return nil
 	}
 	c.SetDeadline(time.Now().Add(handshakeTimeout))
@@ -160,9 +160,9 @@ func (n *Node) handshake(c net.Conn, conf *tls.Config) *secured {
 	case err == nil:
 		c.SetDeadline(time.Time{})
 		if t.ConnectionState().DidResume {
-			n.handshakes.resumed.Add(1)
+			srv.handshakes.resumed.Add(1)
 		} else {
-			n.handshakes.full.Add(1)
+			srv.handshakes.full.Add(1)
 		}
 		return &secured{Conn: t, at: at}
 	case errors.Is(err, io.EOF): // a load balancer's health check
@@ -175,7 +175,7 @@ func (n *Node) handshake(c net.Conn, conf *tls.Config) *secured {
 	case strings.HasSuffix(err.Error(), "bad record MAC"): // of TLS 1.3 clients that give up without encryption
 		err = fmt.Errorf("%w: the client probably does not accept this certificate", err)
 	}
-	n.handshakes.failed.Add(1)
-	n.log.Warn("TLS handshake failed", zap.String("client", c.RemoteAddr().String()), zap.String("address", c.LocalAddr().String()), zap.Error(err))
+	srv.handshakes.failed.Add(1)
+	srv.env.log.Warn("TLS handshake failed", zap.String("client", c.RemoteAddr().String()), zap.String("address", c.LocalAddr().String()), zap.Error(err))
 	return nil
 }

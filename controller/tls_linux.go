@@ -62,7 +62,7 @@ func (l *loop) decrypt(lc *loopConn) bool {
 			lc.s.received(n)
 			got += n
 		}
-		t.more, t.ended = err == nil, err != nil && err != errNothingCame
+		t.more, t.ended = err == nil, err != nil && err != errWouldBlock
 	}
 	switch {
 	case got > 0:

@@ -292,8 +292,8 @@ func TestWrongClients(t *testing.T) {
 	}
 	good.ask("mn\r\n", "MN\r\n")
 	beside.ask("mn\r\n", "MN\r\n")
-	if n.handshakes.full.Load() != 1 {
-		t.Errorf("%d handshakes succeeded, want 1", n.handshakes.full.Load())
+	if n.server.handshakes.full.Load() != 1 {
+		t.Errorf("%d handshakes succeeded, want 1", n.server.handshakes.full.Load())
 	}
 }
 

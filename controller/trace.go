@@ -20,7 +20,7 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 		return "", nil, errLeaving
 	}
 	s, answered := n.socketless(&n.stripes[0])
-	defer s.abandon()
+	defer n.server.endSession(s)
 	if s.parser.Locked() {
 		if n.inUse().AdminTokenFile == "" {
 			return "", nil, errors.New("clients have to log in here (auth-file), so commands are traced only for operators with a token: set admin-token-file")
@@ -29,23 +29,23 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	}
 	s.received(copy(s.space(), commands))
 	c := new(captured)
-	begun := n.newTrace("trace", n.keep())
+	begun := n.tracing.newTrace("trace", n.tracing.keep())
 	s.call.Trace, s.callerTrace = begun, true
 	defer func() {
 		if err != nil {
 			begun.End("")
 		}
 	}()
-	if !n.pump(c, s, answered) && c.Len() == 0 {
+	if !s.pump(c, answered) && c.Len() == 0 {
 		return "", nil, errors.New("the command ends the connection, and has no answer")
 	}
 	begun.Note("answered")
 	if !s.idle() {
 		return "", nil, errors.New("the command is not whole: it ends in \\r\\n, and so does its value, of as many bytes as it says")
 	}
-	if forwarded := func(step attune.Step) bool { return strings.HasPrefix(step.Text, "sent to ") }; slices.ContainsFunc(begun.Steps(), forwarded) && n.keeper.Load() == nil {
+	if forwarded := func(step attune.Step) bool { return strings.HasPrefix(step.Text, "sent to ") }; slices.ContainsFunc(begun.Steps(), forwarded) && n.shards.keeper.Load() == nil {
 		seen := attune.Session{Seen: s.call.Session.Seen, Anchored: true}
-		if err := consistency.Barrier(n.ctx, n.root.Load().engine, seen, n.inUse().OpTimeout); err != nil {
+		if err := consistency.Barrier(n.ctx, n.shards.root.Load().engine, seen, n.inUse().OpTimeout); err != nil {
 			return "", nil, err
 		}
 		begun.Note("a read here sees it")
@@ -53,9 +53,9 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 	return c.String(), begun, nil
 }
 
-// socketless returns a session without a connection, and its channel for [Node.pump].
+// socketless returns a session without a connection, and its channel for [session.pump].
 func (n *Node) socketless(stripe *counters) (*session, <-chan struct{}) {
-	s, answered := newSession(n, stripe), make(chan struct{}, 1)
+	s, answered := n.newSession(stripe), make(chan struct{}, 1)
 	s.call.Done = func() { answered <- struct{}{} }
 	return s, answered
 }

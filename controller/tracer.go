@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"net/url"
 	"strconv"
+	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -21,9 +23,19 @@ type tracer struct {
 	sample   float64 // of the commands of clients
 }
 
-// trace replaces the tracer by the one that c describes.
-func (n *Node) trace(c *Config) {
-	was := n.tracer.Load()
+// tracing holds the tracer in use.
+type tracing struct {
+	cfg *Config
+	log *zap.Logger
+
+	tracer  atomic.Pointer[tracer] // nil: nothing is exported
+	counts  otlp.Counts
+	closing sync.WaitGroup // exporters that were replaced
+}
+
+// configure replaces the tracer by the one that c describes.
+func (tr *tracing) configure(c *Config) {
+	was := tr.tracer.Load()
 	var next *tracer
 	switch {
 	case c.TraceEndpoint == "":
@@ -31,29 +43,37 @@ func (n *Node) trace(c *Config) {
 		next = &tracer{was.exporter, was.endpoint, c.TraceSample}
 	default:
 		url, _ := traceURL(c.TraceEndpoint) // it was validated
-		next = &tracer{n.newExporter(url), c.TraceEndpoint, c.TraceSample}
+		next = &tracer{tr.newExporter(url), c.TraceEndpoint, c.TraceSample}
 	}
-	n.tracer.Store(next)
+	tr.tracer.Store(next)
 	if was != nil && (next == nil || next.exporter != was.exporter) {
-		n.background.Go(was.exporter.Close) // a collector that hangs must not block this
+		tr.closing.Go(was.exporter.Close) // a collector that hangs must not block this
 	}
 }
 
-func (n *Node) newExporter(url string) *otlp.Exporter {
+// close sends the remaining traces.
+func (tr *tracing) close() {
+	if t := tr.tracer.Swap(nil); t != nil {
+		t.exporter.Close()
+	}
+	tr.closing.Wait()
+}
+
+func (tr *tracing) newExporter(url string) *otlp.Exporter {
 	return otlp.New(otlp.Options{
 		Endpoint: url,
 		About: []attune.Attr{
 			{Key: "service.name", Value: "attune"},
-			{Key: "service.instance.id", Value: n.cfg.Name},
-			{Key: "service.version", Value: n.cfg.Version},
+			{Key: "service.instance.id", Value: tr.cfg.Name},
+			{Key: "service.version", Value: tr.cfg.Version},
 		},
-		Counts: &n.traceCounts,
+		Counts: &tr.counts,
 		Told: func(err error) {
 			if err != nil {
-				n.log.Warn("traces cannot be sent; see trace-endpoint. The oldest are dropped and counted in attune_traces_total",
+				tr.log.Warn("traces cannot be sent; see trace-endpoint. The oldest are dropped and counted in attune_traces_total",
 					zap.String("endpoint", url), zap.Error(err))
 			} else {
-				n.log.Info("sending traces again", zap.String("endpoint", url))
+				tr.log.Info("sending traces again", zap.String("endpoint", url))
 			}
 		},
 	})
@@ -90,17 +110,17 @@ func (t *tracer) picks(commands int) bool {
 }
 
 // keep returns the function that exports an ended trace; nil without a collector.
-func (n *Node) keep() func(*attune.Trace) {
-	if t := n.tracer.Load(); t != nil {
+func (tr *tracing) keep() func(*attune.Trace) {
+	if t := tr.tracer.Load(); t != nil {
 		return t.exporter.Add
 	}
 	return nil
 }
 
 // newTrace begins a trace.
-func (n *Node) newTrace(name string, keep func(*attune.Trace)) *attune.Trace {
+func (tr *tracing) newTrace(name string, keep func(*attune.Trace)) *attune.Trace {
 	t := attune.NewTrace(name, keep)
-	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: n.cfg.Level.String()})
+	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: tr.cfg.Level.String()})
 	return t
 }
 
@@ -117,12 +137,12 @@ func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 }
 
 // traceFor begins a trace of a peer's request to a shard, under its span.
-func (n *Node) traceFor(shard int, span attune.SpanContext, ops []attune.Op) *attune.Trace {
-	keep := n.keep()
+func (tr *tracing) traceFor(shard int, span attune.SpanContext, ops []attune.Op) *attune.Trace {
+	keep := tr.keep()
 	if keep == nil || len(ops) == 0 {
 		return nil
 	}
-	t := n.newTrace("forwarded "+verbNames[ops[0].Verb], keep)
+	t := tr.newTrace("forwarded "+verbNames[ops[0].Verb], keep)
 	t.Under(span)
 	aboutOps(t, shard, &ops[0], len(ops))
 	return t
@@ -144,7 +164,7 @@ func (s *session) sample(op *attune.Op, ops int) {
 	if s.call.Trace != nil || !s.tracer.picks(ops) {
 		return
 	}
-	t := s.node.newTrace(verbNames[op.Verb], s.tracer.exporter.Add)
+	t := s.tracing.newTrace(verbNames[op.Verb], s.tracer.exporter.Add)
 	shard := 0
 	if s.only != nil {
 		shard = s.only.number

@@ -234,7 +234,7 @@ func TestTraceThroughAFollower(t *testing.T) {
 		t.Errorf("%+v", root.Events)
 	}
 	for _, n := range nodes {
-		if got := n.traceCounts.Dropped.Load(); got != 0 {
+		if got := n.tracing.counts.Dropped.Load(); got != 0 {
 			t.Errorf("%s dropped %d", n.cfg.Name, got)
 		}
 	}
@@ -303,7 +303,7 @@ func TestTracesOffAndOn(t *testing.T) {
 	cl := dial(t, n)
 	cl.set("k", []byte("v"))
 	before := runtime.NumGoroutine()
-	if n.tracer.Load() != nil {
+	if n.tracing.tracer.Load() != nil {
 		t.Error("there is a tracer")
 	}
 	reconfigure := func(endpoint string, sample float64) {
@@ -320,10 +320,10 @@ func TestTracesOffAndOn(t *testing.T) {
 		t.Errorf("%d goroutines, before %d", got, before)
 	}
 	reconfigure(c.URL, 0)
-	exporter := n.tracer.Load().exporter
+	exporter := n.tracing.tracer.Load().exporter
 	cl.set("k", []byte("v"))
 	reconfigure(c.URL, 1)
-	if n.tracer.Load().exporter != exporter {
+	if n.tracing.tracer.Load().exporter != exporter {
 		t.Error("another sample takes another exporter")
 	}
 	cl.ask("touch k 0\r\n", "TOUCHED\r\n")
@@ -369,7 +369,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 			if err := n.Close(t.Context()); err != nil || time.Since(began) > 4*time.Second {
 				t.Errorf("closed after %v: %v", time.Since(began), err)
 			}
-			if sent, dropped := n.traceCounts.Sent.Load(), n.traceCounts.Dropped.Load(); sent != 0 || dropped != 10_000 {
+			if sent, dropped := n.tracing.counts.Sent.Load(), n.tracing.counts.Dropped.Load(); sent != 0 || dropped != 10_000 {
 				t.Errorf("%d sent, %d dropped", sent, dropped)
 			}
 		})
@@ -389,14 +389,14 @@ func TestSampleIsAFraction(t *testing.T) {
 	for range n {
 		b.feed("mg k v\r\n")
 	}
-	if got := b.s.node.traceCounts.Dropped.Load(); got != 0 {
+	if got := b.n.tracing.counts.Dropped.Load(); got != 0 {
 		t.Fatalf("%d were dropped", got)
 	}
-	if err := b.s.node.Reconfigure(testConfig()); err != nil { // off: what waits is sent
+	if err := b.n.Reconfigure(testConfig()); err != nil { // off: what waits is sent
 		t.Fatal(err)
 	}
-	b.s.node.background.Wait()
-	if got := b.s.node.traceCounts.Sent.Load(); got < n/10*7/10 || got > n/10*13/10 {
+	b.n.tracing.closing.Wait()
+	if got := b.n.tracing.counts.Sent.Load(); got < n/10*7/10 || got > n/10*13/10 {
 		t.Errorf("%d of %d are traced, want a tenth", got, n)
 	}
 }

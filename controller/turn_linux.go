@@ -42,15 +42,15 @@ type turn struct {
 }
 
 // newTurn logs once if calls have to be made one by one, and why.
-func (n *Node) newTurn() turn {
-	batch, err := rawio.NewBatch(cmp.Or(n.cfg.calls, maxCalls))
+func (srv *server) newTurn() turn {
+	batch, err := rawio.NewBatch(cmp.Or(srv.env.cfg.calls, maxCalls))
 	if err != nil {
-		if n.batched.Swap(oneByOne) != oneByOne {
-			n.log.Warn("the system does not take several socket calls together, so this controller needs more CPU", zap.Error(err))
+		if srv.batched.Swap(oneByOne) != oneByOne {
+			srv.env.log.Warn("the system does not take several socket calls together, so this controller needs more CPU", zap.Error(err))
 		}
 		return turn{}
 	}
-	n.batched.CompareAndSwap(0, batched)
+	srv.batched.CompareAndSwap(0, batched)
 	return turn{
 		batch: batch, in: make([]byte, maxTurn*smallRead), out: make([]byte, 0, maxTurn*smallSend),
 		reads: make([]rawio.Transfer, 0, maxTurn), readers: make([]*loopConn, 0, maxTurn),
@@ -134,7 +134,7 @@ func (l *loop) prefetch() {
 		if r := &t.reads[i]; r.N > 0 && t.readers[i].s.work == nil && t.readers[i].tls == nil {
 			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
 				key := attune.Key{Text: text}
-				if sh := l.node.route(&key); sh != nil {
+				if sh := t.readers[i].s.shards.route(&key); sh != nil {
 					t.lookups = append(t.lookups, lookup{sh.replica, key.Hash})
 				}
 			}

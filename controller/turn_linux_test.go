@@ -24,7 +24,7 @@ type turning struct {
 func newTurning(t *testing.T, clients int) *turning {
 	t.Helper()
 	n := start(t, testConfig())
-	w := &turning{t: t, loop: &loop{node: n, counts: &n.stripes[0], wakefd: -1, turn: n.newTurn()}, closed: make([]bool, clients)}
+	w := &turning{t: t, loop: &loop{srv: n.server, env: &n.env, counts: &n.stripes[0], wakefd: -1, turn: n.server.newTurn()}, closed: make([]bool, clients)}
 	if w.turn.batch == nil {
 		t.Skip("the system does not take several calls together")
 	}
@@ -56,7 +56,7 @@ func newTurning(t *testing.T, clients int) *turning {
 }
 
 func (w *turning) attach(fd int) *loopConn {
-	lc := &loopConn{fd: fd, s: newSession(w.node, w.counts), info: new(connInfo), onClose: func() {}}
+	lc := &loopConn{fd: fd, s: w.srv.newSession(w.counts), info: new(connInfo), onClose: func() {}}
 	for len(w.loop.conns) <= fd {
 		w.loop.conns = append(w.loop.conns, nil)
 	}

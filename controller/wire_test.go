@@ -150,7 +150,7 @@ func TestHalfClosedGetsItsReplies(t *testing.T) {
 		c.Conn.(*net.TCPConn).CloseWrite()
 		c.want(reply.String())
 		c.end()
-		attunetest.Eventually(t, "the connection is gone", func() bool { return n.curConns.Load() == 0 })
+		attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.counts.open.Load() == 0 })
 	})
 }
 
@@ -177,7 +177,7 @@ func TestResetInTheMiddleLeavesNothing(t *testing.T) {
 			c.Conn.(*net.TCPConn).SetLinger(0)
 			c.Close()
 		}
-		attunetest.Eventually(t, "the connections are gone", func() bool { return n.curConns.Load() == 1 })
+		attunetest.Eventually(t, "the connections are gone", func() bool { return n.server.counts.open.Load() == 1 })
 		attunetest.Eventually(t, "their descriptors are closed", func() bool { return openFiles(t) <= files })
 		if got := other.get("big"); !bytes.Equal(got, pattern(1<<20, 1)) {
 			t.Error("a value that was never sent whole was stored")

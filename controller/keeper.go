@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -39,12 +38,15 @@ var errNoMap = errors.New("waiting for the map of shards")
 // map is an item of the directory: a small shard without client keys, which every controller
 // replicates.
 type keeper struct {
-	n         *Node
-	c         *cluster.Cluster
-	id        uint64 // of this controller
+	router
+	planner   planner
+	storage   *storage
+	gate      *gate
 	directory *shard
 	admission cluster.Admission
-	routes    atomic.Pointer[routes]
+	published atomic.Pointer[[]admin.Shard] // the local shards, for the admin API
+	// live is false while the shards are filled from the one that clients still use.
+	live atomic.Bool
 	// current is set once the local directory has caught up with its leader. A map from disk may list
 	// replicas that an operator has declared lost.
 	current atomic.Bool
@@ -62,63 +64,44 @@ type keeper struct {
 	refilledAt time.Time
 	past       replica.Stats // counters of retired replicas
 
-	sweeper   sweeper
-	executing atomic.Int64 // requests of peers
-	peers     holderStates
-	leaving   sync.Once
-	opening   chan struct{}   // semaphore of capacity maxOpening
-	ready     chan struct{}   // closed when this controller first serves what the map gives it
-	ctx       context.Context // ends with close
-	cancel    context.CancelFunc
-	loops     sync.WaitGroup
+	sweeper sweeper
+	leaving sync.Once
+	opening chan struct{}      // semaphore of capacity maxOpening
+	ready   chan struct{}      // closed when this controller first serves what the map gives it
+	cancel  context.CancelFunc // ends ctx
+	loops   sync.WaitGroup
 }
 
-// openSeveral joins or bootstraps a cluster with several shards.
-func (n *Node) openSeveral(ctx context.Context) error {
-	if err := errors.Join(n.monitorDisk(), n.resharder.removeUnfinished()); err != nil {
-		return err
-	}
-	k, err := n.openKeeper(ctx, founding{n.cfg.Shards, n.cfg.Replicas, n.cfg.Expect}, nil)
-	if err != nil {
-		return err
-	}
-	k.goLive()
-	return n.becomeSharded(n.cfg.Shards)
-}
-
-// founding describes the first map of a cluster.
-type founding struct{ Shards, Replicas, Controllers int }
-
-// openKeeper opens the directory, and then the shards that belong here. The directory opens the
-// cluster, unless this controller is a member already: then it is the replica as.
-func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) (*keeper, error) {
+// openKeeper opens the directory, and then the shards that belong here. The directory gets its port
+// from openCluster. If this controller is a member already, the directory is the replica as.
+func openKeeper(ctx context.Context, st *storage, g *gate, f founding, as *cluster.Replica, openCluster portOpener) (*keeper, error) {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		return nil, err
 	}
 	sh := &shard{backend: backend, release: backend.Close, peers: true, shares: max(f.Shards, 4)}
-	o := n.engineOptions(sh, n.layout.shardDir(0))
+	o := st.engineOptions(sh, st.layout.shardDir(0))
 	o.MaxItem = 0 // the map may be larger than items of clients
-	if o.Shard = as; as != nil {
-		o.OpenCluster = func(uint64, string) (*cluster.Port, error) { return n.cluster.Load().OpenDirectory() }
-	}
+	o.Shard, o.OpenCluster = as, openCluster
 	// The map needs a quorum at every level: two of them would have two controllers write a shard.
-	if err := sh.open(ctx, n, consistency.Sequential, o); err != nil {
+	if err := sh.open(ctx, &st.env.cfg, consistency.Sequential, o); err != nil {
 		return nil, err
 	}
 	sh.replica.Resize(0, 0) // the map is never evicted
-	c := n.cluster.Load()
+	c := st.env.cluster.Load()
 	k := &keeper{
-		n: n, c: c, id: c.ID(), directory: sh, admission: sh.group.Admission(),
+		router:  router{env: st.env, c: c, id: c.ID(), peers: newHolderStates()},
+		storage: st, gate: g, directory: sh, admission: sh.group.Admission(),
 		held: make(map[int]*holding), cleaned: make(map[int]bool),
-		peers:   holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)},
 		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}),
 	}
-	k.ctx, k.cancel = context.WithCancel(n.ctx)
+	k.ctx, k.cancel = context.WithCancel(st.env.ctx)
+	k.planner = planner{env: st.env, ctx: k.ctx, c: c, id: k.id, directory: sh, ownReport: k.serveReport}
 	k.routes.Store(&routes{hasher: sh.replica, local: []*shard{nil}})
+	k.publishShards()
 	c.HandleCall(callExecute, k.serveExecute, cluster.Limit(executeLimit))
 	handleJSON(c, callReport, k.serveReport)
-	handleJSON(c, callRename, k.serveRename)
+	handleJSON(c, callRename, k.planner.serveRename)
 	handleJSON(c, callProbe, k.serveProbe)
 	k.loops.Go(func() {
 		for sleep(k.ctx, k.pace(reconcileEvery)) {
@@ -133,37 +116,23 @@ func (n *Node) openKeeper(ctx context.Context, f founding, as *cluster.Replica) 
 		}
 		k.current.Store(true)
 	})
-	k.loops.Go(func() { k.decide(f) })
+	k.loops.Go(func() {
+		for seen := make(presences); sleep(k.ctx, k.pace(decideEvery)); {
+			k.planner.decide(f, seen, k.live.Load())
+		}
+	})
 	return k, nil
 }
 
-// goLive switches clients and the admin API to the shards.
+// goLive is called when clients begin to use the shards.
 func (k *keeper) goLive() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.n.keeper.Store(k)
-	k.n.root.Store(k.directory)
-	k.publishShards()
-	k.n.monitorFatal(k.directory.fatal)
+	k.live.Store(true)
+	k.env.monitorFatal(k.directory.fatal)
 	k.loops.Go(k.sweep)
 }
 
-// live is false while the shards are filled from the one that clients still use.
-func (k *keeper) live() bool { return k.n.keeper.Load() == k }
-
 // Ready is closed when this controller first serves what the map gives it.
 func (k *keeper) Ready() <-chan struct{} { return k.ready }
-
-// plan reads the map of shards from the directory; nil: there is none yet.
-func (k *keeper) plan() (m *placement.Map, it attune.Item, err error) {
-	key := k.directory.key(mapKey)
-	it, err = k.directory.replica.Get(k.n.ctx, key, nil, false)
-	if err != nil || it.Version == 0 || it.Deleted {
-		return nil, it, err
-	}
-	m, err = placement.Decode(it.Value, k.n.cfg.Level.String())
-	return m, it, err
-}
 
 // reconcile brings the local replicas in line with the shard map.
 func (k *keeper) reconcile() {
@@ -173,8 +142,8 @@ func (k *keeper) reconcile() {
 	was, current := k.routes.Load(), k.current.Load()
 	next := *was
 	if k.directory.replica.Peek(k.directory.key(mapKey), false).Version != k.version {
-		if m, it, err := k.plan(); err != nil {
-			k.n.log.Error("the map of shards cannot be read", zap.Error(err))
+		if m, it, err := k.planner.plan(); err != nil {
+			k.env.log.Error("the map of shards cannot be read", zap.Error(err))
 		} else if m != nil {
 			k.version = it.Version
 			next.setPlan(m)
@@ -191,7 +160,7 @@ func (k *keeper) reconcile() {
 			next.local[i+1] = h.sh
 		}
 	}
-	if conf := k.n.inUse(); k.changed || conf != k.conf || next.plan != was.plan || !slices.Equal(next.local, was.local) {
+	if conf := k.env.inUse(); k.changed || conf != k.conf || next.plan != was.plan || !slices.Equal(next.local, was.local) {
 		k.changed, k.conf = false, conf
 		k.tune(next.plan)
 		k.routes.Store(&next)
@@ -206,19 +175,19 @@ func (k *keeper) accept(m *placement.Map, current bool) bool {
 	if k.checked { // without the lock of the layout, which is held while that is written
 		return k.refused == nil
 	}
-	last, returns := k.n.layout.migration(k.id)
+	last, returns := k.storage.layout.migration(k.id)
 	if !current {
 		return returns && m.Epoch >= last
 	}
-	c := k.n.inUse()
+	c := k.env.inUse()
 	k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.checkKeyspaces(m.Spaces.Table(), m.Replicas))
 	if k.refused != nil {
 		if !returns {
 			_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
 		}
-		k.n.mustStop(k.refused)
+		k.env.mustStop(k.refused)
 	} else if diff := c.table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {
-		k.n.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
+		k.env.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
 	}
 	return k.refused == nil
 }
@@ -242,6 +211,26 @@ func (k *keeper) tune(m *placement.Map) {
 	}
 }
 
+// follow stops and starts migrations to match the map in the routes. k.mu is held.
+func (k *keeper) follow(plan *placement.Map) {
+	previous, next := k.migration, plan.Migration
+	if previous != nil && next != nil && previous.plan.Migration.ID == next.ID {
+		return
+	}
+	if previous != nil {
+		previous.stop()
+	}
+	if next != nil {
+		m := newMigration(&k.router, k.storage, k.gate, plan)
+		k.migration = m
+		k.loops.Go(func() { m.run(previous) })
+	}
+}
+
+func (k *keeper) pace(usual time.Duration) time.Duration {
+	return pace(k.routes.Load().plan, k.gate, usual)
+}
+
 // announce advertises whether this controller serves clients.
 func (k *keeper) announce() {
 	err := k.health()
@@ -252,8 +241,8 @@ func (k *keeper) announce() {
 			close(k.ready)
 		}
 	}
-	if k.live() {
-		k.c.SetReady(err == nil && !k.n.draining.Load())
+	if k.live.Load() {
+		k.c.SetReady(err == nil && !k.env.draining.Load())
 	}
 }
 
@@ -292,7 +281,7 @@ func (k *keeper) health() error {
 		if err := k.refilling(plan); err != nil {
 			return err
 		}
-		if bad == 0 || 2*bad <= all && time.Since(k.n.started) > startTimeout {
+		if bad == 0 || 2*bad <= all && time.Since(k.env.started) > startTimeout {
 			return nil
 		}
 	}
@@ -303,7 +292,7 @@ func (k *keeper) health() error {
 // data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
 // lost must not block startup, so it waits only while there is progress.
 func (k *keeper) refilling(plan *placement.Map) error {
-	lacks, progress := plan.Held(k.n.cfg.Name), int64(0)
+	lacks, progress := plan.Held(k.env.cfg.Name), int64(0)
 	for _, h := range k.held {
 		if h.served && !h.reassigned {
 			lacks--
@@ -329,13 +318,10 @@ func (k *keeper) Health() error {
 
 // publishShards publishes the local shards to the admin API.
 func (k *keeper) publishShards() {
-	if !k.live() {
-		return
-	}
 	all := []admin.Shard{*k.directory.adminView()}
 	all[0].Directory = &admin.Directory{Past: k.past}
-	for _, name := range slices.Sorted(maps.Keys(k.n.backends)) {
-		d, b := all[0].Directory, k.n.backends[name]
+	for _, name := range slices.Sorted(maps.Keys(k.storage.backends)) {
+		d, b := all[0].Directory, k.storage.backends[name]
 		if d.External = d.External || b.External(); b.Fleet() != nil {
 			d.Fleets = append(d.Fleets, b.Fleet())
 		}
@@ -345,13 +331,14 @@ func (k *keeper) publishShards() {
 			all = append(all, *h.sh.adminView())
 		}
 	}
-	k.n.engines.Store(&all)
+	k.published.Store(&all)
 }
 
 // close closes all replicas, and then the directory.
 func (k *keeper) close() error {
 	k.cancel()
 	k.loops.Wait()
+	k.forwarding.Wait()
 	k.mu.Lock()
 	held := k.held
 	k.held = nil
@@ -368,4 +355,36 @@ func (k *keeper) close() error {
 	}
 	closing.Wait()
 	return errors.Join(append(errs, k.directory.close())...)
+}
+
+// leave moves this controller's replicas to peers, and calls done when it holds none.
+func (k *keeper) leave(done func()) {
+	k.leaving.Do(func() {
+		k.loops.Go(func() {
+			for sleep(k.ctx, reconcileEvery) {
+				if over, err := k.markLeaving(); err != nil {
+					k.env.log.Warn("the shards of this controller cannot be given up yet; trying again", zap.Error(err))
+				} else if over {
+					done()
+					return
+				}
+			}
+		})
+	})
+}
+
+// markLeaving marks this controller as leaving in the map, and reports whether it holds no more
+// replicas.
+func (k *keeper) markLeaving() (over bool, err error) {
+	m, it, err := k.planner.plan()
+	if err != nil || m == nil {
+		return m == nil, err
+	}
+	if !slices.Contains(m.Leaving, k.env.cfg.Name) {
+		m.Leaving, m.Epoch = append(m.Leaving, k.env.cfg.Name), m.Epoch+1
+		return false, k.planner.store(k.ctx, m, it)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return m.Held(k.env.cfg.Name) == 0 && len(k.held) == 0, nil
 }
