@@ -11,9 +11,10 @@ import (
 // Pipelined reads that are fetched ahead in several rounds, because some count
 // as uses and some do not, each get their own key's value.
 func TestReadsFetchedAheadKeepTheirKeys(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	cfg := testConfig()
-	cfg.Backend = "memcached://" + m.Addr
+	cfg.Backend = "memcached://" + m.Addr + patient
 	c := dial(t, start(t, cfg))
 	var ask, want strings.Builder
 	for i := range batchSize {

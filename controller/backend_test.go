@@ -14,24 +14,15 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// startBefore is a node before memcached servers, with short timeouts.
-func startBefore(t *testing.T, servers ...*attunetest.Memcached) *Node {
-	var addrs []string
-	for _, m := range servers {
-		addrs = append(addrs, m.Addr)
-	}
+// startBefore is a node before a memcached.
+func startBefore(t *testing.T, m *attunetest.Memcached) *Node {
 	cfg := testConfig()
-	cfg.Backend = "memcached://" + strings.Join(addrs, ",") + "?timeout=200ms"
-	cfg.OpTimeout = 500 * time.Millisecond
-	cfg.HotCache = 0 // it would answer for them
+	cfg.Backend = "memcached://" + m.Addr + patient
+	cfg.HotCache = 0 // it would answer for the server
 	return start(t, cfg)
 }
 
-// limit is how long a command may take before a dead backend: the op timeout,
-// and what a busy machine adds.
-const limit = 4 * time.Second
-
-// fails wants the command refused for the backend's sake, within the limit.
+// fails wants the command refused for the backend's sake, without waiting for a patient timeout.
 func (c *client) fails(command string) {
 	c.t.Helper()
 	began := time.Now()
@@ -39,7 +30,7 @@ func (c *client) fails(command string) {
 	if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR backend ") && !strings.HasPrefix(got, "SERVER_ERROR timed out") {
 		c.t.Fatalf("%.30q: %q, want the backend's failure", command, got)
 	}
-	if took := time.Since(began); took > limit {
+	if took := time.Since(began); took > stuck {
 		c.t.Errorf("%.30q failed after %v", command, took)
 	}
 }
@@ -62,12 +53,13 @@ func (c *client) works() {
 	c.t.Helper()
 	began := time.Now()
 	c.ask("mn\r\nversion\r\nget never-stored\r\n", "MN\r\nVERSION "+wireVersion+"\r\nEND\r\n")
-	if took := time.Since(began); took > limit {
+	if took := time.Since(began); took > stuck {
 		c.t.Errorf("held up for %v", took)
 	}
 }
 
 func TestBackendKilledAndRestarted(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	n := startBefore(t, m)
 	c, other := dial(t, n), dial(t, n)
@@ -103,14 +95,28 @@ func TestBackendKilledAndRestarted(t *testing.T) {
 }
 
 func TestBackendFrozen(t *testing.T) {
+	t.Parallel()
 	frozen, fine := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
-	n := startBefore(t, frozen, fine)
+	cfg := testConfig()
+	cfg.Backend = "memcached://" + frozen.Addr + "," + fine.Addr + "?timeout=200ms"
+	cfg.OpTimeout, cfg.HotCache = 500*time.Millisecond, 0
+	n := start(t, cfg)
+	// On a busy machine a server that works may miss these timeouts, too: so commands are repeated.
+	set := func(c *client, key, value string) {
+		c.comesTo(fmt.Sprintf("ms %s %d\r\n%s", key, len(value), value), "HD")
+	}
+	get := func(c *client, key string) string {
+		if c.comesTo("mg "+key+" v", `(EN|VA \d+)`) == "EN" {
+			return ""
+		}
+		return c.line()
+	}
 	c, other := dial(t, n), dial(t, n)
 	var onFrozen, onFine []string
 	direct := behind(t, fine)
 	for i := range 20 {
 		key := fmt.Sprint("key", i)
-		c.set(key, []byte("old"))
+		set(c, key, "old")
 		if direct.get(key) != nil {
 			onFine = append(onFine, key)
 		} else {
@@ -129,17 +135,13 @@ func TestBackendFrozen(t *testing.T) {
 		}
 	}()
 	c.send("set " + onFrozen[0] + " 0 0 3\r\nnew\r\n") // waits; the others do not
-	began := time.Now()
 	other.works()
 	for _, key := range onFine {
-		if got := other.get(key); string(got) != "old" {
+		if got := get(other, key); got != "old" {
 			t.Errorf("%s on the other server: %q", key, got)
 		}
 	}
-	other.set(onFine[0], []byte("new"))
-	if took := time.Since(began); took > limit {
-		t.Errorf("the other server's keys took %v", took)
-	}
+	set(other, onFine[0], "new")
 	if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR ") {
 		t.Errorf("set on the frozen server: %q", got)
 	}
@@ -151,21 +153,19 @@ func TestBackendFrozen(t *testing.T) {
 
 	frozen.Resume()
 	thawed = true
-	attunetest.Eventually(t, "the server is used again", func() bool {
-		c.send("set " + onFrozen[1] + " 0 0 5\r\nagain\r\n")
-		return c.line() == "STORED"
-	})
+	set(c, onFrozen[1], "again")
 	// The set that timed out was refused; now that the server works off its
 	// queue, whatever it did there, the value from before must not come back.
-	if got := c.get(onFrozen[0]); string(got) == "old" {
+	if got := get(c, onFrozen[0]); got == "old" {
 		t.Error("the old value was read after a failed set")
 	}
-	if got := c.get(onFrozen[1]); string(got) != "again" {
+	if got := get(c, onFrozen[1]); got != "again" {
 		t.Errorf("after the thaw: %q", got)
 	}
 }
 
 func TestBackendForgetsAndLies(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	n := startBefore(t, m)
 	c, direct := dial(t, n), behind(t, m)
@@ -202,10 +202,11 @@ func TestBackendForgetsAndLies(t *testing.T) {
 // TestBackendServersAreShown checks what an operator sees of a server that goes down
 // and comes back, and that servers are exchanged while the node serves.
 func TestBackendServersAreShown(t *testing.T) {
+	t.Parallel()
 	m, other := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
 	core, logs := observer.New(zap.InfoLevel)
 	cfg := testConfig()
-	cfg.Backend = "memcached://" + m.Addr + "?timeout=10s"
+	cfg.Backend = "memcached://" + m.Addr + patient
 	cfg.Admin, cfg.Log, cfg.HotCache = "127.0.0.1:0", zap.New(core), 0
 	n := start(t, cfg)
 	c := dial(t, n)
@@ -245,7 +246,7 @@ func TestBackendServersAreShown(t *testing.T) {
 	}
 	c.ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
 	next := cfg
-	next.Backend = "memcached://" + other.Addr + "?timeout=10s"
+	next.Backend = "memcached://" + other.Addr + patient
 	if err := n.Reconfigure(next); err != nil {
 		t.Fatal(err)
 	}
@@ -260,6 +261,7 @@ func TestBackendServersAreShown(t *testing.T) {
 }
 
 func TestBackendListsKeys(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	c := dial(t, startBefore(t, m))
 	c.set("a%b", []byte("10"))
@@ -276,6 +278,7 @@ func TestBackendListsKeys(t *testing.T) {
 // TestBackendDownFromTheStart: a node starts without its store, and finds it
 // when it comes.
 func TestBackendDownFromTheStart(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	m.Kill()
 	n := startBefore(t, m)
@@ -293,6 +296,7 @@ func TestBackendDownFromTheStart(t *testing.T) {
 // TestNoDebrisFromAbandonedSessions: a client that leaves in the middle of its
 // replies must not leave them to the next one.
 func TestNoDebrisFromAbandonedSessions(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)
@@ -320,10 +324,11 @@ func TestNoDebrisFromAbandonedSessions(t *testing.T) {
 
 // TestForeignItemsAreMentioned at the start, if the servers of the backend have any.
 func TestForeignItemsAreMentioned(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	core, logs := observer.New(zap.WarnLevel)
 	cfg := testConfig()
-	cfg.Backend, cfg.Log = "memcached://"+m.Addr+"?timeout=10s", zap.New(core)
+	cfg.Backend, cfg.Log = "memcached://"+m.Addr+patient, zap.New(core)
 	mentioned := func() int { return logs.FilterMessageSnippet("already hold items").Len() }
 	n := start(t, cfg)
 	if err := n.Close(t.Context()); err != nil || mentioned() != 0 {

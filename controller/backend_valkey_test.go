@@ -12,9 +12,10 @@ import (
 // TestValkeyWithoutRoom: one that evicts nothing rejects writes once it is full, and says what
 // helps; stored items are served, and a flush makes room.
 func TestValkeyWithoutRoom(t *testing.T) {
+	t.Parallel()
 	server := attunetest.StartValkey(t, "--maxmemory", "4mb", "--maxmemory-policy", "noeviction")
 	cfg := testConfig()
-	cfg.Backend, cfg.HotCache = "valkey://"+server.Addr+"?timeout=10s", 0
+	cfg.Backend, cfg.HotCache = "valkey://"+server.Addr+patient, 0
 	c := dial(t, start(t, cfg))
 	value := strings.Repeat("x", 30_000)
 	set := func(i int) string {

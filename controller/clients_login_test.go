@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestClientsLogIn has clients that people use do so, and speak TLS if they can.
 func TestClientsLogIn(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	cfg := p.config()
 	cfg.AuthFile = authFile(t, hashed(t, "user", "secret", ""))
@@ -43,7 +43,7 @@ func TestClientsLogIn(t *testing.T) {
 			if err := exec.Command(c.there[0], c.there[1:]...).Run(); err != nil {
 				t.Skipf("%s is not installed", c.name)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			out, err := exec.CommandContext(ctx, c.command[0], c.command[1:]...).CombinedOutput()
 			if err != nil || strings.TrimSpace(string(out)) != "ok" {

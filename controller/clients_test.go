@@ -9,11 +9,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // need skips the test unless a program is installed.
@@ -28,7 +28,7 @@ func need(t *testing.T, program, debianPackage string) {
 // output.
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), attunetest.Patience)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
 	if err != nil {
@@ -43,15 +43,16 @@ func onEachBackend(t *testing.T, test func(t *testing.T, addr string)) {
 	t.Run("embedded", func(t *testing.T) { test(t, startNode(t, nil)) })
 	t.Run("memcached", func(t *testing.T) {
 		backend := startMemcached(t)
-		test(t, startNode(t, func(c *controller.Config) { c.Backend = "memcached://" + backend }))
+		test(t, startNode(t, func(c *controller.Config) { c.Backend = "memcached://" + backend + "?timeout=1m" }))
 	})
 }
 
 // The whole of gomemcache.
 func TestGomemcache(t *testing.T) {
+	t.Parallel()
 	onEachBackend(t, func(t *testing.T, addr string) {
 		c := memcache.New(addr)
-		c.Timeout = 5 * time.Second
+		c.Timeout = attunetest.Patience
 		defer c.Close()
 		ok := func(err error) {
 			t.Helper()
@@ -158,11 +159,12 @@ func TestGomemcache(t *testing.T) {
 
 // libmemcached's own tests of a server: 27 in ASCII, 27 in binary.
 func TestMemcapable(t *testing.T) {
+	t.Parallel()
 	need(t, "memccapable", "libmemcached-tools")
 	onEachBackend(t, func(t *testing.T, addr string) {
 		host, port, _ := net.SplitHostPort(addr)
 		for _, dialect := range []string{"-a", "-b"} {
-			out := run(t, "memccapable", "-h", host, "-p", port, dialect)
+			out := run(t, "memccapable", "-h", host, "-p", port, "-t", "60", dialect)
 			if !strings.Contains(out, "All tests passed") {
 				t.Errorf("memcapable %s:\n%s", dialect, out)
 			}
@@ -172,6 +174,7 @@ func TestMemcapable(t *testing.T) {
 
 // libmemcached's tools.
 func TestLibmemcachedTools(t *testing.T) {
+	t.Parallel()
 	need(t, "memccp", "libmemcached-tools")
 	addr := startNode(t, nil)
 	servers := "--servers=" + addr
@@ -212,6 +215,7 @@ func TestLibmemcachedTools(t *testing.T) {
 
 // Two Python clients, one of them libmemcached's.
 func TestPythonClients(t *testing.T) {
+	t.Parallel()
 	const python = "/usr/bin/python3" // that of the distribution, which has its packages
 	for _, module := range []string{"pymemcache", "pylibmc"} {
 		t.Run(module, func(t *testing.T) {
@@ -230,6 +234,7 @@ func TestPythonClients(t *testing.T) {
 
 // memcached's own tool.
 func TestMemcachedTool(t *testing.T) {
+	t.Parallel()
 	const tool = "/usr/share/memcached/scripts/memcached-tool"
 	if _, err := os.Stat(tool); err != nil {
 		t.Skip("no memcached-tool: install the package memcached")

@@ -16,8 +16,10 @@ import (
 var gossipLevels = []consistency.Level{consistency.Causal, consistency.Eventual}
 
 func TestGossipClusterIsShown(t *testing.T) {
+	t.Parallel()
 	for _, level := range gossipLevels {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute }) // what died stays for two
 			c := dial(t, nodes[0])
 			c.ask("set a 0 0 1\r\nv\r\nset b 0 0 1\r\nv\r\ndelete a\r\n", "STORED\r\nSTORED\r\nDELETED\r\n")
@@ -82,9 +84,10 @@ func TestGossipClusterIsShown(t *testing.T) {
 				t.Error("no bytes of changes are kept")
 			}
 			for _, clock := range []string{"attune_gossip_clock_offset_seconds", "attune_gossip_clock_skew_seconds"} {
-				if got := sample(t, m, clock).GetGauge().GetValue(); got < -1 || got > 1 {
-					t.Errorf("%s is %v on one machine", clock, got)
-				}
+				attunetest.Eventually(t, clock+" is below a second on one machine", func() bool { // a late message looks like an offset
+					got := sample(t, metrics(t, nodes[0]), clock).GetGauge().GetValue()
+					return got >= -1 && got <= 1
+				})
 			}
 			if m := metrics(t, nodes[1]); sample(t, m, "attune_gossip_changes_total", "applied").GetCounter().GetValue() != 3 {
 				t.Error("n2 did not count the changes that came to it")
@@ -124,8 +127,10 @@ func TestGossipClusterIsShown(t *testing.T) {
 // One controller of three is enough to read and write. It does not wait for peers that have left,
 // and a controller that joins, under any name, has all items before it serves.
 func TestGossipGoesOnAndIsRejoined(t *testing.T) {
+	t.Parallel()
 	for _, level := range gossipLevels {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level)
 			dial(t, nodes[2]).ask("set early 0 0 1\r\n1\r\ndelete early\r\nset kept 0 0 1\r\n1\r\n", "STORED\r\nDELETED\r\nSTORED\r\n")
 			closeAll(nodes[2]) // it hands over what it has before it goes
@@ -157,21 +162,21 @@ func TestGossipGoesOnAndIsRejoined(t *testing.T) {
 // A change that fewer controllers than asked for have took effect all the same; the
 // client is told that it is not sure to last.
 func TestWriteAcks(t *testing.T) {
-	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
-		cfg.WriteAcks, cfg.OpTimeout = 2, time.Second
-	})
+	t.Parallel()
+	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
 	c := dial(t, nodes[0])
 	c.ask("set k 0 0 1\r\n1\r\nget k\r\n", "STORED\r\nVALUE k 0 1\r\n1\r\nEND\r\n")
 	closeAll(nodes[1])
 	c.ask("set k 0 0 1\r\n2\r\n", "STORED\r\n")
 	closeAll(nodes[2])
 	attunetest.Eventually(t, "both are missed", func() bool { return c.stats("attune")["peers_alive"] == "0" })
+	setOpTimeout(t, nodes[0], time.Second)
 	began := time.Now()
 	c.send("set k 0 0 1\r\n3\r\n")
 	if line := c.line(); !strings.HasPrefix(line, "SERVER_ERROR ") || !strings.Contains(line, "write-acks") {
 		t.Errorf("set without the others: %q", line)
 	}
-	if took := time.Since(began); took < 900*time.Millisecond || took > 5*time.Second {
+	if took := time.Since(began); took < 900*time.Millisecond || took > stuck {
 		t.Errorf("it took %v, op-timeout is 1s", took)
 	}
 	c.ask("get k\r\n", "VALUE k 0 1\r\n3\r\nEND\r\n")

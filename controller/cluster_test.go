@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"regexp"
 	"strconv"
@@ -31,7 +30,6 @@ func startThree(t *testing.T, level consistency.Level, change ...func(i int, cfg
 		cfg.Name = "n" + strconv.Itoa(i+1)
 		cfg.Level, cfg.Join, cfg.Gossip, cfg.Peer, cfg.Expect = level, join, join[i], attunetest.FreeAddr(t), 3
 		cfg.Admin = "127.0.0.1:0"
-		cfg.OpTimeout = patience
 		for _, fn := range change {
 			fn(i, &cfg)
 		}
@@ -68,7 +66,8 @@ func closeAll(nodes ...*Node) {
 // A stopped controller counts as left, at every level, and raises no alert. A voter with a data
 // directory counts as failed instead: quorums need it.
 func TestWhoIsStoppedHasLeft(t *testing.T) {
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	t.Parallel()
+	for _, level := range levels(consistency.Linearizable, consistency.Eventual) {
 		for _, kept := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v, its data kept %v", level, kept), func(t *testing.T) {
 				t.Parallel()
@@ -115,8 +114,10 @@ func TestWhoIsStoppedHasLeft(t *testing.T) {
 // Every verb, in every dialect that has it, said to one controller and looked at
 // from another.
 func TestVerbsAcrossTheCluster(t *testing.T) {
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	t.Parallel()
+	for _, level := range allLevels {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
 			for i := range nodes {
 				// A connection that begins after an answer sees what was answered, at
@@ -139,11 +140,12 @@ func TestVerbsAcrossTheCluster(t *testing.T) {
 				c.line()
 				a.ask("cas "+k+" 0 0 1 "+fields[4]+"\r\n7\r\n", "STORED\r\n")
 				c.ask("cas "+k+" 0 0 1 "+fields[4]+"\r\n8\r\n", "EXISTS\r\n")
+				touched := time.Now()
 				a.ask("touch "+k+" 100\r\n", "TOUCHED\r\n")
 				d := other()
 				d.send("mg " + k + " t v\r\n")
 				// At causal and eventual, the clock of the controller that executed the touch may be ahead.
-				if line := d.line(); line != "VA 1 t100" && line != "VA 1 t99" && (level < consistency.Causal || line != "VA 1 t101") {
+				if line := d.line(); !ttlLeft(line, "VA 1 t", 100, touched) && (level < consistency.Causal || line != "VA 1 t101") {
 					t.Errorf("after a touch: %q", line)
 				}
 				d.line()
@@ -173,6 +175,7 @@ func TestVerbsAcrossTheCluster(t *testing.T) {
 }
 
 func TestClusterIsShown(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable)
 	c := dial(t, nodes[0])
 	c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
@@ -233,11 +236,12 @@ func TestClusterIsShown(t *testing.T) {
 // Without a quorum the linearizable level answers no read, the sequential one
 // those of what it has; neither takes a write. All within the deadline.
 func TestNoQuorum(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.OpTimeout = time.Second
 				cfg.DataDir = fmt.Sprintf("%s/%d", dir, i) // else a stopped controller is removed from the voters
 			})
 			c := dial(t, nodes[0])
@@ -248,6 +252,7 @@ func TestNoQuorum(t *testing.T) {
 				}
 			}
 			attunetest.Eventually(t, "the leader is missed", func() bool { return nodes[0].Ready() != nil })
+			setOpTimeout(t, nodes[0], time.Second)
 			began := time.Now()
 			c.send("set k 0 0 1\r\nw\r\n")
 			if line := c.line(); !strings.HasPrefix(line, "SERVER_ERROR ") || !strings.Contains(line, "quorum") {
@@ -262,7 +267,7 @@ func TestNoQuorum(t *testing.T) {
 					t.Errorf("get: %q", line)
 				}
 			}
-			if took := time.Since(began); took > 4*time.Second {
+			if took := time.Since(began); took > stuck {
 				t.Errorf("took %v", took)
 			}
 		})
@@ -300,7 +305,7 @@ func TestRecoverAfterARestart(t *testing.T) {
 	}()
 	admin := "http://" + nodes[0].cfg.Admin
 	attunetest.Eventually(t, "it shows what it has applied", func() bool {
-		resp, err := http.Get(admin + "/metrics")
+		resp, err := oneShot.Get(admin + "/metrics")
 		if err != nil {
 			return false // not there yet
 		}
@@ -310,7 +315,7 @@ func TestRecoverAfterARestart(t *testing.T) {
 		return strings.Contains(body, "\nattune_ready 0\n") && strings.Contains(body, "\nattune_items 1\n") &&
 			regexp.MustCompile(`\nattune_raft_index\{of="applied"\} [1-9]`).MatchString(body)
 	})
-	resp, err := http.PostForm(admin+"/recover", url.Values{"force-new-cluster": {"yes"}})
+	resp, err := oneShot.PostForm(admin+"/recover", url.Values{"force-new-cluster": {"yes"}})
 	if err != nil {
 		t.Fatal(err)
 	}

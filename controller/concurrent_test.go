@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"strconv"
@@ -41,6 +42,7 @@ func (c *client) tell(format string, args ...any) {
 }
 
 func TestEveryIncrementCounts(t *testing.T) {
+	t.Parallel()
 	const clients, each = 20, 200
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
@@ -76,6 +78,7 @@ func TestEveryIncrementCounts(t *testing.T) {
 }
 
 func TestCompareAndSwapLosesNothing(t *testing.T) {
+	t.Parallel()
 	const clients, each = 10, 30
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
@@ -110,6 +113,7 @@ func TestCompareAndSwapLosesNothing(t *testing.T) {
 }
 
 func TestEveryAppendIsKept(t *testing.T) {
+	t.Parallel()
 	const clients, each = 10, 100
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
@@ -146,6 +150,7 @@ func TestEveryAppendIsKept(t *testing.T) {
 // TestOneWinnerPerLease: of many clients that miss together, one is told to
 // fill the item; likewise when it was invalidated.
 func TestOneWinnerPerLease(t *testing.T) {
+	t.Parallel()
 	const clients = 50
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
@@ -184,6 +189,7 @@ func TestOneWinnerPerLease(t *testing.T) {
 // TestReadersSeeWholeValues: a value being overwritten is read as one of those
 // written, never as parts of two, whatever its size.
 func TestReadersSeeWholeValues(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		for _, size := range []int{100, 10_000, 40_000, 200_000} {
@@ -208,11 +214,9 @@ func TestReadersSeeWholeValues(t *testing.T) {
 						c.t.Errorf("get: %v", err)
 						return
 					}
-					for at, b := range buf {
-						if b != buf[0] {
-							c.t.Errorf("value of %q until byte %d, then %q", buf[0], at, b)
-							return
-						}
+					if same := bytes.Count(buf, buf[:1]); same != size {
+						c.t.Errorf("%d of %d bytes are %q", same, size, buf[0])
+						return
 					}
 				}
 			})

@@ -255,7 +255,7 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 	all := make(exported)
 	dir := t.TempDir()
 	certificates, users := newPKI(t).names, authFile(t, "a:b")
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
 		nodes := startThree(t, level, func(i int, cfg *Config) {
 			cfg.DataDir = fmt.Sprintf("%s/%v%d", dir, level, i)
 			cfg.TLS, cfg.AuthFile = certificates, users

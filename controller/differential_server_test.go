@@ -23,7 +23,7 @@ func startNode(t testing.TB, change func(*controller.Config)) (addr string) {
 	t.Helper()
 	cfg := controller.Default()
 	cfg.Listen, cfg.Admin = []string{"127.0.0.1:0"}, ""
-	cfg.MemoryLimit = 64 << 20
+	cfg.MemoryLimit, cfg.OpTimeout = 64<<20, attunetest.Patience
 	if change != nil {
 		change(&cfg)
 	}
@@ -32,7 +32,7 @@ func startNode(t testing.TB, change func(*controller.Config)) (addr string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience)
 		defer cancel()
 		if err := n.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
@@ -74,7 +74,7 @@ func talk(addr string, pieces [][]byte, pause time.Duration) ([]byte, error) {
 	}
 	c := conn.(*net.TCPConn)
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(10*time.Second + pause*time.Duration(len(pieces))))
+	c.SetDeadline(time.Now().Add(attunetest.Patience + pause*time.Duration(len(pieces))))
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)

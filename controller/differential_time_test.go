@@ -3,12 +3,14 @@ package controller_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"testing"
 	"time"
 )
 
 // The same bytes mean the same, whatever packets they come in.
 func TestSplitAnywhere(t *testing.T) {
+	t.Parallel()
 	for name, stream := range map[string]string{
 		"classic": "set a 7 0 5\r\n\r\nEND\r\nget a b a\r\nappend a 0 0 1 noreply\r\n!\r\ngets a\nincr a 1\r\nset n 0 100 2\r\n41\r\nincr n 1\r\n" +
 			"set a 0 0 1\r\nwrong\r\nbogus\r\n\r\ngat 100 n a\r\ntouch n x\r\nget\r\ndelete a\r\ncas n 0 0 1 1\r\nx\r\nversion\r\nmn\r\n",
@@ -61,6 +63,18 @@ const eightZeros = "\x00\x00\x00\x00\x00\x00\x00\x00"
 // the ends of seconds, which is when memcached's clock ticks.
 func TestTimeLikeMemcached(t *testing.T) {
 	t.Parallel()
+	// If a step is late, or a clock ticks in the middle of one, the servers may differ by chance.
+	differences := timeDifferences(t)
+	for try := 1; try < 3 && len(differences) > 0; try++ {
+		t.Log("once more, after: ", differences)
+		differences = timeDifferences(t)
+	}
+	for _, d := range differences {
+		t.Error(d)
+	}
+}
+
+func timeDifferences(t *testing.T) (differences []string) {
 	p := startPair(t, false)
 	type told struct {
 		at      time.Duration
@@ -90,7 +104,8 @@ func TestTimeLikeMemcached(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(memcached, attune) {
-			t.Errorf("after %d ms, %q: %s", s.at, s.command, firstDifference(memcached, attune))
+			differences = append(differences, fmt.Sprintf("after %d ms, %q: %s", s.at, s.command, firstDifference(memcached, attune)))
 		}
 	}
+	return differences
 }

@@ -50,6 +50,7 @@ func TestClientsFindTheControllers(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			var addrs []string
 			for range 3 {
 				addrs = append(addrs, attunetest.FreeAddr(t))
@@ -167,6 +168,7 @@ func portOf(t *testing.T) string {
 
 // TestDiscoveryInBinary: Amazon's clients that speak binary have an opcode for it.
 func TestDiscoveryInBinary(t *testing.T) {
+	t.Parallel()
 	n := start(t, testConfig())
 	c := dial(t, n)
 	host, port, _ := net.SplitHostPort(n.Addrs()[0])
@@ -179,6 +181,7 @@ func TestDiscoveryInBinary(t *testing.T) {
 
 // TestDiscoveryOfOne: alone, it is where the client has reached it.
 func TestDiscoveryOfOne(t *testing.T) {
+	t.Parallel()
 	for _, goroutines := range []bool{false, true} {
 		cfg := testConfig()
 		cfg.goroutines = goroutines
@@ -202,6 +205,7 @@ func TestDiscoveryOfOne(t *testing.T) {
 
 // TestDiscoveryWhileNobodyIsReady tells the last list: there is no better one.
 func TestDiscoveryWhileNobodyIsReady(t *testing.T) {
+	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Listen = []string{attunetest.FreeAddr(t)}
 	n := start(t, cfg)

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/attunetest"
@@ -18,8 +17,10 @@ func full(dir string) string { return "pebble://" + dir + "?reserve=1PiB" }
 // With a full disk a controller rejects writes, stays ready for reads, and shows that in every
 // status. The free space that the backend reserves counts, too.
 func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			cfg, dir := clusterConfig(t, level), t.TempDir()
 			cfg.Backend, cfg.Admin = full(dir), "127.0.0.1:0"
 			n := start(t, cfg)
@@ -50,12 +51,16 @@ func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
 // TestAFollowerThatCannotFollowIsNotReady: its store takes nothing, and no more can be
 // kept on the way there. The others go on.
 func TestAFollowerThatCannotFollowIsNotReady(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Sequential} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(i int, cfg *Config) {
 				cfg.Admin = attunetest.FreeAddr(t)
-				if cfg.Backend = "pebble://" + t.TempDir(); i == 2 {
+				if i == 2 {
 					cfg.Backend = full(t.TempDir())
+				} else if long {
+					cfg.Backend = "pebble://" + t.TempDir()
 				}
 			})
 			stuck := nodes[2]
@@ -71,10 +76,7 @@ func TestAFollowerThatCannotFollowIsNotReady(t *testing.T) {
 			c := dial(t, nodes[0])
 			c.set("first", []byte("value"))
 			value := make([]byte, 1_000_000)
-			set := func(i int) {
-				c.SetDeadline(time.Now().Add(patience))
-				c.set("k"+strconv.Itoa(i), value)
-			}
+			set := func(i int) { c.set("k"+strconv.Itoa(i), value) }
 			for i := range 34 { // half of what may be on its way
 				set(i)
 			}

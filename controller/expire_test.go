@@ -13,6 +13,7 @@ import (
 // No controller and no command returns an expired item, even where expiry follows the clock of an
 // idle log.
 func TestExpiryWhileNobodyWrites(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
@@ -26,15 +27,17 @@ func TestExpiryWhileNobodyWrites(t *testing.T) {
 			}
 			flags := []string{"", "", " t", " v", " lived", " s t v", ""}
 			set := make([]time.Time, len(reads))
+			var slowest time.Duration
 			for i := range reads {
+				began := time.Now()
 				clients[i%3].ask("set k"+strconv.Itoa(i)+" 0 1 1\r\n1\r\n", "STORED\r\n")
-				set[i] = time.Now()
+				set[i], slowest = time.Now(), max(slowest, time.Since(began))
 				time.Sleep(40 * time.Millisecond)
 			}
 			clients[0].ask("set lived 0 0 1\r\n1\r\n", "STORED\r\n")
 			for i, r := range reads {
 				// The clocks of the controllers differ by as long as a message takes.
-				time.Sleep(time.Until(set[i].Add(time.Second + 50*time.Millisecond)))
+				time.Sleep(time.Until(set[i].Add(time.Second + 50*time.Millisecond + slowest)))
 				reply := r.reply
 				if flags[i] == " lived" {
 					reply = "VALUE lived 0 1\r\n1\r\n" + reply

@@ -40,10 +40,13 @@ func everywhere(t *testing.T, n *Node, key string, state replica.State) (x *admi
 }
 
 func TestExplain(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute })
 			c := dial(t, nodes[0])
+			began := time.Now()
 			c.ask("set k 7 100 5\r\nvalue\r\n", "STORED\r\n")
 			x := everywhere(t, nodes[1], "k", replica.Present)
 			if x.Get != "hit" || x.Controller != "n2" || x.Level != level.String() || x.Shard != 1 || x.Shards != 1 || !strings.Contains(x.Why, "in memory") {
@@ -54,7 +57,7 @@ func TestExplain(t *testing.T) {
 			}
 			for i, held := range x.Copies {
 				if held.Controller != nodes[i].cfg.Name || held.Size != 5 || held.Flags != 7 || held.Bytes != replica.InMemory || held.Stored != held.Version ||
-					held.TTL < 90_000 || held.TTL > 110_000 || time.Since(time.UnixMilli(held.Changed)).Abs() > time.Minute {
+					held.TTL < 90_000-time.Since(began).Milliseconds() || held.TTL > 110_000 || time.Since(time.UnixMilli(held.Changed)).Abs() > time.Minute {
 					t.Errorf("%+v", held)
 				}
 			}
@@ -103,6 +106,7 @@ func TestExplain(t *testing.T) {
 
 // A get without a quorum is rejected, and the peers that do not respond are named.
 func TestExplainWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
 		cfg.OpTimeout = 500 * time.Millisecond
 		cfg.DataDir = t.TempDir() // else a stopped controller is removed from the voters
@@ -116,6 +120,7 @@ func TestExplainWithoutQuorum(t *testing.T) {
 }
 
 func TestExplainOfOneAlone(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	cfg.Level = consistency.Eventual
@@ -127,9 +132,10 @@ func TestExplainOfOneAlone(t *testing.T) {
 }
 
 func TestExplainBytesThatAreLost(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	cfg := testConfig()
-	cfg.Admin, cfg.Backend, cfg.HotCache = "127.0.0.1:0", "memcached://"+m.Addr+"?timeout=200ms", 0
+	cfg.Admin, cfg.Backend, cfg.HotCache = "127.0.0.1:0", "memcached://"+m.Addr+patient, 0
 	n := start(t, cfg)
 	dial(t, n).ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
 	if x := explain(t, n, "k"); x.Get != "hit" || x.Copies[0].Bytes != replica.InStore {

@@ -3,7 +3,6 @@ package controller
 import (
 	"log/slog"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/memcached_exporter/pkg/exporter"
@@ -12,12 +11,13 @@ import (
 // TestMemcachedExporter scrapes a controller with the exporter that watches
 // memcached: it is up, and no figure is told twice, which would fail the scrape.
 func TestMemcachedExporter(t *testing.T) {
+	t.Parallel()
 	n := start(t, testConfig())
 	c := dial(t, n)
 	scrape := func() map[string]float64 {
 		t.Helper()
 		r := prometheus.NewPedanticRegistry()
-		r.MustRegister(exporter.New(n.Addrs()[0], 5*time.Second, slog.New(slog.DiscardHandler), nil, true))
+		r.MustRegister(exporter.New(n.Addrs()[0], patience, slog.New(slog.DiscardHandler), nil, true))
 		families, err := r.Gather()
 		if err != nil {
 			t.Fatal(err)

@@ -89,6 +89,7 @@ func basicAuth(user, password string) string {
 }
 
 func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.Admin = "127.0.0.1:0"
 		n := start(t, cfg)
@@ -141,6 +142,7 @@ func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
 }
 
 func TestGatewayJSON(t *testing.T) {
+	t.Parallel()
 	n := start(t, gatewayConfig())
 	h := dialKeys(t, n)
 	for field, value := range map[string]string{`"value":"é\n"`: "é\n", `"value":""`: "", `"value_base64":"/wA="`: "\xff\x00"} {
@@ -154,6 +156,7 @@ func TestGatewayJSON(t *testing.T) {
 }
 
 func TestGatewayRequestsAreCounted(t *testing.T) {
+	t.Parallel()
 	n := start(t, gatewayConfig())
 	h := dialKeys(t, n)
 	for _, method := range []string{"GET", "PUT", "GET", "HEAD", "DELETE"} {
@@ -169,6 +172,7 @@ func TestGatewayRequestsAreCounted(t *testing.T) {
 
 // Clients of all controllers increment a number by If-Match. One controller does not hold its shard.
 func TestGatewayLosesNoUpdate(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
 		cfg.Admin, cfg.Shards, cfg.Replicas, cfg.OpTimeout = "127.0.0.1:0", 4, 2, patience
 	})
@@ -200,6 +204,7 @@ func TestGatewayLosesNoUpdate(t *testing.T) {
 }
 
 func TestGatewayAccess(t *testing.T) {
+	t.Parallel()
 	credentials := []string{"", "Authorization: Bearer admin", "Authorization: Bearer reader", basicAuth("ann", "pw"), basicAuth("ann", "wrong")}
 	for _, c := range []struct {
 		users    string
@@ -233,6 +238,7 @@ func TestGatewayAccess(t *testing.T) {
 }
 
 func TestGatewayUsersHaveTheirRights(t *testing.T) {
+	t.Parallel()
 	cfg := gatewayConfig()
 	names, trusting := issued(t)
 	cfg.TLS, cfg.AdminTLS.Mode = names, TLSMutual
@@ -257,6 +263,7 @@ func TestGatewayUsersHaveTheirRights(t *testing.T) {
 }
 
 func TestDrainFinishesGatewayRequests(t *testing.T) {
+	t.Parallel()
 	cfg := gatewayConfig()
 	cfg.DrainTimeout, cfg.OpTimeout = patience, patience
 	engine := hold(&cfg)
@@ -273,6 +280,7 @@ func TestDrainFinishesGatewayRequests(t *testing.T) {
 }
 
 func TestGatewayKeepsTheRulesOfKeyspaces(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
 		cfg.Admin, cfg.OpTimeout = "127.0.0.1:0", time.Second
 		cfg.Keyspaces = tableOf(t, "small level=eventual max-item-size=1KiB max-ttl=1h, fixed read-only=*, stale fallback=stale")

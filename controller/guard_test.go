@@ -34,6 +34,7 @@ func exchange(t *testing.T, n *Node, request string) (status int, body string) {
 // What a browser can be made to send by a site that is open in it changes nothing, and a
 // site whose name was moved to this address reads nothing.
 func TestAdminRefusesOtherSites(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
@@ -67,6 +68,7 @@ func TestAdminRefusesOtherSites(t *testing.T) {
 // A request that names another controller is not carried out here, whatever it is; one that
 // names none is.
 func TestAdminRequestsForAnother(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin, cfg.Name = "127.0.0.1:0", "n1"
 	n := start(t, cfg)
@@ -86,6 +88,7 @@ func TestAdminRequestsForAnother(t *testing.T) {
 
 // Requests that change state or read keys or values need the token; statistics do not.
 func TestAdminToken(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "token")
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -6,17 +6,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // At every level: what is read often asks no server, and what changed is not
 // served from there.
 func TestHotReadsAskNoServer(t *testing.T) {
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	t.Parallel()
+	for _, level := range allLevels {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			cfg := clusterConfig(t, level)
-			cfg.Backend = "memcached://" + attunetest.StartMemcached(t).Addr
+			cfg.Backend = "memcached://" + attunetest.StartMemcached(t).Addr + patient
 			c := dial(t, start(t, cfg))
 			stats := func() map[string]string {
 				c.send("stats attune\r\n")
@@ -57,7 +58,7 @@ func TestHotReadDoesNotAllocate(t *testing.T) {
 		t.Skip("the race detector makes pools drop things")
 	}
 	cfg := testConfig()
-	cfg.Backend, cfg.HotCache = "memcached://"+attunetest.StartMemcached(t).Addr, 1<<20
+	cfg.Backend, cfg.HotCache = "memcached://"+attunetest.StartMemcached(t).Addr+patient, 1<<20
 	cold := strings.Repeat("2", 30_000) // too large to be hot
 	b := newBench(t, cfg)
 	done := make(chan struct{}, 1)

@@ -77,6 +77,7 @@ func (c *client) dumped() (keys []string) {
 
 // Counters go through every kind of change while clients of all controllers count, and check each reply.
 func TestKeyspacesChangeUnderLoad(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
 		cfg.Replicas, cfg.Keyspaces = 2, tableOf(t, "c1-0 level=sequential")
 	})
@@ -107,7 +108,7 @@ func TestMigrationKeepsItems(t *testing.T) {
 	var once sync.Once
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Shards, cfg.DataDir, cfg.Admin = 2, t.TempDir(), "127.0.0.1:0"
-	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + "?timeout=5s", "disk": "pebble://" + values}
+	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + patient, "disk": "pebble://" + values}
 	cfg.migrated = func(step int) {
 		if step == migrateCopy {
 			once.Do(func() { c.ask("flush_prefix a:f\r\nms a:f2 1\r\n2\r\n", "OK\r\nHD\r\n") })

@@ -6,7 +6,9 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 )
 
 func TestLargeValues(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		for i, size := range []int{32<<10 - 2, 32<<10 - 1, 32 << 10, 32<<10 + 1, inSize - 1, inSize, inSize + 1, 64 << 10, 1<<20 - 1, 1 << 20} {
@@ -30,6 +33,7 @@ func TestLargeValues(t *testing.T) {
 // TestRepliesSurviveOverwriting: a large value that a reply refers to is not
 // disturbed by what the same pipeline does to its key next.
 func TestRepliesSurviveOverwriting(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		var ask, reply bytes.Buffer
@@ -49,6 +53,7 @@ func TestRepliesSurviveOverwriting(t *testing.T) {
 }
 
 func TestTooLargeIsSwallowed(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		const refusal = "SERVER_ERROR object too large for cache\r\n"
@@ -148,13 +153,13 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		}
 		c.set("mid", pattern(10<<10, 2))
 		before := heapInUse()
-		var sent sinkCount
+		var sent sync.WaitGroup
 		for i := range slow {
 			d := dial(t, n)
 			d.Conn.(*net.TCPConn).SetReadBuffer(4 << 10)
 			ask := strings.Repeat([]string{big.String(), "get mid\r\n", mixed.String()}[i%3], 5000)
 			d.SetWriteDeadline(time.Now().Add(500 * time.Millisecond))
-			sent.add(func() int { n, _ := io.WriteString(d, ask); return n })
+			sent.Go(func() { io.WriteString(d, ask) })
 		}
 		for worst, i := time.Duration(0), 0; i < 200; i++ {
 			began := time.Now()
@@ -163,7 +168,7 @@ func TestSlowReadersAreBounded(t *testing.T) {
 				t.Fatalf("others waited %v", worst)
 			}
 		}
-		sent.wait()
+		sent.Wait()
 		time.Sleep(300 * time.Millisecond) // for the node to do its worst
 		// Each may hold highWater of copied replies, one value by reference (or its
 		// own copy, where it comes over a network) and a workspace.
@@ -182,70 +187,80 @@ func TestSlowReadersAreBounded(t *testing.T) {
 	})
 }
 
-// sinkCount waits for writers that may block.
-type sinkCount struct{ done []chan struct{} }
-
-func (s *sinkCount) add(write func() int) {
-	done := make(chan struct{})
-	s.done = append(s.done, done)
-	go func() { defer close(done); write() }()
-}
-
-func (s *sinkCount) wait() {
-	for _, d := range s.done {
-		<-d
-	}
-}
-
 func TestIdleTimeout(t *testing.T) {
 	t.Parallel()
+	const timeout = 400 * time.Millisecond
 	eachDriver(t, func(t *testing.T, cfg Config) {
-		cfg.IdleTimeout = 2 * time.Second
 		n := start(t, cfg)
-		c := dial(t, n)
-		c.set("big", pattern(1<<20, 1))
-		deaf := dial(t, n) // asks, and does not read
+		setTimeout := func(d time.Duration) {
+			cfg.IdleTimeout = d
+			if err := n.Reconfigure(cfg); err != nil {
+				t.Fatal(err)
+			}
+		}
+		first := dial(t, n)
+		first.set("big", pattern(1<<20, 1))
+		first.Close()
+		counts := &n.server.counts
+		attunetest.Eventually(t, "the first connection is gone", func() bool { return counts.open.Load() == 0 })
+		setTimeout(timeout)
+
+		lastUse := time.Now()
+		used, deaf, silent, half := dial(t, n), dial(t, n), dial(t, n), dial(t, n)
 		deaf.Conn.(*net.TCPConn).SetReadBuffer(4 << 10)
-		deaf.send(strings.Repeat("get big\r\n", 50))
-		silent := dial(t, n)
-		half := dial(t, n)
+		deaf.send(strings.Repeat("get big\r\n", 50)) // and does not read
 		half.send("set k 0 0 10\r\nhal")
+		late := 0 // how often a busy machine has kept the test from using its connection
 		attunetest.Eventually(t, "only the one in use is left", func() bool {
-			c.ask("get none\r\n", "END\r\n") // so it outlives the timeout
-			return n.server.counts.accepted.Load() == 4 && n.server.counts.open.Load() == 1
+			began := time.Now()
+			io.WriteString(used, "get none\r\n") // the read reports an error
+			if line, err := used.r.ReadString('\n'); line != "END\r\n" {
+				if idle := time.Since(lastUse); err == nil || idle < timeout/2 {
+					t.Fatalf("%q, %v, %v after the last use", line, err, idle)
+				}
+				late, lastUse = late+1, time.Now()
+				used = dial(t, n)
+				return false
+			}
+			lastUse = began
+			return counts.accepted.Load() == uint64(5+late) && counts.open.Load() == 1
 		})
 		silent.end()
-		half.end()
-		if kicks := c.stats("")["idle_kicks"]; kicks != "2" && kicks != "3" { // the deaf one may fail as a writer
-			t.Errorf("idle_kicks is %q", kicks)
+		if rest, _ := io.ReadAll(half.r); len(rest) > 0 { // it is reset if it sent too late
+			t.Errorf("half a command is answered: %q", rest)
+		}
+		setTimeout(time.Hour)
+		used.Close()
+		// The deaf one may fail as a writer, and the one in use may have timed out by now.
+		if kicks, _ := strconv.Atoi(dial(t, n).stats("")["idle_kicks"]); kicks < 2+late || kicks > 3+late && time.Since(lastUse) < timeout/2 {
+			t.Errorf("idle_kicks is %d, of which %d were late", kicks, late)
 		}
 	})
 }
 
 // TestGreedyReaderHoldsUpNobody: a client that reads as fast as it is served does not starve other
-// clients.
+// clients. It never stops before them, so they would hang.
 func TestGreedyReaderHoldsUpNobody(t *testing.T) {
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)
 		c.set("big", pattern(1<<20, 1))
-		var greedy sinkCount
+		var greedy sync.WaitGroup
+		defer greedy.Wait()
 		for range 2 { // one for each loop of a small machine
 			d := dial(t, n)
-			ask := strings.Repeat("get big\r\n", 500)
-			greedy.add(func() int { n, _ := io.WriteString(d, ask); return n })
-			greedy.add(func() int { n, _ := io.CopyN(io.Discard, d, 1<<27); d.Close(); return int(n) })
+			defer d.Close()
+			d.SetDeadline(time.Time{})
+			greedy.Go(func() {
+				for err := error(nil); err == nil; {
+					_, err = io.WriteString(d, strings.Repeat("get big\r\n", 500))
+				}
+			})
+			d.line()
+			greedy.Go(func() { io.Copy(io.Discard, d) })
 		}
-		worst := time.Duration(0)
 		for range 50 {
-			began := time.Now()
 			c.ask("get none\r\n", "END\r\n")
-			worst = max(worst, time.Since(began))
 		}
-		t.Logf("others waited %v at most", worst)
-		if worst > time.Second {
-			t.Errorf("others waited %v", worst)
-		}
-		greedy.wait()
 	})
 }

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -15,12 +14,11 @@ import (
 
 func post(t *testing.T, n *Node, path string, form url.Values) (int, string) {
 	t.Helper()
-	resp, err := http.PostForm("http://"+n.AdminAddr()+path, form)
+	resp, err := oneShot.PostForm("http://"+n.AdminAddr()+path, form)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	defer http.DefaultClient.CloseIdleConnections()
 	var text strings.Builder
 	if err := resp.Write(&text); err != nil {
 		t.Fatal(err)
@@ -29,6 +27,7 @@ func post(t *testing.T, n *Node, path string, form url.Values) (int, string) {
 }
 
 func TestLeadershipIsHandedOver(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Admin = attunetest.FreeAddr(t) })
 	byName := map[string]*Node{}
 	for _, n := range nodes {
@@ -99,6 +98,7 @@ func TestLeaveForGood(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
 			attunetest.Eventually(t, "all are there", func() bool {
 				for _, n := range nodes {

@@ -26,6 +26,7 @@ import (
 )
 
 func TestMaxConns(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.MaxConns = 3
 		n := start(t, cfg)
@@ -48,6 +49,7 @@ func TestMaxConns(t *testing.T) {
 }
 
 func TestUnixSocket(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		path := filepath.Join(t.TempDir(), "s")
 		cfg.Listen = []string{"unix:" + path}
@@ -153,9 +155,17 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 	}
 }
 
+// begin sends the beginning of a command, and returns when the node has read it.
+func (c *client) begin(part string) {
+	c.t.Helper()
+	c.ask("mn\r\n"+part, "MN\r\n")
+}
+
 func TestCloseAnswersWhatItReceived(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.Admin = "127.0.0.1:0"
+		cfg.Listen = []string{attunetest.FreeAddr(t)} // no other test gets it afterwards
 		cfg.DrainTimeout = patience
 		n := start(t, cfg)
 		idle, busy, eager := dial(t, n), dial(t, n), dial(t, n)
@@ -167,9 +177,8 @@ func TestCloseAnswersWhatItReceived(t *testing.T) {
 		}
 
 		value := pattern(1<<20, 1)
-		busy.send(fmt.Sprintf("set k 0 0 %d\r\n%s", len(value), value[:500_000]))
-		attunetest.Eventually(t, "half of the value arrived", func() bool { return n.stripes.totals().n[bytesRead] > 0 })
-		time.Sleep(50 * time.Millisecond)
+		busy.begin(fmt.Sprintf("set k 0 0 %d\r\n", len(value)))
+		busy.send(string(value[:500_000]))
 		eager.send("set e 0 0 1\r\n1\r\nget e\r\nget k\r\n")
 		closed := make(chan error, 1)
 		began := time.Now()
@@ -207,6 +216,7 @@ func TestCloseAnswersWhatItReceived(t *testing.T) {
 // No client is left in doubt about a command by a node that drains: each one is
 // carried out and answered, or refused.
 func TestDrainAnswersOrRefuses(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.DrainTimeout = patience
 		n := start(t, cfg)
@@ -258,16 +268,16 @@ func TestDrainAnswersOrRefuses(t *testing.T) {
 }
 
 func TestDrainTimeoutCutsTheRest(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.DrainTimeout = 300 * time.Millisecond
 		n := start(t, cfg)
 		half, deaf, idle := dial(t, n), dial(t, n), dial(t, n)
 		idle.set("big", pattern(1<<20, 1))
-		half.send("set k 0 0 100000\r\nonly this")
+		half.begin("set k 0 0 100000\r\nonly this")
 		deaf.Conn.(*net.TCPConn).SetReadBuffer(4 << 10)
 		deaf.send(strings.Repeat("get big\r\n", 50))
-		attunetest.Eventually(t, "the commands arrived", func() bool { return n.stripes.totals().n[bytesWritten] > 0 })
-		time.Sleep(100 * time.Millisecond)
+		deaf.line() // and no more
 		began := time.Now()
 		err := n.Close(context.Background())
 		if err == nil || !strings.Contains(err.Error(), "2 connections did not finish in time") {
@@ -282,13 +292,12 @@ func TestDrainTimeoutCutsTheRest(t *testing.T) {
 
 // TestCloseAtOnce: a context that ends cuts the drain short.
 func TestCloseAtOnce(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.DrainTimeout = time.Minute
 		n := start(t, cfg)
 		c := dial(t, n)
-		c.send("set k 0 0 10\r\n")
-		c.send("half")
-		time.Sleep(50 * time.Millisecond)
+		c.begin("set k 0 0 10\r\nhalf")
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		began := time.Now()
@@ -302,6 +311,7 @@ func TestCloseAtOnce(t *testing.T) {
 }
 
 func TestShutdownCommand(t *testing.T) {
+	t.Parallel()
 	n := start(t, testConfig())
 	dial(t, n).ask("shutdown\r\nmn\r\n", "SERVER_ERROR: shutdown not enabled\r\nMN\r\n")
 	cfg := testConfig()
@@ -451,6 +461,7 @@ func TestBytesOnDiskBringTheirStateAlong(t *testing.T) {
 }
 
 func TestHealthIsReadiness(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	hold(&cfg).health = errors.New("too few of us")
@@ -463,6 +474,7 @@ func TestHealthIsReadiness(t *testing.T) {
 
 // With drain-idle, a connection is served until its client closes it.
 func TestDrainServesOpenConnections(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.DrainIdle, cfg.DrainTimeout = time.Hour, time.Hour
 	n, err := Open(t.Context(), cfg)

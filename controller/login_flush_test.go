@@ -3,6 +3,7 @@ package controller
 import "testing"
 
 func TestUsersFlushOnlyTheirPrefixes(t *testing.T) {
+	t.Parallel()
 	const denied = "CLIENT_ERROR permission denied\r\n"
 	cfg := testConfig()
 	cfg.AuthFile = authFile(t, hashed(t, "shop", "a", " prefix=shop:"), hashed(t, "reports", "b", " read-only"))

@@ -9,8 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/attunekv/attune/internal/attunetest"
@@ -68,6 +70,7 @@ func eachConnection(t *testing.T, test func(t *testing.T, cfg Config, dial func(
 
 // TestTextLogin asks what memcached answers, too, where there is one.
 func TestTextLogin(t *testing.T) {
+	t.Parallel()
 	eachConnection(t, func(t *testing.T, cfg Config, dial func(n *Node) *client) {
 		cfg.AuthFile = authFile(t, "foo:bar", "other:bar", hashed(t, "baaaz", "qu ux", ""))
 		n := start(t, cfg)
@@ -129,6 +132,7 @@ func answer(opcode, status byte, body string) string {
 
 // TestSASL has what a memcached of Debian with -S answered.
 func TestSASL(t *testing.T) {
+	t.Parallel()
 	const list, auth, step, get, noop, version = 0x20, 0x21, 0x22, 0x00, 0x0a, 0x0b
 	const good, wrong = "\x00user\x00secret", "\x00user\x00wrong"
 	failure := func(opcode byte) string { return answer(opcode, 0x20, "Auth failure.") }
@@ -165,6 +169,7 @@ func TestSASL(t *testing.T) {
 // TestMemjsMessages sends what memjs does, which waits for each reply: it asks for the mechanisms,
 // takes PLAIN whatever they are, and tells replies apart by their opaque number.
 func TestMemjsMessages(t *testing.T) {
+	t.Parallel()
 	eachConnection(t, func(t *testing.T, cfg Config, dial func(n *Node) *client) {
 		cfg.AuthFile = authFile(t, hashed(t, "user", "secret", ""))
 		c := dial(start(t, cfg))
@@ -200,6 +205,7 @@ func TestMemjsMessages(t *testing.T) {
 }
 
 func TestWhatUsersMayDo(t *testing.T) {
+	t.Parallel()
 	const denied = "CLIENT_ERROR permission denied\r\n"
 	cfg := testConfig()
 	cfg.EnableShutdown = true
@@ -233,6 +239,7 @@ func TestWhatUsersMayDo(t *testing.T) {
 }
 
 func TestStartWithoutUsers(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.AuthFile = filepath.Join(t.TempDir(), "missing")
 	if n, err := Open(t.Context(), cfg); n != nil || !errors.Is(err, os.ErrNotExist) {
@@ -241,6 +248,7 @@ func TestStartWithoutUsers(t *testing.T) {
 }
 
 func TestUsersChange(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.AuthFile = authFile(t, "a:x", "b:x")
 	n := start(t, cfg)
@@ -265,6 +273,7 @@ func TestUsersChange(t *testing.T) {
 // TestLoginsAreIntroduced while clients work: those that log in already are served beside those that
 // do not yet, until these are closed.
 func TestLoginsAreIntroduced(t *testing.T) {
+	t.Parallel()
 	eachConnection(t, func(t *testing.T, cfg Config, dial func(n *Node) *client) {
 		cfg.AuthFile = authFile(t, "anonymous", hashed(t, "user", "secret", ""), "reader:"+strings.TrimPrefix(hashed(t, "", "x", " read-only"), ":"))
 		n := start(t, cfg)
@@ -292,27 +301,53 @@ func TestLoginsAreIntroduced(t *testing.T) {
 	})
 }
 
-// A failed login delays the next one of that user only.
+// A failed login delays the next one of that user from that address only.
 func TestFailedLoginsWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var l logins
+		if err := l.open(authFile(t, "a:x", "b:x"), zap.NewNop(), func() {}); err != nil {
+			t.Fatal(err)
+		}
+		defer l.close()
+		for _, c := range []struct {
+			remote, name, password string
+			ok                     bool
+			wait                   time.Duration
+		}{
+			{"here:1", "a", "wrong", false, 0},
+			{"here:2", "b", "x", true, 0},
+			{"there:1", "a", "x", true, 0},
+			{"here:3", "a", "x", true, loginPause},
+			{"here:4", "a", "x", true, 0},
+		} {
+			began := time.Now()
+			user, sure := l.quick(c.remote, []byte(c.name), []byte(c.password))
+			if !sure {
+				user, _ = l.check(c.remote, []byte(c.name), []byte(c.password), func() bool { return false })
+			}
+			if took := time.Since(began); (user != nil) != c.ok || took != c.wait {
+				t.Errorf("%+v: user %v after %v", c, user, took)
+			}
+		}
+	})
+}
+
+// A client gets that delay, too.
+func TestFailedLoginDelaysItsClient(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
-	cfg.AuthFile = authFile(t, "a:x", "b:x")
-	n := start(t, cfg)
-	c, other := dial(t, n), dial(t, n)
-	begin := time.Now()
+	cfg.AuthFile = authFile(t, "a:x")
+	c, begin := dial(t, start(t, cfg)), time.Now()
 	c.ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
-	c.send(login("a", "x"))
-	other.ask(login("b", "x"), "STORED\r\n")
-	overtook := n.logins.ok.Load() == 1
-	c.want("STORED\r\n")
+	c.ask(login("a", "x"), "STORED\r\n")
 	if took := time.Since(begin); took < loginPause {
-		t.Fatalf("the right password was accepted %v after a wrong one", took)
-	}
-	if !overtook {
-		t.Skip("the other login took as long as the pause: a slow machine cannot be told from a wait")
+		t.Errorf("the right password was accepted %v after a wrong one", took)
 	}
 }
 
 func TestConnectionsPerAddress(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.MaxConnsPerAddress = 2
 	n := start(t, cfg)

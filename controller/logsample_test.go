@@ -9,6 +9,7 @@ import (
 )
 
 func TestLogSample(t *testing.T) {
+	t.Parallel()
 	core, logs := observer.New(zap.InfoLevel)
 	cfg := testConfig()
 	cfg.Log = zap.New(core)

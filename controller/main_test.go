@@ -2,11 +2,15 @@ package controller
 
 import (
 	"bufio"
+	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,10 +22,34 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
+// Tests run in parallel, unless they measure or change something of the whole process: descriptors,
+// memory, goroutines, processor time.
 func TestMain(m *testing.M) {
+	// Most of them wait for timers and peers, so more run at a time than there are cores. -parallel
+	// overrides this.
+	if err := flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0))); err != nil {
+		panic(err)
+	}
 	// The Shutdown of memberlist does not wait for a probe of a dead peer, which times out by itself.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
+
+// long is set by make faults: then tests run with all combinations of level, driver and backend, and
+// with more input.
+var long = os.Getenv("ATTUNE_FAULTS") == "long"
+
+// shortOr returns short, or full in the long run.
+func shortOr[T any](short, full T) T {
+	if long {
+		return full
+	}
+	return short
+}
+
+var allLevels = []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual}
+
+// levels returns these levels, which should be one of each engine, or all in the long run.
+func levels(short ...consistency.Level) []consistency.Level { return shortOr(short, allLevels) }
 
 const patience = attunetest.Patience
 
@@ -29,12 +57,18 @@ const patience = attunetest.Patience
 // machine stays below it.
 const stuck = 30 * time.Second
 
-// testConfig is a node on ports of its own, without admin.
+// patient is the query of a backend or an old fleet whose requests a busy machine does not time out.
+const patient = "?timeout=1m"
+
+// oneShot is an HTTP client that keeps no connection.
+var oneShot = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+
+// testConfig is a node on ports of its own, without admin. A test that needs a timeout sets it.
 func testConfig() Config {
 	cfg := Default()
 	cfg.Listen = []string{"127.0.0.1:0"}
 	cfg.Admin = ""
-	cfg.DrainTimeout = 5 * time.Second
+	cfg.OpTimeout, cfg.DrainTimeout = patience, stuck
 	return cfg
 }
 
@@ -55,41 +89,59 @@ func start(t testing.TB, cfg Config) *Node {
 
 // eachDriver runs a test on the event loop and on a goroutine per connection,
 // with an engine that answers at once and one that does not, with those of
-// clusters, and before a memcached if there is one.
+// clusters, and before a memcached if there is one. The short run has each of
+// these, the long run more of their combinations.
 func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
-	for _, goroutines := range []bool{false, true} {
-		name := "loop"
-		if goroutines {
-			name = "goroutine"
-		}
+	alone := func(*testing.T) Config { return testConfig() }
+	later := func(t *testing.T) Config {
 		cfg := testConfig()
-		cfg.goroutines = goroutines
-		t.Run(name, func(t *testing.T) { test(t, cfg) })
-		t.Run(name+" later", func(t *testing.T) {
-			cfg.wrap = answerLater(t)
-			test(t, cfg)
-		})
+		cfg.wrap = answerLater(t)
+		return cfg
 	}
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) { test(t, clusterConfig(t, level)) })
-	}
-	t.Run("shards", func(t *testing.T) {
-		cfg := clusterConfig(t, consistency.Linearizable)
-		cfg.Shards = 8
-		test(t, cfg)
-	})
-	for _, goroutines := range []bool{false, true} {
-		name := "memcached"
-		if goroutines {
-			name += " goroutine"
+	clustered := func(level consistency.Level, shards int) func(*testing.T) Config {
+		return func(t *testing.T) Config {
+			cfg := clusterConfig(t, level)
+			cfg.Shards = shards
+			return cfg
 		}
-		t.Run(name, func(t *testing.T) {
-			cfg := testConfig()
-			cfg.goroutines = goroutines
-			cfg.Backend = "memcached://" + attunetest.StartMemcached(t, "-I", "32m", "-m", "256").Addr + "?timeout=5s"
-			cfg.OpTimeout = patience
-			test(t, cfg)
-		})
+	}
+	memcached := func(t *testing.T) Config {
+		cfg := testConfig()
+		cfg.Backend = "memcached://" + attunetest.StartMemcached(t, "-I", "32m", "-m", "256").Addr + patient
+		return cfg
+	}
+	for _, c := range []struct {
+		name             string
+		config           func(*testing.T) Config
+		goroutines, runs bool
+	}{
+		{"loop", alone, false, true},
+		{"loop later", later, false, long},
+		{"goroutine", alone, true, long},
+		{"goroutine later", later, true, true},
+		{"linearizable", clustered(consistency.Linearizable, 1), false, true},
+		{"eventual", clustered(consistency.Eventual, 1), false, true},
+		{"shards", clustered(consistency.Linearizable, 8), false, true},
+		{"memcached", memcached, false, true},
+		{"memcached goroutine", memcached, true, long},
+	} {
+		if c.runs {
+			t.Run(c.name, func(t *testing.T) {
+				cfg := c.config(t)
+				cfg.goroutines = c.goroutines
+				test(t, cfg)
+			})
+		}
+	}
+}
+
+// setOpTimeout changes the op-timeout of a node, for the part of a test in which commands time out.
+func setOpTimeout(t testing.TB, n *Node, d time.Duration) {
+	t.Helper()
+	cfg := *n.inUse()
+	cfg.OpTimeout = d
+	if err := n.Reconfigure(cfg); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -99,7 +151,6 @@ func clusterConfig(t testing.TB, level consistency.Level) Config {
 	cfg.Level = level
 	cfg.Peer, cfg.Gossip = attunetest.FreeAddr(t), attunetest.FreeAddr(t)
 	cfg.Join = []string{cfg.Gossip} // else one at the level eventual is alone
-	cfg.OpTimeout = patience
 	return cfg
 }
 
@@ -124,6 +175,7 @@ func dial(t testing.TB, n *Node) *client {
 
 func (c *client) send(s string) {
 	c.t.Helper()
+	c.SetDeadline(time.Now().Add(patience))
 	if _, err := io.WriteString(c, s); err != nil {
 		c.t.Fatalf("send %.60q: %v", s, err)
 	}
@@ -220,11 +272,20 @@ func (c *client) stats(section string) map[string]string {
 
 // pattern is size bytes that differ from those of another seed at every offset.
 func pattern(size, seed int) []byte {
-	b := make([]byte, size)
+	const period = 251 * 90
+	b := make([]byte, min(size, period))
 	for i := range b {
 		b[i] = byte('!' + (i*7+i/251+seed)%90)
 	}
-	return b
+	return bytes.Repeat(b, size/period+1)[:size:size]
+}
+
+// ttlLeft reports whether reply is head and then the seconds that are left of a ttl that was set after
+// since. They may be rounded down.
+func ttlLeft(reply, head string, ttl int, since time.Time) bool {
+	digits, ok := strings.CutPrefix(reply, head)
+	left, err := strconv.Atoi(digits)
+	return ok && err == nil && left <= ttl && left >= ttl-1-int(time.Since(since).Seconds())
 }
 
 // openFiles counts this process's descriptors.

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/internal/attunetest"
 )
@@ -48,7 +47,6 @@ func TestMemoryLimitHolds(t *testing.T) {
 			i++
 		}
 		sent += ask.Len()
-		c.SetDeadline(time.Now().Add(patience)) // for each part: the machine may be busy
 		c.ask(ask.String()+"mn\r\n", "MN\r\n")
 		c.send("get" + readHot.String() + "\r\n")
 		found := 0

@@ -15,8 +15,10 @@ import (
 // Metrics are served from the first moment on, so that attune_ready tells of a controller
 // that does not find its cluster.
 func TestMetricsWhileLookingForTheCluster(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			cfg := clusterConfig(t, level)
 			cfg.Name, cfg.Expect, cfg.Admin = "n1", 2, attunetest.FreeAddr(t)
 			ctx, cancel := context.WithCancelCause(t.Context())
@@ -26,7 +28,7 @@ func TestMetricsWhileLookingForTheCluster(t *testing.T) {
 				opened <- err
 			}()
 			attunetest.Eventually(t, "it says that it is not ready", func() bool {
-				resp, err := http.Get("http://" + cfg.Admin + "/metrics")
+				resp, err := oneShot.Get("http://" + cfg.Admin + "/metrics")
 				if err != nil {
 					return false // not there yet
 				}
@@ -38,7 +40,6 @@ func TestMetricsWhileLookingForTheCluster(t *testing.T) {
 				return strings.Contains(string(body), "\nattune_ready 0\n") && strings.Contains(string(body), "\nattune_member_up{member=\"n1\"} 1\n") &&
 					strings.Contains(string(body), "\nattune_info{level=\""+level.String()+"\",name=\"n1\"")
 			})
-			http.DefaultClient.CloseIdleConnections()
 			stopped := errors.New("stopped")
 			if cancel(stopped); !errors.Is(<-opened, stopped) {
 				t.Error("it does not stop")
@@ -49,6 +50,7 @@ func TestMetricsWhileLookingForTheCluster(t *testing.T) {
 
 // One directory for everything, and names that are not UTF-8, cost no metric.
 func TestMetricsOfOddNames(t *testing.T) {
+	t.Parallel()
 	cfg, dir := clusterConfig(t, consistency.Eventual), t.TempDir()
 	cfg.Name, cfg.Admin, cfg.DataDir, cfg.Backend = "n\xff", "127.0.0.1:0", dir, "pebble://"+dir+"/?reserve=1GiB"
 	m := metrics(t, start(t, cfg))

@@ -17,7 +17,8 @@ import (
 // controller has acknowledged. The controller notices, and rejoins as a new member that has
 // everything, and whose own writes reach the others.
 func TestAnOlderCopyOfADataDirectory(t *testing.T) {
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	t.Parallel()
+	for _, level := range levels(consistency.Sequential, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
 			var back Config

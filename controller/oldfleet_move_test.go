@@ -29,7 +29,8 @@ type oldServers struct {
 	keys  []string
 	// items are the replies to mg with the flags s, f, t and v, by key.
 	items map[string]oldItem
-	at    time.Time // when they were asked
+	// slowest is the longest time that a read has taken, which may have copied an item.
+	slowest atomic.Int64
 	// acked is the number of the newest write to each key that was acknowledged.
 	acked map[string]*atomic.Int64
 }
@@ -37,6 +38,7 @@ type oldServers struct {
 type oldItem struct {
 	head  string // size and flags
 	ttl   int
+	at    time.Time // when ttl was read
 	value string
 }
 
@@ -81,14 +83,24 @@ for ($i = 0; $i < (int)$argv[2]; $i++) if (!$m->set("php:$i", "0 php $i", $i % 2
 			key, _, _ := strings.Cut(strings.TrimPrefix(line, "key="), " ")
 			keys = append(keys, strings.ReplaceAll(key, "%3A", ":"))
 		}
-		o.at = time.Now()
 		for _, key := range keys {
-			o.items[key] = old.item(key)
+			o.timed(func() { o.items[key] = old.item(key) })
 			o.keys, o.acked[key] = append(o.keys, key), new(atomic.Int64)
 		}
 	}
 	t.Logf("%d keys are in the old fleet", len(o.keys))
 	return o
+}
+
+// timed calls read, and records how long it took.
+func (o *oldServers) timed(read func()) {
+	began := time.Now()
+	read()
+	for took := int64(time.Since(began)); ; {
+		if was := o.slowest.Load(); was >= took || o.slowest.CompareAndSwap(was, took) {
+			return
+		}
+	}
 }
 
 // item reads all of an item.
@@ -105,7 +117,7 @@ func (c *client) item(key string) (it oldItem) {
 	}
 	it.head = words[2] + " " + words[3]
 	it.ttl, _ = strconv.Atoi(words[4][1:])
-	it.value = c.line()
+	it.value, it.at = c.line(), time.Now()
 	return it
 }
 
@@ -168,7 +180,8 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 				if strict {
 					least = o.acked[key].Load()
 				}
-				got := string(reader.get(key))
+				var got string
+				o.timed(func() { got = string(reader.get(key)) })
 				if i%6 >= 3 {
 					m.reads.Add(1)
 					if got != "" {
@@ -193,7 +206,7 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 		for w := range last {
 			for key, want := range last[w] {
 				got := ""
-				for end := time.Now().Add(2 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+				for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
 					if got = string(c.get(key)); got == want || time.Now().After(end) || len(m.faults) > 0 {
 						break
 					}
@@ -210,13 +223,14 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 // TestMoveUnderLoad: three controllers take the place of three memcacheds while clients read
 // and write, and one of the controllers restarts meanwhile.
 func TestMoveUnderLoad(t *testing.T) {
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	t.Parallel()
+	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
 			o := fillOldServers(t)
 			configs := make([]Config, 3)
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.WarmFrom = "memcached://" + strings.Join(o.addrs, ",") + "?hash=modula,gomemcache&timeout=5s"
+				cfg.WarmFrom = "memcached://" + strings.Join(o.addrs, ",") + "?hash=modula,gomemcache&timeout=1m"
 				configs[i] = *cfg
 			})
 			for part := range 2 {
@@ -246,10 +260,14 @@ func TestMoveUnderLoad(t *testing.T) {
 				if i%6 < 3 {
 					continue // written since
 				}
-				want, got := o.items[key], c.item(key)
-				passed := int(time.Since(o.at) / time.Second)
+				var got oldItem
+				o.timed(func() { got = c.item(key) })
+				want := o.items[key]
+				passed := int(got.at.Sub(want.at) / time.Second)
+				// A copy lives longer by as long as it took, and each TTL is as old as its read was slow.
+				slack := 2 + int(2*time.Duration(o.slowest.Load())/time.Second)
 				if got.head != want.head || got.value != want.value || want.ttl < 0 != (got.ttl < 0) ||
-					want.ttl > 0 && (got.ttl < want.ttl-passed-2 || got.ttl > want.ttl-passed+1) {
+					want.ttl > 0 && (got.ttl < want.ttl-passed-slack || got.ttl > want.ttl-passed+slack) {
 					t.Errorf("%s: %+v, was %+v %d s ago", key, got, want, passed)
 				}
 			}
@@ -273,7 +291,7 @@ func TestMoveWithoutDeletes(t *testing.T) {
 		})
 	}
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
-		cfg.WarmFrom = "memcached://" + strings.Join(addrs, ",") + "?hash=modula,gomemcache&timeout=5s"
+		cfg.WarmFrom = "memcached://" + strings.Join(addrs, ",") + "?hash=modula,gomemcache&timeout=1m"
 	})
 	if m := o.move(nodes, true); len(m.faults) == 0 {
 		t.Error("old values came back, and no client has noticed")

@@ -17,24 +17,30 @@ import (
 // TestOldFleetIsTakenOver: every kind of command finds what only the old server has, as if
 // it had always been here, and what was written here is gone there.
 func TestOldFleetIsTakenOver(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		if cfg.Shards > 1 {
 			t.Skip("several shards have no old fleet")
 		}
 		m := attunetest.StartMemcached(t)
-		cfg.WarmFrom = "memcached://" + m.Addr + "?timeout=5s"
+		cfg.WarmFrom = "memcached://" + m.Addr + patient
 		old := behind(t, m)
 		n := start(t, cfg)
 		c := dial(t, n)
 		const days = 60 * 24 * 60 * 60 // to memcached, a time to live as long is unix time
-		old.ask(fmt.Sprintf("set late 0 %d 1\r\nx\r\n", time.Now().Unix()+days), "STORED\r\n")
-		if got := c.item("late"); got.ttl < days-60 || got.ttl > days+1 {
+		began := time.Now()
+		old.ask(fmt.Sprintf("set late 0 %d 1\r\nx\r\nset soon 0 100 1\r\nx\r\n", began.Unix()+days), "STORED\r\nSTORED\r\n")
+		if got := c.item("late"); got.ttl < days-60 || got.ttl > days+1+int(time.Since(began).Seconds()) {
 			t.Errorf("an item that lives for %d s has %d s left", days, got.ttl)
+		}
+		c.send("mg soon t\r\n")
+		if got := c.line(); !ttlLeft(got, "HD t", 100, began) {
+			t.Errorf("an item that lives for 100 s: %q", got)
 		}
 		for i, step := range []struct{ command, reply string }{
 			{"get k\r\n", "VALUE k 7 2\r\n10\r\nEND\r\n"},
 			{"get k absent k\r\n", "VALUE k 7 2\r\n10\r\nVALUE k 7 2\r\n10\r\nEND\r\n"},
-			{"mg k s f t v\r\n", "VA 2 s2 f7 t100\r\n10\r\n"},
+			{"mg k s f v\r\n", "VA 2 s2 f7\r\n10\r\n"},
 			{"mg k\r\n", "HD\r\n"},
 			{"gat 50 k\r\n", "VALUE k 7 2\r\n10\r\nEND\r\n"},
 			{"touch k 50\r\n", "TOUCHED\r\n"},
@@ -71,12 +77,13 @@ func TestOldFleetIsTakenOver(t *testing.T) {
 
 // TestOldValueLosesRaces: keys are deleted while others are bringing them over.
 func TestOldValueLosesRaces(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
 			m := attunetest.StartMemcached(t)
 			old := behind(t, m)
-			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WarmFrom = "memcached://" + m.Addr + "?timeout=5s" })
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WarmFrom = "memcached://" + m.Addr + patient })
 			var clients []*client
 			for i := range 6 {
 				clients = append(clients, dial(t, nodes[i%3]))
@@ -124,6 +131,7 @@ func TestOldValueLosesRaces(t *testing.T) {
 // An old server that hangs delays no client for long. Once it has missed a write, no controller
 // reads from it again, even after it recovers.
 func TestOldServerThatHangs(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
@@ -200,7 +208,7 @@ func TestOldServerThatIsSlow(t *testing.T) {
 	cfg.WarmFrom = "memcached://" + proxy(t, m.Addr, func(line string) string {
 		time.Sleep(300 * time.Millisecond)
 		return line
-	}) + "?timeout=10s"
+	}) + patient
 	n := start(t, cfg)
 	c, other := dial(t, n), dial(t, n)
 	for _, key := range []string{"a", "b"} {
@@ -226,7 +234,7 @@ func TestOldFleetEndsWithWarmFrom(t *testing.T) {
 	old.set("after", []byte("old"))
 	configs := make([]Config, 3)
 	nodes := startThree(t, consistency.Sequential, func(i int, cfg *Config) {
-		cfg.WarmFrom = "memcached://" + m.Addr + "?timeout=5s"
+		cfg.WarmFrom = "memcached://" + m.Addr + patient
 		configs[i] = *cfg
 	})
 	c := dial(t, nodes[0])

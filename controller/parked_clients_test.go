@@ -100,6 +100,7 @@ func processorTime(t testing.TB) time.Duration {
 // TestManyAreAnsweredTogether, from one goroutine, as an engine does that has
 // applied a batch.
 func TestManyAreAnsweredTogether(t *testing.T) {
+	t.Parallel()
 	const clients, rounds = 100, 20
 	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
 		n, engine := open(cfg)
@@ -140,6 +141,7 @@ func TestManyAreAnsweredTogether(t *testing.T) {
 }
 
 func TestDrainWaitsForTheEngine(t *testing.T) {
+	t.Parallel()
 	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
 		cfg.DrainTimeout = patience
 		n, engine := open(cfg)
@@ -221,18 +223,23 @@ func TestCloseEndsWithoutTheEngine(t *testing.T) {
 
 // TestIdleTimeoutSparesTheParked: it is not the client that is slow.
 func TestIdleTimeoutSparesTheParked(t *testing.T) {
+	t.Parallel()
 	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
-		cfg.IdleTimeout = 200 * time.Millisecond
 		n, engine := open(cfg)
 		parked := dial(t, n)
 		parked.send("get k\r\n")
 		h := engine.next(t, "barrier")
 		idle := dial(t, n)
 		idle.ask("mn\r\n", "MN\r\n")
+		cfg.IdleTimeout = 200 * time.Millisecond // only now, or a busy machine would close them too early
+		if err := n.Reconfigure(cfg); err != nil {
+			t.Fatal(err)
+		}
 		idle.end()
 		time.Sleep(3 * cfg.IdleTimeout) // each loop looks at its own connections
+		parked.send("mn\r\n")
 		h.answer()
-		parked.ask("mn\r\n", "END\r\nMN\r\n")
+		parked.want("END\r\nMN\r\n")
 		parked.end() // idle, now
 	})
 }

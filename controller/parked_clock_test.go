@@ -12,9 +12,11 @@ import (
 // TestClockIsReadBehindTheBarrier: what a barrier brings may have expired by the
 // engine's clock only.
 func TestClockIsReadBehindTheBarrier(t *testing.T) {
+	t.Parallel()
 	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
 		n, engine := open(cfg)
 		c := dial(t, n)
+		began := time.Now()
 		c.send("set k 0 100 1\r\nx\r\n")
 		engine.next(t, "write").answer()
 		c.want("STORED\r\n")
@@ -23,7 +25,7 @@ func TestClockIsReadBehindTheBarrier(t *testing.T) {
 		engine.skew = 50_000
 		h.answer()
 		c.want("VALUE k 0 1\r\nx\r\nEND\r\n")
-		if got := c.line(); got != "HD t50" && got != "HD t49" {
+		if got := c.line(); !ttlLeft(got, "HD t", 50, began) {
 			t.Errorf("%q, want half of the time left", got)
 		}
 		c.send("get k\r\n")
@@ -36,6 +38,7 @@ func TestClockIsReadBehindTheBarrier(t *testing.T) {
 
 // TestClockIsReadBehindTheBarrierAtOnce: the same if it was answered at once.
 func TestClockIsReadBehindTheBarrierAtOnce(t *testing.T) {
+	t.Parallel()
 	var engine *leaping
 	cfg := testConfig()
 	cfg.wrap = func(e consistency.Engine) consistency.Engine {
@@ -67,6 +70,7 @@ func (e *leaping) Now() int64 { return e.Engine.Now() + e.skew }
 
 // TestLatencyCountsTheWait, and not only the turn of the answer.
 func TestLatencyCountsTheWait(t *testing.T) {
+	t.Parallel()
 	const wait = 60 * time.Millisecond
 	for _, goroutines := range []bool{false, true} {
 		cfg := testConfig()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestFlushedPrefixIsGoneForEveryCommand(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		c.set("user:70", []byte("stays"))
@@ -29,13 +30,16 @@ func TestFlushedPrefixIsGoneForEveryCommand(t *testing.T) {
 }
 
 func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
+	t.Parallel()
 	for name, backend := range map[string]func(*testing.T) string{
 		"embedded":  func(*testing.T) string { return "embedded" },
 		"pebble":    func(t *testing.T) string { return "pebble://" + t.TempDir() },
-		"memcached": func(t *testing.T) string { return "memcached://" + attunetest.StartMemcached(t).Addr + "?timeout=5s" },
-		"valkey":    func(t *testing.T) string { return "valkey://" + attunetest.StartValkey(t).Addr + "?timeout=5s" },
+		"memcached": func(t *testing.T) string { return "memcached://" + attunetest.StartMemcached(t).Addr + patient },
+		"valkey":    func(t *testing.T) string { return "valkey://" + attunetest.StartValkey(t).Addr + patient },
 	} {
-		for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
+		both := []consistency.Level{consistency.Sequential, consistency.Causal}
+		short := map[string][]consistency.Level{"embedded": both, "pebble": both[:1], "memcached": both[1:], "valkey": both[:1]}
+		for _, level := range shortOr(short[name], both) {
 			t.Run(name+" "+level.String(), func(t *testing.T) {
 				t.Parallel()
 				cfg := clusterConfig(t, level)
@@ -69,8 +73,9 @@ func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
 }
 
 func TestAPrefixIsNotFlushedDuringAMove(t *testing.T) {
+	t.Parallel()
 	m, cfg := attunetest.StartMemcached(t), testConfig()
-	cfg.WarmFrom = "memcached://" + m.Addr + "?timeout=5s"
+	cfg.WarmFrom = "memcached://" + m.Addr + patient
 	old, c := behind(t, m), dial(t, start(t, cfg))
 	old.set("b", []byte("1"))
 	c.ask("flush_prefix a\r\n", "SERVER_ERROR not executed: the servers of warm-from cannot flush a prefix")
@@ -81,6 +86,7 @@ func TestAPrefixIsNotFlushedDuringAMove(t *testing.T) {
 
 // An incr that was decided before the flush must not store its result after it.
 func TestNoCounterSurvivesTheFlushOfItsPrefix(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c, other := dial(t, n), dial(t, n)

@@ -12,6 +12,7 @@ import (
 // Settings change under load, at every level and with either driver, and no command
 // is lost: the race detector sees what else is wrong.
 func TestReconfigureUnderLoad(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		for _, goroutines := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v goroutines %v", level, goroutines), func(t *testing.T) {
@@ -64,6 +65,7 @@ func TestReconfigureUnderLoad(t *testing.T) {
 
 // What makes no sense with what cannot change is refused whole.
 func TestReconfigureRefuses(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	n := start(t, cfg)
 	for _, change := range []func(*Config){

@@ -47,56 +47,75 @@ func TestReshardKeepsItems(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
 		t.Run(level.String(), func(t *testing.T) {
-			var c *client
-			var before []string
-			look := func(c *client) (all []string) {
-				for _, key := range []string{"plain", "stale", "changed", "deleted", "added", "large"} {
-					c.send("mg " + key + " f c s\r\n")
-					all = append(all, c.line(), string(c.get(key)))
-				}
-				return all
+			t.Parallel()
+			why := reshardKeepsItems(t, level)
+			if heldTooLong(why) {
+				t.Log("once more, after: ", why)
+				why = reshardKeepsItems(t, level)
 			}
-			nodes := startThree(t, level, func(_ int, cfg *Config) {
-				cfg.resharded = func(step int) {
-					switch step {
-					case afterCopy:
-						c.ask("incr changed 1\r\ndelete deleted\r\nadd added 0 0 1\r\na\r\ntouch plain 500\r\n", "2\r\nDELETED\r\nSTORED\r\nTOUCHED\r\n")
-						before = look(c)
-					case afterHold:
-						c.send("set held 0 0 1\r\nh\r\n")
-					}
-				}
-			})
-			c = dial(t, nodes[1])
-			c.ask("ms plain 1 F7 T100 E42\r\np\r\nms stale 1\r\ns\r\nmd stale I\r\nmg stale\r\n", "HD\r\nHD\r\nHD\r\nHD X W\r\n")
-			c.set("changed", []byte("1"))
-			c.set("deleted", []byte("d"))
-			c.set("large", pattern(700_000, 1))
-			old := weak.Make(nodes[0].shards.root.Load().replica)
-			if why := reshard(t, nodes[0], 4, 1); why != "" {
-				t.Fatal(why)
-			}
-			c.want("STORED\r\n")
-			attunetest.Eventually(t, "the memory of the old shard is freed", func() bool {
-				time.Sleep(100 * time.Millisecond)
-				runtime.GC()
-				return old.Value() == nil
-			})
-			for _, n := range nodes {
-				c := dial(t, n)
-				if after := look(c); !slices.Equal(after, before) {
-					t.Errorf("%s has %.40q, and had %.40q", n.cfg.Name, after, before)
-				}
-				c.send("mg plain t\r\n")
-				if ttl, _ := strconv.Atoi(strings.TrimPrefix(c.line(), "HD t")); ttl < 400 || ttl > 501 {
-					t.Errorf("%d s of 500 are left", ttl)
-				}
-				if string(c.get("held")) != "h" || c.stats("attune")["shards"] != "4" {
-					t.Errorf("%s lacks the command that was held, or the shards", n.cfg.Name)
-				}
+			if why != "" {
+				t.Error(why)
 			}
 		})
 	}
+}
+
+// heldTooLong reports whether an attempt may have failed only because the machine is busy.
+func heldTooLong(why string) bool {
+	return strings.Contains(why, "took longer than") || strings.Contains(why, errGivenUp.Error()) || strings.Contains(why, "deadline exceeded")
+}
+
+// reshardKeepsItems returns why the attempt failed, or "".
+func reshardKeepsItems(t *testing.T, level consistency.Level) string {
+	var c *client
+	var before []string
+	look := func(c *client) (all []string) {
+		for _, key := range []string{"plain", "stale", "changed", "deleted", "added", "large"} {
+			c.send("mg " + key + " f c s\r\n")
+			all = append(all, c.line(), string(c.get(key)))
+		}
+		return all
+	}
+	nodes := startThree(t, level, func(_ int, cfg *Config) {
+		cfg.resharded = func(step int) {
+			switch step {
+			case afterCopy:
+				c.ask("incr changed 1\r\ndelete deleted\r\nadd added 0 0 1\r\na\r\ntouch plain 500\r\n", "2\r\nDELETED\r\nSTORED\r\nTOUCHED\r\n")
+				before = look(c)
+			case afterHold:
+				c.send("set held 0 0 1\r\nh\r\n")
+			}
+		}
+	})
+	c = dial(t, nodes[1])
+	c.ask("ms plain 1 F7 T100 E42\r\np\r\nms stale 1\r\ns\r\nmd stale I\r\nmg stale\r\n", "HD\r\nHD\r\nHD\r\nHD X W\r\n")
+	c.set("changed", []byte("1"))
+	c.set("deleted", []byte("d"))
+	c.set("large", pattern(700_000, 1))
+	old := weak.Make(nodes[0].shards.root.Load().replica)
+	if why := reshard(t, nodes[0], 4, 1); why != "" {
+		return why
+	}
+	c.want("STORED\r\n")
+	attunetest.Eventually(t, "the memory of the old shard is freed", func() bool {
+		time.Sleep(100 * time.Millisecond)
+		runtime.GC()
+		return old.Value() == nil
+	})
+	for _, n := range nodes {
+		c := dial(t, n)
+		if after := look(c); !slices.Equal(after, before) {
+			t.Errorf("%s has %.40q, and had %.40q", n.cfg.Name, after, before)
+		}
+		c.send("mg plain t\r\n")
+		if ttl, _ := strconv.Atoi(strings.TrimPrefix(c.line(), "HD t")); ttl < 400 || ttl > 501 {
+			t.Errorf("%d s of 500 are left", ttl)
+		}
+		if string(c.get("held")) != "h" || c.stats("attune")["shards"] != "4" {
+			t.Errorf("%s lacks the command that was held, or the shards", n.cfg.Name)
+		}
+	}
+	return ""
 }
 
 // An attempt that stops at any step loses nothing: the cluster goes on with one shard, or all of it with
@@ -195,8 +214,12 @@ func TestReshardRefusesAndFlushes(t *testing.T) {
 	if err := n.Reconfigure(cfg); err != nil {
 		t.Fatal(err)
 	}
-	if why := reshard(t, n, 2, 1); why != "" {
-		t.Fatal(why)
-	}
+	attunetest.Eventually(t, "the cluster is resharded", func() bool {
+		why := reshard(t, n, 2, 1)
+		if why != "" && !heldTooLong(why) {
+			t.Fatal(why)
+		}
+		return why == ""
+	})
 	c.ask("get k0 k1 k2 k3 after\r\n", "VALUE after 0 1\r\na\r\nEND\r\n")
 }

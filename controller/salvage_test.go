@@ -17,6 +17,7 @@ import (
 // the damaged files, from which later writes can be saved. Of a damaged state it serves the intact
 // parts.
 func TestAControllerAloneKeepsWhatIsWhole(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		for _, backend := range []string{"embedded", "pebble"} {
 			t.Run(fmt.Sprint(level, " ", backend), func(t *testing.T) {

@@ -53,6 +53,7 @@ func issued(t *testing.T) (names tlsfiles.Names, client *tls.Config) {
 // TestAdminTLS asks an admin address in each mode: without TLS, with it, and with a certificate,
 // while another client holds half a handshake open.
 func TestAdminTLS(t *testing.T) {
+	t.Parallel()
 	names, known := issued(t)
 	unknown := known.Clone()
 	unknown.Certificates = nil

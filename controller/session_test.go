@@ -114,6 +114,7 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 
 // A session that leaves refuses all it is sent, to the end, and closes.
 func TestLeavingSessionRefuses(t *testing.T) {
+	t.Parallel()
 	const refusal = "SERVER_ERROR not ready: this controller is stopping\r\n"
 	large := strings.Repeat("v", 100_000)
 	for _, c := range []struct{ name, in, reply string }{
@@ -213,6 +214,7 @@ func TestOutputUndo(t *testing.T) {
 
 // TestIdleSessionHoldsNothing: whatever it did before.
 func TestIdleSessionHoldsNothing(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, testConfig())
 	b.feed("set s 0 0 1\r\nx\r\nset big 0 0 50000\r\n" + string(pattern(50_000, 1)) + "\r\nget s big s big none\r\nmg big v\r\n")
 	b.feed("get " + strings.Repeat("s big ", 40) + "\r\nset big 0 0 60000\r\n" + string(pattern(60_000, 1)) + "\r\n")

@@ -26,8 +26,9 @@ import (
 // client notices nothing of it.
 func TestAnyControllerTakesAnyKey(t *testing.T) {
 	t.Parallel()
-	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+	for _, level := range levels(consistency.Linearizable, consistency.Eventual) {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 8, 2 })
 			var clients []*client
 			for _, n := range nodes {
@@ -102,7 +103,6 @@ func startCounting(t *testing.T, nodes ...*Node) *counting {
 	for i, n := range nodes {
 		for j := range 3 {
 			conn := dial(t, n)
-			conn.SetDeadline(time.Now().Add(5 * time.Minute))
 			c.running.Go(func() { c.run(conn, fmt.Sprintf("c%d-%d-", i, j)) })
 		}
 	}
@@ -116,26 +116,40 @@ func (c *counting) run(conn *client, name string) {
 	}
 	for n := 1; !c.t.Failed(); n++ {
 		for i := range keys {
-			began := time.Now()
-			conn.send(fmt.Sprintf("incr %s%d 1\r\n", name, i))
-			if got := conn.line(); got != strconv.Itoa(n) {
+			if got := c.do(conn, fmt.Sprintf("incr %s%d 1", name, i)); got != strconv.Itoa(n) {
 				c.t.Errorf("increment %d of %s%d: %q", n, name, i, got)
 				return
 			}
-			c.longest.Store(max(c.longest.Load(), int64(time.Since(began))))
 			c.count.Add(1)
-			time.Sleep(time.Millisecond) // the machine has other things to do
+			time.Sleep(shortOr(10*time.Millisecond, time.Millisecond)) // the machine has other things to do
 			key := fmt.Sprint(name, (i+7)%keys)
 			value := strconv.Itoa(n - 1)
 			if (i+7)%keys <= i {
 				value = strconv.Itoa(n)
 			}
-			conn.ask("get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(value), value))
+			if got := c.do(conn, "get "+key); got != fmt.Sprintf("VALUE %s 0 %d", key, len(value)) {
+				c.t.Errorf("get %s: %q, want %s", key, got, value)
+				return
+			}
+			conn.want(value + "\r\nEND\r\n")
 		}
 		select {
 		case <-c.stop:
 			return
 		default:
+		}
+	}
+}
+
+// do sends a command, and returns the first line of its reply. A busy machine may hold commands for so
+// long that a cutover rejects them, as it should: only then is the command repeated.
+func (c *counting) do(conn *client, command string) string {
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		conn.send(command + "\r\n")
+		got, took := conn.line(), time.Since(began)
+		c.longest.Store(max(c.longest.Load(), int64(took)))
+		if got != "SERVER_ERROR "+errResharding.Error() || time.Duration(c.longest.Load()) < holdTimeout/2 || took > patience {
+			return got
 		}
 	}
 }
@@ -148,10 +162,12 @@ func (c *counting) end() {
 }
 
 // TestShardsMove: a controller joins, gets its share, leaves for good, and another one is stopped for
-// long, while clients of the others notice nothing.
+// long, while clients of the others notice nothing. It runs before the parallel tests, whose load would
+// make controllers count as gone.
 func TestShardsMove(t *testing.T) {
-	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			change := func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.ReplaceAfter = 8, 2, time.Second }
 			nodes := startThree(t, level, change)
 			load := startCounting(t, nodes[0], nodes[1])
@@ -211,6 +227,7 @@ func (e strict) Write(c *attune.Call) bool {
 
 // TestFlushFailsIfAShardDoes, and the others are flushed.
 func TestFlushFailsIfAShardDoes(t *testing.T) {
+	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Shards = 4
 	var engines atomic.Int32
@@ -247,6 +264,7 @@ func TestFlushFailsIfAShardDoes(t *testing.T) {
 
 // TestTags: keys with the same text in braces are in one shard.
 func TestTags(t *testing.T) {
+	t.Parallel()
 	for key, want := range map[string]string{
 		"{user1}.name": "user1", "a{b}c{d}": "b", "plain": "", "{}x{y}": "", "{open": "", "x}y": "", "{{a}}": "{a", "": "",
 	} {
@@ -278,8 +296,9 @@ func TestTags(t *testing.T) {
 // written meanwhile, at every level.
 func TestShardsReturnFromDisk(t *testing.T) {
 	t.Parallel()
-	for level := consistency.Linearizable; level <= consistency.Eventual; level++ {
+	for _, level := range levels(consistency.Sequential, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) {
 				cfg.Shards, cfg.Replicas, cfg.DataDir = 4, 3, t.TempDir()
 			})
@@ -410,12 +429,13 @@ func TestShardsOverMemcached(t *testing.T) {
 	const keys = 60
 	for level, servers := range map[consistency.Level]int{consistency.Linearizable: 3, consistency.Eventual: 1} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			var all []*attunetest.Memcached
 			for range servers {
 				all = append(all, attunetest.StartMemcached(t))
 			}
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.Shards, cfg.HotCache, cfg.Backend = 3, 0, "memcached://"+all[i%servers].Addr+"?timeout=10s"
+				cfg.Shards, cfg.HotCache, cfg.Backend = 3, 0, "memcached://"+all[i%servers].Addr+patient
 			})
 			records := func(want int) {
 				t.Helper()
@@ -457,18 +477,20 @@ func TestShardsOverMemcached(t *testing.T) {
 func TestReplicaLosesItsFiles(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
-		nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
-		dial(t, nodes[0]).fillKeys(40)
-		if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].storage.removeShard(1)); err != nil {
-			t.Fatal(err)
-		}
-		nodes[2] = start(t, nodes[2].cfg)
-		awaitReplicas(t, nodes[2], 3)
-		if holds := nodes[2].shards.keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
-			t.Errorf("%v: %+v", level, holds)
-		}
-		dial(t, nodes[2]).wantKeys(40)
-		closeAll(nodes...)
+		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
+			dial(t, nodes[0]).fillKeys(40)
+			if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].storage.removeShard(1)); err != nil {
+				t.Fatal(err)
+			}
+			nodes[2] = start(t, nodes[2].cfg)
+			awaitReplicas(t, nodes[2], 3)
+			if holds := nodes[2].shards.keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
+				t.Errorf("%+v", holds)
+			}
+			dial(t, nodes[2]).wantKeys(40)
+		})
 	}
 }
 
@@ -476,20 +498,22 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 func TestMovesKeepTheRate(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
-		nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.RepairRate = 2, 1, 200_000 })
-		c := dial(t, nodes[0])
-		for i := range 70 {
-			c.set(fmt.Sprint("{one}", i), make([]byte, 10_000))
-		}
-		for i := 0; i < 20 && level == consistency.Eventual; i++ { // recent writes are replicated at once
-			c.set("{one}", make([]byte, 1e6))
-			c.ask("delete {one}\r\n", "DELETED\r\n")
-		}
-		began := time.Now()
-		if setReplicas(t, nodes[0], 2); time.Since(began) < 3*time.Second {
-			t.Errorf("%v: 700 kB at 200 kB/s took %v", level, time.Since(began))
-		}
-		closeAll(nodes...)
+		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.RepairRate = 2, 1, 200_000 })
+			c := dial(t, nodes[0])
+			for i := range 70 {
+				c.set(fmt.Sprint("{one}", i), make([]byte, 10_000))
+			}
+			for i := 0; i < 20 && level == consistency.Eventual; i++ { // recent writes are replicated at once
+				c.set("{one}", make([]byte, 1e6))
+				c.ask("delete {one}\r\n", "DELETED\r\n")
+			}
+			began := time.Now()
+			if setReplicas(t, nodes[0], 2); time.Since(began) < 3*time.Second {
+				t.Errorf("700 kB at 200 kB/s took %v", time.Since(began))
+			}
+		})
 	}
 }
 
@@ -520,7 +544,7 @@ func TestPipelineIsOneRequestPerController(t *testing.T) {
 func TestValuesMoveWithTheirShard(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
-		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+"?timeout=10s"
+		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+patient
 	})
 	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.shards.route(&attune.Key{Text: []byte("{one}")}) != nil })
 	c := dial(t, nodes[holder])

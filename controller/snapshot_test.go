@@ -65,8 +65,9 @@ func saved(t testing.TB, n *Node) (map[string]snapshot.Record, *snapshot.Reader)
 // What one controller was told, another one saves, at every level.
 func TestSnapshotHasEverything(t *testing.T) {
 	t.Parallel()
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential, consistency.Causal, consistency.Eventual} {
+	for _, level := range levels(consistency.Sequential, consistency.Eventual) {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
 			large := pattern(300_000, 1)
 			c := dial(t, nodes[0])
@@ -113,9 +114,11 @@ func TestSnapshotHasEverything(t *testing.T) {
 // behind the last one written have the number before; and what was acknowledged before the save
 // began is in it, whichever controller saves.
 func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
+	t.Parallel()
 	const keys = 60
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level)
 			c := dial(t, nodes[0])
 			for i := range keys {
@@ -176,6 +179,7 @@ func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 // One snapshot runs at a time; a client that disconnects, or never reads, does not block the next
 // one for ever.
 func TestSnapshotsInEachOthersWay(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	cfg.MaxItemSize = 32 << 20
@@ -210,6 +214,7 @@ func TestSnapshotsInEachOthersWay(t *testing.T) {
 
 // A node that closes says so in what it is sending.
 func TestSnapshotOfANodeThatCloses(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	cfg.MaxItemSize = 32 << 20
@@ -234,10 +239,11 @@ func TestSnapshotOfANodeThatCloses(t *testing.T) {
 
 // Of a store that lists its keys, what it has is saved, and what it has lost counted.
 func TestSnapshotOfStores(t *testing.T) {
+	t.Parallel()
 	for name, open := range map[string]func(t *testing.T) (spec string, lose func(t *testing.T)){
 		"memcached": func(t *testing.T) (string, func(t *testing.T)) {
 			m := attunetest.StartMemcached(t)
-			return "memcached://" + m.Addr, func(t *testing.T) {
+			return "memcached://" + m.Addr + patient, func(t *testing.T) {
 				behind(t, m).ask("delete k7\r\ndelete k8\r\n", "DELETED\r\nDELETED\r\n")
 			}
 		},
@@ -283,12 +289,14 @@ func TestSnapshotOfStores(t *testing.T) {
 
 // What the store here has lost and others have is saved, too.
 func TestSnapshotHasWhatOthersHave(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			stores := [3]*attunetest.Memcached{}
 			nodes := startThree(t, level, func(i int, cfg *Config) {
 				stores[i] = attunetest.StartMemcached(t)
-				cfg.Backend, cfg.HotCache, cfg.WriteAcks = "memcached://"+stores[i].Addr, 0, consistency.AllAcks
+				cfg.Backend, cfg.HotCache, cfg.WriteAcks = "memcached://"+stores[i].Addr+patient, 0, consistency.AllAcks
 			})
 			c := dial(t, nodes[0])
 			for i := range 50 {

@@ -29,6 +29,7 @@ var exporterReads = strings.Fields(`
 	evictions reclaimed store_too_large store_no_memory`)
 
 func TestStatsCountWhatHappened(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)
@@ -101,6 +102,7 @@ func TestStatsCountWhatHappened(t *testing.T) {
 }
 
 func TestStatsSections(t *testing.T) {
+	t.Parallel()
 	n := start(t, testConfig())
 	c := dial(t, n)
 	if st := c.stats("items"); len(st) != 0 {
@@ -155,6 +157,7 @@ func TestStatsSections(t *testing.T) {
 
 // TestStatsInBinary: a packet per figure, and an empty one at the end.
 func TestStatsInBinary(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		ask := func(section string) map[string]string {
@@ -194,6 +197,7 @@ func TestStatsInBinary(t *testing.T) {
 
 // TestDumpWhileOthersWork lists many items to a client that reads slowly.
 func TestDumpWhileOthersWork(t *testing.T) {
+	t.Parallel()
 	const items = 8000
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
@@ -245,6 +249,7 @@ func TestDumpWhileOthersWork(t *testing.T) {
 
 // TestMgdumpCanBeRun as it stands, whatever the keys.
 func TestMgdumpCanBeRun(t *testing.T) {
+	t.Parallel()
 	c := dial(t, start(t, testConfig()))
 	c.ask("set %odd+key 0 0 1\r\n1\r\nset \xff\t 0 0 1\r\n1\r\nms YSBiCg== 1 b\r\n1\r\n", "STORED\r\nSTORED\r\nHD\r\n")
 	c.ask("lru_crawler mgdump 1,2\r\n", "OK\r\n")
@@ -289,6 +294,7 @@ next:
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		cfg.Admin = "127.0.0.1:0"
 		n := start(t, cfg)
@@ -313,7 +319,7 @@ func TestMetrics(t *testing.T) {
 				}
 				last = b.GetCumulativeCount()
 			}
-			if sum := h.GetSampleSum(); sum <= 0 || sum > 10 {
+			if sum := h.GetSampleSum(); sum <= 0 || sum > patience.Seconds() {
 				t.Errorf("%s: took %v seconds", verb, sum)
 			}
 		}
@@ -344,6 +350,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestAdmin(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)

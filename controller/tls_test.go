@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -120,6 +121,7 @@ func dialAddr(t testing.TB, addr string) *client {
 
 // TestTLS has clients of every kind of connection, engine and backend do what they do without.
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		own := p.config()
@@ -184,9 +186,10 @@ func TestTLS(t *testing.T) {
 }
 
 func TestClientCertificates(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	later := time.Now().Add(time.Hour)
-	own, expired, early := p.issue("client", time.Time{}, later), p.issue("expired", time.Now().Add(-time.Hour), time.Now().Add(-time.Minute)), p.issue("early", time.Now().Add(time.Minute), later)
+	own, expired, early := p.issue("client", time.Time{}, later), p.issue("expired", time.Now().Add(-time.Hour), time.Now().Add(-time.Minute)), p.issue("early", time.Now().Add(30*time.Minute), later)
 	foreign := newPKI(t).issue("foreign", time.Time{}, later)
 	for _, c := range []struct {
 		clients TLSClients
@@ -232,6 +235,7 @@ func TestClientCertificates(t *testing.T) {
 }
 
 func TestResumption(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	for _, disabled := range []bool{false, true} {
 		cfg := p.config()
@@ -252,6 +256,7 @@ func TestResumption(t *testing.T) {
 
 // TestWrongClients has them tell what is wrong, on both sides, while others are served.
 func TestWrongClients(t *testing.T) {
+	t.Parallel()
 	p, other := newPKI(t), newPKI(t)
 	cfg := p.config()
 	core, logs := observer.New(zap.WarnLevel)
@@ -303,6 +308,7 @@ func errorOf(e observer.LoggedEntry) string {
 }
 
 func TestCertificateIsExchanged(t *testing.T) {
+	t.Parallel()
 	p := newPKI(t)
 	n := start(t, p.config())
 	old := p.dial(t, n, nil)
@@ -318,9 +324,10 @@ func TestCertificateIsExchanged(t *testing.T) {
 
 	// memcached's command for scripts that do not want to wait.
 	p.issue("server", time.Time{}, time.Now().Add(3*time.Hour))
+	began := time.Now()
 	old.ask("refresh_certs\r\nmn\r\n", "OK\r\nMN\r\n")
-	if age := old.stats("")["time_since_server_cert_refresh"]; age != "0" && age != "1" {
-		t.Errorf("after refresh_certs the age of the files is %q", age)
+	if age, err := strconv.Atoi(old.stats("")["time_since_server_cert_refresh"]); err != nil || age > 1+int(time.Since(began).Seconds()) {
+		t.Errorf("after refresh_certs the age of the files is %d, %v", age, err)
 	}
 	if got := p.dial(t, n, nil).Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].NotAfter; time.Until(got) < 2*time.Hour {
 		t.Errorf("after refresh_certs the certificate is one that expires at %v", got)

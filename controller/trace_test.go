@@ -64,6 +64,7 @@ func roles(t *testing.T, nodes []*Node) (leader, follower *Node) {
 }
 
 func TestTraceWhereALeaderDecides(t *testing.T) {
+	t.Parallel()
 	leader, follower := roles(t, startThree(t, consistency.Linearizable))
 	steps := trace(t, leader, "set k 0 0 1\r\nv\r\n", "STORED\r\n")
 	wantSteps(t, steps, "taken from the queue", "decided by the leader", "written to the log: entry", "in the log of n", "committed", "applied here", "answered")
@@ -113,6 +114,7 @@ func TestTraceWhereEachDecides(t *testing.T) {
 }
 
 func TestTraceOfOneAlone(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	cfg.Level = consistency.Eventual

@@ -190,6 +190,7 @@ func exporting(c *otelCollector, sample float64) func(int, *Config) {
 
 // A set through a follower is one trace of both controllers.
 func TestTraceThroughAFollower(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	nodes := startThree(t, consistency.Linearizable, exporting(c, 1))
 	leader, follower := roles(t, nodes)
@@ -242,6 +243,7 @@ func TestTraceThroughAFollower(t *testing.T) {
 
 // An incr elsewhere than at its key's home, and a set, which is decided where it comes.
 func TestTraceThroughAHome(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	nodes := startThree(t, consistency.Eventual, exporting(c, 1), func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
 	cl := dial(t, nodes[0])
@@ -278,6 +280,7 @@ func TestTraceThroughAHome(t *testing.T) {
 
 // The command of an operator is exported, too, though no other is.
 func TestTraceOfAnOperatorIsExported(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	cfg := testConfig()
 	cfg.Admin, cfg.TraceEndpoint, cfg.TraceSample = "127.0.0.1:0", c.URL, 0
@@ -338,11 +341,12 @@ func TestTracesOffAndOn(t *testing.T) {
 
 // Without a collector commands go on, what is lost is counted, and the end is near.
 func TestTracesWithoutACollector(t *testing.T) {
+	t.Parallel()
 	hung := make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hung }))
 	defer slow.Close()
 	defer close(hung)
-	for name, endpoint := range map[string]string{"refused": "http://127.0.0.1:1", "hung": slow.URL} {
+	for name, endpoint := range map[string]string{"refused": "http://" + attunetest.FreeAddr(t), "hung": slow.URL} {
 		t.Run(name, func(t *testing.T) {
 			cfg := testConfig()
 			cfg.Admin, cfg.TraceEndpoint, cfg.TraceSample = "127.0.0.1:0", endpoint, 1
@@ -366,7 +370,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 				})
 			}
 			began := time.Now()
-			if err := n.Close(t.Context()); err != nil || time.Since(began) > 4*time.Second {
+			if err := n.Close(t.Context()); err != nil || time.Since(began) > stuck {
 				t.Errorf("closed after %v: %v", time.Since(began), err)
 			}
 			if sent, dropped := n.tracing.counts.Sent.Load(), n.tracing.counts.Dropped.Load(); sent != 0 || dropped != 10_000 {
@@ -378,6 +382,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 
 // Each command is weighed once, though reads wait for the engine and are looked at again.
 func TestSampleIsAFraction(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	cfg := testConfig()
 	cfg.TraceEndpoint, cfg.TraceSample = c.URL, 0.1
@@ -403,10 +408,11 @@ func TestSampleIsAFraction(t *testing.T) {
 
 // The value of a store outside this process is fetched.
 func TestTraceOfAStore(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	c := newOtelCollector(t)
 	cfg := testConfig()
-	cfg.Backend, cfg.HotCache, cfg.TraceEndpoint, cfg.TraceSample = "memcached://"+m.Addr, 0, c.URL, 1
+	cfg.Backend, cfg.HotCache, cfg.TraceEndpoint, cfg.TraceSample = "memcached://"+m.Addr+patient, 0, c.URL, 1
 	cl := dial(t, start(t, cfg))
 	cl.set("secret", []byte("v"))
 	cl.get("secret")
@@ -417,6 +423,7 @@ func TestTraceOfAStore(t *testing.T) {
 
 // The leader exports nothing: what is left is the follower's part, and whole.
 func TestTraceOfOneThatAloneExports(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	var first string
 	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
@@ -452,6 +459,7 @@ func TestTraceOfOneThatAloneExports(t *testing.T) {
 
 // A connection that is closed while it waits leaves a trace that says so.
 func TestTraceOfAClosedConnection(t *testing.T) {
+	t.Parallel()
 	c := newOtelCollector(t)
 	cfg := testConfig()
 	cfg.TraceEndpoint, cfg.TraceSample, cfg.DrainTimeout = c.URL, 1, 100*time.Millisecond

@@ -234,6 +234,7 @@ func TestADescriptorUsedAgainInATurn(t *testing.T) {
 // TestSocketCallsOneByOne, where the system has no room for batches: everything works, and
 // the controller says that it costs more.
 func TestSocketCallsOneByOne(t *testing.T) {
+	t.Parallel()
 	for calls, together := range map[int]float64{0: 1, 1 << 30: 0} {
 		core, logs := observer.New(zap.WarnLevel)
 		cfg := testConfig()

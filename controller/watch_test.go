@@ -47,8 +47,10 @@ func watch(t *testing.T, n *Node, prefix string) (next func() (ev admin.WatchEve
 
 // What is written through one controller is seen on another.
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level)
 			var leader string
 			if g, ok := nodes[0].group(); ok {
@@ -86,6 +88,7 @@ func TestWatch(t *testing.T) {
 
 // A watcher that does not read blocks no client, and is notified of dropped events.
 func TestWatchOfWhoDoesNotRead(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)

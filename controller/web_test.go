@@ -18,8 +18,7 @@ import (
 // get asks the admin address of a node, and returns the whole answer.
 func get(t *testing.T, n *Node, path string) (*http.Response, string) {
 	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-	resp, err := client.Get("http://" + n.AdminAddr() + path)
+	resp, err := oneShot.Get("http://" + n.AdminAddr() + path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,6 +31,7 @@ func get(t *testing.T, n *Node, path string) (*http.Response, string) {
 }
 
 func TestNodeView(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
@@ -56,6 +56,7 @@ func TestNodeView(t *testing.T) {
 
 // One that still looks for its cluster has a page, too.
 func TestNodeViewBeforeItServes(t *testing.T) {
+	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Expect, cfg.Admin = 3, attunetest.FreeAddr(t)
 	ended := make(chan struct{})
@@ -68,7 +69,7 @@ func TestNodeViewBeforeItServes(t *testing.T) {
 		}
 	}()
 	attunetest.Eventually(t, "it shows what it waits for", func() bool {
-		resp, err := http.Get("http://" + cfg.Admin + "/api/cluster")
+		resp, err := oneShot.Get("http://" + cfg.Admin + "/api/cluster")
 		if err != nil {
 			return false
 		}
@@ -79,12 +80,13 @@ func TestNodeViewBeforeItServes(t *testing.T) {
 	})
 	cancel()
 	<-ended
-	http.DefaultClient.CloseIdleConnections()
 }
 
 func TestClusterView(t *testing.T) {
+	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		t.Run(level.String(), func(t *testing.T) {
+			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Admin = attunetest.FreeAddr(t) })
 			ask := func() (all admin.ClusterView) {
 				_, body := get(t, nodes[0], "/api/cluster")

@@ -14,6 +14,7 @@ import (
 )
 
 func TestPipelineIsAnsweredInOrder(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		var ask, reply strings.Builder
@@ -53,10 +54,16 @@ const storyReplies = "OK\r\nSTORED\r\nNOT_STORED\r\nSTORED\r\nVALUE a 1 6\r\nhel
 	"VALUE a 1 6\r\nhello!\r\nEND\r\nNOT_FOUND\r\nDELETED\r\nERROR\r\nVERSION " + wireVersion + "\r\n"
 
 func TestCommandsSplitAnywhere(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		c.ask(story, storyReplies)
-		for at := 1; at < len(story); at++ {
+		// Splits concern the driver and the parser. In the short run, other engines and backends get some.
+		stride := 1
+		if !long && (!cfg.Alone() || cfg.Backend != "embedded") {
+			stride = 7
+		}
+		for at := 1; at < len(story); at += stride {
 			c.send(story[:at])
 			time.Sleep(200 * time.Microsecond) // two packets, most likely two reads
 			c.ask(story[at:], storyReplies)
@@ -69,7 +76,8 @@ func TestCommandsSplitAnywhere(t *testing.T) {
 }
 
 func TestMultigetOfAnyLength(t *testing.T) {
-	const keys = 100_000
+	t.Parallel()
+	keys := shortOr(20_000, 100_000) // several times what the input buffer holds
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		c.set("here", []byte("yes"))
@@ -91,6 +99,7 @@ func TestMultigetOfAnyLength(t *testing.T) {
 }
 
 func TestQuietCommandsSayNothing(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
 		c.ask("set k 0 0 1 noreply\r\n5\r\n"+
@@ -110,6 +119,7 @@ func TestQuietCommandsSayNothing(t *testing.T) {
 }
 
 func TestBadChunkAndBadKeyKeepTheStream(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("k", 251)
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
@@ -126,6 +136,7 @@ func TestBadChunkAndBadKeyKeepTheStream(t *testing.T) {
 }
 
 func TestQuitExecutesNothingAfterIt(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)
@@ -136,6 +147,7 @@ func TestQuitExecutesNothingAfterIt(t *testing.T) {
 }
 
 func TestHalfClosedGetsItsReplies(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)
@@ -188,6 +200,7 @@ func TestResetInTheMiddleLeavesNothing(t *testing.T) {
 // TestLongLines: a line that arrives whole is answered as any other, up to 16 KiB;
 // one of which 2 KiB came without its end is no command, unless it reads.
 func TestLongLines(t *testing.T) {
+	t.Parallel()
 	long, blanks := strings.Repeat("k", 3000), strings.Repeat(" ", 2048)
 	const bad = "CLIENT_ERROR bad command line format\r\n"
 	eachDriver(t, func(t *testing.T, cfg Config) {
@@ -221,6 +234,7 @@ func TestLongLines(t *testing.T) {
 // TestRandomPipelines compares what one connection is told with a dumb model,
 // whatever pieces its bytes come in.
 func TestRandomPipelines(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		seed := uint64(time.Now().UnixNano())
 		t.Log("seed", seed)

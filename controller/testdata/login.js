@@ -5,7 +5,7 @@ const [, , plain] = process.argv;
 const logger = { log() {} };
 
 async function run() {
-  const client = Client.create(`user:secret@127.0.0.1:${plain}`, { logger, timeout: 5 });
+  const client = Client.create(`user:secret@127.0.0.1:${plain}`, { logger, timeout: 60 });
   const check = (what, got, want) => {
     if (String(got) !== String(want)) throw new Error(`${what}: ${got}, want ${want}`);
   };
@@ -18,7 +18,7 @@ async function run() {
   check("delete", await client.delete("k"), true);
   client.close();
 
-  const wrong = Client.create(`user:wrong@127.0.0.1:${plain}`, { logger, timeout: 5, retries: 1 });
+  const wrong = Client.create(`user:wrong@127.0.0.1:${plain}`, { logger, timeout: 60, retries: 1 });
   const refused = await wrong.get("n").then(() => false, () => true);
   wrong.close();
   if (!refused) throw new Error("a wrong password was accepted");

@@ -13,10 +13,10 @@ def want(got, expected):
 
 
 for make in (
-    lambda: Client(server, connect_timeout=5, timeout=5),
-    lambda: Client(server, default_noreply=False, timeout=5),
-    lambda: PooledClient(server, max_pool_size=4, timeout=5),
-    lambda: HashClient([server], timeout=5),
+    lambda: Client(server, connect_timeout=60, timeout=60),
+    lambda: Client(server, default_noreply=False, timeout=60),
+    lambda: PooledClient(server, max_pool_size=4, timeout=60),
+    lambda: HashClient([server], timeout=60),
 ):
     c = make()
     c.set("a", "1", noreply=False)
