@@ -30,7 +30,7 @@ var allowed = map[string][]string{
 	"replica/writebehind": {"", "kvadapter"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
 	"consistency/gossip":  {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
-	"consistency/ordered": {"", "kvadapter", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/raftlog"},
+	"consistency/ordered": {"", "replica", "cluster", "consistency/repair", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/relay", "consistency/ordered/raftlog"},
 	"consistency":         {"", "replica", "cluster", "consistency/disk", "consistency/repair", "consistency/gossip", "consistency/ordered"},
 	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 
@@ -46,6 +46,9 @@ var allowed = map[string][]string{
 	"consistency/disk/disktest":   {"consistency/disk"}, // for tests only
 	"consistency/gossip/journal":  {"consistency/disk"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
+	"consistency/ordered/machine": {"", "kvadapter", "replica", "consistency/codec"},
+	"consistency/ordered/relay":   {"cluster"},
+	"consistency/ordered/group":   {"", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/machine", "consistency/ordered/relay", "consistency/ordered/raftlog"},
 
 	// Clients share no code with the server.
 	"client":                  {},

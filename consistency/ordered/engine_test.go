@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -37,20 +38,20 @@ type member struct {
 	open    bool
 }
 
-// group is several of them.
-type group struct {
+// peers are several of them.
+type peers struct {
 	t       testing.TB
 	members []*member
 }
 
 // newGroup opens n members, which have data directories if durable.
-func newGroup(t testing.TB, n int, durable bool) *group {
+func newGroup(t testing.TB, n int, durable bool) *peers {
 	return newTunedGroup(t, n, durable, func(*member) {})
 }
 
 // newTunedGroup is newGroup with tune applied before the members open.
-func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *group {
-	g := &group{t: t}
+func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *peers {
+	g := &peers{t: t}
 	var join []string
 	for range n {
 		join = append(join, attunetest.FreeAddr(t))
@@ -103,7 +104,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *gro
 }
 
 // start opens members, and returns when they are ready.
-func (g *group) start(members ...*member) {
+func (g *peers) start(members ...*member) {
 	g.t.Helper()
 	var wait sync.WaitGroup
 	for _, m := range members {
@@ -192,7 +193,7 @@ func (m *member) want(key, value string) {
 }
 
 // equal waits until all replicas are the same.
-func (g *group) equal() {
+func (g *peers) equal() {
 	g.t.Helper()
 	eventually(g.t, func() error {
 		first := g.members[0]
@@ -218,6 +219,7 @@ func eventually(t testing.TB, cond func() error) {
 }
 
 func TestThreeAnswerAsOne(t *testing.T) {
+	t.Parallel()
 	g := newGroup(t, 3, false)
 	for i, m := range g.members {
 		if res := m.do(m.op(attune.Set, "k", strconv.Itoa(i))); res[0].Status != attune.Stored {
@@ -250,6 +252,7 @@ func TestThreeAnswerAsOne(t *testing.T) {
 
 // A new member has no list of members yet when it follows its leader and fetches a snapshot.
 func TestLogsNameControllers(t *testing.T) {
+	t.Parallel()
 	lines, logs := observer.New(zap.InfoLevel)
 	newTunedGroup(t, 3, false, func(m *member) { m.o.Log = zap.New(lines) })
 	if logs.FilterMessage("fetching a snapshot").Len() == 0 {
@@ -267,6 +270,7 @@ func TestLogsNameControllers(t *testing.T) {
 
 // Every increment counts once, and each has a result of its own.
 func TestIncrFromEverywhere(t *testing.T) {
+	t.Parallel()
 	g := newGroup(t, 3, false)
 	g.members[0].do(g.members[0].op(attune.Set, "n", "0"))
 	const workers, each = 30, 40
@@ -297,6 +301,7 @@ func TestIncrFromEverywhere(t *testing.T) {
 // A flush is ordered among writes. A delayed one takes effect when it is due, also on items written
 // after it was requested.
 func TestFlush(t *testing.T) {
+	t.Parallel()
 	g := newGroup(t, 3, false)
 	a, b := g.members[0], g.members[1]
 	flush := attune.Op{Verb: attune.Flush}
@@ -318,6 +323,7 @@ func TestFlush(t *testing.T) {
 // Items expire on all replicas without further writes, and count as expired, whatever the initial
 // log clock.
 func TestExpiry(t *testing.T) {
+	t.Parallel()
 	g := newTunedGroup(t, 3, false, func(m *member) { m.ahead = time.Hour })
 	a := g.members[0]
 	op := a.op(attune.Set, "k", "v")
@@ -350,6 +356,7 @@ func TestExpiry(t *testing.T) {
 
 // Under memory pressure all replicas evict the same items.
 func TestMemoryLimit(t *testing.T) {
+	t.Parallel()
 	const limit = 8 << 20
 	g := newTunedGroup(t, 3, false, func(m *member) { m.limit = limit })
 	value := strings.Repeat("v", 2000)
@@ -380,6 +387,46 @@ func TestMemoryLimit(t *testing.T) {
 	if st.Evicted == 0 || st.Items < 1000 {
 		t.Error("evicted too few, or too many")
 	}
+}
+
+// Both ordered levels may be in one cluster: each member serves reads at its own.
+func TestLevelsInOneCluster(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 3, false)
+	seq := g.members[2]
+	seq.close()
+	seq.o.Sequential = true
+	g.start(seq)
+	a := g.members[0]
+	for i := range 20 {
+		value := string(rune('a' + i))
+		for _, m := range []*member{a, seq} {
+			m.do(m.op(attune.Set, "k", value+m.o.Name))
+			for _, o := range g.members {
+				o.want("k", value+m.o.Name)
+			}
+		}
+	}
+	// After the first read of a connection, its reads are local.
+	rounds := seq.rounds()
+	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
+	for range 10 {
+		if wait(c, seq.Barrier); c.Err != nil {
+			t.Fatal(c.Err)
+		}
+	}
+	if got := seq.rounds() - rounds; got != 1 {
+		t.Errorf("ten reads of a connection took %d rounds", got)
+	}
+}
+
+// rounds is how many read-index rounds the member has begun.
+func (m *member) rounds() uint64 {
+	st, err := ask(context.Background(), m.Engine, (*group.Core).Status)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return st.Rounds
 }
 
 // BenchmarkThree is three members in one process, and clients on all of them.

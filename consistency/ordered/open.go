@@ -2,22 +2,19 @@ package ordered
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"slices"
-	"sync"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
+	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
@@ -32,9 +29,8 @@ const (
 
 const (
 	joinEvery = 300 * time.Millisecond
-	// lostAfter is how long a member knows of no leader before it asks whether it
-	// still is a member.
-	lostAfter = 5 * time.Second
+	// logBudget is the bytes of log that a controller keeps in memory for followers.
+	logBudget = 64 << 20
 )
 
 // Open joins the cluster recorded in the data directory, or an existing one, or bootstraps a new
@@ -42,12 +38,7 @@ const (
 // later, when Ready is closed. Ending ctx aborts. With o.Shard the controller is a member already,
 // and the engine joins one of its groups.
 func Open(ctx context.Context, o Options) (*Engine, error) {
-	e := &Engine{
-		o: o, log: o.Log, start: processStart.Add(time.Since(processStart).Truncate(tickEvery)),
-		ready: make(chan struct{}), fatal: make(chan error, 1),
-		wake: make(chan struct{}, 1), stop: make(chan struct{}),
-	}
-	e.room = sync.NewCond(&e.mu)
+	e := &Engine{o: o, log: o.Log, loop: newLoop(), ready: make(chan struct{}), fatal: make(chan error, 1)}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	if err := e.open(ctx); err != nil {
 		e.cancel(err)
@@ -79,12 +70,6 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.cluster, err = e.o.OpenCluster(e.ident.ID); err != nil {
 		return err
 	}
-	e.core = &core{
-		id: e.ident.ID, name: e.o.Name, expect: max(e.o.Expect, 1), maxItem: e.o.MaxItem, log: e.log, aligned: e.o.Shard != nil,
-		store: e.store, env: e, ctx: e.ctx, durable: e.o.DataDir != "",
-		syncs: e.o.Sync == disk.Always, full: e.o.Full, logBudget: defaultLogBudget / int64(max(e.o.Shares, 1)), traceOf: e.o.Trace,
-		mayFlushPrefix: e.cluster.Cluster().MayFlushPrefix,
-	}
 	e.handle()
 	var founders map[uint64]string // nil: the group exists already
 	var rest *raftlog.Salvage
@@ -102,10 +87,10 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.replica, err = e.o.OpenReplica(replica.Options{Gen: e.ident.Gen, Seed: e.ident.Seed}); err != nil {
 		return err
 	}
-	e.core.replica = e.replica
+	e.machine = machine.New(e.replica, e.log)
 	e.replica.Queue().Log(e.log)
 	// An absent member is not waited for: it is a quorum that evicts.
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, logProgress{e.core})
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, e.machine)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()
@@ -115,20 +100,19 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	e.serve()
-	if err := e.core.start(); err != nil {
+	if e.core, err = group.New(e.config(known || founders != nil), time.Since(processStart)); err != nil {
 		return err
 	}
+	e.serve()
 	if len(founders) == 1 || founders != nil && e.o.Shard.First {
-		if err := e.core.raft.Campaign(); err != nil {
+		if err := e.core.Campaign(); err != nil {
 			return err
 		}
 	}
 	if e.o.Shard == nil {
 		e.cluster.Cluster().SetCluster(e.ident.Cluster)
 	}
-	e.loops.Add(1)
-	go e.run()
+	e.tasks.Go(func() { e.loop.run(e.core, e.turned) })
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
 	if !e.replica.Immediate() {
@@ -136,10 +120,29 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
 	}
 	if e.replica.Durable() {
-		e.tasks.Go(e.reclaim)
+		// Nothing is awaited, as the index reflects only entries that are in the log on this disk.
+		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, func(context.Context) error { return nil }) })
 	}
 	return nil
 }
+
+// config connects a core to the parts of the engine.
+func (e *Engine) config(complete bool) group.Config {
+	return group.Config{
+		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil,
+		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
+		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
+		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
+		LogBudget: logBudget / int64(max(e.o.Shares, 1)),
+		Network:   e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
+		Announced: func(id uint64) string {
+			m, _ := e.cluster.Member(id)
+			return m.Name
+		},
+	}
+}
+
+func (e *Engine) wall() int64 { return e.cluster.WallClock().UnixMilli() }
 
 // openStore opens the log and sets the identity; known reports that it was on disk.
 func (e *Engine) openStore() (known bool, err error) {
@@ -173,32 +176,27 @@ func (e *Engine) openStore() (known bool, err error) {
 // serves once it has Expect members; or as one of a shard's initial members, which all begin with
 // this state. It begins with the data of rest, if that is not nil.
 func (e *Engine) found(founders map[uint64]string, rest *raftlog.Salvage) error {
-	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(founders))}
-	if err := e.store.Install(1, 1, conf); err != nil {
-		return err
-	}
-	c := e.core
-	c.st = state{time: max(e.wall(), epoch)}
+	st := &e.machine.State
+	st.Time = max(e.wall(), machine.Epoch)
 	if rest != nil {
 		if err := e.takeOver(rest); err != nil {
 			return err
 		}
 	}
-	c.st.applied, c.st.term, c.st.formed = 1, 1, false
-	if sh := e.o.Shard; sh != nil {
-		c.st.time, c.st.formed = max(sh.Founded, epoch), true
+	if st.Formed = e.o.Shard != nil; st.Formed {
+		st.Time = max(e.o.Shard.Founded, machine.Epoch)
 	}
-	c.st.members = maps.Clone(founders)
-	c.snaps.hydrated = true
-	if c.durable {
+	meta, err := group.Found(e.store, e.machine, founders)
+	if err != nil {
+		return err
+	}
+	if e.o.DataDir != "" {
 		// The data directory must be complete before any write is acknowledged.
-		meta := &pb.SnapshotMetadata{Index: new(c.st.applied), Term: new(c.st.term), ConfState: conf}
-		indexSnap, err := e.replica.IndexSnapshot()
-		if err != nil {
-			return err
+		index, err := e.replica.IndexSnapshot()
+		if err == nil {
+			err = e.save(&group.Save{Meta: meta, State: st.Encode(nil), Index: index})
 		}
-		defer indexSnap.Close()
-		if err := e.writeState(meta, c.st.encode(nil), indexSnap); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -211,26 +209,27 @@ func (e *Engine) found(founders map[uint64]string, rest *raftlog.Salvage) error 
 // load reads the state from disk. Later log entries are replayed as far as they are known to be
 // committed.
 func (e *Engine) load() error {
-	c := e.core
 	err := e.store.LoadState(func(meta *pb.SnapshotMetadata, r *disk.StateReader) error {
-		header, err := disk.ReadHead(r, 1<<20)
-		if err != nil {
+		if err := restore(e.machine, meta, r); err != nil {
 			return err
 		}
-		if _, err := c.st.decode(header); err != nil {
-			return err
-		}
-		c.st.applied, c.st.term = meta.GetIndex(), meta.GetTerm()
 		e.store.SetConfState(meta.GetConfState())
 		return e.replica.ReadState(e.ctx, r)
 	})
 	if err != nil {
 		return fmt.Errorf("data-dir %s: %w", e.o.DataDir, err)
 	}
-	c.snaps.hydrated = true
-	c.begun.Store(c.st.applied)
-	e.log.Info("loaded the state from disk", zap.Uint64("index", c.st.applied), zap.Int("items", e.replica.Len()))
+	e.log.Info("loaded the state from disk", zap.Uint64("index", e.machine.State.Applied), zap.Int("items", e.replica.Len()))
 	return nil
+}
+
+// restore reads the beginning of what save has written.
+func restore(m *machine.Machine, meta *pb.SnapshotMetadata, r *disk.StateReader) error {
+	state, err := disk.ReadHead(r, 1<<20)
+	if err != nil {
+		return err
+	}
+	return m.Restore(meta.GetIndex(), meta.GetTerm(), state)
 }
 
 // enter determines the cluster to join. It returns the initial members if this controller
@@ -253,25 +252,13 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 }
 
 // joinRequest is the request of callJoin.
-func (e *Engine) joinRequest() []byte { return appendMember(nil, e.ident.ID, e.o.Name) }
+func (e *Engine) joinRequest() []byte { return machine.AppendMember(nil, e.ident.ID, e.o.Name) }
 
-// join requests admission while this controller is not in its own member list, and after lostAfter
-// without a leader: it may have been removed while it was down. Its log is complete, so its id is
-// still valid.
+// join requests admission whenever the core wants that, until the engine is closed.
 func (e *Engine) join() {
 	for {
-		wanted := make(chan bool, 1)
-		e.post(func() {
-			c := e.core
-			wanted <- !c.memb.removed && !c.memb.leaving && (!c.member(c.id) || c.soft.Lead == 0 && c.now-c.since > lostAfter)
-		})
-		select {
-		case now := <-wanted:
-			if now {
-				_, _ = e.cluster.Ask(e.ctx, callJoin, e.joinRequest()) // retried by the loop
-			}
-		case <-e.ctx.Done():
-			return
+		if wanted, _ := ask(e.ctx, e, (*group.Core).WantsToJoin); wanted {
+			_, _ = e.cluster.Ask(e.ctx, callJoin, e.joinRequest()) // retried by the loop
 		}
 		select {
 		case <-time.After(joinEvery):
@@ -281,80 +268,38 @@ func (e *Engine) join() {
 	}
 }
 
-var errNoLeaderHere = errors.New("not the leader")
-
 // handle registers the handlers for peers early: messages queue until the core runs.
 func (e *Engine) handle() {
-	for _, kind := range []byte{frameRaft, frameForward, frameAnswer, frameFull, frameLeave, frameLeft, frameSnapFailed, frameRelay, frameAsk} {
-		e.cluster.Handle(kind, func(from uint64, body []byte) { e.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
+	for _, kind := range group.FrameKinds {
+		e.cluster.Handle(kind, func(from uint64, body []byte) {
+			e.loop.frame(relay.Frame{From: from, Kind: kind, Body: body})
+		}, cluster.Limit(cluster.MaxFrame))
 	}
 	e.cluster.OnDown(func(id uint64, class cluster.Class) {
-		e.post(func() { e.core.peerDown(id, class) })
+		e.loop.post(func(c *group.Core) { c.PeerDown(id, class) })
 	})
-	e.cluster.HandleCall(callJoin, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
-		id, name, rest, err := cutMember(body)
-		if err != nil || len(rest) > 0 {
-			return nil, errState
-		}
-		admitted := make(chan []byte, 1)
-		var leader uint64
-		e.post(func() {
-			if id != from && !e.core.member(from) { // only a member may ask for another
-				admitted <- nil
-				return
-			}
-			if leader = e.core.soft.Lead; !e.core.leads() {
-				admitted <- nil
-				return
-			}
-			if !e.core.member(id) {
-				e.core.memb.joins[id] = name
-			}
-			admitted <- e.Admission().Append(nil)
-		})
-		select {
-		case answer := <-admitted:
-			switch {
-			case answer != nil:
-				return answer, nil
-			case id == from && leader != raft.None && leader != e.core.id:
-				// The joining controller may not reach it.
-				return e.cluster.Call(ctx, leader, callJoin, body)
-			}
-			return nil, errNoLeaderHere
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-e.ctx.Done():
-			return nil, errClosed
-		}
-	})
+	e.cluster.HandleCall(callJoin, e.admit)
 }
 
-// serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
-// would take partial data for complete.
-func (e *Engine) serve() {
-	e.cluster.HandleStream(streamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
-		if len(request) != 8 {
-			return errState
+// admit responds to callJoin.
+func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+	id, name, rest, err := machine.CutMember(body)
+	if err != nil || len(rest) > 0 {
+		return nil, errors.New("malformed request to join")
+	}
+	var leader uint64
+	admission, err := ask(ctx, e, func(c *group.Core) []byte {
+		var admitted bool
+		if admitted, leader = c.Admit(from, id, name); !admitted {
+			return nil
 		}
-		number := binary.LittleEndian.Uint64(request)
-		indexSnap, err := e.core.acquireSnapshot(number)
-		if err != nil {
-			return err
-		}
-		defer e.core.closeSnapshot(number)
-		_, err = indexSnap.WriteTo(w)
-		return err
+		return e.Admission().Append(nil)
 	})
-	e.cluster.HandleStream(streamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
-		// A controller that is ready may still be copying the values of this shard.
-		if e.o.Shard != nil && !e.core.isServing.Load() {
-			return errNotReady
-		}
-		return e.replica.Export(ctx, w)
-	})
-	e.cluster.HandleStream(streamRelay, e.relayStream)
+	switch {
+	case err != nil || admission != nil:
+		return admission, err
+	case leader != 0:
+		return e.cluster.Call(ctx, leader, callJoin, body) // the joining controller may not reach it
+	}
+	return nil, errors.New("not the leader")
 }
-
-// processStart is a whole number of ticks before the clock of each engine starts.
-var processStart = time.Now()

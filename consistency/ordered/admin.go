@@ -1,0 +1,119 @@
+package ordered
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/ordered/group"
+)
+
+// transferPoll is the polling interval of Transfer.
+const transferPoll = 10 * time.Millisecond
+
+// Transfer transfers leadership to the voter named to, or if that is empty to the one with the
+// longest log, and returns its name once it leads. Only the leader can do that. Errors say what to
+// do; if ctx ended, this controller usually still leads.
+func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err error) {
+	var target uint64
+	var name string
+	if err := e.do(ctx, func(c *group.Core) (err error) {
+		target, name, err = c.Transfer(to)
+		return err
+	}); err != nil {
+		return "", err
+	}
+	for {
+		if leader, err := ask(ctx, e, (*group.Core).Leader); err != nil {
+			return "", err
+		} else if leader == target {
+			return name, nil
+		}
+		select {
+		case <-time.After(transferPoll):
+		case <-ctx.Done():
+			return "", fmt.Errorf("%s did not take over in time", name)
+		}
+	}
+}
+
+// LeaveForGood makes Close remove this member from the group, even with a data-dir. It fails if
+// that is unsafe.
+func (e *Engine) LeaveForGood() error {
+	ctx, cancel := context.WithTimeout(e.ctx, time.Second)
+	defer cancel()
+	err := e.do(ctx, func(c *group.Core) error {
+		return c.MayLeave(func(id uint64) bool {
+			m, _ := e.cluster.Member(id)
+			return m.Alive
+		})
+	})
+	if err == nil {
+		e.forGood.Store(true)
+	}
+	return err
+}
+
+// ForceNewCluster makes this controller the only member of a new cluster with the data it has, for
+// an operator who knows that the quorum is lost for good. Writes that only the lost members had are
+// lost. These belong to another cluster from now on, and can join as new members without their data.
+func (e *Engine) ForceNewCluster() error {
+	return e.do(e.ctx, e.force)
+}
+
+// force is ForceNewCluster on the core's goroutine. The new cluster id is written first: under the
+// old one, lost members that return would follow a leader that has removed them.
+func (e *Engine) force(c *group.Core) error {
+	if err := c.MayForce(); err != nil {
+		return err
+	}
+	var id [16]byte
+	rand.Read(id[:]) // it never fails
+	if err := e.rename(id); err != nil {
+		return err
+	}
+	if err := e.stopIfFailed(c.Force()); err != nil {
+		return err
+	}
+	e.log.Warn("FORCED a new cluster: writes that only lost members had are gone, and the old members are refused from now on",
+		zap.String("cluster", fmt.Sprintf("%x", id[:4])), zap.Uint64("applied", e.machine.State.Applied))
+	return nil
+}
+
+// Force is ForceNewCluster under the same cluster id. The caller keeps the lost members out.
+func (e *Engine) Force() error {
+	return e.do(e.ctx, func(c *group.Core) error {
+		if err := c.MayForce(); err != nil {
+			return err
+		}
+		return e.stopIfFailed(c.Force())
+	})
+}
+
+// Rename gives the cluster of this controller another id. Peers with the old one are rejected.
+func (e *Engine) Rename(cluster [16]byte) error {
+	return e.do(e.ctx, func(*group.Core) error { return e.rename(cluster) })
+}
+
+func (e *Engine) rename(cluster [16]byte) error {
+	ident := e.ident
+	ident.Cluster = cluster
+	if err := e.store.Rename(ident); err != nil {
+		return e.stopIfFailed(err)
+	}
+	e.ident.Cluster = cluster
+	e.cluster.Cluster().ChangeCluster(cluster)
+	return nil
+}
+
+// stopIfFailed stops the controller if a step of ForceNewCluster has failed.
+func (e *Engine) stopIfFailed(err error) error {
+	if err != nil {
+		err = fmt.Errorf("the new cluster could not be saved to disk: restart this controller, and force it again: %w", err)
+		e.mustStop(err)
+	}
+	return err
+}

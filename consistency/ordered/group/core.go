@@ -1,0 +1,418 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/forward"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+	"github.com/attunekv/attune/consistency/ordered/raftlog"
+	"github.com/attunekv/attune/consistency/ordered/relay"
+)
+
+const (
+	// TickEvery is the interval of heartbeats.
+	TickEvery     = 100 * time.Millisecond
+	electionTicks = 10
+)
+
+// Backpressure is the state of the queue between a replica and its backend.
+type Backpressure interface {
+	// Behind reports whether the queue is so long that writes must wait.
+	Behind() bool
+	// Full reports whether it is so long that the leader's appends are dropped.
+	Full() bool
+}
+
+// Config is what a Core works with. Only DiskFull and Trace may be nil.
+type Config struct {
+	ID     uint64
+	Name   string
+	Expect int // members that complete the bootstrap
+	// Sharded means that the controller has further groups, which share connections and ticks.
+	Sharded bool
+
+	Machine  *machine.Machine
+	Complete bool // the Machine has a state with all values: it was founded here, or read from disk
+	Rules    machine.Rules
+	Queue    Backpressure
+
+	Store     *raftlog.Log
+	Durable   bool         // states are written to disk
+	Syncs     bool         // and the log with fsync
+	LogBudget int64        // bytes of log kept in memory for followers
+	DiskFull  func() error // returns an error if the disk is full
+
+	Network   relay.Network
+	Announced func(id uint64) string // a peer's name according to gossip, "" if it is unknown
+	Random    func() uint64
+
+	// Trace begins to trace a forwarded request as part of the sender's span, or returns nil.
+	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
+	Log   *zap.Logger
+}
+
+// Ready is the slow work that a turn leaves to the Core's owner. Each part names the method that takes
+// its result, in a later turn.
+type Ready struct {
+	Index *IndexFetch // the index of a peer's snapshot: IndexFetched
+	// Values is the log index of a snapshot that was installed, if not 0. Its values are to be copied
+	// from peers: ValuesReceived.
+	Values  uint64
+	Fetches []Fetch // values that requests need: Fetched
+	Save    *Save   // a state for the disk: Saved
+
+	Ticked bool          // the periodic work was done, after which Status may have changed
+	Err    error         // if not nil, why this controller must stop
+	Wait   time.Duration // until the next turn, unless there is input
+}
+
+// Core is one member of a Raft group, and makes all of its decisions. One goroutine uses it; any may
+// call Serving, LeaderTime and WriteIndex.
+type Core struct {
+	cfg  Config
+	st   *machine.State
+	work Ready // of this turn
+
+	now       time.Duration // of this turn, since some start; monotonic
+	nextTick  time.Duration
+	nextSweep time.Duration
+	pace      logClock
+
+	raft *raft.RawNode
+	conf config
+	// soft, term and commit are those of Raft's last Ready. Peers and clients know of nothing later, and
+	// asking Raft allocates.
+	soft         raft.SoftState
+	term, commit uint64
+	since        time.Duration // when the leader was last found missing
+	notedTerm    uint64        // the newest whose leader the Machine knows
+	// campaignAt is when to campaign because the leader disconnected; 0 means never.
+	campaignAt time.Duration
+	// outdated means that the log lacks entries that this member has acknowledged.
+	outdated bool
+
+	router *relay.Router
+	// Up to separateUntil no frame shares the connection of the appends.
+	separateUntil time.Duration
+	in            inbox
+	out           outbox
+	resend        resender
+
+	open     requests
+	writes   []*request // to be decided or forwarded
+	decider  *machine.Decider
+	inflight []*proposal              // oldest first
+	sender   forward.Sender[*request] // of requests to the leader
+	receiver forward.Receiver         // of requests from followers
+	reads    rounds
+
+	members membership
+	self    departure
+	snaps   transfer
+	offer   offer
+	counts  Counts
+
+	serves atomic.Bool
+	origin atomic.Int64 // the log clock, according to pace, at monotonic time 0
+}
+
+// Found makes the log and the Machine those of a new group, whose voters all begin with the same state.
+// It returns the position of that state.
+func Found(store *raftlog.Log, m *machine.Machine, voters map[uint64]string) (*pb.SnapshotMetadata, error) {
+	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(voters))}
+	m.State.Applied, m.State.Term, m.State.Members = 1, 1, maps.Clone(voters)
+	return &pb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}, store.Install(1, 1, conf)
+}
+
+// New returns a member that continues from its log and its Machine, at a time of its monotonic clock.
+func New(cfg Config, now time.Duration) (*Core, error) {
+	c := &Core{
+		cfg: cfg, st: &cfg.Machine.State, now: now, since: now, decider: machine.NewDecider(cfg.Machine, cfg.Rules),
+		in: newInbox(), sender: forward.NewSender[*request](cfg.Random()), members: newMembership(nil),
+	}
+	// A response to a previous process of this member must not match a request of this one.
+	c.reads.counter = cfg.Random()
+	c.router = relay.New(cfg.ID, cfg.Network, c.nameOf, cfg.Log)
+	c.snaps.complete = cfg.Complete
+	cfg.Store.OnSnapshot(c.snapshot)
+	err := c.newRaft()
+	if err == nil {
+		_, c.conf.ConfState, err = cfg.Store.InitialState()
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.pace.observe(c.st.Time, c.mono())
+	c.publish()
+	return c, nil
+}
+
+func (c *Core) newRaft() (err error) {
+	c.raft, err = raft.NewRawNode(&raft.Config{
+		ID:                        c.cfg.ID,
+		ElectionTick:              electionTicks,
+		HeartbeatTick:             1,
+		Storage:                   c.cfg.Store,
+		Applied:                   c.st.Applied,
+		MaxSizePerMsg:             1 << 20,
+		MaxCommittedSizePerReady:  4 << 20,
+		MaxUncommittedEntriesSize: 64 << 20,
+		MaxInflightMsgs:           256,
+		MaxInflightBytes:          16 << 20,
+		CheckQuorum:               true,
+		PreVote:                   true,
+		ReadOnlyOption:            raft.ReadOnlySafe,
+		DisableProposalForwarding: true,
+		StepDownOnRemoval:         true,
+		Logger:                    raftLogger{c.cfg.Log.Sugar()},
+	})
+	if err != nil {
+		return err
+	}
+	st := c.raft.BasicStatus()
+	c.soft, c.term, c.commit = st.SoftState, st.GetTerm(), st.GetCommit()
+	return nil
+}
+
+// Tick begins a turn: it advances the clock, and does the periodic work if that is due. It does so only
+// once, however late: the time for which this process was suspended is no evidence that its peers were
+// silent.
+func (c *Core) Tick(now time.Duration) {
+	c.now = now
+	c.router.Share = c.cfg.Sharded && now > c.separateUntil
+	if now < c.nextTick {
+		return
+	}
+	if c.nextTick = now + TickEvery; c.cfg.Sharded {
+		c.nextTick = c.nextTick.Round(TickEvery) // so that the heartbeats of all groups share writes
+	}
+	c.separate(0) // this keeps the connection open whose end shows that a peer has died
+	c.raft.Tick()
+	c.reads.quickest = 0
+	c.router.Tick(c.peers())
+	c.repeat()
+	if c.leads() {
+		c.manage()
+	}
+	c.retryMembership()
+	c.compact()
+	c.serves.Store(c.serving())
+	c.work.Ticked = true
+}
+
+// Ready ends a turn. Requests that were received in it are decided, proposed and confirmed together.
+func (c *Core) Ready() Ready {
+	c.stepRaft()
+	c.retryReads()
+	c.campaignEarly()
+	c.drive()
+	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
+	c.expire()
+	c.flush()
+	c.cfg.Machine.Started()
+	rd := c.work
+	c.work = Ready{}
+	rd.Wait = c.wait()
+	switch {
+	case c.outdated && rd.Ticked:
+		rd.Err = c.cfg.Store.Outdated()
+	case c.self.removed && !c.self.leaving && c.now-c.self.removedAt > lostAfter:
+		rd.Err = errRemoved
+	}
+	return rd
+}
+
+// wait returns how long the Core may sleep without input.
+func (c *Core) wait() time.Duration {
+	next := c.nextTick
+	if len(c.open.timed) > 0 {
+		next = min(next, c.open.nextExpiry)
+	}
+	if c.campaignAt != 0 {
+		next = min(next, c.campaignAt)
+	}
+	if c.reads.running() {
+		next = min(next, c.reads.issued+readRetry)
+	}
+	for _, w := range c.out.commits {
+		next = min(next, w.at+commitDelay)
+	}
+	if c.receiver.Late() {
+		next = min(next, c.now+lateEvery)
+	}
+	return max(next-c.now, time.Millisecond)
+}
+
+// drive runs until there is no more work.
+func (c *Core) drive() {
+	for {
+		c.moveWrites()
+		c.moveReads()
+		if !c.raft.HasReady() {
+			return
+		}
+		for c.raft.HasReady() {
+			c.advance()
+		}
+	}
+}
+
+// advance processes Raft's Ready in a safe order: a leader may send appends and heartbeats before the
+// local disk write; votes and acknowledgements must wait for it.
+func (c *Core) advance() {
+	rd := c.raft.Ready()
+	if !raft.IsEmptyHardState(rd.HardState) {
+		c.term, c.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
+	}
+	if rd.SoftState != nil {
+		c.softState(*rd.SoftState)
+	}
+	early := c.isLeader()
+	if early {
+		for _, m := range rd.Messages {
+			if leadersOwn(m) {
+				c.sendRaft(m)
+			}
+		}
+		if c.cfg.Syncs && len(rd.Entries) > 0 {
+			c.flush() // followers write to disk in parallel with the leader
+		}
+	}
+	if snap := rd.Snapshot; !raft.IsEmptySnap(snap) {
+		c.install(snap)
+	}
+	if len(rd.Entries) > 0 || !raft.IsEmptyHardState(rd.HardState) {
+		mustLog(c.cfg.Store.Save(rd.HardState, rd.Entries))
+		c.numbered(rd.Entries)
+		c.noteLogged()
+	}
+	for _, m := range rd.Messages {
+		if !early || !leadersOwn(m) {
+			c.sendRaft(m)
+		}
+	}
+	for _, s := range rd.ReadStates {
+		c.confirmReads(s.RequestCtx, s.Index)
+	}
+	c.noteCommitted(rd.CommittedEntries)
+	c.noteLeader()
+	for _, e := range rd.CommittedEntries {
+		c.apply(e)
+	}
+	c.raft.Advance(rd)
+	if len(rd.CommittedEntries) > 0 {
+		c.publish()
+	}
+}
+
+// mustLog ends the process after a failed write or fsync: what that left on disk is unknown.
+func mustLog(err error) {
+	if err != nil {
+		panic(fmt.Sprintf("the Raft log cannot be written; this controller must not go on: %v", err))
+	}
+}
+
+func leadersOwn(m *pb.Message) bool {
+	switch m.GetType() {
+	case pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap:
+		return true
+	}
+	return false
+}
+
+// apply makes one committed entry take effect.
+func (c *Core) apply(e *pb.Entry) {
+	if data := e.GetData(); e.GetType() != pb.EntryNormal {
+		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), nil)
+		c.applyConfChange(e)
+		c.noteLeader() // whose name may not have been known before
+	} else if c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), data); len(data) > 0 && !c.isLeader() {
+		c.pace.observe(c.st.Time, c.mono())
+	}
+	c.completeProposals(e)
+}
+
+// publish updates the position of this replica, and continues the reads that waited for it.
+func (c *Core) publish() {
+	c.origin.Store(c.pace.now(0))
+	c.cfg.Machine.Publish()
+	c.releaseReads()
+}
+
+// softState notes a change of the leader.
+func (c *Core) softState(s raft.SoftState) {
+	was := c.soft
+	c.soft = s
+	if was != s {
+		c.counts.Terms++
+		c.cfg.Log.Info("raft state changed",
+			zap.Stringer("role", s.RaftState), zap.String("leader", c.nameOf(s.Lead)),
+			zap.Uint64("term", c.term), zap.Uint64("applied", c.st.Applied))
+		if s.Lead == 0 {
+			c.since = c.now
+		}
+		c.reads.restart()
+	}
+	if c.self.leaving && c.isLeader() {
+		c.self.elected = c.now
+	}
+	if was.RaftState == raft.StateLeader && !c.isLeader() {
+		c.decider.Reset()
+		c.members.dropRequests()
+	}
+}
+
+// noteLeader passes the present leader to the Machine, once it is known.
+func (c *Core) noteLeader() {
+	if c.term != c.notedTerm && c.soft.Lead != raft.None && c.cfg.Machine.NoteLeader(c.term, c.soft.Lead) {
+		c.notedTerm = c.term
+	}
+}
+
+func (c *Core) lastIndex() uint64 {
+	last, _ := c.cfg.Store.LastIndex() // never fails
+	return last
+}
+
+func (c *Core) isLeader() bool { return c.soft.RaftState == raft.StateLeader }
+
+// leads reports whether this member may decide: it is the leader, and has
+// applied everything that was committed before its term.
+func (c *Core) leads() bool { return c.isLeader() && c.st.Term == c.term }
+
+// serving reports whether this replica may answer reads, after their barrier.
+func (c *Core) serving() bool { return c.st.Formed && c.snaps.complete && !c.self.removed }
+
+// Serving reports whether this replica is complete, and a member of a bootstrapped group. It is at most
+// a tick old.
+func (c *Core) Serving() bool { return c.serves.Load() }
+
+func (c *Core) mono() int64 { return c.now.Milliseconds() }
+
+// leaderTime estimates the leader's log clock.
+func (c *Core) leaderTime() int64 { return max(c.pace.now(c.mono()), c.st.Time) }
+
+// LeaderTime estimates the leader's log clock at a time of this member's clock, in unix milliseconds.
+func (c *Core) LeaderTime(now time.Duration) int64 { return c.origin.Load() + now.Milliseconds() }
+
+// nameOf returns a member's display name. A new member knows its peers by gossip before it has the
+// state that lists them.
+func (c *Core) nameOf(id uint64) string {
+	if id == 0 {
+		return ""
+	}
+	if name, ok := c.st.Members[id]; ok {
+		return name
+	}
+	return cmp.Or(c.cfg.Announced(id), fmt.Sprintf("%x", id))
+}

@@ -1,0 +1,35 @@
+// Package group is one member of a Raft group: the [Core] of package ordered. It has no goroutine and
+// no clock, so that tests run whole clusters with crashes and partitions from a seed.
+//
+// Its owner drives it in turns, from one goroutine, as one drives Raft's RawNode:
+//
+//	c.Tick(now)       // advance the clock
+//	c.Step(frame)     // for each frame of a peer
+//	c.Submit(request) // for each request of a client
+//	rd := c.Ready()   // decide, log, apply, send; rd is the slow work to start
+//
+// Frames leave through [relay.Network] and not in Ready, as a request may be sent elsewhere only if
+// its frame was certainly not sent.
+//
+// The Core connects Raft, a [machine.Machine], its Decider and a [relay.Router] with these parts, none
+// of which refers to it:
+//
+//	outbox.go   the frames of a turn; protobuf.go: the encoding of Raft's messages
+//	resend.go   which lost messages are sent again
+//	rounds.go   barriers that wait for a read index
+//	members.go  the next membership change: learners, voters, leaving
+//	offer.go    the snapshot that followers may fetch
+//	clock.go    the leader's clock between its entries
+//
+// A write, on a follower: Submit → forward.go sends all waiting requests to the leader in one frame →
+// there write.go has the Decider make one or a few entries of all ops of the turn → Raft → every member
+// applies them → the leader, having applied them, responds with the result and the log index. A failed
+// condition, such as NOT_STORED, is answered like a write, when a later entry is applied.
+//
+// A read (read.go) joins the next read-index round: at most one is in progress per member, under a
+// number that was never used before, and no clock is trusted.
+//
+// An op that may have been executed is never retried. A request is decided again only if another
+// entry took its place in the log, or a controller rejected it that does not lead. Otherwise the
+// outcome is unknown at the deadline.
+package group

@@ -1,0 +1,31 @@
+package group
+
+// The tests of package group_test drive a Core through its methods. They also know its limits, the kinds
+// of its frames, and how many requests it refers to.
+const (
+	ElectionTicks    = electionTicks
+	MaxCampaignDelay = maxCampaignDelay
+	CommitDelay      = commitDelay
+	ReadRetry        = readRetry
+	ExpireEvery      = expireEvery
+	RepeatBytes      = repeatBytes
+	AnswerBytes      = answerBytes
+	MaxWaiting       = maxWaiting
+	SnapshotTimeout  = snapshotTimeout
+	SaveRetry        = saveRetry
+
+	FrameRaft    = frameRaft
+	FrameForward = frameForward
+	FrameAnswer  = frameAnswer
+	FrameAsk     = frameAsk
+)
+
+// Kept is the length of all lists of requests.
+func (c *Core) Kept() (n int) {
+	c.sender.DeleteFunc(func(*request) bool {
+		n++
+		return false
+	})
+	reads := c.reads
+	return n + len(c.writes) + len(c.open.timed) + c.open.traced + len(reads.takeAll())
+}

@@ -1,0 +1,92 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// MayForce returns why Force is not allowed, or nil.
+func (c *Core) MayForce() error {
+	if c.soft.Lead != raft.None {
+		return fmt.Errorf("%s leads a quorum of this cluster, so nothing is lost: no new one is needed", c.nameOf(c.soft.Lead))
+	}
+	if !c.serving() {
+		return errors.New("this controller does not have all of the data: force another one, or restart all without their data")
+	}
+	return nil
+}
+
+// Force makes this member the only one, after an operator declared the quorum lost for good. Writes
+// that are not in the log here are lost, even if peers acknowledged them. The removals are appended
+// as committed entries, in one record: so after a crash the process has its data, with either all
+// former members or only itself. After an error the Core must not be used.
+func (c *Core) Force() error {
+	c.failAll(ErrUnknown)
+	c.decider.Reset()
+	if err := c.applyUncommitted(); err != nil {
+		return err
+	}
+	term := c.raft.BasicStatus().GetTerm() + 1
+	alone := c.alone(term)
+	hard := &pb.HardState{Term: new(term), Vote: new(uint64), Commit: new(c.st.Applied + uint64(len(alone)))}
+	if err := c.cfg.Store.Save(hard, alone); err != nil {
+		return err
+	}
+	c.members, c.self = newMembership(c.members.holders), departure{leaving: c.self.leaving}
+	if err := c.newRaft(); err != nil {
+		return err
+	}
+	c.drive() // applies the removals
+	return c.raft.Campaign()
+}
+
+// alone returns entries, following the last applied, that remove all other members.
+func (c *Core) alone(term uint64) (entries []*pb.Entry) {
+	add := func(change *pb.ConfChangeV2) {
+		data, err := proto.Marshal(change)
+		if err != nil {
+			panic(err) // this process created it
+		}
+		entries = append(entries, &pb.Entry{
+			Type: pb.EntryConfChangeV2.Enum(), Term: new(term), Index: new(c.st.Applied + 1 + uint64(len(entries))), Data: data,
+		})
+	}
+	if c.conf.joint() {
+		add(&pb.ConfChangeV2{}) // first complete the joint change
+	}
+	if !c.conf.voter(c.cfg.ID) {
+		add(addition(pb.ConfChangeAddNode, c.cfg.ID, c.cfg.Name))
+	}
+	others := slices.AppendSeq(c.conf.all(), maps.Keys(c.st.Members))
+	slices.Sort(others)
+	for _, id := range slices.Compact(others) {
+		if id != c.cfg.ID {
+			add(removal(id))
+		}
+	}
+	return entries
+}
+
+// restChunk is how many bytes of log applyUncommitted reads at a time.
+const restChunk = 1 << 20
+
+// applyUncommitted applies the entries in the log here that are not known to be committed: the lost
+// members may have committed them, and acknowledged them to clients.
+func (c *Core) applyUncommitted() error {
+	for last := c.lastIndex(); c.st.Applied < last; {
+		entries, err := c.cfg.Store.Entries(c.st.Applied+1, last+1, restChunk)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			c.apply(e)
+		}
+	}
+	return nil
+}

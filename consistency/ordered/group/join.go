@@ -1,0 +1,190 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+)
+
+const (
+	// confChangeTimeout is the timeout of a proposed membership change.
+	confChangeTimeout = 2 * time.Second
+	// idleTicks is after how many ticks without a response a member counts as down.
+	idleTicks = 30
+	// maxPromotionLag is how many entries a learner may be behind when it becomes a voter.
+	maxPromotionLag = 1000
+	// lostAfter is how long a member knows of no leader before it asks whether it still is a member.
+	lostAfter = 5 * time.Second
+)
+
+var errRemoved = errors.New("this controller was removed from its cluster; to enter it again, restart it, with an empty data-dir if it has one")
+
+// departure is how far this member has left its group.
+type departure struct {
+	leaving   bool          // it wants to step down
+	forGood   bool          // and to be removed, as it never comes back under this id
+	elected   time.Duration // when it last became the leader while it was leaving; 0: never
+	removed   bool          // it no longer serves
+	removedAt time.Duration
+}
+
+// WantsToJoin reports whether this member should request admission: it is not in its own member list,
+// or has known no leader for a while, and may have been removed while it was down. Its log is complete,
+// so its id is still valid.
+func (c *Core) WantsToJoin() bool {
+	return !c.self.removed && !c.self.leaving && (!c.conf.member(c.cfg.ID) || c.soft.Lead == raft.None && c.now-c.since > lostAfter)
+}
+
+// Admit takes the request of a controller to become a learner, which it or a member has sent. If this
+// member cannot grant that, ask is the leader that may, or 0.
+func (c *Core) Admit(from, id uint64, name string) (admitted bool, ask uint64) {
+	switch {
+	case id != from && !c.conf.member(from):
+		return false, 0
+	case c.leads():
+		if !c.conf.member(id) {
+			c.members.joins[id] = name
+		}
+		return true, 0
+	case id != from || c.soft.Lead == c.cfg.ID:
+		return false, 0
+	}
+	return false, c.soft.Lead
+}
+
+// Remove requests the removal of another member. Only the leader takes note of it.
+func (c *Core) Remove(id uint64) {
+	if c.isLeader() {
+		c.members.leaves[id] = true
+	}
+}
+
+// SetHolders sets the replicas that the shard should have, by id. No other replica is admitted;
+// other members must leave, and are removed if they are down. With nil any replica is admitted, and
+// none is removed.
+func (c *Core) SetHolders(ids []uint64) { c.members.holders = ids }
+
+// manage makes the leader's membership changes, ten times a second.
+func (c *Core) manage() {
+	if c.conf.joint() || c.now < c.members.until {
+		return // one change at a time
+	}
+	v, last := view{config: c.conf, leader: c.cfg.ID, names: c.st.Members}, c.lastIndex()
+	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
+		if id != c.cfg.ID && c.router.Silent(id) > idleTicks {
+			v.down = append(v.down, id)
+		}
+		if typ == raft.ProgressTypeLearner && pr.Match+maxPromotionLag >= last {
+			v.caughtUp = append(v.caughtUp, id)
+		}
+	})
+	change, left := c.members.next(c.now, v)
+	for _, id := range left {
+		c.router.Send(id, cluster.Control, frameLeft, nil)
+	}
+	if change == nil {
+		return
+	}
+	// If it is dropped during a leader transfer, the next tick retries: a member that stops waits briefly.
+	if err := c.raft.ProposeConfChange(change); !errors.Is(err, raft.ErrProposalDropped) {
+		if c.members.until = c.now + confChangeTimeout; err != nil {
+			c.cfg.Log.Warn("membership change rejected", zap.Error(err))
+		}
+	}
+}
+
+// applyConfChange makes a committed change of members take effect.
+func (c *Core) applyConfChange(e *pb.Entry) {
+	cc := new(pb.ConfChangeV2)
+	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
+		panic(err) // only this software proposes them
+	}
+	for rest := cc.GetContext(); len(rest) > 0; {
+		id, name, more, err := machine.CutMember(rest)
+		if err != nil {
+			panic(err)
+		}
+		c.st.Members[id] = name
+		rest = more
+	}
+	for _, ch := range cc.GetChanges() {
+		id, removed := ch.GetNodeId(), ch.GetType() == pb.ConfChangeRemoveNode
+		c.cfg.Log.Info("members changed", zap.Stringer("change", ch.GetType()), zap.String("member", c.nameOf(id)),
+			zap.Uint64("id", id), zap.Uint64("index", e.GetIndex()))
+		if removed {
+			delete(c.st.Members, id)
+			delete(c.members.full, id)
+			c.resend.remove(id)
+		}
+		if id == c.cfg.ID {
+			// A member that was down may apply its removal, and then its readmission.
+			c.self.removed, c.self.removedAt = removed, c.now
+		}
+	}
+	c.conf = config{c.raft.ApplyConfChange(cc)}
+	c.cfg.Store.SetConfState(c.conf.ConfState)
+	c.members.until = 0
+}
+
+// retryMembership repeats this member's own requests, ten times a second.
+func (c *Core) retryMembership() {
+	leader := c.soft.Lead
+	switch {
+	case c.self.leaving && c.isLeader():
+		// If all stop together they would pass leadership in a circle. So one elected while leaving
+		// first waits for leave requests, and removes their senders.
+		if best := c.best(); best != 0 && (c.self.elected == 0 || c.now-c.self.elected > 2*TickEvery) {
+			c.raft.TransferLeader(best)
+		}
+	case leader == raft.None || leader == c.cfg.ID:
+	case c.self.forGood && !c.self.removed:
+		c.router.Send(leader, cluster.Control, frameLeave, nil)
+	case slices.Contains(c.conf.GetLearners(), c.cfg.ID) && c.snaps.complete:
+		c.router.Send(leader, cluster.Control, frameFull, nil)
+	}
+}
+
+// Leave has this member hand over leadership and, if forGood, request its removal. done means that it
+// has nothing more to wait for, removed that peers have confirmed the removal.
+func (c *Core) Leave(forGood bool) (done, removed bool) {
+	c.self.leaving, c.self.forGood = true, forGood
+	// A learner beside one voter waits: it may be about to become the second, without which there is no quorum.
+	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)
+	return alone || !c.isLeader() && (!forGood || c.self.removed), c.self.removed
+}
+
+func (c *Core) onlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
+
+// MayLeave returns an error if the group cannot do without this member: the data would be gone, or the
+// live voters no quorum.
+func (c *Core) MayLeave(alive func(id uint64) bool) error {
+	switch {
+	case c.soft.Lead == raft.None:
+		return ErrNoQuorum
+	case c.onlyVoter():
+		return errors.New("this is the only controller that has everything: the data would be gone; to stop it, send SIGTERM")
+	case !c.conf.voter(c.cfg.ID):
+		return nil
+	}
+	var away []string
+	for _, id := range c.conf.GetVoters() {
+		if id != c.cfg.ID && !alive(id) {
+			away = append(away, c.nameOf(id))
+		}
+	}
+	if others := len(c.conf.GetVoters()) - 1; others-len(away) > others/2 {
+		return nil
+	}
+	return fmt.Errorf("%s cannot be reached, and the others would be no quorum without this one: bring it back first", strings.Join(away, ", "))
+}

@@ -1,0 +1,110 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/attunekv/attune/cluster"
+)
+
+// maxCampaignDelay is how long a member that lost its leader's connection waits at most
+// before it stands for election.
+const maxCampaignDelay = 300 * time.Millisecond
+
+// Leader returns the id of the leader, 0 if none is known.
+func (c *Core) Leader() uint64 { return c.soft.Lead }
+
+// Campaign has this member stand for election.
+func (c *Core) Campaign() error { return c.raft.Campaign() }
+
+// PeerDown reports that a connection to a peer broke.
+func (c *Core) PeerDown(id uint64, class cluster.Class) {
+	switch class {
+	case cluster.Log:
+		c.raft.ReportUnreachable(id)
+	case cluster.Control:
+		if c.router.Via(id) != 0 {
+			return // already replaced by a relay
+		}
+		for _, r := range c.sender.TakeAll(id) {
+			c.fail(r, ErrUnknown) // it may have been executed, and that process is gone
+		}
+		if id == c.soft.Lead && c.conf.voter(c.cfg.ID) {
+			// The connections of a killed process break at once. If it was the leader, there is
+			// no need to wait for an election timeout; if it is alive, the others reject the
+			// pre-vote. Members begin after a random delay.
+			if err := c.raft.ForgetLeader(); err == nil {
+				c.campaignAt = c.now + time.Duration(c.cfg.Random()%uint64(maxCampaignDelay))
+			}
+		}
+	}
+}
+
+// campaignEarly campaigns if the leader disconnected, and is not back.
+func (c *Core) campaignEarly() {
+	if c.campaignAt == 0 || c.now < c.campaignAt {
+		return
+	}
+	c.campaignAt = 0
+	if c.soft.Lead == raft.None && c.conf.voter(c.cfg.ID) && !c.self.leaving {
+		_ = c.raft.Campaign() // on failure the election timeout applies
+	}
+}
+
+// Transfer begins to transfer leadership to the voter named to, or if that is empty to the one with the
+// longest log, and returns that. Only the leader can do it. Errors say what to do.
+func (c *Core) Transfer(to string) (id uint64, name string, err error) {
+	if id, err = c.successor(to); err == nil && id != c.cfg.ID {
+		c.raft.TransferLeader(id)
+	}
+	return id, c.nameOf(id), err
+}
+
+// successor picks the target of a transfer.
+func (c *Core) successor(to string) (uint64, error) {
+	switch {
+	case c.soft.Lead == raft.None:
+		return 0, ErrNoQuorum
+	case !c.isLeader():
+		return 0, fmt.Errorf("%s leads: ask it", c.nameOf(c.soft.Lead))
+	case to == "":
+		best := c.best()
+		if best == 0 {
+			return 0, errors.New("there is no other voter that is up to date")
+		}
+		return best, nil
+	}
+	var known bool
+	var found uint64
+	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if c.nameOf(id) != to {
+			return
+		}
+		known = true
+		if c.conf.voter(id) && (pr.RecentActive || id == c.cfg.ID) {
+			found = id
+		}
+	})
+	switch {
+	case !known:
+		return 0, fmt.Errorf("there is no member %q: see attune show", to)
+	case found == 0:
+		return 0, fmt.Errorf("%s cannot lead: it does not answer, or is not a voter yet", to)
+	}
+	return found, nil
+}
+
+// best is the other voter that has most of the log, 0 if none answers.
+func (c *Core) best() (best uint64) {
+	var match uint64
+	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
+		if id != c.cfg.ID && typ == raft.ProgressTypePeer && pr.RecentActive && pr.Match >= match && c.conf.voter(id) && !c.members.leaves[id] {
+			best, match = id, pr.Match
+		}
+	})
+	return best
+}

@@ -1,0 +1,263 @@
+package group
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/ordered/relay"
+)
+
+// Kinds of frames between the members of a group.
+const (
+	frameRaft       byte = cluster.MinKind + iota // messages of Raft: each length and protobuf
+	frameForward                                  // requests for the leader
+	frameAnswer                                   // answers to these
+	frameFull                                     // a learner has all data and requests promotion
+	frameLeave                                    // a member requests its removal
+	frameLeft                                     // the removal is done
+	frameSnapFailed                               // a snapshot could not be fetched
+	_                                             // the two kinds of package relay
+	_
+	frameAsk // queries the outcome of requests
+)
+
+// FrameKinds are the kinds of frames that Step takes.
+var FrameKinds = []byte{frameRaft, frameForward, frameAnswer, frameFull, frameLeave, frameLeft, frameSnapFailed, relay.Kind, frameAsk}
+
+// Step takes a frame of a peer, and may keep its body. A malformed one comes from another program or
+// version: it is dropped, and counts as lost.
+func (c *Core) Step(f relay.Frame) {
+	f, rerouted := c.router.Receive(f)
+	if rerouted && f.From == c.soft.Lead {
+		c.askAgain()
+	}
+	switch f.Kind {
+	case frameRaft:
+		c.receiveRaft(f)
+	case frameForward:
+		c.receiveForward(f)
+	case frameAnswer:
+		c.receiveAnswer(f)
+	case frameAsk:
+		c.receiveAsk(f)
+	case frameFull:
+		c.members.full[f.From] = c.now
+	case frameLeave:
+		c.Remove(f.From)
+	case frameLeft:
+		c.self.removed, c.self.removedAt = true, c.now
+	case frameSnapFailed:
+		c.offer.failed(f.From)
+		c.raft.ReportSnapshot(f.From, raft.SnapshotFailure)
+	}
+}
+
+// inbox holds the messages of a turn for Raft.
+type inbox struct {
+	messages []*pb.Message
+	// Memory for the next message, which is used again unless Raft gets it.
+	spare      *message
+	spareEntry *entry
+}
+
+func newInbox() inbox { return inbox{spare: new(message), spareEntry: new(entry)} }
+
+// keep adds the spare message.
+func (in *inbox) keep() {
+	if len(in.spare.Entries) > 0 {
+		in.spareEntry = new(entry)
+	}
+	in.messages, in.spare = append(in.messages, &in.spare.Message), new(message)
+}
+
+// receiveRaft decodes the messages of a frame. stepRaft passes them to Raft once all frames of the
+// turn are decoded.
+func (c *Core) receiveRaft(f relay.Frame) {
+	if !c.members.wanted(f.From) && !c.conf.member(f.From) && len(c.conf.GetVoters()) > 0 {
+		return // a former member of a shard: this one must not vote for it
+	}
+	for data := f.Body; len(data) > 0; {
+		n, used := binary.Uvarint(data)
+		if used <= 0 || n > uint64(len(data)-used) {
+			return
+		}
+		m := c.in.spare
+		if m.decode(data[used:used+int(n)], len(f.Body), c.in.spareEntry) != nil {
+			return
+		}
+		data = data[used+int(n):]
+		if m.GetFrom() == f.From && m.GetTo() == c.cfg.ID && !raft.IsLocalMsg(m.GetType()) && !c.shortRound(m) {
+			c.in.keep()
+		}
+	}
+}
+
+// stepRaft passes the messages of this turn to Raft. Of the heartbeats of a peer, and of its
+// responses to heartbeats, only the last is used: it includes those before it (a read index is
+// confirmed by any later position). That does not only save work. A member that was partitioned or
+// suspended finds hundreds of them in its socket, one for each round of reads. Each response would
+// make the leader send it the whole missing log again, which kept leaders busy for seconds.
+//
+// A member whose backend is overloaded drops appends, which the leader sends again. It still
+// responds, and votes.
+func (c *Core) stepRaft() {
+	all := c.in.messages
+	overloaded := len(all) > 0 && c.cfg.Queue.Full()
+	for i, m := range all {
+		all[i] = nil
+		if t := m.GetType(); overloaded && (t == pb.MsgApp || t == pb.MsgSnap) {
+			continue
+		}
+		switch m.GetType() {
+		case pb.MsgSnap:
+			c.snapshotAnnounced(m)
+			continue
+		case pb.MsgHeartbeat, pb.MsgHeartbeatResp:
+			if slices.ContainsFunc(all[i+1:], func(o *pb.Message) bool {
+				return o.GetType() == m.GetType() && o.GetFrom() == m.GetFrom() && o.GetTerm() >= m.GetTerm()
+			}) {
+				continue
+			}
+		}
+		// A heartbeat's commit index never exceeds what this member has acknowledged.
+		if m.GetType() == pb.MsgHeartbeat && m.GetCommit() > c.lastIndex() {
+			c.outdated = true
+		}
+		if c.outdated {
+			continue
+		}
+		if m.GetType() == pb.MsgHeartbeatResp && c.reads.quickest == 0 && c.conf.voter(m.GetFrom()) {
+			c.reads.quickest = m.GetFrom()
+		}
+		c.noteAck(m)
+		// An error means that the sender is not a member, or not yet: ignore the message.
+		_ = c.raft.Step(m)
+	}
+	c.in.messages = all[:0]
+}
+
+// sendRaft queues a message for the end of the turn. Only appends carry values; they use their own
+// connection, so that they do not delay heartbeats. Empty appends use it too, or a commit index
+// would overtake its entries.
+func (c *Core) sendRaft(m *pb.Message) {
+	class := cluster.Control
+	switch m.GetType() {
+	case pb.MsgApp:
+		if c.out.deferCommit(m, c.now) || c.resend.duplicate(m, c.now, c.router.Congested) {
+			return
+		}
+		class = cluster.Log
+	case pb.MsgAppResp:
+		if c.out.duplicateAck(m, c.now) {
+			return
+		}
+	case pb.MsgSnap:
+		c.offer.announced(m, c.now)
+	case pb.MsgPreVote, pb.MsgVote:
+		c.resend.keepVoteRequest(m)
+		c.separate(0)
+	case pb.MsgPreVoteResp, pb.MsgVoteResp, pb.MsgHeartbeatResp:
+		c.separate(0)
+	}
+	c.out.add(m, class)
+}
+
+// separate has frames use the connection of their class in this turn, and for d after it. Behind
+// appends they may be late, which must not look like a failed member or a lost request.
+func (c *Core) separate(d time.Duration) {
+	c.separateUntil, c.router.Share = max(c.separateUntil, c.now+d), false
+}
+
+// flush sends the frames of this turn.
+func (c *Core) flush() {
+	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.router.Send(to, cluster.Calls, frameAnswer, body) })
+	c.out.flush(c.now, c.keepsUp, func(f *outFrame) {
+		switch sent := c.router.Send(f.to, f.class, f.kind, f.body); {
+		case f.kind == frameAnswer:
+			c.receiver.Answered(f.to, f.body, sent, c.now)
+		case f.class == cluster.Log && !sent:
+			c.raft.ReportUnreachable(f.to)
+		}
+	})
+}
+
+// maxPiggybackLag is how many entries a follower may lack that keeps up.
+const maxPiggybackLag = 8
+
+// keepsUp reports whether a follower is known to have nearly all of the log.
+func (c *Core) keepsUp(id uint64) (does bool) {
+	last := c.lastIndex()
+	c.raft.WithProgress(func(other uint64, _ raft.ProgressType, pr tracker.Progress) {
+		does = does || other == id && pr.Match+maxPiggybackLag >= last
+	})
+	return does
+}
+
+// peers are the other members, for the Router. A leader sends something on every tick, and is answered;
+// without one, any voter may be about to lead.
+func (c *Core) peers() (peers []relay.Peer) {
+	for _, id := range c.conf.all() {
+		if voter := c.conf.voter(id); id != c.cfg.ID {
+			expected := c.isLeader() || id == c.soft.Lead || c.soft.Lead == raft.None && voter
+			peers = append(peers, relay.Peer{ID: id, Voter: voter, Expected: expected})
+		}
+	}
+	return peers
+}
+
+// repeat resends overdue messages.
+func (c *Core) repeat() {
+	switch c.soft.RaftState {
+	case raft.StateLeader:
+		c.raft.WithProgress(c.repeatAppends)
+	case raft.StatePreCandidate, raft.StateCandidate:
+		for _, m := range c.resend.ballots {
+			c.out.add(m, cluster.Control)
+		}
+	default:
+		c.resend = resender{}
+	}
+	c.askAgain()
+}
+
+// repeatAppends serves a responsive follower that has acknowledged nothing since the last tick: it
+// resends the entries up to that tick, or the snapshot announcement.
+func (c *Core) repeatAppends(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+	if id == c.cfg.ID {
+		return
+	}
+	f, status := c.resend.follower(id), c.raft.BasicStatus()
+	upTo := f.tick(pr.Match, c.lastIndex(), c.router.Silent(id) <= relay.UnheardTicks)
+	if pr.State == tracker.StateSnapshot {
+		// A follower that has it acknowledges again; one still fetching ignores this.
+		if m := c.offer.announcements[id].m; m.GetTerm() == status.GetTerm() {
+			c.out.add(m, cluster.Control)
+		}
+		return
+	}
+	if upTo == 0 {
+		return
+	}
+	if c.separate(slowFor); c.router.Congested(id) {
+		return
+	}
+	limit := f.nextLimit()
+	term, err := c.cfg.Store.Term(pr.Match)
+	if err != nil {
+		return // it needs a snapshot
+	}
+	entries, err := c.cfg.Store.Entries(pr.Match+1, upTo+1, limit)
+	if err != nil || len(entries) == 0 || len(entries) == 1 && len(entries[0].GetData()) > int(limit) {
+		return
+	}
+	c.out.add(&pb.Message{
+		Type: pb.MsgApp.Enum(), From: new(c.cfg.ID), To: new(id), Term: new(status.GetTerm()),
+		Index: new(pr.Match), LogTerm: new(term), Entries: entries, Commit: new(status.GetCommit()),
+	}, cluster.Log)
+}

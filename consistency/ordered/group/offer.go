@@ -1,0 +1,110 @@
+package group
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune/replica"
+)
+
+// snapshotTimeout is how long a snapshot may be announced and not fetched.
+const snapshotTimeout = 5 * time.Second
+
+// offer is the snapshot of the index that followers may fetch. One is open at a time. Streams call
+// writeTo; the rest is for the Core's goroutine.
+type offer struct {
+	announcements map[uint64]announcement // by follower
+
+	mu     sync.Mutex // guards the rest
+	number uint64
+	index  uint64                 // of the log
+	snap   *replica.IndexSnapshot // nil: there is none
+	made   time.Duration
+	taken  bool // by a stream, which closes it
+}
+
+// announcement is a message that names a snapshot, and when it was sent first.
+type announcement struct {
+	m  *pb.Message
+	at time.Duration
+}
+
+// open offers a snapshot, and returns its number.
+func (o *offer) open(snap *replica.IndexSnapshot, index uint64, now time.Duration) uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.number++
+	o.index, o.snap, o.made, o.taken = index, snap, now, false
+	return o.number
+}
+
+func (o *offer) announced(m *pb.Message, now time.Duration) {
+	if o.announcements == nil {
+		o.announcements = make(map[uint64]announcement)
+	}
+	o.announcements[m.GetTo()] = announcement{m, now}
+}
+
+// pinned returns the index after which the log is kept for a follower that is about to install the
+// snapshot, and whether there is one.
+func (o *offer) pinned() (index uint64, open bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.snap == nil {
+		return math.MaxUint64, false
+	}
+	return o.index, true
+}
+
+// writeTo sends the snapshot with a number, and closes it.
+func (o *offer) writeTo(number uint64, w io.Writer) error {
+	o.mu.Lock()
+	snap, mine := o.snap, o.snap != nil && o.number == number && !o.taken
+	o.taken = o.taken || mine
+	o.mu.Unlock()
+	if !mine {
+		return errors.New("that snapshot no longer exists")
+	}
+	defer o.closeIf(func() bool { return true })
+	_, err := snap.WriteTo(w)
+	return err
+}
+
+func (o *offer) closeIf(condition func() bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.snap != nil && condition() {
+		o.snap.Close()
+		o.snap = nil
+	}
+}
+
+// failed closes the snapshot that a follower could not fetch, unless another one is fetching it.
+func (o *offer) failed(follower uint64) {
+	data := o.announcements[follower].m.GetSnapshot().GetData()
+	o.closeIf(func() bool { return !o.taken && len(data) >= 8 && binary.LittleEndian.Uint64(data) == o.number })
+}
+
+// expire closes a snapshot that no follower fetches.
+func (o *offer) expire(now time.Duration) {
+	o.closeIf(func() bool { return !o.taken && now-o.made > snapshotTimeout })
+}
+
+// unanswered drops the announcements that have timed out, and returns their followers.
+func (o *offer) unanswered(now time.Duration) (followers []uint64) {
+	for _, id := range slices.Sorted(maps.Keys(o.announcements)) {
+		if now-o.announcements[id].at > snapshotTimeout {
+			delete(o.announcements, id)
+			followers = append(followers, id)
+		}
+	}
+	return followers
+}

@@ -1,0 +1,130 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+)
+
+const (
+	// A frame of Raft's messages, or of answers, takes no more once it has so many bytes.
+	raftBytes   = machine.MaxEntryBytes
+	answerBytes = 1 << 20
+	// ackSuppression is how long a follower suppresses duplicate acknowledgements. It is below the
+	// heartbeat interval, after which a leader that missed the acknowledgement retries.
+	ackSuppression = TickEvery / 5
+	// commitDelay is how long a commit announcement may be deferred, if the follower waits for no
+	// response and is sent nothing else.
+	commitDelay = time.Millisecond
+	// maxPiggybackBytes limits the answers that use the connection of an append to the same follower.
+	maxPiggybackBytes = 4 << 10
+)
+
+// outbox collects the frames of a turn, and leaves out the messages that would only cost a wakeup.
+type outbox struct {
+	frames  []outFrame // in order of creation, so that simulations are deterministic
+	commits []commit   // one per follower
+	acked   sentIndex  // the last acknowledgement
+}
+
+// outFrame collects the messages for one connection to a peer.
+type outFrame struct {
+	to    uint64
+	class cluster.Class
+	kind  byte
+	body  []byte
+}
+
+func (f *outFrame) full() bool {
+	return len(f.body) > answerBytes || f.kind == frameRaft && len(f.body) > raftBytes
+}
+
+// sentIndex is the position in the log that a message named, and when it was sent.
+type sentIndex struct {
+	to, term, index uint64
+	at              time.Duration
+}
+
+// commit is a deferred empty append, with the time at which the first one to that follower was
+// deferred.
+type commit struct {
+	m  *pb.Message
+	at time.Duration
+}
+
+// frame returns a frame that has room, which is valid until the next call.
+func (o *outbox) frame(to uint64, class cluster.Class, kind byte) *outFrame {
+	for i := len(o.frames) - 1; i >= 0; i-- {
+		if f := &o.frames[i]; f.to == to && f.class == class && f.kind == kind && !f.full() {
+			return f
+		}
+	}
+	o.frames = append(o.frames, outFrame{to: to, class: class, kind: kind})
+	return &o.frames[len(o.frames)-1]
+}
+
+func (o *outbox) add(m *pb.Message, class cluster.Class) {
+	f := o.frame(m.GetTo(), class, frameRaft)
+	f.body = appendMessage(f.body, m)
+}
+
+// duplicateAck reports whether m duplicates a recent acknowledgement. The leader announces each
+// commit in an empty append. Acknowledging those, as Raft does, would double the messages of an
+// up-to-date follower, and the wakeups of the leader.
+func (o *outbox) duplicateAck(m *pb.Message, now time.Duration) bool {
+	a := sentIndex{m.GetTo(), m.GetTerm(), m.GetIndex(), now}
+	if m.GetReject() {
+		a = sentIndex{} // the leader will probe from another index, and needs that response
+	} else if w := o.acked; a.to == w.to && a.term == w.term && a.index <= w.index && a.at < w.at+ackSuppression {
+		return true
+	}
+	o.acked = a
+	return false
+}
+
+// deferCommit defers an empty append. Usually it carries only the commit index, which the next append
+// has too. Under load this saves one message per entry for each follower without requests. Raft
+// tolerates lost appends, so any of them may be dropped.
+func (o *outbox) deferCommit(m *pb.Message, now time.Duration) bool {
+	i := slices.IndexFunc(o.commits, func(w commit) bool { return w.m.GetTo() == m.GetTo() })
+	empty := len(m.GetEntries()) == 0
+	switch {
+	case empty && i < 0:
+		o.commits = append(o.commits, commit{m, now})
+	case empty:
+		o.commits[i].m = m
+	case i >= 0:
+		o.commits = slices.Delete(o.commits, i, i+1)
+	}
+	return empty
+}
+
+// flush passes send all frames, with the commit announcements that are due or can join one. Answers use
+// the connection of an append, unless they would queue behind the backlog of a follower that does not
+// keep up.
+func (o *outbox) flush(now time.Duration, keepsUp func(follower uint64) bool, send func(*outFrame)) {
+	o.commits = slices.DeleteFunc(o.commits, func(w commit) bool {
+		due := now >= w.at+commitDelay || slices.ContainsFunc(o.frames, func(f outFrame) bool { return f.to == w.m.GetTo() })
+		if due {
+			o.add(w.m, cluster.Log)
+		}
+		return due
+	})
+	for i := range o.frames {
+		f := &o.frames[i]
+		if f.kind == frameAnswer && len(f.body) <= maxPiggybackBytes && o.hasSmallAppend(f.to) && keepsUp(f.to) {
+			f.class = cluster.Log
+		}
+		send(f)
+	}
+	clear(o.frames)
+	o.frames = o.frames[:0]
+}
+
+func (o *outbox) hasSmallAppend(to uint64) bool {
+	return slices.ContainsFunc(o.frames, func(f outFrame) bool { return f.to == to && f.class == cluster.Log && !f.full() })
+}

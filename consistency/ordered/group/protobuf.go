@@ -1,0 +1,144 @@
+package group
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+// Raft's messages are protocol buffers (raftpb/raft.proto). The library allocates each field that it
+// decodes, and copies the entries. So the fields of appends, heartbeats and read indexes are decoded
+// here, and messages with other fields by the library.
+
+// Tags: the number of a field, and its wire type.
+const (
+	tagType    = 1<<3 | byte(protowire.VarintType) // of messages and of entries
+	tagTo      = 2<<3 | byte(protowire.VarintType)
+	tagFrom    = 3<<3 | byte(protowire.VarintType)
+	tagTerm    = 4<<3 | byte(protowire.VarintType)
+	tagLogTerm = 5<<3 | byte(protowire.VarintType)
+	tagIndex   = 6<<3 | byte(protowire.VarintType)
+	tagEntry   = 7<<3 | byte(protowire.BytesType)
+	tagCommit  = 8<<3 | byte(protowire.VarintType)
+	tagContext = 12<<3 | byte(protowire.BytesType)
+
+	tagEntryTerm  = 2<<3 | byte(protowire.VarintType)
+	tagEntryIndex = 3<<3 | byte(protowire.VarintType)
+	tagEntryData  = 4<<3 | byte(protowire.BytesType)
+)
+
+// maxPinned is how many other bytes a frame may have for an entry to stay in it, and not be copied:
+// the log counts only the entry against its budget.
+const maxPinned = 128
+
+// appendMessage appends the length of m, and m.
+func appendMessage(buf []byte, m *pb.Message) []byte {
+	size := proto.Size(m)
+	buf = binary.AppendUvarint(slices.Grow(buf, size+binary.MaxVarintLen32), uint64(size))
+	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
+	if err != nil {
+		panic(err) // it is Raft's own
+	}
+	return buf
+}
+
+// field splits off the first field of b, which is not empty. The tag is 0 if it is malformed.
+func field(b []byte) (tag byte, number uint64, data, rest []byte) {
+	tag = b[0]
+	var n int
+	if protowire.Type(tag&7) == protowire.BytesType {
+		data, n = protowire.ConsumeBytes(b[1:])
+	} else {
+		number, n = protowire.ConsumeVarint(b[1:])
+	}
+	if n < 0 {
+		return 0, 0, nil, nil
+	}
+	return tag, number, slices.Clip(data), b[1+n:]
+}
+
+// message is a message of Raft with memory for its usual fields.
+type message struct {
+	pb.Message
+	kind                                   pb.MessageType
+	to, from, term, logTerm, index, commit uint64
+	first                                  [1]*pb.Entry
+}
+
+// entry is the same for an entry.
+type entry struct {
+	pb.Entry
+	kind        pb.EntryType
+	term, index uint64
+}
+
+// address sets the fields that all messages have.
+func (m *message) address(kind pb.MessageType, from, to uint64) {
+	m.kind, m.from, m.to = kind, from, to
+	m.Type, m.From, m.To = &m.kind, &m.from, &m.to
+}
+
+// decode decodes b, a part of a frame of so many bytes. m may then point into it, and to spare, which
+// becomes the first entry.
+func (m *message) decode(b []byte, frame int, spare *entry) error {
+	*m = message{}
+	m.Entries = m.first[:0]
+	for rest := b; len(rest) > 0; {
+		tag, number, data, next := field(rest)
+		switch rest = next; tag {
+		case tagType:
+			m.Type, m.kind = &m.kind, pb.MessageType(number)
+		case tagTo:
+			m.To, m.to = &m.to, number
+		case tagFrom:
+			m.From, m.from = &m.from, number
+		case tagTerm:
+			m.Term, m.term = &m.term, number
+		case tagLogTerm:
+			m.LogTerm, m.logTerm = &m.logTerm, number
+		case tagIndex:
+			m.Index, m.index = &m.index, number
+		case tagCommit:
+			m.Commit, m.commit = &m.commit, number
+		case tagContext:
+			m.Context = data
+		case tagEntry:
+			if len(m.Entries) > 0 {
+				spare = new(entry)
+			}
+			if err := spare.decode(data, frame); err != nil {
+				return err
+			}
+			m.Entries = append(m.Entries, &spare.Entry)
+		default:
+			return proto.Unmarshal(b, &m.Message)
+		}
+	}
+	return nil
+}
+
+func (e *entry) decode(b []byte, frame int) error {
+	*e = entry{}
+	for rest := b; len(rest) > 0; {
+		tag, number, data, next := field(rest)
+		switch rest = next; tag {
+		case tagType:
+			e.Type, e.kind = &e.kind, pb.EntryType(number)
+		case tagEntryTerm:
+			e.Term, e.term = &e.term, number
+		case tagEntryIndex:
+			e.Index, e.index = &e.index, number
+		case tagEntryData:
+			if e.Data = data; frame-len(data) > maxPinned {
+				e.Data = bytes.Clone(data)
+			}
+		default:
+			return proto.Unmarshal(b, &e.Entry)
+		}
+	}
+	return nil
+}

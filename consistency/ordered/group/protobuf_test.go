@@ -1,0 +1,54 @@
+package group
+
+import (
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func marshal(t testing.TB, m *pb.Message) []byte {
+	b, err := proto.Marshal(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// Messages are decoded as by the library, also into memory that was used before.
+func FuzzMessage(f *testing.F) {
+	n := func(v uint64) *uint64 { return &v }
+	full := marshal(f, &pb.Message{
+		Type: pb.MsgApp.Enum(), To: n(1 << 63), From: n(2), Term: n(3), LogTerm: n(4), Index: n(5), Commit: n(6), Context: []byte{},
+		Entries: []*pb.Entry{{Type: pb.EntryConfChange.Enum(), Term: n(7), Index: n(8), Data: make([]byte, 200)}, {}, {Data: []byte{}}},
+	})
+	f.Add(full)
+	f.Add(full[:40])
+	f.Add(marshal(f, &pb.Message{Index: n(1), Reject: new(true), RejectHint: n(9), Entries: []*pb.Entry{{}}}))
+	f.Add(marshal(f, &pb.Message{Type: pb.MsgSnap.Enum(), Snapshot: &pb.Snapshot{Data: []byte("x")}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var got message
+		var spare entry
+		var want pb.Message
+		if err := got.decode(full, len(full), &spare); err != nil {
+			t.Fatal(err)
+		}
+		err, wantErr := got.decode(b, len(b), &spare), proto.Unmarshal(b, &want)
+		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(&got.Message, &want) {
+			t.Errorf("%v, %v; want %v, %v", &got.Message, err, &want, wantErr)
+		}
+	})
+}
+
+func TestAnEntryDoesNotPinALongerFrame(t *testing.T) {
+	for others, want := range map[int]byte{0: 0, maxPinned: 1} {
+		b := marshal(t, &pb.Message{Entries: []*pb.Entry{{Data: []byte{1}}}})
+		var m message
+		if err := m.decode(b, len(b)+others, new(entry)); err != nil {
+			t.Fatal(err)
+		}
+		if clear(b); m.Entries[0].Data[0] != want {
+			t.Errorf("with %d other bytes the entry is %v after the frame was cleared", others, m.Entries[0].Data)
+		}
+	}
+}

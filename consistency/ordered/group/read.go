@@ -1,0 +1,135 @@
+package group
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune/cluster"
+)
+
+// moveReads begins a round if barriers are waiting.
+func (c *Core) moveReads() {
+	c.releaseReads()
+	if c.soft.Lead != raft.None && c.reads.begin() {
+		c.askIndex()
+	}
+}
+
+// retryReads asks again when an answer is overdue.
+func (c *Core) retryReads() {
+	if c.soft.Lead != raft.None && c.reads.overdue(c.now) {
+		c.reads.quickest = 0
+		c.askIndex()
+	}
+}
+
+// roundIDLen is the length of a round's id: its member and a number. Raft's own heartbeats have a
+// shorter context.
+const roundIDLen = 16
+
+func isRoundOf(member uint64, id []byte) bool {
+	return len(id) == roundIDLen && binary.LittleEndian.Uint64(id) == member
+}
+
+// askIndex requests the read index of the round in progress.
+func (c *Core) askIndex() {
+	id := make([]byte, roundIDLen)
+	binary.LittleEndian.PutUint64(id, c.cfg.ID)
+	binary.LittleEndian.PutUint64(id[8:], c.reads.ask(c.now))
+	c.counts.Rounds++
+	if c.open.traced > 0 {
+		noteAll(c.reads.asked, "read wait", "asked "+c.nameOf(c.soft.Lead)+", the leader, for the read index")
+	}
+	if !c.beginShortRound(id) {
+		c.raft.ReadIndex(id)
+	}
+}
+
+// confirmReads takes the read index of a round.
+func (c *Core) confirmReads(id []byte, index uint64) {
+	if !isRoundOf(c.cfg.ID, id) {
+		return
+	}
+	if reqs := c.reads.confirm(binary.LittleEndian.Uint64(id[8:]), index); c.open.traced > 0 {
+		noteAll(reqs, "read index", fmt.Sprintf("read index confirmed by a quorum: entry %d", index))
+	}
+	c.releaseReads()
+}
+
+// releaseReads completes the barriers that this replica has reached.
+func (c *Core) releaseReads() {
+	c.reads.release(c.st.Applied, func(r *request, confirmed bool) {
+		if confirmed {
+			r.Call.Session.Anchored = true
+			if r.trace != nil {
+				r.trace.Ended("apply", "applied up to the read index")
+			}
+		}
+		c.finish(r, c.st.Applied, nil)
+		r.spare = r.Kind == Barrier
+	})
+}
+
+// With up to three voters the leader and one follower are a quorum, so a read-index round needs two
+// messages, and not Raft. A message of the follower that was sent after the reads began names its term.
+// If that is the leader's, neither of the two had voted for a later leader, so there was none. It proves
+// nothing for other reads, which may have begun after it was sent.
+//
+//	reads on a follower   MsgReadIndex, with its term in LogTerm   MsgReadIndexResp
+//	reads on the leader   MsgHeartbeat to one follower             MsgHeartbeatResp
+//
+// The Raft of a release without short rounds responds to both: it ignores LogTerm, and returns the
+// context of a heartbeat.
+
+// confirmedBy reports whether this member leads, knows all committed entries, and is a quorum with a
+// follower that is in a term.
+func (c *Core) confirmedBy(follower, term uint64) bool {
+	return c.leads() && c.term == term && !c.outdated &&
+		len(c.conf.GetVoters()) <= 3 && !c.conf.joint() && c.conf.voter(c.cfg.ID) && c.conf.voter(follower)
+}
+
+// beginShortRound sends the first message of a round, or reports that Raft must.
+func (c *Core) beginShortRound(id []byte) bool {
+	m := c.in.spare
+	*m = message{term: c.term}
+	switch {
+	case c.soft.RaftState == raft.StateFollower && c.soft.Lead != raft.None:
+		m.address(pb.MsgReadIndex, c.cfg.ID, c.soft.Lead)
+		c.in.spareEntry.Entry = pb.Entry{Data: id}
+		m.LogTerm, m.Entries = &m.term, append(m.first[:0], &c.in.spareEntry.Entry)
+	case c.confirmedBy(c.reads.quickest, m.term):
+		m.address(pb.MsgHeartbeat, c.cfg.ID, c.reads.quickest)
+		m.Term, m.Context = &m.term, id
+	default:
+		return false
+	}
+	c.out.add(&m.Message, cluster.Control)
+	return true
+}
+
+// shortRound handles a message of a short round, or reports that it is for Raft.
+func (c *Core) shortRound(m *message) bool {
+	kind, from := m.GetType(), m.GetFrom()
+	current := m.GetTerm() == c.term && !c.outdated
+	switch {
+	case kind == pb.MsgReadIndex && c.confirmedBy(from, m.GetLogTerm()):
+		m.address(pb.MsgReadIndexResp, c.cfg.ID, from)
+		m.Term, m.LogTerm, m.Index, m.index = m.LogTerm, nil, &m.index, c.commit
+		c.out.add(&m.Message, cluster.Control)
+	case kind == pb.MsgReadIndexResp && current && len(m.Entries) == 1:
+		c.confirmReads(m.Entries[0].GetData(), m.GetIndex())
+	case kind == pb.MsgHeartbeat && current && isRoundOf(from, m.Context):
+		m.address(pb.MsgHeartbeatResp, c.cfg.ID, from)
+		c.out.add(&m.Message, cluster.Control)
+	case kind == pb.MsgHeartbeatResp && isRoundOf(c.cfg.ID, m.Context):
+		if c.confirmedBy(from, m.GetTerm()) {
+			c.confirmReads(m.Context, c.commit)
+		}
+	default:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,302 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+	"github.com/attunekv/attune/consistency/repair"
+)
+
+// Errors that end a request. Clients receive them as SERVER_ERROR.
+var (
+	// ErrUnknown means that the request was sent or proposed, and may have taken effect.
+	ErrUnknown = errors.New("outcome unknown: the controller that was to execute it is unreachable")
+	// ErrTimeout means the same, at the op deadline.
+	ErrTimeout = errors.New("timed out; the outcome is unknown")
+	// ErrClosed means that this controller stops; the request may have taken effect.
+	ErrClosed = errors.New("controller is stopping")
+
+	// A request that ends with one of these was not executed.
+
+	ErrFetching = errors.New("timed out while the value was fetched from the store or another controller; see op-timeout")
+	ErrNoQuorum = errors.New("no quorum: too few controllers can reach each other")
+	ErrBusy     = errors.New("busy: too many writes are waiting, try again")
+	ErrFull     = errors.New("a disk is full: see the log of the controller that leads")
+	ErrNoValue  = errors.New("nothing was done: the current value is unavailable; try again")
+	ErrLate     = errors.New("nothing was done: the deadline passed before its execution; see op-timeout")
+	ErrNotReady = errors.New("not ready: this controller is not a full member of its cluster yet")
+)
+
+const (
+	// expireEvery is the interval at which deadlines are checked.
+	expireEvery = 20 * time.Millisecond
+	// AnchorTimeout is how long a request of kind Anchor waits for a read index.
+	AnchorTimeout = 200 * time.Millisecond
+	// maxWaiting limits the requests that are queued or in progress in a Core.
+	maxWaiting = 100_000
+)
+
+// Kind is what a Request waits for.
+type Kind uint8
+
+// The kinds of requests. Write and Evict have these numbers on the wire; package forward uses those
+// after them.
+const (
+	Write   Kind = iota // the ops are decided, committed, and applied by the leader
+	Barrier             // linearizable: a read index is applied
+	Anchor              // sequential, first read of a connection: Barrier if that is quick, else Seen
+	Seen                // sequential: what the connection has seen is applied
+	Evict               // like Write, for the Removals
+)
+
+// Request is a Call made on this controller. The Core owns the Call until it calls Done.
+type Request struct {
+	Call     *attune.Call
+	Kind     Kind
+	Deadline time.Duration // by the Core's clock; 0 is none
+	// Removals name exactly version Prior of each Key. A member that does not lead forwards only the
+	// first one.
+	Removals []attune.Change
+}
+
+// request is a Request, or that of a peer, on its way through the Core.
+type request struct {
+	Request // Call is nil for a peer's
+
+	from uint64 // the peer that sent it
+	id   uint64 // its number between the two controllers
+
+	ops  []attune.Op
+	res  []attune.Result
+	last time.Duration // with Anchor: the deadline after this one
+
+	trace *attune.Trace // of the call, or of the peer's request; nil for nearly all
+	sent  attune.SpanID // the leader's span, once forwarded
+
+	done  bool // complete: Call, ops and res belong to the caller again
+	spare bool // done, and in no list but requests.timed
+	begun bool // without an answer its outcome is unknown
+
+	// Bytes fetched for ops that are decided on values not in this process.
+	fetched  machine.Values
+	fetching bool
+}
+
+// spareRequests are barriers that nothing refers to any more.
+var spareRequests = sync.Pool{New: func() any { return new(request) }}
+
+// requests accounts for those in progress.
+type requests struct {
+	pending    int        // not answered
+	traced     int        // of these
+	timed      []*request // those with a deadline
+	nextExpiry time.Duration
+	closed     bool // no more are admitted
+}
+
+func (o *requests) add(r *request) {
+	o.pending++
+	if r.trace != nil {
+		o.traced++
+	}
+	if r.Deadline != 0 {
+		o.timed = append(o.timed, r)
+	}
+}
+
+// Submit takes a request of a client. Its Call may be completed at once.
+func (c *Core) Submit(in Request) {
+	r := spareRequests.Get().(*request)
+	call := in.Call
+	*r = request{Request: in, ops: call.Ops, res: call.Res[:min(len(call.Res), len(call.Ops))], trace: call.Trace}
+	if r.trace != nil {
+		r.trace.Ended("queue", "taken from the queue")
+	}
+	if limit := c.now + AnchorTimeout; r.Kind == Anchor {
+		if r.last = r.Deadline; r.Deadline == 0 || r.Deadline > limit {
+			r.Deadline = limit
+		}
+	}
+	c.admit(r)
+}
+
+// admit queues a local or forwarded request.
+func (c *Core) admit(r *request) {
+	c.open.add(r)
+	switch err := c.refusal(r); {
+	case err != nil:
+		c.fail(r, err)
+	case r.writes():
+		c.writes = append(c.writes, r)
+	default:
+		c.reads.add(r)
+	}
+}
+
+func (r *request) writes() bool { return r.Kind == Write || r.Kind == Evict }
+
+// refusal returns why r is not admitted, or nil.
+func (c *Core) refusal(r *request) error {
+	switch {
+	case c.open.closed:
+		return ErrClosed
+	case !c.st.Formed:
+		return ErrNotReady
+	case c.open.pending > maxWaiting:
+		return ErrBusy
+	case !r.writes() && !c.serving():
+		return ErrNotReady
+	case r.Kind != Write:
+		return nil
+	}
+	// The disk is that of the leader, or of the controller that received r. Entries that a peer decided
+	// cannot be rejected: this controller must write them or exit.
+	if c.cfg.DiskFull != nil {
+		if err := c.cfg.DiskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
+			return fmt.Errorf("%w: %w", ErrFull, err)
+		}
+	}
+	for i := range r.ops {
+		// The member that would ignore it may be the leader, which could not give the reason.
+		if r.ops[i].FlushesPrefix() && r.Call != nil {
+			return c.decider.MayFlushPrefix()
+		}
+	}
+	return nil
+}
+
+func needsSpace(op attune.Op) bool { return op.Verb != attune.Delete && op.Verb != attune.Flush }
+
+// fail answers a request with an error.
+func (c *Core) fail(r *request, err error) {
+	if r.done {
+		return
+	}
+	for i := range r.res {
+		r.res[i] = attune.Result{Status: attune.Failed, Err: err}
+	}
+	c.finish(r, 0, err)
+}
+
+// finish answers a request whose results are filled in. index is the newest log index it depends
+// on.
+func (c *Core) finish(r *request, index uint64, err error) {
+	if r.done {
+		return
+	}
+	r.done = true
+	c.open.pending--
+	c.counts.Completed++
+	if r.trace != nil {
+		c.open.traced--
+		r.endTrace(err)
+	}
+	if r.Call == nil {
+		c.answer(r, index, outcomeOf(err))
+		return
+	}
+	call := r.Call
+	r.Call, r.ops, r.res = nil, nil, nil
+	call.Err = err
+	call.Session.Seen = max(call.Session.Seen, index)
+	call.Done()
+}
+
+// Close fails all requests, and those that are submitted later. No turn follows.
+func (c *Core) Close() {
+	c.open.closed = true
+	c.failAll(ErrClosed)
+}
+
+// failAll fails all requests with err.
+func (c *Core) failAll(err error) {
+	c.failProposals(err)
+	c.sender.DeleteFunc(func(r *request) bool {
+		c.fail(r, err)
+		return true
+	})
+	for _, r := range slices.Concat(c.writes, c.open.timed, c.reads.takeAll()) {
+		c.fail(r, err)
+	}
+	c.writes = nil
+}
+
+// expire fails the requests whose time is up.
+func (c *Core) expire() {
+	o := &c.open
+	if c.now < o.nextExpiry {
+		return
+	}
+	o.nextExpiry = c.now + expireEvery
+	kept, failed := o.timed[:0], false
+	for _, r := range o.timed {
+		switch {
+		case r.spare:
+			spareRequests.Put(r)
+		case r.done:
+		case r.Deadline > c.now:
+			kept = append(kept, r)
+		case r.Kind == Anchor:
+			// Sequential serves local data even without a quorum, once the connection's own writes
+			// are applied.
+			c.counts.Unanchored++
+			r.Call.Session.Anchored = true // it is not tried again
+			if r.Kind, r.Deadline = Seen, r.last; r.Deadline != 0 {
+				kept = append(kept, r)
+			}
+			c.reads.add(r)
+		case r.begun && r.Call == nil: // its answer comes when it is applied
+		case r.begun:
+			c.fail(r, ErrTimeout)
+			failed = true
+		default:
+			c.tooLate(r)
+			failed = true
+		}
+	}
+	clear(o.timed[len(kept):])
+	o.timed = kept
+	if failed {
+		// Drop them: a quorum may be missing for days, and a lost answer never arrives.
+		c.writes = unanswered(c.writes)
+		c.sender.DeleteFunc(func(r *request) bool { return r.done })
+		c.reads.forget()
+	}
+	c.releaseReads()
+}
+
+// tooLate fails a request that timed out before it was executed. After a partition, requests whose
+// clients have given up must not be executed.
+func (c *Core) tooLate(r *request) bool {
+	if r.Deadline == 0 || r.Deadline > c.now {
+		return false
+	}
+	c.fail(r, c.why(r))
+	return true
+}
+
+// unanswered returns the requests that are not complete, in the same memory.
+func unanswered(reqs []*request) []*request {
+	return slices.DeleteFunc(reqs, func(r *request) bool { return r.done })
+}
+
+// why returns the reason that r was not executed in time.
+func (c *Core) why(r *request) error {
+	decides := c.leads() && r.writes()
+	switch {
+	case r.fetching:
+		return ErrFetching
+	case !c.serving():
+		return ErrNotReady
+	case decides && c.cfg.Queue.Behind():
+		return repair.ErrBehind
+	case decides && len(c.inflight) < maxInflight:
+		return ErrLate // this process was paused
+	}
+	return ErrNoQuorum
+}

@@ -1,0 +1,88 @@
+package group
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+const (
+	// repeatBytes limits the bytes of log that are resent: more may still be in flight.
+	repeatBytes = 64 << 10
+	// cheapBytes is how much of that is resent on every tick. For more the interval doubles.
+	cheapBytes = 4 << 10
+	// slowFor is how long a connection counts as slow after a message was overdue.
+	slowFor = time.Second
+)
+
+// resender knows which messages have no response. Any may be lost, with or without its connection. Raft
+// sends an entry again after the next heartbeats, which takes four messages, and a vote after an election
+// timeout, which takes seconds. So they are sent again on every tick. Large appends are not, and none over
+// a congested connection: there they are only late, and copies would keep it congested.
+type resender struct {
+	ballots   []*pb.Message // requests for votes in the current campaign
+	followers []follower
+}
+
+// follower is what a leader has sent to a member.
+type follower struct {
+	id uint64
+	// At the last tick: its match index, and the leader's last index.
+	match, sent uint64
+	stalled     int       // ticks for which it has acknowledged none of the entries sent
+	appended    sentIndex // the last append with entries that Raft has sent to it
+}
+
+func (r *resender) follower(id uint64) *follower {
+	for i := range r.followers {
+		if r.followers[i].id == id {
+			return &r.followers[i]
+		}
+	}
+	r.followers = append(r.followers, follower{id: id})
+	return &r.followers[len(r.followers)-1]
+}
+
+// remove drops a former member.
+func (r *resender) remove(id uint64) {
+	r.followers = slices.DeleteFunc(r.followers, func(f follower) bool { return f.id == id })
+}
+
+// keepVoteRequest keeps a vote request for resending during its campaign.
+func (r *resender) keepVoteRequest(m *pb.Message) {
+	r.ballots = append(slices.DeleteFunc(r.ballots, func(old *pb.Message) bool {
+		return old.GetTerm() != m.GetTerm() || old.GetType() != m.GetType() || old.GetTo() == m.GetTo()
+	}), m)
+}
+
+// duplicate reports whether m repeats an append that probably still waits for the connection. While Raft
+// probes a follower, it sends up to a megabyte again after each heartbeat.
+func (r *resender) duplicate(m *pb.Message, now time.Duration, congested func(to uint64) bool) bool {
+	last := &r.follower(m.GetTo()).appended
+	if last.term == m.GetTerm() && last.index == m.GetIndex() && now < last.at+slowFor && congested(m.GetTo()) {
+		return true
+	}
+	*last = sentIndex{m.GetTo(), m.GetTerm(), m.GetIndex(), now}
+	return false
+}
+
+// tick notes the follower's match index and the leader's last one. It returns the index up to which
+// entries are overdue, or 0.
+func (f *follower) tick(match, last uint64, responds bool) uint64 {
+	overdue, sent := match == f.match && f.sent > match && responds, f.sent
+	if f.match, f.sent = match, last; !overdue {
+		f.stalled = 0
+		return 0
+	}
+	return sent
+}
+
+// nextLimit returns how many bytes of overdue entries are resent now.
+func (f *follower) nextLimit() uint64 {
+	if f.stalled++; f.stalled > 1 && bits.OnesCount(uint(f.stalled)) == 1 {
+		return repeatBytes
+	}
+	return cheapBytes
+}

@@ -1,0 +1,124 @@
+package group
+
+import (
+	"slices"
+	"time"
+)
+
+// readRetry is the delay before an unanswered read index request is resent.
+const readRetry = TickEvery / 2
+
+// rounds are the waiting barriers. At most one read-index round is in progress. Later barriers wait
+// for the next one, as a round can only confirm reads that began before it.
+type rounds struct {
+	next      []*request // for the next round
+	asked     []*request // of the round in progress
+	confirmed []awaited  // rounds that wait for this replica; oldest first
+	seen      []*request // need no round, only their own writes applied
+	spare     []*request // becomes asked
+
+	// Each request for a read index has a number that was never used before: with an old one, an old
+	// answer would do. counter is the newest, and begins where no process of this member did; first is
+	// the oldest of the round in progress, 0 without one.
+	counter, first uint64
+	issued         time.Duration // when counter was sent
+
+	// quickest is the voter that responded first to the last heartbeats of this leader; 0 until one has.
+	quickest uint64
+}
+
+// awaited are requests that may go on when index is applied.
+type awaited struct {
+	index uint64
+	reqs  []*request
+}
+
+func (r *rounds) add(q *request) {
+	if q.Kind == Seen {
+		r.seen = append(r.seen, q)
+		return
+	}
+	r.next = append(r.next, q)
+}
+
+func (r *rounds) running() bool { return r.first != 0 }
+
+// begin begins a round if barriers are waiting for one.
+func (r *rounds) begin() bool {
+	if r.running() || len(r.next) == 0 {
+		return false
+	}
+	r.asked, r.next, r.spare = r.next, r.spare, nil
+	r.first = r.counter + 1
+	return true
+}
+
+// ask returns the number of another request for the read index of the round in progress.
+func (r *rounds) ask(now time.Duration) uint64 {
+	r.counter++
+	r.issued = now
+	return r.counter
+}
+
+// overdue reports whether the round should be asked for again: any message may be lost.
+func (r *rounds) overdue(now time.Duration) bool { return r.running() && now-r.issued >= readRetry }
+
+// confirm takes the answer to a request, and returns the barriers of its round. Any number of the round
+// in progress answers it: none was used before it began.
+func (r *rounds) confirm(number, index uint64) []*request {
+	if !r.running() || number < r.first || number > r.counter {
+		return nil // of a round that was given up, or is over
+	}
+	reqs := r.asked
+	r.confirmed = append(r.confirmed, awaited{index, reqs})
+	r.first, r.asked = 0, nil
+	return reqs
+}
+
+// release passes fn the barriers that may go on when an index is applied, and drops them.
+func (r *rounds) release(applied uint64, fn func(q *request, confirmed bool)) {
+	n := 0
+	for ; n < len(r.confirmed) && r.confirmed[n].index <= applied; n++ {
+		reqs := r.confirmed[n].reqs
+		for _, q := range reqs {
+			if !q.done {
+				fn(q, true)
+			}
+		}
+		clear(reqs)
+		r.spare = reqs[:0]
+	}
+	r.confirmed = slices.Delete(r.confirmed, 0, n)
+	r.seen = slices.DeleteFunc(r.seen, func(q *request) bool {
+		if !q.done && q.Call.Session.Seen <= applied {
+			fn(q, false)
+		}
+		return q.done
+	})
+}
+
+// restart abandons the round in progress, and moves its requests to the next.
+func (r *rounds) restart() {
+	if r.running() {
+		r.first, r.next, r.asked = 0, append(unanswered(r.asked), r.next...), nil
+	}
+}
+
+// forget drops requests that completed before their round, or before its index was applied.
+func (r *rounds) forget() {
+	r.next = unanswered(r.next)
+	for i := range r.confirmed {
+		r.confirmed[i].reqs = unanswered(r.confirmed[i].reqs)
+	}
+	r.confirmed = slices.DeleteFunc(r.confirmed, func(a awaited) bool { return len(a.reqs) == 0 })
+}
+
+// takeAll removes and returns all barriers.
+func (r *rounds) takeAll() []*request {
+	all := slices.Concat(r.next, r.asked, r.seen)
+	for _, a := range r.confirmed {
+		all = append(all, a.reqs...)
+	}
+	*r = rounds{counter: r.counter}
+	return all
+}

@@ -1,0 +1,177 @@
+package group
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/replica"
+)
+
+// A member whose next entries were compacted gets a state transfer. Raft's snapshot is only a few bytes:
+// the number of an IndexSnapshot, and the machine.State. The index is fetched separately, then the values.
+
+// saveRetry is the delay after a failed state write.
+const saveRetry = 10 * time.Second
+
+// transfer tracks the states that this member receives, and those that it writes to disk.
+type transfer struct {
+	fetching  bool              // the index of a snapshot
+	prepared  *replica.Prepared // fetched, on its way through Raft
+	announced uint64            // the log index of either
+	installed uint64            // that of the newest that was installed
+	complete  bool              // it has all values that its peers have
+
+	saving   bool // a state is being written to disk
+	saveWhen time.Duration
+	wanted   bool // one is due though the log is short
+}
+
+// IndexFetch names the index of a snapshot: the WriteIndex of member From sends it for Request.
+type IndexFetch struct {
+	From    uint64
+	Request []byte
+	m       *pb.Message
+}
+
+// Save is a state to write to disk, with the values. Its receiver closes Index.
+type Save struct {
+	Meta  *pb.SnapshotMetadata
+	State []byte // for [machine.Machine.Restore]
+	Index *replica.IndexSnapshot
+}
+
+// snapshot is what Raft sends to a follower. While one is offered, a second follower waits.
+func (c *Core) snapshot() (*pb.Snapshot, error) {
+	if _, open := c.offer.pinned(); open || c.snaps.saving {
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	index, err := c.cfg.Machine.Replica.IndexSnapshot()
+	if err != nil {
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	number := c.offer.open(index, c.st.Applied, c.now)
+	return &pb.Snapshot{Data: c.st.Encode(binary.LittleEndian.AppendUint64(nil, number)), Metadata: c.position()}, nil
+}
+
+func (c *Core) position() *pb.SnapshotMetadata {
+	return &pb.SnapshotMetadata{ConfState: proto.Clone(c.conf.ConfState).(*pb.ConfState), Index: new(c.st.Applied), Term: new(c.st.Term)}
+}
+
+// WriteIndex responds to a peer's [IndexFetch].
+func (c *Core) WriteIndex(request []byte, w io.Writer) error {
+	if len(request) != 8 {
+		return errors.New("malformed request for a snapshot")
+	}
+	return c.offer.writeTo(binary.LittleEndian.Uint64(request), w)
+}
+
+// snapshotAnnounced fetches a snapshot's index before passing the message to Raft, which assumes
+// that the data is here.
+func (c *Core) snapshotAnnounced(m *pb.Message) {
+	switch index, data := m.GetSnapshot().GetMetadata().GetIndex(), m.GetSnapshot().GetData(); {
+	case c.snaps.fetching || c.snaps.prepared != nil: // it will be announced again
+	case index > c.st.Applied && len(data) >= 8:
+		c.cfg.Log.Info("fetching a snapshot", zap.String("from", c.nameOf(m.GetFrom())), zap.Uint64("index", index), zap.Uint64("applied", c.st.Applied))
+		c.snaps.fetching, c.snaps.announced = true, index
+		c.work.Index = &IndexFetch{m.GetFrom(), data[:8], m}
+	default:
+		_ = c.raft.Step(m) // stale: Raft responds with our index
+	}
+}
+
+// IndexFetched takes the result of f.
+func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
+	if c.snaps.fetching = false; err != nil {
+		c.cfg.Log.Warn("a snapshot could not be fetched; it will be tried again", zap.String("from", c.nameOf(f.From)), zap.Error(err))
+		c.router.Send(f.From, cluster.Control, frameSnapFailed, nil)
+		return
+	}
+	c.snaps.prepared = index
+	_ = c.raft.Step(f.m)
+}
+
+// install replaces all state by that of a snapshot. The values follow: until they are here, this
+// member may vote, but does not serve.
+func (c *Core) install(snap *pb.Snapshot) {
+	meta, rep := snap.GetMetadata(), c.cfg.Machine.Replica
+	if c.snaps.prepared == nil || c.snaps.announced != meta.GetIndex() {
+		panic("group: a snapshot that was not fetched")
+	}
+	if err := c.cfg.Machine.Restore(meta.GetIndex(), meta.GetTerm(), snap.GetData()[8:]); err != nil {
+		panic(fmt.Sprintf("snapshot at %d: %v", meta.GetIndex(), err))
+	}
+	mustLog(c.cfg.Store.Install(c.st.Applied, c.st.Term, meta.GetConfState()))
+	rep.Swap(c.snaps.prepared)
+	c.conf = config{meta.GetConfState()}
+	c.pace = logClock{}
+	c.pace.observe(c.st.Time, c.mono())
+	c.failProposals(ErrUnknown) // the snapshot may include them
+	// Written at once, though the values are not here yet: until a state follows the
+	// snapshot on disk, a restart would make this a new member. It is written again
+	// when they are.
+	c.snaps.prepared, c.snaps.installed, c.snaps.complete, c.snaps.wanted = nil, c.st.Applied, false, true
+	c.cfg.Log.Info("installed a snapshot", zap.Uint64("index", c.st.Applied), zap.Int("items", rep.Len()))
+	c.work.Values = c.st.Applied
+	c.publish()
+}
+
+// ValuesReceived reports that the values of the snapshot with that index have arrived. Those of a
+// superseded snapshot do not complete the replica.
+func (c *Core) ValuesReceived(index uint64) {
+	if index != c.snaps.installed {
+		return
+	}
+	c.snaps.complete, c.snaps.wanted = true, true
+	c.serves.Store(c.serving())
+	c.cfg.Log.Info("all values received", zap.Uint64("applied", c.st.Applied), zap.Int("items", c.cfg.Machine.Replica.Len()))
+}
+
+// compact trims the log, writes the state to disk when the log there is long, and times out
+// announced snapshots.
+func (c *Core) compact() {
+	store := c.cfg.Store
+	pinned, offered := c.offer.pinned()
+	store.Compact(min(store.IndexFor(c.cfg.LogBudget), c.st.Applied, pinned))
+	if offered {
+		c.offer.expire(c.now)
+		return
+	}
+	if c.isLeader() {
+		for _, id := range c.offer.unanswered(c.now) {
+			c.raft.ReportSnapshot(id, raft.SnapshotFailure) // else Raft would wait for ever
+		}
+	}
+	// A state counts as complete after a restart. A newcomer to one of several shards must not have one
+	// without its values, as their source leaves when it serves.
+	filling := c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
+	due := (c.snaps.wanted || store.Outgrown()) && !filling
+	if !c.cfg.Durable || !due || c.snaps.saving || c.now < c.snaps.saveWhen {
+		return
+	}
+	if index, err := c.cfg.Machine.Replica.IndexSnapshot(); err == nil { // else another one is open
+		c.snaps.saving, c.snaps.wanted = true, false
+		c.work.Save = &Save{c.position(), c.st.Encode(nil), index}
+	}
+}
+
+// Saved takes the result of a [Save].
+func (c *Core) Saved(err error) {
+	c.snaps.saving = false
+	if errors.Is(err, disk.ErrUnknown) {
+		panic(fmt.Sprintf("the state cannot be synced to disk; this controller must not go on: %v", err))
+	}
+	if err != nil {
+		c.snaps.wanted, c.snaps.saveWhen = true, c.now+saveRetry
+		c.cfg.Log.Error("state could not be written to disk; the log grows until it can", zap.Error(err))
+	}
+}

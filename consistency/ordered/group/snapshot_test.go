@@ -1,0 +1,133 @@
+package group_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"weak"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/replica"
+)
+
+// A fetched index that the log has made redundant is as large as the replica's own: it must not be
+// kept until the next snapshot, which may never come.
+func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, n := s.roles(t)
+	var fetch *group.IndexFetch
+	n.observe = func(rd *group.Ready) { fetch, rd.Index = cmp.Or(fetch, rd.Index), nil }
+	meta := &pb.SnapshotMetadata{ConfState: n.conf(), Index: new(n.m.State.Applied + 1), Term: new(n.m.State.Term)}
+	n.receive(&pb.Message{
+		Type: pb.MsgSnap.Enum(), From: new(leader.id), To: new(n.id), Term: meta.Term,
+		Snapshot: &pb.Snapshot{Metadata: meta, Data: n.m.State.Encode(make([]byte, 8))},
+	})
+	s.ask(leader, simInput{verb: attune.Set, key: "k", value: "v"})
+	index := new(replica.Prepared)
+	kept := weak.Make(index)
+	n.core.IndexFetched(fetch, index, nil)
+	n.turn()
+	if runtime.GC(); kept.Value() != nil {
+		t.Error("the index is kept")
+	}
+	s.want(n, "k", "v")
+}
+
+// A new member that has the index but not the values neither serves nor votes. The values of a snapshot
+// that this one has replaced do not complete it.
+func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	_, n := s.roles(t)
+	n.crash(true)
+	var installed uint64
+	n.starved, n.observe = true, func(rd *group.Ready) { installed = max(installed, rd.Values) }
+	n.boot(false)
+	s.run(s.now + 5*time.Second)
+	n.core.ValuesReceived(installed - 1)
+	if s.run(s.now + 5*time.Second); installed == 0 || n.votes() || n.core.Serving() {
+		t.Fatalf("installed %d: %s", installed, s.describe())
+	}
+	call := n.submit(group.Barrier, opTimeout)
+	if n.turn(); !errors.Is(call.Err, group.ErrNotReady) {
+		t.Errorf("a read returned %v", call.Err)
+	}
+	n.starved = false
+	if s.run(s.now + 5*time.Second); !s.whole() {
+		t.Error("not promoted to voter: " + s.describe())
+	}
+}
+
+// A snapshot may include earlier local proposals: they must not be executed again.
+func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	old, other := s.roles(t)
+	s.ask(old, simInput{verb: attune.Set, key: "k", value: "0"})
+	call := old.submit(group.Write, 0, old.op(attune.Incr, "k", ""))
+	old.turn()
+	s.isolate(old) // its appends are in transit
+	s.run(s.now + 5*time.Second)
+	s.outgrow(other)
+	clear(s.cut)
+	if s.run(s.now + 5*time.Second); !errors.Is(call.Err, group.ErrUnknown) {
+		t.Errorf("answered with %v", call.Err)
+	}
+	s.want(old, "k", "1")
+}
+
+// While a follower fetches a snapshot, the log after it is retained, or the follower would need one
+// snapshot after another.
+func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, n := s.roles(t)
+	n.crash(true)
+	announced := s.capture(has(pb.MsgSnap))
+	n.boot(false)
+	if s.run(s.now + time.Second); len(*announced) == 0 {
+		t.Fatal("no snapshot was announced")
+	}
+	n.crash(true)
+	at := leader.m.State.Applied
+	if s.outgrow(leader); leader.store.Bytes() < 2*simLogBudget {
+		t.Fatalf("%d bytes of log are too few for this test", leader.store.Bytes())
+	}
+	if first, _ := leader.store.FirstIndex(); first > at+1 {
+		t.Errorf("the snapshot is at %d, and the log begins at %d", at, first)
+	}
+	// A snapshot that no follower fetches times out.
+	s.run(s.now + group.SnapshotTimeout)
+	if s.outgrow(leader); leader.store.Bytes() > 2*simLogBudget {
+		t.Errorf("%d bytes of log are kept", leader.store.Bytes())
+	}
+	index, err := leader.rep.IndexSnapshot() // one can be open at a time
+	s.must(err)
+	index.Close()
+}
+
+// A failed write of the state is retried. But if the contents of the disk are unknown, the core
+// must stop, even if no save is due.
+func TestSimStateThatCannotBeSaved(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	s.roles(t)
+	n := s.nodes[slices.IndexFunc(s.nodes, func(n *simNode) bool { return n.durable })]
+	n.disk = nil
+	n.core.Saved(errors.New("no space left on device"))
+	if s.run(s.now + group.SaveRetry + time.Second); n.disk == nil {
+		t.Error("the save is not retried")
+	}
+	err := mayPanic(func() error {
+		n.core.Saved(fmt.Errorf("save: %w", disk.ErrUnknown))
+		return nil
+	})
+	if !strings.Contains(fmt.Sprint(err), "must not go on") {
+		t.Error("the core did not stop:", err)
+	}
+}

@@ -1,0 +1,102 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+)
+
+// Status describes one member of the group for operators.
+type Status struct {
+	Role     string // leader, follower, candidate, learner
+	Leader   string // by name; empty if none is known
+	Term     uint64
+	Commit   uint64 // index known to be committed
+	Applied  uint64 // index applied here
+	Last     uint64 // index of the newest entry here
+	LastTerm uint64 // and its term
+	LogBytes int64  // of entries in memory
+	Voters   int
+	Formed   bool // bootstrap is complete
+	Serving  bool // this replica is complete
+	Members  []MemberStatus
+
+	Pending    int           // requests not answered yet
+	Leaderless time.Duration // how long no leader has been known; 0 if one is
+
+	Counts
+}
+
+// Counts are counters since the start.
+type Counts struct {
+	Completed  uint64 // requests answered, of this controller's clients and of peers
+	Proposals  uint64 // log entries proposed here
+	Records    uint64 // changes in these
+	Forwards   uint64 // requests sent to a leader
+	Rounds     uint64 // read-index rounds
+	Terms      uint64 // changes of role or leader
+	Unanchored uint64 // sessions begun without a read index, at the sequential level
+	Refused    uint64 // changes that did not hold when applied: none, or there is a bug
+}
+
+// Add adds the work of another group of this controller. Role, members and indexes stay.
+func (st *Status) Add(o Status) {
+	st.LogBytes += o.LogBytes
+	st.Pending += o.Pending
+	st.Completed += o.Completed
+	st.Proposals += o.Proposals
+	st.Records += o.Records
+	st.Forwards += o.Forwards
+	st.Rounds += o.Rounds
+	st.Unanchored += o.Unanchored
+	st.Refused += o.Refused
+}
+
+// MemberStatus describes a group member.
+type MemberStatus struct {
+	Name  string
+	ID    uint64
+	Voter bool
+	// Known only on the leader.
+	Match  uint64
+	Active bool
+}
+
+// Status returns this member's status.
+func (c *Core) Status() *Status {
+	b := c.raft.BasicStatus()
+	st := &Status{
+		Leader: c.nameOf(c.soft.Lead), Term: b.GetTerm(), Commit: b.GetCommit(), Applied: c.st.Applied, Last: c.lastIndex(),
+		LogBytes: c.cfg.Store.Bytes(), Voters: len(c.conf.GetVoters()), Formed: c.st.Formed, Serving: c.serving(),
+		Pending: c.open.pending, Counts: c.counts,
+	}
+	st.Refused = c.cfg.Machine.Refused
+	st.LastTerm, _ = c.cfg.Store.Term(st.Last)
+	switch {
+	case c.isLeader():
+		st.Role = "leader"
+	case !c.conf.voter(c.cfg.ID):
+		st.Role = "learner"
+	case c.soft.RaftState == raft.StateFollower:
+		st.Role = "follower"
+	default:
+		st.Role = "candidate"
+	}
+	if c.soft.Lead == raft.None {
+		st.Leaderless = c.now - c.since
+	}
+	progress := make(map[uint64]tracker.Progress)
+	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[id] = pr })
+	for id, name := range c.st.Members {
+		m := MemberStatus{Name: name, ID: id, Voter: c.conf.voter(id)}
+		if pr, ok := progress[id]; ok {
+			m.Match, m.Active = pr.Match, pr.RecentActive || id == c.cfg.ID
+		}
+		st.Members = append(st.Members, m)
+	}
+	slices.SortFunc(st.Members, func(a, b MemberStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	return st
+}

@@ -1,0 +1,216 @@
+package group
+
+import (
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+	"github.com/attunekv/attune/replica"
+)
+
+// maxInflight limits the proposals in flight. Writes that arrive meanwhile are batched into the next
+// one.
+const maxInflight = 2
+
+// proposal is one log entry in flight.
+type proposal struct {
+	machine.Entry
+	index, term uint64     // 0 until Raft has appended it
+	waiters     []*request // answered when it is applied
+	noted       bool       // their traces record the local append
+}
+
+// Fetch names the values that the ops of a request depend on, and that are not in this process.
+type Fetch struct {
+	Wanted   []machine.Wanted
+	Deadline time.Duration // by the Core's clock; 0 is none
+	request  *request
+}
+
+// Fetched resumes the request that waited for f.
+func (c *Core) Fetched(f Fetch, got machine.Values) {
+	r := f.request
+	if r.fetching, r.fetched = false, got; !r.done {
+		c.writes = append(c.writes, r)
+	}
+}
+
+// SetMaxItem changes [machine.Rules.MaxItem].
+func (c *Core) SetMaxItem(bytes int) { c.decider.MaxItem = bytes }
+
+// FlushPending reports whether the log has a flush_all that is not due yet.
+func (c *Core) FlushPending() bool { return c.decider.FlushPending() }
+
+// moveWrites decides the waiting writes, or sends them to the leader.
+func (c *Core) moveWrites() {
+	switch {
+	case c.leads():
+		if len(c.inflight) < maxInflight && (len(c.writes) > 0 || c.formable() || c.decider.Due(c.leaderTime())) {
+			c.decide()
+		}
+	case len(c.writes) == 0:
+	case c.isLeader(): // elected, but may not decide yet
+	default:
+		c.forward()
+	}
+}
+
+// formable reports whether the leader should now log that bootstrap is complete.
+func (c *Core) formable() bool { return !c.decider.Formed() && c.conf.reaches(c.cfg.Expect) }
+
+// decide decides the queued writes, in order of arrival, and proposes their changes.
+func (c *Core) decide() {
+	d := c.decider
+	if d.Begin(c.leaderTime()); c.formable() {
+		d.Form()
+	}
+	var waiters []*request
+	taken := 0
+	for i, r := range c.writes {
+		if d.Full() || c.cfg.Queue.Behind() {
+			break
+		}
+		if i%machine.Lookahead == 0 {
+			prefetch(c.cfg.Machine.Replica, c.writes[i:min(i+machine.Lookahead, len(c.writes))])
+		}
+		taken++
+		if r.done || r.fetching || c.tooLate(r) || c.fetchFirst(r) {
+			continue
+		}
+		for i := range r.Removals {
+			d.Evict(r.Removals[i].Key, r.Removals[i].Prior)
+		}
+		for i := range r.ops {
+			d.Decide(&r.ops[i], &r.res[i], r.fetched)
+		}
+		waiters = append(waiters, r)
+		if r.trace != nil {
+			r.trace.Ended("decide", "decided by the leader")
+		}
+	}
+	n := copy(c.writes, c.writes[taken:])
+	clear(c.writes[n:])
+	c.writes = c.writes[:n]
+	if c.now >= c.nextSweep {
+		c.nextSweep = c.now + TickEvery
+		d.Sweep()
+	}
+	c.counts.Records += uint64(d.Propose(len(waiters) > 0, func(entries []machine.Entry) bool { return c.propose(entries, waiters) }))
+}
+
+// prefetch loads the memory needed to decide reqs into the CPU cache.
+func prefetch(rep *replica.Replica, reqs []*request) {
+	for step := range replica.PrefetchSteps {
+		for _, r := range reqs {
+			for i := range r.ops[:min(len(r.ops), machine.Lookahead)] { // none if it is done
+				rep.Prefetch(r.ops[i].Key.Hash, step)
+			}
+		}
+	}
+}
+
+// fetchFirst reports whether r must wait for values to be fetched, or has failed for lack of one.
+func (c *Core) fetchFirst(r *request) bool {
+	missing, err := c.decider.Missing(r.ops, r.fetched)
+	if err != nil {
+		c.fail(r, fmt.Errorf("%w: %w", ErrNoValue, err)) // none of r's ops was decided
+	} else if r.fetching = missing != nil; r.fetching {
+		c.work.Fetches = append(c.work.Fetches, Fetch{missing, r.Deadline, r})
+	}
+	return r.done || r.fetching
+}
+
+// propose gives entries to Raft, and reports whether it has appended them.
+func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
+	m := &pb.Message{Type: pb.MsgProp.Enum(), From: new(c.cfg.ID), Entries: make([]*pb.Entry, len(entries))}
+	for i := range entries {
+		m.Entries[i] = &pb.Entry{Data: entries[i].Data}
+	}
+	if c.raft.Step(m) != nil {
+		// A leader transfer is in progress, or too much is in flight: the requests wait until their
+		// deadlines.
+		c.writes = append(waiters, c.writes...)
+		return false
+	}
+	for _, e := range entries {
+		c.inflight = append(c.inflight, &proposal{Entry: e})
+	}
+	c.inflight[len(c.inflight)-1].waiters = waiters
+	for _, r := range waiters {
+		r.begun = true
+	}
+	c.counts.Proposals += uint64(len(entries))
+	return true
+}
+
+// numbered records the index and term of local proposals. While one has none, this member leads,
+// and all entries it appends are its own.
+func (c *Core) numbered(entries []*pb.Entry) {
+	if len(c.inflight) == 0 || c.inflight[len(c.inflight)-1].index != 0 {
+		return
+	}
+	for _, e := range entries {
+		if e.GetType() != pb.EntryNormal || len(e.GetData()) == 0 {
+			continue
+		}
+		rd, err := codec.Open(e.GetData())
+		if err != nil {
+			panic(err) // this process encoded it
+		}
+		for _, p := range c.inflight {
+			if p.index == 0 && p.Number == rd.Header.Batch {
+				p.index, p.term = e.GetIndex(), e.GetTerm()
+			}
+		}
+	}
+}
+
+// completeProposals completes the requests of this entry, and has those decided again whose place
+// another entry took. An entry of a later term replaces all that were proposed before, as terms are
+// ascending in the log.
+func (c *Core) completeProposals(e *pb.Entry) {
+	for len(c.inflight) > 0 && (c.inflight[0].index <= e.GetIndex() || c.inflight[0].term < e.GetTerm()) {
+		p := c.inflight[0]
+		c.inflight[0] = nil
+		c.inflight = c.inflight[1:]
+		if p.index != e.GetIndex() || p.term != e.GetTerm() {
+			for _, r := range p.waiters {
+				c.again(r) // it is not in the log, so it was not executed
+			}
+			continue
+		}
+		c.decider.Applied(p.Entry)
+		for _, r := range p.waiters {
+			if r.trace != nil {
+				r.trace.Ended("apply", "applied here")
+			}
+			c.finish(r, p.index, nil)
+		}
+	}
+}
+
+// failProposals gives up on the entries in flight.
+func (c *Core) failProposals(err error) {
+	for _, p := range c.inflight {
+		for _, r := range p.waiters {
+			c.fail(r, err)
+		}
+	}
+	c.inflight = nil
+}
+
+// again requeues a request that was certainly not executed.
+func (c *Core) again(r *request) {
+	if r.done {
+		return
+	}
+	r.begun = false
+	if r.Call == nil && !c.isLeader() {
+		c.finish(r, 0, errNotLeader)
+		return
+	}
+	c.writes = append(c.writes, r)
+}

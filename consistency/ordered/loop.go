@@ -1,0 +1,158 @@
+package ordered
+
+import (
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/relay"
+)
+
+// inboxBytes limits the frames from peers that are queued for the core. Above it, backpressure
+// blocks their connections.
+const inboxBytes = 64 << 20
+
+// processStart is the zero of the clocks of all cores, so that they tick together.
+var processStart = time.Now()
+
+// loop runs a core in turns on one goroutine, and queues its input from all others.
+type loop struct {
+	wake chan struct{} // capacity 1
+	stop chan struct{}
+
+	mu      sync.Mutex // guards the rest
+	in      input
+	bytes   int        // of in.frames
+	room    *sync.Cond // of inboxBytes
+	awake   bool       // the goroutine was woken, and has not read the input yet
+	stopped bool       // no more input is accepted
+}
+
+// input is what has arrived since the last turn.
+type input struct {
+	tasks    []func(*group.Core)
+	frames   []relay.Frame
+	requests []group.Request
+}
+
+func newLoop() *loop {
+	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{})}
+	l.room = sync.NewCond(&l.mu)
+	return l
+}
+
+// submit queues a request, unless the loop has stopped.
+func (l *loop) submit(r group.Request) bool {
+	l.mu.Lock()
+	if l.stopped {
+		l.mu.Unlock()
+		return false
+	}
+	l.in.requests = append(l.in.requests, r)
+	l.wakeAndUnlock()
+	return true
+}
+
+// post has the next turn call fn, unless the loop has stopped.
+func (l *loop) post(fn func(*group.Core)) {
+	l.mu.Lock()
+	if l.stopped {
+		l.mu.Unlock()
+		return
+	}
+	l.in.tasks = append(l.in.tasks, fn)
+	l.wakeAndUnlock()
+}
+
+// frame queues a frame from a peer.
+func (l *loop) frame(f relay.Frame) {
+	l.mu.Lock()
+	for l.bytes > inboxBytes && !l.stopped {
+		l.room.Wait()
+	}
+	if l.stopped {
+		l.mu.Unlock()
+		return
+	}
+	l.bytes += len(f.Body)
+	l.in.frames = append(l.in.frames, f)
+	l.wakeAndUnlock()
+}
+
+func (l *loop) wakeAndUnlock() {
+	tell := !l.awake
+	l.awake = true
+	l.mu.Unlock()
+	if tell {
+		l.signal()
+	}
+}
+
+func (l *loop) signal() {
+	select {
+	case l.wake <- struct{}{}:
+	default: // a wakeup is already pending
+	}
+}
+
+// take exchanges in, which is empty, for the queued input.
+func (l *loop) take(in *input, last bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	*in, l.in = l.in, *in
+	l.bytes, l.awake, l.stopped = 0, false, last
+	l.room.Broadcast()
+}
+
+// close makes run return.
+func (l *loop) close() {
+	close(l.stop)
+	l.signal()
+}
+
+// run drives c, and passes the result of each turn to ready. At its end all requests have failed.
+func (l *loop) run(c *group.Core, ready func(*group.Ready)) {
+	timer, alarm := time.AfterFunc(group.TickEvery, l.signal), time.Duration(0)
+	defer timer.Stop()
+	var in input
+	var rd group.Ready
+	for {
+		<-l.wake
+		select {
+		case <-l.stop:
+			l.take(&in, true)
+			c.Close()
+			for _, r := range in.requests {
+				c.Submit(r)
+			}
+			return
+		default:
+		}
+		// Yield so that runnable goroutines can add requests to this turn.
+		runtime.Gosched()
+		l.take(&in, false)
+		now := time.Since(processStart)
+		c.Tick(now)
+		for _, task := range in.tasks {
+			task(c)
+		}
+		for _, f := range in.frames {
+			c.Step(f)
+		}
+		for _, r := range in.requests {
+			c.Submit(r)
+		}
+		rd = c.Ready()
+		clear(in.tasks)
+		clear(in.frames)
+		clear(in.requests)
+		in = input{in.tasks[:0], in.frames[:0], in.requests[:0]}
+		ready(&rd)
+		// A timer that fires early costs one idle turn; resetting it would cost time in every turn.
+		if alarm <= now || now+rd.Wait < alarm {
+			alarm = now + rd.Wait
+			timer.Reset(rd.Wait)
+		}
+	}
+}

@@ -1,0 +1,294 @@
+package machine
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// longestTTL is the largest exptime, in seconds, that is not unix time.
+const longestTTL = 60 * 60 * 24 * 30
+
+// current is a key's item as it will be when everything pending is applied. from
+// is the change of this batch that has its bytes, -1 if none.
+func (d *Decider) current(key attune.Key, bump bool) (it attune.Item, from int) {
+	b := &d.batch
+	from = -1
+	if i, ok := b.at[key.Hash]; ok {
+		it, from = b.changes[i].Item, b.bytes[i]
+		it.Value = nil
+	} else if p, ok := d.overlay[key.Hash]; ok {
+		it = p.item
+	} else {
+		it = d.replica.Peek(key, bump)
+	}
+	if it.Version <= d.floor || d.hasPrefixes() && !it.Deleted && it.Stored <= d.prefixFloor(key.Text) {
+		return attune.Item{}, -1
+	}
+	return it, from
+}
+
+// value looks up the value of an item that current returned: in the batch, the pending changes, the
+// fetched values, or an in-process backend. ok is false if it must be fetched.
+func (d *Decider) value(fetched Values, key attune.Key, it *attune.Item, from int) (v []byte, ok bool) {
+	if from >= 0 {
+		return d.batch.changes[from].Item.Value, true
+	}
+	if p, found := d.overlay[key.Hash]; found && p.data != nil && p.item.Stored == it.Stored {
+		return valueOf(p.data, p.rec), true
+	}
+	if f, found := fetched[key.Hash]; found && f.Stored == it.Stored && f.Err == nil {
+		return f.Value, true
+	}
+	if !d.replica.Immediate() {
+		return nil, false
+	}
+	got, err := d.replica.Get(context.Background(), key, d.batch.read, false)
+	if err != nil || got.Stored != it.Stored {
+		return nil, false
+	}
+	if cap(got.Value) > cap(d.batch.read) && len(got.Value) < large {
+		d.batch.read = got.Value[:0]
+	}
+	return got.Value, true
+}
+
+// valueOf returns the value of record n of a locally proposed entry.
+func valueOf(data []byte, n int) []byte {
+	rd, err := codec.Open(data)
+	if err != nil {
+		panic(err) // this process encoded it
+	}
+	var rec codec.Record
+	for ; n >= 0; n-- {
+		if !rd.Next(&rec) {
+			panic("ordered: an entry without its record")
+		}
+	}
+	return rec.Change.Item.Value
+}
+
+// Wanted is an item whose value must be fetched before an op can be decided.
+type Wanted struct {
+	Key    attune.Key // with its own copy of the text
+	Stored attune.Version
+}
+
+// Value is the result of fetching the bytes of one version.
+type Value struct {
+	Stored attune.Version
+	Value  []byte
+	Gone   bool // no member has them
+	Err    error
+}
+
+// Values are those that were fetched for the ops of one request.
+type Values map[attune.KeyHash]Value
+
+// Missing returns the values that must be fetched before ops can be decided, or the error of one that
+// could not be. All ops of a request are checked first, because they are decided together, in order.
+func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted, err error) {
+	for i := range ops {
+		op := &ops[i]
+		if op.Verb == attune.Flush || !op.NeedsValue() {
+			continue
+		}
+		it, from := d.current(op.Key, false)
+		if !it.Live(d.batch.now) {
+			continue
+		}
+		if f, ok := fetched[op.Key.Hash]; ok && f.Err != nil && f.Stored == it.Stored {
+			return nil, f.Err
+		}
+		if _, ok := d.value(fetched, op.Key, &it, from); !ok {
+			// The request may end meanwhile, and its memory be reused.
+			missing = append(missing, Wanted{attune.Key{Text: bytes.Clone(op.Key.Text), Hash: op.Key.Hash}, it.Stored})
+		}
+	}
+	return missing, nil
+}
+
+// Decide decides one op, and fills in its result, which holds once the batch is applied.
+func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
+	b := &d.batch
+	if op.FlushesPrefix() {
+		*res = d.decidePrefix(op.Key.Text)
+		return
+	}
+	if op.Verb == attune.Flush {
+		if at := d.deadline(op.Exptime, b.now); at > b.now {
+			d.flushLater(at)
+		} else {
+			d.flushLater(0)
+			d.flushNow()
+		}
+		*res = attune.Result{Status: attune.Flushed}
+		return
+	}
+	if op.Mode.Has(attune.Copy) {
+		d.issued = max(d.issued, attune.Version(min(op.Compare, math.MaxInt64))) // no overflow
+	}
+	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
+	var cur attune.Item
+	from := -1
+	if !op.Blind() {
+		cur, from = d.current(op.Key, bump)
+		if op.NeedsValue() && cur.Live(b.now) {
+			if f, ok := fetched[op.Key.Hash]; ok && f.Gone && f.Stored == cur.Stored && from < 0 {
+				// A peer that is unreachable now may have the bytes, and a later read would
+				// find an item which this op reports as missing.
+				d.Evict(attune.Key{Hash: op.Key.Hash}, cur.Version)
+				cur = attune.Item{}
+			} else if cur.Value, ok = d.value(fetched, op.Key, &cur, from); !ok {
+				// An earlier op of this request changed the item, which Missing did not foresee.
+				*res = attune.Result{Status: attune.Failed, Err: replica.ErrBusy}
+				return
+			}
+		}
+	}
+	own := op.Mode.Has(attune.WantValue) // the result references the value, and outlives the batch
+	if own && cur.Value != nil && len(cur.Value) < large {
+		cur.Value = append(make([]byte, 0, len(cur.Value)), cur.Value...)
+	}
+	var buf []byte
+	if !own && len(cur.Value) < large {
+		buf = d.room(len(cur.Value) + len(op.Value) + 20)
+	}
+	if op.Exptime > longestTTL || op.VivifyTTL > longestTTL {
+		at := *op
+		at.Exptime, at.VivifyTTL = d.exptime(op.Exptime, b.now), d.exptime(op.VivifyTTL, b.now)
+		op = &at
+	}
+	ch, result := op.Decide(&cur, b.now, buf)
+	*res = result
+	if ch.None() {
+		return
+	}
+	if d.MaxItem > 0 && ch.Item.Size > d.MaxItem {
+		*res = attune.Result{Status: attune.NotStored} // as in memcached
+		return
+	}
+	stores := !ch.Item.Deleted && ch.Item.Stored == 0
+	if stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size) {
+		if op.Verb == attune.Set {
+			// As in memcached, the old value must not be served any more.
+			d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
+		}
+		*res = attune.Result{Status: attune.OutOfMemory}
+		return
+	}
+	if stores && !d.backendAccepts(&ch, op, res) {
+		return
+	}
+	ch.Stamp(d.nextVersion(b.now))
+	res.Stamped(&ch)
+	if stores && len(buf) == 0 && len(ch.Item.Value) > 0 && len(buf) < cap(buf) && &ch.Item.Value[0] == &buf[:1][0] {
+		b.arena = b.arena[:len(b.arena)+len(ch.Item.Value)] // it is in the arena: keep it
+	}
+	d.addStamped(ch, from)
+}
+
+// backendAccepts reports whether the local backend would accept the value of ch. It is written
+// behind, after the decision, so a value that all backends reject would be lost.
+func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
+	err := d.replica.Takes(ch.Key, ch.Item.Size)
+	switch {
+	case err == nil:
+		return true
+	case !errors.Is(err, kvadapter.ErrTooLarge):
+		*res = attune.Result{Status: attune.Failed, Err: err}
+		return false
+	case op.Verb == attune.Set:
+		// Delete the old value, as in Decide.
+		d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
+	}
+	*res = attune.Result{Status: attune.TooLarge}
+	return false
+}
+
+// room returns memory at the end of the arena, to build a value in.
+func (d *Decider) room(n int) []byte {
+	b := &d.batch
+	if cap(b.arena)-len(b.arena) < n {
+		b.arena = make([]byte, 0, max(64<<10, n)) // values in the old arena stay valid
+	}
+	return b.arena[len(b.arena):len(b.arena):cap(b.arena)]
+}
+
+func (d *Decider) add(ch attune.Change, from int) {
+	ch.Stamp(d.nextVersion(d.batch.now))
+	d.addStamped(ch, from)
+}
+
+// addStamped adds a change to the batch. It replaces the previous one of its key if the result of
+// applying both is the same.
+func (d *Decider) addStamped(ch attune.Change, from int) {
+	b := &d.batch
+	if d.hasPrefixes() {
+		// The record may replace a flushed entry, and come to stand for several changes. No one Prior
+		// holds for all of these, nor on a member whose release knows no prefixes.
+		ch.Prior = attune.AnyVersion
+	}
+	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
+	if i, ok := b.at[ch.Key.Hash]; ok {
+		prev := &b.changes[i]
+		if moves || ch.Item.Deleted || prev.Item.Deleted || prev.Item.Stored != prev.Item.Version {
+			b.size += len(ch.Item.Value) - len(prev.Item.Value)
+			prev.Item = ch.Item
+			if prev.Key.Text == nil {
+				prev.Key = ch.Key
+			}
+			b.bytes[i] = from
+			if moves {
+				b.bytes[i] = i
+			}
+			return
+		}
+	}
+	b.changes = append(b.changes, ch)
+	if moves {
+		from = len(b.changes) - 1
+	}
+	b.bytes = append(b.bytes, from)
+	b.at[ch.Key.Hash] = len(b.changes) - 1
+	b.size += len(ch.Key.Text) + len(ch.Item.Value) + 40
+}
+
+// flushNow invalidates all items.
+func (d *Decider) flushNow() {
+	b := &d.batch
+	v := d.nextVersion(b.now)
+	b.marks = append(b.marks, mark{before: len(b.changes), kind: codec.KindFlush, v: v})
+	d.floor = v
+	clear(b.at) // earlier changes are flushed; later ones need new records
+}
+
+// flushLater schedules a flush at a time of the log clock; 0 cancels it.
+func (d *Decider) flushLater(at int64) {
+	if d.flushTime() == at {
+		return
+	}
+	b := &d.batch
+	b.marks = append(b.marks, mark{before: len(b.changes), kind: codec.KindFlushAt, at: at, v: d.nextVersion(b.now)})
+	d.flushAt, d.hasFlushAt = at, true
+}
+
+// exptime converts an absolute exptime from the clients' wall clock to the log clock, which may
+// differ.
+func (d *Decider) exptime(exptime, now int64) int64 {
+	if exptime <= longestTTL {
+		return exptime
+	}
+	ahead := now - d.Wall()
+	return max(min(exptime, math.MaxInt64/2000)+int64(math.Round(float64(ahead)/1000)), longestTTL+1)
+}
+
+func (d *Decider) deadline(exptime, now int64) int64 {
+	return attune.Deadline(d.exptime(exptime, now), now)
+}

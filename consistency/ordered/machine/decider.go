@@ -1,0 +1,266 @@
+package machine
+
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// An entry ends when it has this many records or bytes; a record may exceed the latter.
+	maxRecords    = 1024
+	MaxEntryBytes = 256 << 10
+	// maxBatchBytes limits the bytes decided in one batch.
+	maxBatchBytes = 4 << 20
+	// ClockGrain is how far behind the log clock may be without writes, in milliseconds.
+	ClockGrain = 250
+	// Epoch and versionShift define a version as at all levels: milliseconds since 2020 in the upper
+	// bits, and a counter in the lower 22.
+	Epoch        = 1577836800000
+	versionShift = 22
+)
+
+// VersionAt is the oldest version of a time in unix milliseconds.
+func VersionAt(time int64) attune.Version { return attune.Version(max(time-Epoch, 0)) << versionShift }
+
+// Rules are what a Decider needs besides the Machine.
+type Rules struct {
+	MaxItem        int          // limits the result of an append, in bytes; 0 is no limit
+	Wall           func() int64 // the clients' clock, in unix milliseconds
+	MayFlushPrefix func() error // returns an error if a member would ignore the flush of a prefix
+}
+
+// Decider turns ops into log entries, in batches: Begin, then Decide, Evict, Sweep and Form in any
+// order, then Propose. It may decide only while its member leads and has applied all earlier terms.
+type Decider struct {
+	Rules
+	machine *Machine
+	replica *replica.Replica
+
+	// overlay is the newest pending change of each key.
+	overlay map[attune.KeyHash]pending
+	pendingMarks
+	issued   attune.Version // the newest version issued
+	number   uint64         // of the newest entry
+	proposed int64          // the log clock when that was made
+	evicting int64          // bytes of evictions proposed and not applied
+
+	batch batch
+	rec   codec.Record // scratch of Applied
+}
+
+// pending is a change that is proposed and not applied.
+type pending struct {
+	item attune.Item // without Value
+	// Its bytes are those of record rec of entry data, if data is not nil.
+	data []byte
+	rec  int
+}
+
+// pendingMarks are the unapplied decisions that concern more than one key.
+type pendingMarks struct {
+	// floor is the version of a flush_all that is pending; 0 is none.
+	floor attune.Version
+	// flushAt is State.FlushAt as it will be, if hasFlushAt.
+	flushAt    int64
+	hasFlushAt bool
+	formed     bool
+	prefixes   []pendingPrefix // oldest first
+}
+
+// batch holds the decisions between Begin and Propose.
+type batch struct {
+	now     int64 // the log clock
+	base    attune.Version
+	changes []attune.Change
+	// bytes is, for each change, the index of the change in this batch that has the item's value, or
+	// -1.
+	bytes []int
+	// at is the index of each key's newest change.
+	at map[attune.KeyHash]int
+	// marks are the records other than changes, each before changes[i].
+	marks   []mark
+	size    int
+	arena   []byte // built values
+	read    []byte // the value an op is decided on
+	evicted int64
+	builder codec.Builder
+	entries []Entry
+
+	before pendingMarks // restored if the proposal fails
+}
+
+type mark struct {
+	before int
+	kind   codec.Kind
+	at     int64
+	v      attune.Version
+}
+
+// Entry is a log entry that a Decider has made.
+type Entry struct {
+	Number  uint64 // in the header of Data; ascending
+	Data    []byte
+	evicted int64
+}
+
+// NewDecider returns a Decider without pending changes.
+func NewDecider(m *Machine, r Rules) *Decider {
+	return &Decider{
+		Rules: r, machine: m, replica: m.Replica, overlay: make(map[attune.KeyHash]pending),
+		batch: batch{at: make(map[attune.KeyHash]int), read: make([]byte, 0, 4<<10)},
+	}
+}
+
+// Reset drops all pending decisions, as they may never be committed once leadership is lost.
+func (d *Decider) Reset() {
+	clear(d.overlay)
+	d.pendingMarks, d.evicting = pendingMarks{}, 0
+}
+
+// Due reports whether an entry is needed at a time of the log clock even without writes.
+func (d *Decider) Due(now int64) bool {
+	if at := d.flushTime(); at != 0 && at <= now || d.replica.Over() && d.evicting == 0 {
+		return true
+	}
+	// Replicas expire items by the clock of the log, so it must go on; and only entries free flushed items.
+	return now-d.proposed >= ClockGrain && (d.replica.Expiring() > 0 || d.machine.sweeping)
+}
+
+// FlushPending reports whether there is a flush_all that is not due yet.
+func (d *Decider) FlushPending() bool { return d.flushTime() != 0 }
+
+func (d *Decider) flushTime() int64 {
+	if d.hasFlushAt {
+		return d.flushAt
+	}
+	return d.machine.State.FlushAt
+}
+
+// Begin begins a batch at a time of the log clock.
+func (d *Decider) Begin(now int64) {
+	b := &d.batch
+	b.now, b.base = now, d.nextVersion(now)
+	b.changes, b.bytes, b.marks = b.changes[:0], b.bytes[:0], b.marks[:0]
+	b.arena, b.size, b.evicted = b.arena[:0], 0, 0
+	clear(b.at)
+	b.before = d.pendingMarks
+	if at := d.flushTime(); at != 0 && at <= now {
+		d.flushNow()
+		d.flushLater(0)
+	}
+}
+
+// Full reports whether further ops should wait for the next batch.
+func (d *Decider) Full() bool { return d.batch.size > maxBatchBytes }
+
+// Formed reports whether the end of the bootstrap is decided.
+func (d *Decider) Formed() bool { return d.formed || d.machine.State.Formed }
+
+// Form decides that the bootstrap is complete.
+func (d *Decider) Form() {
+	b := &d.batch
+	b.marks = append(b.marks, mark{before: len(b.changes), kind: codec.KindFormed, v: d.nextVersion(b.now)})
+	d.formed = true
+}
+
+// nextVersion issues a version above every other.
+func (d *Decider) nextVersion(now int64) attune.Version {
+	d.issued = max(VersionAt(now), d.issued+1, d.machine.State.Version+1)
+	return d.issued
+}
+
+// Propose ends the batch: it adds the evictions that the memory limit needs, and passes the entries
+// to log, all at once. If that returns false nothing was appended, and the batch is void. An empty
+// batch makes an entry only if one is awaited, or to advance the clock. The result is the number of
+// changes that are pending now, and were not before.
+func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
+	b := &d.batch
+	d.makeRoom()
+	if !awaited && len(b.changes) == 0 && len(b.marks) == 0 && b.now-d.proposed < ClockGrain {
+		return 0
+	}
+	where := d.encode()
+	defer clear(b.entries)
+	b.entries[len(b.entries)-1].evicted = b.evicted
+	if !log(b.entries) {
+		d.pendingMarks = b.before
+		return 0
+	}
+	d.proposed = b.now
+	d.evicting += b.evicted
+	for i := range b.changes {
+		ch := &b.changes[i]
+		ch.Item.Value = nil // it may be large
+		p := pending{item: ch.Item}
+		if from := b.bytes[i]; from >= 0 {
+			p.data, p.rec = b.entries[where[from].entry].Data, where[from].rec
+		} else if old, ok := d.overlay[ch.Key.Hash]; ok && old.item.Stored == ch.Item.Stored {
+			p.data, p.rec = old.data, old.rec
+		}
+		d.overlay[ch.Key.Hash] = p
+	}
+	return len(b.changes)
+}
+
+// place is the position of a change in the entries of its batch.
+type place struct{ entry, rec int }
+
+// encode makes at least one entry of the batch, and returns the place of each change.
+func (d *Decider) encode() []place {
+	b := &d.batch
+	b.entries = b.entries[:0]
+	where := make([]place, len(b.changes))
+	begin := func() {
+		d.number++
+		b.builder.Begin(codec.Header{Batch: d.number, Time: b.now, Base: b.base})
+	}
+	end := func() { b.entries = append(b.entries, Entry{Number: d.number, Data: b.builder.Bytes()}) }
+	begin()
+	for i, marks := 0, b.marks; ; i++ {
+		for ; len(marks) > 0 && marks[0].before == i; marks = marks[1:] {
+			b.builder.Mark(marks[0].kind, marks[0].v, marks[0].at)
+		}
+		if i == len(b.changes) {
+			end()
+			return where
+		}
+		where[i] = place{len(b.entries), b.builder.Count()}
+		b.builder.Change(&b.changes[i])
+		if b.builder.Count() >= maxRecords || b.builder.Len() >= MaxEntryBytes {
+			end()
+			begin()
+		}
+	}
+}
+
+// Applied drops the pending decisions of an entry that the Machine has applied.
+func (d *Decider) Applied(e Entry) {
+	d.evicting = max(d.evicting-e.evicted, 0)
+	d.forgetPrefixes()
+	if d.floor <= d.replica.Floor() {
+		d.floor = 0
+	}
+	if d.flushAt == d.machine.State.FlushAt {
+		d.hasFlushAt = false
+	}
+	if len(d.overlay) == 0 {
+		return
+	}
+	rd, err := codec.Open(e.Data)
+	if err != nil {
+		panic(err) // this process encoded it
+	}
+	for rec := &d.rec; rd.Next(rec); {
+		if rec.Kind != codec.KindChange {
+			continue
+		}
+		h := rec.Change.Key.Hash
+		if rec.Change.Key.Text != nil {
+			h = d.replica.Hash(rec.Change.Key.Text)
+		}
+		if o, ok := d.overlay[h]; ok && o.item.Version == rec.Change.Item.Version {
+			delete(d.overlay, h)
+		}
+	}
+}

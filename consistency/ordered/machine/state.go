@@ -1,0 +1,89 @@
+package machine
+
+import (
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/attunekv/attune"
+)
+
+// State is the replicated state besides the replica. It is a pure function of the log prefix, so it
+// is equal on all members that applied the same prefix.
+type State struct {
+	Applied uint64            // index of the newest entry applied
+	Term    uint64            // its term
+	Time    int64             // the log clock, unix milliseconds: never goes back
+	Version attune.Version    // the newest issued
+	FlushAt int64             // when a delayed flush_all is due by the log clock; 0 is none
+	Formed  bool              // bootstrap is complete: before, nothing is served
+	Members map[uint64]string // names by id
+}
+
+const stateFormat = 1
+
+// minMemberLen is the bytes of a member with the shortest name.
+const minMemberLen = 8 + 1
+
+// Encode appends s without Applied and Term, which a snapshot's metadata has.
+func (s *State) Encode(buf []byte) []byte {
+	buf = append(buf, stateFormat)
+	buf = binary.LittleEndian.AppendUint64(buf, uint64(s.Time))
+	buf = binary.LittleEndian.AppendUint64(buf, uint64(s.Version))
+	buf = binary.LittleEndian.AppendUint64(buf, uint64(s.FlushAt))
+	if s.Formed {
+		buf = append(buf, 1)
+	} else {
+		buf = append(buf, 0)
+	}
+	buf = binary.AppendUvarint(buf, uint64(len(s.Members)))
+	for _, id := range slices.Sorted(maps.Keys(s.Members)) {
+		buf = AppendMember(buf, id, s.Members[id])
+	}
+	return buf
+}
+
+var errState = errors.New("state of a snapshot cannot be read: it is damaged or of another version")
+
+// decode is the reverse of Encode; it returns what follows the state.
+func (s *State) decode(data []byte) (rest []byte, err error) {
+	if len(data) < 26 || data[0] != stateFormat || data[25] > 1 {
+		return nil, errState
+	}
+	s.Time = int64(binary.LittleEndian.Uint64(data[1:]))
+	s.Version = attune.Version(binary.LittleEndian.Uint64(data[9:]))
+	s.FlushAt = int64(binary.LittleEndian.Uint64(data[17:]))
+	s.Formed = data[25] == 1
+	n, used := binary.Uvarint(data[26:])
+	if used <= 0 || n > uint64(len(data)-26-used)/minMemberLen {
+		return nil, errState
+	}
+	data = data[26+used:]
+	s.Members = make(map[uint64]string, n)
+	for range n {
+		var id uint64
+		var name string
+		if id, name, data, err = CutMember(data); err != nil {
+			return nil, err
+		}
+		s.Members[id] = name
+	}
+	return data, nil
+}
+
+// AppendMember appends the id and the name of a member, which has at most 255 bytes.
+func AppendMember(buf []byte, id uint64, name string) []byte {
+	buf = binary.LittleEndian.AppendUint64(buf, id)
+	buf = append(buf, byte(len(name)))
+	return append(buf, name...)
+}
+
+// CutMember takes a member off the front of data.
+func CutMember(data []byte) (id uint64, name string, rest []byte, err error) {
+	if len(data) < minMemberLen || len(data) < minMemberLen+int(data[8]) {
+		return 0, "", nil, errState
+	}
+	end := minMemberLen + int(data[8])
+	return binary.LittleEndian.Uint64(data), string(data[minMemberLen:end]), data[end:], nil
+}

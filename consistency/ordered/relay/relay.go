@@ -1,0 +1,222 @@
+// Package relay chooses the path of each frame between the members of a Raft group.
+//
+// A network may fail between two members only, in one direction or in both. A third one that reaches
+// both relays their frames then, so that a follower without a connection to its leader goes on serving.
+//
+// The receiver asks for it. It knows that it should receive something on every tick, and notifies
+// the sender through other members. That request has passed both connections that a relay needs,
+// and shows that all three controllers know of relays: those of older releases drop frames of a
+// kind that they do not know.
+package relay
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+)
+
+// The kinds of frames of this package.
+const (
+	Kind        byte = cluster.MinKind + 7 // a frame that a third member relays
+	kindUnheard byte = cluster.MinKind + 8 // in a relayed frame: no direct frames arrive
+)
+
+const (
+	// UnheardTicks is how many ticks a member receives nothing from a peer that sends something on
+	// each, before it asks for a relay.
+	UnheardTicks = 3
+	// relayTicks is how many ticks a relay is used that is not asked for again.
+	relayTicks = 5
+	// headLen is the length of the header of a relayed body: sender, receiver, class of connection,
+	// kind of frame.
+	headLen = 8 + 8 + 1 + 1
+	// smallBacklog is how many bytes of appends another frame may have to wait for.
+	smallBacklog = 32 << 10
+)
+
+// Network is the connections to the peers; see [cluster.Port].
+type Network interface {
+	// Send queues a frame. False means that it will certainly not be sent.
+	Send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// Backlog returns the bytes that wait for a connection.
+	Backlog(to uint64, class cluster.Class) int
+	// Congested reports whether appends wait for the connection to a peer.
+	Congested(to uint64) bool
+	// Reconnect makes the next frames to a peer use new connections.
+	Reconnect(to uint64)
+}
+
+// Frame is a frame from a peer.
+type Frame struct {
+	From uint64
+	Kind byte
+	Body []byte
+}
+
+// Peer is another member of the group, at a tick.
+type Peer struct {
+	ID       uint64
+	Voter    bool // it may be asked to relay
+	Expected bool // it should send something on every tick
+}
+
+// Router sends and receives the frames of one member. One goroutine uses it.
+type Router struct {
+	// Share lets small frames use the connection of the appends. With many shards some append goes to
+	// each peer all the time, and frames on its connection share a system call and a wakeup with it.
+	Share bool
+
+	id     uint64
+	net    Network
+	nameOf func(uint64) string
+	log    *zap.Logger
+	paths  []path
+}
+
+// path is what a member knows of the connections to and from a peer.
+type path struct {
+	id      uint64
+	unheard int    // ticks without a frame from it, while it should send some
+	silent  int    // ticks without one, relayed ones included
+	relay   uint64 // the member that relays frames to the peer, 0 for none
+	left    int    // ticks until that ends, unless it is requested again
+}
+
+// New returns the Router of a member. nameOf names peers in the log.
+func New(id uint64, net Network, nameOf func(uint64) string, log *zap.Logger) *Router {
+	return &Router{id: id, net: net, nameOf: nameOf, log: log}
+}
+
+// path returns a peer's path, creating it if needed.
+func (r *Router) path(id uint64) *path {
+	for i := range r.paths {
+		if r.paths[i].id == id {
+			return &r.paths[i]
+		}
+	}
+	r.paths = append(r.paths, path{id: id})
+	return &r.paths[len(r.paths)-1]
+}
+
+// Via returns the member that relays frames to a peer, 0 for none.
+func (r *Router) Via(id uint64) uint64 { return r.path(id).relay }
+
+// Silent returns for how many ticks nothing has arrived from a peer, on any path.
+func (r *Router) Silent(id uint64) int { return r.path(id).silent }
+
+// Congested reports whether appends wait on the path to a peer.
+func (r *Router) Congested(to uint64) bool { return r.net.Congested(cmp.Or(r.Via(to), to)) }
+
+// Send queues a frame for a peer; false means certainly not sent. With a relay, control frames are
+// also sent directly, so the peer notices when that works again.
+func (r *Router) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
+	relay := r.Via(to)
+	if relay == 0 {
+		return r.direct(to, class, kind, body)
+	}
+	if class == cluster.Control {
+		r.direct(to, class, kind, body)
+	}
+	return r.direct(relay, class, Kind, wrap(r.id, to, class, kind, body))
+}
+
+func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) bool {
+	shares := r.Share && class != cluster.Log && len(body)+r.net.Backlog(to, cluster.Log) <= smallBacklog
+	return shares && r.net.Send(to, cluster.Log, kind, body) || r.net.Send(to, class, kind, body)
+}
+
+func wrap(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {
+	buf := make([]byte, 0, headLen+len(body))
+	buf = binary.LittleEndian.AppendUint64(buf, from)
+	buf = binary.LittleEndian.AppendUint64(buf, to)
+	buf = append(buf, byte(class), kind)
+	return append(buf, body...)
+}
+
+// Receive takes a frame that came directly from a peer, and returns the one that it is or contains for
+// this member. Its Kind is 0 if there is none. rerouted means that frames to its sender use a relay from
+// now on, so that recent ones were probably lost.
+func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
+	p := r.path(f.From)
+	p.unheard, p.silent = 0, 0
+	if f.Kind != Kind {
+		return f, false
+	}
+	if len(f.Body) < headLen {
+		return Frame{}, false
+	}
+	from, to := binary.LittleEndian.Uint64(f.Body), binary.LittleEndian.Uint64(f.Body[8:])
+	class, kind := cluster.Class(f.Body[16]), f.Body[17]
+	switch {
+	case class > cluster.Calls || kind == Kind:
+	case to != r.id && from == f.From:
+		r.direct(to, class, Kind, f.Body) // or relays would go round in circles
+	case to != r.id:
+	case kind == kindUnheard:
+		return Frame{From: from}, r.relayBy(from, f.From)
+	default:
+		r.path(from).silent = 0
+		return Frame{From: from, Kind: kind, Body: f.Body[headLen:]}, false
+	}
+	return Frame{}, false
+}
+
+// relayBy records that direct frames do not reach a peer, and which member relays. The first relay
+// is kept as long as it works.
+func (r *Router) relayBy(id, relay uint64) (begins bool) {
+	p := r.path(id)
+	if begins = p.relay == 0; begins {
+		r.log.Warn("the connection to a peer is broken; another controller relays",
+			zap.String("peer", r.nameOf(id)), zap.String("relay", r.nameOf(relay)))
+		p.relay = relay
+		r.net.Reconnect(id)
+	}
+	if p.relay == relay {
+		p.left = relayTicks
+	}
+	return begins
+}
+
+// Tick ends relays that are not requested any more, and requests one from each silent peer.
+func (r *Router) Tick(peers []Peer) {
+	for _, peer := range peers {
+		r.path(peer.ID)
+	}
+	kept := r.paths[:0]
+	for _, p := range r.paths {
+		if p.left--; p.relay != 0 && p.left < 0 {
+			r.log.Info("relaying to a peer has ended", zap.String("peer", r.nameOf(p.id)))
+			p.relay = 0
+		}
+		i := slices.IndexFunc(peers, func(peer Peer) bool { return peer.ID == p.id })
+		if i < 0 && p.relay == 0 {
+			continue
+		}
+		p.silent++
+		// One that asks for a relay may be a leader that this member does not know of yet.
+		if p.relay == 0 && !peers[i].Expected {
+			p.unheard = 0
+		} else if p.unheard++; p.unheard > UnheardTicks {
+			r.ask(&p, peers)
+		}
+		kept = append(kept, p)
+	}
+	r.paths = kept
+}
+
+// ask asks a silent peer, through other members, to use a relay.
+func (r *Router) ask(p *path, peers []Peer) {
+	request := wrap(r.id, p.id, cluster.Control, kindUnheard, nil)
+	if p.relay != 0 {
+		r.direct(p.relay, cluster.Control, Kind, request)
+	}
+	for _, by := range peers {
+		if by.Voter && by.ID != p.id && by.ID != p.relay {
+			r.direct(by.ID, cluster.Control, Kind, request)
+		}
+	}
+}

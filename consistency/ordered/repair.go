@@ -1,0 +1,208 @@
+package ordered
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/replica"
+)
+
+// Repairs reports read repair and backfill.
+func (e *Engine) Repairs() repair.Status {
+	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.backfiller)
+}
+
+// FetchMissing passes fn the peers' copies of the items that save lacks: see
+// [repair.Fetcher.FetchMissing].
+func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
+	return e.fetcher.FetchMissing(ctx, save, fn)
+}
+
+// until returns the engine's context with a deadline; zero means none.
+func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc) {
+	if deadline.IsZero() {
+		return context.WithCancel(e.ctx)
+	}
+	return context.WithDeadlineCause(e.ctx, deadline, group.ErrFetching)
+}
+
+// fetchValues fetches the values that a request's ops depend on, from the backend or a peer.
+func (e *Engine) fetchValues(f group.Fetch) {
+	var deadline time.Time
+	if f.Deadline != 0 {
+		deadline = processStart.Add(f.Deadline)
+	}
+	ctx, cancel := e.until(deadline)
+	defer cancel()
+	got := make(machine.Values, len(f.Wanted))
+	for _, w := range f.Wanted {
+		got[w.Key.Hash] = e.fetchValue(ctx, w)
+	}
+	e.loop.post(func(c *group.Core) { c.Fetched(f, got) })
+}
+
+func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value {
+	it, here := e.replica.Get(ctx, w.Key, nil, false)
+	missing, gone := repair.Missing(here)
+	if !missing {
+		return machine.Value{Stored: it.Stored, Value: it.Value, Err: here}
+	}
+	if it.Stored != w.Stored {
+		return machine.Value{} // the item has changed: it will be fetched again
+	}
+	a, err := e.fetcher.Fetch(ctx, w.Key, it)
+	v := machine.Value{Stored: w.Stored, Value: a.Value, Err: err}
+	if err == nil && a.Value == nil {
+		if v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure); v.Gone {
+			e.fetcher.Evicted()
+		}
+	}
+	return v
+}
+
+// Recover is read repair: it fetches from a peer the exact version of an item that is in the index
+// but not in the backend. If no reachable peer has the value, the item is evicted through the log,
+// so the miss in c.Res[0] holds on all replicas. It is not evicted while a live member, or the
+// local backend, may have the value and does not respond. The call always completes asynchronously.
+func (e *Engine) Recover(c *attune.Call, key attune.Key, item attune.Item) bool {
+	key.Text = append([]byte(nil), key.Text...)
+	e.tasks.Go(func() {
+		c.Res[0].Item, c.Err = e.recover(c, key, item)
+		c.Done()
+	})
+	return false
+}
+
+// recoverTries is how often a key may change during its read repair.
+const recoverTries = 5
+
+func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
+	ctx, cancel := e.until(c.Deadline)
+	defer cancel()
+	if e.Due(item.Expires) {
+		it, err := e.expire(ctx, c.Deadline, key, item)
+		if missing, _ := repair.Missing(err); !missing {
+			return it, err
+		}
+		item = it
+	}
+	var caught attune.Version // the version in the index after this replica caught up
+	for range recoverTries {
+		a, err := e.fetcher.Fetch(ctx, key, item)
+		if err != nil {
+			return attune.Item{}, err
+		}
+		if a.Value != nil {
+			item.Value = a.Value
+			return item, nil
+		}
+		it, err := e.replica.Get(ctx, key, nil, false)
+		missing, _ := repair.Missing(err)
+		if !missing {
+			return it, err
+		}
+		if it.Stored != item.Stored { // it was written meanwhile
+			item = it
+			continue
+		}
+		if why := unavailable(err, a.Sure); why != nil {
+			// Peers that have dropped it may be ahead of this replica.
+			if !a.Sure || caught == it.Stored || e.await(group.Request{Call: &attune.Call{Deadline: c.Deadline}, Kind: group.Barrier}) != nil {
+				return attune.Item{}, why
+			}
+			caught = it.Stored
+		} else {
+			if err := e.evict(c.Deadline, key, item.Version); err != nil {
+				return attune.Item{}, fmt.Errorf("an item whose bytes are lost could not be removed: %w", err)
+			}
+			e.fetcher.Evicted()
+		}
+		it, err = e.replica.Get(ctx, key, nil, false)
+		if missing, _ := repair.Missing(err); !missing {
+			return it, err
+		}
+		item = it
+	}
+	return attune.Item{}, replica.ErrBusy
+}
+
+// evict removes exactly one version of a key through the log, by a deadline. It returns when that is
+// applied here.
+func (e *Engine) evict(deadline time.Time, key attune.Key, version attune.Version) error {
+	call := &attune.Call{Deadline: deadline}
+	removal := attune.Change{Key: attune.Key{Hash: key.Hash}, Prior: version}
+	if err := e.await(group.Request{Call: call, Kind: group.Evict, Removals: []attune.Change{removal}}); err != nil {
+		return err
+	}
+	return e.await(group.Request{Call: call, Kind: group.Seen}) // applied by the leader; here it may take a moment more
+}
+
+// unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
+// local backend; sure means that all peers have confirmed that they lack the value.
+func unavailable(here error, sure bool) error {
+	switch {
+	case !errors.Is(here, replica.ErrGone):
+		return here
+	case !sure:
+		return repair.ErrSilent
+	default:
+		return nil
+	}
+}
+
+// dueSlack is by how many milliseconds an item is taken to be due too early: the clock of
+// the leader, which decides, is ahead of that here by as long as an entry takes.
+const dueSlack = 20
+
+// Due reports whether an item that is live by Now should have expired. Without writes the log clock
+// stands still for up to [machine.ClockGrain]; Recover advances it.
+func (e *Engine) Due(expires int64) bool {
+	now := e.Now()
+	return expires > now && expires-now <= 4*machine.ClockGrain &&
+		expires-dueSlack <= e.core.LeaderTime(time.Since(processStart)) && e.Status().Leader != ""
+}
+
+// expire advances the log clock for an item that is due, and returns the item as of then. It
+// expires at the same entry on all controllers, so the read waits for an entry. The request is the
+// eviction of a nonexistent version, which leaders of older releases support, too. At sequential,
+// without a quorum, the local item is returned.
+func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
+	if limit := time.Now().Add(group.AnchorTimeout); e.o.Sequential && (deadline.IsZero() || limit.Before(deadline)) {
+		deadline = limit
+	}
+	err := e.evict(deadline, key, attune.AnyVersion)
+	it := e.replica.Peek(key, false)
+	switch {
+	case !it.Live(e.Now()):
+		return it, nil
+	case err != nil && !e.o.Sequential:
+		return attune.Item{}, err
+	}
+	it, err = e.replica.Get(ctx, key, nil, false) // it was written meanwhile, or is not due yet
+	if it.Version == item.Version {
+		it.Fetched, it.Accessed = item.Fetched, item.Accessed // as before this read
+	}
+	return it, err
+}
+
+// purgeTimeout is how long a batch of removals may take. The next pass repeats those that failed.
+const purgeTimeout = 5 * time.Second
+
+// purge has the leader remove the items of flushed prefixes, until the engine is closed.
+func (e *Engine) purge() {
+	p := replica.Purge{
+		Replica: e.replica, Now: e.Now,
+		Active:   func() bool { return e.Health() == nil && e.Status().Role == "leader" },
+		MayEvict: func() bool { return e.backfiller.Status().From == "" },
+		Remove: func(_ context.Context, removals []attune.Change) {
+			_ = e.await(group.Request{Call: &attune.Call{Deadline: time.Now().Add(purgeTimeout)}, Kind: group.Evict, Removals: removals})
+		},
+	}
+	p.Run(e.ctx, e.log)
+}

@@ -1,0 +1,153 @@
+package ordered
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/replica"
+)
+
+// copyRetry is the delay after a failed copy of the values.
+const copyRetry = 300 * time.Millisecond
+
+// serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
+// would take partial data for complete.
+func (e *Engine) serve() {
+	e.cluster.HandleStream(streamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
+		return e.core.WriteIndex(request, w)
+	})
+	e.cluster.HandleStream(streamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+		// A controller that is ready may still be copying the values of this shard.
+		if e.o.Shard != nil && !e.core.Serving() {
+			return group.ErrNotReady
+		}
+		return e.replica.Export(ctx, w)
+	})
+	e.cluster.HandleStream(streamRelay, e.relayStream)
+}
+
+// fetchIndex fetches the index of a peer's snapshot for the core.
+func (e *Engine) fetchIndex(f *group.IndexFetch) {
+	var index *replica.Prepared
+	r, err := e.stream(f.From, streamIndex, f.Request)
+	if err == nil {
+		index, err = e.replica.Prepare(r)
+		r.Close()
+	}
+	e.loop.post(func(c *group.Core) { c.IndexFetched(f, index, err) })
+}
+
+// stream asks a member for a stream, by way of another one if it is out of reach.
+func (e *Engine) stream(id uint64, kind byte, request []byte) (io.ReadCloser, error) {
+	r, err := e.cluster.Stream(e.ctx, id, kind, request)
+	if err == nil {
+		return r, nil
+	}
+	others := slices.DeleteFunc(e.peers(), func(m cluster.Member) bool { return m.ID == id })
+	if len(others) == 0 {
+		return nil, err
+	}
+	body := append(binary.LittleEndian.AppendUint64(nil, id), kind)
+	return e.cluster.Stream(e.ctx, others[rand.IntN(len(others))].ID, streamRelay, append(body, request...))
+}
+
+// relayStream relays a stream between two other members.
+func (e *Engine) relayStream(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
+	if len(request) < 9 || request[8] == streamRelay {
+		return errors.New("malformed request for a relayed stream")
+	}
+	r, err := e.cluster.Stream(ctx, binary.LittleEndian.Uint64(request), request[8], request[9:])
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	_, err = io.Copy(w, r)
+	return err
+}
+
+// copyValues fetches the values that an installed snapshot lacks. An external backend may still have
+// them, so it is checked first. If peers cannot list their keys because their backends fail, read
+// repair fetches each value on demand.
+func (e *Engine) copyValues(index uint64) {
+	// The source of one of several shards may leave as soon as this replica serves.
+	sharded := e.o.Shard != nil
+	sources, transfer := e.sources, e.backfiller.All(streamData, nil) // unlimited: no client is served yet
+	switch {
+	case e.replica.Forgets():
+		sources, transfer = e.peers, e.backfiller.Pass
+	case sharded:
+		transfer = e.backfiller.All(streamData, e.o.RepairRate)
+	}
+	for e.backfiller.Once(e.ctx, sources(), transfer) != nil {
+		if e.replica.Forgets() && !sharded {
+			e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
+			break
+		}
+		select {
+		case <-time.After(copyRetry):
+		case <-e.ctx.Done():
+			return
+		}
+	}
+	e.loop.post(func(c *group.Core) { c.ValuesReceived(index) })
+}
+
+// peers returns the other live members, those with all data first.
+func (e *Engine) peers() []cluster.Member {
+	whole, others := splitPeers(e.cluster.Members(), e.Status().Leader)
+	return append(whole, others...)
+}
+
+// sources are the members to copy all values from. One that is not ready may still be copying
+// them itself, and is used only if there is no other.
+func (e *Engine) sources() []cluster.Member {
+	whole, others := splitPeers(e.cluster.Members(), e.Status().Leader)
+	if len(whole) > 0 {
+		return whole
+	}
+	return others
+}
+
+// splitPeers splits the other live members into those with all data (the leader, then ready members)
+// and the rest.
+func splitPeers(members []cluster.Member, leader string) (whole, others []cluster.Member) {
+	for _, m := range members {
+		switch {
+		case m.Self || !m.Alive || m.Cluster == 0:
+		case m.Name == leader:
+			whole = slices.Insert(whole, 0, m)
+		case m.Ready:
+			whole = append(whole, m)
+		default:
+			others = append(others, m)
+		}
+	}
+	return whole, others
+}
+
+// save writes a state to disk, for load.
+func (e *Engine) save(s *group.Save) error {
+	defer s.Index.Close()
+	return e.store.SaveState(s.Meta, func(w io.Writer) error {
+		err := disk.WriteHead(w, s.State)
+		if err == nil {
+			err = s.Index.WriteState(e.ctx, w)
+		}
+		if err != nil || !e.replica.Durable() {
+			return err
+		}
+		// The log may be truncated only after the backend has stored its changes.
+		if err := e.replica.Queue().Drain(e.ctx); err != nil {
+			return err
+		}
+		return e.replica.Sync(e.ctx)
+	})
+}
