@@ -256,7 +256,7 @@ func TestBackendServersAreShown(t *testing.T) {
 	c.ask("get k\r\n", "VALUE k 0 3\r\nnew\r\nEND\r\n")
 	shows(`attune_backend_up{server="` + other.Addr + `"} 1`)
 	if err := start(t, testConfig()).Reconfigure(cfg); err == nil {
-		t.Error("a store in the process was exchanged")
+		t.Error("a backend in the process was exchanged")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
-// gossipLevels are those whose controllers answer for themselves.
+// gossipLevels are those whose controllers respond without a quorum.
 var gossipLevels = []consistency.Level{consistency.Causal, consistency.Eventual}
 
 func TestGossipClusterIsShown(t *testing.T) {
@@ -20,7 +20,7 @@ func TestGossipClusterIsShown(t *testing.T) {
 	for _, level := range gossipLevels {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
-			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute }) // what died stays for two
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute }) // tombstones stay for two minutes
 			c := dial(t, nodes[0])
 			c.ask("set a 0 0 1\r\nv\r\nset b 0 0 1\r\nv\r\ndelete a\r\n", "STORED\r\nSTORED\r\nDELETED\r\n")
 			var stats map[string]string
@@ -98,7 +98,7 @@ func TestGossipClusterIsShown(t *testing.T) {
 				}
 			}
 
-			// Commands that look first are decided by the homes of their keys.
+			// Read-modify-write commands are executed by the owners of their keys.
 			for i := range 60 {
 				c.ask(fmt.Sprintf("add %d 0 0 1\r\nv\r\n", i), "STORED\r\n")
 			}
@@ -107,7 +107,7 @@ func TestGossipClusterIsShown(t *testing.T) {
 			}
 			sent := forwarded(nodes[0], "sent")
 			if decided := forwarded(nodes[1], "decided") + forwarded(nodes[2], "decided"); sent < 10 || sent > 55 || sent != decided {
-				t.Errorf("of 60 commands %v were sent to their homes, and %v decided there", sent, decided)
+				t.Errorf("of 60 commands %v were sent to their owners, and %v decided there", sent, decided)
 			}
 			if unknown := forwarded(nodes[0], "unknown"); unknown != 0 {
 				t.Errorf("%v commands got no answer", unknown)
@@ -140,7 +140,7 @@ func TestGossipGoesOnAndIsRejoined(t *testing.T) {
 			if code, body := httpGet(t, nodes[0], "/readyz"); code != 200 {
 				t.Errorf("/readyz: %d %s", code, body)
 			}
-			attunetest.Eventually(t, "they are missed", func() bool {
+			attunetest.Eventually(t, "their absence is noticed", func() bool {
 				stats := c.stats("attune")
 				return stats["peers_alive"] == "0" && strings.HasPrefix(stats["member_n2"], "left outside ")
 			})
@@ -152,7 +152,7 @@ func TestGossipGoesOnAndIsRejoined(t *testing.T) {
 				d := dial(t, n)
 				d.ask("get early kept late\r\n", "VALUE kept 0 1\r\n2\r\nVALUE late 0 1\r\n1\r\nEND\r\n")
 				d.ask("set "+name+" 0 0 1\r\n1\r\n", "STORED\r\n")
-				attunetest.Eventually(t, "the first hears of it", func() bool { return c.get(name) != nil })
+				attunetest.Eventually(t, "the write reaches the first", func() bool { return c.get(name) != nil })
 				closeAll(n)
 			}
 		})
@@ -169,7 +169,7 @@ func TestWriteAcks(t *testing.T) {
 	closeAll(nodes[1])
 	c.ask("set k 0 0 1\r\n2\r\n", "STORED\r\n")
 	closeAll(nodes[2])
-	attunetest.Eventually(t, "both are missed", func() bool { return c.stats("attune")["peers_alive"] == "0" })
+	attunetest.Eventually(t, "their absence is noticed", func() bool { return c.stats("attune")["peers_alive"] == "0" })
 	setOpTimeout(t, nodes[0], time.Second)
 	began := time.Now()
 	c.send("set k 0 0 1\r\n3\r\n")
@@ -181,9 +181,9 @@ func TestWriteAcks(t *testing.T) {
 	}
 	c.ask("get k\r\n", "VALUE k 0 1\r\n3\r\nEND\r\n")
 	c.ask("delete k noreply\r\nget k\r\n", "END\r\n")
-	// They took their leave: what died need not be kept for them.
+	// They have left, so tombstones need not be kept for them.
 	if waits := c.stats("attune")["collection_waits"]; strings.Contains(waits, "away") {
-		t.Errorf("the dead are kept: %q", waits)
+		t.Errorf("tombstones are kept: %q", waits)
 	}
 	if code, _ := httpGet(t, nodes[0], "/readyz"); code != 200 {
 		t.Errorf("/readyz: %d: it serves its level", code)

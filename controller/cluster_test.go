@@ -65,7 +65,7 @@ func closeAll(nodes ...*Node) {
 
 // A stopped controller counts as left, at every level, and raises no alert. A voter with a data
 // directory counts as failed instead: quorums need it.
-func TestWhoIsStoppedHasLeft(t *testing.T) {
+func TestStoppedControllerHasLeft(t *testing.T) {
 	t.Parallel()
 	for _, level := range levels(consistency.Linearizable, consistency.Eventual) {
 		for _, kept := range []bool{false, true} {
@@ -88,7 +88,7 @@ func TestWhoIsStoppedHasLeft(t *testing.T) {
 				}
 				for _, n := range nodes[:2] {
 					c := dial(t, n)
-					attunetest.Eventually(t, "it is missed", func() bool { return strings.HasPrefix(c.stats("attune")["member_n3"], want+" ") })
+					attunetest.Eventually(t, "its absence is noticed", func() bool { return strings.HasPrefix(c.stats("attune")["member_n3"], want+" ") })
 					m := metrics(t, n)
 					for state, want := range map[string]float64{"ready": 2, "alive": 0, "left": left, "failed": 1 - left} {
 						if got := sample(t, m, "attune_members", state).GetGauge().GetValue(); got != want {
@@ -251,7 +251,7 @@ func TestNoQuorum(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			attunetest.Eventually(t, "the leader is missed", func() bool { return nodes[0].Ready() != nil })
+			attunetest.Eventually(t, "the quorum is lost", func() bool { return nodes[0].Ready() != nil })
 			setOpTimeout(t, nodes[0], time.Second)
 			began := time.Now()
 			c.send("set k 0 0 1\r\nw\r\n")

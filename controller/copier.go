@@ -118,7 +118,7 @@ func (c *copier) raiseVersions() error {
 	ops := []attune.Op{{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}}, {Verb: attune.Delete, Key: key}}
 	res, err := c.old.write(c.ctx, holdTimeout, ops...)
 	if err != nil || res[0].Status != attune.Stored {
-		return errors.Join(errors.New("the old shard does not tell its newest version"), err)
+		return errors.Join(errors.New("cannot read the newest version of the old shard"), err)
 	}
 	ops[0].Compare = uint64(res[0].Item.Version)
 	return c.router.executeAll(c.ctx, c.to, ops)

@@ -6,6 +6,8 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"regexp"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -254,15 +256,31 @@ func decodeKey(flags []byte) []byte {
 	return flags
 }
 
-// pattern matches a regular expression.
+// pattern matches a regular expression, which must not span more than two lines.
 func pattern(expr string) func([]byte) int {
 	re := regexp.MustCompile(expr)
-	return func(stream []byte) int {
+	return func(stream []byte) int { return firstIndex(re, stream) }
+}
+
+var tooMuchBytes = []byte(tooMuch)
+
+// firstIndex returns where re first matches, or -1. Of the equal lines of tooMuch it searches only
+// three: megabytes would take seconds.
+func firstIndex(re *regexp.Regexp, stream []byte) int {
+	begin := bytes.Index(stream, tooMuchBytes)
+	if begin < 0 {
 		if at := re.FindIndex(stream); at != nil {
 			return at[0]
 		}
 		return -1
 	}
+	line := strings.IndexByte(tooMuch, '\n') + 1
+	from, skipped := begin+2*line, len(tooMuch)-3*line
+	at := firstIndex(re, slices.Concat(stream[:from], stream[from+skipped:]))
+	if at >= from {
+		at += skipped
+	}
+	return at
 }
 
 // refusedSet matches a set, in any of its forms, whose line is wrong in some way.

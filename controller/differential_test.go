@@ -130,9 +130,9 @@ func TestLikeMemcached(t *testing.T) {
 					t.Skip("a memcached before 1.6.45 takes broken commands otherwise in too many ways to list")
 				}
 				first := firstSeed(t)
-				n := seeds(t, controller.Seeds(6, 30)) // TestLikeRecordedMemcached has 30 in every run
-				if later {                             // the replies are known by then, only when they come is not
-					n = seeds(t, controller.Seeds(3, 10))
+				n := seeds(t, controller.Seeds(10, 30)) // TestLikeRecordedMemcached has 30 in every run
+				if later {                              // the replies are known by then, only when they come is not
+					n = seeds(t, controller.Seeds(5, 10))
 				}
 				var chance int
 				allowed := map[string]int{}

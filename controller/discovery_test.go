@@ -203,8 +203,8 @@ func TestDiscoveryOfOne(t *testing.T) {
 	}
 }
 
-// TestDiscoveryWhileNobodyIsReady tells the last list: there is no better one.
-func TestDiscoveryWhileNobodyIsReady(t *testing.T) {
+// TestDiscoveryWithoutReadyControllers returns the last list: there is no better one.
+func TestDiscoveryWithoutReadyControllers(t *testing.T) {
 	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Listen = []string{attunetest.FreeAddr(t)}

@@ -12,7 +12,7 @@ import (
 
 // No controller and no command returns an expired item, even where expiry follows the clock of an
 // idle log.
-func TestExpiryWhileNobodyWrites(t *testing.T) {
+func TestExpiryWithoutWrites(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
 		t.Run(level.String(), func(t *testing.T) {

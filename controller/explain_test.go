@@ -53,7 +53,7 @@ func TestExplain(t *testing.T) {
 				t.Errorf("%+v", x)
 			}
 			if gossips := level >= consistency.Causal; gossips == (x.Leader != "") || gossips == (x.Home == "") {
-				t.Errorf("leader %q, home %q", x.Leader, x.Home)
+				t.Errorf("leader %q, owner %q", x.Leader, x.Home)
 			}
 			for i, held := range x.Copies {
 				if held.Controller != nodes[i].cfg.Name || held.Size != 5 || held.Flags != 7 || held.Bytes != replica.InMemory || held.Stored != held.Version ||
@@ -85,7 +85,7 @@ func TestExplain(t *testing.T) {
 			// One that is gone is named.
 			nodes[2].Close(context.Background())
 			c.ask("set k 0 -1 1\r\nv\r\n", "STORED\r\n")
-			attunetest.Eventually(t, "n3 is missed or has left", func() bool {
+			attunetest.Eventually(t, "n3 is unreachable or has left", func() bool {
 				x = explain(t, nodes[0], "k")
 				return len(x.Copies) == 2 || x.Copies[2].Error != ""
 			})
@@ -112,7 +112,7 @@ func TestExplainWithoutQuorum(t *testing.T) {
 		cfg.DataDir = t.TempDir() // else a stopped controller is removed from the voters
 	})
 	closeAll(nodes[1:]...)
-	attunetest.Eventually(t, "the leader is missed", func() bool { return nodes[0].Ready() != nil })
+	attunetest.Eventually(t, "the quorum is lost", func() bool { return nodes[0].Ready() != nil })
 	x := explain(t, nodes[0], "k")
 	if x.Get != "refused" || !strings.Contains(x.Why, "quorum") {
 		t.Errorf("%+v", x)

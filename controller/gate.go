@@ -28,7 +28,7 @@ type gate struct {
 const (
 	gateOpen      = iota
 	gateHolding   // sessions wait
-	gateRejecting // they have waited too long
+	gateRejecting // commands were held for too long, and are rejected
 )
 
 var errResharding = errors.New("not executed: the key is changing over to another shard; retry")

@@ -35,9 +35,9 @@ func parkedAlone(t *testing.T) (*loop, *loopConn) {
 	return l, lc
 }
 
-// TestLateAnswerFindsNobodyElse: the engine answers a connection that the end of a drain has
+// TestLateAnswerIgnoresAReusedDescriptor: the engine answers a connection that the end of a drain has
 // closed, and whose descriptor has been reused.
-func TestLateAnswerFindsNobodyElse(t *testing.T) {
+func TestLateAnswerIgnoresAReusedDescriptor(t *testing.T) {
 	l, lc := parkedAlone(t)
 	l.close(lc)
 	if err := unix.Dup3(l.wakefd, lc.fd, unix.O_CLOEXEC); err != nil { // the descriptor is reused

@@ -106,8 +106,8 @@ func (rt *router) forward(to uint64, parts []*part, trace *attune.Trace) {
 	}
 }
 
-// retry sends a part that the controller failed did not execute to the holders of its shard, until
-// one executes it or ctx ends.
+// retry sends a part to the holders of its shard, until one executes it or ctx ends. failed is the
+// controller that has just not executed it, and is skipped in the first round.
 func (rt *router) retry(ctx context.Context, failed uint64, p *part) {
 	for {
 		for _, to := range rt.holders(p.number) {

@@ -16,15 +16,15 @@ import (
 
 // Salvage writes the readable items of an unused data directory as a snapshot by that version of
 // attune. With pebble, dir may be the directory of the backend, or a damaged store that was set
-// aside in it. store is the URL of the backend; if it is empty, the values are searched where a
+// aside in it. spec is the URL of the backend; if it is empty, the values are searched where a
 // backend has its data directory by default. report is called with the damages, before anything is
 // written.
-func Salvage(ctx context.Context, dir, store, version string, w io.Writer, report func(damages []string)) error {
+func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report func(damages []string)) error {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		return err
 	}
-	dir, values, err := locate(dir, store)
+	dir, values, err := locate(dir, spec)
 	if err != nil {
 		return err
 	}
@@ -72,10 +72,10 @@ func Salvage(ctx context.Context, dir, store, version string, w io.Writer, repor
 }
 
 // locate returns the directory of the index, and that of the pebble store with the values, or "".
-func locate(dir, store string) (index, values string, err error) {
-	if store != "" {
-		if values, _ = kvadapter.PebbleDir(store); values == "" {
-			return "", "", fmt.Errorf("backend %q: want pebble:///dir", store)
+func locate(dir, spec string) (index, values string, err error) {
+	if spec != "" {
+		if values, _ = kvadapter.PebbleDir(spec); values == "" {
+			return "", "", fmt.Errorf("backend %q: want pebble:///dir", spec)
 		}
 	}
 	has := func(name ...string) bool {

@@ -16,7 +16,7 @@ import (
 // With a damaged data directory, a controller alone serves all writes before the damage. It keeps
 // the damaged files, from which later writes can be saved. Of a damaged state it serves the intact
 // parts.
-func TestAControllerAloneKeepsWhatIsWhole(t *testing.T) {
+func TestAControllerAloneKeepsUndamagedItems(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		for _, backend := range []string{"embedded", "pebble"} {
@@ -27,13 +27,13 @@ func TestAControllerAloneKeepsWhatIsWhole(t *testing.T) {
 				if backend == "pebble" {
 					cfg.Backend = "pebble://" + t.TempDir()
 				}
-				aloneKeepsWhatIsWhole(t, cfg)
+				aloneKeepsUndamagedItems(t, cfg)
 			})
 		}
 	}
 }
 
-func aloneKeepsWhatIsWhole(t *testing.T, cfg Config) {
+func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 	const keys = 100
 	value := func(i int) string { return fmt.Sprintf("v%04000d", i) }
 	serve := func(use func(c *client)) {

@@ -68,7 +68,7 @@ type inspector interface {
 // continues at the same command, which finds the response: a request leaves nothing on the stack.
 type session struct {
 	env *env
-	// The parts of the controller that commands use. The session of a [part] has none of them.
+	// What commands use of the controller. In the session of a [part] these are nil.
 	shards    *shardSet
 	logins    *logins
 	tracing   *tracing
@@ -149,7 +149,7 @@ type session struct {
 	tally    tally
 }
 
-// init prepares the session of a client, whose parts are set.
+// init completes the session of a client: see Node.newSession.
 func (s *session) init(c *counters) {
 	s.counts, s.maxBatch, s.routed = c, batchSize, s.env.cluster.Load() != nil
 	if users := s.logins.users; users != nil && users.Anonymous() {

@@ -170,7 +170,7 @@ func (set *shardSet) now() int64 { return set.root.Load().engine.Now() }
 
 // serving returns the replicas that clients use.
 func (set *shardSet) serving() iter.Seq[*shard] {
-	root := set.root.Load()
+	root := set.root.Load() // first, as in route: without a keeper it is not the directory
 	if k := set.keeper.Load(); k != nil {
 		return k.routes.Load().serving()
 	}

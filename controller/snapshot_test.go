@@ -143,7 +143,7 @@ func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 			defer stop.Store(true)
 			for round := range 6 {
 				from := nodes[round%3]
-				if level == consistency.Causal && round < 3 { // has it begun to hear of them?
+				if level == consistency.Causal && round < 3 { // it may not have any of the writes yet
 					attunetest.Eventually(t, "the writes are everywhere", func() bool {
 						return string(dial(t, from).get("k0")) != "0"
 					})
@@ -193,7 +193,7 @@ func TestSnapshotsInEachOthersWay(t *testing.T) {
 		t.Errorf("a second one: %d %s", code, text)
 	}
 	first.Close()
-	attunetest.Eventually(t, "the first is missed", func() bool {
+	attunetest.Eventually(t, "the first has ended", func() bool {
 		c, resp := askSnapshot(t, n)
 		defer c.Close()
 		return resp.StatusCode == http.StatusOK

@@ -97,16 +97,16 @@ type secured struct {
 	reply       [1][]byte // becomes loopConn.unsent
 }
 
-// boundary is the transport below TLS: the connection or, once apart is set, two buffers that the
+// boundary is the transport below TLS: the connection or, once buffered is set, two buffers that the
 // event loop fills and drains. crypto/tls survives a temporary error, and continues at the next call.
 type boundary struct {
 	net.Conn
-	apart   bool
-	in, out []byte
+	buffered bool
+	in, out  []byte
 }
 
 func (b *boundary) Read(p []byte) (int, error) {
-	if !b.apart {
+	if !b.buffered {
 		return b.Conn.Read(p)
 	}
 	n := copy(p, b.in)
@@ -118,7 +118,7 @@ func (b *boundary) Read(p []byte) (int, error) {
 }
 
 func (b *boundary) Write(p []byte) (int, error) {
-	if !b.apart {
+	if !b.buffered {
 		return b.Conn.Write(p)
 	}
 	b.out = append(b.out, p...)
@@ -126,7 +126,7 @@ func (b *boundary) Write(p []byte) (int, error) {
 }
 
 func (b *boundary) Close() error {
-	if !b.apart {
+	if !b.buffered {
 		return b.Conn.Close()
 	}
 	return nil

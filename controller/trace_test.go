@@ -97,20 +97,20 @@ func TestTraceWhereEachDecides(t *testing.T) {
 	})
 	wantSteps(t, steps, "decided and applied here", " has it", "answered")
 	away := nodes[0]
-	attunetest.Eventually(t, "all have it, and know each other as homes", func() bool {
-		home := explain(t, nodes[0], "k").Home
+	attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
+		owner := explain(t, nodes[0], "k").Home
 		for _, n := range nodes {
-			if explain(t, n, "k").Home != home || explain(t, n, "k").Get != "hit" {
+			if explain(t, n, "k").Home != owner || explain(t, n, "k").Get != "hit" {
 				return false
 			}
-			if n.cfg.Name != home {
+			if n.cfg.Name != owner {
 				away = n
 			}
 		}
 		return true
 	})
-	home := explain(t, away, "k").Home
-	wantSteps(t, trace(t, away, "incr k 1\r\n", "2\r\n"), "sent to the owner of its key, "+home, "answered by "+home, "that the answer depends on", "answered")
+	owner := explain(t, away, "k").Home
+	wantSteps(t, trace(t, away, "incr k 1\r\n", "2\r\n"), "sent to the owner of its key, "+owner, "answered by "+owner, "that the answer depends on", "answered")
 }
 
 func TestTraceOfOneAlone(t *testing.T) {

@@ -241,8 +241,8 @@ func TestTraceThroughAFollower(t *testing.T) {
 	}
 }
 
-// An incr elsewhere than at its key's home, and a set, which is decided where it comes.
-func TestTraceThroughAHome(t *testing.T) {
+// An incr elsewhere than at its key's owner, and a set, which is executed where it arrives.
+func TestTraceThroughAnOwner(t *testing.T) {
 	t.Parallel()
 	c := newOtelCollector(t)
 	nodes := startThree(t, consistency.Eventual, exporting(c, 1), func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
@@ -254,14 +254,14 @@ func TestTraceThroughAHome(t *testing.T) {
 		find(t, all, root.node, phase, root.SpanID)
 	}
 	var away *Node
-	home := ""
-	attunetest.Eventually(t, "all have it, and know each other as homes", func() bool {
-		home = explain(t, nodes[0], "secret").Home
+	owner := ""
+	attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
+		owner = explain(t, nodes[0], "secret").Home
 		for _, n := range nodes {
-			if e := explain(t, n, "secret"); e.Home != home || e.Get != "hit" {
+			if e := explain(t, n, "secret"); e.Home != owner || e.Get != "hit" {
 				return false
 			}
-			if n.cfg.Name != home {
+			if n.cfg.Name != owner {
 				away = n
 			}
 		}
@@ -272,9 +272,9 @@ func TestTraceThroughAHome(t *testing.T) {
 	nested(t, all)
 	forward := find(t, all, root.node, "forward", root.SpanID)
 	find(t, all, root.node, "arrival", root.SpanID)
-	remote := find(t, all, home, "forwarded incr", forward.SpanID)
+	remote := find(t, all, owner, "forwarded incr", forward.SpanID)
 	for _, phase := range []string{"arrival", "decide", "acks"} {
-		find(t, all, home, phase, remote.SpanID)
+		find(t, all, owner, phase, remote.SpanID)
 	}
 }
 

@@ -99,9 +99,9 @@ func (w *turning) want(i int, reply string) {
 	}
 }
 
-// TestATurnAnswersEverybody in order: small and large commands, alone, in pipelines and in
+// TestATurnAnswersAllClients in order: small and large commands, alone, in pipelines and in
 // parts.
-func TestATurnAnswersEverybody(t *testing.T) {
+func TestATurnAnswersAllClients(t *testing.T) {
 	w := newTurning(t, 50)
 	big := strings.Repeat("b", 10_000)
 	for round := range 3 {

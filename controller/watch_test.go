@@ -74,7 +74,7 @@ func TestWatch(t *testing.T) {
 				if ev.Verb == "touch" && (ev.TTL < 900_000 || ev.TTL > 1_100_000) {
 					t.Errorf("TTL %d", ev.TTL)
 				}
-				// A touch and an append are decided by their key's home, where there is one.
+				// A touch and an append are decided by their key's owner, where there is one.
 				if leader != "" && ev.By != leader || leader == "" && ev.By == "" || leader == "" && ev.Verb == "delete" && ev.By != "n1" {
 					t.Errorf("%+v was decided by another controller", ev)
 				}
@@ -87,7 +87,7 @@ func TestWatch(t *testing.T) {
 }
 
 // A watcher that does not read blocks no client, and is notified of dropped events.
-func TestWatchOfWhoDoesNotRead(t *testing.T) {
+func TestWatcherThatDoesNotRead(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
