@@ -3,18 +3,19 @@
 // only if it has the expected stamp. So a backend may lose records, restart empty, or return
 // with old data.
 //
-// [Backend] is the interface; [Batcher], [BatchWriter], [Bounded], [Scanner], [Lister], [Counter],
-// [Keeper], [Statter], [Fleet], [Spread], [Memory], [Loader], [Syncer] and [SelfRepairer] are optional
-// capabilities. [Open] opens a backend by its URL:
+// [Backend] is the interface. There are three kinds, each with further methods: a [Memory] is in this
+// process, a [Keeper] is on cache servers, and a [Syncer] is on this machine's disk. The other
+// interfaces are single abilities, such as listing keys. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process: embedded*.go
 //	memcached   one or many memcached servers, through gomemcache: memcached*.go
 //	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels: valkey*.go
 //	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
-//	            full disks and damaged files, pebble_seal.go for a damaged list of files
+//	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged
+//	            list of files
 //
-// [Shards] divides a backend among the shards of a controller. server_health.go and tasks.go
-// serve memcached and valkey; left_out.go has stubs for builds without pebble and valkey.
+// [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have what
+// memcached and valkey share; left_out.go has stubs for builds without pebble and valkey.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.

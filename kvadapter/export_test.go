@@ -12,3 +12,6 @@ func ResolveWith(b Backend, r *net.Resolver) {
 		s.names.next.Store(1)
 	}
 }
+
+// WriteOne executes a single write, with its Keep and Renew.
+var WriteOne = writeOne

@@ -71,10 +71,15 @@ type Loader interface {
 	Load(h attune.KeyHash, buf []byte) (text []byte, rec Record, ok bool)
 }
 
-// Batcher is a Backend that fetches many records more cheaply than one by one: recs[i] and
-// errs[i] are what Get would return for keys[i]. If a server fails, only its keys do.
+// Batcher is a Backend on servers, which execute many calls more cheaply than one by one. If a server
+// fails, only its keys do.
 type Batcher interface {
+	// GetMulti sets recs[i] and errs[i] to what Get would return for keys[i].
 	GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error)
+	// WriteMulti executes writes of different keys: errs[i] is what Put or Delete would return.
+	WriteMulti(ctx context.Context, writes []Write, errs []error)
+	// Server returns the number of the key's server, from 0.
+	Server(key attune.Key) int
 }
 
 // Write is what Put or, if Delete is set, Delete of a key is called with.
@@ -89,23 +94,10 @@ type Write struct {
 	Renew bool
 }
 
-// Keeper is a Backend whose records expire after their Keep.
-type Keeper interface {
-	BatchWriter
-	// Write is WriteMulti of one.
-	Write(ctx context.Context, w *Write) error
-	// Sift is Scan of the keys for which wanted returns true; records of others are not
-	// read. wanted may be called more than once for a key.
-	Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error
-	// Restarts counts restarts and failovers of servers, after which records may be missing
-	// or old. They are detected by [Counter].
-	Restarts() int64
-}
-
 // To makes the call of b.
 func (w *Write) To(ctx context.Context, b Backend) error {
 	if k, ok := b.(Keeper); ok {
-		return k.Write(ctx, w)
+		return writeOne(ctx, k, *w)
 	}
 	if w.Delete {
 		return b.Delete(ctx, w.Key)
@@ -113,23 +105,22 @@ func (w *Write) To(ctx context.Context, b Backend) error {
 	return b.Put(ctx, w.Key, w.Record)
 }
 
-// BatchWriter is a Backend that executes many writes, of different keys, more cheaply than
-// one by one: errs[i] is what Put or Delete would return. If a server fails, only its keys do.
-type BatchWriter interface {
-	WriteMulti(ctx context.Context, writes []Write, errs []error)
-}
-
-// Spread is a Backend whose records are on several servers.
-type Spread interface {
-	// Server returns the number of the key's server, from 0.
-	Server(key attune.Key) int
-}
-
-// Bounded is a Backend with a limit on the size of records.
-type Bounded interface {
+// Keeper is a Backend on cache servers, whose records expire after their Keep.
+type Keeper interface {
+	Backend
+	Batcher
+	Scanner
+	Lister
+	Counter
+	// Sift is Scan of the keys for which wanted returns true, or of all if it is nil; records of
+	// others are not read. wanted may be called more than once for a key.
+	Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error
 	// Takes returns what a Put of a value of size bytes would: nil or ErrTooLarge, or
 	// ErrUnavailable while the limit of the key's server is unknown. It does not block.
 	Takes(key attune.Key, size int) error
+	// Restarts counts restarts and failovers of servers, after which records may be missing
+	// or old. They are detected by [Counter].
+	Restarts() int64
 }
 
 // Scanner is a Backend that can list its records, in no particular order and not as of one

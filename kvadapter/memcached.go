@@ -5,25 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"net"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
-	"unicode"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
 )
 
 const (
-	// memcachedTimeout is the default timeout.
-	memcachedTimeout = 500 * time.Millisecond
 	// memcachedMaxIdle is the default max_idle.
 	memcachedMaxIdle = 64
 	// memcachedBatch is the most keys of one request. memcached reads a whole
@@ -44,12 +37,12 @@ const (
 // batch has several.
 //
 // After some failures in a row a server counts as down: calls fail at once until it responds to a
-// probe (serverHealth).
+// probe (serverState).
 //
 // A Put or Delete that timed out may still be executed, even after later ones: a server that was
 // stopped reads what its kernel received meanwhile. The newest record is lost then, which the stamp
 // shows: a miss, never a stale value. What did not reach the server's kernel is never executed (see
-// memcachedConn.judge).
+// memcachedConn.classify).
 //
 // memcached limits the size of an item, key and header included, to 1 MiB unless started with -I.
 // A Put beyond that is ErrTooLarge, and memcached drops the previous record; Takes predicts it
@@ -70,14 +63,9 @@ type memcachedFleet struct {
 }
 
 var (
-	_ Backend     = (*memcached)(nil)
-	_ Batcher     = (*memcached)(nil)
-	_ BatchWriter = (*memcached)(nil)
-	_ Scanner     = (*memcached)(nil)
-	_ Lister      = (*memcached)(nil)
-	_ Counter     = (*memcached)(nil)
-	_ Statter     = (*memcached)(nil)
-	_ Fleet       = (*memcached)(nil)
+	_ Keeper  = (*memcached)(nil)
+	_ Statter = (*memcached)(nil)
+	_ Fleet   = (*memcached)(nil)
 )
 
 const (
@@ -120,9 +108,7 @@ func (m *memcached) Reconfigure(spec string) error {
 		return err
 	}
 	for _, s := range fleet.servers {
-		if !slices.Contains(old.servers, s) {
-			m.watchServer(s)
-		}
+		s.watchWith(m.watch)
 	}
 	m.fleet.Store(fleet)
 	for _, s := range old.servers {
@@ -145,7 +131,7 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 	}
 	options, err := parseMemcachedOptions(u, scheme == memcachedTLSScheme)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("backend %s: %w", u.Redacted(), err)
 	}
 	access := memcachedAccess{user: options.user, passwordFile: options.passwordFile}
 	if options.tls {
@@ -181,17 +167,25 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 	return fleet, nil
 }
 
-// parseServers parses what follows the scheme. The list of servers bypasses url.Parse, which
-// rejects an IPv6 address in it.
-func parseServers(rest string) (*url.URL, error) {
-	end := strings.IndexAny(rest+"/", "/?#")
-	start := strings.LastIndexByte(rest[:end], '@') + 1
-	u, err := url.Parse("memcached://" + rest[:start] + "list" + rest[end:])
+// memcachedOptions is a URL without its servers.
+type memcachedOptions struct {
+	serverOptions
+	maxIdle int
+}
+
+func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error) {
+	maxIdle := strconv.Itoa(memcachedMaxIdle)
+	o.serverOptions, err = parseServerOptions(u, tls, memcachedTLSScheme, map[string]*string{"max_idle": &maxIdle}, "timeout, max_idle")
 	if err != nil {
-		return nil, errors.Unwrap(err) // *url.Error quotes what it was given
+		return o, err
 	}
-	u.Host = rest[start:end]
-	return u, nil
+	if o.maxIdle, err = strconv.Atoi(maxIdle); err != nil || o.maxIdle < 1 {
+		return o, fmt.Errorf("max_idle=%s: want a number of connections, 1 or more", maxIdle)
+	}
+	if (o.user == "") != (o.passwordFile == "") {
+		return o, errors.New("want both a user, as in user@host:port, and password_file=FILE, or neither")
+	}
+	return o, nil
 }
 
 // Watch implements Fleet.
@@ -200,14 +194,7 @@ func (m *memcached) Watch(fn func(addr string, why error)) {
 	defer m.mu.Unlock()
 	m.watch = fn
 	for _, s := range m.fleet.Load().servers {
-		m.watchServer(s)
-	}
-}
-
-// watchServer reports changes of s to m.watch. The caller holds mu.
-func (m *memcached) watchServer(s *memcachedServer) {
-	if fn := m.watch; fn != nil {
-		s.health.watchWith(func(why error) { fn(s.addr, why) })
+		s.watchWith(fn)
 	}
 }
 
@@ -215,104 +202,9 @@ func (m *memcached) watchServer(s *memcachedServer) {
 func (m *memcached) Servers() []Server {
 	var out []Server
 	for _, s := range m.fleet.Load().servers {
-		out = append(out, Server{s.addr, s.health.down.Load() != nil, s.errors.Load(), s.latency.snapshot()})
+		out = append(out, s.status())
 	}
 	return out
-}
-
-// memcachedOptions is a URL without its servers.
-type memcachedOptions struct {
-	timeout            time.Duration
-	maxIdle            int
-	tls                bool
-	files              tlsfiles.Names
-	user, passwordFile string
-}
-
-func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error) {
-	if _, password := u.User.Password(); password {
-		return o, fmt.Errorf("backend %s: a password there could be read by others: write it to a file, and add password_file=FILE", u.Redacted())
-	}
-	if u.Fragment != "" || u.Opaque != "" {
-		return o, fmt.Errorf("backend %s: want memcached://host:port[,host:port...], no fragment", u)
-	}
-	query, err := url.ParseQuery(u.RawQuery)
-	if err != nil {
-		return o, fmt.Errorf("backend %s: %w", u, err)
-	}
-	o = memcachedOptions{timeout: memcachedTimeout, maxIdle: memcachedMaxIdle, tls: tls, user: u.User.Username()}
-	for name, values := range query {
-		value := values[0]
-		if len(values) > 1 {
-			return o, fmt.Errorf("backend %s: option %s is given twice", u, name)
-		}
-		files := map[string]*string{"password_file": &o.passwordFile, "ca": &o.files.CA, "cert": &o.files.Cert, "key": &o.files.Key}
-		switch {
-		case name == "timeout":
-			o.timeout, err = time.ParseDuration(value)
-			if err != nil || o.timeout <= 0 {
-				return o, fmt.Errorf("backend %s: timeout=%s: want a duration above 0, such as 500ms", u, value)
-			}
-		case name == "max_idle":
-			o.maxIdle, err = strconv.Atoi(value)
-			if err != nil || o.maxIdle < 1 {
-				return o, fmt.Errorf("backend %s: max_idle=%s: want a number of connections, 1 or more", u, value)
-			}
-		case files[name] != nil && (tls || name == "password_file"):
-			*files[name] = value
-		case files[name] != nil:
-			return o, fmt.Errorf("backend %s: option %s is for TLS: write memcacheds://", u, name)
-		default:
-			return o, fmt.Errorf("backend %s: unknown option %s: valid are timeout, max_idle, password_file, ca, cert, key", u, name)
-		}
-	}
-	if (o.user == "") != (o.passwordFile == "") {
-		return o, fmt.Errorf("backend %s: want both a user, as in user@host:port, and password_file=FILE, or neither", u)
-	}
-	if o.passwordFile != "" {
-		if _, err := typed.Word(o.passwordFile); err != nil {
-			return o, fmt.Errorf("backend %s: %w", u, err)
-		}
-	}
-	return o, nil
-}
-
-// withoutPassword removes the password from a URL that cannot be parsed.
-func withoutPassword(spec string) string {
-	scheme, rest, _ := strings.Cut(spec, "://")
-	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
-		return scheme + "://..." + rest[at:]
-	}
-	return spec
-}
-
-// checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
-// would be a host, and keys would silently move.
-func checkMemcachedAddr(addr string) error {
-	if strings.HasPrefix(addr, "/") {
-		return nil
-	}
-	host, port, err := net.SplitHostPort(addr)
-	if n, bad := strconv.ParseUint(port, 10, 16); err != nil || !isHost(host) || bad != nil || n == 0 {
-		return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
-	}
-	return nil
-}
-
-// isHost reports whether host is an IP address or may be a name. A name whose last
-// label is a number is none: it is a mistyped IPv4 address.
-func isHost(host string) bool {
-	if _, err := netip.ParseAddr(host); err == nil {
-		return true
-	}
-	for _, r := range host {
-		if !unicode.IsLetter(r) && !unicode.IsMark(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-._", r) {
-			return false
-		}
-	}
-	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
-	last := labels[len(labels)-1]
-	return !slices.Contains(labels, "") && strings.Trim(last, "0123456789") != ""
 }
 
 // pick returns the server of a stored key.
@@ -325,16 +217,18 @@ func (f *memcachedFleet) pick(name string) *memcachedServer {
 	return f.slots[sum%uint32(len(f.slots))]
 }
 
+// Server implements Batcher. Servers are numbered as in Stats, and anew when the fleet changes.
+func (m *memcached) Server(key attune.Key) int {
+	f := m.fleet.Load()
+	if len(f.servers) == 1 {
+		return 0
+	}
+	return slices.Index(f.servers, f.pick(memcachedKey(key)))
+}
+
 // Get implements Backend.
 func (m *memcached) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	var rec [1]Record
-	var err [1]error
-	name := memcachedKey(key)
-	m.fleet.Load().pick(name).getMulti(ctx, []string{name}, []int{0}, rec[:], err[:])
-	if err[0] == nil && len(rec[0].Value) < Large && buf != nil {
-		rec[0].Value = append(buf[:0], rec[0].Value...)
-	}
-	return rec[0], err[0]
+	return getOne(ctx, m, key, buf)
 }
 
 // GetMulti implements Batcher, concurrently for all servers. Equal keys share their value's
@@ -368,23 +262,16 @@ func (f *memcachedFleet) each(names []string, fn func(s *memcachedServer, idx []
 
 // Put implements Backend.
 func (m *memcached) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return m.Write(ctx, &Write{Key: key, Record: rec})
+	return writeOne(ctx, m, Write{Key: key, Record: rec})
 }
 
 // Delete implements Backend. memcached finds records by text only: without it the record
 // stays until it expires or is evicted, and its stamp matches no entry.
 func (m *memcached) Delete(ctx context.Context, key attune.Key) error {
-	return m.Write(ctx, &Write{Key: key, Delete: true})
+	return writeOne(ctx, m, Write{Key: key, Delete: true})
 }
 
-// Write implements Keeper.
-func (m *memcached) Write(ctx context.Context, w *Write) error {
-	var err [1]error
-	m.WriteMulti(ctx, []Write{*w}, err[:])
-	return err[0]
-}
-
-// WriteMulti implements BatchWriter, concurrently for all servers.
+// WriteMulti implements Batcher, concurrently for all servers.
 func (m *memcached) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	names := make([]string, len(writes))
 	for i := range writes {
@@ -405,7 +292,12 @@ func (m *memcached) Close() error {
 func (m *memcached) Stats() []Stat {
 	var out []Stat
 	for i, s := range m.fleet.Load().servers {
-		out = s.appendStats(out, "server_"+strconv.Itoa(i)+"_")
+		out = append(out, s.stats(i,
+			Stat{"timeouts", s.timedOut.Load()},
+			Stat{"retries", s.retries.Load()},
+			Stat{"dials", s.dials.Load()},
+			Stat{"busy", int64(len(s.busy) + len(s.pipe.turn))},
+		)...)
 	}
 	return out
 }

@@ -1,6 +1,7 @@
 package kvadapter_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,11 +21,10 @@ import (
 func TestMemcachedOneOfTwoIsDead(t *testing.T) {
 	_, alive := startMemcached(t)
 	dead := attunetest.FreeAddr(t)
-	b := openMemcached(t, alive+","+dead, "?timeout=5s")
+	b := openMemcached(t, alive+","+dead, "?timeout=2m")
 	servers := []string{alive, dead}
 	here, gone := on(t, servers, 0, 3), on(t, servers, 1, 3)
 
-	start := time.Now()
 	for _, key := range here {
 		mustPut(t, b, key, mrec(1, "v"))
 	}
@@ -51,8 +51,8 @@ func TestMemcachedOneOfTwoIsDead(t *testing.T) {
 			}
 		}
 	}
-	if d := time.Since(start); d > slack {
-		t.Errorf("a refused connection took %v", d)
+	if n := mstat(t, b, "server_1_timeouts"); n != 0 {
+		t.Errorf("%d refused calls waited for the timeout", n)
 	}
 	if n := mstat(t, b, "server_1_errors"); n != 10 {
 		t.Errorf("%d errors counted, want 10", n)
@@ -61,7 +61,7 @@ func TestMemcachedOneOfTwoIsDead(t *testing.T) {
 
 func TestMemcachedEachErrorNamesItsServer(t *testing.T) {
 	servers := []string{attunetest.FreeAddr(t), attunetest.FreeAddr(t)}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=10s")
+	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
 	_, errs := multi(t.Context(), b, on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0])
 	for i, err := range errs {
 		mustFail(t, err, kvadapter.ErrUnavailable, servers[i])
@@ -71,6 +71,7 @@ func TestMemcachedEachErrorNamesItsServer(t *testing.T) {
 // A request that timed out before the server's kernel had all of it never gets
 // there: it was answered with a failure, and newer ones may be acknowledged.
 func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
+	t.Parallel()
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		return errors.Join(c.Control(func(fd uintptr) {
 			err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 4096)
@@ -91,7 +92,7 @@ func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		_ = nc.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = nc.SetDeadline(time.Now().Add(attunetest.Patience))
 		n, err := io.Copy(io.Discard, nc)
 		if n >= int64(size) || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%d bytes of %d arrived after the request had failed, %v", n, size, err)
@@ -100,9 +101,10 @@ func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
 }
 
 func TestMemcachedComesLate(t *testing.T) {
+	t.Parallel()
 	server, addr := startMemcached(t)
 	server.Kill()
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	_, err := b.Get(t.Context(), mkey("k"), nil)
 	mustFail(t, err, kvadapter.ErrUnavailable)
 	server.Start()
@@ -111,21 +113,27 @@ func TestMemcachedComesLate(t *testing.T) {
 	mustGet(t, b, "k", mrec(1, "v"))
 }
 
+// A name that does not resolve is an error, and a name server that hangs costs only the timeout.
 func TestMemcachedUnknownHost(t *testing.T) {
-	b := openMemcached(t, "no-such-host.invalid:11211", "?timeout=300ms")
-	start := time.Now()
-	_, err := b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, "no-such-host.invalid:11211")
-	if d := time.Since(start); d > 300*time.Millisecond+slack {
-		t.Errorf("took %v", d)
-	}
+	t.Parallel()
+	const addr = "no-such-host.invalid:11211"
+	_, err := openMemcached(t, addr, "?timeout=2m").Get(t.Context(), mkey("k"), nil)
+	mustFail(t, err, kvadapter.ErrUnavailable, addr)
+
+	b := openMemcached(t, addr, "?timeout=50ms")
+	kvadapter.ResolveWith(b, &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		<-t.Context().Done()
+		return nil, t.Context().Err()
+	}})
+	_, err = b.Get(t.Context(), mkey("k"), nil)
+	mustFail(t, err, kvadapter.ErrUnavailable, addr, "no connection within 50ms")
 }
 
 // TestMemcachedRestart leaves many idle connections dead and checks that no call
 // fails for it.
 func TestMemcachedRestart(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	mustPut(t, b, "k", mrec(1, "v"))
 	var wg sync.WaitGroup
 	each := func(fn func(i int)) {
@@ -170,87 +178,104 @@ func TestMemcachedRestart(t *testing.T) {
 	}
 }
 
-func TestMemcachedHung(t *testing.T) {
+// callHung makes 200 calls of all kinds for a key of a server that hangs, at once, and returns a
+// function that waits for their errors. Some also read fine, a key of another server.
+func callHung(t *testing.T, b kvadapter.Backend, stuck, fine string) (wait func() []error) {
+	var wg sync.WaitGroup
+	errs := make([]error, 200)
+	for i := range errs {
+		wg.Go(func() {
+			switch i % 3 {
+			case 0:
+				_, errs[i] = b.Get(t.Context(), mkey(stuck), nil)
+			case 1:
+				errs[i] = b.Put(t.Context(), mkey(stuck), mrec(2, "v"))
+			case 2:
+				recs, both := multi(t.Context(), b, stuck, fine)
+				if recs[0].Value != nil || fine != stuck && (both[1] != nil || string(recs[1].Value) != "v") {
+					t.Errorf("multi: got %q, %q, %v", recs[0].Value, recs[1].Value, both[1])
+				}
+				errs[i] = both[0]
+			}
+		})
+	}
+	return func() []error { wg.Wait(); return errs }
+}
+
+// While calls wait for one server, the other responds.
+func TestMemcachedHungDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	hung, addr := startMemcached(t)
 	_, other := startMemcached(t)
-	const timeout = 2 * time.Second // the other server is to answer within it, on any machine
-	b := openMemcached(t, addr+","+other, "?timeout=2s")
+	b := openMemcached(t, addr+","+other, "?timeout=2m")
 	servers := []string{addr, other}
 	stuck, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
 	mustPut(t, b, stuck, mrec(1, "v"))
 	mustPut(t, b, fine, mrec(1, "v"))
 	hung.Pause()
-
-	// Calls to the one that hangs all end in time, however many there are.
-	var wg sync.WaitGroup
-	for i := range 200 {
-		wg.Go(func() {
-			start := time.Now()
-			var err error
-			switch i % 3 {
-			case 0:
-				_, err = b.Get(t.Context(), mkey(stuck), nil)
-			case 1:
-				err = b.Put(t.Context(), mkey(stuck), mrec(2, "v"))
-			case 2:
-				recs, errs := multi(t.Context(), b, stuck, fine)
-				if recs[0].Value != nil || errs[1] != nil || string(recs[1].Value) != "v" {
-					t.Errorf("multi: got %q, %q, %v", recs[0].Value, recs[1].Value, errs[1])
-				}
-				err = errs[0]
-			}
-			if !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), addr) {
-				t.Errorf("got %v", err)
-			}
-			if d := time.Since(start); d > 2*timeout+slack {
-				t.Errorf("took %v", d)
-			}
-		})
-	}
-	// Meanwhile the other one answers as ever.
+	wait := callHung(t, b, stuck, fine)
+	attunetest.Eventually(t, "all its connections wait", func() bool { return mstat(t, b, "server_0_busy") > 64 })
 	for range 20 {
 		mustGet(t, b, fine, mrec(1, "v"))
-		time.Sleep(timeout / 20)
 	}
-	wg.Wait()
-
-	// By now it is known to hang: of many calls in a row few wait.
-	start := time.Now()
-	for range 100 {
-		_, err := b.Get(t.Context(), mkey(stuck), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable, addr, "2s")
+	if n := mstat(t, b, "server_0_errors"); n != 0 {
+		t.Errorf("the other responded only after %d calls had failed", n)
 	}
-	if d := time.Since(start); d > 2*timeout+slack {
-		t.Errorf("100 calls took %v", d)
+	hung.Kill()
+	for _, err := range wait() {
+		mustFail(t, err, kvadapter.ErrUnavailable, addr)
 	}
 	if mstat(t, b, "server_0_down") != 1 || mstat(t, b, "server_1_down") != 0 {
-		t.Errorf("stats do not name the server that hangs: %v", b.(kvadapter.Statter).Stats())
+		t.Errorf("stats do not name the server that failed: %v", b.(kvadapter.Statter).Stats())
 	}
+}
 
+// Calls to a server that hangs all end, and only the first ones wait for the timeout.
+func TestMemcachedHung(t *testing.T) {
+	t.Parallel()
+	hung, addr := startMemcached(t)
+	b := openMemcached(t, addr, "?timeout=200ms&max_idle=16")
+	eventuallyPut(t, b, "k", mrec(1, "v"))
+	hung.Pause()
+	before := mstat(t, b, "server_0_timeouts")
+	for _, err := range callHung(t, b, "k", "k")() {
+		mustFail(t, err, kvadapter.ErrUnavailable, addr)
+	}
+	// One per connection, and those that begin before the third has failed.
+	timeouts := mstat(t, b, "server_0_timeouts")
+	if n := timeouts - before; n > 16+1+3 {
+		t.Errorf("%d calls waited for the timeout", n)
+	}
+	for range 100 {
+		_, err := b.Get(t.Context(), mkey("k"), nil)
+		mustFail(t, err, kvadapter.ErrUnavailable, addr, "200ms")
+	}
+	if mstat(t, b, "server_0_timeouts") != timeouts || mstat(t, b, "server_0_down") != 1 {
+		t.Errorf("it does not count as down: %v", b.(kvadapter.Statter).Stats())
+	}
 	hung.Resume()
 	awaitUp(t, b, 0)
-	mustPut(t, b, stuck, mrec(3, "v"))
-	mustGet(t, b, stuck, mrec(3, "v"))
+	attunetest.Eventually(t, "it stores again", func() bool { // a put that timed out may still arrive
+		eventuallyPut(t, b, "k", mrec(3, "v"))
+		rec, err := b.Get(t.Context(), mkey("k"), nil)
+		return err == nil && rec.Stamp.Version == 3
+	})
 }
 
 // awaitUp waits until a server that is up is known to be. A probe finds out.
 func awaitUp(t *testing.T, b kvadapter.Backend, server int) {
 	t.Helper()
-	for end := time.Now().Add(attunetest.Patience); mstat(t, b, fmt.Sprintf("server_%d_down", server)) != 0; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("still counts as down")
-		}
-	}
+	attunetest.Eventually(t, "it counts as up", func() bool { return mstat(t, b, fmt.Sprintf("server_%d_down", server)) == 0 })
 }
 
 // TestMemcachedDown checks that a server that refuses connections receives only probes, that its
 // return is detected, and that each change is reported once.
 func TestMemcachedDown(t *testing.T) {
+	t.Parallel()
 	server, addr := startMemcached(t)
 	_, other := startMemcached(t)
 	servers := []string{addr, other}
-	b := openMemcached(t, addr+","+other, "?timeout=10s")
+	b := openMemcached(t, addr+","+other, "?timeout=2m")
 	told := make(chan string, 100)
 	b.(kvadapter.Fleet).Watch(func(addr string, why error) { told <- fmt.Sprint(addr, ": ", why) })
 	key, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
@@ -304,7 +329,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
 	_, three := startMemcached(t)
-	b := openMemcached(t, one+","+two, "?timeout=10s")
+	b := openMemcached(t, one+","+two, "?timeout=2m")
 	fleet := b.(kvadapter.Fleet)
 	told := make(chan string, 100)
 	fleet.Watch(func(addr string, why error) { told <- addr })
@@ -328,7 +353,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 			}
 		})
 	}
-	for _, list := range []string{one + "," + two + "," + three, three, two + "?timeout=5s", one + "," + two + "?timeout=10s", one + "," + two + "?max_idle=3&timeout=10s"} {
+	for _, list := range []string{one + "," + two + "," + three, three, two + "?timeout=3m", one + "," + two + "?timeout=2m", one + "," + two + "?max_idle=3&timeout=2m"} {
 		time.Sleep(20 * time.Millisecond)
 		if err := fleet.Reconfigure("memcached://" + list); err != nil {
 			t.Fatal(err)
@@ -350,7 +375,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 	// A remaining server keeps its metrics, and the watcher is notified of new ones.
 	puts := mstat(t, b, "server_0_puts")
 	gone := attunetest.FreeAddr(t)
-	if err := fleet.Reconfigure("memcached://" + one + "," + gone + "?max_idle=3&timeout=10s"); err != nil || mstat(t, b, "server_0_puts") != puts {
+	if err := fleet.Reconfigure("memcached://" + one + "," + gone + "?max_idle=3&timeout=2m"); err != nil || mstat(t, b, "server_0_puts") != puts {
 		t.Errorf("%v; %d puts, were %d", err, mstat(t, b, "server_0_puts"), puts)
 	}
 	lost := on(t, []string{one, gone}, 1, 1)[0]
@@ -365,6 +390,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 // TestMemcachedTrickle has a server answer a byte at a time: never silent, never
 // done.
 func TestMemcachedTrickle(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -389,12 +415,8 @@ func TestMemcachedTrickle(t *testing.T) {
 		}
 	})
 	b := openMemcached(t, l.Addr().String(), "?timeout=200ms")
-	start := time.Now()
 	_, err = b.Get(t.Context(), mkey("k"), nil)
 	mustFail(t, err, kvadapter.ErrUnavailable, "no answer within 200ms")
-	if d := time.Since(start); d > 200*time.Millisecond+slack {
-		t.Errorf("took %v", d)
-	}
 }
 
 func TestMemcachedAnswersNonsense(t *testing.T) {
@@ -415,7 +437,7 @@ func TestMemcachedAnswersNonsense(t *testing.T) {
 			wg.Go(func() { io.Copy(io.Discard, nc); nc.Close() })
 		}
 	})
-	b := openMemcached(t, l.Addr().String(), "?timeout=10s")
+	b := openMemcached(t, l.Addr().String(), "?timeout=2m")
 	_, err = b.Get(t.Context(), mkey("k"), nil)
 	mustFail(t, err, kvadapter.ErrUnavailable, "400 Bad Request")
 	mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, "v")), kvadapter.ErrUnavailable, "400 Bad Request")

@@ -6,8 +6,6 @@ import (
 	"time"
 )
 
-var _ Keeper = (*memcached)(nil)
-
 // longestRelative is the largest exptime, in seconds, that memcached counts from now. A
 // larger one is unix time, by the server's clock.
 const longestRelative = 60 * 60 * 24 * 30

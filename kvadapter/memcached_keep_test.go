@@ -16,11 +16,11 @@ func TestMemcachedExptimes(t *testing.T) {
 	const day = 24 * time.Hour
 	f := startFake(t)
 	f.ahead = 3 * 365 * day
-	b := openMemcached(t, f.addr, "?timeout=10s").(kvadapter.Keeper)
+	b := openMemcached(t, f.addr, "?timeout=2m").(kvadapter.Keeper)
 	write := func(size int, keep time.Duration, renew bool) int64 {
 		t.Helper()
 		w := kvadapter.Write{Key: mkey("k"), Record: mrec(1, strings.Repeat("v", size)), Keep: keep, Renew: renew}
-		if err := b.Write(t.Context(), &w); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b, w); err != nil {
 			t.Fatal(err)
 		}
 		f.mu.Lock()
@@ -53,13 +53,14 @@ func TestMemcachedExptimes(t *testing.T) {
 		}
 	}
 	w := kvadapter.Write{Key: mkey("another"), Keep: time.Second, Renew: true}
-	mustFail(t, b.Write(t.Context(), &w), kvadapter.ErrNotFound)
+	mustFail(t, kvadapter.WriteOne(t.Context(), b, w), kvadapter.ErrNotFound)
 }
 
 // TestMemcachedForgets has the real one go by a record's time.
 func TestMemcachedForgets(t *testing.T) {
+	t.Parallel()
 	server := attunetest.StartMemcached(t)
-	b := openMemcached(t, server.Addr, "?timeout=10s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	for _, w := range []kvadapter.Write{
 		{Key: mkey("short"), Record: mrec(1, "v"), Keep: time.Millisecond},
 		{Key: mkey("renewed"), Record: mrec(1, "v"), Keep: time.Millisecond},
@@ -67,7 +68,7 @@ func TestMemcachedForgets(t *testing.T) {
 		{Key: mkey("long"), Record: mrec(1, "v"), Keep: time.Hour},
 		{Key: mkey("for ever"), Record: mrec(1, "v")},
 	} {
-		if err := b.(kvadapter.Keeper).Write(t.Context(), &w); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b.(kvadapter.Keeper), w); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -82,8 +83,9 @@ func TestMemcachedForgets(t *testing.T) {
 
 // TestMemcachedRestartIsNoticed empties one of two servers.
 func TestMemcachedRestartIsNoticed(t *testing.T) {
+	t.Parallel()
 	one, two := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
-	b := openMemcached(t, one.Addr+","+two.Addr, "?timeout=10s")
+	b := openMemcached(t, one.Addr+","+two.Addr, "?timeout=2m")
 	restarts := func() int64 {
 		_, err := b.(kvadapter.Counter).Items(t.Context())
 		if err != nil {
@@ -103,12 +105,13 @@ func TestMemcachedRestartIsNoticed(t *testing.T) {
 // TestMemcachedThatDoesNotEvictHasRoomAgain when records have expired, though those that
 // were not used for longer have not.
 func TestMemcachedThatDoesNotEvictHasRoomAgain(t *testing.T) {
+	t.Parallel()
 	server := attunetest.StartMemcached(t, "-M", "-m", "2")
-	b := openMemcached(t, server.Addr, "?timeout=5s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	n := 0
 	put := func(keep time.Duration) error {
 		n++
-		return b.(kvadapter.Keeper).Write(t.Context(), &kvadapter.Write{Key: mkey(fmt.Sprint(n)), Record: mrec(1, strings.Repeat("v", 10_000)), Keep: keep})
+		return kvadapter.WriteOne(t.Context(), b.(kvadapter.Keeper), kvadapter.Write{Key: mkey(fmt.Sprint(n)), Record: mrec(1, strings.Repeat("v", 10_000)), Keep: keep})
 	}
 	for range 20 {
 		if err := put(0); err != nil {

@@ -9,8 +9,6 @@ import (
 	"github.com/attunekv/attune"
 )
 
-var _ Bounded = (*memcached)(nil)
-
 const (
 	// memcachedItemSize is the largest item of a memcached that was started without -I.
 	memcachedItemSize = 1 << 20
@@ -58,13 +56,13 @@ func (s *memcachedServer) learn() {
 
 // wantLimit queries an unknown limit unless the server is down, and enables later queries.
 func (s *memcachedServer) wantLimit() {
-	if s.limit.most.Load() == 0 && s.health.down.Load() == nil {
+	if s.limit.most.Load() == 0 && s.down.Load() == nil {
 		s.limit.wanted.Store(true)
 		s.learn()
 	}
 }
 
-// Takes implements Bounded.
+// Takes implements Keeper.
 func (m *memcached) Takes(key attune.Key, size int) error {
 	name := len(key.Text)
 	if !verbatim(key.Text) {

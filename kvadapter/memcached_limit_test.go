@@ -16,7 +16,7 @@ import (
 func limitOf(b kvadapter.Backend, key attune.Key) int {
 	low, high := 0, 64<<20
 	for low < high {
-		if mid := (low + high + 1) / 2; b.(kvadapter.Bounded).Takes(key, mid) == nil {
+		if mid := (low + high + 1) / 2; b.(kvadapter.Keeper).Takes(key, mid) == nil {
 			low = mid
 		} else {
 			high = mid - 1
@@ -34,9 +34,9 @@ func TestMemcachedSizeLimit(t *testing.T) {
 	}{{"default", nil}, {"small", []string{"-I", "128k", "-o", "slab_chunk_max=65536"}}, {"large", []string{"-I", "4m"}}, {"without cas", []string{"-C"}}} {
 		t.Run(test.name, func(t *testing.T) {
 			addr := attunetest.StartMemcached(t, test.args...).Addr
-			b := openMemcached(t, addr, "?timeout=5s")
+			b := openMemcached(t, addr, "?timeout=2m")
 			attunetest.Eventually(t, "the limit is known", func() bool {
-				err := b.(kvadapter.Bounded).Takes(mkey("k"), 5<<20)
+				err := b.(kvadapter.Keeper).Takes(mkey("k"), 5<<20)
 				return errors.Is(err, kvadapter.ErrTooLarge)
 			})
 			for _, key := range []string{"k", strings.Repeat("k", 250), "with space", strings.Repeat("\xff", 250)} {
@@ -57,14 +57,15 @@ func TestMemcachedSizeLimit(t *testing.T) {
 // TestMemcachedLimitChanges: a server that is another, at the same address, is asked
 // anew; each of many has its own limit.
 func TestMemcachedLimitChanges(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "one.sock")
 	one, two := attunetest.StartMemcached(t, "-s", socket, "-I", "2m"), attunetest.StartMemcached(t)
 	servers := []string{one.Addr, two.Addr}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=5s")
+	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
 	large, small := mkey(on(t, servers, 0, 1)[0]), mkey(on(t, servers, 1, 1)[0])
 	says := func(key attune.Key, size int, want error) {
 		t.Helper()
-		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Bounded).Takes(key, size), want) })
+		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Keeper).Takes(key, size), want) })
 	}
 	says(large, 3<<19, nil)
 	says(small, 3<<19, kvadapter.ErrTooLarge)
@@ -80,20 +81,20 @@ func TestMemcachedLimitChanges(t *testing.T) {
 // taken for granted.
 func TestMemcachedThatIsAway(t *testing.T) {
 	addr := attunetest.FreeAddr(t)
-	b := openMemcached(t, addr, "")
-	if err := b.(kvadapter.Bounded).Takes(mkey("k"), 1000<<10); err != nil {
+	b := openMemcached(t, addr, "?timeout=2m")
+	if err := b.(kvadapter.Keeper).Takes(mkey("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
-	mustFail(t, b.(kvadapter.Bounded).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
+	mustFail(t, b.(kvadapter.Keeper).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
 }
 
 // TestMemcachedWithUnknownLimit takes what one without options does.
 func TestMemcachedWithUnknownLimit(t *testing.T) {
-	b := openMemcached(t, answering(t, "ERROR\r\n"), "?timeout=5s")
-	if err := b.(kvadapter.Bounded).Takes(mkey("k"), 1000<<10); err != nil {
+	b := openMemcached(t, answering(t, "ERROR\r\n"), "?timeout=2m")
+	if err := b.(kvadapter.Keeper).Takes(mkey("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
 	attunetest.Eventually(t, "it has answered", func() bool {
-		return errors.Is(b.(kvadapter.Bounded).Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
+		return errors.Is(b.(kvadapter.Keeper).Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
 	})
 }

@@ -79,7 +79,7 @@ func TestMemcachedNameMoves(t *testing.T) {
 	t.Cleanup(names.serving.Wait)
 	lead := func(addr string) { ip := netip.MustParseAddr(addr); names.addr.Store(&ip) }
 	lead("127.0.0.1")
-	b := openMemcached(t, "cache.example.:"+port, "?timeout=10s")
+	b := openMemcached(t, "cache.example.:"+port, "?timeout=2m")
 	kvadapter.ResolveWith(b, names.resolver())
 
 	stop := make(chan struct{})

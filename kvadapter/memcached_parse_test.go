@@ -97,7 +97,7 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("STORED"), uint8(0))
 	f.Add([]byte("STORED\r\nSERVER_ERROR Out of memory during read\r\nSTORED\r\n"), uint8(0))
 	f.Fuzz(func(t *testing.T, answers []byte, deletes uint8) {
-		s := newMemcachedServer("server:11211", memcachedOptions{timeout: memcachedTimeout, maxIdle: 1}, memcachedAccess{})
+		s := newMemcachedServer("server:11211", memcachedOptions{serverOptions{timeout: serverTimeout}, 1}, memcachedAccess{})
 		unset := errors.New("no outcome yet")
 		var batch []*memcachedWrite
 		for i := range 8 {

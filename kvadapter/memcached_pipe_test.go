@@ -31,7 +31,7 @@ func together(ctx context.Context, b kvadapter.Backend, n int, value func(i int)
 // TestMemcachedPutsHaveTheirOwnOutcome has some of a batch refused.
 func TestMemcachedPutsHaveTheirOwnOutcome(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-I", "16k", "-o", "slab_chunk_max=8192")
-	b := openMemcached(t, server.Addr, "?timeout=10s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat("x", i%3*16_000) }
 	for i, err := range together(t.Context(), b, 200, value) {
 		if i%3 == 2 {
@@ -50,7 +50,7 @@ func TestMemcachedPutsHaveTheirOwnOutcome(t *testing.T) {
 
 func TestMemcachedPutsWhenFull(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-M", "-m", "2")
-	b := openMemcached(t, server.Addr, "?timeout=10s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	full := 0
 	for i, err := range together(t.Context(), b, 500, func(int) string { return strings.Repeat("x", 20_000) }) {
 		if err == nil {
@@ -68,8 +68,9 @@ func TestMemcachedPutsWhenFull(t *testing.T) {
 // TestMemcachedGivenUpBeforeItWasSent queues puts while the server hangs: one that is cancelled
 // meanwhile is not sent.
 func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
+	t.Parallel()
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	server.Pause()
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -77,11 +78,7 @@ func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for end := time.Now().Add(slack); mstat(t, b, "server_0_dials") == 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("nothing is being sent")
-		}
-	}
+	attunetest.Eventually(t, "a put is being sent", func() bool { return mstat(t, b, "server_0_dials") > 0 })
 	reason := errors.New("drained")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	timer := time.AfterFunc(50*time.Millisecond, func() { cancel(reason) })
@@ -104,7 +101,7 @@ func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 // returns an error, and none is stored under another key.
 func TestMemcachedRestartsUnderPuts(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat(fmt.Sprint(i), 500) }
 	done := make(chan struct{})
 	go func() {
@@ -175,7 +172,7 @@ func TestMemcachedAnswersOutOfStep(t *testing.T) {
 				})
 			}
 		})
-		b := openMemcached(t, l.Addr().String(), "?timeout=10s")
+		b := openMemcached(t, l.Addr().String(), "?timeout=2m")
 		for i, want := range test.want {
 			if err := b.Put(t.Context(), mkey("k"), mrec(1, "v")); want == "" && err != nil {
 				t.Errorf("%q: put %d: %v", test.answers, i, err)
@@ -189,7 +186,7 @@ func TestMemcachedAnswersOutOfStep(t *testing.T) {
 // TestMemcachedGetsTogether checks that each caller may modify what it got, however many get it.
 func TestMemcachedGetsTogether(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat(fmt.Sprint(i), 1+i*1000) }
 	for i := range 10 {
 		if i != 3 {

@@ -24,7 +24,7 @@ func crowd(t *testing.T, addr string, free int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		nc.SetDeadline(time.Now().Add(10 * time.Second))
+		nc.SetDeadline(time.Now().Add(attunetest.Patience))
 		io.WriteString(nc, "version\r\n")
 		line, _ := bufio.NewReader(nc).ReadString('\n')
 		if !strings.HasPrefix(line, "VERSION") {
@@ -49,7 +49,7 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 		t.Run(fmt.Sprint(free), func(t *testing.T) {
 			server := attunetest.StartMemcached(t, "-c", "40", "-I", "2m")
 			crowd(t, server.Addr, free)
-			b := openMemcached(t, server.Addr, "?timeout=10s")
+			b := openMemcached(t, server.Addr, "?timeout=2m")
 			var all sync.WaitGroup
 			for i := range 20 {
 				all.Go(func() {
@@ -78,7 +78,7 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 				t.Errorf("%d listed, %v", len(list), err)
 			}
 			attunetest.Eventually(t, "it uses the limit of the server", func() bool {
-				return b.(kvadapter.Bounded).Takes(attune.Key{}, 3<<19) == nil
+				return b.(kvadapter.Keeper).Takes(attune.Key{}, 3<<19) == nil
 			})
 			if n := mstat(t, b, "server_0_down"); n != 0 {
 				t.Error("it counts as down")
@@ -90,18 +90,27 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 // TestMemcachedWithoutAnyConnection keeps a server at its connection limit: the error reports that,
 // and the server does not count as down.
 func TestMemcachedWithoutAnyConnection(t *testing.T) {
+	t.Parallel()
 	server := attunetest.StartMemcached(t, "-c", "40")
 	crowd(t, server.Addr, 0)
-	b := openMemcached(t, server.Addr, "?timeout=50ms")
-	for range 5 {
-		mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, "v")), kvadapter.ErrUnavailable, "too many connections", "-c")
-		_, err := b.Get(t.Context(), mkey("k"), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable, "too many connections")
-		_, err = b.(kvadapter.Counter).Items(t.Context())
-		mustFail(t, err, kvadapter.ErrUnavailable, "too many connections")
-	}
+	var b kvadapter.Backend
+	// On a busy machine a call may time out before the server rejects it. Then all begins again.
+	attunetest.Eventually(t, "the server rejects 15 calls in a row", func() bool {
+		b = openMemcached(t, server.Addr, "?timeout=50ms")
+		for range 5 {
+			_, get := b.Get(t.Context(), mkey("k"), nil)
+			_, items := b.(kvadapter.Counter).Items(t.Context())
+			for _, err := range []error{get, items, b.Put(t.Context(), mkey("k"), mrec(1, "v"))} {
+				if strings.Contains(fmt.Sprint(err), "within 50ms") {
+					return false
+				}
+				mustFail(t, err, kvadapter.ErrUnavailable, "too many connections", "-c")
+			}
+		}
+		return true
+	})
 	if n := mstat(t, b, "server_0_down"); n != 0 {
 		t.Error("it counts as down")
 	}
-	mustFail(t, b.(kvadapter.Bounded).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
+	mustFail(t, b.(kvadapter.Keeper).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 }

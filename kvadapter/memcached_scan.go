@@ -44,7 +44,7 @@ const (
 // (before 1.6.19), so all keys are read before the first record is fetched, and if there are too
 // many, those of a range of hashes; then it is asked again.
 func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return m.scan(ctx, &memcachedScan{each: fn})
+	return m.Sift(ctx, nil, fn)
 }
 
 // Keys implements Lister. It fetches records only for hashed keys, whose text is not in the
@@ -56,10 +56,10 @@ func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	})
 }
 
-// Sift is Scan of the keys that wanted selects: other records are not fetched.
+// Sift implements Keeper.
 func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.scan(ctx, &memcachedScan{wanted: wanted, each: func(key []byte, stamp Stamp, size int) bool {
-		return !wanted(key) || fn(key, stamp, size) // a hashed key was not filtered yet
+		return wanted != nil && !wanted(key) || fn(key, stamp, size) // a hashed key was not filtered yet
 	}})
 }
 

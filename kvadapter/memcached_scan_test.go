@@ -56,7 +56,7 @@ func rawSet(t testing.TB, addr string, n int) {
 // TestMemcachedKeysFetchNothing, but for keys that memcached has in another form.
 func TestMemcachedKeysFetchNothing(t *testing.T) {
 	server := attunetest.StartMemcached(t)
-	b := openMemcached(t, server.Addr, "?timeout=10s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	rawSet(t, server.Addr, 1000)
 	mustPut(t, b, "with a space", mrec(1, "v"))
 	n := 0
@@ -82,7 +82,7 @@ func TestMemcachedScanPassesOverWhatIsNotOurs(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
 	servers := []string{one, two}
-	b := openMemcached(t, one+","+two, "?timeout=10s")
+	b := openMemcached(t, one+","+two, "?timeout=2m")
 	ours := on(t, servers, 0, 3)
 	for _, key := range ours {
 		mustPut(t, b, key, mrec(1, "v"))
@@ -114,7 +114,7 @@ func TestMemcachedScanWhileWritten(t *testing.T) {
 	const items = 20_000
 	server := attunetest.StartMemcached(t, "-m", "256")
 	rawSet(t, server.Addr, items)
-	b := openMemcached(t, server.Addr, "?timeout=10s")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	var busy sync.WaitGroup
 	var stop atomic.Bool
 	for w := range 4 {
@@ -147,9 +147,10 @@ func TestMemcachedScanWhileWritten(t *testing.T) {
 }
 
 func TestMemcachedScanOfServersThatAreDown(t *testing.T) {
+	t.Parallel()
 	server, alive := startMemcached(t)
 	servers := []string{attunetest.FreeAddr(t), alive, attunetest.FreeAddr(t)}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=10s")
+	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
 	key := on(t, servers, 1, 1)[0]
 	mustPut(t, b, key, mrec(1, "v"))
 	seen, err := listed(t, b)
@@ -178,7 +179,7 @@ func TestMemcachedScanOfServersThatAreDown(t *testing.T) {
 // skipped, and the next scan finds the new ones.
 func TestMemcachedScanAcrossRestart(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=10s")
+	b := openMemcached(t, addr, "?timeout=2m")
 	for i := range 1000 {
 		mustPut(t, b, fmt.Sprint(i), mrec(1, "v"))
 	}
@@ -212,6 +213,7 @@ func TestMemcachedScanAcrossRestart(t *testing.T) {
 
 // TestMemcachedScanNeedsListing uses servers that cannot list, or send unexpected responses.
 func TestMemcachedScanNeedsListing(t *testing.T) {
+	t.Parallel()
 	server := attunetest.StartMemcached(t)
 	nc := server.Dial()
 	if _, err := io.WriteString(nc, "lru_crawler disable\r\n"); err != nil {
@@ -220,7 +222,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 	if line, err := bufio.NewReader(nc).ReadString('\n'); line != "OK\r\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	b := openMemcached(t, server.Addr, "")
+	b := openMemcached(t, server.Addr, "?timeout=2m")
 	attunetest.Eventually(t, "its crawler has ended", func() bool {
 		_, err := listed(t, b)
 		return err != nil && !strings.Contains(err.Error(), "an unknown error happened")
@@ -243,7 +245,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 		{"HTTP/1.1 400 Bad Request\r\n", "HTTP/1.1 400"},
 		{strings.Repeat("a", 1<<20), "longer than"},
 	} {
-		_, err := listed(t, openMemcached(t, answering(t, test.answer), ""))
+		_, err := listed(t, openMemcached(t, answering(t, test.answer), "?timeout=2m"))
 		mustFail(t, err, kvadapter.ErrUnavailable, test.want)
 	}
 	for _, test := range []struct{ answer, want string }{
@@ -253,7 +255,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 		{"ERROR\r\n", "ERROR"},
 		{"STAT curr_items 1\r\n", "in the middle"},
 	} {
-		_, err := openMemcached(t, answering(t, test.answer), "").(kvadapter.Counter).Items(t.Context())
+		_, err := openMemcached(t, answering(t, test.answer), "?timeout=2m").(kvadapter.Counter).Items(t.Context())
 		mustFail(t, err, kvadapter.ErrUnavailable, test.want)
 	}
 }
@@ -261,6 +263,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 // TestMemcachedScanWhileTheTableGrows has a server that cannot list for a while, in all
 // the ways there are.
 func TestMemcachedScanWhileTheTableGrows(t *testing.T) {
+	t.Parallel()
 	addr := answering(t,
 		"ERROR locked try again later\r\n",
 		"BUSY currently processing crawler request\r\n",
@@ -269,7 +272,7 @@ func TestMemcachedScanWhileTheTableGrows(t *testing.T) {
 		"key=b exp=-1 size=60\nkey=c exp=-1 size=60\nEND\r\n",
 	)
 	var keys []string
-	err := openMemcached(t, addr, "").(kvadapter.Lister).Keys(t.Context(), func(key []byte) bool {
+	err := openMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(t.Context(), func(key []byte) bool {
 		keys = append(keys, string(key))
 		return true
 	})
@@ -280,7 +283,7 @@ func TestMemcachedScanWhileTheTableGrows(t *testing.T) {
 	addr = answering(t, "ERROR locked try again later\r\n")
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := openMemcached(t, addr, "").(kvadapter.Lister).Keys(ctx, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
+	if err := openMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(ctx, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("it waits beyond the context: %v", err)
 	}
 }
@@ -316,7 +319,7 @@ func BenchmarkMemcachedScan(b *testing.B) {
 	const items = 1_000_000
 	server := attunetest.StartMemcached(b, "-m", "1024")
 	rawSet(b, server.Addr, items)
-	store := openMemcached(b, server.Addr, "?timeout=10s")
+	store := openMemcached(b, server.Addr, "?timeout=2m")
 	b.ReportAllocs()
 	for b.Loop() {
 		n := 0

@@ -19,7 +19,7 @@ import (
 
 // memcachedServer is one server: its client, health and counters.
 type memcachedServer struct {
-	addr    string
+	serverState
 	options memcachedOptions
 	access  memcachedAccess
 	timeout time.Duration
@@ -30,26 +30,16 @@ type memcachedServer struct {
 	// later, again and again.
 	busy chan struct{}
 
-	health serverHealth
-	room   memcachedRoom
-	names  memcachedNames
-	tasks  tasks
+	room  memcachedRoom
+	names memcachedNames
 
 	reclaiming atomic.Bool
 	limit      memcachedLimit
 	made       time.Time
-	clock      atomic.Int64  // unix time there when this was made, in seconds; 0: not asked
-	latency    serverLatency // of calls that were made
-	retired    atomic.Bool   // no connection is kept
-	started    atomic.Int64  // unix time there; 0: not known
+	clock      atomic.Int64 // unix time there when this was made, in seconds; 0: not asked
+	retired    atomic.Bool  // no connection is kept
+	started    atomic.Int64 // unix time there; 0: not known
 
-	gets     atomic.Int64 // keys asked for
-	hits     atomic.Int64 // records found
-	foreign  atomic.Int64 // found, but no record of ours
-	puts     atomic.Int64 // requests
-	deletes  atomic.Int64 // requests
-	renewals atomic.Int64 // requests
-	errors   atomic.Int64 // calls that failed, timeouts included
 	timedOut atomic.Int64 // calls that timed out
 	retries  atomic.Int64 // calls repeated since an idle connection had died
 	dials    atomic.Int64 // connections tried
@@ -59,7 +49,6 @@ type memcachedServer struct {
 func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess) *memcachedServer {
 	timeout, maxIdle := o.timeout, o.maxIdle
 	s := &memcachedServer{
-		addr:    addr,
 		options: o,
 		access:  access,
 		made:    time.Now(),
@@ -71,8 +60,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.client.MaxIdleConns = maxIdle
 	s.client.DialContext = s.dialClient
 	s.pipe.open(s)
-	s.tasks.open()
-	s.health.closing, s.health.ask = make(chan struct{}), s.ping
+	s.open(addr, s.ping)
 	return s
 }
 
@@ -111,12 +99,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 		return err
 	}
 	defer func() { <-s.busy }()
-	return s.try(1, op)
-}
-
-// try is call for a batch of n queued requests.
-func (s *memcachedServer) try(n int, op func() error) error {
-	if err := s.refused(n); err != nil {
+	if err := s.refused(1); err != nil { // it went down meanwhile
 		return err
 	}
 	start := time.Now()
@@ -138,18 +121,7 @@ func (s *memcachedServer) try(n int, op func() error) error {
 		}
 		break
 	}
-	return s.finish(start, n, err)
-}
-
-// refused returns the error of n calls that are not made since the server is down,
-// or nil.
-func (s *memcachedServer) refused(n int) error {
-	why := s.health.down.Load()
-	if why == nil {
-		return nil
-	}
-	s.errors.Add(int64(n))
-	return fmt.Errorf("%w; trying again every %v", *why, probeEvery)
+	return s.finish(start, 1, err)
 }
 
 // finish records n calls that began together and ended with err, and returns the error of each.
@@ -158,7 +130,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	s.latency.add(n, took)
 	// Connections to a dead host only time out, so idle ones are dropped to spare the next call.
 	// But a live server may ignore a single connection, as when it is at its connection limit.
-	lives := s.health.since(start)
+	lives := s.answeredSince(start)
 	if noAnswer(err) {
 		s.timedOut.Add(int64(n))
 	}
@@ -166,7 +138,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 		s.dropIdle()
 	}
 	if err == nil || errors.Is(err, memcache.ErrCacheMiss) {
-		s.health.answered(start.Add(took))
+		s.answered(start.Add(took))
 		if err != nil {
 			err = ErrNotFound
 		}
@@ -176,9 +148,9 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	why := s.explain(err)
 	switch {
 	case isResponse(err) || !errors.Is(why, ErrUnavailable):
-		s.health.answered(start.Add(took))
+		s.answered(start.Add(took))
 	case !lives || !noAnswer(err):
-		s.health.failed(n, why)
+		s.failed(n, why)
 	}
 	return why
 }
@@ -199,7 +171,6 @@ func (s *memcachedServer) ping() error {
 
 // close releases the server: running calls continue, and keep no connection.
 func (s *memcachedServer) close() {
-	s.health.close()
 	s.tasks.close()
 	s.retired.Store(true)
 	s.pipe.rest() // or its current user does
@@ -281,31 +252,6 @@ func (s *memcachedServer) record(item *memcache.Item) (Record, error) {
 	return rec, nil
 }
 
-func (s *memcachedServer) appendStats(out []Stat, prefix string) []Stat {
-	down := int64(0)
-	if s.health.down.Load() != nil {
-		down = 1
-	}
-	for _, stat := range []Stat{
-		{"gets", s.gets.Load()},
-		{"hits", s.hits.Load()},
-		{"foreign", s.foreign.Load()},
-		{"puts", s.puts.Load()},
-		{"deletes", s.deletes.Load()},
-		{"renewals", s.renewals.Load()},
-		{"errors", s.errors.Load()},
-		{"timeouts", s.timedOut.Load()},
-		{"retries", s.retries.Load()},
-		{"dials", s.dials.Load()},
-		{"busy", int64(len(s.busy) + len(s.pipe.turn))},
-		{"down", down},
-		{"wait_us", time.Duration(s.latency.sum.Load()).Microseconds()},
-	} {
-		out = append(out, Stat{Name: prefix + stat.Name, Value: stat.Value})
-	}
-	return out
-}
-
 // explain turns an error of the client into one line with the server, the cause and the remedy.
 func (s *memcachedServer) explain(err error) error {
 	text := err.Error()
@@ -341,10 +287,6 @@ func (s *memcachedServer) tooLarge() error {
 func (s *memcachedServer) full() error {
 	s.reclaim()
 	return fmt.Errorf("backend %s: %w: raise memcached's memory (-m)", s.addr, ErrFull)
-}
-
-func (s *memcachedServer) unavailable(why string) error {
-	return fmt.Errorf("backend %s: %w: %s", s.addr, ErrUnavailable, why)
 }
 
 // noAnswer reports whether err is a timeout: nothing refused, nothing broke.

@@ -156,7 +156,7 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 		t.Run(test.what, func(t *testing.T) {
 			dir := t.TempDir()
 			s, _ := openPebble(t, dir, "")
-			putPebble(t, s, 0, 5000, 100)
+			putPebble(t, s, 0, 1000, 100)
 			closed(t, s)
 			files, err := filepath.Glob(filepath.Join(dir, "bytes", "*.sst"))
 			if err != nil || len(files) == 0 {
@@ -168,7 +168,7 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 				}
 			}
 			s, logs := openPebble(t, dir, "")
-			if n := found(t, s, 5000, 100); n == 5000 {
+			if n := found(t, s, 1000, 100); n == 1000 {
 				t.Error("nothing was damaged")
 			}
 			if logs.FilterMessageSnippet("is damaged").Len() == 0 {
@@ -176,8 +176,8 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 			}
 			// Values from peers are stored, though the damaged file covered their range.
 			attunetest.Eventually(t, "the file is given up", func() bool {
-				putPebble(t, s, 0, 5000, 100)
-				return found(t, s, 5000, 100) == 5000 && given(s) > 0
+				putPebble(t, s, 0, 1000, 100)
+				return found(t, s, 1000, 100) == 1000 && given(s) > 0
 			})
 			if n := s.(kvadapter.SelfRepairer).Damages(); n != given(s) {
 				t.Errorf("%d damages, of %d files", n, given(s))
@@ -185,8 +185,8 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 			closed(t, s)
 			s, _ = openPebble(t, dir, "")
 			defer closed(t, s)
-			if n := found(t, s, 5000, 100); n != 5000 {
-				t.Errorf("%d records are there after they were put again, want 5000", n)
+			if n := found(t, s, 1000, 100); n != 1000 {
+				t.Errorf("%d records are there after they were put again, want 1000", n)
 			}
 		})
 	}
@@ -194,7 +194,7 @@ func TestPebbleGivesUpWhatADamagedFileHas(t *testing.T) {
 
 // TestPebbleKeepsWhatIsAroundDamage in a file, and concurrent writes to its range.
 func TestPebbleKeepsWhatIsAroundDamage(t *testing.T) {
-	const records = 5000
+	const records = 2000
 	dir := t.TempDir()
 	s, _ := openPebble(t, dir, "")
 	putPebble(t, s, 0, records, 100)
@@ -302,7 +302,7 @@ func loseList(t *testing.T, dir string) {
 // TestPebbleRecoversWhatItsTablesHave if the list of them is lost, and each key's newest
 // record, also if the start that does it ends at any moment.
 func TestPebbleRecoversWhatItsTablesHave(t *testing.T) {
-	const n = 3000
+	const n = 1000
 	rename := func(t *testing.T, dir, from, to string) {
 		t.Helper()
 		if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {

@@ -17,10 +17,7 @@ import (
 // servers is what the backends of memcached and Valkey have in common.
 type servers interface {
 	Fleet
-	Batcher
 	Keeper
-	Lister
-	Counter
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
@@ -143,15 +140,7 @@ type part struct {
 	share  func() float64
 }
 
-var (
-	_ Batcher = (*part)(nil)
-	_ Bounded = (*part)(nil)
-	_ Counter = (*part)(nil)
-	_ Keeper  = (*part)(nil)
-	_ Lister  = (*part)(nil)
-	_ Scanner = (*part)(nil)
-	_ Spread  = (*part)(nil)
-)
+var _ Keeper = (*part)(nil)
 
 func (p *part) name(key attune.Key) attune.Key {
 	if key.Text != nil {
@@ -183,12 +172,6 @@ func (p *part) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, e
 	p.all.GetMulti(ctx, names, recs, errs)
 }
 
-func (p *part) Write(ctx context.Context, w *Write) error {
-	named := *w
-	named.Key = p.name(w.Key)
-	return p.all.Write(ctx, &named)
-}
-
 func (p *part) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	named := slices.Clone(writes)
 	for i := range named {
@@ -200,12 +183,12 @@ func (p *part) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 func (p *part) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return p.all.Sift(ctx, func(name []byte) bool {
 		key, own := bytes.CutPrefix(name, p.prefix)
-		return own && wanted(key)
+		return own && (wanted == nil || wanted(key))
 	}, func(name []byte, stamp Stamp, size int) bool { return fn(name[len(p.prefix):], stamp, size) })
 }
 
 func (p *part) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return p.Sift(ctx, func([]byte) bool { return true }, fn)
+	return p.Sift(ctx, nil, fn)
 }
 
 func (p *part) Keys(ctx context.Context, fn func(key []byte) bool) error {
@@ -222,16 +205,6 @@ func (p *part) Items(ctx context.Context) (int64, error) {
 
 func (p *part) Restarts() int64 { return p.all.Restarts() }
 
-func (p *part) Server(key attune.Key) int {
-	if s, ok := p.all.(Spread); ok {
-		return s.Server(p.name(key))
-	}
-	return 0
-}
+func (p *part) Server(key attune.Key) int { return p.all.Server(p.name(key)) }
 
-func (p *part) Takes(key attune.Key, size int) error {
-	if b, ok := p.all.(Bounded); ok {
-		return b.Takes(p.name(key), size)
-	}
-	return nil
-}
+func (p *part) Takes(key attune.Key, size int) error { return p.all.Takes(p.name(key), size) }

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// tasks are short background tasks, such as asking a server for its limits.
+// tasks are the background tasks of a server, such as probing it or asking for its limits.
 type tasks struct {
 	mu      sync.Mutex // held while one is added, and by close
 	ctx     context.Context
@@ -16,17 +16,23 @@ type tasks struct {
 
 func (e *tasks) open() { e.ctx, e.cancel = context.WithCancel(context.Background()) }
 
-// run calls fn in a goroutine, unless running is set, because one does already, or e is closed.
-func (e *tasks) run(running *atomic.Bool, fn func(context.Context)) {
-	if running.Swap(true) {
-		return
-	}
+// start calls fn in a goroutine, and reports true, unless e is closed.
+func (e *tasks) start(fn func(context.Context)) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.ctx.Err() == nil {
-		e.running.Go(func() {
+	if e.ctx.Err() != nil {
+		return false
+	}
+	e.running.Go(func() { fn(e.ctx) })
+	return true
+}
+
+// run starts fn unless running is set, because it runs already.
+func (e *tasks) run(running *atomic.Bool, fn func(context.Context)) {
+	if !running.Swap(true) {
+		e.start(func(ctx context.Context) {
 			defer running.Store(false)
-			fn(e.ctx)
+			fn(ctx)
 		})
 	}
 }

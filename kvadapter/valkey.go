@@ -38,33 +38,25 @@ type valkeyStore struct {
 }
 
 var (
-	_ Batcher = (*valkeyStore)(nil)
 	_ Keeper  = (*valkeyStore)(nil)
-	_ Scanner = (*valkeyStore)(nil)
-	_ Lister  = (*valkeyStore)(nil)
-	_ Counter = (*valkeyStore)(nil)
 	_ Statter = (*valkeyStore)(nil)
 	_ Fleet   = (*valkeyStore)(nil)
 )
 
 // valkeySite is the server or servers of a URL, with one client.
 type valkeySite struct {
+	serverState
 	options valkeyOptions
 	tls     func(host string) *tls.Config // nil: plain text
-	health  serverHealth
-	latency serverLatency
-	tasks   tasks
 	census  valkeyCensus
 
 	dialing sync.Mutex // held while a client is made
 	tried   time.Time  // when the last attempt ended
-	failed  error      // why it failed
+	failure error      // why it failed
 	client  atomic.Pointer[valkey.Client]
 	closed  bool
 	retired atomic.Bool // no connection is made
 	conns   sync.Map    // the open ones, *valkeyConn
-
-	gets, hits, foreign, puts, deletes, renewals, errors atomic.Int64
 }
 
 func newValkey(spec string, o *options) (Backend, error) {
@@ -95,9 +87,8 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 		}
 		s.tls = files.Client
 	}
-	s.tasks.open()
-	s.health.closing, s.health.ask = make(chan struct{}), s.ping
-	v.watchSite(s)
+	s.open(o.name, s.ping)
+	s.watchWith(v.watch)
 	v.site.Store(s)
 	if old != nil {
 		old.close()
@@ -110,40 +101,20 @@ func (v *valkeyStore) Watch(fn func(addr string, why error)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.watch = fn
-	v.watchSite(v.site.Load())
-}
-
-func (v *valkeyStore) watchSite(s *valkeySite) {
-	if fn := v.watch; fn != nil {
-		s.health.watchWith(func(why error) { fn(s.options.name, why) })
-	}
+	v.site.Load().watchWith(fn)
 }
 
 // Servers implements Fleet. The servers of a Cluster count as one.
-func (v *valkeyStore) Servers() []Server {
-	s := v.site.Load()
-	return []Server{{s.options.name, s.health.down.Load() != nil, s.errors.Load(), s.latency.snapshot()}}
-}
+func (v *valkeyStore) Servers() []Server { return []Server{v.site.Load().status()} }
+
+// Server implements Batcher.
+func (v *valkeyStore) Server(attune.Key) int { return 0 }
+
+// Takes implements Keeper. The limit of Valkey is above that of any value.
+func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.
-func (v *valkeyStore) Stats() []Stat {
-	s := v.site.Load()
-	down := int64(0)
-	if s.health.down.Load() != nil {
-		down = 1
-	}
-	return []Stat{
-		{"server_0_gets", s.gets.Load()},
-		{"server_0_hits", s.hits.Load()},
-		{"server_0_foreign", s.foreign.Load()},
-		{"server_0_puts", s.puts.Load()},
-		{"server_0_deletes", s.deletes.Load()},
-		{"server_0_renewals", s.renewals.Load()},
-		{"server_0_errors", s.errors.Load()},
-		{"server_0_down", down},
-		{"server_0_wait_us", time.Duration(s.latency.sum.Load()).Microseconds()},
-	}
-}
+func (v *valkeyStore) Stats() []Stat { return v.site.Load().stats(0) }
 
 // Close implements Backend.
 func (v *valkeyStore) Close() error {
@@ -153,17 +124,7 @@ func (v *valkeyStore) Close() error {
 
 // Get implements Backend.
 func (v *valkeyStore) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	var recs [1]Record
-	var errs [1]error
-	v.GetMulti(ctx, []attune.Key{key}, recs[:], errs[:])
-	rec := recs[0]
-	if errs[0] == nil && len(rec.Value) < Large {
-		if buf == nil {
-			buf = make([]byte, 0, len(rec.Value))
-		}
-		rec.Value = append(buf[:0], rec.Value...)
-	}
-	return rec, errs[0]
+	return getOne(ctx, v, key, buf)
 }
 
 // GetMulti implements Batcher.
@@ -214,22 +175,15 @@ func notText(err error) bool {
 
 // Put implements Backend.
 func (v *valkeyStore) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return v.Write(ctx, &Write{Key: key, Record: rec})
+	return writeOne(ctx, v, Write{Key: key, Record: rec})
 }
 
 // Delete implements Backend.
 func (v *valkeyStore) Delete(ctx context.Context, key attune.Key) error {
-	return v.Write(ctx, &Write{Key: key, Delete: true})
+	return writeOne(ctx, v, Write{Key: key, Delete: true})
 }
 
-// Write implements Keeper.
-func (v *valkeyStore) Write(ctx context.Context, w *Write) error {
-	var errs [1]error
-	v.WriteMulti(ctx, []Write{*w}, errs[:])
-	return errs[0]
-}
-
-// WriteMulti implements BatchWriter.
+// WriteMulti implements Batcher.
 func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	s := v.site.Load()
 	size, sent := 0, make([]int, 0, len(writes))
@@ -320,9 +274,8 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if why := s.health.down.Load(); why != nil {
-		s.errors.Add(1)
-		return nil, fmt.Errorf("%w; trying again every %v", *why, probeEvery)
+	if err := s.refused(1); err != nil {
+		return nil, err
 	}
 	start := time.Now()
 	limited, cancel := context.WithTimeout(ctx, s.options.timeout*time.Duration(1+size/valkeyStride))
@@ -331,7 +284,7 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	if err != nil {
 		why := s.explain(ctx, err)
 		s.errors.Add(1)
-		s.health.failed(1, why)
+		s.failed(1, why)
 		return nil, why
 	}
 	results := client.DoMulti(limited, build(client.B())...)
@@ -348,9 +301,9 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	s.errors.Add(int64(silent))
 	switch {
 	case silent < len(results):
-		s.health.answered(start.Add(took))
-	case ctx.Err() == nil && !s.health.since(start):
-		s.health.failed(silent, s.explain(ctx, err))
+		s.answered(start.Add(took))
+	case ctx.Err() == nil && !s.answeredSince(start):
+		s.failed(silent, s.explain(ctx, err))
 	}
 	return results, nil
 }
@@ -371,7 +324,7 @@ func (s *valkeySite) connect() (valkey.Client, error) {
 	case s.closed:
 		return nil, valkey.ErrClosing
 	case s.tried.After(began):
-		return nil, s.failed
+		return nil, s.failure
 	}
 	client, err := valkey.NewClient(s.clientOptions())
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
@@ -381,7 +334,7 @@ func (s *valkeySite) connect() (valkey.Client, error) {
 			err = denied("it closed a new connection: does it want a client's certificate (cert=..&key=..)?")
 		}
 	}
-	s.tried, s.failed = time.Now(), err
+	s.tried, s.failure = time.Now(), err
 	if err != nil {
 		return nil, err
 	}
@@ -498,10 +451,6 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 	return s.unavailable(err.Error())
 }
 
-func (s *valkeySite) unavailable(why string) error {
-	return fmt.Errorf("backend %s: %w: %s", s.options.name, ErrUnavailable, why)
-}
-
 // ping probes the server.
 func (s *valkeySite) ping() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.options.timeout)
@@ -518,7 +467,6 @@ func (s *valkeySite) ping() error {
 }
 
 func (s *valkeySite) close() {
-	s.health.close()
 	s.tasks.close()
 	s.dialing.Lock()
 	defer s.dialing.Unlock()

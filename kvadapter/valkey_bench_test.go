@@ -42,7 +42,7 @@ func BenchmarkValkey(b *testing.B) {
 					}
 				})
 			}
-			run("put", func() { store.(kvadapter.BatchWriter).WriteMulti(b.Context(), writes, errs) })
+			run("put", func() { store.(kvadapter.Batcher).WriteMulti(b.Context(), writes, errs) })
 			run("get", func() { store.(kvadapter.Batcher).GetMulti(b.Context(), keys, recs, errs) })
 		}
 	}

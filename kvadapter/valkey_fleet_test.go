@@ -64,16 +64,17 @@ func startCluster(t *testing.T) (members []*testbed.Valkey) {
 }
 
 func TestValkeyCluster(t *testing.T) {
+	t.Parallel()
 	members := startCluster(t)
-	spec := fmt.Sprintf("valkey://%s,%s?timeout=1s", members[1].Addr, members[2].Addr)
+	spec := fmt.Sprintf("valkey://%s,%s", members[1].Addr, members[2].Addr)
 	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
-		b, err := kvadapter.Open(spec)
+		b, err := kvadapter.Open(spec + "?timeout=2m")
 		if err != nil {
 			t.Fatal(err)
 		}
 		return b
 	}, storetest.Options{MaxValue: 100 << 10})
-	b := openValkey(t, spec)
+	b := openValkey(t, spec+"?timeout=1s")
 	if _, err := b.(kvadapter.Counter).Items(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func TestValkeyCluster(t *testing.T) {
 	}
 	for i := range 20 { // some are of the primary that died
 		attunetest.Eventually(t, "the replica is promoted", stored(fmt.Sprint(i)))
-		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
+		eventuallyGet(t, b, fmt.Sprint(i), mrec(1, "v"))
 	}
 	attunetest.Eventually(t, "the promotion is noticed", func() bool {
 		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the failed server is removed
@@ -136,6 +137,7 @@ func hungPrimary(t *testing.T, members []*testbed.Valkey) {
 }
 
 func TestValkeySentinel(t *testing.T) {
+	t.Parallel()
 	primary := attunetest.StartValkey(t, "--repl-diskless-sync-delay", "0")
 	host, port, _ := net.SplitHostPort(primary.Addr)
 	replica := attunetest.StartValkey(t, "--replicaof", host+" "+port)
@@ -149,14 +151,14 @@ func TestValkeySentinel(t *testing.T) {
 		return strings.Contains(say(t, sentinel, "INFO sentinel"), "slaves=1")
 	})
 	b := openValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=1s")
-	mustPut(t, b, "k", mrec(1, "v"))
+	eventuallyPut(t, b, "k", mrec(1, "v"))
 	if err := primary.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	attunetest.Eventually(t, "the replica is promoted", func() bool {
 		return b.Put(t.Context(), mkey("k"), mrec(2, "v")) == nil
 	})
-	mustGet(t, b, "k", mrec(2, "v"))
+	eventuallyGet(t, b, "k", mrec(2, "v"))
 	if !strings.Contains(say(t, replica, "INFO replication"), "role:master") {
 		t.Error("it was not stored in the replica")
 	}

@@ -79,7 +79,7 @@ func (s secureValkey) query(ca string) string {
 func TestValkeyWithTLSHoldsToBackend(t *testing.T) {
 	s := startSecureValkey(t)
 	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
-		b, err := kvadapter.Open("rediss://" + s.addr + s.query(s.ca) + "&timeout=10s")
+		b, err := kvadapter.Open("rediss://" + s.addr + s.query(s.ca) + "&timeout=2m")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,14 +89,18 @@ func TestValkeyWithTLSHoldsToBackend(t *testing.T) {
 
 // Errors explain why access to a server failed.
 func TestValkeyRefuses(t *testing.T) {
+	t.Parallel()
 	s := startSecureValkey(t)
 	for _, c := range []struct{ name, spec, want string }{
 		{"wrong CA", "valkeys://" + s.addr + s.query(s.stranger), "unknown authority"},
 		{"wrong name", "valkeys://localhost:" + s.port + s.query(s.ca), "valid for cache.example, not localhost"},
 		{"no client certificate", "valkeys://" + s.addr + "?ca=" + url.QueryEscape(s.ca), "certificate"},
 		{"not TLS", "valkeys://" + s.plain + s.query(s.ca), "does it speak TLS?"},
-		{"TLS", "valkey://" + s.addr, "valkeys://"},
+		{"TLS", "valkey://" + s.addr + "?prefix=", "valkeys://"},
 	} {
+		if c.name != "not TLS" { // which waits for the timeout
+			c.spec += "&timeout=2m"
+		}
 		b := openValkey(t, c.spec)
 		for range 2 {
 			err := b.Put(t.Context(), mkey("k"), mrec(1, "v"))

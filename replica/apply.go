@@ -1,10 +1,6 @@
 package replica
 
-import (
-	"sync/atomic"
-
-	"github.com/attunekv/attune"
-)
+import "github.com/attunekv/attune"
 
 // Apply makes a stamped change take effect, if its Prior still holds and its version is newer than
 // the key's: then applied is true. Applying a change again does nothing, and an older version never
@@ -21,7 +17,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	e, i := s.find(c.Key.Hash)
 	guarded := c
 	if r.HasPrefixes() {
-		under, ok := r.underRules(c, e)
+		under, ok := r.rules.guard(c, e)
 		if !ok {
 			return false, nil
 		}
@@ -34,8 +30,8 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		r.setRule(s, c)
 		return true, nil
 	}
-	if ws := r.watches.Load(); ws != nil {
-		r.notifyChange(ws, c, e)
+	if r.watchers.active() {
+		r.notifyChange(c, e)
 	}
 	if c.Item.Deleted {
 		if e != nil {
@@ -77,7 +73,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	s.bytes += e.bytes()
 	if !moves {
 		if e.keptUntil() > kept {
-			r.renew(c.Key)
+			r.renewer.renew(c.Key)
 		}
 		return true, nil
 	}
@@ -117,45 +113,12 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 		r.discard(s, e, i)
 		return
 	}
-	until := r.orphanExpiry(e)
-	switch {
-	case r.dead(e, r.now()) || r.hidden(e, c.Key.Text):
-		s.expire(e)
-	case c.Key.Text == nil: // only eviction and expiry lack the text
-		s.evicted++
-		if e.meta&metaFetched == 0 {
-			s.evictedUnfetched++
-		}
-	}
-	s.bytes -= e.bytes()
-	r.countExpiring(e, -1)
+	until := r.renewer.orphanExpiry(e)
+	// Only eviction and expiry lack the text.
+	s.end(e, r.dead(e, r.now()) || r.rules.hides(e, c.Key.Text), c.Key.Text == nil)
 	r.remove(s, i)
-	r.items.Add(-1)
-	r.account(s)
 	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
-		r.scheduleReclaim(c.Key.Hash, until)
-	}
-}
-
-// remove removes the entry at position i, and then its record: an open Save may copy that.
-func (r *Replica) remove(s *segment, i uint32) {
-	h := *s.handle(s.at(i))
-	s.remove(i)
-	r.release(&h)
-}
-
-// countExpiring adds by to r.expiring if e has an expiry.
-func (r *Replica) countExpiring(e *entry, by int64) {
-	if e.expires() != 0 {
-		r.expiring.Add(by)
-	}
-}
-
-// account brings the size of the index up to date after s grew or shrank.
-func (r *Replica) account(s *segment) {
-	if m := s.memory(); m != s.counted {
-		r.index.Add(m - s.counted)
-		s.counted = m
+		r.cleaner.orphan(c.Key.Hash, until)
 	}
 }
 
@@ -169,10 +132,8 @@ func (r *Replica) dead(e *entry, now uint64) bool {
 func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
 	r.rules.flush(floor)
-	wake(r.keeping.flushed)
-	if ws := r.watches.Load(); ws != nil {
-		r.notify(ws, Event{Verb: VerbFlush, Version: floor, Time: int64(r.now()) + epoch})
-	}
+	wake(r.cleaner.flushed)
+	r.notify(Event{Verb: VerbFlush, Version: floor})
 }
 
 // FlushNow flushes all items. It calls next for the floor under all locks: all applied changes must
@@ -183,16 +144,3 @@ func (r *Replica) FlushNow(next func() attune.Version) {
 	defer r.unlockAll()
 	r.Flush(next())
 }
-
-// raise makes a at least v.
-func raise(a *atomic.Uint64, v uint64) {
-	for {
-		old := a.Load()
-		if v <= old || a.CompareAndSwap(old, v) {
-			return
-		}
-	}
-}
-
-// Floor is the version up to which items are flushed, set by Flush or Install.
-func (r *Replica) Floor() attune.Version { return attune.Version(r.floor.Load()) }

@@ -68,8 +68,8 @@ func (r *Replica) Free(now int64, n int) (met int) {
 // No replicated state changes.
 func (r *Replica) free(s *segment, e *entry, i uint32) {
 	s.beforeChange(i)
-	if ws := r.watches.Load(); ws != nil {
-		r.notifyRemoval(ws, e)
+	if r.watchers.active() {
+		r.notifyRemoval(e)
 	}
 	s.expire(e)
 	r.count(s, e, -1)
@@ -79,7 +79,7 @@ func (r *Replica) free(s *segment, e *entry, i uint32) {
 		r.release(&e.record)
 		return
 	}
-	r.scheduleReclaim(e.hash, r.orphanExpiry(e))
+	r.cleaner.orphan(e.hash, r.renewer.orphanExpiry(e))
 }
 
 // discard removes the entry at position i, and its bytes if there are any.
@@ -90,7 +90,5 @@ func (r *Replica) discard(s *segment, e *entry, i uint32) {
 	if e.rule() {
 		r.rules.drop(e.hash)
 	}
-	r.count(s, e, -1)
 	r.remove(s, i)
-	r.account(s)
 }

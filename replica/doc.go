@@ -5,31 +5,31 @@
 // that wrote them. If a backend restarted, evicted, hung or returned with old data, the stamps do
 // not match, and the bytes are not used.
 //
-// The parts:
+// # Parts
 //
-//	replica.go  Open, Peek, Get; TryGet, Lacks: reading in steps that do not block
-//	apply.go    Apply and Flush: versions are compared, nothing is decided
-//	merge.go    Merge, MergeAll, Mark: Apply where changes arrive in any order;
-//	            Each, Fetch: what a peer may lack
-//	collect.go  Collect, Free: dropping tombstones and expired items
-//	prefix.go   PrefixRule: the flush of a prefix; purge.go: removing its items
-//	behind.go   what package writebehind needs of the index, and AwaitStored
-//	hot.go      a cache of frequently read values; keep.go: expiry in an external backend
-//	orphans.go  deleting orphaned records from an external backend
-//	durable.go  what is different if the backend survives a restart
-//	evict.go    Over, Victim, Dead: candidates for removal, as Changes to be stamped
-//	index.go    the index: 256 segments of dense pages; table.go: the hash table of each
-//	memory.go   records of a backend in this process, by the handles in the index
-//	pass.go     scanning the index while it changes
-//	view.go     copy-on-write of a segment, for IndexSnapshot and Save
-//	snapshot.go IndexSnapshot: a snapshot of the index, written while it changes
-//	install.go  Install: replacing the index by a peer's; Digest compares them
-//	salvage.go  installing the intact parts of a damaged state
-//	save.go     Save: a snapshot of all items, read while they change
-//	export.go   Export, WriteState: values for a peer, the state for a restart
-//	import.go   Import, Restore, ReadState: reading them; awaited.go: values to fetch
-//	watch.go    NewWatch: a stream of events; inspect.go: Inspect, everything about a key
-//	stats.go    counters; scan.go lists items
+// Each has its own state, and uses only those above it:
+//
+//	clock     the times for recency and expiry (clock.go)
+//	watchers  subscriptions to events (watch.go)
+//	hot       a cache of frequently read values of an external backend (hot.go)
+//	rules     the flushed prefixes (prefix.go)
+//	index     256 segments of entries, and their totals (index.go, entry.go, segment.go, table.go);
+//	          scans while it changes (pass.go); copy-on-write (view.go); the records of a backend
+//	          in this process (memory.go)
+//	renewer   the expiry of records on cache servers (renew.go)
+//	cleaner   deletes records that the index does not name (orphans.go)
+//
+// A [Replica] has one of each, and the [writebehind.Queue] of its backend. Its operations:
+//
+//	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go
+//	writing         Apply (apply.go), Merge (merge.go); queueing the bytes (backend.go)
+//	removing        Victim, Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
+//	read repair     Restore, Lacking (restore.go)
+//	state transfer  the index (snapshot.go, install.go); the values (export.go, import.go, stream.go);
+//	                both from a damaged state (salvage.go)
+//	snapshot        [Save]: the items of one moment, for a user's file (save.go)
+//
+// # Requests
 //
 // A set: the engine stamps a [attune.Change] and calls Apply, which locks the key's segment,
 // compares versions and updates the entry. If the backend is a [kvadapter.Memory], it is written

@@ -11,7 +11,7 @@ const (
 	// samples is how many entries Victim compares. On zipf reads the hit rate then
 	// is 0.1 points below exact LRU, without a list that every read must relink.
 	samples = 8
-	// sampleReach is how many entries Victim tries per sample, to skip tombstones.
+	// sampleReach is how many entries Victim tries per sample, to skip tombstones and rules.
 	sampleReach = 32
 )
 
@@ -41,7 +41,7 @@ func (r *Replica) Excess() int64 { return r.Usage() - r.limit.Load() }
 
 // Usage is the bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
-	n := r.index.Load() - r.bare.Load()*int64(unsafe.Sizeof(entry{}))
+	n := r.size.Load() - r.bare.Load()*int64(unsafe.Sizeof(entry{}))
 	if r.memory != nil {
 		n += r.memory.Used()
 	}
@@ -56,15 +56,15 @@ func (r *Replica) Fits(n int) bool {
 }
 
 // Takes checks that the backend would accept a value of size bytes, before the write is decided.
-// Errors: those of [kvadapter.Bounded] and of [writebehind.Queue.Rejects].
+// Errors: those of [kvadapter.Keeper.Takes] and of [writebehind.Queue.Rejects].
 func (r *Replica) Takes(key attune.Key, size int) error {
 	if err := r.queue.Rejects(key); err != nil {
 		return err
 	}
-	if r.bounded == nil {
+	if r.keeper == nil {
 		return nil
 	}
-	return r.bounded.Takes(key, size)
+	return r.keeper.Takes(key, size)
 }
 
 // Victim proposes the removal of one item: an expired or flushed one if found, else the least
@@ -74,54 +74,14 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 // stamped, and the bytes of such items are freed on the way.
 func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	now := r.now()
-	if r.tombs {
-		return r.liveVictim(spare, now)
-	}
+	var hash attune.KeyHash
+	var version attune.Version
 	best := ^uint64(0)
-	look := func(e *entry) {
-		if e.hash == spare || e.rule() {
-			return
-		}
-		used := e.usedAt()
-		if r.dead(e, now) {
-			used = 0
-		}
-		if used < best {
-			best, c, ok = used, removal(e), true
-		}
-	}
-	// One sample per segment: within one, the same entries are compared again and again, so a
-	// segment with few old items would lose recently used ones.
-	sampled := r.Len() >= segments
-	if sampled {
-		for range samples {
-			s := &r.segs[rand.Uint32N(segments)]
-			s.mu.Lock()
-			if s.n > 0 {
-				i := rand.Uint32N(s.n)
-				for left := s.n; left > 0 && s.at(i).rule(); left-- {
-					i = (i + 1) % s.n
-				}
-				look(s.at(i))
-			}
-			s.mu.Unlock()
-		}
-		sampled = ok
-	}
-	if !sampled {
-		r.walkAll(func(_ *segment, e *entry, _ uint32) { look(e) })
-	}
-	return c, ok
-}
-
-// liveVictim is Victim for an index with tombstones.
-func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change, ok bool) {
-	best := ^uint64(0)
-	look := func(s *segment, e *entry, i uint32) (live bool) {
+	compare := func(s *segment, e *entry, i uint32) (live bool) {
 		if e.bare() || e.hash == spare {
 			return false
 		}
-		if e.mark(r.Floor()) == 0 || e.expired(r.freed.Load()) {
+		if r.tombs && (e.version <= r.Floor() || e.expired(r.freed.Load())) {
 			r.free(s, e, i) // no change is needed
 			return false
 		}
@@ -130,45 +90,50 @@ func (r *Replica) liveVictim(spare attune.KeyHash, now uint64) (c attune.Change,
 			used = 0
 		}
 		if used < best {
-			best, c, ok = used, eviction(e), true
+			best, hash, version, ok = used, e.hash, e.version, true
 		}
 		return true
 	}
 	live := r.items.Load()
 	few := live < segments && live+r.bare.Load() < segments*sampleReach
-	if !few {
-		for range samples {
-			s := &r.segs[rand.Uint32N(segments)]
-			s.mu.Lock()
-			if s.n > 0 {
-				for i, left := rand.Uint32N(s.n), min(s.n, sampleReach); left > 0 && !look(s, s.at(i), i); left-- {
-					i = (i + 1) % s.n
-				}
+	// One sample per segment: within one, the same entries are compared again and again, so a
+	// segment with few old items would lose recently used ones.
+	for n := 0; n < samples && !few; n++ {
+		s := &r.segs[rand.Uint32N(segments)]
+		s.mu.Lock()
+		if s.n > 0 {
+			for i, left := rand.Uint32N(s.n), min(s.n, sampleReach); left > 0 && !compare(s, s.at(i), i); left-- {
+				i = (i + 1) % s.n
 			}
-			s.mu.Unlock()
 		}
+		s.mu.Unlock()
 	}
-	if ok && !few {
-		return c, ok
-	}
-	// If live items are sparse, resume the last search, so that finding all of them costs one
-	// round; if entries are few, search all.
-	p := &r.victimScan
-	p.Lock()
-	defer p.Unlock()
-	for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {
-		r.walk(p, walkChunk, func(s *segment, e *entry, i uint32) { look(s, e, i) })
-		if p.pos == 0 {
-			p.segment %= segments
-			passed++
+	if !ok {
+		// If live items are sparse, resume the last search, so that finding all of them costs one
+		// round; if entries are few, search all.
+		p := &r.victimScan
+		p.Lock()
+		for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {
+			r.walk(p, walkChunk, func(s *segment, e *entry, i uint32) { compare(s, e, i) })
+			if p.pos == 0 {
+				p.segment %= segments
+				passed++
+			}
 		}
+		p.Unlock()
 	}
-	return c, ok
+	if !ok {
+		return c, false
+	}
+	if c = removal(hash, version); r.tombs {
+		c.Item.Version = version
+	}
+	return c, true
 }
 
-// removal is the change that removes exactly e.
-func removal(e *entry) attune.Change {
-	return attune.Change{Key: attune.Key{Hash: e.hash}, Item: attune.Item{Deleted: true}, Prior: e.version}
+// removal is the change that removes exactly one version of a key.
+func removal(h attune.KeyHash, v attune.Version) attune.Change {
+	return attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Deleted: true}, Prior: v}
 }
 
 // Dead appends to out the removal of those among the next n entries of an
@@ -181,7 +146,7 @@ func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
 	at, floor := since(now), r.Floor()
 	r.cycle(&r.sweep, n, func(_ *segment, e *entry, _ uint32) {
 		if e.expired(at) && !e.claims(at) || e.version <= floor {
-			out = append(out, removal(e))
+			out = append(out, removal(e.hash, e.version))
 		}
 	})
 	return out

@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,27 +9,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
-)
-
-// The format of exported records, in little endian:
-//
-//	1   recordFormat
-//	    records: 1 key length, 1 to maxKey; 8 stored; 4 value length;
-//	             key; value; 4 CRC-32C of everything before but checksums
-//	1   0: the end
-//	8   count of all records
-//	4   CRC-32C of everything before but checksums
-//
-// Every record has a checksum because it is put before the next is read; and as it
-// covers all that came before, records that are lost, repeated or exchanged are noticed
-// at the next one. The hash is not sent: it follows from the text, so it cannot be wrong.
-//
-// States on disk may have format 1, whose checksums are of everything before: such a
-// one is that of its own record alone.
-const (
-	recordFormat    = 2
-	recordFormatOwn = 1
-	recordBuffer    = 64 << 10
 )
 
 // Export writes the values, for [Replica.Import], key by key while the replica is used: of every
@@ -59,8 +38,8 @@ func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	if !r.eachQueued(fn) {
 		return nil
 	}
-	if l, ok := r.backend.(kvadapter.Lister); ok {
-		return l.Keys(ctx, func(text []byte) bool {
+	if r.keeper != nil {
+		return r.keeper.Keys(ctx, func(text []byte) bool {
 			return r.Peek(attune.Key{Hash: r.Hash(text)}, false).Version == 0 || fn(text)
 		})
 	}
@@ -82,29 +61,19 @@ func (r *Replica) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) e
 
 // export writes the bytes of the keys that list yields until each returns false.
 func (r *Replica) export(ctx context.Context, w io.Writer, list func(each func(text []byte) bool) error) error {
-	buffer := bufio.NewWriterSize(w, recordBuffer)
-	out := exporter{r: r, ctx: ctx, w: sumWriter{w: buffer}}
-	if err := out.w.write([]byte{recordFormat}); err != nil {
-		return err
-	}
+	x := exporter{r: r, ctx: ctx, out: newRecordWriter(w)}
 	var failed error
 	err := list(func(text []byte) bool {
-		failed = out.add(text)
+		failed = x.add(text)
 		return failed == nil
 	})
 	if failed == nil {
-		failed = out.flush()
+		failed = x.flush()
 	}
-	if err == nil {
-		err = failed
-	}
-	if err != nil {
+	if err = cmp.Or(err, failed); err != nil {
 		return err
 	}
-	if err := errors.Join(out.w.write(le.AppendUint64([]byte{0}, out.n)), out.w.sum()); err != nil {
-		return err
-	}
-	return buffer.Flush()
+	return x.out.end()
 }
 
 const (
@@ -118,10 +87,9 @@ const (
 type exporter struct {
 	r   *Replica
 	ctx context.Context
-	w   sumWriter
-	n   uint64 // records written
+	out *recordWriter
 
-	head, value []byte // reused
+	value []byte // reused
 
 	texts []byte // of keys
 	keys  []attune.Key
@@ -181,21 +149,10 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	case err != nil:
 		return err
 	}
-	x.head = append(x.head[:0], uint8(len(text)))
-	x.head = le.AppendUint64(x.head, uint64(it.Stored))
-	x.head = le.AppendUint32(x.head, uint32(len(it.Value)))
-	x.head = append(x.head, text...)
-	if err := x.w.write(x.head); err != nil {
-		return err
-	}
-	if err := x.w.write(it.Value); err != nil {
-		return err
-	}
 	if x.r.memory != nil && len(it.Value) < kvadapter.Large {
 		x.value = it.Value
 	}
-	x.n++
-	return x.w.sum()
+	return x.out.write(text, it.Stored, it.Value)
 }
 
 // eachQueued calls fn for the keys with bytes in the write-behind queue, with no lock held, until

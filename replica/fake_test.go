@@ -202,10 +202,9 @@ type remote struct {
 	gets, multis atomic.Int64 // calls
 }
 
-var (
-	_ kvadapter.Batcher     = (*remote)(nil)
-	_ kvadapter.BatchWriter = (*remote)(nil)
-)
+var _ kvadapter.Batcher = (*remote)(nil)
+
+func (f *remote) Server(attune.Key) int { return 0 }
 
 func (f *remote) call() (err error, happens bool) {
 	if f.delay > 0 {

@@ -1,259 +1,203 @@
 package replica
 
 import (
-	"sync"
-	"unsafe"
+	"sync/atomic"
+
+	"github.com/zeebo/xxh3"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/prefetch"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Segments is the number of segments of the index. Each has its own lock.
-const Segments = 256
+// index is the entries of all keys, in segments, with their totals. It compares no changes, reads no
+// clock, and calls no backend outside this process.
+type index struct {
+	seed   uint64
+	gen    uint32
+	tombs  bool              // Options.Tombstones
+	memory kvadapter.Records // of a backend in this process; else nil
 
-// Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
-const Slack = segments * (pageLen + pageLen/4) * int64(unsafe.Sizeof(entry{}))
+	floor    atomic.Uint64 // entries up to this version are flushed
+	size     atomic.Int64  // of the index, in bytes
+	items    atomic.Int64  // entries that have bytes
+	bare     atomic.Int64  // entries that have none
+	expiring atomic.Int64  // items with an expiry
 
-const (
-	segments = Segments
-	// pageLen is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
-	// have just allocated or are about to release.
-	pageLen = 32
-)
+	rules rules // of flushed prefixes
 
-// entry is the metadata of a key: one cache line and no pointer, so the
-// garbage collector never scans a page.
-type entry struct {
-	hash    attune.KeyHash
-	version attune.Version
-	stored  attune.Version
-	cas     uint64
-	// meta is, from the top: expires (42 bits), the low 10 bits of used,
-	// the key's length (8), state (4).
-	meta   uint64
-	flags  uint32
-	size   uint32
-	used   uint32           // the high 32 of 42 bits
-	record kvadapter.Handle // with a backend in this process; see segment.handle
+	segs [segments]segment
 }
 
-// The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which
-// end in 2159. Expiry 0 is never.
-const (
-	epoch   = 1577836800000
-	maxTime = 1<<42 - 1
-
-	metaFetched = 1 << 0
-	metaStale   = 1 << 1
-	metaLeased  = 1 << 2
-	// metaBare marks an entry without bytes, in an index with tombstones. With a stored version it
-	// is an expired item whose bytes were freed on this replica only; otherwise it is a tombstone,
-	// and flags holds the cause.
-	metaBare  = 1 << 3
-	metaState = 1<<4 - 1
-	keyShift  = 4
-	usedShift = 12
-	usedBits  = 10
-	usedMask  = 1<<usedBits - 1
-	timeShift = 22
-)
-
-// since converts unix milliseconds to an entry's time, which is at least 1.
-func since(unix int64) uint64 {
-	return uint64(min(max(unix-epoch, 1), maxTime))
-}
-
-func (e *entry) expires() uint64 { return e.meta >> timeShift }
-
-func (e *entry) usedAt() uint64 {
-	return uint64(e.used)<<usedBits | e.meta>>usedShift&usedMask
-}
-
-func (e *entry) use(at uint64) {
-	e.used = uint32(at >> usedBits)
-	e.meta = e.meta&^(usedMask<<usedShift) | at&usedMask<<usedShift
-}
-
-func (e *entry) keyLen() int { return int(e.meta >> keyShift & 0xff) }
-
-// expired reports whether the entry has expired at a time in the format of since.
-func (e *entry) expired(at uint64) bool {
-	return e.expires() != 0 && e.expires() <= at
-}
-
-// claimTime is how long a claim is kept, in milliseconds.
-const claimTime = 10_000
-
-// claims reports whether e is a claim, see [attune.Op.Claims], that may still be needed.
-func (e *entry) claims(at uint64) bool {
-	return e.expires() == 1 && e.size == 0 && e.meta&metaLeased != 0 && at < uint64(e.version)>>timeShift+claimTime
-}
-
-// bytes is the size of the item as a client sees it: key and value.
-func (e *entry) bytes() int64 {
-	if e.bare() {
-		return 0
-	}
-	return int64(e.keyLen()) + int64(e.size)
-}
-
-func (e *entry) bare() bool { return e.meta&metaBare != 0 }
-
-// isTombstone reports whether the item was deleted or evicted.
-func (e *entry) isTombstone() bool { return e.meta&metaBare != 0 && e.stored == 0 }
-
-// The flags of a tombstone.
-const (
-	deleted = 0
-	evicted = 1
-)
-
-// setTombstone makes e a tombstone, and sets all of its replicated fields.
-func (e *entry) setTombstone(m Mark) {
-	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, record: e.record, flags: deleted}
-	if m.Evicted() {
-		e.flags = evicted
+func (x *index) init(seed uint64, gen uint32, tombs bool) {
+	x.seed, x.gen, x.tombs = seed, gen, tombs
+	x.rules.init(seed)
+	for i := range x.segs {
+		x.segs[i].table = newTable(0)
+		x.account(&x.segs[i])
 	}
 }
 
-// item returns the item of a live entry. If its bytes were freed it gets the earliest possible
-// expiry, as the reader's clock may be behind the clock that freed them.
-func (e *entry) item() attune.Item {
-	it := e.full()
-	if e.bare() {
-		it.Expires, it.Size = 1, 0
-	}
-	return it
+// Hash returns the hash that identifies a key in this shard.
+func (x *index) Hash(text []byte) attune.KeyHash { return hashOf(text, x.seed) }
+
+func hashOf(text []byte, seed uint64) attune.KeyHash {
+	h := xxh3.Hash128Seed(text, seed)
+	return attune.KeyHash{h.Hi, h.Lo}
 }
 
-func (e *entry) full() (it attune.Item) {
-	e.fill(&it)
-	return it
-}
+// Seed returns the seed of the hash.
+func (x *index) Seed() uint64 { return x.seed }
 
-// fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
-// processor.
-func (e *entry) fill(it *attune.Item) {
-	it.Size, it.Flags = int(e.size), e.flags
-	it.Version, it.Stored, it.CAS = e.version, e.stored, e.cas
-	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0
-	it.Accessed = (int64(e.usedAt()) + epoch) / 1000
-	if x := e.expires(); x != 0 {
-		it.Expires = int64(x) + epoch
-	}
-}
+// Floor is the version up to which items are flushed, set by Flush or Install.
+func (x *index) Floor() attune.Version { return attune.Version(x.floor.Load()) }
 
-// set copies all fields that a Change determines. Recency, Fetched and the handle stay.
-func (e *entry) set(it *attune.Item, keyLen int) {
-	e.version, e.stored, e.cas = it.Version, it.Stored, it.CAS
-	e.flags, e.size = it.Flags, uint32(it.Size)
-	e.meta = e.meta&(usedMask<<usedShift|metaFetched) | uint64(keyLen&0xff)<<keyShift
-	if it.Expires != 0 {
-		e.meta |= since(it.Expires) << timeShift
-	}
-	if it.Stale {
-		e.meta |= metaStale
-	}
-	if it.Leased {
-		e.meta |= metaLeased
+// Len is the number of items in the index, expired and flushed ones included, tombstones not.
+func (x *index) Len() int { return int(x.items.Load()) }
+
+// Expiring is the number of entries that have an expiry, expired ones included.
+func (x *index) Expiring() int64 { return x.expiring.Load() }
+
+// segment selects a segment by the top byte of the hash's first word; its table uses the second
+// word.
+func (x *index) segment(h attune.KeyHash) *segment { return &x.segs[h[0]>>56] }
+
+// lockAll locks all segments: to readers and writers of all keys, everything until unlockAll is
+// one moment. No other code holds more than one of the locks.
+func (x *index) lockAll() {
+	for i := range x.segs {
+		x.segs[i].mu.Lock()
 	}
 }
 
-type page [pageLen]entry
-
-// segment is one of 256 parts of the index. Its entries are dense, at positions
-// 0 to n-1: removing one moves the last into the hole. So there is no free
-// list, a random position is always an entry, and pages that are not needed any
-// more are released.
-type segment struct {
-	mu    sync.Mutex // guards everything below; no blocking call is made under it
-	table table
-	pages []*page
-	n     uint32
-
-	// former is the segment that Swap has replaced, until its records are taken over or freed.
-	former *segment
-	// views are those of an open IndexSnapshot and an open Save.
-	views []*view
-
-	counters
-	_ [64]byte // the next segment's mutex is on another cache line
-}
-
-func (s *segment) at(i uint32) *entry {
-	p := s.pages[i/pageLen]
-	if p == nil { // else the compiler checks that by reading the page: one more cache miss
-		panic("replica: an entry without a page")
-	}
-	return &p[i%pageLen]
-}
-
-// prefetch loads the entry at position i, if there is one, into the CPU cache. Scans call it a page
-// ahead, as pages are scattered and the processor cannot predict the next one.
-func (s *segment) prefetch(i uint32) {
-	if i < s.n {
-		prefetch.Line(unsafe.Pointer(s.at(i)))
+func (x *index) unlockAll() {
+	for i := range x.segs {
+		x.segs[i].mu.Unlock()
 	}
 }
 
-// memory is the size of the segment in bytes.
-func (s *segment) memory() int64 {
-	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4
+// lookup finds a key's entry, unless it is a tombstone or was flushed.
+func (x *index) lookup(s *segment, h attune.KeyHash) *entry {
+	return x.visible(s, &attune.Key{Hash: h})
 }
 
-// find returns the hash's entry and position, or nil.
-func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
-	for i := range s.table.candidates(h[1]) {
-		if e := s.at(i); e.hash == h {
-			return e, i
-		}
+// visible is lookup for clients: if the key has its text, a flush of its prefix counts, too.
+func (x *index) visible(s *segment, key *attune.Key) *entry {
+	e, _ := s.find(key.Hash)
+	switch {
+	case e == nil || e.isTombstone():
+		return nil
+	case uint64(e.version) <= x.floor.Load() || x.rules.hides(e, key.Text):
+		s.flushed++
+		return nil
 	}
-	return nil, 0
-}
-
-// insert adds an entry for a hash that has none.
-func (s *segment) insert(h attune.KeyHash) *entry {
-	if int(s.n) == len(s.pages)*pageLen {
-		s.pages = append(s.pages, new(page))
-	}
-	if s.table.full(s.n) {
-		s.rehash()
-	}
-	s.table.add(h[1], s.n)
-	e := s.at(s.n)
-	*e = entry{hash: h}
-	s.n++
 	return e
 }
 
-// remove removes the entry at position i.
-func (s *segment) remove(i uint32) {
-	s.beforeRemove(i)
-	s.table.remove(i, s.hashAt)
-	last := s.n - 1
-	if i != last {
-		s.table.move(s.hashAt(last), last, i)
-		*s.at(i) = *s.at(last)
-	}
-	if s.n--; s.table.sparse(s.n) {
-		s.rehash()
-	}
-	// A quarter of a page of slack keeps a size that goes up and down from allocating.
-	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {
-		s.pages[p] = nil
-		s.pages = s.pages[:p]
+// names reports whether the index names stored, of size bytes, for key.
+func (x *index) names(s *segment, key attune.Key, stored attune.Version, size int) bool {
+	e := x.lookup(s, key.Hash)
+	return e != nil && !e.bare() && e.stored == stored && int(e.size) == size
+}
+
+func (x *index) stamp(it *attune.Item) kvadapter.Stamp {
+	return kvadapter.Stamp{Gen: x.gen, Version: it.Stored}
+}
+
+// wrote reports whether rec holds the stored version of the item. The size is compared because
+// another program that appends to an item in a shared backend leaves the stamp unchanged.
+func (x *index) wrote(it *attune.Item, rec *kvadapter.Record) bool {
+	return rec.Stamp == x.stamp(it) && len(rec.Value) == it.Size
+}
+
+// MarkOf is the mark of a key's entry or tombstone; 0 if there is none.
+func (x *index) MarkOf(h attune.KeyHash) Mark {
+	s := x.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	return e.mark(x.Floor())
+}
+
+// Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
+// under that part's lock: fn must not call the replica. Flushed entries are skipped.
+func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
+	s := &x.segs[segment]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	floor := x.Floor()
+	for i := range s.n {
+		e := s.at(i)
+		if m := e.mark(floor); m != 0 {
+			fn(e.hash, m)
+		}
 	}
 }
 
-func (s *segment) hashAt(i uint32) uint64 { return s.at(i).hash[1] }
+// remove removes the entry at position i, and then its record: an open Save may copy that.
+func (x *index) remove(s *segment, i uint32) {
+	e := s.at(i)
+	h := *s.handle(e)
+	x.count(s, e, -1)
+	s.remove(i)
+	x.release(&h)
+	x.account(s)
+}
 
-// rehash replaces the table by one of the right size. The pause is short, as it reads a 256th of the
-// index, in the order of its memory: about 1.5 ms with 10 million items.
-func (s *segment) rehash() {
-	s.table = newTable(s.n)
-	for i := range s.n {
-		s.prefetch(i + pageLen)
-		s.table.add(s.hashAt(i), i)
+// count adds (1) or subtracts (-1) e in the totals.
+func (x *index) count(s *segment, e *entry, by int64) {
+	x.countSize(s, e, by)
+	x.number(e.bare()).Add(by)
+}
+
+// countSize is count without the entry count.
+func (x *index) countSize(s *segment, e *entry, by int64) {
+	s.bytes += by * e.bytes()
+	x.countExpiring(e, by)
+}
+
+// countExpiring adds by to expiring if e has an expiry.
+func (x *index) countExpiring(e *entry, by int64) {
+	if e.expires() != 0 {
+		x.expiring.Add(by)
 	}
+}
+
+// number is how many entries there are, with or without bytes.
+func (x *index) number(bare bool) *atomic.Int64 {
+	if bare {
+		return &x.bare
+	}
+	return &x.items
+}
+
+// account brings the size of the index up to date after s grew or shrank.
+func (x *index) account(s *segment) {
+	if m := s.memory(); m != s.counted {
+		x.size.Add(m - s.counted)
+		s.counted = m
+	}
+}
+
+// Digest hashes the replicated state: the floor, and of every entry above it everything but Fetched
+// and Accessed, and with tombstones the key's length. It is equal on replicas that applied the same
+// changes, in whatever order their indexes have them. It goes through the whole index, and means
+// nothing if changes are applied meanwhile.
+func (x *index) Digest() uint64 {
+	var b [entryLen]byte
+	floor := x.floor.Load()
+	le.PutUint64(b[:], floor)
+	sum := xxh3.Hash(b[:8])
+	x.walkAll(func(_ *segment, at *entry, _ uint32) {
+		e := *at
+		if uint64(e.version) <= floor {
+			return
+		}
+		e.meta &^= usedMask << usedShift
+		if x.tombs {
+			e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
+		}
+		e.encode(&b)
+		sum += xxh3.Hash(b[:entryLen-4]) // used is last
+	})
+	return sum
 }

@@ -74,7 +74,7 @@ func (r *Replica) inspectIndex(key attune.Key) KeyInfo {
 	switch {
 	case e == nil:
 		return KeyInfo{State: Absent}
-	case e.version <= r.Floor() || r.hidden(e, key.Text):
+	case e.version <= r.Floor() || r.rules.hides(e, key.Text):
 		return KeyInfo{State: Flushed, Item: attune.Item{Version: e.version}}
 	case e.isTombstone():
 		l := KeyInfo{State: Deleted, Item: attune.Item{Version: e.version}}

@@ -1,13 +1,8 @@
 package replica
 
 import (
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
-
-	"github.com/zeebo/xxh3"
 
 	"github.com/attunekv/attune"
 )
@@ -33,11 +28,6 @@ const (
 	// The limits that Decide and the protocols enforce.
 	maxKey   = 250
 	maxValue = 128 << 20
-)
-
-var (
-	le         = binary.LittleEndian
-	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
 func (e *entry) encode(b *[entryLen]byte) {
@@ -90,65 +80,6 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 	return nil
 }
 
-// sumWriter and sumReader keep a running checksum.
-type sumWriter struct {
-	w   io.Writer
-	n   int64
-	crc uint32
-	buf [4]byte // as sumReader.sum
-}
-
-func (s *sumWriter) write(b []byte) error {
-	s.crc = crc32.Update(s.crc, castagnoli, b)
-	n, err := s.w.Write(b)
-	s.n += int64(n)
-	return err
-}
-
-// sum writes the checksum. It is no part of the next one, as the checksum of anything
-// with its own checksum behind it is always the same.
-func (s *sumWriter) sum() error {
-	le.PutUint32(s.buf[:], s.crc)
-	n, err := s.w.Write(s.buf[:])
-	s.n += int64(n)
-	return err
-}
-
-type sumReader struct {
-	r       io.Reader
-	crc     uint32
-	own     bool    // checksums are part of the next: see recordFormatOwn
-	trusted bool    // earlier data may be missing; the rest was verified already
-	sum     [4]byte // a field, as a local array would escape to the heap
-}
-
-// read fills b. An end of the stream is never expected.
-func (s *sumReader) read(b []byte) error {
-	if _, err := io.ReadFull(s.r, b); err != nil {
-		if errors.Is(err, io.EOF) {
-			err = io.ErrUnexpectedEOF
-		}
-		return err
-	}
-	s.crc = crc32.Update(s.crc, castagnoli, b)
-	return nil
-}
-
-// check reads a checksum and compares it with that of everything before.
-func (s *sumReader) check() error {
-	want := s.crc
-	if err := s.read(s.sum[:]); err != nil {
-		return err
-	}
-	if !s.own {
-		s.crc = want
-	}
-	if got := le.Uint32(s.sum[:]); got != want && !s.trusted {
-		return fmt.Errorf("%w: checksum %08x, want %08x", ErrCorrupt, got, want)
-	}
-	return nil
-}
-
 // Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads
 // no byte more. To readers that is atomic, after all was read and verified; until then, and if it
 // fails, nothing changes.
@@ -168,60 +99,50 @@ func (r *Replica) Install(rd io.Reader) error {
 	return err
 }
 
-// Prepared is an index that was read and not installed yet; after Swap, the previous one. Its
-// segments use only the index fields and bytes.
-type Prepared struct {
-	segs     []segment
-	tombs    bool // Options.Tombstones of the reader
-	floor    uint64
-	items    int64
-	bare     int64
-	expiring int64
-	rules    ruleSet
-}
+// Prepared is an index that was read and not installed yet; after Swap, the previous one.
+type Prepared struct{ index index }
 
 // Prepare is the slow part of Install, and changes nothing.
 func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
-	in, err := r.readIndex(rd)
-	if err != nil {
+	in := r.prepared()
+	if err := in.index.read(rd, r.now); err != nil {
 		return nil, fmt.Errorf("index of a snapshot: %w", err)
 	}
 	return in, nil
 }
 
-func (r *Replica) readIndex(rd io.Reader) (*Prepared, error) {
-	in, src := r.prepared(), &sumReader{r: rd}
-	if err := in.readFloor(src); err != nil {
-		return nil, err
+func (r *Replica) prepared() *Prepared {
+	in := new(Prepared)
+	in.index.init(r.seed, r.gen, r.tombs)
+	return in
+}
+
+// read fills an empty index from a snapshot. No entry counts as used after now.
+func (x *index) read(rd io.Reader, now func() uint64) error {
+	src := &sumReader{r: rd}
+	if err := x.readFloor(src); err != nil {
+		return err
 	}
 	b := make([]byte, blockLen*entryLen)
 	for {
-		n, err := in.readBlock(src, b, r.now())
+		n, err := x.readBlock(src, b, now())
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if n == 0 {
 			break
 		}
 	}
 	if err := src.read(b[:8]); err != nil {
-		return nil, err
+		return err
 	}
-	if have, n := uint64(in.items+in.bare), le.Uint64(b); n != have {
-		return nil, fmt.Errorf("%w: %d entries, want %d", ErrCorrupt, have, n)
+	if have, n := uint64(x.items.Load()+x.bare.Load()), le.Uint64(b); n != have {
+		return fmt.Errorf("%w: %d entries, want %d", ErrCorrupt, have, n)
 	}
-	return in, src.check()
+	return src.check()
 }
 
-func (r *Replica) prepared() *Prepared {
-	in := &Prepared{segs: make([]segment, segments), tombs: r.tombs}
-	for i := range in.segs {
-		in.segs[i].table = newTable(0)
-	}
-	return in
-}
-
-func (in *Prepared) readFloor(src *sumReader) error {
+func (x *index) readFloor(src *sumReader) error {
 	var b [9]byte
 	if err := src.read(b[:]); err != nil {
 		return err
@@ -229,12 +150,12 @@ func (in *Prepared) readFloor(src *sumReader) error {
 	if b[0] != indexFormat {
 		return fmt.Errorf("%w: format %d, this version knows %d", ErrCorrupt, b[0], indexFormat)
 	}
-	in.floor = le.Uint64(b[1:])
+	x.floor.Store(le.Uint64(b[1:]))
 	return nil
 }
 
 // readBlock reads a block into b, and adds its n entries: 0 at the end.
-func (in *Prepared) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err error) {
+func (x *index) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err error) {
 	if err := src.read(b[:4]); err != nil {
 		return 0, err
 	}
@@ -245,19 +166,19 @@ func (in *Prepared) readBlock(src *sumReader, b []byte, now uint64) (n uint32, e
 		return 0, err
 	}
 	for i := range n {
-		if err := in.add((*[entryLen]byte)(b[i*entryLen:]), now); err != nil {
+		if err := x.add((*[entryLen]byte)(b[i*entryLen:]), now); err != nil {
 			return 0, err
 		}
 	}
 	return n, nil
 }
 
-func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
+func (x *index) add(b *[entryLen]byte, now uint64) error {
 	var e entry
-	if err := e.decode(b, in.tombs); err != nil {
+	if err := e.decode(b, x.tombs); err != nil {
 		return err
 	}
-	s := &in.segs[e.hash[0]>>56]
+	s := x.segment(e.hash)
 	if old, _ := s.find(e.hash); old != nil {
 		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, e.hash)
 	}
@@ -265,18 +186,10 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 	e.use(min(e.usedAt(), now))
 	if e.rule() {
 		e.meta = e.meta&^(0xff<<keyShift) | metaBare // an older release keeps the length of its key
-		in.rules.put(&e)
+		x.rules.put(&e)
 	}
 	*s.insert(e.hash) = e
-	s.bytes += e.bytes()
-	if e.bare() {
-		in.bare++
-	} else {
-		in.items++
-	}
-	if e.expires() != 0 {
-		in.expiring++
-	}
+	x.count(s, &e, 1)
 	return nil
 }
 
@@ -285,29 +198,24 @@ func (in *Prepared) add(b *[entryLen]byte, now uint64) error {
 func (r *Replica) Swap(in *Prepared) {
 	r.swapping.Lock()
 	defer r.swapping.Unlock()
-	r.swap(in)
-	for i := range in.segs {
-		r.inheritAll(&r.segs[i], &in.segs[i])
-	}
-	r.compactAll()
-	if ws := r.watches.Load(); ws != nil {
-		for _, w := range *ws {
-			w.lost.Add(1)
-		}
-	}
-	r.durable.missed.Store(true)
-	wake(r.keeping.flushed)
-}
-
-// swap exchanges the index with in.
-func (r *Replica) swap(in *Prepared) {
 	r.lockAll()
-	defer r.unlockAll()
 	if sv := r.save.Load(); sv != nil {
 		sv.fail(ErrSaveReplaced) // the new index takes over the records
 	}
+	r.swap(&in.index)
+	r.unlockAll()
 	for i := range r.segs {
-		s, t := &r.segs[i], &in.segs[i]
+		r.inheritAll(&r.segs[i], &in.index.segs[i])
+	}
+	r.compactAll()
+	r.watchers.lose()
+	r.cleaner.indexReplaced()
+}
+
+// swap takes the entries of in, and leaves it the former ones. All segments are locked.
+func (x *index) swap(in *index) {
+	for i := range x.segs {
+		s, t := &x.segs[i], &in.segs[i]
 		for _, v := range s.views {
 			v.of = t
 		}
@@ -316,38 +224,11 @@ func (r *Replica) swap(in *Prepared) {
 		s.pages, t.pages = t.pages, s.pages
 		s.n, t.n = t.n, s.n
 		s.bytes, t.bytes = t.bytes, s.bytes
-		r.account(s)
+		x.account(s)
 	}
-	r.rules.replace(&in.rules, attune.Version(in.floor))
-	in.floor = r.floor.Swap(in.floor)
-	in.items = r.items.Swap(in.items)
-	in.bare = r.bare.Swap(in.bare)
-	in.expiring = r.expiring.Swap(in.expiring)
-}
-
-// Expiring is the number of entries that have an expiry, expired ones included.
-func (r *Replica) Expiring() int64 { return r.expiring.Load() }
-
-// Digest hashes the replicated state: the floor, and of every entry above it everything but Fetched
-// and Accessed, and with tombstones the key's length. It is equal on replicas that applied the same
-// changes, in whatever order their indexes have them. It goes through the whole index, and means
-// nothing if changes are applied meanwhile.
-func (r *Replica) Digest() uint64 {
-	var b [entryLen]byte
-	floor := r.floor.Load()
-	le.PutUint64(b[:], floor)
-	sum := xxh3.Hash(b[:8])
-	r.walkAll(func(_ *segment, at *entry, _ uint32) {
-		e := *at
-		if uint64(e.version) <= floor {
-			return
-		}
-		e.meta &^= usedMask << usedShift
-		if r.tombs {
-			e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
-		}
-		e.encode(&b)
-		sum += xxh3.Hash(b[:entryLen-4]) // used is last
-	})
-	return sum
+	x.rules.replace(&in.rules.ruleSet, in.Floor())
+	x.floor.Store(in.floor.Load())
+	x.items.Store(in.items.Load())
+	x.bare.Store(in.bare.Load())
+	x.expiring.Store(in.expiring.Load())
 }

@@ -64,8 +64,8 @@ func TestInstallTakesAllOrNothing(t *testing.T) {
 	mustInstall(t, r, stream)
 }
 
-// index is a stream of entries as they come, whose sums are right.
-func index(floor uint64, entries ...entry) []byte {
+// indexOf is a stream of entries as they come, whose sums are right.
+func indexOf(floor uint64, entries ...entry) []byte {
 	b := le.AppendUint64([]byte{indexFormat}, floor)
 	for _, e := range entries {
 		var enc [entryLen]byte
@@ -88,9 +88,9 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 	with := func(change func(e *entry)) []byte {
 		e := good
 		change(&e)
-		return index(5, e)
+		return indexOf(5, e)
 	}
-	future, block, count := index(5, good), index(5, good), index(5, good)
+	future, block, count := indexOf(5, good), indexOf(5, good), indexOf(5, good)
 	future[0]++
 	le.PutUint32(block[9:], 1<<31)
 	le.PutUint64(count[len(count)-12:], 2)
@@ -100,11 +100,11 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 		"fetched":           with(func(e *entry) { e.meta |= metaFetched }),
 		"key length":        with(func(e *entry) { e.meta = (maxKey + 1) << keyShift }),
 		"size":              with(func(e *entry) { e.size++ }),
-		"twice the same":    index(5, good, entry{hash: attune.KeyHash{1, 3}, version: 1}, good),
+		"twice the same":    indexOf(5, good, entry{hash: attune.KeyHash{1, 3}, version: 1}, good),
 		"a future format":   summed(future),
 		"an endless block":  summed(block),
 		"another count":     summed(count),
-		"entries past last": summed(append(index(5)[:9], count[9:]...)),
+		"entries past last": summed(append(indexOf(5)[:9], count[9:]...)),
 	} {
 		r := Open(Options{Backend: newMemory()})
 		if err := r.Install(bytes.NewReader(stream)); !errors.Is(err, ErrCorrupt) {
@@ -116,7 +116,7 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 	}
 	r := Open(Options{Backend: newMemory()})
 	good.use(maxTime) // a clock far ahead
-	mustInstall(t, r, index(5, good))
+	mustInstall(t, r, indexOf(5, good))
 	if s := r.segment(good.hash); s.at(0).usedAt() > r.now() {
 		t.Error("an item was used in the future")
 	}
@@ -124,9 +124,9 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 
 func FuzzInstall(f *testing.F) {
 	e := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, size: 10}
-	f.Add(index(0))
-	f.Add(index(8, e))
-	f.Add(index(8, e, entry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
+	f.Add(indexOf(0))
+	f.Add(indexOf(8, e))
+	f.Add(indexOf(8, e, entry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
 	f.Add(snapshot(f, small().r))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		if len(stream) < 4 {
@@ -433,7 +433,7 @@ func TestInstallOfTombstones(t *testing.T) {
 	}
 	grave := entry{hash: attune.KeyHash{1, 2}}
 	grave.setTombstone(MarkOf(9, true))
-	mustInstall(t, peer, index(5, grave))
+	mustInstall(t, peer, indexOf(5, grave))
 	for name, change := range map[string]func(e *entry){
 		"version":    func(e *entry) { e.version = 0 },
 		"stored":     func(e *entry) { e.stored = 9 },
@@ -447,7 +447,7 @@ func TestInstallOfTombstones(t *testing.T) {
 	} {
 		e := grave
 		change(&e)
-		if err := peer.Install(bytes.NewReader(index(5, e))); !errors.Is(err, ErrCorrupt) {
+		if err := peer.Install(bytes.NewReader(indexOf(5, e))); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s of a tombstone: %v", name, err)
 		}
 	}

@@ -3,41 +3,26 @@ package replica
 import (
 	"context"
 	"slices"
+	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/prefetch"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 // With a backend in this process, an entry has the handle of its record, and the lock of the segment
 // guards both. A bare entry has none. A record may be stale, as in any backend.
 
-// handle returns the handle of an entry. After a Swap it may still be in the former index.
-func (s *segment) handle(e *entry) *kvadapter.Handle {
-	if e.record == 0 {
-		s.inherit(e)
-	}
-	return &e.record
-}
-
-func (s *segment) inherit(e *entry) {
-	if s.former == nil || e.bare() {
-		return
-	}
-	if old, _ := s.former.find(e.hash); old != nil {
-		e.record, old.record = old.record, 0
-	}
-}
-
 // inheritAll takes over or frees the records of the segment that s has replaced, a page at a time.
-func (r *Replica) inheritAll(s, former *segment) {
-	for at := uint32(0); at < former.n && r.memory != nil; at += pageLen {
+func (x *index) inheritAll(s, former *segment) {
+	for at := uint32(0); at < former.n && x.memory != nil; at += pageLen {
 		s.mu.Lock()
 		for i := at; i < min(at+pageLen, former.n); i++ {
 			old := former.at(i)
 			if e, _ := s.find(old.hash); e != nil {
 				s.handle(e)
 			}
-			r.release(&old.record)
+			x.release(&old.record)
 		}
 		s.mu.Unlock()
 	}
@@ -47,8 +32,8 @@ func (r *Replica) inheritAll(s, former *segment) {
 }
 
 // WithHandle implements [kvadapter.Index].
-func (r *Replica) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle)) {
-	s := r.segment(key)
+func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle)) {
+	s := x.segment(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _ := s.find(key); e != nil && !e.bare() {
@@ -57,53 +42,53 @@ func (r *Replica) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle)) {
 }
 
 // store stores the value that e names.
-func (r *Replica) store(s *segment, e *entry, key attune.Key, value []byte) error {
-	return r.memory.Write(s.handle(e), key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: e.stored}, Value: value})
+func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error {
+	return x.memory.Write(s.handle(e), key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: e.stored}, Value: value})
 }
 
 // release frees a record, if there is one.
-func (r *Replica) release(h *kvadapter.Handle) {
+func (x *index) release(h *kvadapter.Handle) {
 	if *h != 0 {
-		r.memory.Free(*h)
+		x.memory.Free(*h)
 		*h = 0
 	}
 }
 
 // compact is called after a change, without a lock of the index.
-func (r *Replica) compact() (more bool) { return r.memory != nil && r.memory.Compact() }
+func (x *index) compact() (more bool) { return x.memory != nil && x.memory.Compact() }
 
 // compactAll is called after many.
-func (r *Replica) compactAll() {
-	for r.compact() {
+func (x *index) compactAll() {
+	for x.compact() {
 	}
 }
 
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no
 // record. current reports whether the record is the one that it names.
-func (r *Replica) textOf(e *entry) (text []byte, current bool) {
-	h := *r.segment(e.hash).handle(e)
+func (x *index) textOf(e *entry) (text []byte, current bool) {
+	h := *x.segment(e.hash).handle(e)
 	if h == 0 {
 		return nil, false
 	}
-	text, stamp, size := r.memory.Head(h)
-	return text, stamp == kvadapter.Stamp{Gen: r.gen, Version: e.stored} && size == int(e.size)
+	text, stamp, size := x.memory.Head(h)
+	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: e.stored} && size == int(e.size)
 }
 
 // hasRecord reports whether a key has the record that its entry names.
-func (r *Replica) hasRecord(key attune.KeyHash) (current bool) {
-	s := r.segment(key)
+func (x *index) hasRecord(key attune.KeyHash) (current bool) {
+	s := x.segment(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _ := s.find(key); e != nil {
-		_, current = r.textOf(e)
+		_, current = x.textOf(e)
 	}
 	return current
 }
 
 // copyOut copies the key and the value of an entry into *buf, which grows if it must; a value of
 // [kvadapter.Large] or more is shared. Both are nil if its record is missing or stale.
-func (r *Replica) copyOut(e *entry, buf *[]byte) (text, value []byte) {
-	text, current := r.textOf(e)
+func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
+	text, current := x.textOf(e)
 	if !current {
 		return nil, nil
 	}
@@ -113,26 +98,26 @@ func (r *Replica) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	}
 	*buf = slices.Grow((*buf)[:0], n)
 	text = append(*buf, text...)
-	return text, r.memory.Read(e.record, text[len(text):]).Value
+	return text, x.memory.Read(e.record, text[len(text):]).Value
 }
 
 // scanMemory is scan by the index. It copies the hashes of a segment first, as removals move entries,
 // which would be listed twice.
-func (r *Replica) scanMemory(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	var hashes []attune.KeyHash
 	var buf []byte
-	for i := range r.segs {
+	for i := range x.segs {
 		hashes = hashes[:0]
-		r.Each(i, func(h attune.KeyHash, _ Mark) { hashes = append(hashes, h) })
+		x.Each(i, func(h attune.KeyHash, _ Mark) { hashes = append(hashes, h) })
 		for _, h := range hashes {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			var it attune.Item
-			s := &r.segs[i]
+			s := &x.segs[i]
 			s.mu.Lock()
-			if e, _ := s.find(h); e != nil && e.version > r.Floor() {
-				if text, current := r.textOf(e); current {
+			if e, _ := s.find(h); e != nil && e.version > x.Floor() {
+				if text, current := x.textOf(e); current {
 					buf, it = append(buf[:0], text...), e.full()
 				}
 			}
@@ -143,4 +128,28 @@ func (r *Replica) scanMemory(ctx context.Context, fn func(key []byte, it attune.
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// PrefetchSteps is the number of steps of Prefetch.
+const PrefetchSteps = 3
+
+// Prefetch loads the memory that a lookup of key will touch into the CPU cache: the table in step
+// 0, then the entry, then the record. Each step reads the memory of the previous one, so a caller
+// runs a step for many keys before it runs the next.
+func (x *index) Prefetch(key attune.KeyHash, step int) {
+	s := x.segment(key)
+	s.mu.Lock()
+	if step == 0 {
+		prefetch.Line(unsafe.Pointer(&s.table[s.table.home(key[1])]))
+	} else {
+		for i := range s.table.candidates(key[1]) {
+			if e := s.at(i); step == 1 {
+				prefetch.Line(unsafe.Pointer(e))
+			} else if e.record != 0 {
+				x.memory.Prefetch(e.record)
+			}
+			break
+		}
+	}
+	s.mu.Unlock()
 }

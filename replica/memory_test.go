@@ -95,13 +95,13 @@ func TestChangesDuringSwap(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustApply(t, r, put(keyOf(r, "dropped"), 1, "old"))
-	r.swap(in)
+	r.swap(&in.index)
 	mustGet(t, r, keyOf(r, "read"), "old")
 	long := strings.Repeat("new", 100)
 	mustApply(t, r, put(keyOf(r, "written"), 2, long))
 	mustApply(t, r, deleteOf(keyOf(r, "deleted"), 2))
-	for i := range in.segs {
-		r.inheritAll(&r.segs[i], &in.segs[i])
+	for i := range in.index.segs {
+		r.inheritAll(&r.segs[i], &in.index.segs[i])
 	}
 	for text, value := range map[string]string{"read": "old", "written": long, "idle": "old"} {
 		mustGet(t, r, keyOf(r, text), value)

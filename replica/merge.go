@@ -2,7 +2,6 @@ package replica
 
 import (
 	"math/bits"
-	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -49,15 +48,6 @@ func key64(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 // evicts reports whether c is the eviction of exactly one version. It is no write: it removes the
 // item only where that version is the newest.
 func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == c.Prior }
-
-// eviction is the change that evicts exactly e's version.
-func eviction(e *entry) attune.Change {
-	return attune.Change{
-		Key:   attune.Key{Hash: e.hash},
-		Item:  attune.Item{Deleted: true, Version: e.version},
-		Prior: e.version,
-	}
-}
 
 // Merge is Apply for an engine whose replicas see changes in different orders, and needs
 // [Options.Tombstones]. Of two changes of a key the one with the newer mark wins; replicas converge
@@ -108,7 +98,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	is = MarkOf(c.Item.Version, evicts(c))
 	guarded, ruled := c, r.HasPrefixes()
 	if ruled && guard {
-		under, ok := r.underRules(c, e)
+		under, ok := r.rules.guard(c, e)
 		if !ok {
 			return was, was, false, nil
 		}
@@ -128,12 +118,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	case !ruled:
 	case e != nil && e.rule():
 		r.rules.drop(e.hash)
-		r.purged(e.version)
+		r.cleaner.ruleRemoved(e.version)
 	default:
-		r.arrived(c)
+		r.rules.arrived(c)
 	}
-	if ws := r.watches.Load(); ws != nil {
-		r.notifyChange(ws, c, e)
+	if r.watchers.active() {
+		r.notifyChange(c, e)
 	}
 
 	carries := !c.Item.Deleted && r.carries(&c.Item)
@@ -151,12 +141,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		bare = e.bare()
 		r.countSize(s, e, -1)
 		if had && !keeps {
-			s.end(e, r.dead(e, now) || ruled && r.hidden(e, c.Key.Text), is.Evicted())
+			s.end(e, r.dead(e, now) || ruled && r.rules.hides(e, c.Key.Text), is.Evicted())
 		}
 		if c.Key.Text == nil {
 			keyLen = e.keyLen()
 		}
-		kept = r.orphanExpiry(e)
+		kept = r.renewer.orphanExpiry(e)
 	}
 
 	if c.Item.Deleted {
@@ -168,8 +158,8 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		e.set(&c.Item, keyLen)
 		e.use(now)
 	}
-	if keeps && r.orphanExpiry(e) > kept {
-		r.renew(c.Key)
+	if keeps && r.renewer.orphanExpiry(e) > kept {
+		r.renewer.renew(c.Key)
 	}
 	r.countSize(s, e, 1)
 	switch is := e.bare(); {
@@ -192,7 +182,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		if r.goesToBackend(c) {
 			r.put(c)
 		} else if had && !keeps {
-			r.scheduleReclaim(c.Key.Hash, kept)
+			r.cleaner.orphan(c.Key.Hash, kept)
 		}
 	case !keeps:
 		r.release(s.handle(e))
@@ -228,63 +218,6 @@ func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool
 		return !e.isTombstone() && (!e.bare() || c.Item.Deleted || r.carries(&c.Item))
 	default:
 		return false
-	}
-}
-
-// count adds (1) or subtracts (-1) e in the totals.
-func (r *Replica) count(s *segment, e *entry, by int64) {
-	r.countSize(s, e, by)
-	r.number(e.bare()).Add(by)
-}
-
-// countSize is count without the entry count.
-func (r *Replica) countSize(s *segment, e *entry, by int64) {
-	s.bytes += by * e.bytes()
-	r.countExpiring(e, by)
-}
-
-// number is how many entries there are, with or without bytes.
-func (r *Replica) number(bare bool) *atomic.Int64 {
-	if bare {
-		return &r.bare
-	}
-	return &r.items
-}
-
-// end counts an item whose bytes are removed.
-func (c *counters) end(e *entry, dead, evicted bool) {
-	switch {
-	case dead:
-		c.expire(e)
-	case evicted:
-		c.evicted++
-		if e.meta&metaFetched == 0 {
-			c.evictedUnfetched++
-		}
-	}
-}
-
-// MarkOf is the mark of a key's entry or tombstone; 0 if there is none.
-func (r *Replica) MarkOf(h attune.KeyHash) Mark {
-	s := r.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(h)
-	return e.mark(r.Floor())
-}
-
-// Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
-// under that part's lock: fn must not call r. Flushed entries are skipped.
-func (r *Replica) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
-	s := &r.segs[segment]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	floor := r.Floor()
-	for i := range s.n {
-		e := s.at(i)
-		if m := e.mark(floor); m != 0 {
-			fn(e.hash, m)
-		}
 	}
 }
 

@@ -8,12 +8,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 const (
-	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A search needs
+	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A sweep needs
 	// minOrphans of them, and 1/orphanShare of all items.
 	orphanMinTTL = uint64(10 * time.Minute / time.Millisecond)
 	minOrphans   = 10_000
@@ -21,147 +24,265 @@ const (
 	// orphanMinAge is the minimum age for deleting a record unknown to the index: another controller
 	// with the same servers may know it already.
 	orphanMinAge = uint64(time.Minute / time.Millisecond)
-	// minCleanupPause is how long after one search the next begins, at least and, if they find
+	// minCleanupPause is how long after one sweep the next begins, at least and, if they find
 	// nothing, at most; and cleanupShare times as long as it took. A flush does not wait.
 	minCleanupPause = 10 * time.Second
 	maxCleanupPause = 10 * time.Minute
 	cleanupShare    = 10
+
+	// A sweep pauses for sweepPause after every sweepChunk records, to limit the load on the backend.
+	sweepChunk = 1024
+	sweepPause = 5 * time.Millisecond
+	// reclaimQueue is how many keys may wait for their bytes to be deleted from a durable backend. More
+	// are found by a sweep, sweepAgain after the last at the earliest.
+	reclaimQueue = 4096
+	sweepAgain   = time.Minute
+	// reclaimRetry is the pause after a failure. The next sweep finds the records that it left.
+	reclaimRetry = 10 * time.Second
 )
 
-// cleanup deletes orphaned records that a backend would keep for long or for ever: flushed and
-// evicted ones, failed deletions, and those of an earlier run. Finding them requires listing all
-// keys, so it needs a trigger: a flush, a full backend, or many orphans.
-type cleanup struct {
-	orphaned chan struct{} // capacity 1: triggers a search
+// cleaner deletes orphaned records, which the index does not name, from a backend outside this process.
+//
+// A durable backend would keep them for ever. It finds a record by its hash, so each is deleted when
+// its entry goes, and a sweep finds those that were missed.
+//
+// A [kvadapter.Keeper] keeps some for long or for ever: flushed and evicted ones, failed deletions,
+// and those of an earlier run. Finding them requires listing all keys, so a sweep needs a trigger: a
+// flush, a full backend, or many orphans.
+type cleaner struct {
+	backend kvadapter.Backend
+	index   *index
+	clock   *clock
+	queue   *writebehind.Queue
+	saving  func() bool // a Save is open
+
+	// For a durable backend.
+	dropped chan attune.KeyHash // nil for any other
+	missed  atomic.Bool         // orphans may exist that are not in dropped
+
+	// For a Keeper.
+	orphaned chan struct{} // capacity 1: triggers a sweep
 	flushed  chan struct{} // the same, which does not wait
-	orphans  atomic.Int64  // records left behind since the last search
+	orphans  atomic.Int64  // records left behind since the last sweep
 	full     atomic.Bool   // the backend had no room since then
 	purged   atomic.Uint64 // the newest rule that was removed: no older record is unknown to the index
 }
 
-func (t *cleanup) init() {
-	t.orphaned, t.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
-}
-
-// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
-// that does not matter, as they are found anyway.
-func (r *Replica) orphanExpiry(e *entry) uint64 {
-	if r.keeping.keeper == nil || e.version <= r.Floor() {
-		return 0
+func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
+	c.backend, c.index, c.clock, c.queue, c.saving = b, x, clock, q, saving
+	c.orphaned, c.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
+	if _, durable := b.(kvadapter.Syncer); durable {
+		c.dropped = make(chan attune.KeyHash, reclaimQueue)
+		c.missed.Store(true) // by an earlier run
 	}
-	return e.keptUntil()
 }
 
-// countOrphan counts an orphaned record that the backend keeps until that time.
-func (r *Replica) countOrphan(until uint64) {
-	t := &r.keeping.cleanup
-	if until == 0 || until != forever && until < r.reached()+orphanMinTTL {
+// orphan notes that the index no longer names a record. until is when it expires in a Keeper.
+func (c *cleaner) orphan(h attune.KeyHash, until uint64) {
+	c.count(until)
+	if c.dropped == nil {
 		return
 	}
-	if t.orphans.Add(1) >= max(minOrphans, r.items.Load()/orphanShare) {
-		wake(t.orphaned)
+	select {
+	case c.dropped <- h:
+	default:
+		c.missed.Store(true)
 	}
 }
 
-// purged notes that a rule was removed. Its items were evicted, which left their records behind.
-func (r *Replica) purged(rule attune.Version) {
-	raise(&r.keeping.purged, uint64(rule))
-	wake(r.keeping.orphaned)
+// count counts an orphaned record that a Keeper keeps until that time.
+func (c *cleaner) count(until uint64) {
+	if until == 0 || until != forever && until < c.clock.reached()+orphanMinTTL {
+		return
+	}
+	if c.orphans.Add(1) >= max(minOrphans, c.index.items.Load()/orphanShare) {
+		wake(c.orphaned)
+	}
 }
 
-// cleanupLoop calls deleteOrphans whenever there is a reason, until ctx ends.
-func (r *Replica) cleanupLoop(ctx context.Context) {
-	t := &r.keeping.cleanup
+// backendFull notes that the backend has rejected a record for lack of space.
+func (c *cleaner) backendFull() {
+	c.full.Store(true)
+	wake(c.orphaned)
+}
+
+// ruleRemoved notes that a rule was removed. Its items were evicted, which left their records behind.
+func (c *cleaner) ruleRemoved(rule attune.Version) {
+	raise(&c.purged, uint64(rule))
+	wake(c.orphaned)
+}
+
+// indexReplaced notes that any record may be orphaned.
+func (c *cleaner) indexReplaced() {
+	c.missed.Store(true)
+	wake(c.flushed)
+}
+
+// runDurable is [Replica.Reclaim].
+func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
+	again := time.NewTimer(0)
+	defer again.Stop()
+	for {
+		var err error
+		select {
+		case h := <-c.dropped:
+			keys := append(make([]attune.Key, 0, sweepChunk), attune.Key{Hash: h})
+			for len(c.dropped) > 0 && len(keys) < sweepChunk {
+				keys = append(keys, attune.Key{Hash: <-c.dropped})
+			}
+			_, err = c.delete(ctx, keys, persisted)
+		case <-again.C:
+			if c.missed.Swap(false) {
+				_, err = c.sweep(ctx, anyStamp, persisted)
+			}
+			again.Reset(sweepAgain)
+		case <-ctx.Done():
+			return
+		}
+		if err != nil && ctx.Err() == nil {
+			log.Warn("cleanup of the backend failed; retrying", zap.Error(err))
+			c.missed.Store(true)
+			sleep(ctx, reclaimRetry)
+		}
+	}
+}
+
+func anyStamp(kvadapter.Stamp) bool { return true }
+
+// runKeeper calls sweepKeeper whenever there is a reason, until ctx ends.
+func (c *cleaner) runKeeper(ctx context.Context) {
 	var next time.Time
-	for rest := minCleanupPause; ; {
-		littered, rested := t.orphaned, (<-chan time.Time)(nil)
+	for pause := minCleanupPause; ; {
+		orphaned, paused := c.orphaned, (<-chan time.Time)(nil)
 		if wait := time.Until(next); wait > 0 {
-			littered, rested = nil, time.After(wait)
+			orphaned, paused = nil, time.After(wait)
 		}
 		select {
-		case <-t.flushed:
-		case <-littered:
-		case <-rested:
+		case <-c.flushed:
+		case <-orphaned:
+		case <-paused:
 			continue
 		case <-ctx.Done():
 			return
 		}
 		began := time.Now()
-		n, err := r.deleteOrphans(ctx)
+		n, err := c.sweepKeeper(ctx)
 		switch {
 		case errors.Is(err, ErrSaving):
-			wake(t.flushed)
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			wake(c.flushed)
+			sleep(ctx, time.Second)
 			continue
 		case n > 0:
-			rest = minCleanupPause
+			pause = minCleanupPause
 		default:
-			rest = min(2*rest, maxCleanupPause)
+			pause = min(2*pause, maxCleanupPause)
 		}
-		next = time.Now().Add(max(rest, cleanupShare*time.Since(began)))
+		next = time.Now().Add(max(pause, cleanupShare*time.Since(began)))
 	}
 }
 
-// deleteOrphans deletes the records from a [kvadapter.Keeper] that the index does not name; n is their
-// number. Foreign items stay, and so do records of another cluster's generation, unless the backend
-// is full of them and none is new: then they are of an earlier run. Errors: the backend's, the
-// cause of ctx; [ErrSaving], as a Save may need them.
-func (r *Replica) deleteOrphans(ctx context.Context) (n int64, err error) {
-	t := &r.keeping.cleanup
-	t.orphans.Store(0)
-	full, old, shared := t.full.Swap(false), false, false
-	began, young := since(r.began), r.reached()-min(r.reached(), orphanMinAge)
-	n, err = r.discardRecords(ctx, func(stamp kvadapter.Stamp) bool {
+// sweepKeeper deletes the orphaned records of a Keeper; n is their number. Foreign items stay, and so
+// do records of another cluster's generation, unless the backend is full of them and none is new: then
+// they are of an earlier run. Errors: the backend's, the cause of ctx; [ErrSaving], as a Save may need
+// them.
+func (c *cleaner) sweepKeeper(ctx context.Context) (n int64, err error) {
+	if err := c.noSave(ctx); err != nil {
+		return 0, err
+	}
+	c.orphans.Store(0)
+	gen, full, old, shared := c.index.gen, c.full.Swap(false), false, false
+	began, young := since(c.clock.began), c.clock.reached()-min(c.clock.reached(), orphanMinAge)
+	n, err = c.sweep(ctx, func(stamp kvadapter.Stamp) bool {
 		at := uint64(stamp.Version) >> timeShift
-		if stamp.Gen != r.gen {
+		if stamp.Gen != gen {
 			old, shared = true, shared || at > began
 			return false
 		}
-		return stamp.Version <= max(r.Floor(), attune.Version(t.purged.Load())) || at < young
-	})
+		return stamp.Version <= max(c.index.Floor(), attune.Version(c.purged.Load())) || at < young
+	}, c.noSave)
 	if err != nil || n > 0 || !full || !old || shared {
 		return n, err
 	}
-	return r.discardRecords(ctx, func(stamp kvadapter.Stamp) bool {
-		return stamp.Gen != r.gen && uint64(stamp.Version)>>timeShift < began
-	})
+	return c.sweep(ctx, func(stamp kvadapter.Stamp) bool {
+		return stamp.Gen != gen && uint64(stamp.Version)>>timeShift < began
+	}, c.noSave)
 }
 
-// discardRecords deletes those records that the index does not name and isOrphan selects.
-func (r *Replica) discardRecords(ctx context.Context, isOrphan func(kvadapter.Stamp) bool) (n int64, err error) {
-	var batch []attune.Key
-	var failed error
-	flush := func() {
-		deleted, err := r.deleteUnnamed(ctx, batch)
-		n, failed, batch = n+deleted, cmp.Or(err, failed), batch[:0]
+func (c *cleaner) noSave(context.Context) error {
+	if c.saving() {
+		return ErrSaving
 	}
-	err = r.keeping.keeper.Sift(ctx, func(text []byte) bool {
-		h := r.Hash(text)
-		s := r.segment(h)
+	return nil
+}
+
+// sweep lists the backend, and deletes those records that the index does not name and isOrphan
+// selects. Its results, and permit, are as for delete.
+func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool, permit func(context.Context) error) (n int64, err error) {
+	var (
+		batch  []attune.Key
+		seen   int
+		failed error
+	)
+	unnamed := func(text []byte) bool {
+		h := c.index.Hash(text)
+		s := c.index.segment(h)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return r.unnamed(s, h)
-	}, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if r.save.Load() != nil {
-			failed = ErrSaving
-			return false
+		return c.unnamed(s, h)
+	}
+	flush := func() {
+		deleted, err := c.delete(ctx, batch, permit)
+		n, failed, batch = n+deleted, cmp.Or(failed, err), batch[:0]
+	}
+	visit := func(text []byte, stamp kvadapter.Stamp, _ int) bool {
+		if unnamed(text) && isOrphan(stamp) {
+			batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: c.index.Hash(text)})
 		}
-		if !isOrphan(stamp) {
-			return true
-		}
-		batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: r.Hash(text)})
-		if len(batch) == renewBatch {
+		if seen++; seen%sweepChunk == 0 {
 			flush()
-			select {
-			case <-time.After(reclaimPause):
-			case <-ctx.Done():
-			}
+			sleep(ctx, sweepPause)
 		}
 		return failed == nil
-	})
+	}
+	switch b := c.backend.(type) {
+	case kvadapter.Keeper:
+		err = b.Sift(ctx, unnamed, visit) // named records are not fetched
+	case kvadapter.Scanner:
+		err = b.Scan(ctx, visit)
+	}
 	flush()
 	return n, errors.Join(err, failed)
+}
+
+// delete calls permit, deletes the records of those keys that the index does not name, and returns
+// their number. Concurrent writes are ordered after it. Errors: permit's, the backend's, the cause of
+// ctx.
+func (c *cleaner) delete(ctx context.Context, keys []attune.Key, permit func(context.Context) error) (n int64, failed error) {
+	if len(keys) == 0 {
+		return 0, nil
+	}
+	if err := permit(ctx); err != nil {
+		return 0, err
+	}
+	all := newOutcomes(len(keys))
+	for _, key := range keys {
+		s := c.index.segment(key.Hash)
+		s.mu.Lock()
+		if c.unnamed(s, key.Hash) {
+			c.queue.Put(writebehind.Entry{Key: key, Version: 1, Delete: true}, all.next())
+		}
+		s.mu.Unlock()
+	}
+	err := all.wait(ctx, func(err error) {
+		if failed = cmp.Or(failed, err); err == nil {
+			n++
+		}
+	})
+	return n, cmp.Or(err, failed)
+}
+
+// unnamed reports whether the index names no bytes for a key, and none are queued.
+func (c *cleaner) unnamed(s *segment, h attune.KeyHash) bool {
+	e := c.index.lookup(s, h)
+	return (e == nil || e.bare()) && c.queue.Version(h) == 0
 }

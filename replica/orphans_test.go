@@ -20,7 +20,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 			value := []byte(fmt.Sprint(name, counter))
 			r.take(t, &attune.Change{Key: keyOf(r, name), Item: attune.Item{Value: value, Size: len(value)}, Prior: attune.AnyVersion}, now, counter)
 		}
-		const keys = 3 * renewBatch
+		const keys = 3 * sweepChunk / 2
 		for i := range keys {
 			write(fmt.Sprint(i), 0)
 		}
@@ -37,7 +37,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 				}
 			})
 		}
-		n, err := r.deleteOrphans(t.Context())
+		n, err := r.cleaner.sweepKeeper(t.Context())
 		if err != nil || n < keys/2 {
 			t.Errorf("%d records deleted, %v; want %d at least", n, err, keys/2)
 		}
@@ -93,7 +93,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n, err := r.deleteOrphans(t.Context()); n != 0 || err != nil {
+		if n, err := r.cleaner.sweepKeeper(t.Context()); n != 0 || err != nil {
 			t.Errorf("%d records of another life deleted where there is room, %v", n, err)
 		}
 		k.refuse = kvadapter.ErrFull
@@ -108,7 +108,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 		if shared {
 			want = 0
 		}
-		if n, err := r.deleteOrphans(t.Context()); n != want || err != nil {
+		if n, err := r.cleaner.sweepKeeper(t.Context()); n != want || err != nil {
 			t.Errorf("shared %t: %d records of another life deleted from a full backend, %v; want %d", shared, n, err, want)
 		}
 	}

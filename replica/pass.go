@@ -19,8 +19,8 @@ type visitor func(s *segment, e *entry, i uint32)
 
 // walk visits at most n entries, all of one segment, and returns their number. After the last
 // entry of the index, p.segment is segments.
-func (r *Replica) walk(p *pass, n int, visit visitor) int {
-	s := &r.segs[p.segment]
+func (x *index) walk(p *pass, n int, visit visitor) int {
+	s := &x.segs[p.segment]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := s.n
@@ -40,18 +40,18 @@ func (r *Replica) walk(p *pass, n int, visit visitor) int {
 }
 
 // walkAll makes a whole pass.
-func (r *Replica) walkAll(visit visitor) {
+func (x *index) walkAll(visit visitor) {
 	for p := new(pass); p.segment < segments; {
-		r.walk(p, walkChunk, visit)
+		x.walk(p, walkChunk, visit)
 	}
 }
 
 // cycle continues an endless pass for n entries, or one round if that is less.
-func (r *Replica) cycle(p *pass, n int, visit visitor) {
+func (x *index) cycle(p *pass, n int, visit visitor) {
 	p.Lock()
 	defer p.Unlock()
 	for passed := 0; n > 0 && passed < segments; {
-		if n -= r.walk(p, n, visit); p.pos == 0 {
+		if n -= x.walk(p, n, visit); p.pos == 0 {
 			p.segment %= segments
 			passed++
 		}

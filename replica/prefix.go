@@ -46,6 +46,8 @@ func (e *entry) rule() bool {
 
 // ruleSet is rules by their hashes.
 type ruleSet struct {
+	seed, secret uint64 // of the hash; before each prefix
+
 	all     map[attune.KeyHash]rule
 	lengths []uint8 // of their prefixes, ascending
 	counts  [attune.MaxPrefix + 1]int32
@@ -83,16 +85,16 @@ func (t *ruleSet) remove(h attune.KeyHash) {
 	}
 }
 
-// floor returns the version of the newest rule for a key of r; 0 if there is none.
-func (t *ruleSet) floor(r *Replica, text []byte) (v attune.Version) {
+// floor returns the version of the newest rule for a key; 0 if there is none.
+func (t *ruleSet) floor(text []byte) (v attune.Version) {
 	var buf [secretLen + attune.MaxPrefix]byte
-	le.PutUint64(buf[:], r.rules.secret)
+	le.PutUint64(buf[:], t.secret)
 	copy(buf[secretLen:], text)
 	for _, n := range t.lengths {
 		if int(n) > len(text) {
 			break
 		}
-		v = max(v, t.all[r.Hash(buf[:secretLen+int(n)])].version)
+		v = max(v, t.all[hashOf(buf[:secretLen+int(n)], t.seed)].version)
 	}
 	return v
 }
@@ -100,17 +102,21 @@ func (t *ruleSet) floor(r *Replica, text []byte) (v attune.Version) {
 // rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of
 // its own segment, and must not take those of the rules.
 type rules struct {
-	secret uint64
 	// newest is at least the version of every rule, and 0 if there is none.
 	newest atomic.Uint64
 	added  chan struct{} // capacity 1: wakes the Purge
 	// unlisted are keys for the Purge that the backend may not have: a touch brings no bytes.
-	unlisted awaited
+	unlisted keySet
 
 	mu sync.RWMutex // guards the rest; taken under the lock of a segment
 	ruleSet
 	// intact: no rule or flushed item up to this version has arrived since the Purge last asked.
 	intact attune.Version
+}
+
+func (t *rules) init(seed uint64) {
+	t.seed, t.secret = seed, hashOf([]byte("flushed prefix"), seed)[0]
+	t.added, t.unlisted.limit = make(chan struct{}, 1), maxAwaited
 }
 
 func (t *rules) add(e *entry) {
@@ -153,7 +159,7 @@ func (t *rules) flushLocked(floor attune.Version) {
 func (t *rules) replace(with *ruleSet, floor attune.Version) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ruleSet, t.intact = *with, 0
+	t.all, t.lengths, t.counts, t.intact = with.all, with.lengths, with.counts, 0
 	t.flushLocked(floor)
 	wake(t.added)
 }
@@ -162,7 +168,84 @@ func (t *rules) replace(with *ruleSet, floor attune.Version) {
 func (t *rules) clone() *ruleSet {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return &ruleSet{all: maps.Clone(t.all), lengths: slices.Clone(t.lengths)}
+	return &ruleSet{seed: t.seed, secret: t.secret, all: maps.Clone(t.all), lengths: slices.Clone(t.lengths)}
+}
+
+func (t *rules) len() int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.all)
+}
+
+// floorOf is floor under the lock.
+func (t *rules) floorOf(text []byte) attune.Version {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.floor(text)
+}
+
+// hides reports whether a rule has flushed the item of e, whose key is text.
+func (t *rules) hides(e *entry, text []byte) bool {
+	return uint64(e.stored) <= t.newest.Load() && t.matches(e, text)
+}
+
+func (t *rules) matches(e *entry, text []byte) bool {
+	return text != nil && e.stored != 0 && !e.rule() && e.stored <= t.floorOf(text)
+}
+
+// guard returns c as it is to be compared with e, which may be nil: a decision on an absent
+// item holds for a flushed one. ok is false if c was decided or stamped before a rule for its key.
+func (t *rules) guard(c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
+	guarded = *c
+	if isRule(&c.Item) {
+		return guarded, true
+	}
+	floor := t.floorOf(c.Key.Text)
+	if e != nil && !e.isTombstone() && e.stored <= floor {
+		if c.Prior == e.version && !c.Item.Deleted {
+			return guarded, false
+		}
+		if c.Prior == 0 {
+			guarded.Prior = attune.AnyVersion
+		}
+	}
+	return guarded, c.Item.Deleted || c.Item.Stored > floor
+}
+
+// arrived notes an item of another replica that a rule may have flushed: the Purge has to find it
+// before the rule is removed.
+func (t *rules) arrived(c *attune.Change) {
+	it := &c.Item
+	if it.Deleted || isRule(it) || uint64(it.Stored) > t.newest.Load() {
+		return
+	}
+	if c.Key.Text == nil || it.Stored <= t.floorOf(c.Key.Text) {
+		t.unlisted.add(c.Key)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.intact = min(t.intact, it.Stored-1)
+	}
+}
+
+// takeIntact returns intact, and resets it.
+func (t *rules) takeIntact() attune.Version {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	intact := t.intact
+	t.intact = attune.AnyVersion
+	return intact
+}
+
+// removals returns the changes that remove the rules up to a version.
+func (t *rules) removals(upTo attune.Version) (all []attune.Change) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for h, rule := range t.all {
+		if rule.version <= upTo {
+			all = append(all, removal(h, rule.version))
+		}
+	}
+	return all
 }
 
 // PrefixRule returns the change that flushes the keys which begin with prefix. The engine stamps it
@@ -192,6 +275,20 @@ func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
 	r.setRule(r.segment(c.Key.Hash), c)
 }
 
+// HasPrefixes reports whether there is a rule.
+func (r *Replica) HasPrefixes() bool { return r.rules.newest.Load() != 0 }
+
+// Prefixes is the number of rules.
+func (r *Replica) Prefixes() int { return r.rules.len() }
+
+// PrefixFloor is the version of the newest rule for a key; 0 if there is none.
+func (r *Replica) PrefixFloor(text []byte) attune.Version {
+	if !r.HasPrefixes() {
+		return 0
+	}
+	return r.rules.floorOf(text)
+}
+
 // setRule makes a rule take effect. Its key has no entry, an older rule, or a tombstone.
 func (r *Replica) setRule(s *segment, c *attune.Change) {
 	e, i := s.find(c.Key.Hash)
@@ -207,74 +304,7 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 	e.meta |= metaBare
 	r.count(s, e, 1)
 	r.rules.add(e)
-	if ws := r.watches.Load(); ws != nil {
-		r.notifyRule(ws, c)
-	}
-}
-
-// HasPrefixes reports whether there is a rule.
-func (r *Replica) HasPrefixes() bool { return r.rules.newest.Load() != 0 }
-
-// Prefixes is the number of rules.
-func (r *Replica) Prefixes() int {
-	r.rules.mu.RLock()
-	defer r.rules.mu.RUnlock()
-	return len(r.rules.all)
-}
-
-// PrefixFloor is the version of the newest rule for a key; 0 if there is none.
-func (r *Replica) PrefixFloor(text []byte) attune.Version {
-	if !r.HasPrefixes() {
-		return 0
-	}
-	return r.prefixFloor(text)
-}
-
-func (r *Replica) prefixFloor(text []byte) attune.Version {
-	r.rules.mu.RLock()
-	defer r.rules.mu.RUnlock()
-	return r.rules.floor(r, text)
-}
-
-// hidden reports whether a rule has flushed the item of e, whose key is text.
-func (r *Replica) hidden(e *entry, text []byte) bool {
-	return uint64(e.stored) <= r.rules.newest.Load() && r.matches(e, text)
-}
-
-func (r *Replica) matches(e *entry, text []byte) bool {
-	return text != nil && e.stored != 0 && !e.rule() && e.stored <= r.prefixFloor(text)
-}
-
-// underRules returns c as it is to be compared with e, which may be nil: a decision on an absent
-// item holds for a flushed one. ok is false if c was decided or stamped before a rule for its key.
-func (r *Replica) underRules(c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
-	guarded = *c
-	if isRule(&c.Item) {
-		return guarded, true
-	}
-	floor := r.prefixFloor(c.Key.Text)
-	if e != nil && !e.isTombstone() && e.stored <= floor {
-		if c.Prior == e.version && !c.Item.Deleted {
-			return guarded, false
-		}
-		if c.Prior == 0 {
-			guarded.Prior = attune.AnyVersion
-		}
-	}
-	return guarded, c.Item.Deleted || c.Item.Stored > floor
-}
-
-// arrived notes an item of another replica that a rule may have flushed: the Purge has to find it
-// before the rule is removed.
-func (r *Replica) arrived(c *attune.Change) {
-	it := &c.Item
-	if it.Deleted || isRule(it) || uint64(it.Stored) > r.rules.newest.Load() {
-		return
-	}
-	if c.Key.Text == nil || it.Stored <= r.prefixFloor(c.Key.Text) {
-		r.rules.unlisted.add(c.Key)
-		r.rules.mu.Lock()
-		r.rules.intact = min(r.rules.intact, it.Stored-1)
-		r.rules.mu.Unlock()
+	if r.watchers.active() {
+		r.notifyRule(c)
 	}
 }

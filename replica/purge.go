@@ -97,9 +97,9 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 	}
 	switch {
 	case !r.tombs:
-		p.removeRules(ctx, p.clean)
+		p.remove(ctx, r.rules.removals(p.clean))
 	case horizon > p.after:
-		p.removeRules(ctx, p.due)
+		p.remove(ctx, r.rules.removals(p.due))
 		p.due, p.after = min(p.clean, horizon), attune.Version(since(p.Now())+1)<<timeShift
 	}
 	return err
@@ -107,11 +107,8 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 
 // recheck lowers clean and due for rules and items that arrived since its last call.
 func (p *Purge) recheck() {
-	t := &p.Replica.rules
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	p.clean, p.due = min(p.clean, t.intact), min(p.due, t.intact)
-	t.intact = attune.AnyVersion
+	intact := p.Replica.rules.takeIntact()
+	p.clean, p.due = min(p.clean, intact), min(p.due, intact)
 }
 
 // removeItems removes the flushed items that the backend lists, and returns a word of the hash of
@@ -124,8 +121,8 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 		h := r.Hash(text)
 		s := r.segment(h)
 		s.mu.Lock()
-		if e := r.lookup(s, h); e != nil && r.hidden(e, text) {
-			c := removal(e)
+		if e := r.lookup(s, h); e != nil && r.rules.hides(e, text) {
+			c := removal(e.hash, e.version)
 			c.Key.Text = bytes.Clone(text)
 			batch = append(batch, c)
 		} else {
@@ -168,7 +165,7 @@ func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Versi
 				return
 			}
 			if _, ok := slices.BinarySearch(listed, e.hash[1]); !ok {
-				lost = append(lost, removal(e))
+				lost = append(lost, removal(e.hash, e.version))
 			}
 		})
 		if evict {
@@ -181,20 +178,6 @@ func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Versi
 		}
 	}
 	return clean
-}
-
-// removeRules removes the rules up to a version.
-func (p *Purge) removeRules(ctx context.Context, upTo attune.Version) {
-	t := &p.Replica.rules
-	var all []attune.Change
-	t.mu.RLock()
-	for h, rule := range t.all {
-		if rule.version <= upTo {
-			all = append(all, removal(&entry{hash: h, version: rule.version}))
-		}
-	}
-	t.mu.RUnlock()
-	p.remove(ctx, all)
 }
 
 // remove pauses after each full batch, for the writes of clients.

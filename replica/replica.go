@@ -8,10 +8,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/zeebo/xxh3"
-
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/prefetch"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -72,40 +69,25 @@ type Options struct {
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
-	memory  kvadapter.Records   // of a backend in this process; else nil
+	keeper  kvadapter.Keeper    // backend, if it is one; else nil
+	syncer  kvadapter.Syncer    // the same
+	queue   *writebehind.Queue  // of a backend outside this process; else it stays empty
+	held    atomic.Bool         // see HoldBytes
 	hot     atomic.Pointer[hot] // nil for none
-	limit   atomic.Int64
-	gen     uint32
-	seed    uint64
-	tombs   bool // Options.Tombstones
-	durable durable
-	keeping keeping
-	bounded kvadapter.Bounded  // backend, if it is one; else nil
-	queue   *writebehind.Queue // of a backend outside this process; else it stays empty
-	held    atomic.Bool        // see HoldBytes
+	renewer renewer
+	cleaner cleaner
+	// awaited is the keys whose values are not in a [kvadapter.Memory], though the index names them: a
+	// touch may arrive before the value that it keeps. Both replicas then have the same entry, so that
+	// reconciliation does not find the difference.
+	awaited keySet
 
-	// start and began are the same instant, so that the clock below is monotonic.
-	start time.Time
-	began int64
+	watchers  watchers
+	limit     atomic.Int64  // of memory
+	collected atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
 
-	floor        atomic.Uint64        // entries up to this version are flushed
-	index        atomic.Int64         // size of the index in bytes
-	items        atomic.Int64         // entries that have bytes
-	bare         atomic.Int64         // entries that have none
-	expiring     atomic.Int64         // items with an expiry
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open one, or nil
-
-	collected  atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
-	freed      atomic.Uint64 // the last time passed to Free, as an entry's time
-	expiryTime atomic.Uint64 // set by SetTime; 0 if unset
-
-	watches atomic.Pointer[[]*Watch] // nil without watchers
-	awaited awaited                  // with Options.Tombstones and a backend in this process
-
-	swapping sync.Mutex // held by Swap
-
-	rules rules // of flushed prefixes
+	swapping     sync.Mutex           // held by Swap
 
 	sweep      pass // of Dead and Free
 	victimScan pass // of Victim, where live items are rare
@@ -114,88 +96,27 @@ type Replica struct {
 		horizon attune.Version // of this pass
 	}
 
-	segs [segments]segment
+	clock
+	index
 }
 
 // Open returns an empty Replica over o.Backend. It starts nothing.
 func Open(o Options) *Replica {
-	r := &Replica{
-		backend: o.Backend, gen: o.Gen, seed: o.Seed, tombs: o.Tombstones,
-		start: o.Start,
-	}
-	if r.start.IsZero() {
-		r.start = time.Now()
-	}
-	r.began = max(r.start.UnixMilli(), epoch)
+	r := &Replica{backend: o.Backend}
+	r.keeper, _ = o.Backend.(kvadapter.Keeper)
+	r.syncer, _ = o.Backend.(kvadapter.Syncer)
+	r.clock.init(o.Start)
+	r.index.init(o.Seed, o.Gen, o.Tombstones)
+	r.size.Add(int64(unsafe.Sizeof(*r)))
 	if m, ok := o.Backend.(kvadapter.Memory); ok {
-		r.memory = m.Attach(r, r.gen)
+		r.memory = m.Attach(&r.index, o.Gen)
 	}
 	r.Resize(o.MemoryLimit, o.HotCache)
-	r.rules.secret, r.rules.added = r.Hash([]byte("flushed prefix"))[0], make(chan struct{}, 1)
-	r.durable.init(o.Backend)
-	r.keeping.init(o.Backend)
-	r.bounded, _ = o.Backend.(kvadapter.Bounded)
+	r.awaited.limit = maxAwaited
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
-	total := int64(unsafe.Sizeof(*r))
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.table = newTable(0)
-		s.counted = s.memory()
-		total += s.counted
-	}
-	r.index.Store(total)
+	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
+	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
 	return r
-}
-
-// Hash returns the hash that identifies a key in this shard.
-func (r *Replica) Hash(text []byte) attune.KeyHash {
-	h := xxh3.Hash128Seed(text, r.seed)
-	return attune.KeyHash{h.Hi, h.Lo}
-}
-
-// Seed returns the seed of the hash.
-func (r *Replica) Seed() uint64 { return r.seed }
-
-// segment selects a segment by the top byte of the hash's first word; its table uses the second
-// word.
-func (r *Replica) segment(h attune.KeyHash) *segment { return &r.segs[h[0]>>56] }
-
-// now is this replica's own clock, for recency and statistics: an entry's time.
-// Responses to clients never depend on it.
-func (r *Replica) now() uint64 {
-	return r.after(time.Since(r.start))
-}
-
-func (r *Replica) after(d time.Duration) uint64 { return since(r.began + d.Milliseconds()) }
-
-// SetTime sets the current time, in unix milliseconds, if items expire by a clock other than this
-// machine's. Without it an expired item would count as evicted.
-func (r *Replica) SetTime(now int64) { r.expiryTime.Store(since(now)) }
-
-// expired reports whether e has expired, for statistics: at the time of SetTime, or else at now.
-func (r *Replica) expired(e *entry, now uint64) bool {
-	if set := r.expiryTime.Load(); set != 0 {
-		now = set
-	}
-	return e.expired(now)
-}
-
-// lookup finds a key's entry, unless it is a tombstone or was flushed.
-func (r *Replica) lookup(s *segment, h attune.KeyHash) *entry {
-	return r.visible(s, &attune.Key{Hash: h})
-}
-
-// visible is lookup for clients: if the key has its text, a flush of its prefix counts, too.
-func (r *Replica) visible(s *segment, key *attune.Key) *entry {
-	e, _ := s.find(key.Hash)
-	switch {
-	case e == nil || e.isTombstone():
-		return nil
-	case uint64(e.version) <= r.floor.Load() || r.hidden(e, key.Text):
-		s.flushed++
-		return nil
-	}
-	return e
 }
 
 func (r *Replica) bump(e *entry) {
@@ -305,13 +226,13 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	}
 	it = e.item()
 	switch it.Value = r.queue.Value(key.Hash, it.Stored); {
-	case e.bare(), r.forgotten(e):
+	case e.bare(), r.renewer.forgotten(e):
 		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see entry.item
 	case it.Value != nil:
 	case r.isHot(&it, key.Hash):
 		s.hotHits++
 		if bump {
-			r.used(key, e)
+			r.renewer.used(key, e)
 		}
 	case got.Stored != 0 && got.Err == nil && r.wrote(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
@@ -349,7 +270,7 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := r.visible(s, &key)
-	if e == nil || e.bare() || r.forgotten(e) {
+	if e == nil || e.bare() || r.renewer.forgotten(e) {
 		return false
 	}
 	it := e.item()
@@ -360,40 +281,6 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	return true
 }
 
-// PrefetchSteps is the number of steps of Prefetch.
-const PrefetchSteps = 3
-
-// Prefetch loads the memory that a lookup of key will touch into the CPU cache: the table in step
-// 0, then the entry, then the record. Each step reads the memory of the previous one, so a caller
-// runs a step for many keys before it runs the next.
-func (r *Replica) Prefetch(key attune.KeyHash, step int) {
-	s := r.segment(key)
-	s.mu.Lock()
-	if step == 0 {
-		prefetch.Line(unsafe.Pointer(&s.table[s.table.home(key[1])]))
-	} else {
-		for i := range s.table.candidates(key[1]) {
-			if e := s.at(i); step == 1 {
-				prefetch.Line(unsafe.Pointer(e))
-			} else if e.record != 0 {
-				r.memory.Prefetch(e.record)
-			}
-			break
-		}
-	}
-	s.mu.Unlock()
-}
-
-func (r *Replica) stamp(it *attune.Item) kvadapter.Stamp {
-	return kvadapter.Stamp{Gen: r.gen, Version: it.Stored}
-}
-
-// wrote reports whether rec holds the stored version of the item. The size is compared because
-// another program that appends to an item in a shared backend leaves the stamp unchanged.
-func (r *Replica) wrote(it *attune.Item, rec *kvadapter.Record) bool {
-	return rec.Stamp == r.stamp(it) && len(rec.Value) == it.Size
-}
-
 // notNil marks an empty value as found.
 func notNil(v []byte) []byte {
 	if v == nil {
@@ -402,9 +289,28 @@ func notNil(v []byte) []byte {
 	return v
 }
 
-// Queue is the write-behind queue of the backend, which is empty if that is in this process.
-func (r *Replica) Queue() *writebehind.Queue { return r.queue }
+// wake signals c without blocking.
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
 
-// Immediate reports whether the backend is in this process: then AwaitStored never
-// waits, and Get never fails because a server is unavailable.
-func (r *Replica) Immediate() bool { return r.memory != nil }
+// raise makes a at least v.
+func raise(a *atomic.Uint64, v uint64) {
+	for {
+		old := a.Load()
+		if v <= old || a.CompareAndSwap(old, v) {
+			return
+		}
+	}
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

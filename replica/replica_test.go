@@ -254,7 +254,7 @@ func TestLostBytesAreGone(t *testing.T) {
 			}
 		}
 		// The engine's answer removes exactly that version.
-		gone := removal(&entry{hash: key.Hash, version: 10})
+		gone := removal(key.Hash, 10)
 		gone.Stamp(11)
 		mustApply(t, r, &gone)
 		mustMiss(t, r, key)
@@ -360,7 +360,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	r := Open(Options{Backend: f})
 	ctx, key := context.Background(), keyOf(r, "k")
 	mustApply(t, r, put(key, 10, "old"))
-	gone := removal(&entry{hash: key.Hash, version: 10})
+	gone := removal(key.Hash, 10)
 	gone.Key.Text = key.Text
 	gone.Stamp(30)
 	r.HoldBytes()
@@ -385,7 +385,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	}
 	mustGet(t, r, key, "newer")
 	// Nothing is queued any more, so nothing can be mixed up.
-	last := removal(&entry{hash: key.Hash, version: 31})
+	last := removal(key.Hash, 31)
 	last.Key.Text = key.Text
 	last.Stamp(40)
 	mustApply(t, r, &last)

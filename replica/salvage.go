@@ -26,7 +26,8 @@ type Torn interface {
 // a key of that hash; and bytes count only if an entry names them.
 func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
-	in, src := r.prepared(), &sumReader{r: t.buf}
+	prepared := r.prepared()
+	in, src := &prepared.index, &sumReader{r: t.buf}
 	if err := in.readFloor(src); err != nil {
 		return err
 	}
@@ -35,24 +36,24 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 		n, err := in.readBlock(src, b, r.now())
 		more = n > 0
 		// After damage, a 0 may be anything.
-		if damaged = damaged || missing(err); missing(err) || damaged && n == 0 && err == nil && !r.valuesFollow(in, t.buf) {
+		if damaged = damaged || missing(err); missing(err) || damaged && n == 0 && err == nil && !in.valuesFollow(t.buf) {
 			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
 				more = in.blockAt(b)
-				return more || r.recordAt(in.segs, b)
+				return more || in.recordAt(b)
 			})
 		}
 		if err != nil {
 			return err
 		}
 	}
-	r.Swap(in)
+	r.Swap(prepared)
 	if r.memory == nil {
 		return nil
 	}
-	im := r.importer(ctx, t.buf)
+	im := importer{r: r, ctx: ctx, src: newRecordReader(t.buf)}
 	im.src.trusted = true
 	for {
-		more, err := t.seek(13+maxKey, func(b []byte) bool { return r.recordAt(r.segs[:], b) })
+		more, err := t.seek(recordHead+maxKey, func(b []byte) bool { return r.recordAt(b) })
 		for more && err == nil {
 			more, err = im.record()
 		}
@@ -64,10 +65,10 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 
 // valuesFollow reports whether buf is behind the 0 that ends an index: its length and checksum are
 // next, and then a record of bytes, or nothing.
-func (r *Replica) valuesFollow(in *Prepared, buf *bufio.Reader) bool {
+func (x *index) valuesFollow(buf *bufio.Reader) bool {
 	const rest = 8 + 4
-	b, _ := buf.Peek(rest + 13 + maxKey)
-	return len(b) == rest || len(b) > rest && r.recordAt(in.segs, b[rest:])
+	b, _ := buf.Peek(rest + recordHead + maxKey)
+	return len(b) == rest || len(b) > rest && x.recordAt(b[rest:])
 }
 
 // RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
@@ -81,13 +82,14 @@ func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 		}
 		_, has := r.textOf(e)
 		if r.memory == nil {
+			it := e.full()
 			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
-			has, failed = r.has(&content{stored: e.stored, size: int(e.size)}, &found, err)
+			if has = err == nil && r.wrote(&it, &found); !errors.Is(err, kvadapter.ErrNotFound) {
+				failed = err
+			}
 		}
 		if !has && failed == nil {
-			r.count(s, e, -1)
 			r.remove(s, i)
-			r.account(s)
 		}
 	})
 	return failed
@@ -126,7 +128,7 @@ func (t *torn) seek(most int, wanted func([]byte) bool) (bool, error) {
 
 // blockAt reports whether b begins with a block of the index: all entries of one are in one
 // segment. As a single entry may look like one anywhere, so must all that follows.
-func (in *Prepared) blockAt(b []byte) bool {
+func (x *index) blockAt(b []byte) bool {
 	for blocks := 0; ; blocks++ {
 		if len(b) < 4 || le.Uint32(b) == 0 {
 			return blocks > 0
@@ -140,11 +142,11 @@ func (in *Prepared) blockAt(b []byte) bool {
 		}
 		for i := range n {
 			var e entry
-			err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), in.tombs)
+			err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), x.tombs)
 			if err != nil || e.hash[0]>>56 != uint64(b[4+7]) || e.stored > e.version {
 				return false
 			}
-			if old, _ := in.segs[e.hash[0]>>56].find(e.hash); old != nil {
+			if old, _ := x.segment(e.hash).find(e.hash); old != nil {
 				return false
 			}
 		}
@@ -152,15 +154,16 @@ func (in *Prepared) blockAt(b []byte) bool {
 	}
 }
 
-// recordAt reports whether b begins with a record of bytes that an entry in segs names.
-func (r *Replica) recordAt(segs []segment, b []byte) bool {
-	if len(b) < 13 || b[0] == 0 || b[0] > maxKey || len(b) < 13+int(b[0]) || le.Uint32(b[9:]) > maxValue {
+// recordAt reports whether b begins with a record of bytes that an entry names.
+func (x *index) recordAt(b []byte) bool {
+	text, stored, size := parseRecordHead(b)
+	if text == nil {
 		return false
 	}
-	h := r.Hash(b[13 : 13+int(b[0])])
-	s := &segs[h[0]>>56]
+	h := x.Hash(text)
+	s := x.segment(h)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, _ := s.find(h)
-	return e != nil && !e.bare() && uint64(e.stored) == le.Uint64(b[1:]) && e.size == le.Uint32(b[9:])
+	return e != nil && !e.bare() && e.stored == stored && int(e.size) == size
 }

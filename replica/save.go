@@ -200,13 +200,13 @@ func (sv *Save) emit(text []byte, it *attune.Item, fn itemFunc) error {
 }
 
 func (sv *Save) flushed(text []byte, it *attune.Item) bool {
-	return it.Stored <= sv.rules.floor(sv.replica, text)
+	return it.Stored <= sv.rules.floor(text)
 }
 
 // dead reports whether an item was expired or flushed at the snapshot, or may have expired in the
 // backend since.
 func (sv *Save) dead(e *entry) bool {
-	return e.expired(sv.now) || uint64(e.version) <= sv.floor || sv.replica.forgotten(e)
+	return e.expired(sv.now) || uint64(e.version) <= sv.floor || sv.replica.renewer.forgotten(e)
 }
 
 // emitCopies emits the copied items, or returns why the Save has failed.

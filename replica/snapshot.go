@@ -43,20 +43,6 @@ func (st *entryStack) pop() *entry {
 	return &st.pages[st.n/pageLen][st.n%pageLen]
 }
 
-// lockAll locks all segments: to readers and writers of all keys, everything until unlockAll is
-// one moment. No other code holds more than one of the locks.
-func (r *Replica) lockAll() {
-	for i := range r.segs {
-		r.segs[i].mu.Lock()
-	}
-}
-
-func (r *Replica) unlockAll() {
-	for i := range r.segs {
-		r.segs[i].mu.Unlock()
-	}
-}
-
 // IndexSnapshot takes a snapshot: every Apply and Flush that returned is in the IndexSnapshot, none
 // that begins later is. It takes some ten microseconds, whatever the index holds. The caller must
 // Close it. Errors: [ErrSnapshotOpen].

@@ -5,7 +5,7 @@ import "github.com/attunekv/attune/kvadapter"
 // counters are a segment's part of Stats, under its lock.
 type counters struct {
 	bytes   int64 // of keys and values
-	counted int64 // of this segment's memory in Replica.index
+	counted int64 // of this segment's memory in index.size
 
 	stored           int64
 	evicted          int64
@@ -24,6 +24,19 @@ func (c *counters) expire(e *entry) {
 	c.expired++
 	if e.meta&metaFetched == 0 {
 		c.expiredUnfetched++
+	}
+}
+
+// end counts an item whose bytes are removed.
+func (c *counters) end(e *entry, dead, evicted bool) {
+	switch {
+	case dead:
+		c.expire(e)
+	case evicted:
+		c.evicted++
+		if e.meta&metaFetched == 0 {
+			c.evictedUnfetched++
+		}
 	}
 }
 
@@ -64,7 +77,7 @@ type Stats struct {
 
 // Stats sums the counters, not atomically.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.index.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
+	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.size.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
 		st.Damages = m.Damages()
 	}
@@ -88,9 +101,6 @@ func (r *Replica) Stats() Stats {
 	}
 	return st
 }
-
-// Len is the number of items in the index, expired and flushed ones included, tombstones not.
-func (r *Replica) Len() int { return int(r.items.Load()) }
 
 // Add adds the metrics of another replica.
 func (st *Stats) Add(o Stats) {

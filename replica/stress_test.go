@@ -63,7 +63,7 @@ func stress(t *testing.T, o Options) {
 			settled := func() {
 				for _, c := range applied {
 					if err := r.AwaitStored(ctx, c); err != nil {
-						gone := removal(&entry{hash: c.Key.Hash, version: c.Item.Version})
+						gone := removal(c.Key.Hash, c.Item.Version)
 						gone.Stamp(next())
 						_, _ = r.Apply(&gone)
 					}

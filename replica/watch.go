@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
@@ -52,7 +53,7 @@ type Watch struct {
 func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
 	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, room)}
 	for _, r := range rs {
-		r.setWatches(func(all []*Watch) []*Watch { return append(all, w) })
+		r.watchers.update(func(all []*Watch) []*Watch { return append(all, w) })
 	}
 	return w
 }
@@ -66,35 +67,42 @@ func (w *Watch) Lost() uint64 { return w.lost.Swap(0) }
 // Close unsubscribes. An event may still arrive.
 func (w *Watch) Close() {
 	for _, r := range w.rs {
-		r.setWatches(func(all []*Watch) []*Watch {
+		r.watchers.update(func(all []*Watch) []*Watch {
 			return slices.DeleteFunc(all, func(x *Watch) bool { return x == w })
 		})
 	}
 }
 
-// setWatches replaces the list, which is read without a lock.
-func (r *Replica) setWatches(change func(all []*Watch) []*Watch) {
-	for {
-		was := r.watches.Load()
-		var all []*Watch
-		if was != nil {
-			all = slices.Clone(*was)
-		}
-		all = change(all)
-		var is *[]*Watch
-		if len(all) > 0 {
-			is = &all
-		}
-		if r.watches.CompareAndSwap(was, is) {
-			return
-		}
+// watchers is the watches of a replica.
+type watchers struct {
+	mu   sync.Mutex               // held while list is replaced
+	list atomic.Pointer[[]*Watch] // nil if there are none; replaced, never modified
+}
+
+// active reports whether there is a watch. Without one, no event is built.
+func (ws *watchers) active() bool { return ws.list.Load() != nil }
+
+func (ws *watchers) all() []*Watch {
+	if list := ws.list.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// update replaces the list by the result of change, which gets a copy.
+func (ws *watchers) update(change func(all []*Watch) []*Watch) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if all := change(slices.Clone(ws.all())); len(all) > 0 {
+		ws.list.Store(&all)
+	} else {
+		ws.list.Store(nil)
 	}
 }
 
-// notify sends the event to the watchers of its key, without blocking.
-func (r *Replica) notify(ws *[]*Watch, ev Event) {
-	ev.From = r
-	for _, w := range *ws {
+// send sends an event to the watches of its key, without blocking.
+func (ws *watchers) send(ev Event) {
+	for _, w := range ws.all() {
 		if !strings.HasPrefix(ev.Key, w.prefix) && (ev.Verb != VerbFlush || !strings.HasPrefix(w.prefix, ev.Key)) {
 			continue
 		}
@@ -107,20 +115,33 @@ func (r *Replica) notify(ws *[]*Watch, ev Event) {
 	}
 }
 
+// lose counts one lost event in every watch.
+func (ws *watchers) lose() {
+	for _, w := range ws.all() {
+		w.lost.Add(1)
+	}
+}
+
+// notify sends an event that takes effect now.
+func (r *Replica) notify(ev Event) {
+	ev.From, ev.Time = r, int64(r.now())+epoch
+	r.watchers.send(ev)
+}
+
 // notifyChange reports c, which is about to take effect over e, nil for none.
-func (r *Replica) notifyChange(ws *[]*Watch, c *attune.Change, e *entry) {
+func (r *Replica) notifyChange(c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
-	if there && c.Item.Deleted && r.hidden(e, c.Key.Text) {
+	if there && c.Item.Deleted && r.rules.hides(e, c.Key.Text) {
 		return // the flush has had its event
 	}
 	ev := Event{
 		Verb: VerbTouch, Key: string(c.Key.Text), Hash: c.Key.Hash, Version: c.Item.Version,
-		Size: c.Item.Size, Expires: c.Item.Expires, Time: int64(r.now()) + epoch,
+		Size: c.Item.Size, Expires: c.Item.Expires,
 	}
 	switch {
 	case c.Item.Deleted && (c.Key.Text == nil || evicts(c)):
 		if there {
-			r.notifyRemoval(ws, e)
+			r.notifyRemoval(e)
 		}
 		return
 	case c.Item.Deleted:
@@ -132,36 +153,33 @@ func (r *Replica) notifyChange(ws *[]*Watch, c *attune.Change, e *entry) {
 		text, _ := r.textOf(e)
 		ev.Key = string(text)
 	}
-	r.notify(ws, ev)
+	r.notify(ev)
 }
 
 // notifyRule sends the event of the flush of a prefix.
-func (r *Replica) notifyRule(ws *[]*Watch, c *attune.Change) {
+func (r *Replica) notifyRule(c *attune.Change) {
 	if len(c.Key.Text) <= secretLen {
-		for _, w := range *ws {
-			w.lost.Add(1)
-		}
+		r.watchers.lose()
 		return
 	}
-	r.notify(ws, Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version, Time: int64(r.now()) + epoch})
+	r.notify(Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version})
 }
 
 // notifyRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
-func (r *Replica) notifyRemoval(ws *[]*Watch, e *entry) {
+func (r *Replica) notifyRemoval(e *entry) {
 	if e.version <= r.Floor() {
 		return
 	}
-	now := r.now()
 	text, _ := r.textOf(e)
 	ev := Event{
 		Verb: VerbEvict, Key: string(text), Hash: e.hash, Version: e.version,
-		Size: int(e.size), Time: int64(now) + epoch,
+		Size: int(e.size),
 	}
 	if x := e.expires(); x != 0 {
 		ev.Expires = int64(x) + epoch
 	}
-	if r.expired(e, now) {
+	if r.expired(e, r.now()) {
 		ev.Verb = VerbExpire
 	}
-	r.notify(ws, ev)
+	r.notify(ev)
 }

@@ -61,7 +61,7 @@ func TestWatchReportsAppliedChanges(t *testing.T) {
 	wantTold(t, some)
 	wantTold(t, all, "set user:1 30")
 	all.Close()
-	if r.watches.Load() != nil {
+	if r.watchers.active() {
 		t.Error("a watch is still registered")
 	}
 }

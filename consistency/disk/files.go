@@ -318,6 +318,35 @@ func (f *files) rename(from, to string) error {
 	return os.Rename(f.path(from), f.path(to))
 }
 
+// replace writes and syncs a small file under another name, and then renames it.
+func (f *files) replace(name string, data []byte) error {
+	tmp := name + tmpSuffix
+	if err := f.remove(tmp); err != nil {
+		return err
+	}
+	file, err := f.create(tmp)
+	if err != nil {
+		return err
+	}
+	if err := f.write(file, data); err != nil {
+		return errors.Join(err, file.Close())
+	}
+	if err := errors.Join(f.sync(file), file.Close()); err != nil {
+		return err
+	}
+	return f.rename(tmp, name)
+}
+
+// WriteFile replaces a small file in dir, which has the old or the new content after a power
+// failure, and the new one once it has returned.
+func WriteFile(dir, name string, data []byte) error {
+	f := &files{Options: Options{Dir: dir, Sync: Always}}
+	if err := f.replace(name, data); err != nil {
+		return err
+	}
+	return f.syncDir()
+}
+
 // remove removes a file, if it is there.
 func (f *files) remove(name string) error {
 	if err := f.before("remove", name); err != nil {

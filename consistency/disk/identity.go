@@ -233,29 +233,11 @@ func (f *files) seal(c Manifest, end uint64) error {
 // whether the old or the new one is there. The copy proves nothing, as earlier releases do not
 // update it.
 func (f *files) writeManifest(c *Manifest) error {
-	if err := f.writeIdentity(copyName, c); err != nil {
+	if err := f.replace(copyName, c.encode()); err != nil {
 		return err
 	}
-	if err := f.writeIdentity(identityName, c); err != nil {
+	if err := f.replace(identityName, c.encode()); err != nil {
 		return err
 	}
 	return f.syncDir()
-}
-
-func (f *files) writeIdentity(name string, c *Manifest) error {
-	tmp := name + tmpSuffix
-	if err := f.remove(tmp); err != nil {
-		return err
-	}
-	file, err := f.create(tmp)
-	if err != nil {
-		return err
-	}
-	if err := f.write(file, c.encode()); err != nil {
-		return errors.Join(err, file.Close())
-	}
-	if err := errors.Join(f.sync(file), file.Close()); err != nil {
-		return err
-	}
-	return f.rename(tmp, name)
 }

@@ -33,23 +33,3 @@ func Supersede(dir string) error {
 	}
 	return errors.Join(err, f.release())
 }
-
-// WriteFile replaces a small file in dir, which has the old or the new content after a power
-// failure, and the new one once it has returned.
-func WriteFile(dir, name string, data []byte) error {
-	f := &files{Options: Options{Dir: dir, Sync: Always}}
-	if err := f.remove(name + tmpSuffix); err != nil {
-		return err
-	}
-	file, err := f.create(name + tmpSuffix)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(f.write(file, data), f.sync(file), file.Close()); err != nil {
-		return err
-	}
-	if err := f.rename(name+tmpSuffix, name); err != nil {
-		return err
-	}
-	return f.syncDir()
-}

@@ -20,9 +20,11 @@ func (s *suite) putOddKeys() map[string]int {
 	}
 	sizes[s.prefix+string(bytes.Repeat([]byte{0xff}, 250-len(s.prefix)))] = 1
 	sizes[s.prefix+string(bytes.Repeat([]byte{' '}, 250-len(s.prefix)))] = 2
+	var puts []kvadapter.Write
 	for text, size := range sizes {
-		s.put(Key(text), record(size, uint64(size)))
+		puts = append(puts, kvadapter.Write{Key: Key(text), Record: record(size, uint64(size))})
 	}
+	s.writeAll(puts)
 	return sizes
 }
 
@@ -58,11 +60,13 @@ func (s *suite) listKeys() {
 		s.Skip("lists keys with their records only")
 	}
 	want := s.putOddKeys()
+	var puts []kvadapter.Write
 	for i := range 1000 {
 		key := s.key("%d", i)
-		s.put(key, record(100, uint64(i)))
+		puts = append(puts, kvadapter.Write{Key: key, Record: record(100, uint64(i))})
 		want[string(key.Text)] = 100
 	}
+	s.writeAll(puts)
 	for i := range 100 {
 		key := s.key("%d", i*3)
 		s.delete(key)
@@ -101,17 +105,23 @@ func (s *suite) scan() {
 	}
 	sizes := []int{0, 1, 100, 3000, kvadapter.Large}
 	want := map[string]kvadapter.Record{}
+	var puts, deletes []kvadapter.Write
 	for i := range 5000 {
+		if i == 500 { // the rest is for the number of pages
+			sizes = sizes[:3]
+		}
 		key, rec := s.key("%d", i), record(sizes[i%len(sizes)], uint64(i))
 		rec.Stamp.Gen += uint32(i % 3)
-		s.put(key, rec)
+		puts = append(puts, kvadapter.Write{Key: key, Record: rec})
 		want[string(key.Text)] = rec
 	}
 	for i := range 1000 {
 		key := s.key("%d", i*3)
-		s.delete(key)
+		deletes = append(deletes, kvadapter.Write{Key: key, Delete: true})
 		delete(want, string(key.Text))
 	}
+	s.writeAll(puts)
+	s.writeAll(deletes)
 	seen := 0
 	err := scanner.Scan(s.Context(), func(key []byte, stamp kvadapter.Stamp, size int) bool {
 		rec, ok := want[string(key)]

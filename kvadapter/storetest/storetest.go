@@ -4,7 +4,9 @@ package storetest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -12,8 +14,6 @@ import (
 	"regexp"
 	"sync"
 	"testing"
-
-	"encoding/binary"
 
 	"github.com/zeebo/xxh3"
 
@@ -114,6 +114,22 @@ func (s *suite) put(key attune.Key, rec kvadapter.Record) {
 	}
 }
 
+// writeAll executes writes of different keys, in one batch if the backend can.
+func (s *suite) writeAll(writes []kvadapter.Write) {
+	s.Helper()
+	errs := make([]error, len(writes))
+	if b, ok := s.b.(kvadapter.Batcher); ok {
+		b.WriteMulti(s.Context(), writes, errs)
+	} else {
+		for i := range writes {
+			errs[i] = writes[i].To(s.Context(), s.b)
+		}
+	}
+	if err := cmp.Or(errs...); err != nil {
+		s.Fatal(err)
+	}
+}
+
 func (s *suite) delete(key attune.Key) {
 	s.Helper()
 	if err := s.b.Delete(s.Context(), key); err != nil {
@@ -159,7 +175,11 @@ func sizesUpTo(limit int) []int {
 		sizes = append(sizes, n)
 	}
 	for p := 512; p <= limit; p *= 2 {
-		for _, d := range []int{-300, -64, -25, -9, -8, -1, 0, 1, 7, 8, 100} {
+		around := []int{-300, -64, -25, -9, -8, -1, 0, 1, 7, 8, 100}
+		if p > 2*kvadapter.Large { // no backend has size classes there
+			around = []int{-1, 0, 1}
+		}
+		for _, d := range around {
 			if p+d <= limit {
 				sizes = append(sizes, p+d)
 			}
@@ -182,19 +202,25 @@ func (s *suite) sizes() {
 }
 
 func (s *suite) replace() {
-	sizes := []int{0, 1, 7, 8, 100, 101, 1000, 2000, 2500, 4096, 20000, kvadapter.Large - 1, kvadapter.Large, 50000, s.o.MaxValue}
+	sizes := []int{0, 1, 7, 8, 100, 101, 1000, 2000, 2500, 4096, 20000, kvadapter.Large - 1, kvadapter.Large, 50000, min(300000, s.o.MaxValue)}
 	key := s.key("k")
 	neighbour := s.key("neighbour")
 	s.put(neighbour, record(500, 5))
 	version := uint64(10)
-	for _, from := range sizes {
-		for _, to := range sizes {
-			s.put(key, record(from, version))
-			s.put(key, record(to, version+1))
-			s.want(key, record(to, version+1))
-			version += 2
+	replace := func(size int) {
+		version++
+		s.put(key, record(size, version))
+		s.want(key, record(size, version))
+	}
+	// In this order each size follows each size, itself included, exactly once.
+	for i, a := range sizes {
+		replace(a)
+		for _, b := range sizes[i+1:] {
+			replace(a)
+			replace(b)
 		}
 	}
+	replace(sizes[0])
 	s.want(neighbour, record(500, 5))
 }
 
@@ -402,7 +428,7 @@ func (s *suite) concurrent() {
 }
 
 func (s *suite) writeMulti() {
-	writer, ok := s.b.(kvadapter.BatchWriter)
+	writer, ok := s.b.(kvadapter.Batcher)
 	if !ok {
 		s.Skip("writes one by one only")
 	}

@@ -21,10 +21,8 @@ import (
 // is in a backend or here. A durable backend must store everything.
 type Queue struct {
 	o       Options
-	batches kvadapter.BatchWriter // the backend, if it is one; else nil
-	reads   kvadapter.Batcher     // the same
-	spread  kvadapter.Spread      // the same
-	durable bool                  // the backend outlives this process
+	batcher kvadapter.Batcher // the backend, if it is one; else nil
+	durable bool              // the backend outlives this process
 
 	shards  [256]shard // by the highest byte of the hash
 	servers sync.Map   // server number (int) to *serverQueue
@@ -101,9 +99,7 @@ const overhead = 256
 func New(o Options) *Queue {
 	q := &Queue{o: o}
 	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), maxShares))
-	q.batches, _ = o.Backend.(kvadapter.BatchWriter)
-	q.reads, _ = o.Backend.(kvadapter.Batcher)
-	q.spread, _ = o.Backend.(kvadapter.Spread)
+	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q

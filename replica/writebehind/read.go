@@ -42,7 +42,7 @@ type Read struct {
 // Load is Get of one value, and waits for it. A backend that does not fetch many at a time may put
 // the value into buf.
 func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) Got {
-	if q.reads == nil {
+	if q.batcher == nil {
 		want.Record, want.Err = q.o.Backend.Get(ctx, key, buf)
 		return want
 	}
@@ -179,14 +179,14 @@ func (q *Queue) fetch(t *readBatch) {
 // shared with those of equal keys.
 func (q *Queue) Fetch(ctx context.Context, keys []attune.Key) []Got {
 	got := make([]Got, len(keys))
-	if q.reads == nil {
+	if q.batcher == nil {
 		for i, key := range keys {
 			got[i].Record, got[i].Err = q.o.Backend.Get(ctx, key, nil)
 		}
 		return got
 	}
 	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	q.reads.GetMulti(ctx, keys, recs, errs)
+	q.batcher.GetMulti(ctx, keys, recs, errs)
 	for i := range keys {
 		got[i].Record, got[i].Err = recs[i], errs[i]
 	}

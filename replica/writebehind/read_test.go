@@ -17,7 +17,7 @@ import (
 // servers is a backend of many servers, by the last letter of a key, each of which answers when it
 // is let to. The value of a key is its name.
 type servers struct {
-	*store
+	batching
 	trips [][]string // the keys of each
 	hold  sync.Map   // server to a channel that is closed when it resumes
 }
@@ -63,7 +63,7 @@ func ended(done chan struct{}) bool {
 
 func overServers(t *testing.T, fn func(t *testing.T, q *Queue, b *servers)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &servers{store: newStore()}
+		b := &servers{batching: batching{newStore()}}
 		q := open(b)
 		defer q.Close()
 		fn(t, q, b)

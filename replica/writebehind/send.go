@@ -46,8 +46,8 @@ type serverQueue struct {
 
 func (q *Queue) serverQueue(key attune.Key) *serverQueue {
 	server := 0
-	if q.spread != nil {
-		server = q.spread.Server(key)
+	if q.batcher != nil {
+		server = q.batcher.Server(key)
 	}
 	l, ok := q.servers.Load(server)
 	if !ok {
@@ -97,7 +97,7 @@ func (q *Queue) serve(l *serverQueue) {
 		if len(fresh) > 0 && departure.IsZero() {
 			departure = now.Add(pace - time.Duration(now.UnixNano())%pace)
 		}
-		due := len(fresh) > 0 && (l.urgent || q.batches == nil || len(fresh) >= many || !now.Before(departure))
+		due := len(fresh) > 0 && (l.urgent || q.batcher == nil || len(fresh) >= many || !now.Before(departure))
 		if due {
 			l.fresh, l.urgent = nil, false
 		}
@@ -193,8 +193,8 @@ func (q *Queue) write(writes []kvadapter.Write, errs []error) {
 		defer cancel()
 	}
 	q.o.Sending(ctx, writes)
-	if q.batches != nil {
-		q.batches.WriteMulti(ctx, writes, errs)
+	if q.batcher != nil {
+		q.batcher.WriteMulti(ctx, writes, errs)
 		return
 	}
 	for i := range writes {

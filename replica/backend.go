@@ -1,9 +1,11 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"sync"
+
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -12,6 +14,49 @@ import (
 
 // Bytes for a backend outside this process go through its queue. Apply puts them there under the
 // lock of the segment, so that readers find them as soon as the index names them.
+
+// Queue is the write-behind queue of the backend, which is empty if that is in this process.
+func (r *Replica) Queue() *writebehind.Queue { return r.queue }
+
+// Immediate reports whether the backend is in this process: then AwaitStored never
+// waits, and Get never fails because a server is unavailable.
+func (r *Replica) Immediate() bool { return r.memory != nil }
+
+// Durable reports whether the bytes outlive this process.
+func (r *Replica) Durable() bool { return r.syncer != nil }
+
+// Forgets reports whether the backend may lose bytes in normal operation: it is an external cache.
+// In other backends missing bytes are damaged, or still in transit.
+func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }
+
+// Sync returns when the bytes that the backend has by now survive loss of power.
+// It is for a Durable replica. Errors: the backend's, the cause of ctx.
+func (r *Replica) Sync(ctx context.Context) error { return r.syncer.Sync(ctx) }
+
+// Maintain keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
+// renews extended TTLs, and deletes orphaned records. It returns at once for any other.
+func (r *Replica) Maintain(ctx context.Context) {
+	if r.keeper == nil {
+		return
+	}
+	var cleaning sync.WaitGroup
+	defer cleaning.Wait()
+	cleaning.Go(func() { r.cleaner.runKeeper(ctx) })
+	r.renewer.run(ctx)
+}
+
+// Reclaim deletes orphaned records from a durable backend until ctx ends: those of expired or
+// evicted items, and those left by a crash or another generation. persisted returns once the current
+// index would survive a crash: until then, the bytes may be needed again.
+func (r *Replica) Reclaim(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
+	r.cleaner.runDurable(ctx, log, persisted)
+}
+
+// SweepStore is one pass of Reclaim over the whole backend.
+func (r *Replica) SweepStore(ctx context.Context, persisted func(context.Context) error) error {
+	_, err := r.cleaner.sweep(ctx, anyStamp, persisted)
+	return err
+}
 
 // superseded reports whether something newer than c is queued for its key, which has no entry: it was
 // deleted or evicted after c was stamped.
@@ -85,7 +130,7 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 		w := &writes[i]
 		s := r.segment(w.Key.Hash)
 		s.mu.Lock()
-		w.Keep = r.keepOf(s, w)
+		w.Keep = r.renewer.keepOf(s, w)
 		s.mu.Unlock()
 	}
 	if sv := r.save.Load(); sv != nil {
@@ -97,36 +142,15 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 	switch {
 	case errors.Is(err, kvadapter.ErrFull):
-		r.keeping.full.Store(true)
-		wake(r.keeping.orphaned)
+		r.cleaner.backendFull()
 	case err != nil && w.Delete:
-		r.countOrphan(forever)
+		r.cleaner.count(forever)
 	case err != nil || !last:
 	case w.Delete:
 		r.hot.Load().drop(w.Key.Hash)
 	default:
 		r.hot.Load().replace(w.Key.Hash, w.Record)
 	}
-}
-
-// deleteUnnamed deletes the records of those keys that the index does not name, and returns their
-// number. Concurrent writes are ordered after it. Errors: the backend's, the cause of ctx.
-func (r *Replica) deleteUnnamed(ctx context.Context, keys []attune.Key) (n int64, failed error) {
-	all := newOutcomes(len(keys))
-	for _, key := range keys {
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		if r.unnamed(s, key.Hash) {
-			r.queue.Put(writebehind.Entry{Key: key, Version: 1, Delete: true}, all.next())
-		}
-		s.mu.Unlock()
-	}
-	err := all.wait(ctx, func(err error) {
-		if failed = cmp.Or(failed, err); err == nil {
-			n++
-		}
-	})
-	return n, cmp.Or(err, failed)
 }
 
 // outcomes collects the results of writes in flight.
@@ -154,10 +178,4 @@ func (o *outcomes) wait(ctx context.Context, fn func(error)) error {
 		}
 	}
 	return nil
-}
-
-// unnamed reports whether the index names no bytes for a key, and none are queued.
-func (r *Replica) unnamed(s *segment, h attune.KeyHash) bool {
-	e := r.lookup(s, h)
-	return (e == nil || e.bare()) && r.queue.Version(h) == 0
 }

@@ -66,6 +66,16 @@ func (k *keeper) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]b
 	})
 }
 
+var _ kvadapter.Keeper = (*keeper)(nil)
+
+func (k *keeper) Keys(ctx context.Context, fn func([]byte) bool) error {
+	return k.Scan(ctx, func(key []byte, _ kvadapter.Stamp, _ int) bool { return fn(key) })
+}
+
+func (k *keeper) Items(context.Context) (int64, error) { return 0, ErrNoCount }
+
+func (k *keeper) Takes(attune.Key, int) error { return nil }
+
 func (k *keeper) Restarts() int64 { return 0 }
 
 func (k *keeper) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
@@ -138,7 +148,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 				delete(longest, key.Hash)
 			}
 			r.take(t, c, now, i%4096)
-			r.renewAll(t.Context())
+			r.renewer.renewAll(t.Context())
 
 			until, is := k.until[key.Hash], r.Peek(key, false).Expires
 			if is == 0 {
@@ -164,7 +174,7 @@ func TestTouchIsRenewedNowAndThen(t *testing.T) {
 		it := unchanged(r.Peek(key, false))
 		it.Expires = now + 1_800_000
 		r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 0)
-		r.renewAll(t.Context())
+		r.renewer.renewAll(t.Context())
 		if until := k.until[key.Hash]; until < now+1_800_000 {
 			t.Fatalf("it is kept for %d ms", until-now)
 		}
@@ -185,13 +195,13 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 	it.Expires = now + 1_000_000
 	k.down = true
 	r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 1)
-	if r.renewAll(t.Context()) {
+	if r.renewer.renewAll(t.Context()) {
 		t.Fatal("a backend that is away answered")
 	}
 	k.down = false
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	if !r.renewAll(ctx) || k.until[key.Hash] < it.Expires {
+	if !r.renewer.renewAll(ctx) || k.until[key.Hash] < it.Expires {
 		t.Errorf("when it is back, it keeps the item for %d ms", k.until[key.Hash]-now)
 	}
 
@@ -215,7 +225,7 @@ func TestHotItemsAreUsedInTheBackend(t *testing.T) {
 		if it, err := r.Get(t.Context(), key, nil, true); err != nil || string(it.Value) != "v" {
 			t.Fatalf("%q, %v", it.Value, err)
 		}
-		r.renewAll(t.Context())
+		r.renewer.renewAll(t.Context())
 	}
 	if k.gets.Load() != 0 || k.renewals < 9 || k.renewals > 10 {
 		t.Errorf("%d reads of the backend and %d renewals in ten minutes, want none and one a minute", k.gets.Load(), k.renewals)

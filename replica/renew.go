@@ -5,11 +5,11 @@ import (
 	"errors"
 	"math"
 	"math/bits"
-	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 const (
@@ -34,25 +34,23 @@ const (
 	usedTurn = 16
 )
 
-// keeping is the state for a backend whose records expire, a [kvadapter.Keeper]: without expiry,
-// the bytes of expired items would evict those of live ones there. Records are sent with a TTL
-// derived from the index, which is renewed when an item's expiry is extended without new bytes.
-type keeping struct {
-	keeper kvadapter.Keeper // nil if the backend is none
+// renewer sets the expiry of records in a [kvadapter.Keeper]: without expiry, the bytes of expired
+// items would evict those of live ones there. Records are sent with a TTL derived from the index,
+// which is renewed when an item's expiry is extended without new bytes.
+type renewer struct {
+	keeper kvadapter.Keeper // nil if the backend is none: then nothing expires
+	index  *index
+	clock  *clock
+	queue  *writebehind.Queue
 
-	cleanup
-
-	mu      sync.Mutex // taken under the lock of a segment
-	waiting map[attune.KeyHash][]byte
+	waiting keySet
 	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
-func (k *keeping) init(b kvadapter.Backend) {
-	if k.keeper, _ = b.(kvadapter.Keeper); k.keeper != nil {
-		k.waiting = make(map[attune.KeyHash][]byte)
-		k.wakeup = make(chan struct{}, 1)
-		k.cleanup.init()
-	}
+func (k *renewer) init(b kvadapter.Backend, x *index, c *clock, q *writebehind.Queue) {
+	k.keeper, _ = b.(kvadapter.Keeper)
+	k.index, k.clock, k.queue = x, c, q
+	k.waiting.limit, k.wakeup = renewQueue, make(chan struct{}, 1)
 }
 
 // forever means no expiry.
@@ -74,20 +72,12 @@ func (e *entry) keptUntil() uint64 {
 }
 
 // keep is how long from now the backend needs the bytes of e.
-func (r *Replica) keep(e *entry) time.Duration {
+func (k *renewer) keep(e *entry) time.Duration {
 	until := e.keptUntil()
 	if until == forever {
 		return 0
 	}
-	return max(time.Duration(until-min(until, r.reached()))*time.Millisecond, orphanKeep)
-}
-
-// reached is the latest known time of the clock that items expire by.
-func (r *Replica) reached() uint64 {
-	if told := max(r.expiryTime.Load(), r.freed.Load()); told != 0 {
-		return told
-	}
-	return r.now()
+	return max(time.Duration(until-min(until, k.clock.reached()))*time.Millisecond, orphanKeep)
 }
 
 // overdue is how long after an item expired, in milliseconds, its bytes are not looked for
@@ -96,78 +86,52 @@ const overdue = 1000
 
 // forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
 // treat them as freed.
-func (r *Replica) forgotten(e *entry) bool {
-	return r.keeping.keeper != nil && e.expires() != 0 && e.expires()+overdue <= r.reached()
+func (k *renewer) forgotten(e *entry) bool {
+	return k.keeper != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
 }
 
 // keepOf is how long from now the backend needs the record of w.
-func (r *Replica) keepOf(s *segment, w *kvadapter.Write) time.Duration {
-	if r.keeping.keeper == nil || w.Delete {
+func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
+	if k.keeper == nil || w.Delete {
 		return 0
 	}
-	e := r.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
+	e := k.index.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
 	if e == nil || e.bare() || e.stored != w.Record.Stamp.Version {
 		return orphanKeep
 	}
-	return r.keep(e)
+	return k.keep(e)
 }
 
 // renew queues a renewal of a record's TTL, which is read from the index when it is sent. The text
 // may be nil.
-func (r *Replica) renew(key attune.Key) {
-	k := &r.keeping
-	if k.keeper == nil || key.Text == nil {
-		return
-	}
-	k.mu.Lock()
-	if _, waits := k.waiting[key.Hash]; !waits && len(k.waiting) < renewQueue {
-		k.waiting[key.Hash] = append([]byte(nil), key.Text...)
-	}
-	k.mu.Unlock()
-	wake(k.wakeup)
-}
-
-// wake signals c without blocking.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+func (k *renewer) renew(key attune.Key) {
+	if k.keeper != nil && key.Text != nil {
+		k.waiting.add(key)
+		wake(k.wakeup)
 	}
 }
 
 // used touches, now and then, an item in the backend that is read from the cache here: else the
 // backend would evict it as unused. e is the entry before the read.
-func (r *Replica) used(key attune.Key, e *entry) {
+func (k *renewer) used(key attune.Key, e *entry) {
 	turn := key.Hash[1] & (1<<usedTurn - 1) // not all at once
-	if (r.now()+turn)>>usedTurn != (e.usedAt()+turn)>>usedTurn {
-		r.renew(key)
+	if (k.clock.now()+turn)>>usedTurn != (e.usedAt()+turn)>>usedTurn {
+		k.renew(key)
 	}
 }
 
-// Maintain keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
-// renews extended TTLs, and deletes orphaned records. It returns at once for any other.
-func (r *Replica) Maintain(ctx context.Context) {
-	k := &r.keeping
-	if k.keeper == nil {
-		return
-	}
-	var tidying sync.WaitGroup
-	defer tidying.Wait()
-	tidying.Go(func() { r.cleanupLoop(ctx) })
+// run sends renewals until ctx ends.
+func (k *renewer) run(ctx context.Context) {
 	for {
 		select {
 		case <-k.wakeup:
 		case <-ctx.Done():
 			return
 		}
-		pause := renewPace
-		if !r.renewAll(ctx) {
-			pause = renewRetry
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
+		if k.renewAll(ctx) {
+			sleep(ctx, renewPace)
+		} else {
+			sleep(ctx, renewRetry)
 		}
 	}
 }
@@ -179,12 +143,7 @@ type renewal struct {
 }
 
 // renewAll sends the queued renewals. It reports whether none needs a retry.
-func (r *Replica) renewAll(ctx context.Context) bool {
-	k := &r.keeping
-	k.mu.Lock()
-	waiting := k.waiting
-	k.waiting = make(map[attune.KeyHash][]byte)
-	k.mu.Unlock()
+func (k *renewer) renewAll(ctx context.Context) bool {
 	all := true
 	var batch []renewal
 	var writes []kvadapter.Write
@@ -196,25 +155,24 @@ func (r *Replica) renewAll(ctx context.Context) bool {
 		for i := range batch {
 			unavailable := errs[i] != nil && !errors.Is(errs[i], kvadapter.ErrNotFound)
 			all = all && !unavailable
-			if unavailable || r.outdated(&batch[i]) {
-				r.renew(batch[i].key)
+			if unavailable || k.outdated(&batch[i]) {
+				k.renew(batch[i].key)
 			}
 		}
 		batch, writes = batch[:0], writes[:0]
 	}
-	for h, text := range waiting {
-		key := attune.Key{Text: text, Hash: h}
-		s := r.segment(h)
+	for _, key := range k.waiting.takeAll() {
+		s := k.index.segment(key.Hash)
 		s.mu.Lock()
-		e := r.lookup(s, h)
+		e := k.index.lookup(s, key.Hash)
 		switch {
 		case e == nil || e.bare():
-		case r.queue.Version(h) != 0: // a queued write may carry the old TTL
+		case k.queue.Version(key.Hash) != 0: // a queued write may carry the old TTL
 			all = false
-			r.renew(key)
+			k.renew(key)
 		default:
 			batch = append(batch, renewal{key, e.keptUntil()})
-			writes = append(writes, kvadapter.Write{Key: key, Keep: r.keep(e), Renew: true})
+			writes = append(writes, kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true})
 		}
 		s.mu.Unlock()
 		if len(batch) == renewBatch {
@@ -227,10 +185,19 @@ func (r *Replica) renewAll(ctx context.Context) bool {
 
 // outdated reports whether the item now needs a longer TTL than n set: n may have overwritten that
 // of a concurrent write.
-func (r *Replica) outdated(n *renewal) bool {
-	s := r.segment(n.key.Hash)
+func (k *renewer) outdated(n *renewal) bool {
+	s := k.index.segment(n.key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := r.lookup(s, n.key.Hash)
+	e := k.index.lookup(s, n.key.Hash)
 	return e != nil && !e.bare() && e.keptUntil() > n.until
+}
+
+// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
+// that does not matter, as they are found anyway.
+func (k *renewer) orphanExpiry(e *entry) uint64 {
+	if k.keeper == nil || e.version <= k.index.Floor() {
+		return 0
+	}
+	return e.keptUntil()
 }

@@ -1,0 +1,76 @@
+package kvadapter_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+func TestMain(m *testing.M) {
+	// The parallel tests wait for timers, so more than one per core may run. The others stay serial: beside
+	// a busy test, each round trip waits for the scheduler. The command line overrides this.
+	_ = flag.Set("test.parallel", "8")
+	// Only names in the hosts file resolve.
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("tests ask no name server")
+	}}
+	code := m.Run()
+	if code == 0 {
+		if err := leaks(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			code = 1
+		}
+	}
+	os.Exit(code)
+}
+
+// leaks returns the goroutines that closed backends have left.
+func leaks() (err error) {
+	for end := time.Now().Add(attunetest.Patience); time.Now().Before(end); {
+		err = goleak.Find(
+			// The client of Valkey waits some seconds before it closes connections to former members of a
+			// Cluster.
+			goleak.IgnoreAnyFunction("github.com/valkey-io/valkey-go.(*clusterClient)._refresh.func2"),
+			goleak.IgnoreAnyFunction("github.com/valkey-io/valkey-go.(*call).DelayDo.func1"))
+		if err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// eventuallyPut and eventuallyGet are for a backend whose timeout a busy machine may exceed.
+func eventuallyPut(t *testing.T, b kvadapter.Backend, key string, rec kvadapter.Record) {
+	t.Helper()
+	attunetest.Eventually(t, "the put succeeds", func() bool {
+		err := b.Put(t.Context(), mkey(key), rec)
+		if err != nil && !errors.Is(err, kvadapter.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+}
+
+func eventuallyGet(t *testing.T, b kvadapter.Backend, key string, want kvadapter.Record) {
+	t.Helper()
+	var got kvadapter.Record
+	var err error
+	attunetest.Eventually(t, "the server responds", func() bool {
+		got, err = b.Get(t.Context(), mkey(key), nil)
+		return !errors.Is(err, kvadapter.ErrUnavailable)
+	})
+	if err != nil || got.Stamp != want.Stamp || !bytes.Equal(got.Value, want.Value) {
+		t.Fatalf("get %q: got %v %.40q, %v; want %v %.40q", key, got.Stamp, got.Value, err, want.Stamp, want.Value)
+	}
+}

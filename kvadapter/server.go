@@ -1,0 +1,190 @@
+package kvadapter
+
+import (
+	"context"
+	"fmt"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// downAfter is the number of failures in a row after which a server counts as down.
+	downAfter = 3
+	// probeEvery is the interval of probes to a server that is down.
+	probeEvery = 100 * time.Millisecond
+)
+
+// serverState is the health and the counters of a server of memcached or Valkey.
+//
+// It rejects calls to a server that is down. One that hangs (stopped, swapping, its host gone) costs
+// each caller the whole timeout, and one that refuses connections a name lookup and a dial. So after
+// downAfter failures in a row calls fail at once, until the server responds to a probe.
+type serverState struct {
+	addr  string
+	probe func() error // nil if the server answers
+	tasks tasks
+
+	failures atomic.Int64          // calls in a row
+	last     atomic.Int64          // when a call was answered, unix nanoseconds
+	down     atomic.Pointer[error] // why calls are not made; nil while they are
+
+	mu    sync.Mutex // guards watch, and changes of down
+	watch func(addr string, why error)
+
+	latency  serverLatency // of calls that were made
+	gets     atomic.Int64  // keys asked for
+	hits     atomic.Int64  // records found
+	foreign  atomic.Int64  // found, but no record of ours
+	puts     atomic.Int64  // requests
+	deletes  atomic.Int64  // requests
+	renewals atomic.Int64  // requests
+	errors   atomic.Int64  // calls that failed, timeouts included
+}
+
+// open prepares s. Its owner closes s.tasks.
+func (s *serverState) open(addr string, probe func() error) {
+	s.addr, s.probe = addr, probe
+	s.tasks.open()
+}
+
+// refused returns the error of n calls that are not made since the server is down, or nil.
+func (s *serverState) refused(n int) error {
+	why := s.down.Load()
+	if why == nil {
+		return nil
+	}
+	s.errors.Add(int64(n))
+	return fmt.Errorf("%w; trying again every %v", *why, probeEvery)
+}
+
+// answered records a response.
+func (s *serverState) answered(at time.Time) {
+	s.last.Store(at.UnixNano())
+	if s.failures.Load() != 0 {
+		s.failures.Store(0)
+	}
+}
+
+// answeredSince reports whether the server has responded after a time.
+func (s *serverState) answeredSince(at time.Time) bool { return s.last.Load() > at.UnixNano() }
+
+// failed records n calls without a response, or with an invalid one.
+func (s *serverState) failed(n int, why error) {
+	if s.failures.Add(int64(n)) < downAfter || s.down.Load() != nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.down.Load() == nil && s.tasks.start(s.awaitUp) {
+		s.down.Store(&why)
+		s.report(why)
+	}
+}
+
+// awaitUp probes the server until it responds, or ctx ends.
+func (s *serverState) awaitUp(ctx context.Context) {
+	ticks := time.NewTicker(probeEvery)
+	defer ticks.Stop()
+	for up := false; !up; up = s.probe() == nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticks.C:
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failures.Store(0)
+	s.down.Store(nil)
+	s.report(nil)
+}
+
+// report calls the function of watchWith. The caller holds mu.
+func (s *serverState) report(why error) {
+	if s.watch != nil {
+		s.watch(s.addr, why)
+	}
+}
+
+// watchWith registers the function of [Fleet.Watch], which may be nil.
+func (s *serverState) watchWith(fn func(addr string, why error)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watch = fn
+}
+
+func (s *serverState) unavailable(why string) error {
+	return fmt.Errorf("backend %s: %w: %s", s.addr, ErrUnavailable, why)
+}
+
+func (s *serverState) status() Server {
+	return Server{s.addr, s.down.Load() != nil, s.errors.Load(), s.latency.snapshot()}
+}
+
+// stats returns the figures of server number i, with those that only its kind has.
+func (s *serverState) stats(i int, own ...Stat) []Stat {
+	down := int64(0)
+	if s.down.Load() != nil {
+		down = 1
+	}
+	all := []Stat{
+		{"gets", s.gets.Load()},
+		{"hits", s.hits.Load()},
+		{"foreign", s.foreign.Load()},
+		{"puts", s.puts.Load()},
+		{"deletes", s.deletes.Load()},
+		{"renewals", s.renewals.Load()},
+		{"errors", s.errors.Load()},
+	}
+	all = append(all, own...)
+	all = append(all, Stat{"down", down}, Stat{"wait_us", time.Duration(s.latency.sum.Load()).Microseconds()})
+	for n := range all {
+		all[n].Name = fmt.Sprintf("server_%d_%s", i, all[n].Name)
+	}
+	return all
+}
+
+// serverLatency is a histogram of the duration of calls.
+type serverLatency struct {
+	buckets [LatencyBuckets]atomic.Uint64
+	sum     atomic.Int64 // nanoseconds
+}
+
+func (l *serverLatency) add(n int, took time.Duration) {
+	us := uint64(max(took, 0) / time.Microsecond)
+	l.buckets[min(bits.Len64(us), LatencyBuckets-1)].Add(uint64(n))
+	l.sum.Add(int64(n) * int64(took))
+}
+
+func (l *serverLatency) snapshot() (out Latency) {
+	for i := range l.buckets {
+		out.Buckets[i] = l.buckets[i].Load()
+	}
+	out.Sum = time.Duration(l.sum.Load())
+	return out
+}
+
+// getOne is [Backend.Get] of a Batcher.
+func getOne(ctx context.Context, b Batcher, key attune.Key, buf []byte) (Record, error) {
+	var rec [1]Record
+	var err [1]error
+	b.GetMulti(ctx, []attune.Key{key}, rec[:], err[:])
+	if value := rec[0].Value; err[0] == nil && len(value) < Large {
+		if buf == nil {
+			buf = make([]byte, 0, len(value))
+		}
+		rec[0].Value = append(buf[:0], value...)
+	}
+	return rec[0], err[0]
+}
+
+// writeOne is [Backend.Put] or [Backend.Delete] of a Batcher.
+func writeOne(ctx context.Context, b Batcher, w Write) error {
+	var err [1]error
+	b.WriteMulti(ctx, []Write{w}, err[:])
+	return err[0]
+}

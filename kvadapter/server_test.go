@@ -1,0 +1,44 @@
+package kvadapter
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A server counts as down after three failures in a row, and as up when it responds to a probe.
+func TestServerGoesDownAndUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s serverState
+		var responds atomic.Bool
+		why, reports := errors.New("refused"), make(chan error, 10)
+		s.open("server", func() error {
+			if responds.Load() {
+				return nil
+			}
+			return why
+		})
+		defer s.tasks.close()
+		s.watchWith(func(_ string, why error) { reports <- why })
+		for range 2 {
+			responds.Store(false)
+			s.failed(downAfter-1, why)
+			s.answered(time.Now())
+			if s.failed(downAfter-1, why); s.refused(1) != nil {
+				t.Fatal("down without enough failures in a row")
+			}
+			s.failed(1, why)
+			time.Sleep(time.Minute)
+			if !errors.Is(s.refused(1), why) || len(reports) != 1 || <-reports != why {
+				t.Fatal("not down, or not reported once")
+			}
+			responds.Store(true)
+			time.Sleep(2 * probeEvery)
+			if s.refused(1) != nil || len(reports) != 1 || <-reports != nil {
+				t.Fatal("not up, or not reported once")
+			}
+		}
+	})
+}

@@ -1,0 +1,120 @@
+package kvadapter
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// serverTimeout is the default timeout.
+const serverTimeout = 500 * time.Millisecond
+
+// serverOptions are the options that the URLs of memcached and Valkey have in common.
+type serverOptions struct {
+	timeout            time.Duration
+	tls                bool
+	files              tlsfiles.Names
+	user, passwordFile string
+}
+
+// parseServerOptions parses the user and the options of u. tlsScheme is the scheme with TLS of its kind.
+// The values of the options in own are stored there; valid begins the list of names in an error.
+func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*string, valid string) (o serverOptions, err error) {
+	if _, password := u.User.Password(); password {
+		return o, errors.New("a password there could be read by others: write it to a file, and add password_file=FILE")
+	}
+	if u.Fragment != "" {
+		return o, errors.New("want options as in ?timeout=500ms, and no fragment")
+	}
+	query, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return o, err
+	}
+	o = serverOptions{timeout: serverTimeout, tls: tls, user: u.User.Username()}
+	files := map[string]*string{"ca": &o.files.CA, "cert": &o.files.Cert, "key": &o.files.Key}
+	for name, values := range query {
+		switch value := values[0]; {
+		case len(values) > 1:
+			return o, fmt.Errorf("option %s is given twice", name)
+		case name == "timeout":
+			if o.timeout, err = time.ParseDuration(value); err != nil || o.timeout <= 0 {
+				return o, fmt.Errorf("timeout=%s: want a duration above 0, such as 500ms", value)
+			}
+		case name == "password_file":
+			o.passwordFile = value
+		case own[name] != nil:
+			*own[name] = value
+		case files[name] == nil:
+			return o, fmt.Errorf("unknown option %s: valid are %s, password_file, ca, cert, key", name, valid)
+		case !tls:
+			return o, fmt.Errorf("option %s is for TLS: write %s", name, tlsScheme)
+		default:
+			*files[name] = value
+		}
+	}
+	if o.passwordFile != "" {
+		_, err = typed.Word(o.passwordFile)
+	}
+	return o, err
+}
+
+// parseServers parses what follows the scheme. The list of servers bypasses url.Parse, which
+// rejects an IPv6 address in it.
+func parseServers(rest string) (*url.URL, error) {
+	end := strings.IndexAny(rest+"/", "/?#")
+	start := strings.LastIndexByte(rest[:end], '@') + 1
+	u, err := url.Parse("memcached://" + rest[:start] + "list" + rest[end:])
+	if err != nil {
+		return nil, errors.Unwrap(err) // *url.Error quotes what it was given
+	}
+	u.Host = rest[start:end]
+	return u, nil
+}
+
+// withoutPassword removes the password from a URL that cannot be parsed.
+func withoutPassword(spec string) string {
+	scheme, rest, _ := strings.Cut(spec, "://")
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+		return scheme + "://..." + rest[at:]
+	}
+	return spec
+}
+
+// checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
+// would be a host, and keys would silently move.
+func checkMemcachedAddr(addr string) error {
+	if strings.HasPrefix(addr, "/") {
+		return nil
+	}
+	host, port, err := net.SplitHostPort(addr)
+	if n, bad := strconv.ParseUint(port, 10, 16); err != nil || !isHost(host) || bad != nil || n == 0 {
+		return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
+	}
+	return nil
+}
+
+// isHost reports whether host is an IP address or may be a name. A name whose last
+// label is a number is none: it is a mistyped IPv4 address.
+func isHost(host string) bool {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+	for _, r := range host {
+		if !unicode.IsLetter(r) && !unicode.IsMark(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-._", r) {
+			return false
+		}
+	}
+	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
+	last := labels[len(labels)-1]
+	return !slices.Contains(labels, "") && strings.Trim(last, "0123456789") != ""
+}

@@ -1,0 +1,59 @@
+package replica
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/attunekv/attune"
+)
+
+// keySet is a bounded set of keys, with their texts, for which work is pending.
+type keySet struct {
+	limit int          // more keys are not added
+	n     atomic.Int64 // len(keys)
+	mu    sync.Mutex   // taken under the lock of a segment
+	keys  map[attune.KeyHash][]byte
+}
+
+// add adds a key, unless its text is nil.
+func (k *keySet) add(key attune.Key) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if key.Text == nil || len(k.keys) == k.limit || k.keys[key.Hash] != nil {
+		return
+	}
+	if k.keys == nil {
+		k.keys = make(map[attune.KeyHash][]byte)
+	}
+	k.keys[key.Hash] = append([]byte(nil), key.Text...)
+	k.n.Store(int64(len(k.keys)))
+}
+
+// take removes a key, and reports whether it was there.
+func (k *keySet) take(h attune.KeyHash) bool {
+	if k.n.Load() == 0 {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, ok := k.keys[h]
+	delete(k.keys, h)
+	k.n.Store(int64(len(k.keys)))
+	return ok
+}
+
+// takeAll empties the set, and returns its keys.
+func (k *keySet) takeAll() []attune.Key {
+	if k.n.Load() == 0 {
+		return nil
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	keys := make([]attune.Key, 0, len(k.keys))
+	for h, text := range k.keys {
+		keys = append(keys, attune.Key{Text: text, Hash: h})
+	}
+	k.keys = nil
+	k.n.Store(0)
+	return keys
+}

@@ -1,0 +1,138 @@
+package replica
+
+import (
+	"sync"
+	"unsafe"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// Segments is the number of segments of the index. Each has its own lock.
+const Segments = 256
+
+// Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
+const Slack = segments * (pageLen + pageLen/4) * int64(unsafe.Sizeof(entry{}))
+
+const (
+	segments = Segments
+	// pageLen is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
+	// have just allocated or are about to release.
+	pageLen = 32
+)
+
+type page [pageLen]entry
+
+// segment is one of 256 parts of the index. Its entries are dense, at positions
+// 0 to n-1: removing one moves the last into the hole. So there is no free
+// list, a random position is always an entry, and pages that are not needed any
+// more are released.
+type segment struct {
+	mu    sync.Mutex // guards everything below; no blocking call is made under it
+	table table
+	pages []*page
+	n     uint32
+
+	// former is the segment that Swap has replaced, until its records are taken over or freed.
+	former *segment
+	// views are those of an open IndexSnapshot and an open Save.
+	views []*view
+
+	counters
+	_ [64]byte // the next segment's mutex is on another cache line
+}
+
+func (s *segment) at(i uint32) *entry {
+	p := s.pages[i/pageLen]
+	if p == nil { // else the compiler checks that by reading the page: one more cache miss
+		panic("replica: an entry without a page")
+	}
+	return &p[i%pageLen]
+}
+
+// prefetch loads the entry at position i, if there is one, into the CPU cache. Scans call it a page
+// ahead, as pages are scattered and the processor cannot predict the next one.
+func (s *segment) prefetch(i uint32) {
+	if i < s.n {
+		prefetch.Line(unsafe.Pointer(s.at(i)))
+	}
+}
+
+// memory is the size of the segment in bytes.
+func (s *segment) memory() int64 {
+	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4
+}
+
+// find returns the hash's entry and position, or nil.
+func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
+	for i := range s.table.candidates(h[1]) {
+		if e := s.at(i); e.hash == h {
+			return e, i
+		}
+	}
+	return nil, 0
+}
+
+// insert adds an entry for a hash that has none.
+func (s *segment) insert(h attune.KeyHash) *entry {
+	if int(s.n) == len(s.pages)*pageLen {
+		s.pages = append(s.pages, new(page))
+	}
+	if s.table.full(s.n) {
+		s.rehash()
+	}
+	s.table.add(h[1], s.n)
+	e := s.at(s.n)
+	*e = entry{hash: h}
+	s.n++
+	return e
+}
+
+// remove removes the entry at position i.
+func (s *segment) remove(i uint32) {
+	s.beforeRemove(i)
+	s.table.remove(i, s.hashAt)
+	last := s.n - 1
+	if i != last {
+		s.table.move(s.hashAt(last), last, i)
+		*s.at(i) = *s.at(last)
+	}
+	if s.n--; s.table.sparse(s.n) {
+		s.rehash()
+	}
+	// A quarter of a page of slack keeps a size that goes up and down from allocating.
+	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {
+		s.pages[p] = nil
+		s.pages = s.pages[:p]
+	}
+}
+
+func (s *segment) hashAt(i uint32) uint64 { return s.at(i).hash[1] }
+
+// rehash replaces the table by one of the right size. The pause is short, as it reads a 256th of the
+// index, in the order of its memory: about 1.5 ms with 10 million items.
+func (s *segment) rehash() {
+	s.table = newTable(s.n)
+	for i := range s.n {
+		s.prefetch(i + pageLen)
+		s.table.add(s.hashAt(i), i)
+	}
+}
+
+// handle returns the handle of an entry. After a Swap it may still be in the former index.
+func (s *segment) handle(e *entry) *kvadapter.Handle {
+	if e.record == 0 {
+		s.inherit(e)
+	}
+	return &e.record
+}
+
+func (s *segment) inherit(e *entry) {
+	if s.former == nil || e.bare() {
+		return
+	}
+	if old, _ := s.former.find(e.hash); old != nil {
+		e.record, old.record = old.record, 0
+	}
+}
