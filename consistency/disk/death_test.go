@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/attunekv/attune/consistency/disk"
@@ -26,11 +27,12 @@ var story = []disktest.Step[*words]{
 	{Name: "another segment", Do: func(w *words) error { return w.put(long) }},
 	{Name: "and another", Do: func(w *words) error { return w.put(long) }},
 	{Name: "again", Do: func(w *words) error { return w.put("7") }},
-	{Name: "larger state", Do: func(w *words) error { return w.save(strings.Repeat("x", chunkLen+9)) }},
-	{Name: "same state", Do: func(w *words) error { return w.save(strings.Repeat("x", chunkLen+9)) }},
+	{Name: "state of several segments", Do: func(w *words) error { return w.save("seven") }},
+	{Name: "same state", Do: func(w *words) error { return w.save("seven") }},
 	{Name: "rename", Do: func(w *words) error { id := me; id.Cluster[0]++; return w.Rename(id) }},
 	{Name: "third segment", Do: func(w *words) error { return w.put(long) }},
 	{Name: "fourth segment", Do: func(w *words) error { return w.put("9") }},
+	{Name: "state of two chunks", Do: func(w *words) error { return w.save(strings.Repeat("x", chunkLen+9)) }},
 	{Name: "end", Do: func(w *words) error { return w.Close() }},
 }
 
@@ -94,5 +96,24 @@ func TestDeathWhileOpening(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A record that is too large is refused, and does no harm.
+func TestRecordThatIsTooLarge(t *testing.T) {
+	w := started(t, memories(disk.Journal), disktest.NewDir(t), disk.OS)
+	defer disktest.Kill(t, w.Log)
+	// Outside the heap: there the race detector would take seconds to clear a gigabyte.
+	record, err := syscall.Mmap(-1, 0, disk.HeadLen+disk.MaxRecord+1, syscall.PROT_READ, syscall.MAP_ANON|syscall.MAP_PRIVATE)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Munmap(record)
+	err = w.Append(disk.TypeBatch, func([]byte, uint64) ([]byte, uint64) { return record, 1 })
+	if err == nil || w.Mark() != 0 {
+		t.Error("it was appended")
+	}
+	if err := w.put("a"); err != nil {
+		t.Error(err)
 	}
 }

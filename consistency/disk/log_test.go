@@ -424,21 +424,6 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// A record that is too large is refused, and does no harm.
-func TestRecordThatIsTooLarge(t *testing.T) {
-	w := started(t, memories(disk.Journal), disktest.NewDir(t), disk.OS)
-	defer disktest.Kill(t, w.Log)
-	err := w.Append(disk.TypeBatch, func([]byte, uint64) ([]byte, uint64) {
-		return make([]byte, disk.HeadLen+disk.MaxRecord+1), 1
-	})
-	if err == nil || w.Mark() != 0 {
-		t.Error("it was appended")
-	}
-	if err := w.put("a"); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestStateThatFailsLeavesTheOneBefore(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		dir := disktest.NewDir(t)

@@ -32,7 +32,7 @@ func (f *files) writeState(nonce, n uint64, head []byte, may func() error, write
 		return err
 	}
 	w := &stateWriter{files: f, file: file, seed: seedOf(nonce, 's', n), may: may}
-	w.buf = make([]byte, HeadLen, HeadLen+chunkLen)
+	w.buf = make([]byte, HeadLen)
 	w.buf = append(le.AppendUint64(w.buf, nonce), head...)
 	if err := errors.Join(w.writeAll(write), file.Close()); err != nil {
 		f.dropState(n)

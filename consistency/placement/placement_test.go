@@ -109,7 +109,7 @@ func (f *fleet) check(m *Map) error {
 
 // Whatever happens to the controllers, the bounds hold once the map has converged, and a replica
 // that was given up never returns under its id.
-func TestBounds(t *testing.T) {
+func TestSimBounds(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		zones := 1 + r.IntN(3)

@@ -34,6 +34,7 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 // TestAPassFetchesWhatTheStoreLacksAndNothingElse: no values that are present, overwritten, deleted
 // or unknown to this replica.
 func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
 	keys := same(t, all, 600) // more than a batch
@@ -76,6 +77,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 
 // TestBackfillUsesAPeerThatCanList: a peer whose store is out of order cannot.
 func TestBackfillUsesAPeerThatCanList(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3, 2)
 	a, b := all[0], all[1]
 	same(t, all, 3)
@@ -113,6 +115,7 @@ func TestBackfillUsesAPeerThatCanList(t *testing.T) {
 // TestAStoreThatLosesMuchIsFilledUnasked, one that counts, and again when it happens
 // again.
 func TestAStoreThatLosesMuchIsFilledUnasked(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a := all[0]
 	keys := same(t, all, 100)
@@ -140,6 +143,7 @@ func TestAStoreThatLosesMuchIsFilledUnasked(t *testing.T) {
 // TestADamagedStoreIsFilledUnasked, even if the loss is below the threshold, and from all peers: one
 // may have values that another lacks.
 func TestADamagedStoreIsFilledUnasked(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3)
 	a, b := all[0], all[1]
 	keys := same(t, all, 100)
@@ -175,6 +179,7 @@ func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 
 // TestTransfersShareTheRate, and lose nothing.
 func TestTransfersShareTheRate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		src := bytes.Repeat([]byte("0123456789"), 10_000)
 		var l repair.Limiter

@@ -11,3 +11,6 @@ func (f *Backfiller) Every(d time.Duration) { f.every = d }
 
 // Peers returns the sources of Run.
 func (f *Backfiller) Peers() []cluster.Member { return f.peers() }
+
+// SetTimeout sets how long a peer may take.
+func (f *Fetcher) SetTimeout(d time.Duration) { f.timeout = d }

@@ -56,6 +56,7 @@ type Fetcher struct {
 	replica  *replica.Replica
 	peers    Peers
 	progress Progress
+	timeout  time.Duration // fetchTimeout
 
 	asked, found  atomic.Int64
 	evicted       atomic.Int64
@@ -64,7 +65,7 @@ type Fetcher struct {
 
 // NewFetcher begins to serve peers.
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
-	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress}
+	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, timeout: fetchTimeout}
 	c.HandleCall(callFetch, f.serve) // only the response may be large
 	r.Queue().SetPeerCheck(f.held)
 	return f
@@ -117,7 +118,7 @@ func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a 
 func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, what []byte, size int) ([]byte, error) {
 	body := binary.LittleEndian.AppendUint64(make([]byte, 0, fetchHead+len(what)), uint64(stored))
 	body = binary.LittleEndian.AppendUint64(body, f.progress.Begun())
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout+fetchTimeout*time.Duration(size)/fetchStride)
+	ctx, cancel := context.WithTimeout(ctx, f.timeout+f.timeout*time.Duration(size)/fetchStride)
 	defer cancel()
 	return f.cluster.Call(ctx, id, callFetch, append(body, what...))
 }

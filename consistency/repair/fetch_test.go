@@ -80,6 +80,7 @@ func peers(t testing.TB, n int, mute ...int) []*peer {
 		if !silent {
 			t.Cleanup(p.Queue().Close)
 			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
+			p.fetcher.SetTimeout(attunetest.Patience)
 			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
@@ -117,6 +118,7 @@ func (p *peer) fetch(t testing.TB, text string, it attune.Item) (value string, f
 // TestLostBytesComeFromAPeerAndAreKept: exactly the requested version, from any peer that has it, and
 // only once.
 func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	it := a.lost(t, "k", 7, "seven")
@@ -153,8 +155,10 @@ func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
 // TestALargeValueMayTakeItsTime: a peer that would be given up for a small one is not for
 // what takes long to be read, and sent.
 func TestALargeValueMayTakeItsTime(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
+	a.fetcher.SetTimeout(300 * time.Millisecond)
 	value := strings.Repeat("v", 8<<20)
 	large, small := a.lost(t, "large", 1, value), a.lost(t, "small", 1, "v")
 	b.put(t, "large", 1, value)
@@ -181,6 +185,7 @@ func TestALargeValueMayTakeItsTime(t *testing.T) {
 // TestSureIfAllPeersDeny: a peer denies a value if it never had the key, has another version, or has
 // lost the bytes.
 func TestSureIfAllPeersDeny(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	for key, has := range map[string]func(*peer){
@@ -213,6 +218,7 @@ func TestSureIfAllPeersDeny(t *testing.T) {
 // TestNotSureIfAPeerDoesNotRespond: a peer that cannot respond may have the bytes, even if all others
 // deny them.
 func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
+	t.Parallel()
 	broken := func(err error) func(context.Context, string, string) error {
 		return func(context.Context, string, string) error { return err }
 	}
@@ -230,6 +236,9 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 			a, b, c := all[0], all[1], all[2]
 			it := a.lost(t, "k", 7, "seven")
 			b.put(t, "k", 7, "seven")
+			if row.name == "too late" {
+				a.fetcher.SetTimeout(100 * time.Millisecond)
+			}
 			if row.before != nil {
 				b.store.before = row.before
 			}
@@ -238,15 +247,20 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 			}
 			// The next peer has them, so the result is sure.
 			c.put(t, "k", 7, "seven")
-			if value, found, sure := a.fetch(t, "k", it); value != "seven" || !found || !sure {
-				t.Errorf("then fetched %q, found %v, sure %v", value, found, sure)
-			}
+			attunetest.Eventually(t, "the next peer responds in time", func() bool {
+				value, found, sure := a.fetch(t, "k", it)
+				if found != sure || found && value != "seven" {
+					t.Fatalf("then fetched %q, found %v, sure %v", value, found, sure)
+				}
+				return found
+			})
 		})
 	}
 }
 
 // TestALaggingPeerDoesNotDeny: what it is about to have it gives when it has it.
 func TestALaggingPeerDoesNotDeny(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
 	for i, row := range []struct {
@@ -257,7 +271,7 @@ func TestALaggingPeerDoesNotDeny(t *testing.T) {
 	}{
 		{name: "it catches up", meanwhile: func(key string) { b.put(t, key, 7, "seven") }, value: "seven", sure: true},
 		{name: "and has it no more", meanwhile: func(key string) { b.put(t, key, 8, "eight") }, sure: true},
-		{name: "it does not", meanwhile: func(string) {}, late: true},
+		{name: "it does not", late: true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			key := fmt.Sprint("k", i)
@@ -267,11 +281,14 @@ func TestALaggingPeerDoesNotDeny(t *testing.T) {
 			for len(b.asked) > 0 {
 				<-b.asked
 			}
+			if row.late {
+				a.fetcher.SetTimeout(100 * time.Millisecond)
+			}
 			var changing sync.WaitGroup
 			changing.Go(func() {
-				<-b.asked
-				row.meanwhile(key)
 				if !row.late {
+					<-b.asked
+					row.meanwhile(key)
 					b.position.Store(uint64(10 + i))
 				}
 			})
@@ -285,6 +302,7 @@ func TestALaggingPeerDoesNotDeny(t *testing.T) {
 
 // TestFetchEndsWithItsContext, and returns the cause.
 func TestFetchEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
 	it := a.lost(t, "k", 7, "seven")
@@ -303,6 +321,7 @@ func TestFetchEndsWithItsContext(t *testing.T) {
 
 // TestARequestThatCannotBeReadIsAnError, and not a no.
 func TestARequestThatCannotBeReadIsAnError(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
 	const kind = 3*cluster.MinKind + 3

@@ -16,6 +16,7 @@ import (
 // TestGivenUpIfAnotherStoreHasIt, and not before: another controller may have the value on
 // its way only, or may be behind.
 func TestGivenUpIfAnotherStoreHasIt(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	for _, p := range all[:2] {
@@ -59,6 +60,7 @@ func TestGivenUpIfAnotherStoreHasIt(t *testing.T) {
 // TestAnOlderReleaseIsAskedForOneValue: it does not know the question, and answers it as one
 // for an empty value.
 func TestAnOlderReleaseIsAskedForOneValue(t *testing.T) {
+	t.Parallel()
 	const callFetch = 3*cluster.MinKind + 3
 	all := peers(t, 2, 1)
 	a, b := all[0], all[1]

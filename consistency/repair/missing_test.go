@@ -14,6 +14,7 @@ import (
 // TestFetchMissingCompletesASave: the versions of the snapshot, each once, from any peer. Values that no
 // peer has stay missing.
 func TestFetchMissingCompletesASave(t *testing.T) {
+	t.Parallel()
 	all := peers(t, 3)
 	a, b, c := all[0], all[1], all[2]
 	keys := same(t, all, 300)

@@ -3,10 +3,12 @@
 package disktest
 
 import (
+	"bytes"
 	"errors"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -131,7 +133,7 @@ func inode(path string) uint64 {
 	return info.Sys().(*syscall.Stat_t).Ino
 }
 
-// images are directories that a loss of power could leave.
+// images are the different directories that a loss of power could leave.
 func (p *power) images(t *testing.T) map[string]string {
 	now := p.current()
 	union := maps.Clone(now)
@@ -142,28 +144,34 @@ func (p *power) images(t *testing.T) map[string]string {
 			lengths[ino] = info.Size()
 		}
 	}
-	image := func(names map[string]uint64, zeros bool) string {
-		dir := TempDir(t)
+	images := map[string]string{}
+	var seen []map[string][]byte
+	add := func(what string, names map[string]uint64, zeros bool) {
+		files := map[string][]byte{}
 		for name, ino := range names {
 			b := p.synced[ino]
 			if more := lengths[ino] - int64(len(b)); zeros && more > 0 {
 				b = append(b[:len(b):len(b)], make([]byte, more)...)
 			}
-			write(t, filepath.Join(dir, name), b)
+			files[name] = b
 		}
-		return dir
+		if slices.ContainsFunc(seen, func(other map[string][]byte) bool { return maps.EqualFunc(files, other, bytes.Equal) }) {
+			return
+		}
+		seen, images[what] = append(seen, files), TempDir(t)
+		for name, b := range files {
+			write(t, filepath.Join(images[what], name), b)
+		}
 	}
-	images := map[string]string{
-		"only what was synced":             image(p.names, false),
-		"names were not synced, and are":   image(now, false),
-		"lengths were not synced, and are": image(now, true),
-		"what was removed is back":         image(union, false),
-	}
+	add("only what was synced", p.names, false)
+	add("names were not synced, and are", now, false)
+	add("lengths were not synced, and are", now, true)
+	add("what was removed is back", union, false)
 	for name := range p.names {
 		if now[name] == 0 {
 			but := maps.Clone(union)
 			delete(but, name)
-			images["what was removed is back but "+name] = image(but, false)
+			add("what was removed is back but "+name, but, false)
 		}
 	}
 	return images
