@@ -415,7 +415,7 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) {
 		c.progress(m)
 	}
 	if err != nil && !c.served && !errors.Is(err, os.ErrDeadlineExceeded) {
-		_ = c.Conn.SetReadDeadline(time.Now().Add(roomPause))
+		// The server may have sent a reason. The connection is broken, so this does not wait.
 		if _, said := c.Read(make([]byte, len(noRoom))); errors.Is(said, errNoRoom) {
 			return n, said
 		}
