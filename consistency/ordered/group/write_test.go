@@ -12,27 +12,28 @@ import (
 // the second follows an entry of a later term. Neither may be acknowledged as it was decided, nor stay in
 // flight, or a re-elected leader could not propose any more.
 func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
-	s := newSim(t, 1, broken{})
-	old, other := s.roles(t)
-	s.ask(old, simInput{verb: attune.Set, key: "k", value: "0"})
-	s.isolate(old)
-	var calls []*attune.Call
-	for range 2 {
-		calls = append(calls, old.submit(group.Write, 0, old.op(attune.Incr, "k", "")))
+	for _, timeout := range []time.Duration{0, opTimeout} { // of the first: if it expires, no entry follows
+		s := newSim(t, 1, broken{})
+		old, other := s.roles(t)
+		s.ask(old, simInput{verb: attune.Set, key: "k", value: "0"})
+		s.isolate(old)
+		first := old.submit(group.Write, timeout, old.op(attune.Set, "first", "v"))
 		old.turn()
-	}
-	if st := old.core.Status(); st.Last != st.Applied+2 {
-		t.Fatal("two entries were not proposed: " + s.describe())
-	}
-	s.run(s.now + 5*time.Second)
-	clear(s.cut)
-	s.run(s.now + 5*time.Second)
-	for i, call := range calls {
-		if call.Err != nil || call.Res[0].Number != uint64(i+1) {
-			t.Errorf("increment %d: %v, %+v", i, call.Err, call.Res[0])
+		second := old.submit(group.Write, 0, old.op(attune.Incr, "k", ""))
+		old.turn()
+		if st := old.core.Status(); st.Last != st.Applied+2 {
+			t.Fatal("two entries were not proposed: " + s.describe())
+		}
+		s.run(s.now + 5*time.Second)
+		clear(s.cut)
+		s.run(s.now + 5*time.Second)
+		if (first.Err == nil) != (timeout == 0) || second.Err != nil {
+			t.Errorf("answered with %v and %v", first.Err, second.Err)
+		}
+		if s.want(other, "k", "1"); first.Err == nil {
+			s.want(other, "first", "v")
 		}
 	}
-	s.want(other, "k", "2")
 }
 
 // Raft drops what is proposed during a leader transfer. Such requests wait, and are executed once.
