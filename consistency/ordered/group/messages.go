@@ -64,6 +64,7 @@ type inbox struct {
 	// Memory for the next message, which is used again unless Raft gets it.
 	spare      *message
 	spareEntry *entry
+	spareID    [roundIDLen]byte
 }
 
 func newInbox() inbox { return inbox{spare: new(message), spareEntry: new(entry)} }

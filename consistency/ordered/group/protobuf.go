@@ -37,6 +37,10 @@ const maxPinned = 128
 
 // appendMessage appends the length of m, and m.
 func appendMessage(buf []byte, m *pb.Message) []byte {
+	var small [smallMessage]byte
+	if b := appendSmall(small[:0], m); b != nil {
+		return append(append(slices.Grow(buf, 1+len(b)), byte(len(b))), b...)
+	}
 	size := proto.Size(m)
 	buf = binary.AppendUvarint(slices.Grow(buf, size+binary.MaxVarintLen32), uint64(size))
 	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
@@ -44,6 +48,38 @@ func appendMessage(buf []byte, m *pb.Message) []byte {
 		panic(err) // it is Raft's own
 	}
 	return buf
+}
+
+// smallMessage is the most bytes whose number takes one byte.
+const smallMessage = 127
+
+// appendSmall encodes a heartbeat, an acknowledgement or a message of a read-index round, and returns nil
+// for others. With many shards these are most of all messages.
+func appendSmall(b []byte, m *pb.Message) []byte {
+	if m.Type == nil || m.Snapshot != nil || m.Reject != nil || m.RejectHint != nil || m.Vote != nil || len(m.Responses) > 0 ||
+		len(m.Entries) > 1 || len(m.Context) > roundIDLen {
+		return nil
+	}
+	b = binary.AppendUvarint(append(b, tagType), uint64(*m.Type))
+	b = appendNumber(appendNumber(appendNumber(b, tagTo, m.To), tagFrom, m.From), tagTerm, m.Term)
+	b = appendNumber(appendNumber(b, tagLogTerm, m.LogTerm), tagIndex, m.Index)
+	for _, e := range m.Entries {
+		if e.Type != nil || e.Term != nil || e.Index != nil || len(e.Data) != roundIDLen {
+			return nil
+		}
+		b = append(append(b, tagEntry, 2+roundIDLen, tagEntryData, roundIDLen), e.Data...)
+	}
+	if b = appendNumber(b, tagCommit, m.Commit); m.Context != nil {
+		b = append(append(b, tagContext, byte(len(m.Context))), m.Context...)
+	}
+	return b
+}
+
+func appendNumber(b []byte, tag byte, n *uint64) []byte {
+	if n == nil {
+		return b
+	}
+	return binary.AppendUvarint(append(b, tag), *n)
 }
 
 // field splits off the first field of b, which is not empty. The tag is 0 if it is malformed.

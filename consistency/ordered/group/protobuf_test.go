@@ -1,9 +1,11 @@
 package group
 
 import (
+	"bytes"
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -15,7 +17,7 @@ func marshal(t testing.TB, m *pb.Message) []byte {
 	return b
 }
 
-// Messages are decoded as by the library, also into memory that was used before.
+// Messages are decoded as by the library, also into memory that was used before, and so they are encoded.
 func FuzzMessage(f *testing.F) {
 	n := func(v uint64) *uint64 { return &v }
 	full := marshal(f, &pb.Message{
@@ -26,6 +28,10 @@ func FuzzMessage(f *testing.F) {
 	f.Add(full[:40])
 	f.Add(marshal(f, &pb.Message{Index: n(1), Reject: new(true), RejectHint: n(9), Entries: []*pb.Entry{{}}}))
 	f.Add(marshal(f, &pb.Message{Type: pb.MsgSnap.Enum(), Snapshot: &pb.Snapshot{Data: []byte("x")}}))
+	most, id := n(1<<64-1), make([]byte, roundIDLen)
+	f.Add(marshal(f, &pb.Message{
+		Type: pb.MessageType(-1).Enum(), To: most, From: most, Term: most, LogTerm: most, Index: most, Commit: most, Context: id, Entries: []*pb.Entry{{Data: id}},
+	}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var got message
 		var spare entry
@@ -36,6 +42,14 @@ func FuzzMessage(f *testing.F) {
 		err, wantErr := got.decode(b, len(b), &spare), proto.Unmarshal(b, &want)
 		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(&got.Message, &want) {
 			t.Errorf("%v, %v; want %v, %v", &got.Message, err, &want, wantErr)
+		}
+		if err != nil {
+			return
+		}
+		// This release neither sends nor passes on fields that it does not know.
+		_ = proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, &want)
+		if got, want := appendMessage(nil, &want), protowire.AppendBytes(nil, marshal(t, &want)); !bytes.Equal(got, want) {
+			t.Errorf("encoded as %x, want %x", got, want)
 		}
 	})
 }

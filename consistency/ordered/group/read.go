@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -36,7 +37,7 @@ func isRoundOf(member uint64, id []byte) bool {
 
 // askIndex requests the read index of the round in progress.
 func (c *Core) askIndex() {
-	id := make([]byte, roundIDLen)
+	id := c.in.spareID[:]
 	binary.LittleEndian.PutUint64(id, c.cfg.ID)
 	binary.LittleEndian.PutUint64(id[8:], c.reads.ask(c.now))
 	c.counts.Rounds++
@@ -44,7 +45,7 @@ func (c *Core) askIndex() {
 		noteAll(c.reads.asked, "read wait", "asked "+c.nameOf(c.soft.Lead)+", the leader, for the read index")
 	}
 	if !c.beginShortRound(id) {
-		c.raft.ReadIndex(id)
+		c.raft.ReadIndex(bytes.Clone(id))
 	}
 }
 
