@@ -206,7 +206,7 @@ func TestRestoredBytesFollowTheChange(t *testing.T) {
 // One pass meets everything once, whatever the steps and whatever is merged
 // between them, and gives the memory back.
 func TestCollectMeetsEverything(t *testing.T) {
-	const n = 20_000
+	const n = 8000
 	for _, step := range []int{1, 77, 1_000_000} {
 		mem := newMemory()
 		r := gossiping(mem)

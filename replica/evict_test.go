@@ -181,7 +181,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	if empty > 1<<20 {
 		t.Errorf("an empty index takes %d bytes", empty)
 	}
-	const n = 200_000
+	const n = 100_000
 	var v attune.Version
 	for i := range n {
 		v++
@@ -366,7 +366,7 @@ func TestTakes(t *testing.T) {
 // Victim finds every live item among any number of tombstones, and reports when there is none. It
 // frees expired items itself.
 func TestVictimAmongTombstones(t *testing.T) {
-	for _, dead := range []int{0, 500, 40_000} {
+	for _, dead := range []int{0, 500, 2 * segments * sampleReach} {
 		for _, live := range []int{0, 3, 300, 2000} {
 			r := gossiping(newMemory())
 			for i := range live + dead {

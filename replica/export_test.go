@@ -227,7 +227,7 @@ func TestImportHandsLargeValuesOver(t *testing.T) {
 
 // Any byte that changes, and any that is missing, is an error, and nothing wrong
 // was kept.
-func TestImportOfCorruptStreams(t *testing.T) {
+func TestSimImportOfCorruptStreams(t *testing.T) {
 	ctx := context.Background()
 	a := Open(Options{Backend: newMemory()})
 	for i := range 20 {

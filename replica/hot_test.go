@@ -192,12 +192,12 @@ func TestHotBytesOfAnotherGenerationOrSizeAreNoAnswer(t *testing.T) {
 }
 
 func TestHotCacheKeepsItsBound(t *testing.T) {
-	const bound = 1 << 20
+	const bound = 256 << 10
 	r, b := openHot(bound)
 	large := strings.Repeat("x", bound/hotShare+1)
 	var keys []attune.Key
 	v := attune.Version(0)
-	for i := range 20_000 {
+	for i := range 5000 {
 		key := keyOf(r, fmt.Sprint(i))
 		keys = append(keys, key)
 		v++

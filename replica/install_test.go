@@ -27,7 +27,7 @@ func small() *history {
 
 // Any byte that changes, and any that is missing, is an error, after which
 // nothing has changed.
-func TestInstallTakesAllOrNothing(t *testing.T) {
+func TestSimInstallTakesAllOrNothing(t *testing.T) {
 	stream := snapshot(t, small().r)
 	other := newHistory(2, 80)
 	other.steps(t, 300)

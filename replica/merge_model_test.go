@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -326,8 +327,9 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 		if k.item.Deleted {
 			item = attune.Item{Deleted: true, Version: k.item.Version}
 		}
-		item.Value = h.Item.Value
-		if fmt.Sprint(h.Item) != fmt.Sprint(item) || MarkOf(c.Item.Version, evicts(&c)) != mark || h.Mark != mark {
+		held := h.Item
+		held.Value = nil // compared below
+		if !reflect.DeepEqual(held, item) || MarkOf(c.Item.Version, evicts(&c)) != mark || h.Mark != mark {
 			t.Fatalf("%q is held as %+v, want %+v", text, h, item)
 		}
 		has := k.bytes && !k.freed && g.memory

@@ -1,8 +1,9 @@
 package replica
 
 import (
+	"bytes"
 	"context"
-	"fmt"
+	"reflect"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -132,8 +133,10 @@ func checkModel(t *rapid.T, kind string) {
 				t.Fatal(err)
 			}
 			it.Fetched, it.Accessed = false, 0
-			if fmt.Sprint(it) != fmt.Sprint(want) {
-				t.Fatalf("%q:\ngot  %+v\nwant %+v", text, it, want)
+			same := bytes.Equal(it.Value, want.Value)
+			it.Value, want.Value = nil, nil
+			if !same || !reflect.DeepEqual(it, want) {
+				t.Fatalf("%q, same value: %t:\ngot  %+v\nwant %+v", text, same, it, want)
 			}
 			if r.Len() != len(m.items) {
 				t.Fatalf("%d items, want %d", r.Len(), len(m.items))

@@ -123,7 +123,7 @@ func (p *prefixed) lists(want map[string]string) {
 	}
 }
 
-func TestFlushedPrefixesAgreeWithAMap(t *testing.T) {
+func TestSimFlushedPrefixesAgreeWithAMap(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng, model := rand.New(rand.NewPCG(seed, 0)), make(map[string]string)

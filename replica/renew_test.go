@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -199,7 +199,7 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 		t.Fatal("a backend that is away answered")
 	}
 	k.down = false
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), attunetest.Patience)
 	defer cancel()
 	if !r.renewer.renewAll(ctx) || k.until[key.Hash] < it.Expires {
 		t.Errorf("when it is back, it keeps the item for %d ms", k.until[key.Hash]-now)

@@ -27,7 +27,7 @@ func (p *parts) Next() bool {
 }
 
 // Wherever something is missing from a state, all items around it are there, and right.
-func TestInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
+func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 	const keys, sizes = 3000, 300
 	a := Open(Options{Backend: newMemory(), Gen: 1})
 	value := func(i int) string { return string(bytes.Repeat([]byte{byte(i)}, i%sizes)) }
@@ -81,7 +81,7 @@ func TestInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 
 // Whatever the times of the last accesses, which are most of what differs from one state to another,
 // a damaged length of a block costs that block and nothing else.
-func TestInstallSalvagedWithoutTheFirstLength(t *testing.T) {
+func TestSimInstallSalvagedWithoutTheFirstLength(t *testing.T) {
 	const keys = 2000
 	a := Open(Options{Backend: newMemory(), Gen: 1})
 	for i := range keys {

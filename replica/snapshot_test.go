@@ -434,7 +434,7 @@ func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
 	}
 	defer c.Close()
 	for i := 2*h.keys - 1; i >= 0; i-- {
-		gone := removal(h.key(i).Hash, attune.Version(i + 1))
+		gone := removal(h.key(i).Hash, attune.Version(i+1))
 		gone.Stamp(attune.Version(4*h.keys - i))
 		mustApply(t, h.r, &gone)
 	}

@@ -36,7 +36,7 @@ var story = []disktest.Step[*words]{
 	{Name: "end", Do: func(w *words) error { return w.Close() }},
 }
 
-func TestDeathAtAnyMoment(t *testing.T) {
+func TestSimDeathAtAnyMoment(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for i, v := range k.Death(t, s, story) {
 			if (v == disktest.NoIdentity) != (i == 0) {

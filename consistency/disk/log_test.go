@@ -16,14 +16,14 @@ import (
 )
 
 // An interrupted Append may or may not survive, and so may the newest segment.
-func TestTornAppendIsDroppedWhereverItWasCut(t *testing.T) {
+func TestSimTornAppendIsDroppedWhereverItWasCut(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		dir := disktest.NewDir(t)
 		k.TornWrite(t, dir, s, small(t, k, dir, s))
 	})
 }
 
-func TestDamageIsNoticed(t *testing.T) {
+func TestSimDamageIsNoticed(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for _, closed := range []bool{false, true} {
 			dir := disktest.NewDir(t)
