@@ -1,8 +1,9 @@
 // Package controller is one controller: it accepts memcache connections and executes their commands
 // on an engine and a replica. Package admin, below it, is for operators.
 //
-// A [Node] connects the parts below. None of them refers to it: each is given those that it uses, and
-// an env with the settings, the log and the lifetime of the controller.
+// A [Node] connects the parts below. Each is given what it uses: other parts, a function, or the env
+// with the settings, the log and the lifetime of the controller. Only commands such as stats go back
+// to the node, through an interface with one method.
 //
 // The node:
 //
