@@ -232,12 +232,16 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	report, err := verify.Run(ctx, o.Options)
 	clear()
 	if o.Local != nil {
-		broken := o.Local.Close()
+		stop, violated := o.Local.Close, err == nil && report.Verdict == verify.Violated
+		if violated {
+			stop = o.Local.Cluster.Close // which keeps the logs
+		}
+		broken := stop()
 		if err != nil {
 			return errors.Join(err, broken)
 		}
 		report.AddProblem(broken)
-		if broken != nil {
+		if broken != nil || violated {
 			fmt.Fprintf(out, "data and logs of the controllers are in %s\n", o.Local.Dir())
 		}
 	}

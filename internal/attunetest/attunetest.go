@@ -1,6 +1,9 @@
 package attunetest
 
 import (
+	"flag"
+	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
@@ -15,11 +18,17 @@ const Patience = testbed.Patience
 // condition in the failure.
 func Eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(Patience); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
+	for began := time.Now(); !cond(); time.Sleep(testbed.Backoff(began)) {
+		if time.Since(began) > Patience {
 			t.Fatalf("not within %v: %s", Patience, what)
 		}
 	}
+}
+
+// SetParallel sets the default of go test -parallel, for a package whose tests mostly wait: the
+// default of Go, the number of cores, would leave the cores idle. Call it in TestMain.
+func SetParallel(perCore int) {
+	_ = flag.Set("test.parallel", strconv.Itoa(perCore*runtime.GOMAXPROCS(0))) // package testing defines the flag
 }
 
 // FreeAddr returns an unused loopback address, a different one each time. Another process may

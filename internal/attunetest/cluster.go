@@ -123,7 +123,7 @@ func (c *Cluster) WaitReady(nodes ...*Controller) bool {
 // leader, and that one does so too. It returns the leader, or nil after a timeout.
 func (c *Cluster) WaitLeader(nodes ...*Controller) *Controller {
 	c.t.Helper()
-	for end := time.Now().Add(Patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < Patience; time.Sleep(testbed.Backoff(began)) {
 		if n := c.Leader(bare(nodes)...); n != nil {
 			return c.Node(n.Name)
 		}

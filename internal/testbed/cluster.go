@@ -211,17 +211,17 @@ func (c *Cluster) Names(except ...string) (names []string) {
 // WaitReady waits until /readyz of all nodes returns 200. The error has the controller that is
 // not ready, and why, after [Patience], or when it has exited or ctx has ended.
 func (c *Cluster) WaitReady(ctx context.Context, nodes ...*Controller) error {
-	end := time.Now().Add(Patience)
+	began := time.Now()
 	for _, n := range nodes {
 		for {
 			err := n.Ready()
 			if err == nil {
 				break
 			}
-			if n.Ended() || time.Now().After(end) || ctx.Err() != nil {
+			if n.Ended() || time.Since(began) > Patience || ctx.Err() != nil {
 				return fmt.Errorf("%s is not ready within %v: %w", n.Name, Patience, err)
 			}
-			time.Sleep(20 * time.Millisecond)
+			time.Sleep(Backoff(began))
 		}
 	}
 	return nil
@@ -277,9 +277,10 @@ func (c *Cluster) Running() (nodes []*Controller) {
 	return nodes
 }
 
-// Stats returns a section of a controller's stats.
+// Stats returns a section of a controller's stats. It waits up to [Patience], and so must not be
+// called for one that is paused.
 func (n *Controller) Stats(section string) (map[string]string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	dial := dialTCP
 	if n.cluster != nil { // else it was not started here
@@ -289,15 +290,14 @@ func (n *Controller) Stats(section string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return StatsOver(conn, section)
+	return StatsOver(conn, section, Patience)
 }
 
 // StatsOver returns a section of a memcache server's stats, over a connection that it closes.
-// Its timeout is a second.
-func StatsOver(conn net.Conn, section string) (map[string]string, error) {
+func StatsOver(conn net.Conn, section string, timeout time.Duration) (map[string]string, error) {
 	defer conn.Close()
 	addr := conn.RemoteAddr()
-	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if _, err := io.WriteString(conn, strings.TrimSpace("stats "+section)+"\r\n"); err != nil {
 		return nil, err
 	}

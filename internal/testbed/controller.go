@@ -144,7 +144,7 @@ func (n *Controller) Fault(form url.Values) error {
 	if form == nil {
 		method = http.MethodDelete
 	}
-	body, status, err := httpDo(method, "http://"+n.Admin+"/fault", form)
+	body, status, err := httpDo(method, "http://"+n.Admin+"/fault", form, Patience)
 	if err == nil && status != http.StatusOK {
 		err = errors.New(strings.TrimSpace(body))
 	}

@@ -21,6 +21,12 @@ import (
 // machine with the race detector.
 const Patience = 2 * time.Minute
 
+// Backoff returns the pause before the next check of a condition that has been awaited since began:
+// short at first, and longer later, as each check takes processor time from what is awaited.
+func Backoff(began time.Time) time.Duration {
+	return min(5*time.Millisecond+time.Since(began)/10, 100*time.Millisecond)
+}
+
 // Launch starts cmd. On Linux cmd is killed when this process ends, and does not receive
 // signals of the terminal, such as Ctrl-C. The channel is closed when it has exited;
 // cmd.ProcessState is set then.
@@ -112,7 +118,7 @@ func unused(addr string) error {
 
 // Ready requests /readyz of an admin address and returns the reason if it is not 200.
 func Ready(admin string) error {
-	body, status, err := httpDo(http.MethodGet, "http://"+admin+"/readyz", nil)
+	body, status, err := httpDo(http.MethodGet, "http://"+admin+"/readyz", nil, 2*time.Second)
 	if err != nil {
 		return err
 	}
@@ -133,14 +139,14 @@ func Environment() (env []string) {
 }
 
 // httpDo sends a request and returns the response, up to 1 MiB of it.
-func httpDo(method, at string, form url.Values) (body string, status int, err error) {
+func httpDo(method, at string, form url.Values, timeout time.Duration) (body string, status int, err error) {
 	req, err := http.NewRequest(method, at, strings.NewReader(form.Encode()))
 	if err != nil {
 		return "", 0, err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	// Each request has its own connection, as an idle one may lead to a killed process.
-	client := http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Do(req)
 	if err != nil {
 		return "", 0, err

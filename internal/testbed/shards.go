@@ -9,7 +9,7 @@ import (
 // Replicated returns an error unless every shard has all of its replicas. A controller may be ready
 // before that, while the loss of another one would still lose data.
 func (c *Cluster) Replicated() error {
-	body, status, err := httpDo(http.MethodGet, "http://"+c.Nodes[0].Admin+"/shards", nil)
+	body, status, err := httpDo(http.MethodGet, "http://"+c.Nodes[0].Admin+"/shards", nil, Patience)
 	if err != nil || status == http.StatusNotFound { // every controller has all keys
 		return err
 	}

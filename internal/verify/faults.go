@@ -253,8 +253,8 @@ func (b *injector) finish(ctx context.Context) error {
 // their replicas of shards.
 func (l *Local) waitRecovered(ctx context.Context) (err error) {
 	filled := make(map[string]bool)
-	for end := time.Now().Add(testbed.Patience); ; time.Sleep(20 * time.Millisecond) {
-		if err = l.incomplete(filled); err == nil || ctx.Err() != nil || time.Now().After(end) {
+	for began := time.Now(); ; time.Sleep(testbed.Backoff(began)) {
+		if err = l.incomplete(filled); err == nil || ctx.Err() != nil || time.Since(began) > testbed.Patience {
 			return err
 		}
 	}

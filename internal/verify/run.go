@@ -357,15 +357,22 @@ func (r *run) progress(stage string, fraction float64) {
 // respond in time, the last responses are checked.
 func (r *run) survey(ctx context.Context) {
 	const moment = 500 * time.Millisecond
-	wait, cancel := context.WithTimeout(ctx, r.Settle)
-	defer cancel()
+	// Each workload has the whole time, as reading the keys of the others may take long on a busy
+	// machine. After one has failed to settle, the rest do not wait again.
+	patience := r.Settle
 	for _, j := range r.jobs {
 		j.h = j.rec.History()
 		if j.rec.Workload.Name == history.Expiring.Name {
 			continue // its items depend on the time of the survey
 		}
-		if s, err := j.rec.Settle(wait, r.Targets, j.h.Keys()); len(s.Nodes) == len(r.Targets) || err == nil {
+		wait, cancel := context.WithTimeout(ctx, patience)
+		s, err := j.rec.Settle(wait, r.Targets, j.h.Keys())
+		cancel()
+		if len(s.Nodes) == len(r.Targets) || err == nil {
 			j.final = &s
+		}
+		if err != nil {
+			patience = 0
 		}
 	}
 	select {
@@ -447,7 +454,7 @@ func stats(t history.Target, section string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return testbed.StatsOver(conn, section)
+	return testbed.StatsOver(conn, section, time.Second)
 }
 
 // evictions returns the number of evictions on all controllers that respond.
