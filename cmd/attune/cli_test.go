@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"os/exec"
 	"slices"
@@ -16,6 +17,7 @@ import (
 
 // The commands of the shell are also commands of attune, with the same output and exit status.
 func TestShellCommandsAlone(t *testing.T) {
+	t.Parallel()
 	p := startServe(t)
 	for _, c := range []struct {
 		args string // separated by blanks; S is --server and its address
@@ -23,11 +25,11 @@ func TestShellCommandsAlone(t *testing.T) {
 		errs string
 		code int
 	}{
-		{"set k v --ttl 60 S", "STORED\n", "", 0},
+		{"set k v --ttl 1999 S", "STORED\n", "", 0},
 		{"get k S", "v\n", "", 0},
 		{"get S k", "v\n", "", 0},
 		{"get k none S", "VALUE k 0 1\nv\n", "NOT_FOUND none", 1},
-		{"mg k t S", "HD t60\n", "", 0},
+		{"mg k t S", "HD t19", "", 0},     // up to 99 s later
 		{"put n -5 S", "STORED\n", "", 0}, // not an option
 		{"get n S", "-5\n", "", 0},
 		{"ms S m -- --server", "HD\n", "", 0},
@@ -50,7 +52,7 @@ func TestShellCommandsAlone(t *testing.T) {
 		}
 	}
 	next := lines(t, exec.CommandContext(t.Context(), attune, "watch", "user:", "-s", p.addr))
-	eventually(t, "a change is printed", func() bool {
+	attunetest.Eventually(t, "a change is printed", func() bool {
 		run(t, "", "set", "-s", p.addr, "user:7", "v")
 		select {
 		case line := <-next:
@@ -63,6 +65,7 @@ func TestShellCommandsAlone(t *testing.T) {
 
 // A controller is found by either of its addresses, or the error has the right flag.
 func TestEitherAddress(t *testing.T) {
+	t.Parallel()
 	gossip := attunetest.FreeAddr(t)
 	p := startServe(t, "--enable-faults", "--consistency", "linearizable", "--admin", attunetest.FreeAddr(t), "--listen", attunetest.FreeAddr(t),
 		"--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip)
@@ -125,20 +128,25 @@ func TestBeside(t *testing.T) {
 	}
 }
 
-// completions returns the completions of the last word.
-func completions(t *testing.T, words ...string) []string {
+// completions returns the completions of the last word. If some are expected and there are none, it
+// tries again: on a busy machine a controller may miss completeTimeout.
+func completions(t *testing.T, expected bool, words ...string) (all []string) {
 	t.Helper()
-	out, _, code := run(t, "", append([]string{cobra.ShellCompNoDescRequestCmd}, words...)...)
-	all := strings.Fields(out)
-	if code != 0 || len(all) == 0 {
-		t.Fatalf("%q: exit %d, %s", words, code, out)
-	}
-	return all[:len(all)-1] // the last one is a directive for the shell
+	attunetest.Eventually(t, fmt.Sprintf("%q has completions", words), func() bool {
+		out, _, code := run(t, "", append([]string{cobra.ShellCompNoDescRequestCmd}, words...)...)
+		if all = strings.Fields(out); code != 0 || len(all) == 0 {
+			t.Fatalf("%q: exit %d, %s", words, code, out)
+		}
+		all = all[:len(all)-1] // the last one is a directive for the shell
+		return len(all) > 0 || !expected
+	})
+	return all
 }
 
 func TestCompletion(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "eventual")
-	eventually(t, "all know all", func() bool { return len(fetch(t, cluster[0]).Members) == 3 })
+	attunetest.Eventually(t, "all know all", func() bool { return len(fetch(t, cluster[0]).Members) == 3 })
 	hangs, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +170,7 @@ func TestCompletion(t *testing.T) {
 		"ge": "get gets",
 	} {
 		words := strings.Split(strings.NewReplacer("{a}", cluster[0].admin, "{s}", cluster[0].addr).Replace(line), " ")
-		got := completions(t, words...)
+		got := completions(t, want != "", words...)
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: %q, want %q", line, got, want)
 		}

@@ -19,6 +19,7 @@ import (
 // TestImage builds the last stage of the Dockerfile, which needs no registry, with the binary
 // under test.
 func TestImage(t *testing.T) {
+	t.Parallel()
 	attunetest.NeedDocker(t)
 	docker := attunetest.Docker
 	image := fmt.Sprintf("attune-test-%d", os.Getpid())
@@ -82,6 +83,7 @@ func TestComposeFile(t *testing.T) {
 // TestComposeValkey starts the controllers of docker-compose.yml over Valkey, with shards, and no
 // memcached.
 func TestComposeValkey(t *testing.T) {
+	t.Parallel()
 	attunetest.NeedDocker(t)
 	compose := attunetest.Compose(t)
 	valkey, tag := attunetest.ValkeyImage(t), fmt.Sprintf("test-valkey-%d", os.Getpid())

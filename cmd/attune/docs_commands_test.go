@@ -38,17 +38,20 @@ var notRun = []struct{ command, why string }{
 // smaller reduces sizes and times in the commands of the docs.
 var smaller = []string{
 	"--time 30s", "--time 1s",
-	"--duration 10s", "--duration 200ms --keys 1000",
-	"--duration 3s --rounds 5", "--duration 100ms --rounds 1 --warmup 100ms --keys 1000",
-	"--duration 2s --rounds 3", "--duration 100ms --rounds 1 --warmup 100ms",
-	"--vs 127.0.0.1:11211   #", "--vs 127.0.0.1:11211 --duration 200ms --rounds 1 --keys 1000 #",
-	"--keys 1000000", "--keys 10000",
 	"--nodes 3,10,100,1000,5000 --writes 200 --svg docs/img/", "--nodes 3,10 --writes 20 --svg ",
 	"--nodes 100 --rate 200/s", "--nodes 20 --writes 50 --rate 200/s",
-	"ROUNDS=5 internal", "ROUNDS=1 DURATION=200ms LAYOUTS=2:1 CONNS=8 RATIOS=9:1 internal",
-	"ROUNDS=7 ", "ROUNDS=1 DURATION=500ms RATIOS=0:1 PIPELINES=1 ",
-	"ROUNDS=9 internal/bench/peers/backends.sh", "NODES=1 ROUNDS=1 DURATION=200ms KEYS=1000 RATIOS=0:1 PIPELINES=1 internal/bench/peers/backends.sh",
+	"ROUNDS=5 internal", "LAYOUTS=2:1 CONNS=8 RATIOS=9:1 internal",
+	"ROUNDS=7 ", "RATIOS=0:1 PIPELINES=1 ",
+	"ROUNDS=9 internal/bench/peers/backends.sh", "NODES=1 RATIOS=0:1 PIPELINES=1 internal/bench/peers/backends.sh",
 }
+
+// shortBench is a script that runs a program, and shortens its command bench: the last flags count.
+// A round is a number of operations: in a fixed time on a busy machine, a server may use less
+// processor time than can be measured.
+const shortBench = `#!/bin/sh
+[ "$1" != bench ] || set -- "$@" --duration 0s --ops 6000 --warmup 20ms --rounds 1 --keys 1000 --timeout 1m
+exec %s "$@"
+`
 
 // shellBlocks returns the shell blocks of a page, without the commands in notRun. A block below
 // a comment is run by the test that refers to that comment.
@@ -91,9 +94,7 @@ type stage struct {
 func newStage(t *testing.T) *stage {
 	t.Helper()
 	s := &stage{dir: t.TempDir(), net: fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))}
-	if err := os.Symlink(attune, filepath.Join(s.dir, "attune")); err != nil {
-		t.Fatal(err)
-	}
+	attunetest.WriteFile(t, filepath.Join(s.dir, "attune"), fmt.Appendf(nil, shortBench, attune))
 	s.env = append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"), "ATTUNE_ADMIN="+s.net+"1:9090")
 	return s
 }
@@ -104,7 +105,7 @@ func (s *stage) start(t *testing.T, n int, args ...string) (cluster []*process) 
 	t.Helper()
 	for i := range n {
 		name, host := fmt.Sprintf("n%d", i+1), s.net+fmt.Sprint(i+1)
-		own := []string{"--name", name, "--consistency", "linearizable",
+		own := []string{"--name", name, "--consistency", "linearizable", "--op-timeout", opTimeout,
 			"--listen", host + ":8000", "--admin", host + ":9090", "--peer", host + ":7400", "--gossip", host + ":7946", "--join", s.net + "1:7946"}
 		for _, arg := range args {
 			own = append(own, strings.ReplaceAll(arg, "{name}", name))
@@ -154,6 +155,7 @@ func (s *stage) run(t *testing.T, block string) {
 // TestCommandsOfTheDocs runs the shell blocks of README and docs, with smaller sizes but
 // otherwise unchanged. TestTour runs the blocks that show output.
 func TestCommandsOfTheDocs(t *testing.T) {
+	t.Parallel()
 	memcached, err := testbed.FindMemcached()
 	if err != nil {
 		t.Skip(err)
@@ -228,7 +230,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		for _, lost := range []int{1, 3} {
 			cluster[lost].signal(t, syscall.SIGKILL)
 		}
-		eventually(t, "a controller without a quorum is not ready", func() bool {
+		attunetest.Eventually(t, "a controller without a quorum is not ready", func() bool {
 			_, _, code := run(t, "", "ready", "--admin", cluster[0].admin)
 			return code != 0
 		})
@@ -288,7 +290,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		if out, errs, code := run(t, "", "certs", "--dir", s.dir, "server="+s.net+"1"); code != 0 {
 			t.Fatal(out, errs)
 		}
-		s.env = append(s.env, "ATTUNE="+attune)
+		s.env = append(s.env, "ATTUNE="+filepath.Join(s.dir, "attune"))
 		if _, err := testbed.FindValkey(); err != nil {
 			s.replace = []string{"internal/bench/peers/backends.sh", "true"}
 		}
@@ -298,9 +300,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		t.Parallel()
 		s := newStage(t)
 		s.dir = clone(t)
-		// Memcacheds are local, and builds copy the program under test, as other tests build it.
-		path := programs(t, map[string]string{"docker": "exit 1", "go": `while [ "$1" != -o ]; do shift; done; mkdir -p bin; cp ` + attune + ` "$2"`})
-		s.env = append(s.env, path, "HOST="+s.net+"1", "ATTUNE_ADMIN="+s.net+"1:9090")
+		s.env = append(s.env, fakeTools(t), "HOST="+s.net+"1", "ATTUNE_ADMIN="+s.net+"1:9090")
 		for _, block := range fromSource {
 			s.run(t, block)
 			script(t, s.dir, "stop.sh")

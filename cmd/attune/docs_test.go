@@ -57,6 +57,9 @@ func TestSettingsTable(t *testing.T) {
 // longNumber matches a cas value, which differs between runs.
 var longNumber = regexp.MustCompile(`\d{15,}`)
 
+// agedLease matches the TTL of the lease of the tour, if the command ran a second or more after the previous one.
+var agedLease = regexp.MustCompile(` t[12]?\d Z`)
+
 // tourCluster starts the three controllers of the tour, and returns the replacements for their
 // addresses.
 func tourCluster(t *testing.T) *strings.Replacer {
@@ -76,12 +79,12 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 	t.Helper()
 	first := attunetest.FreeAddr(t)
 	for i := range 3 {
-		name, gossip, own := fmt.Sprintf("n%d", i+1), "127.0.0.1:0", args
+		name, gossip, own := fmt.Sprintf("n%d", i+1), "127.0.0.1:0", append([]string{"--op-timeout", opTimeout}, args...)
 		if i == 0 {
 			gossip = first
 		}
 		if dir != "" {
-			own = append(own[:len(own):len(own)], "--data-dir", filepath.Join(dir, name))
+			own = append(own, "--data-dir", filepath.Join(dir, name))
 		}
 		cluster = append(cluster, startServe(t, append(own, "--name", name,
 			"--listen", attunetest.FreeAddr(t), "--admin", attunetest.FreeAddr(t), // as announced to peers
@@ -93,6 +96,7 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 // TestTour runs the commands of README and docs/shell.md that are shown with their output, in
 // their order, on three controllers, and compares the output.
 func TestTour(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
 	}
@@ -115,6 +119,7 @@ func TestTour(t *testing.T) {
 			}
 			command = addresses.Replace(strings.ReplaceAll(command, "bin/attune", attune))
 			out, _ := exec.CommandContext(t.Context(), "bash", "-c", command).CombinedOutput() // some are expected to fail
+			out = agedLease.ReplaceAll(out, []byte(" t30 Z"))
 			if have := longNumber.ReplaceAllString(strings.TrimSpace(string(out)), "N"); have != longNumber.ReplaceAllString(strings.TrimSpace(want), "N") {
 				t.Errorf("$ %s\nprints\n%s\nthe page shows\n%s", line, have, want)
 			}
@@ -129,6 +134,7 @@ func TestTour(t *testing.T) {
 // TestShow compares the description of attune show and of the metrics, at the levels causal and
 // eventual, with a cluster.
 func TestShow(t *testing.T) {
+	t.Parallel()
 	raw, err := os.ReadFile("../../docs/shell.md")
 	if err != nil {
 		t.Fatal(err)

@@ -24,6 +24,7 @@ import (
 )
 
 func TestVersion(t *testing.T) {
+	t.Parallel()
 	for _, word := range []string{"version", "--version"} {
 		out, _, code := run(t, "", word)
 		if want := fmt.Sprintf("attune v1.2.3-test %s %s/%s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH); out != want || code != 0 {
@@ -33,6 +34,7 @@ func TestVersion(t *testing.T) {
 }
 
 func TestMisspelledCommand(t *testing.T) {
+	t.Parallel()
 	for line, want := range map[string]string{
 		"SERVE": "did you mean attune serve? See attune --help", "blah": `unknown command "blah" for "attune"; see attune --help`,
 		"snapshot sav x": "did you mean attune snapshot save?", "fault clok": "did you mean attune fault clock?", "leader trasnfer": "did you mean attune leader transfer?",
@@ -44,6 +46,7 @@ func TestMisspelledCommand(t *testing.T) {
 }
 
 func TestHelpOfEveryCommand(t *testing.T) {
+	t.Parallel()
 	for _, words := range [][]string{{"help"}, {"serve", "--help"}, {"cli", "--help"}, {"bench", "--help"}, {"ready", "--help"}, {"verify", "--help"}, {"fault", "--help"}, {"fault", "drop", "--help"}, {"join", "--help"}, {"leave", "--help"}, {"leader", "transfer", "--help"}, {"version", "--help"}, {"passwd", "--help"}, {"snapshot", "salvage", "--help"}} {
 		out, errs, code := run(t, "", words...)
 		if code != 0 || errs != "" || !strings.Contains(out, "Usage:") {
@@ -54,6 +57,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 
 // TestThreads: the setting limits the cores of the whole process.
 func TestThreads(t *testing.T) {
+	t.Parallel()
 	for _, threads := range []string{"1", "3"} {
 		if page := startServe(t, "--threads", threads).get(t, "/metrics"); !strings.Contains(page, "\ngo_sched_gomaxprocs_threads "+threads+"\n") {
 			t.Errorf("threads %s is not what it uses", threads)
@@ -63,6 +67,7 @@ func TestThreads(t *testing.T) {
 
 // An invalid configuration exits with status 2 and one line with a hint.
 func TestServeRefusals(t *testing.T) {
+	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -116,6 +121,7 @@ func self(t *testing.T) string {
 }
 
 func TestSocketInADirectoryOneMayNotWrite(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	out, code := runWithout(t, dir, "serve", "--admin", "off", "--listen", "unix:"+dir+"/a.sock")
 	if code != 2 || !strings.Contains(out, "permission denied") {
@@ -125,6 +131,7 @@ func TestSocketInADirectoryOneMayNotWrite(t *testing.T) {
 
 // At both kinds of levels the error has a hint, and appears before the search for peers.
 func TestDataDirOneMayNotWrite(t *testing.T) {
+	t.Parallel()
 	for _, level := range []string{"linearizable", "eventual"} {
 		for _, sub := range []string{"", "/new"} {
 			dir := t.TempDir()
@@ -161,8 +168,9 @@ func runWithout(t *testing.T, dir string, args ...string) (out string, code int)
 // After SIGTERM the controller responds to received commands, closes the listener, removes a
 // socket file, and exits with 0.
 func TestTermDrains(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "a.sock")
-	p := startServe(t, "--listen", "127.0.0.1:0,unix:"+socket)
+	p := startServe(t, "--listen", "127.0.0.1:0,unix:"+socket, "--drain-timeout", "10m")
 	idle := dial(t, "unix", socket)
 	idle.send("set k 0 0 5\r\nhello\r\n")
 	idle.expect("STORED\r\n")
@@ -184,14 +192,28 @@ func TestTermDrains(t *testing.T) {
 	}
 }
 
+// halfway starts a controller that cannot finish draining until its client sends "cd\r\n".
+func halfway(t *testing.T) (*process, *wire) {
+	t.Helper()
+	p := startServe(t, "--drain-timeout", "10m")
+	c := dial(t, "tcp", p.addr)
+	c.send("mn\r\nset half 0 0 4\r\nab")
+	c.expect("MN\r\n")
+	return p, c
+}
+
 func TestSecondSignalExitsAtOnce(t *testing.T) {
+	t.Parallel()
 	for _, sig := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
-		p := startServe(t, "--drain-timeout", "10m")
-		c := dial(t, "tcp", p.addr)
-		c.send("mn\r\nset half 0 0 4\r\nab")
-		c.expect("MN\r\n")
-		p.signal(t, sig)
-		p.signal(t, sig) // as from timeout(1), or a terminal with a wrapper process
+		var p *process
+		var c *wire
+		attunetest.Eventually(t, "this test sends two signals at once", func() bool {
+			p, c = halfway(t)
+			began := time.Now()
+			p.signal(t, sig)
+			p.signal(t, sig) // as from timeout(1), or a terminal with a wrapper process
+			return time.Since(began) < sameSignal/4
+		})
 		time.Sleep(2 * sameSignal)
 		c.send("cd\r\n")
 		c.expect("STORED\r\n")
@@ -199,11 +221,9 @@ func TestSecondSignalExitsAtOnce(t *testing.T) {
 			t.Errorf("%v twice at once: exit %d:\n%s", sig, code, p.logged())
 		}
 
-		p = startServe(t, "--drain-timeout", "10m")
-		c = dial(t, "tcp", p.addr)
-		c.send("mn\r\nset half 0 0 4\r\nab")
-		c.expect("MN\r\n")
+		p, _ = halfway(t)
 		p.signal(t, sig)
+		attunetest.Eventually(t, "it has received the first signal", func() bool { return p.get(t, "/readyz") == "draining\n" })
 		time.Sleep(2 * sameSignal)
 		p.signal(t, sig)
 		if code := p.wait(t); code != 2 || !strings.Contains(p.logged(), "exited at once on a second signal") {
@@ -214,6 +234,7 @@ func TestSecondSignalExitsAtOnce(t *testing.T) {
 
 // After drain-timeout the remaining connections are closed, and that is logged.
 func TestDrainTimeout(t *testing.T) {
+	t.Parallel()
 	p := startServe(t, "--drain-timeout", "200ms")
 	c := dial(t, "tcp", p.addr)
 	c.send("mn\r\nset half 0 0 4\r\nab")
@@ -225,6 +246,7 @@ func TestDrainTimeout(t *testing.T) {
 }
 
 func TestClientsMayStopAControllerThatAllowsIt(t *testing.T) {
+	t.Parallel()
 	p := startServe(t, "--enable-shutdown")
 	dial(t, "tcp", p.addr).send("shutdown\r\n")
 	if code := p.wait(t); code != 0 {
@@ -238,6 +260,7 @@ func TestClientsMayStopAControllerThatAllowsIt(t *testing.T) {
 
 // The socket of a killed controller is replaced; that of a running one is not.
 func TestSocketOfAKilledController(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "a.sock")
 	first := startServe(t, "--listen", "unix:"+socket)
 	if _, errs, code := run(t, "", "serve", "--admin", "off", "--listen", "unix:"+socket); code != 2 ||
@@ -253,7 +276,8 @@ func TestSocketOfAKilledController(t *testing.T) {
 }
 
 func TestAdmin(t *testing.T) {
-	p := startServe(t, "--name", "n7")
+	t.Parallel()
+	p := startServe(t, "--name", "n7", "--drain-timeout", "10m")
 	request := func(method, path, body string) (int, string) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+p.admin+path, strings.NewReader(body))
@@ -314,8 +338,8 @@ func TestAdmin(t *testing.T) {
 		status, body := request("GET", "/readyz", "")
 		return status == 503 && body == "draining\n"
 	})
-	t.Setenv("ATTUNE_ADMIN", p.admin)
-	if out, errs, code := run(t, "", "ready"); code != 1 || out != "" || errs != "attune: "+p.admin+" is not ready: draining\n" {
+	environ := []string{"ATTUNE_ADMIN=" + p.admin}
+	if out, errs, code := runWith(t, environ, "", "ready"); code != 1 || out != "" || errs != "attune: "+p.admin+" is not ready: draining\n" {
 		t.Errorf("attune ready of a draining controller: exit %d, %q, %q", code, out, errs)
 	}
 	if status, _ := request("GET", "/healthz", ""); status != 200 {
@@ -326,13 +350,14 @@ func TestAdmin(t *testing.T) {
 	if code := p.wait(t); code != 0 {
 		t.Errorf("exit %d:\n%s", code, p.logged())
 	}
-	if out, errs, code := run(t, "", "ready"); code != 1 || !strings.Contains(errs, p.admin) {
+	if out, errs, code := runWith(t, environ, "", "ready"); code != 1 || !strings.Contains(errs, p.admin) {
 		t.Errorf("attune ready without a controller: exit %d, %q, %q", code, out, errs)
 	}
 }
 
 // The admin address may be a socket, or off; clients handle both.
 func TestAdminOnASocket(t *testing.T) {
+	t.Parallel()
 	p := startServe(t, "--admin", "unix:"+filepath.Join(t.TempDir(), "admin"))
 	if out, errs, code := run(t, "", "ready", "--admin", p.admin); out != "ready\n" || code != 0 {
 		t.Errorf("attune ready: exit %d, %q, %q", code, out, errs)
@@ -349,6 +374,7 @@ func TestAdminOnASocket(t *testing.T) {
 }
 
 func TestLogForMachinesAndForPeople(t *testing.T) {
+	t.Parallel()
 	p := startServe(t, "--name", "n7")
 	line, _, _ := strings.Cut(p.logged(), "\n")
 	var entry map[string]any
@@ -375,6 +401,7 @@ func TestLogForMachinesAndForPeople(t *testing.T) {
 
 // Exit codes are 0 success, 1 a negative response, 2 an invalid command, 3 an error.
 func TestCLIOneShot(t *testing.T) {
+	t.Parallel()
 	p := startServe(t)
 	for _, c := range []struct {
 		stdin string
@@ -414,6 +441,7 @@ func TestCLIOneShot(t *testing.T) {
 }
 
 func TestBenchReportsAShortRun(t *testing.T) {
+	t.Parallel()
 	p := startServe(t)
 	out, errs, code := run(t, "", "bench", "--server", p.addr, "--conns", "2", "--keys", "100", "--ops", "2000",
 		"--warmup", "0s", "--pid", fmt.Sprint(p.Process.Pid), "--output", "json")

@@ -31,7 +31,8 @@ func (p *process) does(t *testing.T, want string, words ...string) bool {
 // A partitioned leader loses leadership, the other controllers continue, and it rejoins them
 // when the fault has ended.
 func TestFaultPartitionsALeader(t *testing.T) {
-	cluster := three(t, "--consistency", "linearizable", "--enable-faults", "--op-timeout", "2s")
+	t.Parallel()
+	cluster := three(t, "--consistency", "linearizable", "--enable-faults")
 	named := make(map[string]*process)
 	for i, p := range cluster {
 		named[fmt.Sprintf("n%d", i+1)] = p
@@ -51,14 +52,16 @@ func TestFaultPartitionsALeader(t *testing.T) {
 		}
 	}
 	old, other := named[first], named[others[0]]
-	if out := old.fault(t, "partition", strings.Join(others, ","), "--for", "10s"); !strings.HasPrefix(out, "partition ") {
+	if out := old.fault(t, "partition", strings.Join(others, ","), "--for", "1h"); !strings.HasPrefix(out, "partition ") {
 		t.Error(out)
 	}
 	attunetest.Eventually(t, "another leader", func() bool { now := leader(other); return now != first && named[now] != nil })
 	attunetest.Eventually(t, "a write without the old one", func() bool { return other.does(t, "STORED", "set", "k", "new") })
-	if out, _, _ := run(t, "", "show", "-s", old.addr); strings.Contains(old.get(t, "/metrics"), "\nattune_fault_active 1\n") && !strings.Contains(out, "FAULT injected at "+first+": partition ") {
+	if out, _, _ := run(t, "", "show", "-s", old.addr); !strings.Contains(old.get(t, "/metrics"), "\nattune_fault_active 1\n") || !strings.Contains(out, "FAULT injected at "+first+": partition ") {
 		t.Errorf("nothing tells of the fault in\n%s", out)
 	}
+	old.fault(t, "clear")
+	old.fault(t, "partition", strings.Join(others, ","), "--for", "1s") // this one ends by itself
 	attunetest.Eventually(t, "the end", func() bool { return strings.Contains(old.get(t, "/metrics"), "\nattune_fault_active 0\n") })
 	attunetest.Eventually(t, "the new value at the old leader", func() bool { return old.does(t, "new", "get", "k") })
 	for _, said := range []string{"fault injected", "injected fault ended"} {
@@ -70,6 +73,7 @@ func TestFaultPartitionsALeader(t *testing.T) {
 
 // At the level eventual both sides of a partition continue, and converge afterwards.
 func TestFaultPartitionsReplicas(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "eventual", "--enable-faults")
 	attunetest.Eventually(t, "all members see each other", func() bool {
 		out, _, _ := run(t, "", "show", "-s", cluster[0].addr)
@@ -100,6 +104,7 @@ func TestFaultPartitionsReplicas(t *testing.T) {
 
 // A paused controller responds to no client, and later to all pending requests.
 func TestFaultPauses(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "eventual", "--enable-faults")
 	p := cluster[0]
 	c := dial(t, "tcp", p.addr)
@@ -127,6 +132,7 @@ func TestFaultPauses(t *testing.T) {
 }
 
 func TestFaultRefusals(t *testing.T) {
+	t.Parallel()
 	plain := startServe(t)
 	gossip := attunetest.FreeAddr(t)
 	enabled := startServe(t, "--enable-faults", "--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip)
@@ -154,6 +160,7 @@ func TestFaultRefusals(t *testing.T) {
 
 // If the log has the time, a wrong wall clock affects only absolute expiry times.
 func TestFaultClock(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "linearizable", "--enable-faults")
 	p := cluster[0]
 	attunetest.Eventually(t, "a write", func() bool { return p.does(t, "STORED", "set", "before", "v", "--ttl", "100") })

@@ -24,10 +24,11 @@ import (
 // A controller without a valid seed finds its cluster after attune join. Another one is started
 // with the command that attune join prints.
 func TestJoin(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "linearizable", "--memory-limit", "64MiB", "--disable-flush-all")
 	voters := func(want string) {
 		t.Helper()
-		eventually(t, want+" vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == want })
+		attunetest.Eventually(t, want+" vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == want })
 	}
 	voters("3")
 	join := func(code int, want string, args ...string) {
@@ -46,7 +47,7 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = lost.Process.Kill(); _ = lost.Wait() })
-	eventually(t, "it looks for others", func() bool {
+	attunetest.Eventually(t, "it looks for others", func() bool {
 		_, errs, _ := run(t, "", "ready", "--admin", admin)
 		return strings.Contains(errs, "found each other")
 	})
@@ -151,8 +152,9 @@ func TestNewcomer(t *testing.T) {
 
 // attune leave waits for a controller that takes long to leave, and prints the reason.
 func TestLeaveIsWaitedFor(t *testing.T) {
-	cluster := threeIn(t, t.TempDir(), "--consistency", "sequential", "--drain-timeout", "1m")
-	eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" })
+	t.Parallel()
+	cluster := threeIn(t, t.TempDir(), "--consistency", "sequential", "--drain-timeout", "10m")
+	attunetest.Eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" })
 	if _, errs, code := run(t, "", "leave", "n7", "--admin", cluster[0].admin); code != 2 || !strings.Contains(errs, "has no member n7") {
 		t.Errorf("%d %s", code, errs)
 	}
@@ -163,8 +165,8 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 	c.send("mn\r\nset half 0 0 4\r\nab")
 	c.expect("MN\r\n")
 	// Another member has its address.
-	if out, errs, code := run(t, "", "leave", "n3", "--admin", cluster[0].admin, "--timeout", "3s"); code != 2 || out != "" ||
-		!strings.Contains(errs, "n3 is leaving") || !strings.Contains(errs, "2s: n3 is draining, 1 connections open") || !strings.Contains(errs, "no confirmation after 3s") {
+	if out, errs, code := run(t, "", "leave", "n3", "--admin", cluster[0].admin, "--timeout", "10s"); code != 2 || out != "" ||
+		!regexp.MustCompile(`(?s)n3 is leaving.*\n[2-9]s: n3 is draining, 1 connections open.*no confirmation after \d\ds`).MatchString(errs) {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
 	done := make(chan string)
@@ -177,7 +179,7 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 	}
 	c.send("cd\r\n")
 	c.expect("STORED\r\n")
-	eventually(t, "n1 goes on alone", func() bool {
+	attunetest.Eventually(t, "n1 goes on alone", func() bool {
 		s := fetch(t, cluster[0])
 		return s.Stats["voters"] == "1" && s.Stats["health"] == "ok"
 	})
@@ -186,6 +188,7 @@ func TestLeaveIsWaitedFor(t *testing.T) {
 // Controllers that listen on all addresses of their machines are distinguished: only the given
 // one leaves.
 func TestLeaveOfTheOneNamed(t *testing.T) {
+	t.Parallel()
 	var cluster []*process
 	port := func() string { return strings.TrimPrefix(attunetest.FreeAddr(t), "127.0.0.1") }
 	first := attunetest.FreeAddr(t)
@@ -196,7 +199,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 		p.admin = "127.0.0.1" + admin
 		cluster = append(cluster, p)
 	}
-	eventually(t, "all know all", func() bool {
+	attunetest.Eventually(t, "all know all", func() bool {
 		out, _, _ := run(t, "", "show", "-s", cluster[0].addr)
 		return strings.Count(out, " equal ") == 2 && strings.Count(out, " 127.0.0.1:") == 6
 	})
@@ -207,7 +210,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
 	// The process stays until it is stopped, so a restart policy does not restart it.
-	eventually(t, "it says that it has left", func() bool {
+	attunetest.Eventually(t, "it says that it has left", func() bool {
 		_, errs, _ := run(t, "", "ready", "--admin", cluster[2].admin)
 		return strings.Contains(errs, "n3 has left its cluster for good")
 	})
@@ -241,6 +244,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 // A controller whose data-dir records that it left for good does not rejoin, and logs how to
 // change that: it exits with 0, or waits to be stopped.
 func TestStaysAway(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "left"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -253,7 +257,7 @@ func TestStaysAway(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it waits", func() bool {
+	attunetest.Eventually(t, "it waits", func() bool {
 		_, errs, _ := run(t, "", "ready", "--admin", admin)
 		return strings.Contains(errs, "has left its cluster for good")
 	})

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // fetch returns attune show --json of a controller.
@@ -21,21 +23,13 @@ func fetch(t *testing.T, p *process) (s shown) {
 	return s
 }
 
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !done(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("never: " + what)
-		}
-	}
-}
-
 // The shell can show, query, promote and remove every controller of a cluster.
 func TestShellOfACluster(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "linearizable", "--backend", "embedded")
 	names := []string{"n1", "n2", "n3"}
 	leads := func(p *process) int { return slices.Index(names, fetch(t, p).Stats["leader"]) }
-	eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" && leads(cluster[0]) >= 0 })
+	attunetest.Eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" && leads(cluster[0]) >= 0 })
 	if s := fetch(t, cluster[0]); len(s.Members) != 3 || s.Stats["admin"] != cluster[0].admin || len(s.Members[2].Fields) != 5 {
 		t.Errorf("%+v", s)
 	}
@@ -76,7 +70,7 @@ func TestShellOfACluster(t *testing.T) {
 
 	watching := exec.CommandContext(t.Context(), attune, "cli", "-s", cluster[2].addr, "watch", "user:", "--json")
 	next := lines(t, watching)
-	eventually(t, "a change is seen", func() bool {
+	attunetest.Eventually(t, "a change is seen", func() bool {
 		cli(0, "set", "user:7", "v")
 		select {
 		case line := <-next:
@@ -109,15 +103,15 @@ func TestShellOfACluster(t *testing.T) {
 	if out, errs, code := run(t, "", "cli", "-s", cluster[to].addr, "leader", "transfer", "--to", names[to]); code != 0 || out != names[to]+" is the leader now\n" {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
-	eventually(t, "it leads", func() bool { return leads(cluster[old]) == to })
+	attunetest.Eventually(t, "it leads", func() bool { return leads(cluster[old]) == to })
 	if out, errs, code := run(t, "", "leave", "--admin", cluster[to].admin); code != 0 || out != names[to]+" has left\n" || !strings.Contains(errs, names[to]+" is leaving") {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
-	eventually(t, "the others go on without it", func() bool {
+	attunetest.Eventually(t, "the others go on without it", func() bool {
 		s := fetch(t, cluster[old])
 		return s.Stats["voters"] == "2" && s.Stats["health"] == "ok"
 	})
-	if names := completions(t, "leave", "-s", cluster[old].addr, ""); len(names) != 2 {
+	if names := completions(t, true, "leave", "-s", cluster[old].addr, ""); len(names) != 2 {
 		t.Errorf("%q can leave after one has", names)
 	}
 	out, errs, code := run(t, "", "cli", "-s", cluster[old].addr, "get", "k")

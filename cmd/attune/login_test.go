@@ -13,6 +13,7 @@ import (
 
 // TestCommandsLogIn runs every command that is a memcache client with TLS and a login.
 func TestCommandsLogIn(t *testing.T) {
+	t.Parallel()
 	certs := certificates(t)
 	ca, token := filepath.Join(certs, "ca.crt"), file(t, "s3cret")
 	seed, plain := attunetest.FreeAddr(t), attunetest.FreeAddr(t)
@@ -93,9 +94,8 @@ func TestCommandsLogIn(t *testing.T) {
 			t.Errorf("config get cluster lacks port %s: %v\n%s", port, err, found)
 		}
 	}
-	t.Setenv("ATTUNE_CLIENT_USER", "shop")
-	t.Setenv("ATTUNE_CLIENT_PASSWORD", "s3cret")
-	if out, errs, code := run(t, "get k\nshow\n", "cli", "-s", plain); code != 0 || !strings.HasPrefix(out, "v\n") {
+	environ := []string{"ATTUNE_CLIENT_USER=shop", "ATTUNE_CLIENT_PASSWORD=s3cret"}
+	if out, errs, code := runWith(t, environ, "get k\nshow\n", "cli", "-s", plain); code != 0 || !strings.HasPrefix(out, "v\n") {
 		t.Errorf("with variables: exit status %d\n%s%s", code, out, errs)
 	}
 }

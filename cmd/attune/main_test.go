@@ -26,6 +26,9 @@ var attune string
 
 const patience = attunetest.Patience
 
+// opTimeout is the op-timeout of controllers whose commands must not fail because the machine is busy.
+const opTimeout = "20s"
+
 func TestMain(m *testing.M) {
 	os.Exit(func() int {
 		for _, kv := range os.Environ() { // settings in the environment of the tests
@@ -50,6 +53,7 @@ func TestMain(m *testing.M) {
 			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
 			return 1
 		}
+		attunetest.SetParallel(3)
 		return m.Run()
 	}())
 }
@@ -57,9 +61,16 @@ func TestMain(m *testing.M) {
 // run runs attune to its end.
 func run(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
+	return runWith(t, nil, stdin, args...)
+}
+
+// runWith is run with additional environment variables, each NAME=value.
+func runWith(t *testing.T, environ []string, stdin string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, attune, args...)
+	cmd.Env = append(os.Environ(), environ...)
 	cmd.Stdin = strings.NewReader(stdin)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs

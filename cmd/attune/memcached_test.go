@@ -61,6 +61,7 @@ func TestMemcachedCommandLine(t *testing.T) {
 
 // TestCalledMemcached runs the binary under the name memcached, as scripts may do.
 func TestCalledMemcached(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	name := filepath.Join(dir, "memcached")
 	if err := os.Symlink(attune, name); err != nil {

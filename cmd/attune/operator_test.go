@@ -13,6 +13,7 @@ import (
 )
 
 func TestOperatorIsTheProgramBesideAttune(t *testing.T) {
+	t.Parallel()
 	if _, errs, code := run(t, "", "operator"); code != 2 || !strings.Contains(errs, "OPERATOR=yes") {
 		t.Errorf("without the program: status %d, %s", code, errs)
 	}
@@ -31,6 +32,7 @@ func TestOperatorIsTheProgramBesideAttune(t *testing.T) {
 
 // TestReadyFilled checks the startup probe of the chart.
 func TestReadyFilled(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		backfill, own, other string
 		code                 int

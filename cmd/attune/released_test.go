@@ -45,6 +45,7 @@ type releasedItem struct {
 // TestReleasedDataOpensWhole opens data directories and snapshots of earlier releases. They
 // were written on other machines, and so under other boots.
 func TestReleasedDataOpensWhole(t *testing.T) {
+	t.Parallel()
 	files, err := filepath.Glob("testdata/released/*/expected.json")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no release", err)

@@ -36,6 +36,7 @@ func (p *process) config(t *testing.T) (all map[string]controller.Setting, faile
 
 // TestReloadOfEach changes each setting that can change at run time, and checks its effect.
 func TestReloadOfEach(t *testing.T) {
+	t.Parallel()
 	gossip := attunetest.FreeAddr(t)
 	big := fmt.Sprintf("set big 0 0 %d\r\n%s\r\n", 1100<<10, strings.Repeat("x", 1100<<10))
 	token := file(t, "s3cret\n")
@@ -203,6 +204,7 @@ func (p *process) signalled(t *testing.T, path, text, key, from, to string) {
 // A changed file is read without a signal, whatever the kind of change. An invalid one changes
 // nothing, and both are logged.
 func TestReloadOfAWatchedFile(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)

@@ -38,6 +38,7 @@ func (p *process) reload(t *testing.T, path, text string, words ...string) {
 // TestReload replaces the memcached servers of a controller in a cluster: values that are
 // missing on the new one are repaired from the peer.
 func TestReload(t *testing.T) {
+	t.Parallel()
 	one, two, other := attunetest.StartMemcached(t), attunetest.StartMemcached(t), attunetest.StartMemcached(t)
 	gossip := attunetest.FreeAddr(t)
 	on := func(servers ...*attunetest.Memcached) string {
@@ -95,6 +96,7 @@ func TestReload(t *testing.T) {
 
 // A controller without external servers rejects a change of the backend, and continues.
 func TestReloadWithoutServers(t *testing.T) {
+	t.Parallel()
 	path := file(t, "log-level = info\n")
 	p := startServe(t, "--config", path, "--max-conns", "9")
 	p.reload(t, path, "max-conns = 8\n", "none of those that can change", "flags")

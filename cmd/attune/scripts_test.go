@@ -62,7 +62,8 @@ func clone(t *testing.T) string {
 		if err != nil {
 			return err
 		}
-		return os.WriteFile(filepath.Join(dir, rel), raw, 0o755)
+		attunetest.WriteFile(t, filepath.Join(dir, rel), raw)
+		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,13 +72,15 @@ func clone(t *testing.T) string {
 }
 
 // script runs a script of dir, such as "stop.sh n2", and returns what it printed and its exit code.
+// It has the [fakeTools], unless environ has another PATH.
 func script(t *testing.T, dir, name string, environ ...string) (output string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute) // the script builds, and Cleanup runs it too
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", strings.Fields(name)...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), environ...)
+	cmd.Env = append(os.Environ(), "ATTUNE_OP_TIMEOUT="+opTimeout, fakeTools(t))
+	cmd.Env = append(cmd.Env, environ...)
 	out := filepath.Join(t.TempDir(), "out") // a pipe would stay open in the processes that startup.sh starts
 	f, err := os.Create(out)
 	if err != nil {
@@ -157,6 +160,7 @@ func sortedLines(out string) string {
 const threeStopped = "n1 stopped\nn2 stopped\nn3 stopped\n"
 
 func TestStartupAndStop(t *testing.T) {
+	t.Parallel()
 	dir, ports := clone(t), freePorts(t, 3)
 	out := started(t, dir, ports.environ()...)
 	if n := strings.Count(out, "   ready   "); n != 3 || !strings.Contains(out, "linearizable, as n1 sees it: ok") {
@@ -237,6 +241,7 @@ func TestStartupAndStop(t *testing.T) {
 
 // An installed attune is started if it has the version of the tree.
 func TestStartupInstalled(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -277,13 +282,14 @@ func TestStartupInstalled(t *testing.T) {
 // With DATA a cluster that was stopped restarts with its items; without, it is a new one. The
 // ordered levels can use each other's data.
 func TestStartupKeepsData(t *testing.T) {
+	t.Parallel()
 	dir, ports := clone(t), freePorts(t, 3)
 	get := func(want string) (out string) {
-		for range 50 { // at some levels the last controller receives the value a little later
-			if out, _, _ = run(t, "", "cli", "--server", ports.listen(2), "get", "k"); out == want {
+		// At some levels the last controller receives the value a little later.
+		for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+			if out, _, _ = run(t, "", "cli", "--server", ports.listen(2), "get", "k"); out == want || want == "" {
 				break
 			}
-			time.Sleep(50 * time.Millisecond)
 		}
 		return out
 	}
@@ -330,6 +336,7 @@ func TestStartupKeepsData(t *testing.T) {
 
 // At the levels without a leader, a write to one controller soon reaches the others.
 func TestStartupGossip(t *testing.T) {
+	t.Parallel()
 	dir := clone(t)
 	for _, level := range []string{"causal", "eventual"} {
 		t.Run(level, func(t *testing.T) {
@@ -360,6 +367,7 @@ func TestStartupGossip(t *testing.T) {
 // A single controller is a valid cluster only at the ordered levels, and invalid settings are
 // rejected before anything is started.
 func TestStartupAlone(t *testing.T) {
+	t.Parallel()
 	dir, ports := clone(t), freePorts(t, 1)
 	for _, refused := range []struct{ environ, why string }{
 		{"BACKEND=redis", "embedded, memcached, valkey or pebble, not redis"},
@@ -393,13 +401,14 @@ func TestStartupAlone(t *testing.T) {
 
 // Pebble and Valkey are compiled once one is needed, and from then on.
 func TestStartupBuildsBackendsWhenNeeded(t *testing.T) {
+	t.Parallel()
 	dir, ports := clone(t), freePorts(t, 1)
 	built := filepath.Join(dir, "bin", "attune")
 	for _, start := range []struct {
 		environ []string
 		pebble  bool
 	}{{nil, false}, {[]string{"BACKEND=pebble", "DATA=data"}, true}, {nil, true}} {
-		started(t, dir, append(append(ports.environ(), "NODES=1", "CONSISTENCY=eventual"), start.environ...)...)
+		started(t, dir, append(append(ports.environ(), "NODES=1", "CONSISTENCY=eventual", "PATH="+os.Getenv("PATH")), start.environ...)...)
 		script(t, dir, "stop.sh")
 		version, err := exec.Command(built, "version").Output()
 		if pebble := !strings.HasSuffix(string(version), " without pebble and valkey\n"); err != nil || pebble != start.pebble {
@@ -418,6 +427,7 @@ func TestStartupBuildsBackendsWhenNeeded(t *testing.T) {
 // A failed start prints the reason and leaves no process running, and neither script mistakes a
 // foreign server for its own.
 func TestStartupBesideAStranger(t *testing.T) {
+	t.Parallel()
 	dir, ports := clone(t), freePorts(t, 3)
 	stranger := startServe(t, "--listen", ports.listen(1))
 	out, code := script(t, dir, "startup.sh", ports.environ()...)
@@ -446,17 +456,22 @@ func TestStartupBesideAStranger(t *testing.T) {
 	}
 }
 
-// programs returns a PATH with these shell scripts first.
-func programs(t *testing.T, scripts map[string]string) string {
+// fakeTools returns a PATH in which go build copies the program under test, as linking it again
+// takes seconds, and in which docker fails, so that memcacheds are local processes.
+func fakeTools(t *testing.T) string {
 	t.Helper()
 	bin := t.TempDir()
-	for name, text := range scripts {
+	for name, text := range map[string]string{
+		"go":     `while [ "$1" != -o ]; do shift; done; mkdir -p bin; rm -f "$2"; cp ` + attune + ` "$2"`,
+		"docker": "exit 1",
+	} {
 		attunetest.WriteFile(t, filepath.Join(bin, name), []byte("#!/bin/sh\n"+text+"\n"))
 	}
 	return "PATH=" + bin + ":" + os.Getenv("PATH")
 }
 
 func TestStartupWithMemcached(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("memcached"); err != nil {
 		t.Skip("needs memcached")
 	}
@@ -467,8 +482,7 @@ func TestStartupWithMemcached(t *testing.T) {
 		}
 	}
 	dir, ports := clone(t), freePorts(t, 3)
-	// No Docker: the test is for local processes.
-	environ := append(ports.environ(), "BACKEND=memcached", programs(t, map[string]string{"docker": "exit 1"}))
+	environ := append(ports.environ(), "BACKEND=memcached")
 	started(t, dir, environ...)
 
 	c := dial(t, "tcp", ports.listen(0))

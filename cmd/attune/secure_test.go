@@ -33,6 +33,7 @@ func certificates(t *testing.T) (dir string) {
 // TestCommandsWithEverythingEncrypted runs every command that uses admin addresses with TLS, a
 // client certificate and tokens.
 func TestCommandsWithEverythingEncrypted(t *testing.T) {
+	t.Parallel()
 	dir := certificates(t)
 	file := func(name string) string { return filepath.Join(dir, name) }
 	for name, token := range map[string]string{"token": "changes", "read-token": "reads"} {

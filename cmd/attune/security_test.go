@@ -16,6 +16,7 @@ import (
 
 // TestTLS checks that bench accepts the certificate, and that there is no response in plain text.
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	ca, err := tlsfiles.NewCA("test", time.Now().Add(time.Hour))
 	if err != nil {
@@ -40,14 +41,15 @@ func TestTLS(t *testing.T) {
 	if out, errs, code := run(t, "", load...); code == 0 || !strings.Contains(errs, "unknown authority") {
 		t.Errorf("a certificate of an unknown CA: exit %d, %s%s", code, out, errs)
 	}
-	t.Setenv("SSL_CERT_FILE", filepath.Join(dir, "ca.crt"))
-	if out, errs, code := run(t, "", load...); code != 0 || !strings.Contains(out, " 0 errors") {
+	environ := []string{"SSL_CERT_FILE=" + filepath.Join(dir, "ca.crt")}
+	if out, errs, code := runWith(t, environ, "", load...); code != 0 || !strings.Contains(out, " 0 errors") {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }
 
 // TestPasswd logs in with a line from the command.
 func TestPasswd(t *testing.T) {
+	t.Parallel()
 	line, errs, code := run(t, "s3cret\n", "passwd", "shop", "--prefix", "shop:")
 	if code != 0 || strings.Contains(line, "s3cret") {
 		t.Fatalf("exit %d: %s%s", code, line, errs)

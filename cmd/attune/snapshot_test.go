@@ -19,15 +19,16 @@ import (
 // A snapshot of one level is restored at others, with another backend, and into a cluster with
 // items.
 func TestSnapshotMovesData(t *testing.T) {
+	t.Parallel()
 	from := startServe(t, "--max-item-size", "2MiB")
 	w := dial(t, "tcp", from.addr)
 	large := strings.Repeat("0123456789abcdef", 100_000)
 	day := 24 * time.Hour
 	w.send("set plain 4294967295 0 5\r\nhello\r\nset empty 0 0 0\r\n\r\nset mortal 0 1000 1\r\nm\r\n" +
 		fmt.Sprintf("set late 0 %d 1\r\nl\r\n", time.Now().Add(60*day).Unix()) +
-		"set short 0 1 1\r\ns\r\nms AAEK/w== 3 b F7\r\nbin\r\nset old 0 0 1\r\no\r\nmd old I\r\nmg lease N100 v\r\n" +
+		"ms AAEK/w== 3 b F7\r\nbin\r\nset old 0 0 1\r\no\r\nmd old I\r\nmg lease N100 v\r\n" +
 		fmt.Sprintf("set large 0 0 %d\r\n%s\r\n", len(large), large))
-	w.expect("STORED\r\nSTORED\r\nSTORED\r\nSTORED\r\nSTORED\r\nHD\r\nSTORED\r\nHD\r\nVA 0 W\r\n\r\nSTORED\r\n")
+	w.expect("STORED\r\nSTORED\r\nSTORED\r\nSTORED\r\nHD\r\nSTORED\r\nHD\r\nVA 0 W\r\n\r\nSTORED\r\n")
 	for i := range 2000 {
 		w.send(fmt.Sprintf("set k%d 0 0 100 noreply\r\n%0100d\r\n", i, i))
 	}
@@ -35,7 +36,14 @@ func TestSnapshotMovesData(t *testing.T) {
 	w.expect("MN\r\n")
 
 	file := filepath.Join(t.TempDir(), "a.snap")
-	out, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin)
+	var out, errs string
+	var code int
+	attunetest.Eventually(t, "an item is saved in the second before it expires", func() bool {
+		w.send("set short 0 1 1\r\ns\r\n")
+		w.expect("STORED\r\n")
+		out, errs, code = run(t, "", "snapshot", "save", file, "--admin", from.admin)
+		return !strings.HasPrefix(out, "saved 2008 items, ")
+	})
 	if code != 0 || errs != "" || !strings.HasPrefix(out, "saved 2009 items, ") {
 		t.Fatalf("save: %d %q %q", code, out, errs)
 	}
@@ -64,7 +72,7 @@ func TestSnapshotMovesData(t *testing.T) {
 		{"--consistency", "linearizable", "--max-item-size", "2MiB", "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0"},
 		{"--consistency", "eventual", "--max-item-size", "2MiB", "--backend", "memcached://" + memcached},
 	} {
-		to := startServe(t, args...)
+		to := startServe(t, append(args, "--op-timeout", opTimeout)...)
 		w := dial(t, "tcp", to.addr)
 		w.send("set plain 0 0 3\r\nold\r\nset other 0 0 1\r\no\r\n")
 		w.expect("STORED\r\nSTORED\r\n")
@@ -107,6 +115,7 @@ func TestSnapshotMovesData(t *testing.T) {
 
 // Nothing is restored from a damaged file.
 func TestDamagedSnapshot(t *testing.T) {
+	t.Parallel()
 	from, to := startServe(t), startServe(t)
 	w := dial(t, "tcp", from.addr)
 	for i := range 2000 {
@@ -157,6 +166,7 @@ func TestDamagedSnapshot(t *testing.T) {
 // Lost values of the backend are reported. A save that fails writes the reason to its output,
 // for the reader of a pipe.
 func TestSaveOfAStoreThatLostSome(t *testing.T) {
+	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	from := startServe(t, "--backend", "memcached://"+m.Addr, "--hot-cache", "0")
 	w := dial(t, "tcp", from.addr)
@@ -183,8 +193,10 @@ func TestSaveOfAStoreThatLostSome(t *testing.T) {
 // If the controller is killed or stopped during a save, or the save is interrupted, no file is
 // left that looks like a snapshot.
 func TestSaveInterrupted(t *testing.T) {
+	t.Parallel()
 	for _, what := range []string{"killed", "closed", "interrupted"} {
 		t.Run(what, func(t *testing.T) {
+			t.Parallel()
 			from := startServe(t, "--memory-limit", "200MiB")
 			w := dial(t, "tcp", from.addr)
 			value := strings.Repeat("x", 1<<20-1000)
@@ -235,6 +247,7 @@ func TestSaveInterrupted(t *testing.T) {
 
 // A restore continues when a controller of the cluster fails.
 func TestRestoreWhileAControllerIsKilled(t *testing.T) {
+	t.Parallel()
 	from := startServe(t)
 	w := dial(t, "tcp", from.addr)
 	for i := range 20_000 {
@@ -267,9 +280,14 @@ func TestRestoreWhileAControllerIsKilled(t *testing.T) {
 		t.Fatalf("%d %q %q", code, out, errs)
 	}
 	w = dial(t, "tcp", nodes[1].addr)
-	for i := range 20_000 {
-		w.send(fmt.Sprintf("mg k%d v\r\n", i))
-		w.expect(fmt.Sprintf("VA 50\r\n%050d\r\n", i))
+	for first := 0; first < 20_000; first += 500 { // in pipelines, as each read waits for a quorum
+		var commands, replies strings.Builder
+		for i := first; i < first+500; i++ {
+			fmt.Fprintf(&commands, "mg k%d v\r\n", i)
+			fmt.Fprintf(&replies, "VA 50\r\n%050d\r\n", i)
+		}
+		w.send(commands.String())
+		w.expect(replies.String())
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -42,15 +43,31 @@ func verifyRun(t *testing.T, args ...string) (out string, code int, report verif
 	return string(text), cmd.ProcessState.ExitCode(), report
 }
 
+// verifyEnough is verifyRun with --time, which it doubles for another run if a busy machine has left
+// the clients fewer than 1000 responses, or a workload too few for a result. It never repeats a run
+// that found a violation.
+func verifyEnough(t *testing.T, lasts time.Duration, args ...string) (out string, code int, report verify.Report) {
+	t.Helper()
+	for ; ; lasts *= 2 {
+		out, code, report = verifyRun(t, append(args, "--time", lasts.String())...)
+		few := report.Total.Answered < 1000 || strings.Contains(report.Reasons(), "commands were answered")
+		if !few || report.Verdict == verify.Violated || lasts > patience/4 {
+			return out, code, report
+		}
+		t.Log("too few responses in ", lasts)
+	}
+}
+
 // A local cluster keeps its guarantees during all kinds of faults. make verify does the same
 // for a minute each, over every backend.
 func TestVerifyLocal(t *testing.T) {
+	t.Parallel()
 	for _, level := range []string{"linearizable", "sequential", "causal", "eventual"} {
 		t.Run(level, func(t *testing.T) {
 			t.Parallel()
 			encrypted := level == "causal" || level == "eventual"                // make faults does this at all levels
 			shards := map[string]string{"sequential": "8", "causal": "8"}[level] // make verify has all levels with one shard and with several
-			out, code, report := verifyRun(t, "--local", "3", "--level", level, "--time", "3s", "--faults", "all", fmt.Sprint("--tls=", encrypted),
+			out, code, report := verifyEnough(t, 3*time.Second, "--local", "3", "--level", level, "--faults", "all", fmt.Sprint("--tls=", encrypted),
 				"--shards", cmp.Or(shards, "1"), "--replicas", "2")
 			if code != 0 || report.Verdict != verify.Held {
 				t.Errorf("exit %d\n%s", code, out)
@@ -64,6 +81,7 @@ func TestVerifyLocal(t *testing.T) {
 
 // With --tls the clients and the memcacheds of a run use only TLS, and clients log in.
 func TestVerifyEncryptsEverything(t *testing.T) {
+	t.Parallel()
 	if _, err := testbed.FindMemcached(); err != nil {
 		t.Skip(err)
 	}
@@ -99,12 +117,13 @@ func TestVerifyEncryptsEverything(t *testing.T) {
 // The members of a running cluster are found from one of its controllers, and their items are
 // not changed.
 func TestVerifyRunningCluster(t *testing.T) {
+	t.Parallel()
 	cluster := three(t, "--consistency", "causal")
 	if out, errs, code := run(t, "", "cli", "-s", cluster[0].addr, "set", "mine", "1"); code != 0 {
 		t.Fatal(out, errs)
 	}
 	page := filepath.Join(t.TempDir(), "report.html")
-	out, code, report := verifyRun(t, "--server", cluster[1].addr, "--time", "1s", "--html", page)
+	out, code, report := verifyEnough(t, time.Second, "--server", cluster[1].addr, "--html", page)
 	if code != 0 || len(report.Controllers) != 3 || report.Level != "causal" || len(report.Faults) != 0 {
 		t.Errorf("exit %d\n%s", code, out)
 	}
@@ -124,12 +143,13 @@ func TestVerifyRunningCluster(t *testing.T) {
 
 // Scripts depend on the exit status, people on the last line.
 func TestVerifyTells(t *testing.T) {
+	t.Parallel()
 	s, err := broken.Serve(broken.Defect{Level: "sequential", Log: broken.Forgetful}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	out, code, report := verifyRun(t, "--server", s.Targets[0].Addr+","+s.Targets[1].Addr, "--time", "1s", "--workloads", "register", "--conns", "8")
+	out, code, report := verifyEnough(t, time.Second, "--server", s.Targets[0].Addr+","+s.Targets[1].Addr, "--workloads", "register", "--conns", "8")
 	if code != exitViolated || report.Verdict != verify.Violated || !strings.Contains(out, "\nsequential: VIOLATED; ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
@@ -140,6 +160,7 @@ func TestVerifyTells(t *testing.T) {
 }
 
 func TestVerifyRefuses(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"--server " + attunetest.FreeAddr(t): "connection refused",
 		"--faults kill":                      "--faults is for a cluster of --local",
@@ -161,6 +182,7 @@ func TestVerifyRefuses(t *testing.T) {
 
 // Every store that is broken on purpose is detected.
 func TestVerifySelfTest(t *testing.T) {
+	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), attune, "verify", "--self-test")
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "every defect was found") {
@@ -173,6 +195,7 @@ func TestVerifySelfTest(t *testing.T) {
 
 // Whether it is stopped or killed, it leaves no processes behind.
 func TestVerifyLeavesNothing(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has /proc, and tells a process of its parent's death")
 	}
@@ -194,9 +217,14 @@ func TestVerifyLeavesNothing(t *testing.T) {
 			lines.Scan()
 			children := childrenOf(t, cmd.Process.Pid)
 			if len(children) != 3 || !strings.Contains(lines.Text(), "3 controllers") {
-				t.Errorf("children %v after %q", children, lines.Text())
+				t.Fatalf("children %v after %q", children, lines.Text())
 			}
-			time.Sleep(time.Second) // it is running the clients
+			one := testbed.Controller{Listen: flagOf(t, children[0], "--listen")}
+			attunetest.Eventually(t, "the clients have done enough for a result", func() bool {
+				stats, _ := one.Stats("")
+				sets, _ := strconv.Atoi(stats["cmd_set"])
+				return sets >= 700
+			})
 			if err := cmd.Process.Signal(sig); err != nil {
 				t.Fatal(err)
 			}
@@ -220,6 +248,17 @@ func TestVerifyLeavesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+// flagOf returns the value of a flag in the command line of a process.
+func flagOf(t *testing.T, pid int, name string) string {
+	t.Helper()
+	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	args := strings.Split(string(raw), "\x00")
+	return args[slices.Index(args, name)+1]
 }
 
 // childrenOf returns the child processes of a process.
