@@ -19,7 +19,7 @@ func TestRow26ClientsHop(t *testing.T) {
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
 			workload:       history.Mixed,
 			hop:            true,
-			pause:          5 * time.Millisecond,
+			pause:          pick(12*time.Millisecond, 5*time.Millisecond),
 			faults: func(s *stage) {
 				// Replicas that lag are where a client may go back.
 				for _, n := range s.Names() {

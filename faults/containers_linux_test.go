@@ -38,11 +38,14 @@ func TestContainers(t *testing.T) {
 			broken(f)
 		}
 	}
-	voyages := []voyage{{linearizable, false, upgraded}, {eventual, false, broken}}
+	scripts := []script{{level: linearizable, patient: true, faults: upgraded}, {level: eventual, faults: broken}}
 	if long {
-		voyages = []voyage{{linearizable, false, both}, {sequential, true, both}, {causal, true, both}, {eventual, false, both}}
+		scripts = []script{
+			{level: linearizable, faults: both}, {level: sequential, data: true, faults: both},
+			{level: causal, data: true, faults: both}, {level: eventual, faults: both},
+		}
 	}
-	for i, v := range voyages {
+	for i, v := range scripts {
 		t.Run(fmt.Sprint(i, " ", v.level), func(t *testing.T) {
 			t.Parallel()
 			f := startFleet(t, images, i, v)
@@ -52,11 +55,13 @@ func TestContainers(t *testing.T) {
 	}
 }
 
-// voyage is what happens to a fleet.
-type voyage struct {
-	level  string
-	data   bool // log and state are in volumes
-	faults func(f *fleet)
+// script is what happens to a fleet.
+type script struct {
+	level string
+	data  bool // log and state are in volumes
+	// patient controllers and clients do not time out because the machine is busy.
+	patient bool
+	faults  func(f *fleet)
 }
 
 // images are what a fleet is started from.
@@ -97,7 +102,7 @@ func attuneFiles(t *testing.T, version string) string {
 // tags of its own, and clients that use it all the time.
 type fleet struct {
 	*stage
-	voyage
+	script
 	project string
 	host    string // a loopback address of its own
 	version string // the tag that services are started with
@@ -107,10 +112,10 @@ type fleet struct {
 	users   *users
 }
 
-func startFleet(t *testing.T, im images, i int, v voyage) *fleet {
+func startFleet(t *testing.T, im images, i int, v script) *fleet {
 	t.Helper()
 	f := &fleet{
-		voyage:  v,
+		script:  v,
 		project: fmt.Sprintf("attune-test-%d-%d", os.Getpid(), i),
 		host:    fmt.Sprintf("127.%d.%d.%d", 64+rand.IntN(128), rand.IntN(256), 1+rand.IntN(254)),
 		version: im.versions[0],
@@ -120,6 +125,9 @@ func startFleet(t *testing.T, im images, i int, v voyage) *fleet {
 	}
 	if v.data {
 		f.files = append(f.files, "-f", "../docker-compose.data.yml")
+	}
+	if v.patient {
+		f.files = append(f.files, "-f", "testdata/patient.yml")
 	}
 	f.stage = &stage{Cluster: &attunetest.Cluster{Cluster: new(testbed.Cluster)}, t: t}
 	for i := range 3 {
@@ -172,12 +180,20 @@ func (f *fleet) inspect(id, format string) string {
 func (f *fleet) healthy(services ...string) {
 	f.t.Helper()
 	for _, service := range services {
-		id := f.container(service)
-		attunetest.Eventually(f.t, service+" is healthy", func() bool {
-			time.Sleep(50 * time.Millisecond)
-			return f.inspect(id, "{{.State.Health.Status}}") == "healthy"
-		})
+		f.await(f.container(service), "{{.State.Health.Status}}", "healthy")
 	}
+}
+
+// await waits until docker inspect prints want. It asks seldom, as each time starts a process.
+func (f *fleet) await(id, format, want string) {
+	f.t.Helper()
+	attunetest.Eventually(f.t, fmt.Sprintf("%s of container %s is %s", format, id, want), func() bool {
+		done := f.inspect(id, format) == want
+		if !done {
+			time.Sleep(400 * time.Millisecond)
+		}
+		return done
+	})
 }
 
 // phase runs a fault, and says which of the commands that failed meanwhile may.
@@ -262,10 +278,7 @@ func (f *fleet) killed(service string) {
 			f.t.Error(err)
 			return
 		}
-		attunetest.Eventually(f.t, service+" is started again", func() bool {
-			time.Sleep(50 * time.Millisecond)
-			return f.inspect(id, "{{.RestartCount}} {{.State.Health.Status}}") == fmt.Sprint(restarts+1, " healthy")
-		})
+		f.await(id, "{{.RestartCount}} {{.State.Health.Status}}", fmt.Sprint(restarts+1, " healthy"))
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -44,7 +45,11 @@ func startUsers(t *testing.T, f *fleet) *users {
 	}
 	for i := range userCount {
 		turned := append(slices.Clone(addrs[i%3:]), addrs[:i%3]...)
-		u.wg.Go(func() { u.use(i, client.New(turned...), names) })
+		c := client.New(turned...)
+		if f.patient {
+			c.Timeout = attunetest.Patience
+		}
+		u.wg.Go(func() { u.use(i, c, names) })
 	}
 	t.Cleanup(func() { u.stop() })
 	return u
@@ -59,7 +64,7 @@ func (u *users) use(i int, c *client.Client, names map[string]string) {
 		select {
 		case <-u.stopc:
 			return
-		case <-time.After(time.Duration(r.IntN(4)) * time.Millisecond):
+		case <-time.After(time.Duration(r.IntN(pick(60, 4))) * time.Millisecond):
 		}
 		// A key of few commands is searched fast.
 		op := history.Op{Key: fmt.Sprintf("r-%d-%d", u.now()/int64(500*time.Millisecond), r.IntN(4))}

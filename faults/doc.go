@@ -23,15 +23,16 @@
 // TestPage and TestPageOfAPartition are apart from it, too: they look at the web page of
 // clusters in trouble, with Chromium, and take its pictures (make screenshots).
 //
-// go test runs the short matrix: several rows at a time, and without those whose fault
-// and level others have, too. It has no limits of time, as the machine may be busy. With
-// ATTUNE_FAULTS=long in the environment all rows run, one after the other, for longer, at
-// more levels, and with limits: how long nothing is answered, and until all agree. So does
+// go test runs the short matrix: several rows at a time, and without those whose fault and
+// level others have, too, at a few hundred commands a second. It has no limits of time, as the
+// machine may be busy. With ATTUNE_FAULTS=long in the environment all rows run, one after the
+// other, for longer, at more levels, and with limits: how long nothing is answered, and until
+// all agree. So does
 //
 //	make faults
 //
 // What stores outside of the controllers do is in stores_test.go and backend_test.go;
-// clusters with several shards are in shards_test.go.
+// clusters with several shards are in the files that begin with shards.
 //
 // The rows that need networks of their own (Linux network namespaces) or another
 // boot id skip where the tests do not run as root.

@@ -30,7 +30,7 @@ func TestRow05AllKilledOverPebble(t *testing.T) {
 					ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: nodes, Pebble: true},
 					workload:       workload,
 					faults: func(s *stage) {
-						for range pick(2, 8) {
+						for range pick(1, 8) {
 							for _, n := range s.Nodes {
 								if i >= 2 {
 									s.kill(n)

@@ -16,20 +16,22 @@ import (
 func TestRow01LeaderPausedWithQueuedReads(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
-		rounds := 0
+		rounds, want := 0, pick(2, 80)
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
 			workload:       history.Registers,
 			outage:         outage,
 			faults: func(s *stage) {
-				for range pick(2, 80) {
-					if pausedLeader(s, fmt.Sprintf("paused-%d", rounds), level) {
+				for try := 0; rounds < want && try < want+10 && !t.Failed(); try++ {
+					if pausedLeader(s, fmt.Sprintf("paused-%d", try), level) {
 						rounds++
+					} else {
+						slow(t, "try %d: a write has failed", try)
 					}
 				}
 			},
 		})
-		if want := pick(2, 80); rounds != want {
+		if rounds != want {
 			t.Errorf("in %d of %d rounds the leader was paused and another elected", rounds, want)
 		}
 	}, linearizable, sequential)

@@ -11,6 +11,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if !long {
+		attunetest.SetParallel(2)
+	}
 	code := m.Run()
 	attunetest.RemoveBinary()
 	if code == 0 {

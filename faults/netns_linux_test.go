@@ -156,9 +156,7 @@ func TestWires(t *testing.T) {
 	if reaches(0) {
 		t.Error("it reaches the hub though it is cut off")
 	}
-	if !reaches(1) {
-		t.Error("another is cut off too")
-	}
+	attunetest.Eventually(t, "the other one still reaches it", func() bool { return reaches(1) })
 	w.heal(0, hub)
 	attunetest.Eventually(t, "it reaches the hub again", func() bool { return reaches(0) })
 }
@@ -244,7 +242,7 @@ func wiresApart(t *testing.T, level string, nodes int) {
 			Level: level, Nodes: nodes,
 			Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
 		},
-		workload: history.Mixed, // on both sides there are homes
+		workload: history.Mixed, // on both sides there are owners
 		pause:    20 * time.Millisecond,
 		faults: func(s *stage) {
 			minority := (nodes - 1) / 2

@@ -52,7 +52,7 @@ func newBrowser(t *testing.T) *browser {
 	if path == "" {
 		t.Skip("needs a browser; Debian: apt-get install chromium")
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU)
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU, chromedp.WSURLReadTimeout(attunetest.Patience))
 	if os.Getuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // else it refuses
 	}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -268,14 +269,19 @@ func TestMemoryLimitOfReplicas(t *testing.T) {
 	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		const limit = 16 << 20
-		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit)})
+		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit), Args: []string{"--op-timeout", "20s"}})
 		var wg sync.WaitGroup
-		end := time.Now().Add(pick(3*time.Second, 60*time.Second))
+		var churning atomic.Int64
+		end := time.Now().Add(pick(0, 60*time.Second))
 		for i := range 6 {
-			wg.Go(func() { churn(s.t, s.Nodes[i%3], uint64(i), end) })
+			churning.Add(1)
+			wg.Go(func() {
+				churn(s.t, s.Nodes[i%3], uint64(i), end)
+				churning.Add(-1)
+			})
 		}
 		most := uint64(0)
-		for time.Now().Before(end) {
+		for churning.Load() > 0 {
 			pause(t, 100*time.Millisecond)
 			for _, n := range s.Nodes {
 				most = max(most, s.bytes(n))
@@ -285,6 +291,9 @@ func TestMemoryLimitOfReplicas(t *testing.T) {
 		t.Logf("%d of %d bytes at most", most, limit)
 		if most > limit+limit/8 {
 			t.Errorf("%d bytes are in use where %d are allowed", most, limit)
+		}
+		if most < limit*3/4 {
+			t.Error("the memory was never full: the row does not test what it should")
 		}
 		var keys []string
 		for i := range churnKeys {
@@ -314,11 +323,12 @@ func (s *stage) bytes(n *attunetest.Controller) uint64 {
 	return value
 }
 
-const churnKeys = 10000
+// churnKeys of churnSize bytes each are 40 MiB.
+var churnKeys, churnSize = pick(1280, 10240), pick(32<<10, 4<<10)
 
 func churnKey(i int) string { return fmt.Sprintf("churn-%d", i) }
 
-// churn sets keys to 4 KiB, deletes and reads them, many at a time, until end.
+// churn sets, deletes and reads keys until end, and at least until six callers have set 24 MiB.
 func churn(t *testing.T, n *attunetest.Controller, seed uint64, end time.Time) {
 	c, err := history.Dial(history.Target{Addr: n.Listen}, false, attunetest.Patience)
 	if err != nil {
@@ -327,7 +337,7 @@ func churn(t *testing.T, n *attunetest.Controller, seed uint64, end time.Time) {
 	}
 	defer c.Close()
 	r := rand.New(rand.NewPCG(seed, 0))
-	for i := 0; time.Now().Before(end); i++ {
+	for i := 0; time.Now().Before(end) || i < churnKeys/7; i++ {
 		op := history.Op{Key: churnKey(r.IntN(churnKeys))}
 		switch r.IntN(8) {
 		case 0:
@@ -337,7 +347,7 @@ func churn(t *testing.T, n *attunetest.Controller, seed uint64, end time.Time) {
 		default:
 			op.Kind, op.Value = history.Set, fmt.Sprintf("%d.%d;", seed, i)
 		}
-		if out := c.Do(op, 4<<10); out.Status == history.Unknown || out.Status == history.Broken {
+		if out := c.Do(op, churnSize); out.Status == history.Unknown || out.Status == history.Broken {
 			t.Errorf("%s: %v: %v", n.Name, op, out)
 			return
 		}

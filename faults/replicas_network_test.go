@@ -3,6 +3,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,7 +51,7 @@ func TestRow08ApartForMoreThanIsKept(t *testing.T) {
 		s, _ := run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, MemoryLimit: "512MiB"},
 			workload:       w,
-			size:           200 << 10,
+			size:           pick(0, 200<<10),
 			pause:          10 * time.Millisecond,
 			rules:          history.Rules{Shared: true},
 			faults: func(s *stage) {
@@ -62,7 +63,13 @@ func TestRow08ApartForMoreThanIsKept(t *testing.T) {
 						}
 					}
 					values := s.fill(s.Nodes[0], "apart", 100)
-					pause(s.t, pick(2*time.Second, 10*time.Second))
+					big := strings.Repeat("x", bigSize)
+					for range 40 { // 20 MB, of which 16 MiB are kept, however slow the clients are
+						if got := s.say(s.Nodes[0], fmt.Sprint("set big 0 0 ", bigSize), big); got != "STORED" {
+							t.Fatalf("set big: %q", got)
+						}
+					}
+					pause(s.t, pick(0, 10*time.Second))
 					s.Net.HealAll()
 					for _, n := range s.Nodes {
 						s.spread(n, values)

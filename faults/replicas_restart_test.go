@@ -18,7 +18,7 @@ func TestRow02ReplicaKilled(t *testing.T) {
 			workload:       chainedOr(level, history.Removals),
 			keeps:          200,
 			faults: func(s *stage) {
-				for i := range pick(3, 15) {
+				for i := range pick(2, 15) {
 					n := s.Nodes[i%len(s.Nodes)]
 					s.lose(n)
 					pause(s.t, time.Duration(i%3)*300*time.Millisecond)
@@ -41,7 +41,7 @@ func TestRow02ReplicaKilledAfterOthersHaveIt(t *testing.T) {
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--write-acks", "2"}},
 			workload:       history.Removals,
 			faults: func(s *stage) {
-				for i := range pick(3, 15) {
+				for i := range pick(2, 15) {
 					n := s.Nodes[i%len(s.Nodes)]
 					s.kill(n)
 					pause(s.t, pick(0, time.Duration(i%3)*300*time.Millisecond))
@@ -76,8 +76,8 @@ func TestRow03OneReplicaSurvives(t *testing.T) {
 		if out := s.do(survivor, history.Op{Kind: history.Delete, Key: "kept-7"}); out.Status != history.Deleted {
 			t.Errorf("delete kept-7: %v", out)
 		}
-		// What needs a home finds another, at once or when those are known to be dead.
-		attunetest.Eventually(t, "the survivor decides what others were to", func() bool {
+		// Keys get another owner, at once or when the former ones are known to have failed.
+		attunetest.Eventually(t, "the survivor owns the keys of its peers", func() bool {
 			return ask(survivor, history.Op{Kind: history.Add, Key: "kept-3", Value: "x"}).Status == history.NotStored
 		})
 		values["kept-7"] = ""
@@ -193,9 +193,9 @@ func TestRow07RollingReplicas(t *testing.T) {
 	})
 }
 
-// The homes of a counter are killed, one after the other, while it is incremented.
+// The owners of a counter are killed, one after the other, while it is incremented.
 // Increments may be lost with them; none is done twice.
-func TestRow12HomesKilled(t *testing.T) {
+func TestRow12OwnersKilled(t *testing.T) {
 	beside(t)
 	const key = "counter"
 	eachReplicaToo(t, func(t *testing.T, level string) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/testbed"
 )
 
 // At the causal and eventual levels every controller answers for itself, cut off
@@ -52,7 +53,7 @@ func (s *stage) agree(keys []string) (sv history.Survey) {
 				ready = append(ready, target(n))
 			}
 		}
-		time.Sleep(time.Millisecond)
+		time.Sleep(testbed.Backoff(began))
 	}
 	if len(ready) != len(s.Nodes) {
 		s.t.Errorf("%d of %d controllers are ready", len(ready), len(s.Nodes))
@@ -123,10 +124,7 @@ const busy = 2 * time.Second * slack
 // spread waits until n has values.
 func (s *stage) spread(n *attunetest.Controller, values map[string]string) {
 	s.t.Helper()
-	keys := make([]string, 0, len(values))
-	for key := range values {
-		keys = append(keys, key)
-	}
+	keys := keysOf(values)
 	attunetest.Eventually(s.t, n.Name+" has what another was given", func() bool {
 		read, err := history.ReadAll(target(n), keys)
 		for key, value := range values {

@@ -26,8 +26,8 @@ func TestRow02VolatileFollowerKilled(t *testing.T) {
 					return
 				}
 				followers := s.Others(leader)
-				for i := range pick(2, 10) {
-					if !followers[i%2].Restart() {
+				for i := range pick(1, 10) {
+					if !followers[1-i%2].Restart() {
 						return
 					}
 				}

@@ -76,9 +76,10 @@ type scenario struct {
 	attunetest.ClusterOptions
 	workload history.Workload
 	clients  int           // 0: 8
-	pause    time.Duration // 0: 2 ms, or 5 ms in the short matrix
+	pause    time.Duration // 0: 2 ms, or 12 ms in the short matrix
 	size     int
 	hop      bool
+	idle     int // so many controllers, the last ones, have no clients
 	// prepare runs before the clients start.
 	prepare func(s *stage)
 	// faults run once commands are answered; when they return, the network is
@@ -134,18 +135,20 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 		patience = attunetest.Patience
 	}
 	s := &stage{Cluster: attunetest.StartCluster(t, sc.ClusterOptions), t: t}
-	for _, n := range s.Nodes {
+	for _, n := range s.Nodes[:len(s.Nodes)-sc.idle] {
 		s.targets = append(s.targets, target(n))
 	}
 	s.rec = &history.Recorder{
 		Targets: s.targets, Clients: cmp.Or(sc.clients, 8), Workload: sc.workload, Size: sc.size, Hop: sc.hop, Timeout: patience,
-		Pause: cmp.Or(sc.pause, pick(5*time.Millisecond, 2*time.Millisecond)), Seed: seed,
+		Pause: cmp.Or(sc.pause, pick(12*time.Millisecond, 2*time.Millisecond)), Seed: seed,
 	}
 	s.rec.Begin()
 	if sc.prepare != nil {
 		sc.prepare(s)
 	}
-	sets := &history.Recorder{Targets: s.targets, Clients: 2, Workload: history.UniqueSets, Pause: 10 * time.Millisecond, Seed: seed + 1}
+	sets := &history.Recorder{
+		Targets: s.targets, Clients: 2, Workload: history.UniqueSets, Pause: pick(25*time.Millisecond, 10*time.Millisecond), Seed: seed + 1,
+	}
 	sets.Begin() // at about the same time, for those that look at both
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{}, 2)
@@ -254,13 +257,10 @@ func (s *stage) kept(h history.History) {
 		}
 		asked++
 		var final map[string]history.Outcome
-		var err error
-		// A command that hits a change of leader may fail, once or twice.
-		for range 5 {
-			if final, err = history.ReadAll(target(n), slices.Collect(maps.Keys(keys))); err == nil {
-				break
-			}
-		}
+		err := s.retry(5, func() (err error) {
+			final, err = history.ReadAll(target(n), slices.Collect(maps.Keys(keys)))
+			return err
+		})
 		if err != nil {
 			s.t.Error(err)
 			continue
@@ -313,17 +313,34 @@ func (s *stage) term(n *attunetest.Controller) uint64 {
 	return term
 }
 
-// do executes one command, which must be answered within a few tries.
-func (s *stage) do(n *attunetest.Controller, op history.Op) history.Outcome {
+// retry repeats what may fail during a change of leader, until it succeeds or the patience is over,
+// and returns the last error. To need more than a few tries is [slow].
+func (s *stage) retry(few int, try func() error) error {
 	s.t.Helper()
-	var out history.Outcome
-	for range 10 {
-		if out = ask(n, op); out.Status != history.Unknown {
-			return out
+	for tries, began := 1, time.Now(); ; tries++ {
+		err := try()
+		if err == nil || time.Since(began) > attunetest.Patience || tries >= few && s.t.Failed() {
+			return err
+		}
+		if tries == few {
+			slow(s.t, "after %d tries: %v", tries, err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	s.t.Errorf("%s does not answer: %v: %v", n.Name, op, out)
+}
+
+// do executes one command, which must be answered within a few tries.
+func (s *stage) do(n *attunetest.Controller, op history.Op) (out history.Outcome) {
+	s.t.Helper()
+	err := s.retry(10, func() error {
+		if out = ask(n, op); out.Status == history.Unknown {
+			return fmt.Errorf("%s does not answer: %v: %v", n.Name, op, out)
+		}
+		return nil
+	})
+	if err != nil {
+		s.t.Error(err)
+	}
 	return out
 }
 
@@ -346,10 +363,19 @@ func set(key, value string) history.Op {
 // fill sets keys and returns what they are.
 func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[string]string {
 	s.t.Helper()
+	c, err := history.Dial(target(n), false, attunetest.Patience)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer c.Close()
 	values := make(map[string]string)
 	for i := range count {
 		key, value := fmt.Sprintf("%s-%d", prefix, i), fmt.Sprintf("%s.%d;", prefix, i)
-		if out := s.do(n, set(key, value)); out.Status != history.Stored {
+		out := c.Do(set(key, value), 0)
+		if out.Status == history.Unknown {
+			out = s.do(n, set(key, value))
+		}
+		if out.Status != history.Stored {
 			s.t.Fatalf("set %s: %v", key, out)
 		}
 		values[key] = value
@@ -360,8 +386,12 @@ func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[str
 // reads checks what keys are at n; an empty value is a miss.
 func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	s.t.Helper()
+	read, err := history.ReadAll(target(n), keysOf(values))
 	for key, value := range values {
-		out := s.do(n, get(key))
+		out := read[key]
+		if err != nil { // one failure spoils the pipeline
+			out = s.do(n, get(key))
+		}
 		if value == "" && out.Status != history.Miss || value != "" && (out.Status != history.Hit || out.Value != value) {
 			s.t.Errorf("%s at %s: %v; want %q", key, n.Name, out, value)
 			return

@@ -24,6 +24,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/testbed"
 )
 
 // sharded are the arguments of a cluster with several shards.
@@ -46,7 +47,7 @@ func (s *stage) attune(n *attunetest.Controller, args ...string) (string, error)
 // placed waits until all shards, as n reports them, meet a condition.
 func (s *stage) placed(n *attunetest.Controller, what string, cond func(*admin.ShardPlacement) bool) (d admin.Placement) {
 	s.t.Helper()
-	for end := time.Now().Add(2 * attunetest.Patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < 2*attunetest.Patience; time.Sleep(testbed.Backoff(began)) {
 		if d = placementAt(n); len(d.Shards) > 0 && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool { return !cond(&sh) }) {
 			return d
 		}
@@ -155,6 +156,55 @@ func TestShardsRejectTheRelease(t *testing.T) {
 	}, linearizable, eventual)
 }
 
+// A controller leaves for good, and its replicas move, also one that leads its shard; then it gets them
+// back. Clients of the other controllers see no failure, and no write takes a second.
+func TestShardsMoveUnderLoad(t *testing.T) {
+	onlyLong(t) // TestShardsMove of package controller shows it in the short one, without the limit of time
+	levels(t, func(t *testing.T, level string) {
+		_, h := run(t, scenario{
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: 4, Args: sharded(4, 3, "--replace-after", "4s", "--after-leave", "wait")},
+			workload:       tagged(history.Registers), idle: 1, keeps: 100, unfailing: true,
+			faults: func(s *stage) {
+				n, leaver := s.Nodes[0], s.Nodes[3]
+				attunetest.Eventually(t, leaver.Name+" leads a shard, if shards have leaders", func() bool {
+					leads := func(sh admin.ShardPlacement) bool { return sh.Leader == leaver.Name }
+					return slices.ContainsFunc(s.replicated(n, 3).Shards, leads) || history.Leaderless(level)
+				})
+				if out, err := s.attune(leaver, "leave"); err != nil {
+					t.Fatalf("%v: %s", err, out)
+				}
+				s.hasReplicas(n, leaver, 0)
+				leaver.Stop()
+				leaver.Start()
+				s.hasReplicas(n, leaver, 3)
+			},
+		})
+		var longest time.Duration
+		for _, e := range h {
+			if e.Op.Kind == history.Set && e.Return != history.Forever {
+				longest = max(longest, time.Duration(e.Return-e.Call))
+			}
+		}
+		if t.Log("the longest write took ", longest); longest > time.Second*slack {
+			slow(t, "that is more than %v", time.Second*slack)
+		}
+	}, linearizable, sequential, causal, eventual)
+}
+
+// hasReplicas waits until n reports that each shard has three replicas, and a controller so many of them.
+func (s *stage) hasReplicas(n, holder *attunetest.Controller, want int) {
+	s.t.Helper()
+	attunetest.Eventually(s.t, fmt.Sprint(holder.Name, " has ", want, " replicas"), func() bool {
+		has := 0
+		for _, c := range s.replicated(n, 3).Controllers {
+			if c.Controller == holder.Name {
+				has = c.Replicas
+			}
+		}
+		return has == want
+	})
+}
+
 // While replicas are added and dropped, a controller that gets one, gives one up or leads is killed,
 // paused or cut off.
 func TestFaultsDuringMoves(t *testing.T) {
@@ -207,9 +257,7 @@ func TestControllerReplacedAndAdded(t *testing.T) {
 					return stats["voters"] == "3"
 				})
 				victim.Start()
-				attunetest.Eventually(t, "the newcomer has its share", func() bool {
-					return slices.ContainsFunc(s.replicated(n, 3).Controllers, func(c admin.ControllerLoad) bool { return c.Controller == victim.Name && c.Replicas == 3 })
-				})
+				s.hasReplicas(n, victim, 3)
 			},
 		})
 	}, causal, linearizable, sequential, eventual)
@@ -231,7 +279,7 @@ func (s *stage) moving(phase string, source bool) *attunetest.Controller {
 }
 
 // Of five controllers, two are lost: shards that have a quorum go on, and recover concerns the others.
-// Then a third one is, and with it the quorum of the directory.
+// Then a third one is, and with it the quorum of the directory: items of the other shards still expire.
 func TestShardsWithoutAQuorum(t *testing.T) {
 	beside(t)
 	s := start(t, attunetest.ClusterOptions{Level: linearizable, Nodes: 5, Args: sharded(5, 3)})
@@ -277,6 +325,7 @@ func TestShardsWithoutAQuorum(t *testing.T) {
 	s.reads(n, values)
 
 	s.Nodes[2].Kill()
+	s.expires(n)
 	if said := s.recovered(n); !strings.Contains(said, "new cluster") {
 		t.Errorf("with two of five, recover says %s", said)
 	}
@@ -286,6 +335,17 @@ func TestShardsWithoutAQuorum(t *testing.T) {
 	s.WaitReady(s.Nodes...)
 	s.replicated(n, 3)
 	s.reads(s.Nodes[0], values)
+}
+
+// expires stores an item for a second, in any shard that has a quorum, and waits until it has expired.
+func (s *stage) expires(n *attunetest.Controller) {
+	s.t.Helper()
+	op := history.Op{Kind: history.Set, Value: "short.1;", TTL: 1}
+	attunetest.Eventually(s.t, "a shard stores an item", func() bool {
+		op.Key += "k" // until it is in such a shard
+		return ask(n, op).Status == history.Stored
+	})
+	attunetest.Eventually(s.t, "it expires by the clock of its shard", func() bool { return ask(n, get(op.Key)).Status == history.Miss })
 }
 
 // recovered runs recover until each shard has a leader, and returns what it has printed.

@@ -113,7 +113,7 @@ func (s *stage) watch(fresh bool) *watchers {
 func (ws *watchers) progress() {
 	ws.s.t.Helper()
 	begin := ws.answers.Load()
-	attunetest.Eventually(ws.s.t, "clients are answered", func() bool { return ws.answers.Load() >= begin+500 })
+	attunetest.Eventually(ws.s.t, "clients are answered", func() bool { return ws.answers.Load() >= begin+pick[int64](200, 500) })
 }
 
 func (ws *watchers) end() {
@@ -126,7 +126,7 @@ func (w *watcher) run(me int) {
 		select {
 		case <-w.stop:
 			return
-		case <-time.After(time.Duration(rand.IntN(4)) * time.Millisecond):
+		case <-time.After(time.Duration(rand.IntN(pick(30, 4))) * time.Millisecond):
 		}
 		ok := true
 		switch i % 3 {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
 )
@@ -173,13 +175,12 @@ func TestStoreStutters(t *testing.T) {
 // holds waits until a memcached has keys.
 func (s *stage) holds(m *attunetest.Memcached, values map[string]string) {
 	s.t.Helper()
+	c := memcache.New(m.Addr)
+	c.Timeout = attunetest.Patience
+	defer c.Close()
 	attunetest.Eventually(s.t, "memcached has what it should", func() bool {
-		for key := range values {
-			if record(s.t, m, key) == nil {
-				return false
-			}
-		}
-		return true
+		items, err := c.GetMulti(keysOf(values))
+		return err == nil && len(items) == len(values)
 	})
 }
 

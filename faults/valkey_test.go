@@ -14,6 +14,7 @@ import (
 // file, and empty. The first is left as it is, the second is never believed and is corrected, the
 // third is filled. Values are read from it, not from memory.
 func TestValkeyComesBack(t *testing.T) {
+	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Valkey: true, Args: []string{"--hot-cache", "0"}})
 		n := s.Nodes[1]

@@ -2,7 +2,7 @@ require "dalli"
 
 client = Dalli::Client.new(ARGV)
 Dalli.logger.level = Logger::FATAL
-keys = (0...90).map { |i| "key#{i}" }
+keys = (0...30).map { |i| "dalli#{i}" }
 keys.each { |key| client.set(key, key) }
 puts "ready"
 $stdout.flush

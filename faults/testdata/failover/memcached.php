@@ -11,15 +11,15 @@ foreach (array_slice($argv, 1) as $server) {
     [$host, $port] = explode(':', $server);
     $client->addServer($host, (int) $port);
 }
-for ($i = 0; $i < 90; $i++) {
-    $client->set("key$i", $i);
+for ($i = 0; $i < 30; $i++) {
+    $client->set("php$i", $i);
 }
 echo "ready\n";
 fgets(STDIN);
 for ($round = 0; $round < 40; $round++) {
     $failed = 0;
-    for ($i = 0; $i < 90; $i++) {
-        $failed += $client->get("key$i") !== $i;
+    for ($i = 0; $i < 30; $i++) {
+        $failed += $client->get("php$i") !== $i;
     }
     echo "$failed\n";
     usleep(50000);

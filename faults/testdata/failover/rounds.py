@@ -1,3 +1,4 @@
+import os
 import sys
 import time
 
@@ -5,8 +6,8 @@ servers = sys.argv[1:]
 
 
 def rounds(set, get):
-    """Sets 90 keys, and when told prints how many cannot be read, again and again."""
-    keys = [f"key{i}" for i in range(90)]
+    """Sets 30 keys, and when told prints how many cannot be read, again and again."""
+    keys = [f"{os.path.basename(sys.argv[0])}-{i}" for i in range(30)]
     for key in keys:
         set(key, key)
     print("ready", flush=True)

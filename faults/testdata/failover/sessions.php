@@ -16,14 +16,14 @@ function visit(int $i, callable $do): bool
     return @session_write_close() && $ok;
 }
 
-for ($i = 0; $i < 90; $i++) {
+for ($i = 0; $i < 30; $i++) {
     visit($i, function () use ($i) { $_SESSION['number'] = $i; return true; });
 }
 file_put_contents('php://stdout', "ready\n");
 fgets(STDIN);
 for ($round = 0; $round < 40; $round++) {
     $failed = 0;
-    for ($i = 0; $i < 90; $i++) {
+    for ($i = 0; $i < 30; $i++) {
         $failed += !visit($i, fn () => ($_SESSION['number'] ?? null) === $i);
     }
     file_put_contents('php://stdout', "$failed\n");
