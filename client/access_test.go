@@ -38,7 +38,7 @@ func TestTLSAndLogin(t *testing.T) {
 	f, access := encrypted(t)
 	access.User, access.Password = "shop", "a password"
 	c := open(t, "tls:"+f.Addr)
-	c.Timeout, c.Access = 5*time.Second, access
+	c.Access = access
 	for range 3 {
 		must(t, set(c, "k", "v"))
 		must(t, set(c, "k", "v"))

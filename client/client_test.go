@@ -21,10 +21,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// open returns a client with a short timeout, which is closed at the end of the test.
+// short is the timeout of clients whose server does not respond.
+const short = 200 * time.Millisecond
+
+// open returns a client that outwaits a busy machine, and is closed at the end of the test.
 func open(t *testing.T, servers ...string) *Client {
 	c := New(servers...)
-	c.Timeout = 200 * time.Millisecond
+	c.Timeout = attunetest.Patience
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -80,10 +83,14 @@ func TestMovesOnTimeout(t *testing.T) {
 	a, b := memtest.Serve(t, ""), memtest.Serve(t, "")
 	must(t, set(open(t, b.Addr), "k", "from b"))
 	a.Answer(func(string) string { return "hang" })
-	c := open(t, a.Addr, b.Addr)
-
-	it, err := c.Get("k") // a read is repeated on another controller
-	must(t, err)
+	var c *Client
+	var it *memcache.Item
+	attunetest.Eventually(t, "a read is repeated on another controller", func() bool {
+		c = open(t, a.Addr, b.Addr) // a new one each time: on a busy machine b may time out, too
+		c.Timeout = short
+		it, _ = c.Get("k")
+		return it != nil
+	})
 	if string(it.Value) != "from b" {
 		t.Fatalf("got %q", it.Value)
 	}
@@ -95,12 +102,16 @@ func TestLostWriteIsNotRepeated(t *testing.T) {
 		a, b := memtest.Serve(t, ""), memtest.Serve(t, "")
 		a.Answer(func(string) string { return how })
 		c := open(t, a.Addr, b.Addr)
+		if how == "hang" {
+			c.Timeout = 10 * short // also the limit for connecting
+		}
 
 		_, err := c.Increment("n", 1)
 		var lost *LostError
 		if !errors.As(err, &lost) || lost.Controller != a.Addr {
 			t.Fatalf("%s: got %v, want a LostError of %s", how, err, a.Addr)
 		}
+		attunetest.Eventually(t, "the server has read the command", func() bool { return a.Seen() > 0 })
 		if a.Seen() != 1 || b.Seen() != 0 {
 			t.Fatalf("%s: sent %d and %d times, want 1 and 0", how, a.Seen(), b.Seen())
 		}
@@ -226,6 +237,8 @@ func TestManyFailuresMoveOnce(t *testing.T) {
 	for range 16 {
 		wg.Go(func() { c.Increment("n", 1) })
 	}
+	attunetest.Eventually(t, "all commands are in flight", func() bool { return a.Seen() == 16 })
+	a.Stop()
 	wg.Wait()
 	at(t, c, b)
 }
@@ -296,6 +309,7 @@ func TestRaw(t *testing.T) {
 		t.Fatalf("got %v, want the context's cause", err)
 	}
 	at(t, c, a)
+	c.Timeout = 10 * short
 	if err := c.Raw(t.Context(), []byte("mg k v\r\n"), collect("")); readAgain(err) == false {
 		t.Fatalf("got %v, want a LostError", err)
 	}

@@ -12,7 +12,6 @@ import (
 
 func TestFlushPrefixDeletesTheReservedKey(t *testing.T) {
 	c := open(t, attunetest.StartMemcached(t).Addr)
-	c.Timeout = attunetest.Patience
 	must(t, set(c, attune.FlushKey+"a:", "so that memcached responds as attune does"))
 	must(t, c.FlushPrefix("a:"))
 	for prefix, want := range map[string]error{"a:": ErrNoFlushPrefix, "": memcache.ErrMalformedKey, "a b": memcache.ErrMalformedKey} {

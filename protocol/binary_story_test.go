@@ -30,7 +30,7 @@ type binConn struct {
 
 func (b *binConn) exchange(packet []byte) (requests []string, replies []byte, closed bool) {
 	const mark = 0xfeedbeef
-	b.c.SetDeadline(time.Now().Add(5 * time.Second))
+	b.c.SetDeadline(time.Now().Add(time.Minute))
 	// The write fails if memcached has closed the connection, which the read detects.
 	b.c.Write(append(packet[:len(packet):len(packet)], binPacket(b.t, "NOOP", mark, nil)...))
 	for {

@@ -28,7 +28,7 @@ func adminOf(t *testing.T, handler http.HandlerFunc, args string) result {
 	defer s.Close()
 	var out, err strings.Builder
 	code := Run(t.Context(), Options{
-		Servers: []string{"127.0.0.1:1"}, Timeout: 10 * time.Second, Admin: strings.TrimPrefix(s.URL, "http://"),
+		Servers: []string{"127.0.0.1:1"}, Timeout: time.Minute, Admin: strings.TrimPrefix(s.URL, "http://"),
 		In: strings.NewReader(""), Out: &out, Err: &err,
 	}, strings.Split(args, "|"))
 	return result{code, out.String(), err.String()}

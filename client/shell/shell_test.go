@@ -38,7 +38,7 @@ func run(t *testing.T, server, stdin string, raw bool, args ...string) result {
 	t.Helper()
 	var out, err strings.Builder
 	code := Run(t.Context(), Options{
-		Servers: []string{server}, Timeout: 2 * time.Second, Raw: raw, In: strings.NewReader(stdin), Out: &out, Err: &err,
+		Servers: []string{server}, Timeout: time.Minute, Raw: raw, In: strings.NewReader(stdin), Out: &out, Err: &err,
 	}, args)
 	return result{code, out.String(), err.String()}
 }

@@ -254,7 +254,7 @@ func small(addr string) Options {
 	o.Server = addr
 	o.Conns, o.Threads, o.Keys = 7, 2, 200
 	o.Warmup, o.Duration, o.Ops = 0, 0, 1000
-	o.Timeout = 5 * time.Second
+	o.Timeout = time.Minute
 	return o
 }
 

@@ -127,7 +127,7 @@ func TestJSONReport(t *testing.T) {
 			t.Errorf("fields %s\n  want %s", got, c.want)
 		}
 	}
-	if o := r["options"].(map[string]any); o["ratio"] != "9:1" || o["value_size"] != "100" || o["timeout"] != "5s" {
+	if o := r["options"].(map[string]any); o["ratio"] != "9:1" || o["value_size"] != "100" || o["timeout"] != "1m0s" {
 		t.Errorf("options %v", o)
 	}
 	if total["ops"] != 3000.0 {

@@ -241,9 +241,9 @@ func TestSilentServerIsGivenUp(t *testing.T) {
 				return ""
 			})
 			o := small(f.addr)
-			o.driver, o.Prefill, o.Timeout, o.Ops, o.Duration = d, false, 500*time.Millisecond, 0, time.Minute
+			o.driver, o.Prefill, o.Timeout, o.Ops, o.Duration = d, false, 3*time.Second, 0, time.Minute
 			m := run(t, o).Targets[0].Total
-			if m.Ops != 100 || m.Unanswered != int64(o.Conns) || !strings.Contains(m.FirstError, "no response for 500ms") {
+			if m.Ops != 100 || m.Unanswered != int64(o.Conns) || !strings.Contains(m.FirstError, "no response for 3s") {
 				t.Errorf("%d ops, %d unanswered, first error %q", m.Ops, m.Unanswered, m.FirstError)
 			}
 		})

@@ -188,9 +188,9 @@ func TestConnectionsAreInOrder(t *testing.T) {
 	}
 }
 
-// TestCausalAgainstClosure compares with the definition, by the transitive closure of
+// TestSimCausalAgainstClosure compares with the definition, by the transitive closure of
 // dependencies, on histories of sets and gets, many of which have violations.
-func TestCausalAgainstClosure(t *testing.T) {
+func TestSimCausalAgainstClosure(t *testing.T) {
 	rights, wrongs := [2]int{}, [2]int{}
 	for seed := range uint64(6000) {
 		r := rand.New(rand.NewPCG(seed, 5))

@@ -113,10 +113,8 @@ func fill(b []byte, value string, size int) []byte {
 		return b
 	}
 	b = append(b, '~')
-	for len(b)-begin < size {
-		b = append(b, value[:min(len(value), size-(len(b)-begin))]...)
-	}
-	return b
+	padding := size - (len(b) - begin)
+	return append(b, strings.Repeat(value, padding/len(value)+1)[:padding]...)
 }
 
 // unfill returns the token of a padded value. Of a corrupt one it returns everything, which is
@@ -127,14 +125,14 @@ func unfill(data []byte) string {
 		return strings.TrimRight(string(data), " ") // a decr may leave blanks
 	}
 	token, rest := data[:i], data[i+1:]
-	for len(rest) > 0 {
-		n := min(len(rest), len(token))
-		if !bytes.Equal(rest[:n], token[:n]) {
-			return fmt.Sprintf("torn(%s~%.40s);", token, rest)
-		}
-		rest = rest[n:]
+	whole := bytes.Repeat(token, len(rest)/len(token)+1)[:len(rest)]
+	if bytes.Equal(rest, whole) {
+		return string(token)
 	}
-	return string(token)
+	for bytes.HasPrefix(rest, token) {
+		rest = rest[len(token):]
+	}
+	return fmt.Sprintf("torn(%s~%.40s);", token, rest)
 }
 
 var metaModes = map[Kind]string{Set: "", CAS: "", Add: " ME", Replace: " MR", Append: " MA", Prepend: " MP"}

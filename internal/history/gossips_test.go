@@ -14,7 +14,7 @@ var gossiping = []history.Workload{history.Registers, history.Removals, history.
 
 // A correct store passes all checks, with every workload; an eventually consistent one passes
 // those of its level.
-func TestRightGossipPasses(t *testing.T) {
+func TestSimRightGossipPasses(t *testing.T) {
 	for _, f := range []broken.GossipFault{broken.Causal, broken.AnyOrder, broken.ItemByItem} {
 		for _, w := range gossiping {
 			for seed := range uint64(5) {
@@ -48,7 +48,7 @@ func everywhereOf(s history.Survey) history.Survey {
 }
 
 // Every defect is detected in most histories, by the expected checkers.
-func TestBrokenGossipIsFound(t *testing.T) {
+func TestSimBrokenGossipIsFound(t *testing.T) {
 	for _, c := range []struct {
 		flaw  broken.GossipFault
 		w     history.Workload

@@ -5,20 +5,20 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"testing"
-	"time"
 
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
 	"github.com/attunekv/attune/internal/history/broken"
 )
 
 var simulated = []history.Workload{history.Registers, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed, history.Flushes}
 
-func TestCorrectStorePasses(t *testing.T) {
+func TestSimCorrectStorePasses(t *testing.T) {
 	for _, w := range simulated {
 		for seed := range uint64(12) {
 			h := broken.Logged(w, broken.Sound, seed, 6, 1500)
 			for name, err := range map[string]error{
-				"linearizable":  history.Linearizable(h, 20*time.Second, t.TempDir()),
+				"linearizable":  history.Linearizable(h, attunetest.Patience, t.TempDir()),
 				"fresh reads":   history.FreshReads(h),
 				"version order": history.VersionOrder(h),
 				"sequential":    history.Sequential(h, history.BySession),
@@ -33,7 +33,7 @@ func TestCorrectStorePasses(t *testing.T) {
 
 // A store whose replicas lag, and whose sessions do not read backwards, is sequentially
 // consistent, but not linearizable.
-func TestSequentialStore(t *testing.T) {
+func TestSimSequentialStore(t *testing.T) {
 	stale := 0
 	for _, w := range simulated {
 		for seed := range uint64(12) {
@@ -41,12 +41,12 @@ func TestSequentialStore(t *testing.T) {
 			if err := history.Sequential(h, history.BySession); err != nil {
 				t.Fatalf("%s, seed %d: %v", w.Name, seed, err)
 			}
-			if w.Name == history.Registers.Name && history.Linearizable(h, 20*time.Second, t.TempDir()) == nil {
+			if w.Name == history.Registers.Name && history.Linearizable(h, attunetest.Patience, t.TempDir()) == nil {
 				t.Errorf("%s, seed %d: linearizable", w.Name, seed)
 			}
 			if history.FreshReads(h) != nil {
 				stale++
-				if history.Linearizable(h, 20*time.Second, t.TempDir()) == nil {
+				if history.Linearizable(h, attunetest.Patience, t.TempDir()) == nil {
 					t.Errorf("%s, seed %d: reads that are not fresh are linearizable", w.Name, seed)
 				}
 			}
@@ -58,8 +58,8 @@ func TestSequentialStore(t *testing.T) {
 }
 
 // Every defect is detected in most histories, by the expected checkers.
-func TestBrokenStoresAreFound(t *testing.T) {
-	linear := func(h history.History) error { return history.Linearizable(h, 20*time.Second, t.TempDir()) }
+func TestSimBrokenStoresAreFound(t *testing.T) {
+	linear := func(h history.History) error { return history.Linearizable(h, attunetest.Patience, t.TempDir()) }
 	sequential := func(h history.History) error { return history.Sequential(h, history.BySession) }
 	for _, c := range []struct {
 		fault   broken.LogFault

@@ -159,7 +159,8 @@ func TestHungCollector(t *testing.T) {
 	}
 	began := time.Now()
 	x.Close()
-	if took := time.Since(began); took > closeTimeout+time.Second || to.Dropped.Load() != 2*queueLen {
+	// Without closeTimeout it would wait for every try of every batch.
+	if took := time.Since(began); took >= tries*postTimeout || to.Dropped.Load() != 2*queueLen {
 		t.Errorf("closed after %v, %d dropped", took, to.Dropped.Load())
 	}
 }

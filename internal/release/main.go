@@ -158,7 +158,7 @@ func (r *release) shared(targets []string) error {
 	}
 
 	// Files that attune generates, with a binary for this machine.
-	self := filepath.Join(r.stage, "self")
+	self := filepath.Join(r.stage, runtime.GOOS+"_"+runtime.GOARCH, "attune") // where target finds it up to date
 	if err := r.build(self, runtime.GOOS, runtime.GOARCH); err != nil {
 		return err
 	}

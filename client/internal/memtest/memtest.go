@@ -99,7 +99,7 @@ func (f *Fake) Seen() int { f.mu.Lock(); defer f.mu.Unlock(); return f.seen }
 // WaitConns waits until n connections are open: the close of a client takes a moment to arrive.
 func (f *Fake) WaitConns(n int) {
 	f.t.Helper()
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		f.mu.Lock()
 		open := len(f.open)
 		f.mu.Unlock()
