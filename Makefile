@@ -1,6 +1,8 @@
 # make test is what CI runs, and all it runs.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 FUZZTIME ?= 2s
+# How many packages are tested at a time. More than there are cores, as most tests wait.
+AT_ONCE ?= 3
 BINARY ?= bin/attune
 OPERATOR_BINARY ?= bin/attune-operator
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -14,15 +16,15 @@ VERIFY ?= --local 3 --faults all --time 60s
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
-# the detector sleeps for a second at each exit.
-RACE = GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
+# the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
+RACE = MAKEFLAGS= GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For commands that only compile: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 
-.PHONY: build operator test test-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults verify screenshots release bench deps clean
-.NOTPARALLEL:
+.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults verify screenshots release bench deps clean
+MAKEFLAGS += --no-print-directory
 
 build:
 	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
@@ -34,10 +36,22 @@ KUBERNETES = cd deploy/kubernetes && export $(NO_INLINING) PATH="$(CURDIR)/bin/t
 operator:
 	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
-test: told deps lint fuzz race test-kubernetes
+# Two sequences side by side. What only compiles and lints has the lowest priority: it uses the cores
+# while tests wait, and takes none from tests that record histories.
+test: told deps
+	@$(MAKE) -j 2 test-timed test-untimed
+
+test-timed:
+	@$(MAKE) race
+	@$(MAKE) fuzz
+
+test-untimed:
+	@nice -n 19 $(MAKE) lint
+	@nice -n 19 $(MAKE) lint-kubernetes
+	@$(MAKE) -o lint-kubernetes test-kubernetes
 
 told:
-	@echo "all tests: 30 to 45 minutes on two cores"
+	@echo "all tests: up to 15 minutes on two cores, and much longer with an empty build cache"
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -49,31 +63,34 @@ lint:
 
 # Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
-# memory, or that move hundreds of megabytes (BULK): they run without it. So do the last ones, too,
+# memory, or that move hundreds of megabytes or need all cores (BULK): they run without it. So do the last ones, too,
 # which leave something out under it.
-BULK = Row17DamagedFiles|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody
+BULK = KeyspacesKeepTheirLevels|Row17DamagedFiles|Row05PebbleHasWhatTheLogForgot|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody|LargeValuesInADeepPipeline
 NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
-# The longest packages begin first, so that none of them is left at the end. make lint has vetted
-# them.
+# The longest packages begin first, so that none of them is left at the end, but not all of those
+# that keep the cores busy: faults, cmd/attune and internal/release. make lint vets them.
 race:
-	$(RACE) go test -race -vet=off -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' ./faults ./controller ./cmd/attune ./...
-	$(STATIC) go test -vet=off -timeout 30m -run '^Test($(WITHOUT_RACE))$$' \
+	$(RACE) go test -race -vet=off -p $(AT_ONCE) -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' \
+		./faults ./controller/... ./consistency/... ./cmd/attune ./internal/release ./...
+	$(STATIC) go test -vet=off -p $(AT_ONCE) -timeout 30m -run '^Test($(WITHOUT_RACE))$$' \
 		$$(grep -rlE --include='*_test.go' '^func Test($(WITHOUT_RACE))\(' . | xargs -n 1 dirname | sort -u)
 
 # Every fuzz target of the tree for FUZZTIME, two at a time. One binary per package, in which
 # only packages of this module count coverage: go test -fuzz links again for each target, and
-# compiles the standard library once more. A target that finds something leaves it under
+# compiles the standard library once more. -exec keeps each binary under the path of its package, as
+# go test -c rejects two packages of one name. A target that finds something leaves it under
 # testdata/fuzz of its package, where every later test runs it. So all further tries fail too,
 # unless the fuzzer was only late at its end ("context deadline exceeded").
 fuzz:
 	@bin=$$(mktemp -d) && trap 'rm -rf "$$bin"' EXIT; \
 	export bin cache="$$(go env GOCACHE)/fuzz/github.com/attunekv/attune" FUZZTIME=$(FUZZTIME); \
 	targets=$$(grep -roE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort); \
-	$(STATIC) $(LAZY_GC) go test -c -ldflags='-s -w' -gcflags='github.com/attunekv/attune/...=-dwarf=false -d=libfuzzer' -o "$$bin/" $$(echo "$$targets" | cut -d ' ' -f 1 | uniq) && \
+	$(STATIC) $(LAZY_GC) go test -vet=off -count 1 -ldflags='-s -w' -gcflags='github.com/attunekv/attune/...=-dwarf=false -d=libfuzzer' \
+		-exec "sh -c 'mkdir -p \"$$bin\$$PWD\" && cp \"\$$0\" \"$$bin\$$PWD/fuzz.test\"'" $$(echo "$$targets" | cut -d ' ' -f 1 | uniq) >/dev/null && \
 	echo "$$targets" | xargs -P 2 -n 2 sh -c 'cd "$$0" || exit 1; \
-		fuzz() { "$$bin/$${0##*/}.test" -test.run "^\$$" -test.fuzz "^$$1\$$" -test.fuzztime $$FUZZTIME \
+		fuzz() { "$$bin$$PWD/fuzz.test" -test.run "^\$$" -test.fuzz "^$$1\$$" -test.fuzztime $$FUZZTIME \
 			-test.fuzzminimizetime 5x -test.parallel 1 -test.fuzzcachedir "$$cache/$$0" 2>&1; }; \
 		tries=1; until out=$$(fuzz "$$1"); do [ $$((tries += 1)) -le 8 ] || { echo "$$0 $$1: $$out"; exit 1; }; done; \
 		echo "$$0 $$1: $$(echo "$$out" | grep execs: | tail -n 1)"'
@@ -82,10 +99,13 @@ fuzz:
 kubernetes-tools:
 	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
-# Chart and operator against an API server without nodes.
-test-kubernetes: kubernetes-tools
+lint-kubernetes: kubernetes-tools
 	$(STATIC) GOBIN="$(CURDIR)/bin/tools" $(subst go run,go install,$(STATICCHECK))
-	$(KUBERNETES) && $(LAZY_GC) go vet ./... && staticcheck ./... && go test -vet=off ./...
+	$(KUBERNETES) && $(LAZY_GC) go vet ./... && staticcheck ./...
+
+# Chart and operator against an API server without nodes.
+test-kubernetes: lint-kubernetes
+	$(KUBERNETES) && go test -vet=off ./...
 
 # The files that are generated from the chart and from the definition of the resource.
 manifests: kubernetes-tools
@@ -97,11 +117,12 @@ kubernetes: build
 	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
 	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
 
-# The whole matrix of faults, a thousand simulated clusters, and attune verify, without
+# A thousand simulated clusters, the whole matrices of controller and faults, and attune verify, without
 # disks and with them; make race runs short ones.
 faults:
-	ATTUNE_SIM_SEEDS=1000 go test -count 1 -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered
-	ATTUNE_FAULTS=long go test -count 1 -timeout 120m -v ./faults/
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 180m -v ./faults/
 	$(MAKE) verify
 	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
