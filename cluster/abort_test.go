@@ -27,7 +27,7 @@ func TestAbort(t *testing.T) {
 		send(t, a, b.o.ID, Calls, testKind, make([]byte, 2*readSize))
 	}
 	receive(t, "the first frame", began)
-	l := a.link(b.o.ID, Calls)
+	l := a.links.to(b.o.ID, Calls)
 	attunetest.Eventually(t, "all frames are in the connection", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,12 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-const (
-	// maxConns limits the connections to the peer port. Each peer needs three; the rest
-	// is for clients that have not identified themselves yet.
-	maxConns = 4096
-	readSize = 64 << 10
-)
+const readSize = 64 << 10
 
 // Limit sets the longest accepted body of a kind, in bytes, instead of [DefaultLimit]. A
 // peer that sends a longer one is disconnected.
@@ -56,57 +50,25 @@ func (c *Cluster) accept() {
 	for {
 		conn, err := c.listener.Accept()
 		if err != nil {
-			if c.ctx.Err() != nil {
+			if c.life.ctx.Err() != nil {
 				return
 			}
 			// Most likely there are no file descriptors; some may be closed soon.
 			c.warnings.error("", "cannot accept peers", zap.Error(err))
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-			select {
-			case <-time.After(wait):
-			case <-c.ctx.Done():
-			}
+			c.life.sleep(wait)
 			continue
 		}
 		wait = 0
 		peer := &socket{Conn: rawio.Conn(conn)}
-		if !c.track(peer) {
-			conn.Close()
+		if !c.conns.add(peer) {
 			continue
 		}
-		c.wg.Go(func() {
-			defer c.untrack(peer)
+		c.life.wg.Go(func() {
+			defer c.conns.remove(peer)
 			c.serve(peer)
 		})
 	}
-}
-
-// connPeer identifies the peer of a connection, once its HELLO is accepted.
-type connPeer struct {
-	cluster, from uint64
-	class         Class
-}
-
-// track registers a connection, so that Close closes it.
-func (c *Cluster) track(conn net.Conn) bool {
-	c.connsMu.Lock()
-	defer c.connsMu.Unlock()
-	if c.ctx.Err() != nil {
-		return false
-	}
-	if len(c.conns) >= maxConns {
-		c.warnings.error("", "too many connections to the peer port: restrict access to it")
-		return false
-	}
-	c.conns[conn] = connPeer{}
-	return true
-}
-
-func (c *Cluster) untrack(conn net.Conn) {
-	conn.Close()
-	c.connsMu.Lock()
-	delete(c.conns, conn)
-	c.connsMu.Unlock()
 }
 
 // serve reads one connection until it ends.
@@ -116,7 +78,7 @@ func (c *Cluster) serve(conn *socket) {
 	if tcp := tcpOf(conn); tcp != nil {
 		tcp.SetKeepAliveConfig(keepAlive)
 	}
-	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	conn.SetDeadline(time.Now().Add(handshakeTimeout + c.o.slack))
 	h, err := c.acceptHello(conn)
 	if err == nil && h.to != 0 {
 		conn.SetDeadline(time.Time{})
@@ -142,7 +104,7 @@ func (c *Cluster) serve(conn *socket) {
 	case errors.As(err, &no):
 		c.refused.Add(1)
 		c.warnings.warn(h.name+"@"+host, "rejected a peer: "+no.reason)
-	case err != nil && c.ctx.Err() == nil:
+	case err != nil && c.life.ctx.Err() == nil:
 		c.log.Debug("a connection from a peer ended", zap.String("peer", peer), zap.Error(err))
 	}
 }
@@ -154,14 +116,14 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 		return h, err
 	}
 	if class[0] == tlsfiles.Handshake {
-		if err := c.acceptTLS(conn); err != nil {
+		if err := c.acceptTLS(c.life.ctx, conn); err != nil {
 			return h, err
 		}
 		if _, err := io.ReadFull(conn, class[:]); err != nil {
 			return h, explainTLS(err)
 		}
 	} else if c.o.TLS.Required && Class(class[0]) < classes {
-		return h, c.rejectPlain(conn)
+		return h, rejectPlain(conn)
 	}
 	if Class(class[0]) >= classes {
 		return h, protocolError("unknown connection class")
@@ -182,7 +144,7 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	if err == nil && conn.tls != nil {
 		err = verifyCert(conn.tls, h.name, h.peer)
 	}
-	if err == nil && c.faults.active.Load() != nil && c.partitioned(h.name) {
+	if err == nil && c.faults.partitioned(h.name) {
 		return h, errFault
 	}
 	if err == nil {
@@ -202,55 +164,24 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	if err != nil {
 		return h, err
 	}
-	// Before the response, so that SetCluster either finds the connection here or has
-	// changed the hash that checkHello compares.
-	if h.to != 0 && !c.identify(conn, &h) {
-		return h, &rejection{c.checkHello(&h)}
+	if h.to != 0 {
+		// This controller may join another cluster at any time: setCluster either finds the
+		// connection, or has changed the hash by now.
+		c.conns.identify(conn, connPeer{h.cluster, h.from, h.class})
+		if foreign(h.cluster, c.hash.Load()) {
+			return h, &rejection{c.checkHello(&h)}
+		}
 	}
 	w := welcome{id: c.o.ID, nonce: c.nonce, age: c.age(), name: c.o.Name}
 	if _, err := conn.Write(appendFrame(nil, kindWelcome, nil, w.append(nil))); err != nil {
 		return h, err
 	}
 	if h.to != 0 {
-		c.helloReceived(&h, conn.tls != nil)
+		c.members.noteUnlisted(h.from, endpoint{h.peer, conn.tls != nil})
+		c.links.resetBackoff(h.from)
 	}
 	return h, nil
 }
-
-// identify records the peer of a connection, unless this controller has joined another
-// cluster since checkHello.
-func (c *Cluster) identify(conn net.Conn, h *hello) bool {
-	c.connsMu.Lock()
-	defer c.connsMu.Unlock()
-	if foreign(h.cluster, c.hash.Load()) {
-		return false
-	}
-	c.conns[conn] = connPeer{h.cluster, h.from, h.class}
-	return true
-}
-
-// checkHello returns why a peer is rejected, or "".
-func (c *Cluster) checkHello(h *hello) string {
-	if h.to == 0 && h.class == Calls {
-		return "" // asks for the identity only
-	}
-	// Gossip rejects releases without shards before they learn of this port.
-	if err := c.checkPeerKind(h.name, h.kind, h.cluster, true); err != nil {
-		return err.Error()
-	}
-	switch own := c.hash.Load(); {
-	case foreign(h.cluster, own):
-		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
-	case h.to != c.o.ID:
-		return fmt.Sprintf("id %016x is obsolete: %s has id %016x", h.to, c.o.Name, c.o.ID)
-	case (h.cluster == 0 || own == 0) && (h.class == Control || h.class == Log):
-		return "not a member of a cluster yet"
-	}
-	return ""
-}
-
-// foreign reports whether two hashes name different clusters.
-func foreign(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 
 // read reads frames until the connection ends.
 func (c *Cluster) read(conn net.Conn, h hello) error {
@@ -265,7 +196,7 @@ func (c *Cluster) read(conn net.Conn, h hello) error {
 			return err
 		}
 		if c.faults.active.Load() != nil {
-			if lost, err := c.applyFaultsIn(r, &h, kind, n); err != nil {
+			if lost, err := c.faults.applyIn(r, &h, kind, n); err != nil {
 				return err
 			} else if lost {
 				continue
@@ -283,7 +214,7 @@ func (c *Cluster) read(conn net.Conn, h hello) error {
 		case h.class == Calls && kind == kindRequest:
 			err = to.readRequest(r, from, n)
 		case h.class == Calls && kind == kindResponse:
-			err = c.readResponse(r, h.from, n)
+			err = c.calls.readResponse(r, h.from, n)
 		default:
 			err = protocolError(fmt.Sprintf("invalid frame kind %d on class %s", kind, h.class))
 		}
@@ -295,10 +226,9 @@ func (c *Cluster) read(conn net.Conn, h hello) error {
 	}
 }
 
-// waitClosed calls fn when the peer closes a connection on which it has nothing to send, or
-// sends something nevertheless. It returns when the connection is closed.
-func waitClosed(conn net.Conn, fn context.CancelFunc) {
+// waitClosed returns when either side closes a connection on which the peer has nothing to send, or
+// when the peer sends something nevertheless.
+func waitClosed(conn net.Conn) {
 	var b [1]byte
 	conn.Read(b[:])
-	fn()
 }

@@ -23,49 +23,45 @@ type addressState struct {
 //
 // Only an address that was chosen automatically can change, not one that was set. True: this
 // controller has moved, and should search for its peers.
-func (c *Cluster) followAddress(m *addressState) (moved bool) {
+func (d *discovery) followAddress(m *addressState) (moved bool) {
 	if !m.changedAt.IsZero() && time.Since(m.changedAt) > searchAllFor {
 		m.changedAt = time.Time{}
 		// The new memberlist has no record of members that died meanwhile.
-		c.members.markDeadExcept(c.list.Load().Members())
+		d.members.markDeadExcept(d.list.Load().Members())
 	}
-	old := c.advertised.Load().ip
-	chosen := c.bound.IP.IsUnspecified() && c.o.GossipAdvertise == ""
+	old := d.self.advertised.Load().ip
+	chosen := d.bound.IP.IsUnspecified() && d.self.o.GossipAdvertise == ""
 	if !m.closed && (!chosen || isLocal(old)) {
 		return false
 	}
 	if chosen {
-		now, _, err := c.transport.FinalAdvertiseAddr("", 0)
+		now, _, err := d.transport.FinalAdvertiseAddr("", 0)
 		if err != nil || !m.closed && now.Equal(old) {
 			return false // the machine has no new address yet
 		}
 		if !now.Equal(old) {
-			c.log.Warn("address of this machine changed: announcing the new one", zap.Stringer("was", old), zap.Stringer("is", now))
+			d.self.log.Warn("address of this machine changed: announcing the new one", zap.Stringer("was", old), zap.Stringer("is", now))
 		}
 	}
-	if !c.reopenGossip(m) {
+	if !d.reopenGossip(m) {
 		return false
 	}
-	c.linksMu.RLock()
-	defer c.linksMu.RUnlock()
-	for _, l := range c.links {
-		l.reconnect() // connections from the old address are dead
-	}
+	d.links.reconnectAll() // connections from the old address are dead
 	return true
 }
 
 // reopenGossip restarts memberlist, which cannot change its address, or whether it encrypts,
 // while it runs.
-func (c *Cluster) reopenGossip(m *addressState) bool {
+func (d *discovery) reopenGossip(m *addressState) bool {
 	m.closed = true
-	c.list.Load().Shutdown()
-	if err := c.openGossip(); err != nil {
-		c.log.Error("cannot open gossip; retrying", zap.Error(err))
+	d.list.Load().Shutdown()
+	if err := d.openGossip(); err != nil {
+		d.self.log.Error("cannot open gossip; retrying", zap.Error(err))
 		return false
 	}
 	m.closed, m.changedAt = false, time.Now()
-	c.seeds.mu.Lock()
-	c.seeds.searchAllUntil = m.changedAt.Add(searchAllFor) // so that search also contacts live members
-	c.seeds.mu.Unlock()
+	d.seeds.mu.Lock()
+	d.seeds.searchAllUntil = m.changedAt.Add(searchAllFor) // so that search also contacts live members
+	d.seeds.mu.Unlock()
 	return true
 }

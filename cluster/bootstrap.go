@@ -38,34 +38,40 @@ func (b *bootstrap) begin() bool {
 	return b.running
 }
 
-func (b *bootstrap) abort() {
+// end ends the bootstrap of this controller, if one runs.
+func (b *bootstrap) end() {
 	b.mu.Lock()
 	b.running = false
 	b.mu.Unlock()
 }
 
-// joined ends the bootstrap: from now on the cluster itself is the reason to reject founders.
-func (b *bootstrap) joined() { b.abort() }
+// promise gives this controller's promise to a founder, or returns why not, in words that follow its
+// name. self is this controller, and member a live member of a cluster, or "".
+func (b *bootstrap) promise(to uint64, self *identity, member string) (refusal string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch now := time.Now(); {
+	case self.hash.Load() != 0: // under the lock: setCluster sets it before it ends the bootstrap
+		return "belongs to a cluster"
+	case member != "":
+		return "found a cluster, through " + member
+	case b.running:
+		return "is bootstrapping a cluster itself"
+	case b.promisedTo != to && now.Before(b.promisedUntil):
+		return fmt.Sprintf("has promised to support %016x", b.promisedTo)
+	default:
+		b.promisedTo, b.promisedUntil = to, now.Add(promiseFor)
+		return ""
+	}
+}
 
 // handlePromise responds to a founder. An empty response is the promise, a text the reason
 // against it.
 func (c *Cluster) handlePromise(_ context.Context, from uint64, _ []byte) ([]byte, error) {
-	why := c.bootstrapState().member
-	c.bootstrap.mu.Lock()
-	defer c.bootstrap.mu.Unlock()
-	switch now := time.Now(); {
-	case c.hash.Load() != 0:
-		return []byte(c.o.Name + " belongs to a cluster"), nil
-	case why != "":
-		return fmt.Appendf(nil, "%s found a cluster, through %s", c.o.Name, why), nil
-	case c.bootstrap.running:
-		return []byte(c.o.Name + " is bootstrapping a cluster itself"), nil
-	case c.bootstrap.promisedTo != from && now.Before(c.bootstrap.promisedUntil):
-		return fmt.Appendf(nil, "%s has promised to support %016x", c.o.Name, c.bootstrap.promisedTo), nil
-	default:
-		c.bootstrap.promisedTo, c.bootstrap.promisedUntil = from, now.Add(promiseFor)
-		return nil, nil
+	if refusal := c.bootstrap.promise(from, c.identity, c.bootstrapState().member); refusal != "" {
+		return []byte(c.o.Name + " " + refusal), nil
 	}
+	return nil, nil
 }
 
 // bootstrapState is what the current members mean for a bootstrap.
@@ -92,7 +98,7 @@ func (c *Cluster) bootstrapState() bootstrapState {
 	switch {
 	case len(free) < c.o.Expect:
 		return bootstrapState{waiting: fmt.Sprintf("%d of %d controllers found each other: %s", len(free), c.o.Expect, known)}
-	case c.seeds.pending():
+	case c.discovery.seeds.pending():
 		return bootstrapState{waiting: fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", "))}
 	case !free[0].Self:
 		return bootstrapState{waiting: fmt.Sprintf("waiting for %s to bootstrap the cluster of %s", free[0].Name, known)}
@@ -116,7 +122,7 @@ func (c *Cluster) BootstrapStatus() string { return c.bootstrapState().waiting }
 // It may be called again if admission or bootstrap failed. The error is the cause of ctx's
 // end, or [ErrClosed].
 func (c *Cluster) AwaitBootstrap(ctx context.Context) (found bool, err error) {
-	c.bootstrap.abort() // state of an earlier call
+	c.bootstrap.end() // state of an earlier call
 	tick := time.NewTicker(bootstrapInterval)
 	defer tick.Stop()
 	for {
@@ -136,7 +142,7 @@ func (c *Cluster) AwaitBootstrap(ctx context.Context) (found bool, err error) {
 		case <-tick.C:
 		case <-ctx.Done():
 			return false, context.Cause(ctx)
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return false, ErrClosed
 		}
 	}
@@ -167,7 +173,7 @@ func (c *Cluster) requestPromises(ctx context.Context, others []Member) bool {
 	if len(answers) == 0 && time.Since(began) < promiseFor && c.bootstrapState().ready {
 		return true
 	}
-	c.bootstrap.abort()
+	c.bootstrap.end()
 	if len(answers) > 0 {
 		c.log.Debug("no support for a new cluster yet", zap.Strings("why", answers))
 	}

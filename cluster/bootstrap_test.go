@@ -107,7 +107,7 @@ func TestAnotherLoopbackAddressIsAnotherNode(t *testing.T) {
 	o.Expect, o.Gossip = 1, "127.0.0.2:"+port
 	b := start(t, o)
 	meet(t, a, b)
-	if !a.isSelf("127.0.0.1:"+port) || !a.isSelf("[::1]:"+port) || a.isSelf("127.0.0.2:"+port) || b.isSelf("127.0.0.1:"+port) || b.isSelf("[::1]:"+port) {
+	if !a.discovery.isSelf("127.0.0.1:"+port) || !a.discovery.isSelf("[::1]:"+port) || a.discovery.isSelf("127.0.0.2:"+port) || b.discovery.isSelf("127.0.0.1:"+port) || b.discovery.isSelf("[::1]:"+port) {
 		t.Error("does not recognize its own address")
 	}
 }
@@ -185,7 +185,7 @@ func TestPromiseIsKept(t *testing.T) {
 	if no := ask(1); !strings.Contains(no, "bootstrapping") {
 		t.Errorf("gave a promise during its own bootstrap: %q", no)
 	}
-	c.bootstrap.abort()
+	c.bootstrap.end()
 	c.SetCluster(testCluster)
 	if no := ask(1); !strings.Contains(no, "belongs") {
 		t.Errorf("gave a promise as a member: %q", no)

@@ -74,15 +74,15 @@ func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, context.Cause(ctx))
 	}
-	if c.ctx.Err() != nil {
+	if c.life.ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, ErrClosed)
 	}
 	if len(body) > MaxFrame-requestHead {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(body))
 	}
-	l := c.link(to, Calls)
+	l := c.links.to(to, Calls)
 	if l == nil {
-		return nil, fmt.Errorf("%w: %s is unknown", ErrNotSent, c.describe(to))
+		return nil, fmt.Errorf("%w: %s is unknown", ErrNotSent, c.members.describe(to))
 	}
 	var timeout time.Duration
 	if end, ok := ctx.Deadline(); ok {
@@ -93,13 +93,13 @@ func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte)
 	putRequest(&f, request.id, timeout, kind)
 	if !l.send(f) {
 		c.calls.finish(request, nil, ErrNotSent)
-		return nil, fmt.Errorf("%w: %s is unreachable or overloaded", ErrNotSent, c.describe(to))
+		return nil, fmt.Errorf("%w: %s is unreachable or overloaded", ErrNotSent, c.members.describe(to))
 	}
 	select {
 	case a := <-request.answer:
 		return a.body, a.err
 	case <-ctx.Done():
-	case <-c.ctx.Done():
+	case <-c.life.ctx.Done():
 	}
 	why := context.Cause(ctx)
 	if why == nil {
@@ -132,14 +132,35 @@ type answer struct {
 	err  error
 }
 
-// calls are the requests that wait for a response. Their ids ascend from a random number, so
-// that a late response to a previous process of this controller matches none.
+// calls are the requests of this controller that wait for a response. Their ids ascend from a random
+// number, so that a late response to a previous process of this controller matches none.
 type calls struct {
 	mu      sync.Mutex
 	next    uint64
 	waiting map[uint64]*call // by id
+}
 
+// requests are the calls of peers: which were received, and how many are being executed.
+type requests struct {
+	running, bytes atomic.Int64
+
+	mu       sync.Mutex
 	received map[uint64]*window // ids of the calls of each peer
+}
+
+// admit reports whether a request of n bytes is within the limits. If so, the caller calls done.
+func (rs *requests) admit(n int) bool {
+	running, bytes := rs.running.Add(1), rs.bytes.Add(int64(n))
+	if running > maxCalls || bytes > maxCallBytes && running > 1 {
+		rs.done(n)
+		return false
+	}
+	return true
+}
+
+func (rs *requests) done(n int) {
+	rs.running.Add(-1)
+	rs.bytes.Add(int64(-n))
 }
 
 // window is the newest id of a peer's calls, and which of those before it were received.
@@ -156,16 +177,16 @@ const (
 
 // isNew reports whether a call is received for the first time. A network that delivers a frame twice
 // must not have a command executed twice.
-func (cs *calls) isNew(from, id uint64) bool {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	w := cs.received[from]
+func (rs *requests) isNew(from, id uint64) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	w := rs.received[from]
 	if w == nil {
-		if cs.received == nil || len(cs.received) >= maxUnlisted { // former processes are among them
-			cs.received = make(map[uint64]*window)
+		if rs.received == nil || len(rs.received) >= maxUnlisted { // former processes are among them
+			rs.received = make(map[uint64]*window)
 		}
 		w = &window{newest: id - restarted}
-		cs.received[from] = w
+		rs.received[from] = w
 	}
 	ahead := int64(id - w.newest)
 	switch {
@@ -238,9 +259,9 @@ func (cs *calls) failSent(to uint64) {
 }
 
 // readRequest reads a call from a peer and executes it on a new goroutine.
-func (p *Port) readRequest(r *bufio.Reader, from uint64, n int) error {
+func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 	c, controller := p.cluster, p.controller(from)
-	if n < requestHead {
+	if size < requestHead {
 		return protocolError("truncated request")
 	}
 	var head [requestHead]byte
@@ -248,8 +269,8 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, n int) error {
 		return unexpectedEOF(err)
 	}
 	id, timeout, kind := binary.LittleEndian.Uint64(head[:]), binary.LittleEndian.Uint32(head[8:]), head[12]
-	n -= requestHead
-	if !c.calls.isNew(controller, id) {
+	n := size - requestHead
+	if !c.requests.isNew(controller, id) {
 		_, err := r.Discard(n)
 		return unexpectedEOF(err)
 	}
@@ -262,64 +283,49 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, n int) error {
 		if _, err := r.Discard(n); err != nil {
 			return unexpectedEOF(err)
 		}
-		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s has no handler for calls of kind %d", c.o.Name, kind))
+		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s has no handler for calls of kind %d", c.o.Name, kind))
 		return nil
 	}
 	if n > handler.limit {
 		return protocolError(fmt.Sprintf("request of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
 	}
-	running, bytes := c.callsRunning.Add(1), c.callBytes.Add(int64(n))
-	done := func() {
-		c.callsRunning.Add(-1)
-		c.callBytes.Add(int64(-n))
-	}
-	if running > maxCalls || bytes > maxCallBytes && running > 1 {
-		done()
+	if !c.requests.admit(n) {
 		if _, err := r.Discard(n); err != nil {
 			return unexpectedEOF(err)
 		}
-		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is overloaded", c.o.Name))
+		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is overloaded", c.o.Name))
 		return nil
 	}
 	body, err := readBody(r, n)
 	if err != nil {
-		done()
+		c.requests.done(n)
 		return err
 	}
 	if !p.begin() {
-		done()
-		c.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is stopping", c.o.Name))
+		c.requests.done(n)
+		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is stopping", c.o.Name))
 		return nil
 	}
-	c.wg.Go(func() {
+	c.life.wg.Go(func() {
 		defer p.running.Done()
-		defer done()
+		defer c.requests.done(n)
 		ctx, cancel := p.bounded(timeout)
 		defer cancel()
 		out, err := handler.fn(ctx, from, body)
 		switch {
 		case err != nil:
-			c.respond(controller, id, statusFailed, []byte(err.Error()))
+			c.links.respond(controller, id, statusFailed, []byte(err.Error()))
 		case len(out) > MaxFrame-responseHead:
-			c.respond(controller, id, statusFailed, fmt.Appendf(nil, "the response exceeds the limit: %d bytes", len(out)))
+			c.links.respond(controller, id, statusFailed, fmt.Appendf(nil, "the response exceeds the limit: %d bytes", len(out)))
 		default:
-			c.respond(controller, id, statusDone, out)
+			c.links.respond(controller, id, statusDone, out)
 		}
 	})
 	return nil
 }
 
-// respond sends a response. If the caller is unreachable, its call fails by its deadline.
-func (c *Cluster) respond(to, id uint64, status byte, body []byte) {
-	if l := c.link(to, Calls); l != nil {
-		f := frame{kind: kindResponse, body: body}
-		putResponse(&f, id, status)
-		l.send(f)
-	}
-}
-
 // readResponse reads the response to a call of this controller.
-func (c *Cluster) readResponse(r *bufio.Reader, from uint64, n int) error {
+func (cs *calls) readResponse(r *bufio.Reader, from uint64, n int) error {
 	if n < responseHead {
 		return protocolError("truncated response")
 	}
@@ -328,7 +334,7 @@ func (c *Cluster) readResponse(r *bufio.Reader, from uint64, n int) error {
 		return unexpectedEOF(err)
 	}
 	n -= responseHead
-	p := c.calls.find(binary.LittleEndian.Uint64(head[:]), from)
+	p := cs.find(binary.LittleEndian.Uint64(head[:]), from)
 	if p == nil {
 		// The call was canceled: discard the body without allocating memory.
 		_, err := r.Discard(n)
@@ -340,11 +346,11 @@ func (c *Cluster) readResponse(r *bufio.Reader, from uint64, n int) error {
 	}
 	switch head[8] {
 	case statusDone:
-		c.calls.finish(p, body, nil)
+		cs.finish(p, body, nil)
 	case statusFailed:
-		c.calls.finish(p, nil, &RemoteError{From: from, Text: string(body)})
+		cs.finish(p, nil, &RemoteError{From: from, Text: string(body)})
 	case statusNotExecuted:
-		c.calls.finish(p, nil, fmt.Errorf("%w: %s", ErrNotSent, printable(body)))
+		cs.finish(p, nil, fmt.Errorf("%w: %s", ErrNotSent, printable(body)))
 	default:
 		return protocolError("unknown response status")
 	}

@@ -68,7 +68,7 @@ func TestNotSentWasNotExecuted(t *testing.T) {
 	}
 	never("unknown node", "known", 99, within(t), testKind)
 	never("itself", "known", a.o.ID, within(t), testKind)
-	if name := a.describe(b.o.ID); name != "b" {
+	if name := a.members.describe(b.o.ID); name != "b" {
 		t.Errorf("errors name b as %q", name)
 	}
 	never("no handler", "handler", b.o.ID, within(t), testKind+1)
@@ -162,16 +162,21 @@ func TestCallLostIsNotNotSent(t *testing.T) {
 func TestCallDeadline(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
-	told := make(chan bool, 1)
+	told, release := make(chan bool, 1), make(chan struct{})
+	defer close(release)
 	b.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
 		<-ctx.Done() // the caller's deadline is passed on, a little early
 		told <- true
-		time.Sleep(100 * time.Millisecond) // a response in time would be accepted
+		<-release // a response in time would be accepted
 		return nil, nil
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := a.Call(ctx, b.o.ID, testKind, nil); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNotSent) {
+	err := ErrNotSent
+	for timeout := 50 * time.Millisecond; errors.Is(err, ErrNotSent) && timeout < patience; timeout *= 2 { // until it was sent in time
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		_, err = a.Call(ctx, b.o.ID, testKind, nil)
+		cancel()
+	}
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNotSent) {
 		t.Error(err)
 	}
 	receive(t, "the handler's context ends", told)

@@ -11,21 +11,18 @@ import (
 // address. If it is dead, it is the previous instance of this controller, and its peers will
 // detect that soon. If it is running, the younger of the two must stop. Both request each
 // other's age, so both reach the same result without comparing clocks.
-func (c *Cluster) nameConflict(peer endpoint, gossip string) {
-	s := &c.seeds
+func (d *discovery) nameConflict(peer endpoint, gossip string) {
+	s := &d.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// Peers do not accept this controller while they take the other one for alive, so it
 	// contacts them more often than usual.
 	s.searchAllUntil = time.Now().Add(searchAllFor)
-	if s.resolving || c.ctx.Err() != nil {
+	if s.resolving {
 		return
 	}
-	s.resolving = true
-	// This is a goroutine of memberlist, for which Close does not wait. Close takes the
-	// same lock before it waits for the goroutines of this package.
-	c.wg.Go(func() {
-		c.resolveConflict(peer, gossip)
+	s.resolving = d.life.start(func() {
+		d.resolveConflict(peer, gossip)
 		s.mu.Lock()
 		s.resolving = false
 		s.mu.Unlock()
@@ -33,20 +30,20 @@ func (c *Cluster) nameConflict(peer endpoint, gossip string) {
 }
 
 // resolveConflict identifies the controller at an address, and stops the younger one.
-func (c *Cluster) resolveConflict(peer endpoint, gossip string) {
-	conn, other, err := c.handshake(c.ctx, peer, 0, Calls)
+func (d *discovery) resolveConflict(peer endpoint, gossip string) {
+	conn, other, err := d.self.handshake(d.life.ctx, peer, 0, Calls)
 	if err != nil {
-		c.log.Debug("the other controller of this name does not respond: taken for a previous instance", zap.String("peer", peer.addr), zap.Error(err))
+		d.self.log.Debug("the other controller of this name does not respond: taken for a previous instance", zap.String("peer", peer.addr), zap.Error(err))
 		return
 	}
 	conn.Close()
-	if other.name != c.o.Name || other.nonce == c.nonce {
+	if other.name != d.self.o.Name || other.nonce == d.self.nonce {
 		return // another controller has that address now, or it is this one
 	}
-	age := c.age()
-	if age > other.age || age == other.age && c.nonce > other.nonce {
-		c.warnings.error(peer.addr, "another controller uses this controller's name: stop it, or start it with another --name", zap.String("name", c.o.Name))
+	age := d.self.age()
+	if age > other.age || age == other.age && d.self.nonce > other.nonce {
+		d.self.warnings.error(peer.addr, "another controller uses this controller's name: stop it, or start it with another --name", zap.String("name", d.self.o.Name))
 		return
 	}
-	c.fatalError(fmt.Errorf("another running controller has the name %q, with peer address %s and gossip address %s: give every controller its own --name, or stop that one", c.o.Name, peer.addr, gossip))
+	d.self.fatalError(fmt.Errorf("another running controller has the name %q, with peer address %s and gossip address %s: give every controller its own --name, or stop that one", d.self.o.Name, peer.addr, gossip))
 }

@@ -11,30 +11,25 @@
 // number that identifies one state: a controller that restarts without its data gets a
 // new id, and the old id is never reused. The caller determines the id before [Open].
 //
-// The files:
+// # Parts
 //
-//	cluster.go    Open, SetCluster, Leave, Close
-//	members.go    member table: updated by memberlist, keeps members that it drops
-//	join.go       periodic search for peers
-//	leave.go      leaving on purpose, and its propagation
-//	address.go    changes of this machine's address
-//	conflict.go   two controllers with the same name: the younger one stops
-//	bootstrap.go  choice of the founder: AwaitBootstrap
-//	meta.go       metadata in gossip
-//	wire.go       frames and handshake
-//	link.go       sending end of a connection: queue, dial, write
-//	accept.go     receiving end of a connection
-//	secure.go     TLS and certificate checks
-//	keys.go       gossip encryption keys
-//	port.go       the part of one shard: its handlers and replicas
-//	kind.go       which controllers are compatible
-//	admission.go  joining a cluster, or bootstrapping one
-//	abort.go      aborting a connection, with its unread data
-//	call.go       request and response
-//	stream.go     long responses
-//	fault.go      fault injection: network and clock
-//	stats.go      counters
-//	limit.go      rate limit of warnings
+// A [Cluster] consists of these parts. Each uses only those before it, and none knows the Cluster.
+//
+//	lifetime   the goroutines, and their end            lifetime.go
+//	identity   this controller, and whom it accepts     identity.go, kind.go, handshake.go, secure.go
+//	members    its peers, dead ones included            members.go, leave.go, meta.go
+//	faults     injected faults of network and clock     fault.go
+//	conns      the connections that it reads            conns.go
+//	calls      its requests that wait for a response    call.go
+//	requests   those of its peers                       call.go
+//	bootstrap  its promise to a founder                 bootstrap.go
+//	links      queues, dials and writes                 links.go, link.go
+//	streams    long responses                           stream.go
+//	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
+//	                                                    join.go, seed.go, address.go, conflict.go
+//
+// The Cluster itself accepts connections and reads their frames (accept.go), and hands each to the
+// [Port] of its shard (port.go), which has the handlers. admission.go joins a cluster or founds one.
 //
 // # Wire format
 //

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
 	"go.uber.org/zap"
 )
 
@@ -78,24 +77,85 @@ func (f *Fault) affects(name string) bool {
 	return f.Kind == FaultPause || slices.Contains(f.Peers, name)
 }
 
+// partitions reports whether f drops all messages that it affects.
+func (f *Fault) partitions() bool { return f.Kind == FaultPartition || f.Kind == FaultPause }
+
 // loses reports whether the next message that f affects is dropped.
 func (f *Fault) loses() bool {
-	return f.Kind == FaultPartition || f.Kind == FaultPause || f.Kind == FaultDrop && rand.IntN(100) < f.Percent
+	return f.partitions() || f.Kind == FaultDrop && rand.IntN(100) < f.Percent
 }
 
-// faults are the active faults.
+// Inject starts a fault that lasts up to [MaxFault]. It returns f with ID and Until. Start
+// and end are logged.
+func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
+	f, err := c.faults.start(f, lasts)
+	if err == nil && f.partitions() {
+		// The peers wait for responses on these.
+		c.conns.closeIf(func(p connPeer) bool {
+			return p.from != 0 && (p.class == Calls || p.class == Bulk) && f.affects(c.members.nameOf(p.from))
+		})
+	}
+	return f, err
+}
+
+// Faults lists the active faults; a nil Cluster has none. The caller must not modify the result.
+func (c *Cluster) Faults() []Fault {
+	if c == nil {
+		return nil
+	}
+	return c.faults.list()
+}
+
+// ClearFaults ends all faults.
+func (c *Cluster) ClearFaults() { c.faults.clear() }
+
+// Paused reports whether a fault keeps this controller from responding to clients.
+func (c *Cluster) Paused() bool {
+	return c.faults.active.Load() != nil && slices.ContainsFunc(c.Faults(), func(f Fault) bool { return f.Kind == FaultPause })
+}
+
+// ClockOffset returns by how much faults shift the wall clock. Without faults it costs one
+// pointer load.
+func (c *Cluster) ClockOffset() (sum time.Duration) {
+	for _, f := range c.Faults() {
+		sum += f.Offset
+	}
+	return sum
+}
+
+// WallClock returns the time for everything that depends on the wall clock. Durations are
+// measured with Go's monotonic clock, which faults do not change.
+func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
+
+// faults are the active faults. Those who send and receive ask what becomes of their messages.
 type faults struct {
 	// active is read by hot paths: nil if there are no faults. Its target is never modified.
 	active atomic.Pointer[[]Fault]
+
+	life    *lifetime
+	members *members // faults name their peers
+	log     *zap.Logger
 
 	mu   sync.Mutex                 // guards the fields below, and stores to active
 	next int                        // ID
 	ends map[int]context.CancelFunc // of the active faults, by ID
 }
 
+func (fs *faults) open(life *lifetime, members *members, log *zap.Logger) {
+	fs.life, fs.members, fs.log, fs.ends = life, members, log, make(map[int]context.CancelFunc)
+}
+
+// list returns the active faults, which must not be modified.
+func (fs *faults) list() []Fault {
+	if all := fs.active.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
 // check validates a requested fault.
-func (c *Cluster) check(f *Fault, lasts time.Duration) error {
-	known := c.Members()
+func (fs *faults) check(f *Fault, lasts time.Duration) error {
+	known := fs.members.all()
 	for _, name := range f.Peers {
 		if !slices.ContainsFunc(known, func(m Member) bool { return m.Name == name && !m.Self }) {
 			return fmt.Errorf("unknown peer %q", name)
@@ -118,103 +178,63 @@ func (c *Cluster) check(f *Fault, lasts time.Duration) error {
 	return nil
 }
 
-// Inject starts a fault that lasts up to [MaxFault]. It returns f with ID and Until. Start
-// and end are logged.
-func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
-	if err := c.check(&f, lasts); err != nil {
+// start starts a fault, and returns it with ID and Until.
+func (fs *faults) start(f Fault, lasts time.Duration) (Fault, error) {
+	if err := fs.check(&f, lasts); err != nil {
 		return f, err
 	}
-	fs := &c.faults
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return f, ErrClosed
-	}
 	fs.next++
 	f.ID, f.Until = fs.next, time.Now().Add(lasts)
-	ctx, cancel := context.WithTimeout(c.ctx, lasts)
-	if fs.ends == nil {
-		fs.ends = make(map[int]context.CancelFunc)
+	ctx, cancel := context.WithTimeout(fs.life.ctx, lasts)
+	endInTime := func() {
+		<-ctx.Done()
+		fs.mu.Lock()
+		defer fs.mu.Unlock()
+		fs.endLocked(f)
+	}
+	if !fs.life.start(endInTime) {
+		cancel()
+		return f, ErrClosed
 	}
 	fs.ends[f.ID] = cancel
-	all := append(slices.Clone(c.Faults()), f)
+	all := append(slices.Clone(fs.list()), f)
 	fs.active.Store(&all)
-	c.log.Warn("fault injected; it ends by itself, or with attune fault clear", zap.Stringer("fault", f), zap.Time("until", f.Until))
-	c.wg.Go(func() {
-		<-ctx.Done()
-		c.endFault(f)
-	})
-	if f.Kind == FaultPartition || f.Kind == FaultPause {
-		c.closePartitioned(&f)
-	}
+	fs.log.Warn("fault injected; it ends by itself, or with attune fault clear", zap.Stringer("fault", f), zap.Time("until", f.Until))
 	return f, nil
 }
 
-// endFault ends a fault, unless it was cleared.
-func (c *Cluster) endFault(f Fault) {
-	c.faults.mu.Lock()
-	defer c.faults.mu.Unlock()
-	c.endFaultLocked(f)
-}
-
-func (c *Cluster) endFaultLocked(f Fault) {
-	fs := &c.faults
+// endLocked ends a fault, unless it has ended.
+func (fs *faults) endLocked(f Fault) {
 	cancel, ok := fs.ends[f.ID]
 	if !ok {
 		return
 	}
 	cancel()
 	delete(fs.ends, f.ID)
-	left := slices.DeleteFunc(slices.Clone(c.Faults()), func(one Fault) bool { return one.ID == f.ID })
+	left := slices.DeleteFunc(slices.Clone(fs.list()), func(one Fault) bool { return one.ID == f.ID })
 	if len(left) > 0 {
 		fs.active.Store(&left)
 	} else {
 		fs.active.Store(nil)
 	}
-	c.log.Warn("injected fault ended", zap.Stringer("fault", f))
+	fs.log.Warn("injected fault ended", zap.Stringer("fault", f))
 }
 
-// Faults lists the active faults; a nil Cluster has none. The caller must not modify the result.
-func (c *Cluster) Faults() []Fault {
-	if c != nil {
-		if all := c.faults.active.Load(); all != nil {
-			return *all
-		}
-	}
-	return nil
-}
-
-// ClearFaults ends all faults.
-func (c *Cluster) ClearFaults() {
-	c.faults.mu.Lock()
-	defer c.faults.mu.Unlock()
-	for _, f := range c.Faults() {
-		c.endFaultLocked(f)
+// clear ends all faults.
+func (fs *faults) clear() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, f := range fs.list() {
+		fs.endLocked(f)
 	}
 }
 
-// Paused reports whether a fault keeps this controller from responding to clients.
-func (c *Cluster) Paused() bool {
-	return c.faults.active.Load() != nil && slices.ContainsFunc(c.Faults(), func(f Fault) bool { return f.Kind == FaultPause })
-}
-
-// ClockOffset returns by how much faults shift the wall clock. Without faults it costs one
-// pointer load.
-func (c *Cluster) ClockOffset() (sum time.Duration) {
-	for _, f := range c.Faults() {
-		sum += f.Offset
-	}
-	return sum
-}
-
-// WallClock returns the time for everything that depends on the wall clock. Durations are
-// measured with Go's monotonic clock, which faults do not change.
-func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
-
-// faultFor returns whether the next message to or from a peer is dropped, and else how long
+// fate returns whether the next message to or from a peer is dropped, and else how long
 // it is delayed. It is called only if there are faults.
-func (c *Cluster) faultFor(name string) (lost bool, hold time.Duration) {
-	for _, f := range c.Faults() {
+func (fs *faults) fate(name string) (lost bool, hold time.Duration) {
+	for _, f := range fs.list() {
 		if f.affects(name) {
 			lost, hold = lost || f.loses(), max(hold, f.Delay)
 		}
@@ -223,98 +243,36 @@ func (c *Cluster) faultFor(name string) (lost bool, hold time.Duration) {
 }
 
 // partitioned reports whether a fault partitions this controller from a peer.
-func (c *Cluster) partitioned(name string) bool {
-	return slices.ContainsFunc(c.Faults(), func(f Fault) bool {
-		return f.affects(name) && (f.Kind == FaultPartition || f.Kind == FaultPause)
-	})
-}
-
-// nameOf returns the name of the member with an id, "" if gossip has not announced it.
-func (c *Cluster) nameOf(id uint64) string {
-	m, _ := c.Member(id)
-	return m.Name
-}
-
-// describe returns the name of a peer for logs and errors, or its id while gossip has not announced
-// it.
-func (c *Cluster) describe(id uint64) string {
-	if name := c.nameOf(id); name != "" {
-		return name
-	}
-	return fmt.Sprintf("controller %016x", id)
+func (fs *faults) partitioned(name string) bool {
+	return slices.ContainsFunc(fs.list(), func(f Fault) bool { return f.partitions() && f.affects(name) })
 }
 
 // errFault is the reason why a connection is closed or not opened.
 var errFault = errors.New("injected fault")
 
-// applyFault applies faults to one message from or to id: it delays the message, or returns
+// apply applies faults to one message from or to id: it delays the message, or returns
 // an error if the message is dropped. Without faults it costs one pointer load.
-func (c *Cluster) applyFault(id uint64) error {
-	if c.faults.active.Load() == nil {
+func (fs *faults) apply(id uint64) error {
+	if fs.active.Load() == nil {
 		return nil
 	}
-	lost, hold := c.faultFor(c.nameOf(id))
+	lost, hold := fs.fate(fs.members.nameOf(id))
 	if lost {
 		return errFault
 	}
-	c.delay(hold)
+	fs.life.sleep(hold)
 	return nil
 }
 
-func (c *Cluster) delay(d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-c.ctx.Done():
-	}
-}
-
-// closePartitioned closes the connections on which newly partitioned peers wait for
-// responses.
-func (c *Cluster) closePartitioned(f *Fault) {
-	c.connsMu.Lock()
-	defer c.connsMu.Unlock()
-	for conn, p := range c.conns {
-		if p.from != 0 && (p.class == Calls || p.class == Bulk) && f.affects(c.nameOf(p.from)) {
-			conn.Close()
-		}
-	}
-}
-
-// applyFaults applies faults to a batch that is about to be written, and returns the
-// remaining frames. A response is dropped only with its connection: see closePartitioned.
-func (l *link) applyFaults(batch []frame) []frame {
-	name := l.c.nameOf(l.id)
-	kept, lost := make([]frame, 0, len(batch)), make([]frame, 0, len(batch))
-	var longest time.Duration
-	for _, f := range batch {
-		gone, hold := l.c.faultFor(name)
-		gone = gone && (l.class != Calls || f.call != nil || l.c.partitioned(name))
-		if longest = max(longest, hold); gone {
-			if f.call != nil {
-				l.c.calls.finish(f.call, nil, ErrLost)
-			}
-			lost = append(lost, f)
-		} else {
-			kept = append(kept, f)
-		}
-	}
-	l.lose(lost)
-	l.c.delay(longest)
-	return kept
-}
-
-// applyFaultsIn applies faults to a received frame, of whose body, n bytes, none is read
+// applyIn applies faults to a received frame, of whose body, n bytes, none is read
 // yet. Frames that arrive together are delayed together: separate delays would add up.
-func (c *Cluster) applyFaultsIn(r *bufio.Reader, h *hello, kind byte, n int) (lost bool, err error) {
-	gone, hold := c.faultFor(h.name)
+func (fs *faults) applyIn(r *bufio.Reader, h *hello, kind byte, n int) (lost bool, err error) {
+	gone, hold := fs.fate(h.name)
 	if r.Buffered() <= n {
-		c.delay(hold)
+		fs.life.sleep(hold)
 	}
 	switch {
-	case !gone || kind == kindResponse && !c.partitioned(h.name):
+	case !gone || kind == kindResponse && !fs.partitioned(h.name):
 		return false, nil
 	case h.class == Calls:
 		return true, errFault
@@ -323,76 +281,16 @@ func (c *Cluster) applyFaultsIn(r *bufio.Reader, h *hello, kind byte, n int) (lo
 	return true, unexpectedEOF(err)
 }
 
-// nameAt returns the name of the member that gossips at an address, "" for none. With
-// anyPort, for incoming connections, it is any partitioned member on that host.
-func (c *Cluster) nameAt(addr string, anyPort bool) string {
-	host, _, _ := net.SplitHostPort(addr)
-	m := &c.members
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for name, r := range m.byName {
-		at, _, _ := net.SplitHostPort(r.gossip)
-		if r.gossip == addr || anyPort && at == host && c.partitioned(name) {
-			return name
-		}
-	}
-	return ""
-}
-
-// gossipLost reports whether faults drop a packet or a connection of gossip.
-func (c *Cluster) gossipLost(addr string, anyPort bool) bool {
-	if c.faults.active.Load() == nil {
+// gossipLost reports whether faults drop a packet or a connection of gossip. With anyPort, for
+// incoming connections, addr stands for any partitioned member on that host.
+func (fs *faults) gossipLost(addr string, anyPort bool) bool {
+	if fs.active.Load() == nil {
 		return false
 	}
-	lost, _ := c.faultFor(c.nameAt(addr, anyPort))
+	host, _, _ := net.SplitHostPort(addr)
+	lost, _ := fs.fate(fs.members.nameAt(func(name, gossip string) bool {
+		at, _, _ := net.SplitHostPort(gossip)
+		return gossip == addr || anyPort && at == host && fs.partitioned(name)
+	}))
 	return lost
-}
-
-// filter passes on received gossip that faults do not drop. It reads from memberlist's
-// transport until that is shut down, as the shutdown waits for a reader.
-func (t *transport) filter() {
-	for {
-		select {
-		case p := <-t.NetTransport.PacketCh():
-			if t.c.gossipLost(p.From.String(), false) {
-				continue
-			}
-			select {
-			case t.packets <- p:
-			case <-t.ctx.Done():
-			}
-		case conn := <-t.NetTransport.StreamCh():
-			if t.c.gossipLost(conn.RemoteAddr().String(), true) {
-				conn.Close()
-				continue
-			}
-			select {
-			case t.streams <- conn:
-			case <-t.ctx.Done():
-				conn.Close()
-			}
-		case <-t.down:
-			return
-		}
-	}
-}
-
-// Shutdown stops listening. It may be called repeatedly.
-func (t *transport) Shutdown() error {
-	defer t.closeDown()
-	return t.NetTransport.Shutdown()
-}
-
-func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
-func (t *transport) StreamCh() <-chan net.Conn           { return t.streams }
-
-func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
-	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
-}
-
-func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	if t.c.gossipLost(a.Addr, false) {
-		return time.Now(), nil // as if the network had dropped it
-	}
-	return t.NetTransport.WriteToAddress(b, a)
 }

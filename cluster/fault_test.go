@@ -240,22 +240,22 @@ func TestReconnectAfterPartition(t *testing.T) {
 	inject(t, a, Fault{Kind: FaultPartition, Peers: []string{"b"}}, time.Hour)
 	for c, other := range map[*Cluster]*Cluster{a: b, b: a} {
 		attunetest.Eventually(t, c.o.Name+" detects the other as dead", func() bool { m, _ := c.Member(other.o.ID); return !m.Alive })
-		if wait := c.searchInterval(); wait > searchSoon {
+		if wait := c.discovery.searchInterval(); wait > searchSoon {
 			t.Errorf("%s searches for the other in %v", c.o.Name, wait)
 		}
 	}
 	a.ClearFaults()
 	meet(t, a, b)
-	if wait := a.searchInterval(); wait != searchEvery {
+	if wait := a.discovery.searchInterval(); wait != searchEvery {
 		t.Errorf("with no member missing the next search is in %v", wait)
 	}
 }
 
 // A member that failed for good causes few searches, and fewest in a large cluster.
 func TestSearchInterval(t *testing.T) {
-	c := &Cluster{o: Options{Expect: 300}}
-	c.members.open(c)
-	c.SetCluster(testCluster)
+	self := newIdentity(Options{Expect: 300})
+	self.hash.Store(Hash(testCluster))
+	c := &discovery{self: self, members: newMembers(self)}
 	failed := &record{name: "failed", aliveSince: time.Now().Add(-48 * time.Hour)}
 	c.members.byName["failed"] = failed
 	for _, w := range []struct {

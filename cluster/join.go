@@ -65,7 +65,7 @@ func (s *seeds) pending() bool {
 
 // join searches for peers until Close: the seeds, and members that died. memberlist does
 // neither after it has dropped a dead member.
-func (c *Cluster) join() {
+func (d *discovery) join() {
 	timer, due := time.NewTimer(0), time.Now()
 	defer timer.Stop()
 	address := time.NewTicker(addressInterval)
@@ -75,24 +75,26 @@ func (c *Cluster) join() {
 		select {
 		case <-timer.C:
 		case <-address.C:
-			if !c.followAddress(&m) {
+			if !d.followAddress(&m) {
 				continue
 			}
-		case <-c.members.failed:
-			if sooner := time.Now().Add(c.searchInterval()); sooner.Before(due) {
+		case <-d.members.failed:
+			if sooner := time.Now().Add(d.searchInterval()); sooner.Before(due) {
 				due = sooner
 				timer.Reset(time.Until(due))
 			}
 			continue
-		case <-c.keys.changed:
-			c.reopenGossip(&m)
-		case <-c.ctx.Done():
+		case <-d.keys.changed:
+			d.reopenGossip(&m)
+		case <-d.life.ctx.Done():
 			return
 		}
-		all := c.search()
-		c.members.dropDead()
-		wait := c.searchInterval()
-		if all || c.seeds.pending() {
+		all := d.search()
+		for _, id := range d.members.dropDead() {
+			d.links.remove(id)
+		}
+		wait := d.searchInterval()
+		if all || d.seeds.pending() {
 			wait = searchSoon
 		}
 		due = time.Now().Add(wait)
@@ -101,9 +103,9 @@ func (c *Cluster) join() {
 }
 
 // searchInterval returns the time until the next search.
-func (c *Cluster) searchInterval() time.Duration {
-	alive, failed, ago := c.members.countAlive()
-	if c.hash.Load() == 0 && alive+1 < c.o.Expect {
+func (d *discovery) searchInterval() time.Duration {
+	alive, failed, ago := d.members.countAlive()
+	if d.self.hash.Load() == 0 && alive+1 < d.self.o.Expect {
 		return searchSoon
 	}
 	if !failed {
@@ -119,10 +121,10 @@ func (c *Cluster) searchInterval() time.Duration {
 
 // search contacts every address that may have an unknown controller, without waiting for
 // the responses.
-func (c *Cluster) search() (all bool) {
-	named, unresolved := c.resolve()
-	alive, dead := c.members.addresses()
-	s := &c.seeds
+func (d *discovery) search() (all bool) {
+	named, unresolved := d.resolve()
+	alive, dead := d.members.addresses()
+	s := &d.seeds
 	s.mu.Lock()
 	all = time.Now().Before(s.searchAllUntil)
 	first := !s.resolved
@@ -132,22 +134,22 @@ func (c *Cluster) search() (all bool) {
 	}
 	s.mu.Unlock()
 	if first {
-		c.members.changed() // AwaitBootstrap may continue
+		d.members.changed() // AwaitBootstrap may continue
 	}
 	for _, addr := range named {
 		if all || !slices.Contains(alive, addr) {
-			c.contact(addr, true)
+			d.contact(addr, true)
 		}
 	}
-	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || c.isSelf(a) })
+	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || d.isSelf(a) })
 	rand.Shuffle(len(dead), func(i, j int) { dead[i], dead[j] = dead[j], dead[i] })
 	for _, addr := range dead[:min(len(dead), maxSearched)] {
-		c.contact(addr, false)
+		d.contact(addr, false)
 	}
 	if all {
 		for _, addr := range alive {
 			if !slices.Contains(named, addr) {
-				c.contact(addr, false)
+				d.contact(addr, false)
 			}
 		}
 	}
@@ -155,8 +157,8 @@ func (c *Cluster) search() (all bool) {
 }
 
 // contact exchanges members with the controller at an address, in the background.
-func (c *Cluster) contact(addr string, named bool) {
-	s := &c.seeds
+func (d *discovery) contact(addr string, named bool) {
+	s := &d.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.contacting[addr] {
@@ -166,15 +168,15 @@ func (c *Cluster) contact(addr string, named bool) {
 		s.contacting = make(map[string]bool)
 	}
 	s.contacting[addr] = true
-	c.wg.Go(func() {
-		err := c.exchange(addr, named)
+	d.life.wg.Go(func() {
+		err := d.exchange(addr, named)
 		s.mu.Lock()
 		delete(s.contacting, addr)
 		s.mu.Unlock()
-		if err != nil && c.ctx.Err() == nil {
-			c.log.Debug("no controller at a gossip address", zap.String("gossip", addr), zap.Error(err))
+		if err != nil && d.life.ctx.Err() == nil {
+			d.self.log.Debug("no controller at a gossip address", zap.String("gossip", addr), zap.Error(err))
 			if named {
-				c.warnUnreachable(addr, err)
+				d.warnUnreachable(addr, err)
 			}
 		}
 	})
@@ -182,42 +184,42 @@ func (c *Cluster) contact(addr string, named bool) {
 
 // exchange exchanges members with the controller at an address, and waits for the result. A
 // seed that responds may be what bootstrap waits for.
-func (c *Cluster) exchange(addr string, named bool) error {
-	_, err := c.list.Load().Join([]string{addr})
+func (d *discovery) exchange(addr string, named bool) error {
+	_, err := d.list.Load().Join([]string{addr})
 	// It may have been this controller itself, at an address that it does not know: then it
 	// has not reached a peer.
-	alive, _ := c.members.addresses()
-	s := &c.seeds
+	alive, _ := d.members.addresses()
+	s := &d.seeds
 	s.mu.Lock()
 	fresh := named && err == nil && len(alive) > 0 && !s.reached
 	s.reached = s.reached || fresh
 	s.mu.Unlock()
 	if fresh {
-		c.members.changed()
+		d.members.changed()
 	}
 	return err
 }
 
 // resolve returns all addresses of the seeds without those of this controller, and whether a
 // name does not resolve at present.
-func (c *Cluster) resolve() (addrs []string, unresolved bool) {
+func (d *discovery) resolve() (addrs []string, unresolved bool) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	ctx, cancel := context.WithTimeout(c.ctx, resolveTimeout)
+	ctx, cancel := context.WithTimeout(d.life.ctx, resolveTimeout)
 	defer cancel()
-	for _, seed := range c.o.Join {
+	for _, seed := range d.self.o.Join {
 		wg.Go(func() {
-			found, err := c.lookup(ctx, seed)
+			found, err := d.lookup(ctx, seed)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
 				unresolved = true
-				if c.ctx.Err() == nil {
-					c.warnings.warn(seed, "cannot resolve an address to join", zap.Error(err))
+				if d.life.ctx.Err() == nil {
+					d.self.warnings.warn(seed, "cannot resolve an address to join", zap.Error(err))
 				}
 			}
 			for _, a := range found {
-				if !c.isSelf(a) && !slices.Contains(addrs, a) {
+				if !d.isSelf(a) && !slices.Contains(addrs, a) {
 					addrs = append(addrs, a)
 				}
 			}
@@ -229,10 +231,10 @@ func (c *Cluster) resolve() (addrs []string, unresolved bool) {
 
 // lookup returns the addresses of one seed, as ip:port. The default port is the gossip port
 // of this controller.
-func (c *Cluster) lookup(ctx context.Context, seed string) ([]string, error) {
+func (d *discovery) lookup(ctx context.Context, seed string) ([]string, error) {
 	host, port, err := net.SplitHostPort(seed)
 	if err != nil {
-		_, own, _ := net.SplitHostPort(c.advertised.Load().gossip)
+		_, own, _ := net.SplitHostPort(d.self.advertised.Load().gossip)
 		if host, port, err = net.SplitHostPort(net.JoinHostPort(seed, own)); err != nil {
 			return nil, err
 		}
@@ -255,20 +257,20 @@ func (c *Cluster) lookup(ctx context.Context, seed string) ([]string, error) {
 // isSelf reports whether an address is that of this controller's gossip: the announced one,
 // or its port on an address on which it listens. Another address of the loopback network may
 // belong to another controller.
-func (c *Cluster) isSelf(addr string) bool {
-	if addr == c.advertised.Load().gossip {
+func (d *discovery) isSelf(addr string) bool {
+	if addr == d.self.advertised.Load().gossip {
 		return true
 	}
 	a, err := netip.ParseAddrPort(addr)
-	if err != nil || int(a.Port()) != c.bound.Port {
+	if err != nil || int(a.Port()) != d.bound.Port {
 		return false
 	}
 	ip := net.IP(a.Addr().AsSlice())
-	if c.bound.IP.IsUnspecified() {
+	if d.bound.IP.IsUnspecified() {
 		return ip.IsLoopback() || isLocal(ip)
 	}
 	// The name localhost mostly has two addresses, only one of which has a listener.
-	return ip.Equal(c.bound.IP) || localhost(ip) && localhost(c.bound.IP)
+	return ip.Equal(d.bound.IP) || localhost(ip) && localhost(d.bound.IP)
 }
 
 // localhost reports whether the name localhost resolves to an address.

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -78,17 +77,15 @@ func (g *gossipKeys) configure(conf *memberlist.Config) {
 // SetGossipKeys replaces the keys at run time. A key must be known to all controllers before
 // any uses it as the first. To change from or to plain text, gossip is closed for a moment,
 // which peers do not notice.
-func (c *Cluster) SetGossipKeys(k GossipKeys) {
-	g := &c.keys
+func (c *Cluster) SetGossipKeys(k GossipKeys) { c.discovery.keys.set(k) }
+
+func (g *gossipKeys) set(k GossipKeys) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	was := g.current
 	g.current = k
 	if was.AcceptPlain != k.AcceptPlain || was.SendPlain != k.SendPlain || g.ring == nil || len(k.Keys) == 0 {
-		select {
-		case g.changed <- struct{}{}:
-		default:
-		}
+		signal(g.changed)
 		return
 	}
 	for _, key := range k.Keys {
@@ -111,14 +108,5 @@ func (c *Cluster) SetGossipKeys(k GossipKeys) {
 		if stale(key) {
 			_ = g.ring.RemoveKey(key)
 		}
-	}
-}
-
-// warnWrongKey logs a warning if memberlist reports gossip from a controller that has no key
-// of this one.
-func (c *Cluster) warnWrongKey(line []byte) {
-	if _, from, ok := strings.Cut(string(line), " from="); ok && bytes.Contains(line, []byte("crypt")) {
-		host, _, _ := net.SplitHostPort(strings.TrimSpace(from))
-		c.warnings.warn(host, "rejected gossip that is not encrypted with a key of this controller: use the same gossip-key-file on all controllers")
 	}
 }

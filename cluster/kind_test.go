@@ -11,7 +11,7 @@ func TestShardsAreAdopted(t *testing.T) {
 		sharded      bool
 		ownShards    bool
 	}{{own, own, true, true}, {0, own, true, true}, {0, other, true, false}, {own, other, false, false}, {own, 0, false, false}} {
-		cl := &Cluster{o: Options{Kind: "ordered"}, whenSharded: make(chan struct{})}
+		cl := newIdentity(Options{Kind: "ordered"})
 		cl.hash.Store(c.member)
 		err := cl.checkPeerKind("peer", shardedKind, c.peer, true)
 		cl.hash.Store(own)

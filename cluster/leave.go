@@ -30,7 +30,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 		}
 	}
 	wg.Wait()
-	return c.list.Load().Leave(max(time.Until(end), time.Millisecond))
+	return c.discovery.list.Load().Leave(max(time.Until(end), time.Millisecond))
 }
 
 // handleLeave handles the call of a peer that leaves.

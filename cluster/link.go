@@ -4,17 +4,12 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"runtime"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
-
-	"github.com/attunekv/attune/internal/rawio"
 )
 
 const (
@@ -70,7 +65,8 @@ func (f *frame) size() int { return frameHead + f.to.size() + int(f.headLen) + l
 // breaks after a write, the outcome is unknown. Frames that are queued while a connection
 // breaks are sent over the next one.
 type link struct {
-	c      *Cluster
+	links  *links
+	stats  *classCounters
 	id     uint64
 	class  Class
 	ctx    context.Context // ends with the link
@@ -95,34 +91,6 @@ type link struct {
 	records *bufio.Writer // nil before the first write with TLS
 }
 
-// link returns the link to a peer, or nil if the peer's address is unknown.
-func (c *Cluster) link(id uint64, class Class) *link {
-	key := linkKey{id, class}
-	c.linksMu.RLock()
-	l := c.links[key]
-	c.linksMu.RUnlock()
-	if l != nil {
-		return l
-	}
-	if id == c.o.ID || c.endpoint(id).addr == "" {
-		return nil
-	}
-	c.linksMu.Lock()
-	defer c.linksMu.Unlock()
-	if l = c.links[key]; l == nil && c.ctx.Err() == nil {
-		l = &link{c: c, id: id, class: class, wakeup: make(chan struct{}, 1)}
-		l.ctx, l.cancel = context.WithCancel(c.ctx)
-		c.links[key] = l
-		c.wg.Go(l.run)
-	}
-	return l
-}
-
-type linkKey struct {
-	id    uint64
-	class Class
-}
-
 // send queues a frame. False: it will certainly not be sent.
 func (l *link) send(f frame) bool {
 	n := f.size()
@@ -135,40 +103,15 @@ func (l *link) send(f frame) bool {
 	}
 	l.mu.Unlock()
 	if !ok {
-		l.c.stats[l.class].dropped.Add(1)
+		l.stats.dropped.Add(1)
 		return false
 	}
-	l.c.stats[l.class].queued.Add(int64(n))
+	l.stats.queued.Add(int64(n))
 	l.wake()
 	return true
 }
 
-func (l *link) wake() {
-	select {
-	case l.wakeup <- struct{}{}:
-	default:
-	}
-}
-
-// resetBackoff allows frames and a dial at once: the peer has just sent a sign of life.
-func (l *link) resetBackoff() {
-	l.mu.Lock()
-	l.failed = 0
-	l.mu.Unlock()
-}
-
-// Reconnect has the next frames to a peer use new connections. The existing ones may take
-// seconds to notice that the network has recovered. Recent ones are kept: each shard asks for this
-// when a peer is slow, and handshakes would delay its frames further.
-func (c *Cluster) Reconnect(id uint64) {
-	c.linksMu.RLock()
-	defer c.linksMu.RUnlock()
-	for class := range Bulk {
-		if l := c.links[linkKey{id, class}]; l != nil && !l.recent() {
-			l.reconnect()
-		}
-	}
-}
+func (l *link) wake() { signal(l.wakeup) }
 
 // recent reports whether the link has a connection that is younger than deadAfter, or is opening one.
 func (l *link) recent() bool {
@@ -185,6 +128,19 @@ func (l *link) reconnect() {
 	l.failed = 0
 	l.mu.Unlock()
 	l.wake()
+}
+
+// abort closes the connection, if there is one, and has the kernel discard what is not acknowledged.
+func (l *link) abort() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn == nil {
+		return
+	}
+	if tcp := tcpOf(l.conn); tcp != nil {
+		tcp.SetLinger(0)
+	}
+	l.conn.Close() // its reader marks it as broken
 }
 
 func (l *link) run() {
@@ -207,7 +163,7 @@ func (l *link) run() {
 // gather yields while that adds frames to the queue, so that the shards that are about to send share
 // one write. On an overloaded controller each yield takes long, and heartbeats must not wait for that.
 func (l *link) gather() {
-	if l.class == Control || !l.c.Sharded() {
+	if l.class == Control || !l.links.self.Sharded() {
 		return
 	}
 	for had, left, began := 0, maxYields, time.Now(); left > 0 && time.Since(began) < maxGather; left-- {
@@ -231,21 +187,18 @@ func (l *link) process() {
 		l.disconnect()
 		l.connBroken()
 	}
-	if idle {
-		if renew {
-			l.disconnect() // everything is written: the peer reads it all
-		}
-		return
-	}
 	if renew {
-		l.disconnect()
+		l.disconnect() // the peer reads all that was written
+	}
+	if idle {
+		return
 	}
 	if l.conn == nil && !l.connect() {
 		l.backOff()
 		return
 	}
 	batch := l.take()
-	if l.c.faults.active.Load() != nil {
+	if l.links.faults.active.Load() != nil {
 		batch = l.applyFaults(batch)
 	}
 	if err := l.write(batch); err != nil {
@@ -256,9 +209,32 @@ func (l *link) process() {
 		return
 	}
 	n := l.release(batch)
-	l.c.stats[l.class].framesOut.Add(uint64(len(batch)))
-	l.c.stats[l.class].bytesOut.Add(uint64(n))
+	l.stats.framesOut.Add(uint64(len(batch)))
+	l.stats.bytesOut.Add(uint64(n))
 	l.batch = batch[:0]
+}
+
+// applyFaults applies faults to a batch that is about to be written, and returns the
+// remaining frames. A response is dropped only with its connection: see [Cluster.Inject].
+func (l *link) applyFaults(batch []frame) []frame {
+	name := l.links.members.nameOf(l.id)
+	kept, lost := make([]frame, 0, len(batch)), make([]frame, 0, len(batch))
+	var longest time.Duration
+	for _, f := range batch {
+		gone, hold := l.links.faults.fate(name)
+		gone = gone && (l.class != Calls || f.call != nil || l.links.faults.partitioned(name))
+		if longest = max(longest, hold); gone {
+			if f.call != nil {
+				l.links.calls.finish(f.call, nil, ErrLost)
+			}
+			lost = append(lost, f)
+		} else {
+			kept = append(kept, f)
+		}
+	}
+	l.lose(lost)
+	l.links.life.sleep(longest)
+	return kept
 }
 
 // take removes and returns the queue. Its bytes count until release.
@@ -280,7 +256,7 @@ func (l *link) release(batch []frame) int {
 	l.mu.Lock()
 	l.bytes -= n
 	l.mu.Unlock()
-	l.c.stats[l.class].queued.Add(int64(-n))
+	l.stats.queued.Add(int64(-n))
 	return n
 }
 
@@ -290,9 +266,9 @@ func (l *link) drop(batch []frame) {
 	for i := range batch {
 		if call := batch[i].call; call != nil {
 			if why == nil {
-				why = fmt.Errorf("%w: %s cannot be reached", ErrNotSent, l.c.describe(l.id))
+				why = fmt.Errorf("%w: %s cannot be reached", ErrNotSent, l.links.members.describe(l.id))
 			}
-			l.c.calls.finish(call, nil, why)
+			l.links.calls.finish(call, nil, why)
 		}
 	}
 	l.lose(batch)
@@ -300,7 +276,7 @@ func (l *link) drop(batch []frame) {
 
 // lose releases frames that may have been written.
 func (l *link) lose(batch []frame) {
-	l.c.stats[l.class].dropped.Add(uint64(len(batch)))
+	l.stats.dropped.Add(uint64(len(batch)))
 	l.release(batch)
 }
 
@@ -338,37 +314,33 @@ func (l *link) disconnect() {
 	l.mu.Unlock()
 	if conn != nil {
 		conn.Close()
-		l.c.stats[l.class].connsOut.Add(-1)
+		l.stats.connsOut.Add(-1)
 	}
 }
 
 // notifyDown reports that frames may be lost.
 func (l *link) notifyDown() {
 	if l.class == Calls {
-		l.c.calls.failSent(l.id)
+		l.links.calls.failSent(l.id)
 	}
-	l.c.Port.down(l.id, l.class)
-	for _, p := range *l.c.ports.Load() {
-		p.down(l.id, l.class)
-	}
+	l.links.down(l.id, l.class)
 }
 
 func (l *link) connect() bool {
-	conn, err := l.c.dial(l.ctx, l.id, l.class)
+	conn, err := l.links.dial(l.ctx, l.id, l.class)
 	if err != nil {
 		return false
 	}
 	l.mu.Lock()
 	l.conn, l.opened, l.broken, l.failed = conn, time.Now(), false, 0
 	l.mu.Unlock()
-	l.c.stats[l.class].connsOut.Add(1)
-	l.c.wg.Go(func() {
+	l.stats.connsOut.Add(1)
+	l.links.life.wg.Go(func() {
 		// This read notices a write that blocks, or a peer that closes the connection.
 		// There is nothing to read: a peer must not send anything here.
 		stop := context.AfterFunc(l.ctx, func() { conn.Close() })
 		defer stop()
-		var b [1]byte
-		conn.Read(b[:])
+		waitClosed(conn)
 		l.mu.Lock()
 		if l.conn == conn {
 			l.broken = true
@@ -449,116 +421,6 @@ func (l *link) writeRecords(batch []frame) error {
 		l.records.Write(f.body)
 	}
 	return l.records.Flush()
-}
-
-// dial connects to a peer and completes the handshake.
-func (c *Cluster) dial(ctx context.Context, id uint64, class Class) (net.Conn, error) {
-	at := c.endpoint(id)
-	if at.addr == "" {
-		return nil, errors.New("peer address unknown")
-	}
-	if c.faults.active.Load() != nil && c.partitioned(c.nameOf(id)) {
-		return nil, errFault
-	}
-	conn, _, err := c.handshake(ctx, at, id, class)
-	var refused *rejection
-	var untrusted *tlsError
-	switch {
-	case err == nil:
-		return conn, nil
-	case errors.As(err, &refused):
-		c.warnings.warn(at.addr, "a peer rejects this controller: "+refused.reason)
-	case errors.As(err, &untrusted):
-		c.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
-	case ctx.Err() == nil:
-		c.log.Debug("no connection to a peer", zap.String("peer", at.addr), zap.Stringer("class", class), zap.Error(err))
-	}
-	return nil, err
-}
-
-// rejection is the text of a peer's REFUSED.
-type rejection struct{ reason string }
-
-func (r *rejection) Error() string { return "rejected: " + r.reason }
-
-// handshake opens a connection to an address. With id 0 it asks for the peer's identity.
-func (c *Cluster) handshake(ctx context.Context, at endpoint, id uint64, class Class) (_ net.Conn, w welcome, err error) {
-	if c.o.TLS.Required && !at.tls {
-		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
-	}
-	dialer := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: keepAlive}
-	tcp, err := dialer.DialContext(ctx, "tcp", at.addr)
-	if err != nil {
-		return nil, w, err
-	}
-	conn := &socket{Conn: rawio.Conn(tcp)}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	defer func() {
-		if !stop() && err == nil {
-			err = context.Cause(ctx)
-		}
-		if err != nil {
-			conn.Close()
-		}
-	}()
-	timeout := deadAfter
-	if class == Bulk {
-		timeout = stuckAfter
-	}
-	setUserTimeout(tcp.(*net.TCPConn), timeout)
-	if class == Log {
-		limitUnsent(tcp.(*net.TCPConn), congestedBytes)
-	}
-	conn.SetDeadline(time.Now().Add(handshakeTimeout))
-	if at.tls && c.o.TLS.Files != nil {
-		if err = c.startTLS(ctx, conn); err != nil {
-			return nil, w, err
-		}
-	}
-	h := hello{
-		class: class, cluster: c.hash.Load(), from: c.o.ID, to: id,
-		name: c.o.Name, kind: c.kind(), peer: c.advertised.Load().peer,
-	}
-	if _, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil))); err != nil {
-		return nil, w, explainTLS(err)
-	}
-	kind, body, err := readSmall(conn)
-	switch {
-	case err != nil:
-		return nil, w, explainTLS(unexpectedEOF(err))
-	case kind == kindRefused:
-		return nil, w, &rejection{printable(body)}
-	case kind != kindWelcome:
-		return nil, w, protocolError("invalid response to HELLO")
-	}
-	if w, err = parseWelcome(body); err != nil {
-		return nil, w, err
-	}
-	if conn.tls != nil {
-		if err = verifyCert(conn.tls, w.name, at.addr); err != nil {
-			return nil, w, err
-		}
-	}
-	if id != 0 && w.id != id {
-		return nil, w, fmt.Errorf("the controller at that address has id %016x, not %016x", w.id, id)
-	}
-	return conn, w, conn.SetDeadline(time.Time{})
-}
-
-// keepAlive detects a dead peer on an idle connection.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3}
-
-// printable makes text from a peer fit for a log.
-func printable(b []byte) string {
-	b = b[:min(len(b), maxReason)]
-	text := make([]rune, 0, len(b))
-	for _, r := range string(b) {
-		if r < ' ' || r == 0x7f {
-			r = ' '
-		}
-		text = append(text, r)
-	}
-	return string(text)
 }
 
 func putRequest(f *frame, id uint64, timeout time.Duration, kind byte) {

@@ -77,7 +77,7 @@ func TestBigFramesAndLimits(t *testing.T) {
 	got := make(chan []byte, 1)
 	b.Handle(testKind, func(_ uint64, body []byte) { got <- body }, Limit(100<<20))
 	b.Handle(testKind+1, func(_ uint64, body []byte) { got <- body })
-	big := make([]byte, 80<<20) // more than the queue of its class holds
+	big := make([]byte, queueLimit[Log]+1) // more than the queue of its class holds
 	for i := 0; i < len(big); i += 4096 {
 		big[i] = byte(i >> 12)
 	}
@@ -87,21 +87,11 @@ func TestBigFramesAndLimits(t *testing.T) {
 			down <- class
 		}
 	})
-	// On a busy machine a connection may break that makes no progress, and its frames are lost.
 	arrives := func(kind byte, body []byte) {
 		t.Helper()
-		for {
-			send(t, a, b.o.ID, Log, kind, body)
-			select {
-			case arrived := <-got:
-				if !bytes.Equal(arrived, body) {
-					t.Error("the frame changed in transit")
-				}
-				return
-			case <-down:
-			case <-time.After(patience):
-				t.Fatalf("a frame of %d bytes does not arrive", len(body))
-			}
+		send(t, a, b.o.ID, Log, kind, body)
+		if !bytes.Equal(receive(t, "a large frame", got), body) {
+			t.Error("the frame changed in transit")
 		}
 	}
 	arrives(testKind, big)
@@ -361,7 +351,7 @@ func TestCanceledCallIsNotWritten(t *testing.T) {
 	t.Parallel()
 	near, far := net.Pipe()
 	defer near.Close()
-	l := &link{c: new(Cluster), class: Calls, conn: near}
+	l := &link{class: Calls, conn: near}
 	got := make(chan []byte, 1)
 	go func() {
 		b, _ := io.ReadAll(far) // it ends when near is closed

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"flag"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -18,6 +20,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	flag.Set("test.parallel", "8") // most tests wait for gossip; the command line overrides this
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("tests ask no name server")
+	}}
 	// A running probe outlives its memberlist, for seconds if packets are delayed.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
@@ -35,6 +41,7 @@ func options(name string, join ...string) Options {
 		Name: name, ID: rand.Uint64() | 1, Kind: "ordered", Expect: 3,
 		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join,
 		Listen: "127.0.0.1:11211", Admin: "127.0.0.1:9090",
+		slack: patience,
 	}
 }
 

@@ -2,16 +2,13 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"go.uber.org/zap"
 )
 
 const (
@@ -47,7 +44,7 @@ type Member struct {
 // members is the member table, by name. A controller that restarts with the same name and
 // another id replaces its previous instance.
 type members struct {
-	c      *Cluster
+	self   *identity
 	wakeup chan struct{} // capacity 1: the table has changed
 	// failed has capacity 1: a member has died or left.
 	failed chan struct{}
@@ -88,10 +85,11 @@ func (m *members) aliveSince(id uint64) (at time.Time) {
 	return at
 }
 
-func (m *members) open(c *Cluster) {
-	m.c, m.wakeup, m.version = c, make(chan struct{}, 1), make(chan struct{})
-	m.failed = make(chan struct{}, 1)
-	m.byName, m.byID, m.unlisted = make(map[string]*record), make(map[uint64]*record), make(map[uint64]endpoint)
+func newMembers(self *identity) *members {
+	return &members{
+		self: self, wakeup: make(chan struct{}, 1), failed: make(chan struct{}, 1), version: make(chan struct{}),
+		byName: make(map[string]*record), byID: make(map[uint64]*record), unlisted: make(map[uint64]endpoint),
+	}
 }
 
 // changed wakes all goroutines that wait for a change.
@@ -104,10 +102,7 @@ func (m *members) changed() {
 func (m *members) changedLocked() {
 	close(m.version)
 	m.version = make(chan struct{})
-	select {
-	case m.wakeup <- struct{}{}:
-	default:
-	}
+	signal(m.wakeup)
 }
 
 // change returns a channel that is closed at the next change.
@@ -117,43 +112,23 @@ func (m *members) change() <-chan struct{} {
 	return m.version
 }
 
-// notify calls the function registered with OnChange.
-func (m *members) notify() {
-	for {
-		select {
-		case <-m.wakeup:
-			ports := slices.Collect(maps.Values(*m.c.ports.Load()))
-			for _, p := range append(ports, m.c.Port) {
-				if fn := p.onChange.Load(); fn != nil {
-					(*fn)()
-				}
-			}
-		case <-m.c.ctx.Done():
-			return
-		}
-	}
-}
-
-// Members returns all known controllers by name, including this one and dead ones.
-func (c *Cluster) Members() []Member {
-	m := &c.members
+// all returns this controller and its peers, by name.
+func (m *members) all() []Member {
 	m.mu.Lock()
 	all := make([]Member, 0, len(m.byName)+1)
 	for _, r := range m.byName {
 		all = append(all, m.memberLocked(r))
 	}
 	m.mu.Unlock()
-	all = append(all, c.self())
+	all = append(all, m.self.member())
 	slices.SortFunc(all, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
 
-// Member returns the controller with an id, dead or alive.
-func (c *Cluster) Member(id uint64) (Member, bool) {
-	if id == c.o.ID {
-		return c.self(), true
+func (m *members) find(id uint64) (Member, bool) {
+	if id == m.self.o.ID {
+		return m.self.member(), true
 	}
-	m := &c.members
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.byID[id]; r != nil {
@@ -162,30 +137,19 @@ func (c *Cluster) Member(id uint64) (Member, bool) {
 	return Member{}, false
 }
 
-// MayFlushPrefix returns an error if a member has a release that would go on serving the items of a
-// flushed prefix. A failed member counts, as it may only be partitioned.
-func (c *Cluster) MayFlushPrefix() error {
-	m := &c.members
+func (m *members) mayFlushPrefix() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, r := range m.byName {
-		if r.noPrefixes && !r.left() && !foreign(r.cluster, c.hash.Load()) {
+		if r.noPrefixes && !r.left() && !foreign(r.cluster, m.self.hash.Load()) {
 			return fmt.Errorf("not executed: controller %s has a release without flush_prefix; upgrade it", name)
 		}
 	}
 	return nil
 }
 
-// self describes this controller.
-func (c *Cluster) self() Member {
-	own := c.meta()
-	self := own.member(c.o.Name, true, true)
-	self.Gossip = c.GossipAddr()
-	return self
-}
-
 func (m *members) memberLocked(r *record) Member {
-	out := r.member(r.name, r.alive && !foreign(r.cluster, m.c.hash.Load()), false)
+	out := r.member(r.name, r.alive && !foreign(r.cluster, m.self.hash.Load()), false)
 	out.Gossip, out.Left = r.gossip, r.left()
 	return out
 }
@@ -204,8 +168,7 @@ type endpoint struct {
 }
 
 // endpoint returns the address of the peer with an id.
-func (c *Cluster) endpoint(id uint64) endpoint {
-	m := &c.members
+func (m *members) endpoint(id uint64) endpoint {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.byID[id]; r != nil {
@@ -214,39 +177,34 @@ func (c *Cluster) endpoint(id uint64) endpoint {
 	return m.unlisted[id]
 }
 
-// helloReceived resets the backoff of all links to the peer, which is alive. It keeps the
-// peer's address, so that a response can be sent before gossip announces the peer.
-func (c *Cluster) helloReceived(h *hello, tls bool) {
-	m := &c.members
+// noteUnlisted keeps the address from a peer's HELLO, so that a response can be sent before gossip
+// announces the peer.
+func (m *members) noteUnlisted(id uint64, at endpoint) {
 	m.mu.Lock()
-	if m.byID[h.from] == nil && h.peer != "" {
-		if len(m.unlisted) >= maxUnlisted {
-			for id := range m.unlisted {
-				delete(m.unlisted, id) // any one: gossip announces real members
-				break
-			}
-		}
-		m.unlisted[h.from] = endpoint{h.peer, tls}
+	defer m.mu.Unlock()
+	if m.byID[id] != nil || at.addr == "" {
+		return
 	}
-	m.mu.Unlock()
-	c.linksMu.RLock()
-	defer c.linksMu.RUnlock()
-	for class := range classes {
-		if l := c.links[linkKey{h.from, class}]; l != nil {
-			l.resetBackoff()
+	if len(m.unlisted) >= maxUnlisted {
+		for other := range m.unlisted {
+			delete(m.unlisted, other) // any one: gossip announces real members
+			break
 		}
 	}
+	m.unlisted[id] = at
 }
 
-// update stores the metadata that gossip has of a live member.
-func (m *members) update(name, gossip string, info meta) {
+// update stores the metadata that gossip has of a live member. It returns the id of the previous
+// instance that this one replaces, or 0.
+func (m *members) update(name, gossip string, info meta) (oldID uint64) {
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	r := m.byName[name]
 	if r == nil {
 		r = &record{name: name}
 		m.byName[name] = r
 	}
-	oldID := r.id
+	oldID = r.id
 	if oldID == info.id || m.byID[oldID] != r {
 		oldID = 0 // or the id has another name now
 	}
@@ -260,10 +218,7 @@ func (m *members) update(name, gossip string, info meta) {
 	m.byID[r.id] = r
 	delete(m.unlisted, r.id)
 	m.changedLocked()
-	m.mu.Unlock()
-	if oldID != 0 {
-		m.c.unlink(oldID)
-	}
+	return oldID
 }
 
 // markDead records that a member died or left.
@@ -278,10 +233,7 @@ func (m *members) markDead(name string) {
 func (m *members) markDeadLocked(r *record) {
 	r.alive, r.diedAt = false, time.Now()
 	m.changedLocked()
-	select {
-	case m.failed <- struct{}{}:
-	default:
-	}
+	signal(m.failed)
 }
 
 // markDeadExcept records that all members died except those.
@@ -295,10 +247,10 @@ func (m *members) markDeadExcept(living []*memberlist.Node) {
 	}
 }
 
-// dropDead removes members that have been dead for longer than forgetAfter.
-func (m *members) dropDead() {
-	var gone []uint64
+// dropDead removes members that have been dead for longer than forgetAfter, and returns their ids.
+func (m *members) dropDead() (gone []uint64) {
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	for name, r := range m.byName {
 		if !r.alive && time.Since(r.diedAt) > forgetAfter {
 			delete(m.byName, name)
@@ -309,10 +261,7 @@ func (m *members) dropDead() {
 			m.changedLocked()
 		}
 	}
-	m.mu.Unlock()
-	for _, id := range gone {
-		m.c.unlink(id)
-	}
+	return gone
 }
 
 // countAlive returns the number of live members without this one, whether a member failed,
@@ -346,109 +295,6 @@ func (m *members) addresses() (alive, dead []string) {
 	return alive, dead
 }
 
-// unlink closes the links to an id that is not used any more.
-func (c *Cluster) unlink(id uint64) {
-	c.linksMu.Lock()
-	defer c.linksMu.Unlock()
-	for class := range classes {
-		key := linkKey{id, class}
-		if l := c.links[key]; l != nil {
-			l.cancel()
-			delete(c.links, key)
-		}
-	}
-}
-
-// delegate has the callbacks of memberlist. It calls most of them under its lock, so they
-// neither call memberlist nor block. A replaced memberlist runs on for a while, and its
-// callbacks are ignored.
-type delegate struct {
-	c  *Cluster
-	at *advertised // announced by this memberlist
-}
-
-func (d delegate) obsolete() bool { return d.c.advertised.Load() != d.at }
-
-var (
-	_ memberlist.Delegate         = delegate{}
-	_ memberlist.EventDelegate    = delegate{}
-	_ memberlist.AliveDelegate    = delegate{}
-	_ memberlist.MergeDelegate    = delegate{}
-	_ memberlist.ConflictDelegate = delegate{}
-)
-
-// NodeMeta returns the metadata of this controller.
-func (d delegate) NodeMeta(int) []byte {
-	own := d.c.meta()
-	return own.append(nil) // within the limit: checked by openGossip
-}
-
-func (d delegate) NotifyJoin(n *memberlist.Node)   { d.update(n) }
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.update(n) }
-
-func (d delegate) update(n *memberlist.Node) {
-	if n.Name == d.c.o.Name || d.obsolete() {
-		return
-	}
-	if info, err := parseMeta(n.Meta); err == nil { // else NotifyAlive rejected it
-		d.c.members.update(n.Name, n.Address(), info)
-	}
-}
-
-func (d delegate) NotifyLeave(n *memberlist.Node) {
-	if !d.obsolete() {
-		d.c.members.markDead(n.Name)
-	}
-}
-
-// NotifyAlive rejects controllers that cannot be members of this cluster.
-func (d delegate) NotifyAlive(n *memberlist.Node) error {
-	if n.Name == d.c.o.Name {
-		return nil // an echo, or a name conflict, for which memberlist calls NotifyConflict
-	}
-	why := d.c.checkNode(n)
-	if why != nil {
-		d.c.warnings.error(net.JoinHostPort(n.Addr.String(), fmt.Sprint(n.Port)), "rejected a controller found by gossip: "+why.Error())
-	}
-	return why
-}
-
-// mergeRefused is the prefix of errors of NotifyMerge: memberlist passes on only their text.
-const mergeRefused = "rejected the exchange of members: "
-
-// NotifyMerge prevents two clusters from exchanging their members.
-func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
-	for _, n := range nodes {
-		if n.State != memberlist.StateAlive || n.Name == d.c.o.Name {
-			continue
-		}
-		if why := d.c.checkNode(n); why != nil {
-			d.c.warnings.error(n.Address(), mergeRefused+why.Error())
-			return errors.New(mergeRefused + why.Error())
-		}
-	}
-	return nil
-}
-
-// checkNode returns why a controller must not become a member, or nil.
-func (c *Cluster) checkNode(n *memberlist.Node) error {
-	info, err := parseMeta(n.Meta)
-	if err != nil {
-		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
-	}
-	if err := c.checkPeerKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
-		return err
-	}
-	switch own := c.hash.Load(); {
-	case foreign(info.cluster, own):
-		c.members.clusterChanged(n.Name, info)
-		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, info.cluster, own)
-	case info.id == c.o.ID:
-		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, info.id)
-	}
-	return nil
-}
-
 // clusterChanged records that a known controller has joined another cluster.
 func (m *members) clusterChanged(name string, info meta) {
 	m.mu.Lock()
@@ -459,28 +305,29 @@ func (m *members) clusterChanged(name string, info meta) {
 	}
 }
 
-func (d delegate) NotifyMsg([]byte)                {}
-func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
-
-// LocalState and MergeRemoteState exchange which members left. memberlist itself does not
-// send that to a member that has marked them dead already.
-func (d delegate) LocalState(bool) []byte { return d.c.members.encodeLeft() }
-
-func (d delegate) MergeRemoteState(b []byte, _ bool) {
-	if !d.obsolete() {
-		d.c.members.mergeLeft(b)
-	}
+// nameOf returns the name of the member with an id, "" if gossip has not announced it.
+func (m *members) nameOf(id uint64) string {
+	member, _ := m.find(id)
+	return member.Name
 }
 
-// NotifyConflict handles two members with the same name.
-func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
-	d.c.seeds.addConflict(existing, other)
-	if existing.Name != d.c.o.Name {
-		d.c.log.Debug("two controllers have the same name, or one has changed its address",
-			zap.String("name", existing.Name), zap.String("at", existing.Address()), zap.String("and", other.Address()))
-		return
+// describe returns the name of a peer for logs and errors, or its id while gossip has not announced
+// it.
+func (m *members) describe(id uint64) string {
+	if name := m.nameOf(id); name != "" {
+		return name
 	}
-	if info, err := parseMeta(other.Meta); err == nil {
-		d.c.nameConflict(endpoint{info.peer, info.tls}, other.Address())
+	return fmt.Sprintf("controller %016x", id)
+}
+
+// nameAt returns the name of a member whose gossip address matches, "" for none.
+func (m *members) nameAt(matches func(name, gossip string) bool) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, r := range m.byName {
+		if matches(name, r.gossip) {
+			return name
+		}
 	}
+	return ""
 }

@@ -120,9 +120,9 @@ func testReturns(t *testing.T, samePorts, leaves bool) {
 		t.Errorf("took its previous instance for another controller: %v", err)
 	default:
 	}
-	a.linksMu.RLock()
-	defer a.linksMu.RUnlock()
-	if a.links[linkKey{old, Control}] != nil {
+	a.links.mu.RLock()
+	defer a.links.mu.RUnlock()
+	if a.links.byKey[linkKey{old, Control}] != nil {
 		t.Error("the link to the old id still exists")
 	}
 }
@@ -284,7 +284,7 @@ func TestAdvertisedAddresses(t *testing.T) {
 	if host != "127.0.0.1" || port == "0" {
 		t.Errorf("the advertised peer address is %s", a.PeerAddr())
 	}
-	if !a.isSelf(a.GossipAddr()) || !a.isSelf(fmt.Sprintf("127.0.0.1:%d", a.bound.Port)) || a.isSelf("127.0.0.1:1") {
+	if !a.discovery.isSelf(a.GossipAddr()) || !a.discovery.isSelf(fmt.Sprintf("127.0.0.1:%d", a.discovery.bound.Port)) || a.discovery.isSelf("127.0.0.1:1") {
 		t.Error("does not recognize its own address")
 	}
 	o = options("b", a.GossipAddr())

@@ -60,11 +60,48 @@ func ReplicaID(controller uint64, life uint16) uint64 {
 	return uint64(life)<<lifeShift | controller&shortMask
 }
 
+// ports are the open Ports other than that of shard 0.
+type ports struct {
+	mu      sync.Mutex                       // for stores to byShard
+	byShard atomic.Pointer[map[uint16]*Port] // the map is replaced, never changed
+	longIDs sync.Map                         // see noteID
+}
+
+func newPorts() *ports {
+	ps := new(ports)
+	ps.byShard.Store(&map[uint16]*Port{})
+	return ps
+}
+
+// all returns the ports by shard. The caller must not modify the result.
+func (ps *ports) all() map[uint16]*Port { return *ps.byShard.Load() }
+
+func (ps *ports) add(p *Port) (*Port, error) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	all := maps.Clone(ps.all())
+	if all[p.shard] != nil {
+		return nil, fmt.Errorf("shard %d has a replica here already", p.shard)
+	}
+	all[p.shard] = p
+	ps.byShard.Store(&all)
+	return p, nil
+}
+
+func (ps *ports) remove(p *Port) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if all := maps.Clone(ps.all()); all[p.shard] == p {
+		delete(all, p.shard)
+		ps.byShard.Store(&all)
+	}
+}
+
 // noteID remembers the id of a controller that does not fit into those of its replicas. Data
 // directories of the first release have such ids.
-func (c *Cluster) noteID(controller uint64) {
+func (ps *ports) noteID(controller uint64) {
 	if controller > shortMask {
-		c.longIDs.LoadOrStore(controller&shortMask, controller)
+		ps.longIDs.LoadOrStore(controller&shortMask, controller)
 	}
 }
 
@@ -77,28 +114,16 @@ func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, err
 	p := newPort(c, shard, replicas[c.o.ID])
 	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
 	p.SetReplicas(replicas)
-	return c.addPort(p)
+	return c.ports.add(p)
 }
 
 // OpenDirectory opens the Port of the engine that stores the placement of shards. Its members are
 // all controllers, under their own ids. The caller closes it.
-func (c *Cluster) OpenDirectory() (*Port, error) { return c.addPort(newPort(c, directoryShard, 0)) }
-
-func (c *Cluster) addPort(p *Port) (*Port, error) {
-	c.linksMu.Lock()
-	defer c.linksMu.Unlock()
-	ports := maps.Clone(*c.ports.Load())
-	if ports[p.shard] != nil {
-		return nil, fmt.Errorf("shard %d has a replica here already", p.shard)
-	}
-	ports[p.shard] = p
-	c.ports.Store(&ports)
-	return p, nil
-}
+func (c *Cluster) OpenDirectory() (*Port, error) { return c.ports.add(newPort(c, directoryShard, 0)) }
 
 func newPort(c *Cluster, shard, life uint16) *Port {
 	p := &Port{cluster: c, shard: shard, life: life}
-	p.ctx, p.cancel = context.WithCancel(c.ctx)
+	p.ctx, p.cancel = context.WithCancel(c.life.ctx)
 	return p
 }
 
@@ -155,14 +180,7 @@ func (p *Port) Close() error {
 	p.closed = true
 	p.mu.Unlock()
 	p.running.Wait()
-	c := p.cluster
-	c.linksMu.Lock()
-	defer c.linksMu.Unlock()
-	ports := maps.Clone(*c.ports.Load())
-	if ports[p.shard] == p {
-		delete(ports, p.shard)
-		c.ports.Store(&ports)
-	}
+	p.cluster.ports.remove(p)
 	return nil
 }
 
@@ -193,7 +211,7 @@ func (p *Port) SetReady(ready bool) {
 func (p *Port) SetReplicas(lives map[uint64]uint16) {
 	lives = maps.Clone(lives)
 	for id := range lives {
-		p.cluster.noteID(id)
+		p.cluster.ports.noteID(id)
 	}
 	p.replicas.Store(&lives)
 	p.cluster.members.changed()
@@ -249,7 +267,7 @@ func (p *Port) controller(id uint64) uint64 {
 	if p.life == 0 {
 		return id
 	}
-	if long, ok := p.cluster.longIDs.Load(id & shortMask); ok {
+	if long, ok := p.cluster.ports.longIDs.Load(id & shortMask); ok {
 		return long.(uint64)
 	}
 	return id & shortMask
@@ -289,11 +307,9 @@ func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 	if class >= Bulk || len(body) > MaxFrame {
 		return false
 	}
-	l := p.cluster.link(p.controller(to), class)
+	l := p.cluster.links.to(p.controller(to), class)
 	if l == nil {
-		if class < classes {
-			p.cluster.stats[class].dropped.Add(1)
-		}
+		p.cluster.stats[class].dropped.Add(1)
 		return false
 	}
 	return l.send(frame{to: p.address(to), kind: kind, body: body})
@@ -301,7 +317,7 @@ func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 
 // Backlog returns the bytes that are queued for a peer, by all shards.
 func (p *Port) Backlog(to uint64, class Class) int {
-	l := p.cluster.link(p.controller(to), class)
+	l := p.cluster.links.to(p.controller(to), class)
 	if l == nil {
 		return 0
 	}
@@ -362,13 +378,13 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 	if shard == 0 {
 		return nil, 0, 0, 0, protocolError("invalid address")
 	}
-	if p = (*c.ports.Load())[shard]; p == nil || p.life != to {
+	if p = c.ports.all()[shard]; p == nil || p.life != to {
 		p = &Port{cluster: c, shard: shard, life: to, closed: true}
 	}
 	if to == 0 {
 		return p, controller, b[6], n - len(b), nil
 	}
-	c.noteID(controller)
+	c.ports.noteID(controller)
 	return p, ReplicaID(controller, life), b[6], n - len(b), nil
 }
 

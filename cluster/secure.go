@@ -64,18 +64,18 @@ type tlsError struct{ reason string }
 func (d *tlsError) Error() string { return d.reason }
 
 // acceptTLS does the TLS handshake of a peer whose first byte was read.
-func (c *Cluster) acceptTLS(conn *socket) error {
-	if c.o.TLS.Files == nil {
+func (s *identity) acceptTLS(ctx context.Context, conn *socket) error {
+	if s.o.TLS.Files == nil {
 		return &tlsError{"it uses TLS, and this controller does not: set peer-tls"}
 	}
-	server := tls.Server(tlsfiles.Again(conn.Conn, tlsfiles.Handshake), c.o.TLS.Files.Server(&tls.Config{
+	server := tls.Server(tlsfiles.Again(conn.Conn, tlsfiles.Handshake), s.o.TLS.Files.Server(&tls.Config{
 		ClientAuth: tls.RequireAndVerifyClientCert,
 		// Session tickets would be unread data when the dialing side closes the connection:
 		// the kernel then resets it, and the frames sent last are lost.
 		SessionTicketsDisabled:      true,
 		DynamicRecordSizingDisabled: true, // that is an optimization for browsers
 	}))
-	if err := server.HandshakeContext(c.ctx); errors.Is(err, os.ErrDeadlineExceeded) {
+	if err := server.HandshakeContext(ctx); errors.Is(err, os.ErrDeadlineExceeded) {
 		return &tlsError{fmt.Sprintf("its TLS handshake took longer than %v", handshakeTimeout)}
 	} else if err != nil {
 		return explainTLS(err)
@@ -85,8 +85,8 @@ func (c *Cluster) acceptTLS(conn *socket) error {
 }
 
 // startTLS starts TLS on a connection that this controller dialed.
-func (c *Cluster) startTLS(ctx context.Context, conn *socket) error {
-	config := c.o.TLS.Files.ClientOf() // the name is checked after the handshake of this package: verifyCert
+func (s *identity) startTLS(ctx context.Context, conn *socket) error {
+	config := s.o.TLS.Files.ClientOf() // the name is checked after the handshake of this package: verifyCert
 	config.ClientSessionCache = nil
 	config.DynamicRecordSizingDisabled = true
 	client := tls.Client(conn.Conn, config)
@@ -140,7 +140,7 @@ func explainTLS(err error) error {
 
 // rejectPlain sends a peer without TLS the reason why it is rejected. Its data is read and
 // discarded, as the kernel would otherwise reset the connection and discard the response.
-func (c *Cluster) rejectPlain(conn *socket) error {
+func rejectPlain(conn *socket) error {
 	const why = "this controller requires TLS at its peer port: set peer-tls"
 	conn.Write(appendFrame(nil, kindRefused, nil, []byte(why)))
 	if tcp := tcpOf(conn); tcp != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -108,6 +109,7 @@ func TestTLSBetweenAllKinds(t *testing.T) {
 		{"TLS", requires, requires, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			a := start(t, c.a(t, "a"))
 			b := start(t, c.b(t, "b", a.GossipAddr()))
 			a.SetCluster(testCluster)
@@ -116,13 +118,13 @@ func TestTLSBetweenAllKinds(t *testing.T) {
 			exchange(t, a, b)
 			exchange(t, b, a)
 			for _, node := range []*Cluster{a, b} {
-				node.connsMu.Lock()
-				for conn, peer := range node.conns {
+				node.conns.mu.Lock()
+				for conn, peer := range node.conns.open {
 					if s, ok := conn.(*socket); ok && peer.from != 0 && (s.tls != nil) != c.encrypt {
 						t.Errorf("%s reads %v: TLS %v", node.o.Name, peer.class, s.tls != nil)
 					}
 				}
-				node.connsMu.Unlock()
+				node.conns.mu.Unlock()
 			}
 		})
 	}
@@ -189,11 +191,26 @@ func TestStrangersAtThePeerPort(t *testing.T) {
 		})
 	}
 	exchange(t, a, b)
-	held.SetReadDeadline(time.Now().Add(patience))
-	if _, err := io.ReadAll(held); err != nil {
-		t.Errorf("an incomplete handshake is not closed: %v", err)
-	}
-	attunetest.Eventually(t, "the timeout is logged", func() bool { return said(logs, "TLS handshake took longer") })
+}
+
+func TestIncompleteHandshakeIsClosed(t *testing.T) {
+	t.Parallel()
+	o, logs := logged(secured(t, newCA(t), "a", true), zapcore.WarnLevel)
+	o.slack = 0
+	a := start(t, o)
+	attunetest.Eventually(t, "the timeout is logged", func() bool {
+		held, err := net.Dial("tcp", a.PeerAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer held.Close()
+		held.Write([]byte{tlsfiles.Handshake, 3}) // and no more
+		held.SetReadDeadline(time.Now().Add(patience))
+		if _, err := io.ReadAll(held); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("it is not closed: %v", err)
+		}
+		return said(logs, "TLS handshake took longer")
+	})
 }
 
 // TestTLSToAPlainPort enables TLS on one controller first, by mistake.
@@ -254,7 +271,7 @@ func TestGossipKeysChange(t *testing.T) {
 		}
 	}
 	for _, c := range nodes {
-		if all := c.keys.ring.GetKeys(); len(all) != 1 || !strings.HasPrefix(string(all[0]), "two ") {
+		if all := c.discovery.keys.ring.GetKeys(); len(all) != 1 || !strings.HasPrefix(string(all[0]), "two ") {
 			t.Errorf("%s has %d keys", c.o.Name, len(all))
 		}
 	}

@@ -22,18 +22,15 @@ const (
 	seedWarnAfter = 3 * time.Second
 )
 
-// AddSeed exchanges members now with the controller at addr, as happens automatically with those
-// in Join. addr is host:port, or a host, with the gossip port of this controller. If a name has
-// several addresses, all are tried. It returns those that responded. The error explains why
-// none did, or why a controller there cannot become a member, and what to correct.
-func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, err error) {
+// addSeed is [Cluster.AddSeed].
+func (d *discovery) addSeed(ctx context.Context, addr string) (answered []string, err error) {
 	resolving, cancel := context.WithTimeout(ctx, resolveTimeout)
-	found, err := c.lookup(resolving, addr)
+	found, err := d.lookup(resolving, addr)
 	cancel()
 	if err != nil {
 		return nil, err
 	}
-	found = slices.DeleteFunc(found, c.isSelf)
+	found = slices.DeleteFunc(found, d.isSelf)
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%s is the gossip address of this controller: give that of another one", addr)
 	}
@@ -42,17 +39,15 @@ func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, 
 		err  error
 	}
 	results := make(chan result, len(found))
-	s := &c.seeds
+	s := &d.seeds
 	s.mu.Lock()
 	conflicts := s.conflicts
-	if c.ctx.Err() != nil {
-		s.mu.Unlock()
-		return nil, ErrClosed
-	}
-	for _, a := range found {
-		c.wg.Go(func() { results <- result{a, c.addSeed(ctx, a)} })
-	}
 	s.mu.Unlock()
+	for _, a := range found {
+		if !d.life.start(func() { results <- result{a, d.addSeedAt(ctx, a)} }) {
+			return nil, ErrClosed
+		}
+	}
 	var errs []error
 	for range found {
 		select {
@@ -78,16 +73,16 @@ func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, 
 	return answered, nil
 }
 
-// addSeed is AddSeed for one address, ip:port.
-func (c *Cluster) addSeed(ctx context.Context, addr string) error {
-	if err := c.exchange(addr, true); err != nil {
-		return c.explain(ctx, addr, err)
+// addSeedAt is addSeed for one address, ip:port.
+func (d *discovery) addSeedAt(ctx context.Context, addr string) error {
+	if err := d.exchange(addr, true); err != nil {
+		return d.explain(ctx, addr, err)
 	}
 	return nil
 }
 
 // explain returns why the exchange of members with addr failed with err, and what to correct.
-func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
+func (d *discovery) explain(ctx context.Context, addr string, err error) error {
 	if all, ok := err.(interface{ WrappedErrors() []error }); ok && len(all.WrappedErrors()) > 0 {
 		err = all.WrappedErrors()[0]
 	}
@@ -107,7 +102,7 @@ func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
 		return fmt.Errorf("%s: %w: does a controller run there, with this as its gossip address, and does a firewall let it through?", addr, err)
 	}
 	defer conn.Close()
-	if what := c.otherPort(ctx, addr, conn); what != "" {
+	if what := d.otherPort(ctx, addr, conn); what != "" {
 		return fmt.Errorf("%s is not a gossip address: %s", addr, what)
 	}
 	return fmt.Errorf("%s does not respond with gossip (%s): give the gossip port of a controller, 7946 by default, not its port for clients, peers or administration", addr, printable([]byte(text)))
@@ -115,19 +110,19 @@ func (c *Cluster) explain(ctx context.Context, addr string, err error) error {
 
 // warnUnreachable logs why there is no controller at an address in Join, once this controller
 // has searched for longer than it takes to start its peers.
-func (c *Cluster) warnUnreachable(addr string, err error) {
-	if c.hash.Load() != 0 || time.Since(c.opened) < seedWarnAfter || !c.warnings.fresh(addr, "join") {
+func (d *discovery) warnUnreachable(addr string, err error) {
+	if d.self.hash.Load() != 0 || time.Since(d.self.opened) < seedWarnAfter || !d.self.warnings.fresh(addr, "join") {
 		return
 	}
-	if err := c.explain(c.ctx, addr, err); c.ctx.Err() == nil {
-		c.log.Warn("no controller found at a join address; retrying", zap.String("gossip", addr), zap.Error(err))
+	if err := d.explain(d.life.ctx, addr, err); d.life.ctx.Err() == nil {
+		d.self.log.Warn("no controller found at a join address; retrying", zap.String("gossip", addr), zap.Error(err))
 	}
 }
 
 // otherPort returns which port an address is, if it is not for gossip, and which address to
 // give instead; "" if that is unknown. conn is a connection to it.
-func (c *Cluster) otherPort(ctx context.Context, addr string, conn net.Conn) string {
-	for _, m := range c.Members() {
+func (d *discovery) otherPort(ctx context.Context, addr string, conn net.Conn) string {
+	for _, m := range d.members.all() {
 		for what, its := range map[string]string{"listen": strings.TrimPrefix(m.Listen, "tls:"), "admin": m.Admin, "peer": m.Peer} {
 			if its == addr {
 				return fmt.Sprintf("it belongs to %s (setting %s), whose gossip address is %s", m.Name, what, m.Gossip)
@@ -148,7 +143,7 @@ func (c *Cluster) otherPort(ctx context.Context, addr string, conn net.Conn) str
 	}
 	ctx, cancel := context.WithTimeout(ctx, seedProbeTimeout)
 	defer cancel()
-	peer, other, err := c.handshake(ctx, endpoint{addr, c.o.TLS.Required}, 0, Calls)
+	peer, other, err := d.self.handshake(ctx, endpoint{addr, d.self.o.TLS.Required}, 0, Calls)
 	if err == nil {
 		peer.Close()
 		return fmt.Sprintf("it belongs to %s (setting peer); give its gossip address, port 7946 by default", other.name)

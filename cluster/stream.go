@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -49,15 +50,14 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 	if len(request) > MaxFrame-1 {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(request))
 	}
-	conn, err := c.dial(ctx, to, Bulk)
+	conn, err := c.links.dial(ctx, to, Bulk)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
-	if !c.track(conn) { // so that Close ends it
-		conn.Close()
+	if !c.conns.add(conn) { // so that Close ends it
 		return nil, fmt.Errorf("%w: too many connections", ErrNotSent)
 	}
-	s := newStream(ctx, c, to, conn, conn)
+	s := c.streams.open(ctx, to, conn, conn)
 	head := append(p.address(replica).appendHead(nil, kindStream, 1+len(request)), kind)
 	parts := net.Buffers{head, request}
 	if _, err := parts.WriteTo(conn); err != nil {
@@ -67,9 +67,18 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 	return s, nil
 }
 
+// streams is what both ends of all streams have in common.
+type streams struct {
+	life    *lifetime
+	conns   *conns
+	faults  *faults
+	stats   *classCounters
+	serving atomic.Int64
+}
+
 // stream is the receiving end of a stream.
 type stream struct {
-	c           *Cluster
+	streams     *streams
 	ctx         context.Context // of the caller
 	from        uint64
 	conn        net.Conn
@@ -83,16 +92,16 @@ type stream struct {
 	err   error // of all further reads
 }
 
-// newStream reads r, which is conn except in tests, until ctx ends.
-func newStream(ctx context.Context, c *Cluster, from uint64, conn net.Conn, r io.Reader) *stream {
-	c.stats[Bulk].connsOut.Add(1)
+// open reads r, which is conn except in tests, until ctx ends.
+func (ss *streams) open(ctx context.Context, from uint64, conn net.Conn, r io.Reader) *stream {
+	ss.stats.connsOut.Add(1)
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	return &stream{
-		c: c, ctx: ctx, from: from, conn: conn, r: bufio.NewReaderSize(r, readSize), idleTimeout: stuckAfter,
+		streams: ss, ctx: ctx, from: from, conn: conn, r: bufio.NewReaderSize(r, readSize), idleTimeout: stuckAfter,
 		close: sync.OnceFunc(func() {
 			stop()
-			c.untrack(conn)
-			c.stats[Bulk].connsOut.Add(-1)
+			ss.conns.remove(conn)
+			ss.stats.connsOut.Add(-1)
 		}),
 	}
 }
@@ -114,7 +123,7 @@ func (s *stream) next() error {
 	s.conn.SetReadDeadline(time.Now().Add(s.idleTimeout))
 	kind, n, err := readHead(s.r)
 	if err == nil {
-		err = s.c.applyFault(s.from)
+		err = s.streams.faults.apply(s.from)
 	}
 	if err != nil {
 		return s.endError(err)
@@ -133,7 +142,7 @@ func (s *stream) next() error {
 	if _, err := io.ReadFull(s.r, b); err != nil {
 		return s.endError(err)
 	}
-	st := &s.c.stats[Bulk]
+	st := s.streams.stats
 	st.framesIn.Add(1)
 	st.bytesIn.Add(uint64(frameHead + n))
 	switch kind {
@@ -158,7 +167,7 @@ func (s *stream) endError(err error) error {
 	switch {
 	case s.ctx.Err() != nil:
 		return context.Cause(s.ctx)
-	case s.c.ctx.Err() != nil:
+	case s.streams.life.ctx.Err() != nil:
 		return ErrClosed
 	case err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF):
 		return io.ErrUnexpectedEOF
@@ -193,7 +202,7 @@ func (c *Cluster) serveStream(conn net.Conn, h hello) error {
 		return unexpectedEOF(err)
 	}
 	n--
-	w := &chunkWriter{c: c, to: h.from, conn: conn}
+	w := &chunkWriter{streams: c.streams, to: h.from, conn: conn}
 	handler := p.streamers[b[0]].Load()
 	if handler == nil || !p.begin() {
 		c.unknown.Add(1)
@@ -207,15 +216,18 @@ func (c *Cluster) serveStream(conn net.Conn, h hello) error {
 	if err != nil {
 		return err
 	}
-	if c.streamsRunning.Add(1) > maxStreams {
-		c.streamsRunning.Add(-1)
+	if c.streams.serving.Add(1) > maxStreams {
+		c.streams.serving.Add(-1)
 		return w.fail(fmt.Errorf("%s serves too many streams", c.o.Name))
 	}
-	defer c.streamsRunning.Add(-1)
+	defer c.streams.serving.Add(-1)
 	conn.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	c.wg.Go(func() { waitClosed(conn, cancel) })
+	c.life.wg.Go(func() {
+		waitClosed(conn)
+		cancel()
+	})
 	if err := handler.fn(ctx, from, request, w); err != nil {
 		return w.fail(err)
 	}
@@ -224,12 +236,12 @@ func (c *Cluster) serveStream(conn net.Conn, h hello) error {
 
 // chunkWriter buffers the output of a handler in chunks.
 type chunkWriter struct {
-	c     *Cluster
-	to    uint64
-	conn  net.Conn
-	buf   []byte // the current frame, with its head
-	total uint64
-	err   error // of the connection; nothing is written after it
+	streams *streams
+	to      uint64
+	conn    net.Conn
+	buf     []byte // the current frame, with its head
+	total   uint64
+	err     error // of the connection; nothing is written after it
 }
 
 func (w *chunkWriter) Write(p []byte) (int, error) {
@@ -271,14 +283,14 @@ func (w *chunkWriter) send(b []byte) {
 	if w.err != nil {
 		return
 	}
-	if w.err = w.c.applyFault(w.to); w.err != nil {
+	if w.err = w.streams.faults.apply(w.to); w.err != nil {
 		return
 	}
 	w.conn.SetWriteDeadline(time.Now().Add(stuckAfter))
 	if _, w.err = w.conn.Write(b); w.err != nil {
 		return
 	}
-	st := &w.c.stats[Bulk]
+	st := w.streams.stats
 	st.framesOut.Add(1)
 	st.bytesOut.Add(uint64(len(b)))
 }

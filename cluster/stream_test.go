@@ -93,9 +93,10 @@ func TestStreamThatFailsIsAnError(t *testing.T) {
 }
 
 // Wherever the connection breaks, or a bit changes, the reader gets an error and no wrong byte.
-func TestStreamCutOrDamagedIsAnError(t *testing.T) {
+func TestSimStreamCutOrDamagedIsAnError(t *testing.T) {
 	t.Parallel()
-	a, b := pair(t)
+	b := start(t, options("b"))
+	b.SetCluster(testCluster)
 	data := noise(150_000)
 	b.HandleStream(testKind, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
 		_, err := w.Write(data)
@@ -111,7 +112,7 @@ func TestStreamCutOrDamagedIsAnError(t *testing.T) {
 			what = "damaged"
 			spoiled[at] ^= 1 << rand.IntN(8)
 		}
-		got, err := replay(a, spoiled)
+		got, err := replay(spoiled)
 		if err == nil {
 			t.Fatalf("%s and no error", what)
 		}
@@ -119,7 +120,7 @@ func TestStreamCutOrDamagedIsAnError(t *testing.T) {
 			t.Fatalf("%s and wrong bytes", what)
 		}
 	}
-	if got, err := replay(a, whole); err != nil || !bytes.Equal(got, data) {
+	if got, err := replay(whole); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("the recording itself: %v", err)
 	}
 }
@@ -140,20 +141,18 @@ func tape(t *testing.T, b *Cluster) []byte {
 }
 
 // replay reads a stream from bytes.
-func replay(c *Cluster, wire []byte) ([]byte, error) {
-	s := newStream(context.Background(), c, 5, nopConn{}, bytes.NewReader(wire))
-	return io.ReadAll(s)
+func replay(wire []byte) ([]byte, error) {
+	ss := &streams{life: newLifetime(), faults: new(faults), stats: new(classCounters)}
+	return io.ReadAll(ss.open(context.Background(), 5, nopConn{}, bytes.NewReader(wire)))
 }
 
 // Only the length reveals missing chunks.
 func TestStreamThatLacksChunksIsAnError(t *testing.T) {
 	t.Parallel()
-	c := new(Cluster)
-	c.ctx = t.Context()
 	chunk := appendFrame(nil, kindChunk, binary.LittleEndian.AppendUint32(nil, crc32.Checksum([]byte("abc"), castagnoli)), []byte("abc"))
 	for total, whole := range map[uint64]bool{0: false, 3: false, 6: true, 9: false} {
 		end := appendFrame(nil, kindEnd, nil, binary.LittleEndian.AppendUint64(nil, total))
-		if got, err := replay(c, slices.Concat(chunk, chunk, end)); (err == nil) != whole || string(got) != "abcabc" {
+		if got, err := replay(slices.Concat(chunk, chunk, end)); (err == nil) != whole || string(got) != "abcabc" {
 			t.Errorf("6 bytes of %d: %q, %v", total, got, err)
 		}
 	}
@@ -252,10 +251,8 @@ func FuzzStream(f *testing.F) {
 	f.Add(appendFrame(nil, kindEnd, nil, make([]byte, 8)))
 	f.Add(appendFrame(nil, kindFailed, nil, []byte("why")))
 	f.Add(appendFrame(nil, kindChunk, []byte{0x76, 0x92, 0x05, 0xc5}, []byte("abc")))
-	c := new(Cluster)
-	c.ctx = context.Background()
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		got, err := replay(c, wire)
+		got, err := replay(wire)
 		if err == nil && len(got) > len(wire) {
 			t.Fatal("read more than the input")
 		}

@@ -8,7 +8,7 @@ import (
 // Duplicate calls are detected, in any order of arrival and with any initial number.
 func TestDuplicateCallsAreDetected(t *testing.T) {
 	for _, begin := range []uint64{0, 5, 1 << 40, ^uint64(0) - 1000} {
-		var cs calls
+		var cs requests
 		seen := make(map[uint64]bool)
 		next := begin
 		for range 20_000 {

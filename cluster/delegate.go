@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/hashicorp/memberlist"
+	"go.uber.org/zap"
+)
+
+// delegate has the callbacks of memberlist. It calls most of them under its lock, so they
+// neither call memberlist nor block. A replaced memberlist runs on for a while, and its
+// callbacks are ignored.
+type delegate struct {
+	*discovery
+	at *advertised // announced by this memberlist
+}
+
+func (d delegate) obsolete() bool { return d.self.advertised.Load() != d.at }
+
+var (
+	_ memberlist.Delegate         = delegate{}
+	_ memberlist.EventDelegate    = delegate{}
+	_ memberlist.AliveDelegate    = delegate{}
+	_ memberlist.MergeDelegate    = delegate{}
+	_ memberlist.ConflictDelegate = delegate{}
+)
+
+// NodeMeta returns the metadata of this controller.
+func (d delegate) NodeMeta(int) []byte {
+	own := d.self.meta()
+	return own.append(nil) // within the limit: checked by openGossip
+}
+
+func (d delegate) NotifyJoin(n *memberlist.Node)   { d.update(n) }
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.update(n) }
+
+func (d delegate) update(n *memberlist.Node) {
+	if n.Name == d.self.o.Name || d.obsolete() {
+		return
+	}
+	if info, err := parseMeta(n.Meta); err == nil { // else NotifyAlive rejected it
+		if oldID := d.members.update(n.Name, n.Address(), info); oldID != 0 {
+			d.links.remove(oldID)
+		}
+	}
+}
+
+func (d delegate) NotifyLeave(n *memberlist.Node) {
+	if !d.obsolete() {
+		d.members.markDead(n.Name)
+	}
+}
+
+// NotifyAlive rejects controllers that cannot be members of this cluster.
+func (d delegate) NotifyAlive(n *memberlist.Node) error {
+	if n.Name == d.self.o.Name {
+		return nil // an echo, or a name conflict, for which memberlist calls NotifyConflict
+	}
+	why := d.checkNode(n)
+	if why != nil {
+		d.self.warnings.error(net.JoinHostPort(n.Addr.String(), fmt.Sprint(n.Port)), "rejected a controller found by gossip: "+why.Error())
+	}
+	return why
+}
+
+// mergeRefused is the prefix of errors of NotifyMerge: memberlist passes on only their text.
+const mergeRefused = "rejected the exchange of members: "
+
+// NotifyMerge prevents two clusters from exchanging their members.
+func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
+	for _, n := range nodes {
+		if n.State != memberlist.StateAlive || n.Name == d.self.o.Name {
+			continue
+		}
+		if why := d.checkNode(n); why != nil {
+			d.self.warnings.error(n.Address(), mergeRefused+why.Error())
+			return errors.New(mergeRefused + why.Error())
+		}
+	}
+	return nil
+}
+
+// checkNode returns why a controller must not become a member, or nil.
+func (d *discovery) checkNode(n *memberlist.Node) error {
+	info, err := parseMeta(n.Meta)
+	if err != nil {
+		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
+	}
+	if err := d.self.checkPeerKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
+		return err
+	}
+	switch own := d.self.hash.Load(); {
+	case foreign(info.cluster, own):
+		d.members.clusterChanged(n.Name, info)
+		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, info.cluster, own)
+	case info.id == d.self.o.ID:
+		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, info.id)
+	}
+	return nil
+}
+
+func (d delegate) NotifyMsg([]byte)                {}
+func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
+
+// LocalState and MergeRemoteState exchange which members left. memberlist itself does not
+// send that to a member that has marked them dead already.
+func (d delegate) LocalState(bool) []byte { return d.members.encodeLeft() }
+
+func (d delegate) MergeRemoteState(b []byte, _ bool) {
+	if !d.obsolete() {
+		d.members.mergeLeft(b)
+	}
+}
+
+// NotifyConflict handles two members with the same name.
+func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
+	d.seeds.addConflict(existing, other)
+	if existing.Name != d.self.o.Name {
+		d.self.log.Debug("two controllers have the same name, or one has changed its address",
+			zap.String("name", existing.Name), zap.String("at", existing.Address()), zap.String("and", other.Address()))
+		return
+	}
+	if info, err := parseMeta(other.Meta); err == nil {
+		d.nameConflict(endpoint{info.peer, info.tls}, other.Address())
+	}
+}

@@ -1,0 +1,210 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"go.uber.org/zap"
+)
+
+const (
+	tcpTimeout = 3 * time.Second
+	// gossipLabel separates attune from other programs that use memberlist.
+	gossipLabel = "attune"
+)
+
+// discovery runs the gossip port: it announces this controller, searches for the others, and keeps
+// the table of members up to date.
+type discovery struct {
+	self     *identity
+	life     *lifetime
+	members  *members
+	faults   *faults
+	links    linkCloser
+	peerPort *net.TCPAddr // the listener for peers
+
+	list      atomic.Pointer[memberlist.Memberlist] // replaced with self.advertised
+	transport *transport                            // of list; used while gossip is opened
+	bound     net.TCPAddr                           // the gossip listener
+	seeds     seeds
+	keys      gossipKeys
+}
+
+// linkCloser ends the connections that discovery finds obsolete.
+type linkCloser interface {
+	remove(id uint64)
+	reconnectAll()
+}
+
+// openGossip starts memberlist, which announces this controller. It is called again when
+// the address of this machine or the encryption changes: see reopenGossip.
+func (d *discovery) openGossip() error {
+	conf := memberlist.DefaultLANConfig()
+	conf.Name = d.self.o.Name
+	conf.Label = gossipLabel
+	conf.Logger = log.New(gossipLog{d.self}, "", 0)
+	d.keys.configure(conf)
+	conf.TCPTimeout = tcpTimeout
+	// A dead member is detected within 2 to 3 s: half a second between probes, then
+	// three probe intervals of suspicion, or six if no other member confirms it.
+	conf.ProbeInterval = 500 * time.Millisecond
+	conf.ProbeTimeout = 250 * time.Millisecond
+	conf.SuspicionMult = 3
+	conf.SuspicionMaxTimeoutMult = 2
+	conf.GossipInterval = 100 * time.Millisecond
+	conf.PushPullInterval = 15 * time.Second
+	// Without it a member that returns with another address is rejected for as long as
+	// any member remembers the previous one.
+	conf.DeadNodeReclaimTime = time.Second
+	host, port, err := hostPort(d.self.o.Gossip)
+	if err != nil {
+		return fmt.Errorf("gossip address: %w", err)
+	}
+	if d.bound.Port != 0 {
+		port = d.bound.Port
+	}
+	transport, err := openTransport(d.life, d.faults, host, port, conf.Logger)
+	if err != nil {
+		return fmt.Errorf("gossip address: %w", err)
+	}
+	d.transport, conf.Transport = transport, transport
+	conf.BindAddr, conf.BindPort = host, transport.GetAutoBindPort()
+	conf.AdvertisePort = conf.BindPort
+	d.bound = net.TCPAddr{IP: net.ParseIP(host), Port: conf.BindPort}
+	if d.self.o.GossipAdvertise != "" {
+		if conf.AdvertiseAddr, conf.AdvertisePort, err = hostPort(d.self.o.GossipAdvertise); err == nil && conf.AdvertiseAddr == anyHost {
+			err = errors.New("name one address")
+		}
+		if conf.AdvertisePort == 0 {
+			conf.AdvertisePort = conf.BindPort
+		}
+	}
+	var ip net.IP
+	if err == nil {
+		ip, conf.AdvertisePort, err = transport.FinalAdvertiseAddr(conf.AdvertiseAddr, conf.AdvertisePort)
+	}
+	if err != nil {
+		transport.Shutdown()
+		return fmt.Errorf("the announced gossip address: %w; set it", err)
+	}
+	conf.AdvertiseAddr = ip.String()
+	at := &advertised{ip: ip, gossip: net.JoinHostPort(conf.AdvertiseAddr, strconv.Itoa(conf.AdvertisePort))}
+	if at.peer, err = d.advertisedPeer(conf.AdvertiseAddr); err != nil {
+		transport.Shutdown()
+		return fmt.Errorf("the announced peer address: %w", err)
+	}
+	d.self.advertised.Store(at)
+	callbacks := delegate{d, at}
+	conf.Delegate, conf.Events, conf.Conflict, conf.Alive, conf.Merge = callbacks, callbacks, callbacks, callbacks, callbacks
+	own := d.self.meta()
+	if err := own.check(); err != nil {
+		transport.Shutdown()
+		return err
+	}
+	list, err := memberlist.Create(conf)
+	if err != nil {
+		transport.Shutdown()
+		return fmt.Errorf("gossip: %w", err)
+	}
+	d.list.Store(list)
+	return nil
+}
+
+// advertisedPeer returns the address that peers dial.
+func (d *discovery) advertisedPeer(gossipHost string) (string, error) {
+	bound := d.peerPort
+	if d.self.o.PeerAdvertise != "" {
+		host, port, err := net.SplitHostPort(d.self.o.PeerAdvertise)
+		if err != nil {
+			return "", err
+		}
+		if port == "" || port == "0" {
+			port = strconv.Itoa(bound.Port)
+		}
+		return net.JoinHostPort(host, port), nil
+	}
+	if bound.IP.IsUnspecified() {
+		return net.JoinHostPort(gossipHost, strconv.Itoa(bound.Port)), nil
+	}
+	return bound.String(), nil
+}
+
+// anyHost means all IPv4 addresses of the machine.
+const anyHost = "0.0.0.0"
+
+// hostPort resolves an address to listen on.
+func hostPort(addr string) (string, int, error) {
+	a, err := net.ResolveTCPAddr("tcp", addr)
+	if err != nil {
+		return "", 0, err
+	}
+	if a.IP == nil || a.IP.IsUnspecified() {
+		return anyHost, a.Port, nil
+	}
+	return a.IP.String(), a.Port, nil
+}
+
+// announce has memberlist broadcast changed metadata, and repeats each broadcast once.
+// memberlist 0.7 may lose an update from its queue: the queue numbers a message, drops the
+// one it replaces, and restarts the numbering if that was the last; a message of the same
+// length from another member then takes the same place. Without the repetition, peers would
+// not receive the update before the next push/pull.
+func (d *discovery) announce() {
+	for {
+		select {
+		case <-d.self.metaChanged:
+		case <-d.life.ctx.Done():
+			return
+		}
+		for left := 2; left > 0; left-- {
+			// The error is a timeout: the broadcast is not finished yet.
+			if err := d.list.Load().UpdateNode(time.Second); err != nil {
+				d.self.log.Debug("gossip is slow", zap.Error(err))
+				left = 2
+			}
+			select {
+			case <-d.self.metaChanged:
+				left = 3
+			case <-time.After(time.Second):
+			case <-d.life.ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// shutdown stops memberlist, if it runs.
+func (d *discovery) shutdown() {
+	if list := d.list.Load(); list != nil {
+		list.Shutdown()
+	}
+}
+
+// gossipLog passes memberlist's log lines on at debug level. This package itself logs what
+// operators need to know.
+type gossipLog struct{ self *identity }
+
+func (g gossipLog) Write(b []byte) (int, error) {
+	g.warnWrongKey(b)
+	if g.self.log.Core().Enabled(zap.DebugLevel) {
+		g.self.log.Debug("gossip", zap.String("line", strings.TrimSpace(string(b))))
+	}
+	return len(b), nil
+}
+
+// warnWrongKey logs a warning if memberlist reports gossip from a controller that has no key
+// of this one.
+func (g gossipLog) warnWrongKey(line []byte) {
+	if _, from, ok := strings.Cut(string(line), " from="); ok && bytes.Contains(line, []byte("crypt")) {
+		host, _, _ := net.SplitHostPort(strings.TrimSpace(from))
+		g.self.warnings.warn(host, "rejected gossip that is not encrypted with a key of this controller: use the same gossip-key-file on all controllers")
+	}
+}

@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
+)
+
+// rejection is the text of a peer's REFUSED.
+type rejection struct{ reason string }
+
+func (r *rejection) Error() string { return "rejected: " + r.reason }
+
+// handshake opens a connection to an address. With id 0 it asks for the peer's identity.
+func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class Class) (_ net.Conn, w welcome, err error) {
+	if s.o.TLS.Required && !at.tls {
+		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
+	}
+	dialer := net.Dialer{Timeout: connectTimeout + s.o.slack, KeepAliveConfig: keepAlive}
+	tcp, err := dialer.DialContext(ctx, "tcp", at.addr)
+	if err != nil {
+		return nil, w, err
+	}
+	conn := &socket{Conn: rawio.Conn(tcp)}
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer func() {
+		if !stop() && err == nil {
+			err = context.Cause(ctx)
+		}
+		if err != nil {
+			conn.Close()
+		}
+	}()
+	timeout := deadAfter
+	if class == Bulk {
+		timeout = stuckAfter
+	}
+	setUserTimeout(tcp.(*net.TCPConn), timeout+s.o.slack)
+	if class == Log {
+		limitUnsent(tcp.(*net.TCPConn), congestedBytes)
+	}
+	conn.SetDeadline(time.Now().Add(handshakeTimeout + s.o.slack))
+	if at.tls && s.o.TLS.Files != nil {
+		if err = s.startTLS(ctx, conn); err != nil {
+			return nil, w, err
+		}
+	}
+	h := hello{
+		class: class, cluster: s.hash.Load(), from: s.o.ID, to: id,
+		name: s.o.Name, kind: s.kind(), peer: s.advertised.Load().peer,
+	}
+	if _, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil))); err != nil {
+		return nil, w, explainTLS(err)
+	}
+	kind, body, err := readSmall(conn)
+	switch {
+	case err != nil:
+		return nil, w, explainTLS(unexpectedEOF(err))
+	case kind == kindRefused:
+		return nil, w, &rejection{printable(body)}
+	case kind != kindWelcome:
+		return nil, w, protocolError("invalid response to HELLO")
+	}
+	if w, err = parseWelcome(body); err != nil {
+		return nil, w, err
+	}
+	if conn.tls != nil {
+		if err = verifyCert(conn.tls, w.name, at.addr); err != nil {
+			return nil, w, err
+		}
+	}
+	if id != 0 && w.id != id {
+		return nil, w, fmt.Errorf("the controller at that address has id %016x, not %016x", w.id, id)
+	}
+	return conn, w, conn.SetDeadline(time.Time{})
+}
+
+// checkHello returns why a peer is rejected, or "".
+func (s *identity) checkHello(h *hello) string {
+	if h.to == 0 && h.class == Calls {
+		return "" // asks for the identity only
+	}
+	// Gossip rejects releases without shards before they learn of this port.
+	if err := s.checkPeerKind(h.name, h.kind, h.cluster, true); err != nil {
+		return err.Error()
+	}
+	switch own := s.hash.Load(); {
+	case foreign(h.cluster, own):
+		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
+	case h.to != s.o.ID:
+		return fmt.Sprintf("id %016x is obsolete: %s has id %016x", h.to, s.o.Name, s.o.ID)
+	case (h.cluster == 0 || own == 0) && (h.class == Control || h.class == Log):
+		return "not a member of a cluster yet"
+	}
+	return ""
+}
+
+// keepAlive detects a dead peer on an idle connection.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3}
+
+// printable makes text from a peer fit for a log.
+func printable(b []byte) string {
+	b = b[:min(len(b), maxReason)]
+	text := make([]rune, 0, len(b))
+	for _, r := range string(b) {
+		if r < ' ' || r == 0x7f {
+			r = ' '
+		}
+		text = append(text, r)
+	}
+	return string(text)
+}

@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// identity is who this controller is, and what it tells its peers about itself. It decides whom it
+// accepts (kind.go, handshake.go), and knows no member.
+type identity struct {
+	o          Options
+	log        *zap.Logger
+	warnings   *warner
+	nonce      uint64 // of this Open
+	opened     time.Time
+	advertised atomic.Pointer[advertised]
+
+	hash        atomic.Uint64 // of this controller's cluster, 0 for none
+	ready       atomic.Bool
+	sharded     atomic.Bool
+	whenSharded chan struct{}
+	shardsOf    atomic.Uint64           // hash of the cluster that it was adopted from
+	served      atomic.Pointer[Servers] // last argument of SetServers
+	metaChanged chan struct{}           // capacity 1: the metadata has changed
+	fatal       chan error              // capacity 1
+}
+
+func newIdentity(o Options) *identity {
+	if o.Log == nil {
+		o.Log = zap.NewNop()
+	}
+	s := &identity{
+		o: o, log: o.Log, warnings: newWarner(o.Log), nonce: rand.Uint64(), opened: time.Now(),
+		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1), whenSharded: make(chan struct{}),
+	}
+	if o.Sharded {
+		s.SetSharded()
+	}
+	return s
+}
+
+// advertised are the addresses at which peers reach this controller.
+type advertised struct {
+	ip     net.IP // of gossip
+	gossip string // ip:port
+	peer   string // host:port
+}
+
+// PeerAddr returns the advertised peer address.
+func (s *identity) PeerAddr() string { return s.advertised.Load().peer }
+
+// GossipAddr returns the advertised gossip address.
+func (s *identity) GossipAddr() string { return s.advertised.Load().gossip }
+
+// age is the time since Open in milliseconds.
+func (s *identity) age() uint64 { return uint64(time.Since(s.opened).Milliseconds()) }
+
+// ID returns the id of this controller.
+func (s *identity) ID() uint64 { return s.o.ID }
+
+// Hash returns the [Hash] of the cluster that this controller belongs to, 0 for none.
+func (s *identity) Hash() uint64 { return s.hash.Load() }
+
+// SetServers announces which list of servers this controller gives to clients.
+func (s *identity) SetServers(list Servers) {
+	s.served.Store(&list)
+	signal(s.metaChanged)
+}
+
+// meta returns the metadata of this controller.
+func (s *identity) meta() meta {
+	m := meta{
+		id: s.o.ID, cluster: s.hash.Load(), expect: uint16(s.o.Expect), ready: s.ready.Load(),
+		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, adopts: true,
+		kind: s.kind(), peer: s.advertised.Load().peer, listen: s.o.Listen, also: s.o.ListenAlso, admin: s.o.Admin,
+	}
+	if list := s.served.Load(); list != nil {
+		m.servers = *list
+	}
+	return m
+}
+
+// Fatal receives an error when this controller must stop, as another running one has its
+// name. The text tells the operator what to do. The channel is never closed.
+func (s *identity) Fatal() <-chan error { return s.fatal }
+
+func (s *identity) fatalError(err error) {
+	select {
+	case s.fatal <- err:
+	default: // the first error is kept
+	}
+}
+
+// member describes this controller.
+func (s *identity) member() Member {
+	own := s.meta()
+	m := own.member(s.o.Name, true, true)
+	m.Gossip = s.GossipAddr()
+	return m
+}
+
+// foreign reports whether two hashes name different clusters.
+func foreign(a, b uint64) bool { return a != 0 && b != 0 && a != b }

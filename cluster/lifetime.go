@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// lifetime is the time from Open to Close, with the goroutines that Close waits for.
+type lifetime struct {
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	mu     sync.Mutex // orders start and end
+	// wg counts the goroutines. Open, and those that are counted, may add to it without start.
+	wg sync.WaitGroup
+}
+
+func newLifetime() *lifetime {
+	l := new(lifetime)
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	return l
+}
+
+// start runs fn on a goroutine of its own. False: it is too late, and fn does not run.
+func (l *lifetime) start(fn func()) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ctx.Err() != nil {
+		return false
+	}
+	l.wg.Go(fn)
+	return true
+}
+
+// end tells the goroutines to return. From then on wg may be waited for.
+func (l *lifetime) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cancel()
+}
+
+// sleep waits for d, or for the end.
+func (l *lifetime) sleep(d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	select {
+	case <-time.After(d):
+	case <-l.ctx.Done():
+	}
+}
+
+// signal fills a channel of capacity 1, unless it is full.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}

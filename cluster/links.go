@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+
+	"go.uber.org/zap"
+)
+
+// links are the sending ends of the connections to all peers. A link is made when it is first needed.
+type links struct {
+	self    *identity
+	life    *lifetime
+	members *members // has the addresses
+	faults  *faults
+	calls   *calls // which fail with their frames
+	stats   *[classes]classCounters
+	down    func(id uint64, class Class) // see [Port.OnDown]
+
+	mu    sync.RWMutex
+	byKey map[linkKey]*link
+}
+
+type linkKey struct {
+	id    uint64
+	class Class
+}
+
+// to returns the link to a peer, or nil if the peer's address is unknown.
+func (ls *links) to(id uint64, class Class) *link {
+	key := linkKey{id, class}
+	ls.mu.RLock()
+	l := ls.byKey[key]
+	ls.mu.RUnlock()
+	if l != nil {
+		return l
+	}
+	if id == ls.self.o.ID || ls.members.endpoint(id).addr == "" {
+		return nil
+	}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if l = ls.byKey[key]; l != nil {
+		return l
+	}
+	l = &link{links: ls, stats: &ls.stats[class], id: id, class: class, wakeup: make(chan struct{}, 1)}
+	l.ctx, l.cancel = context.WithCancel(ls.life.ctx)
+	if !ls.life.start(l.run) {
+		return nil
+	}
+	ls.byKey[key] = l
+	return l
+}
+
+// existing returns the links to a peer that have been made.
+func (ls *links) existing(id uint64) (found []*link) {
+	ls.mu.RLock()
+	defer ls.mu.RUnlock()
+	for class := range classes {
+		if l := ls.byKey[linkKey{id, class}]; l != nil {
+			found = append(found, l)
+		}
+	}
+	return found
+}
+
+// resetBackoff allows frames and a dial at once: the peer has just sent a sign of life.
+func (ls *links) resetBackoff(id uint64) {
+	for _, l := range ls.existing(id) {
+		l.mu.Lock()
+		l.failed = 0
+		l.mu.Unlock()
+	}
+}
+
+// reconnectOld replaces the connections to a peer that are not recent.
+func (ls *links) reconnectOld(id uint64) {
+	for _, l := range ls.existing(id) {
+		if !l.recent() {
+			l.reconnect()
+		}
+	}
+}
+
+// reconnectAll replaces all connections.
+func (ls *links) reconnectAll() {
+	ls.mu.RLock()
+	defer ls.mu.RUnlock()
+	for _, l := range ls.byKey {
+		l.reconnect()
+	}
+}
+
+// abort aborts a connection, if there is one.
+func (ls *links) abort(id uint64, class Class) {
+	for _, l := range ls.existing(id) {
+		if l.class == class {
+			l.abort()
+		}
+	}
+}
+
+// remove closes the links to an id that is not used any more.
+func (ls *links) remove(id uint64) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for class := range classes {
+		key := linkKey{id, class}
+		if l := ls.byKey[key]; l != nil {
+			l.cancel()
+			delete(ls.byKey, key)
+		}
+	}
+}
+
+// respond sends a response. If the caller is unreachable, its call fails by its deadline.
+func (ls *links) respond(to, id uint64, status byte, body []byte) {
+	if l := ls.to(to, Calls); l != nil {
+		f := frame{kind: kindResponse, body: body}
+		putResponse(&f, id, status)
+		l.send(f)
+	}
+}
+
+// dial connects to a peer and completes the handshake.
+func (ls *links) dial(ctx context.Context, id uint64, class Class) (net.Conn, error) {
+	at := ls.members.endpoint(id)
+	if at.addr == "" {
+		return nil, errors.New("peer address unknown")
+	}
+	if ls.faults.active.Load() != nil && ls.faults.partitioned(ls.members.nameOf(id)) {
+		return nil, errFault
+	}
+	conn, _, err := ls.self.handshake(ctx, at, id, class)
+	var refused *rejection
+	var untrusted *tlsError
+	switch {
+	case err == nil:
+		return conn, nil
+	case errors.As(err, &refused):
+		ls.self.warnings.warn(at.addr, "a peer rejects this controller: "+refused.reason)
+	case errors.As(err, &untrusted):
+		ls.self.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
+	case ctx.Err() == nil:
+		ls.self.log.Debug("no connection to a peer", zap.String("peer", at.addr), zap.Stringer("class", class), zap.Error(err))
+	}
+	return nil, err
+}

@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// The parts that need no network.
+
+func TestNothingStartsAfterTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		life := newLifetime()
+		began := time.Now()
+		if !life.start(func() { life.sleep(time.Hour) }) {
+			t.Error("does not start")
+		}
+		life.end()
+		if life.start(func() { t.Error("runs after the end") }) {
+			t.Error("starts after the end")
+		}
+		if life.wg.Wait(); time.Since(began) != 0 {
+			t.Error("sleeps beyond the end")
+		}
+	})
+}
+
+// The table names the ids whose links are obsolete: those replaced, and those dead for long.
+func TestMembersAreReplacedAndForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMembers(newIdentity(options("a")))
+		for _, step := range []struct{ id, replaced uint64 }{{2, 0}, {2, 0}, {4, 2}} {
+			if got := m.update("b", "h:1", meta{id: step.id}); got != step.replaced {
+				t.Errorf("%d replaces %d, want %d", step.id, got, step.replaced)
+			}
+		}
+		m.markDead("b")
+		time.Sleep(forgetAfter)
+		if gone := m.dropDead(); gone != nil || m.nameOf(4) != "b" || m.nameOf(2) != "" {
+			t.Errorf("forgot %v; 4 is %q, and 2 is %q", gone, m.nameOf(4), m.nameOf(2))
+		}
+		time.Sleep(time.Second)
+		if gone := m.dropDead(); !slices.Equal(gone, []uint64{4}) || m.nameOf(4) != "" {
+			t.Errorf("forgot %v; 4 is %q", gone, m.nameOf(4))
+		}
+	})
+}
+
+func TestFaultEndsOnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		life, self := newLifetime(), newIdentity(options("a"))
+		self.advertised.Store(new(advertised))
+		var fs faults
+		fs.open(life, newMembers(self), self.log)
+		if _, err := fs.start(Fault{Kind: FaultPause}, MaxFault); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(MaxFault - time.Nanosecond); !fs.partitioned("b") {
+			t.Error("it ended early")
+		}
+		time.Sleep(time.Nanosecond)
+		if synctest.Wait(); fs.active.Load() != nil {
+			t.Error("it goes on")
+		}
+		life.end()
+		if _, err := fs.start(Fault{Kind: FaultPause}, MaxFault); !errors.Is(err, ErrClosed) || fs.list() != nil {
+			t.Errorf("after the end: %v, %v", fs.list(), err)
+		}
+	})
+}
+
+type closable struct {
+	net.Conn
+	closed bool
+}
+
+func (c *closable) Close() error {
+	c.closed = true
+	return nil
+}
+
+func TestConnsAreBoundedAndClosed(t *testing.T) {
+	cs := newConns(newIdentity(Options{}).warnings)
+	all := make([]closable, maxConns+2)
+	over, late := &all[maxConns], &all[maxConns+1]
+	for i := range maxConns {
+		if !cs.add(&all[i]) {
+			t.Fatalf("rejected connection %d", i)
+		}
+	}
+	if cs.add(over) || !over.closed {
+		t.Error("one too many is open")
+	}
+	cs.identify(&all[0], connPeer{from: 7})
+	if cs.closeIf(func(p connPeer) bool { return p.from == 7 }); !all[0].closed || all[1].closed {
+		t.Error("closed the wrong one")
+	}
+	cs.remove(&all[0])
+	if cs.close(); cs.add(late) || slices.ContainsFunc(all, func(c closable) bool { return !c.closed }) {
+		t.Error("one is open after close")
+	}
+}
