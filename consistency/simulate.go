@@ -3,18 +3,18 @@ package consistency
 import (
 	"context"
 
-	"github.com/attunekv/attune/consistency/gossip"
+	"github.com/attunekv/attune/consistency/gossip/sim"
 )
 
 // SimOptions, SimReport and the types they are made of belong to [Simulate].
 type (
-	SimOptions   = gossip.SimOptions
-	SimReport    = gossip.SimReport
-	SimQuantiles = gossip.SimQuantiles
-	SimTraffic   = gossip.SimTraffic
-	SimPoint     = gossip.SimPoint
+	SimOptions   = sim.Options
+	SimReport    = sim.Report
+	SimQuantiles = sim.Quantiles
+	SimTraffic   = sim.Traffic
+	SimPoint     = sim.Point
 )
 
 // Simulate runs a causal or eventual cluster in this process, with simulated network and
-// time: see [gossip.Simulate].
-func Simulate(ctx context.Context, o SimOptions) (SimReport, error) { return gossip.Simulate(ctx, o) }
+// time: see [sim.Simulate].
+func Simulate(ctx context.Context, o SimOptions) (SimReport, error) { return sim.Simulate(ctx, o) }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // Increments that peers acknowledge while a controller is paused or partitioned are not lost to the
@@ -27,7 +28,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 			})
 			return func() {
 				s.ways(was)
-				for digests := s.nodes[2].got[frameDigest].Load(); s.nodes[2].got[frameDigest].Load() == digests; {
+				for digests := s.nodes[2].got[wire.FrameDigest].Load(); s.nodes[2].got[wire.FrameDigest].Load() == digests; {
 					time.Sleep(time.Millisecond)
 				}
 				synctest.Wait() // a frame is counted before it is handled
@@ -66,7 +67,7 @@ func TestIncrAfterAnAbsence(t *testing.T) {
 				if res := x.one(x.incr(key, 1)); res.Number != 312 {
 					t.Errorf("%d increments were lost", 312-res.Number)
 				}
-				if live := *x.owners.live.Load(); len(live) != 3 {
+				if live := x.owners.Live(); len(live) != 3 {
 					t.Errorf("%d owners", len(live))
 				}
 			})

@@ -2,7 +2,7 @@ package gossip
 
 import (
 	"fmt"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +20,8 @@ func TestRollingRestartWithTouches(t *testing.T) {
 			g.list[0].must(attune.Stored, g.list[0].op(attune.Set, fmt.Sprint(i), "value"))
 		}
 		g.equal()
-		var at atomic.Int32 // which controller the touches go to
+		var mu sync.Mutex // held during a touch
+		at := 0           // which controller the touches go to
 		stop, done := make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(done)
@@ -30,15 +31,19 @@ func TestRollingRestartWithTouches(t *testing.T) {
 					return
 				default:
 				}
-				s := g.list[at.Load()]
+				mu.Lock()
+				s := g.list[at]
 				touch := s.op(attune.Touch, fmt.Sprint(i%keys), "")
 				touch.Exptime = 1000 + int64(i%7)
 				s.try(time.Second, touch)
+				mu.Unlock()
+				time.Sleep(50 * time.Microsecond)
 			}
 		}()
 		for i, s := range g.list {
-			at.Store(int32((i + 1) % len(g.list)))
-			time.Sleep(50 * time.Millisecond) // until the last touch of s is over
+			mu.Lock()
+			at = (i + 1) % len(g.list)
+			mu.Unlock()
 			g.stop(s)
 			g.start(s)
 		}

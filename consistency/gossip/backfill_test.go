@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // TestFillLosesToAllWritesSince: an item that was read elsewhere before a write began must not win
@@ -55,17 +56,21 @@ func TestFillLosesToAllWritesSince(t *testing.T) {
 
 // TestFillKeepsThePromise: a member writes no version that its promise rules out.
 func TestFillKeepsThePromise(t *testing.T) {
-	t.Parallel()
-	g := openSites(t, 1, nil)
-	s := g.list[0]
-	before := s.Before()
-	s.core.mu.Lock()
-	s.core.gc.promise = &promise{horizon: before, lastFrame: s.core.clock.mono() + time.Hour}
-	s.core.mu.Unlock()
-	op := s.op(attune.Set, "k", "old")
-	op.Mode, op.Compare = attune.IfCAS|attune.Vivify, uint64(before)
-	s.must(attune.NotFound, op)
-	if err := s.has("k", ""); err != nil {
-		t.Error(err)
-	}
+	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
+		x := s.nodes[0] // the coordinator, which gives its promise first
+		s.silence(x, wire.FrameGC)
+		x.set("deleted", "v")
+		x.wantStatus(x.one(x.op(attune.Delete, "deleted", "")), attune.Deleted)
+		time.Sleep(5 * time.Second)
+		horizon := x.core.Status().Collect.Promised
+		if horizon == 0 {
+			t.Fatal("no promise was given")
+		}
+		op := x.op(attune.Set, "k", "old")
+		op.Mode, op.Compare = attune.IfCAS|attune.Vivify, uint64(horizon)
+		x.wantStatus(x.one(op), attune.NotFound)
+		x.wantMiss("k")
+		op.Compare++
+		x.wantStatus(x.one(op), attune.Stored)
+	})
 }

@@ -3,7 +3,6 @@ package gossip
 import (
 	"context"
 	"errors"
-	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
@@ -75,15 +76,15 @@ type Options struct {
 }
 
 // All is a WriteAcks of every member that is alive.
-const All = math.MaxInt
+const All = core.All
 
 // Engine serves one replica. Its methods may be called concurrently.
 type Engine struct {
 	o       Options
 	replica *replica.Replica
 	maxItem atomic.Int64
-	clock   *clock
-	core    *core         // nil alone
+	clock   *hlc.Clock
+	core    *core.Core    // nil alone
 	ready   chan struct{} // closed when the level is first served
 	running sync.WaitGroup
 
@@ -98,6 +99,7 @@ type Engine struct {
 	over      bool      // over the memory limit at the last sweep
 	scratches sync.Pool // of *scratch
 	closing   sync.Once
+	repairLag time.Duration // the constant, but in tests
 
 	members // unused without a cluster
 }
@@ -105,12 +107,7 @@ type Engine struct {
 // Open starts an Engine. Alone, it is ready at once. Otherwise Open returns when the
 // cluster is known, or ctx ends, and the Engine is ready after its initial sync.
 func Open(ctx context.Context, o Options) (*Engine, error) {
-	e := &Engine{o: o, ready: make(chan struct{})}
-	e.ctx, e.cancel = context.WithCancelCause(context.Background())
-	e.maxItem.Store(int64(o.MaxItem))
-	e.flush.changed = make(chan struct{}, 1)
-	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
-	start := time.Now()
+	e, start := newEngine(o), time.Now()
 	if o.OpenCluster != nil {
 		if err := e.enter(ctx, start); err != nil {
 			return nil, err
@@ -120,13 +117,22 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		if e.replica, err = o.OpenReplica(replica.Options{Gen: rand.Uint32(), Seed: rand.Uint64()}); err != nil {
 			return nil, err
 		}
-		e.clock = clockFrom(xxh3.HashString(o.Node), start)
+		e.clock = hlc.System(xxh3.HashString(o.Node), start)
 		close(e.ready)
 	}
 	e.running.Go(e.sweep)
 	e.running.Go(func() { e.replica.Maintain(e.ctx) })
 	e.running.Go(e.purge)
 	return e, nil
+}
+
+func newEngine(o Options) *Engine {
+	e := &Engine{o: o, ready: make(chan struct{}), repairLag: repairLag}
+	e.ctx, e.cancel = context.WithCancelCause(context.Background())
+	e.maxItem.Store(int64(o.MaxItem))
+	e.flush.changed = make(chan struct{}, 1)
+	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
+	return e
 }
 
 // alone reports whether this controller has no cluster. It then has no core, whose mutex would
@@ -144,13 +150,21 @@ type Tuning struct {
 func (e *Engine) Tune(t Tuning) {
 	e.maxItem.Store(int64(t.MaxItem))
 	if !e.alone() {
-		e.core.tune(t)
+		e.core.Tune(core.Tuning{WriteAcks: t.WriteAcks, MaxSkew: t.MaxSkew, TombstoneMaxAge: t.TombstoneMaxAge})
 	}
 }
 
 // Now is the clock for expiry, in unix milliseconds: the wall clock at Open plus the
 // monotonic time since, in a cluster adjusted towards the peers' clocks.
-func (e *Engine) Now() int64 { return e.clock.now() }
+func (e *Engine) Now() int64 { return e.clock.Now() }
+
+// AdoptVersions has this member continue above all versions that it has received, even those ahead by
+// more than max-skew: items that move between shards take their versions along.
+func (e *Engine) AdoptVersions() {
+	if !e.alone() {
+		e.core.AdoptVersions()
+	}
+}
 
 // Ready is closed when clients may be answered.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
@@ -159,7 +173,7 @@ func (e *Engine) Ready() <-chan struct{} { return e.ready }
 // controller. Each backend receives all writes, so clients of a controller with a fast one would
 // otherwise keep a slow one overloaded.
 func (e *Engine) behind() bool {
-	return !e.alone() && (e.replica.Queue().Behind() || e.core.backpressure.Load())
+	return !e.alone() && (e.replica.Queue().Behind() || e.core.Backpressure())
 }
 
 // await applies backpressure: it waits for the write-behind queues to drain enough. It
@@ -170,7 +184,7 @@ func (e *Engine) await(c *attune.Call) bool {
 	}
 	ctx, cancel := e.bound(c)
 	defer cancel()
-	err := e.replica.Queue().Await(ctx, e.core.backpressure.Load)
+	err := e.replica.Queue().Await(ctx, e.core.Backpressure)
 	if c.Trace != nil {
 		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer")
 	}
@@ -223,7 +237,7 @@ func (e *Engine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool 
 		ctx, cancel := context.WithCancelCause(c.Ctx)
 		defer cancel(nil)
 		if !e.alone() {
-			defer context.AfterFunc(e.ctx, func() { cancel(errClosed) })()
+			defer context.AfterFunc(e.ctx, func() { cancel(core.ErrClosed) })()
 		}
 		if !c.Deadline.IsZero() {
 			var end context.CancelFunc
@@ -245,14 +259,14 @@ func (e *Engine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool 
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
 		if e.alone() {
-			e.cancel(errClosed)
+			e.cancel(core.ErrClosed)
 			return
 		}
-		e.owners.close()
+		e.owners.Close()
 		if !e.cluster.Obsolete() {
 			e.leave()
 		}
-		e.cancel(errClosed)
+		e.cancel(core.ErrClosed)
 		e.replica.Queue().GiveUp()
 	})
 	e.running.Wait()
@@ -318,10 +332,10 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 // remove applies the removal of an item that the replica proposed.
 func (e *Engine) remove(c *attune.Change, now int64) {
 	if !e.alone() {
-		e.core.evictKey(c.Key, c.Prior)
+		e.core.Evict(c.Key, c.Prior)
 		return
 	}
-	c.Stamp(e.clock.next(now, c.Prior))
+	c.Stamp(e.clock.Next(now, c.Prior))
 	// It carries no bytes, so there is no error; an item that was written
 	// meanwhile is not removed, and that is right.
 	_, _ = e.replica.Apply(c)
@@ -370,15 +384,38 @@ func (e *Engine) flushDue() time.Duration {
 // flushNowLocked invalidates all earlier writes.
 func (e *Engine) flushNowLocked(now int64) {
 	if !e.alone() {
-		if err := e.core.flushAll(); err == errBound {
-			if err = e.core.renew(); err == nil {
-				err = e.core.flushAll()
-			}
-			if err != nil {
-				e.die(err)
-			}
+		if err := e.withinBound(e.core.FlushAll); err != nil {
+			e.die(err)
 		}
 		return
 	}
-	e.replica.FlushNow(func() attune.Version { return e.clock.next(now, 0) })
+	e.replica.FlushNow(func() attune.Version { return e.clock.Next(now, 0) })
+}
+
+// withinBound calls commit, and again with a new bound if the clock has passed that of the journal.
+func (e *Engine) withinBound(commit func() error) error {
+	if err := commit(); err != core.ErrBound {
+		return err
+	}
+	if err := e.core.Renew(); err != nil {
+		return err
+	}
+	return commit()
+}
+
+func wake(ch chan struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// sleep reports false if ctx ends before d has passed.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +13,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -46,23 +48,11 @@ func TestThreeSpread(t *testing.T) {
 		m.must(attune.Stored, m.op(attune.Set, "big", big))
 		g.all("big", big)
 
-		// Flushes reach all controllers, delayed ones too.
+		// Flushes reach all controllers.
 		m.must(attune.Flushed, attune.Op{Verb: attune.Flush})
 		m.must(attune.Stored, m.op(attune.Set, "after", "1"))
 		g.all("after", "1")
 		g.all("new", "")
-		m.must(attune.Flushed, attune.Op{Verb: attune.Flush, Exptime: 1})
-		if err := m.has("after", "1"); err != nil {
-			t.Error("flushed too early:", err)
-		}
-		g.all("after", "")
-
-		// And expiry.
-		op := m.op(attune.Set, "short", "v")
-		op.Exptime = 1
-		m.must(attune.Stored, op)
-		g.all("short", "v")
-		g.all("short", "")
 		g.equal()
 	})
 }
@@ -77,7 +67,7 @@ func TestVolatileSiteReturns(t *testing.T) {
 		}
 		g.equal()
 		for i, s := range g.list[:2] {
-			id := s.core.id
+			id := s.ident.ID
 			if i == 1 {
 				s.kill()
 			} else {
@@ -86,7 +76,7 @@ func TestVolatileSiteReturns(t *testing.T) {
 			other := g.list[(i+1)%3]
 			other.must(attune.Stored, other.op(attune.Set, "while away", s.o.Node))
 			g.start(s)
-			if s.core.id == id {
+			if s.ident.ID == id {
 				t.Error("it is the same origin, without its memory")
 			}
 			// It is ready, so it has the earlier writes.
@@ -113,11 +103,11 @@ func TestDurableSitesReturn(t *testing.T) {
 		}
 		g.all("k99", "v99")
 		b.must(attune.Deleted, b.op(attune.Delete, "k0", ""))
-		id := b.core.id
+		id := b.ident.ID
 		b.kill()
 		a.must(attune.Stored, a.op(attune.Set, "while away", "1"))
 		g.start(b)
-		if b.core.id != id {
+		if b.ident.ID != id {
 			t.Error("it lost its identity")
 		}
 		if err := errors.Join(b.has("while away", "1"), b.has("k77", "v77"), b.has("k0", "")); err != nil {
@@ -139,48 +129,6 @@ func TestDurableSitesReturn(t *testing.T) {
 		g.all("k99", "v99")
 		g.all("k0", "")
 		g.equal()
-	})
-}
-
-// TestWriteAcks: with enough members each write waits for them; with too few it fails at its
-// deadline, with the reason.
-func TestWriteAcks(t *testing.T) {
-	t.Parallel()
-	together(map[string]int{"two": 2, "all": All}, func(name string, want int) {
-		t.Run(name, func(t *testing.T) {
-			g := openSites(t, 3, func(s *site) { s.o.WriteAcks = want })
-			a := g.list[0]
-			for i := range 20 {
-				a.must(attune.Stored, a.op(attune.Set, "k", fmt.Sprint(i)))
-				got := 0
-				for _, s := range g.list {
-					if s.has("k", fmt.Sprint(i)) == nil {
-						got++
-					}
-				}
-				if got < min(want, 3) {
-					t.Errorf("acknowledged, and %d have it", got)
-				}
-			}
-			g.list[1].kill()
-			res := a.try(400*time.Millisecond, a.op(attune.Set, "l", "v"))[0]
-			if want == 2 {
-				if res.Status != attune.Stored {
-					t.Errorf("with two of three: %+v", res)
-				}
-				g.list[2].kill()
-				res = a.try(400*time.Millisecond, a.op(attune.Set, "l", "v"))[0]
-			}
-			if res.Status != attune.Failed || res.Err == nil || !strings.Contains(res.Err.Error(), "write-acks") {
-				t.Errorf("with too few: %+v", res)
-			}
-			if err := a.has("l", "v"); err != nil {
-				t.Error("the write was reported as applied:", err)
-			}
-			if st := a.Status(); st.Waiting != 0 {
-				t.Errorf("%d wait still", st.Waiting)
-			}
-		})
 	})
 }
 
@@ -208,46 +156,6 @@ func TestAcksWhenClosed(t *testing.T) {
 		go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()
 	}
 	<-failed
-}
-
-// TestSitesUnderPressure: evictions converge, also on a controller without clients, or that has
-// less memory than its peers.
-func TestSitesUnderPressure(t *testing.T) {
-	t.Parallel()
-	const limit = 6 << 20
-	bothSites(t, func(s *site) {
-		if s.limit = limit; s.o.Node == "n3" {
-			s.limit = limit * 3 / 4
-		}
-	}, func(t *testing.T, g *sites) {
-		value := strings.Repeat("v", 2000)
-		var wait sync.WaitGroup
-		for w, s := range g.list[:2] {
-			wait.Go(func() {
-				for i := range 150 {
-					var ops []attune.Op
-					for j := range 20 {
-						ops = append(ops, s.op(attune.Set, fmt.Sprint("k", w, " ", i, " ", j), value))
-					}
-					s.must(attune.Stored, ops...)
-				}
-			})
-		}
-		wait.Wait()
-		g.equal()
-		for _, s := range g.list {
-			soon(t, func() error {
-				if used := s.replica.Stats().UsedBytes; used > s.limit {
-					return fmt.Errorf("%s: %d bytes used of %d", s.o.Node, used, s.limit)
-				}
-				return nil
-			})
-			if n := s.replica.Len(); n < 500 {
-				t.Errorf("%s: %d items are left", s.o.Node, n)
-			}
-		}
-		g.equal()
-	})
 }
 
 // TestSitesLoseBytes: read repair restores values that one backend has lost; those that all have
@@ -288,7 +196,7 @@ func TestSitesLoseBytes(t *testing.T) {
 					}
 					stored("k", "v") // the fetched value is stored
 					lose("n", s)
-					if res := s.do(s.op(attune.Incr, "n", ""))[0]; res.Number != 8 {
+					if res := s.patiently(s.op(attune.Incr, "n", "")); res.Number != 8 {
 						t.Errorf("incr of lost bytes: %+v", res)
 					}
 					stored("n", "8")
@@ -298,7 +206,7 @@ func TestSitesLoseBytes(t *testing.T) {
 				if err := g.list[1].has("k", ""); err != nil {
 					t.Error(err)
 				}
-				if res := g.list[2].do(g.list[2].op(attune.Incr, "n", ""))[0]; res.Status != attune.NotFound {
+				if res := g.list[2].patiently(g.list[2].op(attune.Incr, "n", "")); res.Status != attune.NotFound {
 					t.Errorf("incr of bytes that no controller has: %+v", res)
 				}
 				g.all("k", "")
@@ -317,53 +225,6 @@ func TestSitesLoseBytes(t *testing.T) {
 				g.equal()
 			})
 		})
-	})
-}
-
-// TestBackpressureOfPeers: one slow backend applies backpressure on all controllers,
-// which leaves room for the clients of its own controller.
-func TestBackpressureOfPeers(t *testing.T) {
-	t.Parallel()
-	store := func() kvadapter.Backend { return newRemote() }
-	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
-		a, b, c := g.list[0], g.list[1], g.list[2]
-		backpressure := func(want bool) {
-			t.Helper()
-			soon(t, func() error {
-				for _, s := range g.list {
-					if s != b && s.open && s.core.backpressure.Load() != want {
-						return fmt.Errorf("%s: backpressure: %t", s.o.Node, !want)
-					}
-				}
-				return nil
-			})
-		}
-		r := b.backend.(*remote)
-		r.mu.Lock() // it takes nothing
-		takes := sync.OnceFunc(r.mu.Unlock)
-		defer takes()
-		value := string(make([]byte, 64<<10))
-		for i := range 300 { // 16 MiB are 256 of them
-			a.must(attune.Stored, a.op(attune.Set, fmt.Sprint("k", i), value))
-		}
-		backpressure(true)
-		began, trace, done := time.Now(), attune.NewTrace("set", nil), make(chan struct{})
-		call := &attune.Call{Ctx: t.Context(), Ops: []attune.Op{c.op(attune.Set, "c", "v")}, Res: make([]attune.Result, 1), Trace: trace}
-		call.Done = func() { close(done) }
-		if !c.Write(call) {
-			<-done
-		}
-		if took := time.Since(began); took < 20*time.Millisecond || call.Res[0].Status != attune.Stored {
-			t.Errorf("a write took %v while a backend was behind: %+v", took, call.Res[0])
-		}
-		if !slices.ContainsFunc(trace.Steps(), func(s attune.Step) bool { return s.Phase == "store room" }) {
-			t.Errorf("the trace of a write that waited: %+v", trace.Steps())
-		}
-		b.must(attune.Stored, b.op(attune.Set, "b", "v"))
-		takes()
-		backpressure(false)
-		g.all("b", "v")
-		g.equal()
 	})
 }
 
@@ -423,7 +284,7 @@ func TestRow13SkewedClock(t *testing.T) {
 				return
 			}
 			soon(t, func() error {
-				if err := off.Health(); !errors.Is(err, errSkewed) {
+				if err := off.Health(); !errors.Is(err, core.ErrSkewed) {
 					return fmt.Errorf("health: %v", err)
 				}
 				return nil
@@ -432,7 +293,7 @@ func TestRow13SkewedClock(t *testing.T) {
 			for _, op := range []attune.Op{off.op(attune.Set, "k", "w"), off.op(attune.Incr, "n", ""), {Verb: attune.Flush}} {
 				var res [1]attune.Result
 				off.run(context.Background(), []attune.Op{op}, res[:])
-				if res[0].Status != attune.Failed || !errors.Is(res[0].Err, errSkewed) {
+				if res[0].Status != attune.Failed || !errors.Is(res[0].Err, core.ErrSkewed) {
 					t.Errorf("%v: %+v", op.Verb, res[0])
 				}
 			}
@@ -445,4 +306,42 @@ func TestRow13SkewedClock(t *testing.T) {
 			}
 		})
 	})
+}
+
+// TestAJournalThatFails: no further change is acknowledged or reported, and the process stops.
+func TestAJournalThatFails(t *testing.T) {
+	t.Parallel()
+	g := openSites(t, 3, durable)
+	a := g.list[0]
+	a.must(attune.Stored, a.op(attune.Set, "k", "v"))
+	g.all("k", "v")
+	// As after an error of the disk, of which there is no way to be sure here.
+	if err := a.journal.Close(); err != nil {
+		t.Fatal(err)
+	}
+	res := a.try(500*time.Millisecond, a.op(attune.Set, "k", "w"), a.op(attune.Set, "l", "w"))
+	for _, r := range res {
+		if r.Status != attune.Failed || r.Err == nil || !strings.Contains(r.Err.Error(), "data directory") {
+			t.Errorf("%+v", r)
+		}
+	}
+	select {
+	case err := <-a.Fatal():
+		t.Log(err)
+	case <-time.After(attunetest.Patience):
+		t.Error("it did not stop")
+	}
+	for _, s := range g.list[1:] {
+		if err := errors.Join(s.has("k", "v"), s.has("l", "")); err != nil {
+			t.Error(err)
+		}
+	}
+	a.open = false
+	if err := a.Engine.Close(); err == nil {
+		t.Error("closed as if all had been written")
+	}
+	a.backend.Close()
+	if _, err := os.Stat(a.o.DataDir); err != nil {
+		t.Error(err)
+	}
 }

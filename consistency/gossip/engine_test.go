@@ -140,7 +140,7 @@ func TestFlushBetweenDecisionAndEffect(t *testing.T) {
 		c, _ := touch.Decide(&cur, n.Now(), nil)
 		n.flushAll(0)
 		n.wantStatus(n.do(n.op(attune.Add, "other", "v")), attune.Stored)
-		c.Stamp(n.clock.next(n.Now(), c.Prior))
+		c.Stamp(n.clock.Next(n.Now(), c.Prior))
 		if applied, err := n.replica.Apply(&c); applied || err != nil {
 			t.Fatal(applied, err)
 		}

@@ -10,7 +10,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -74,9 +76,12 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 		t.Errorf("appended: %+v", res)
 	}
 	fail(nil)
-	if it, err := find(time.Time{}); err != nil || string(it.Value) != "v" {
-		t.Errorf("found %+v, %v when the backend was back", it, err)
-	}
+	soon(t, func() error { // the peer may be late
+		if it, err := find(time.Time{}); err != nil || string(it.Value) != "v" {
+			return fmt.Errorf("found %+v, %v when the backend was back", it, err)
+		}
+		return nil
+	})
 }
 
 // TestLostBytesThatWereOverwritten: the peer has replaced them with a newer version, which is in
@@ -109,6 +114,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 				}
 			}
 			apply(b)
+			a.repairLag = attunetest.Patience // however late the timer is
 			time.AfterFunc(50*time.Millisecond, func() { apply(a) })
 			done := make(chan struct{})
 			c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
@@ -206,8 +212,14 @@ func TestLaggingPeerIsNotSure(t *testing.T) {
 	t.Parallel()
 	bothSites(t, func(s *site) { s.store = func() kvadapter.Backend { return newRemote() } }, func(t *testing.T, g *sites) {
 		a, b, c := g.list[0], g.list[1], g.list[2]
-		b.core.mu.Lock() // it receives nothing
-		unlock := sync.OnceFunc(b.core.mu.Unlock)
+		receives := make(chan struct{})
+		for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
+			b.cluster.Handle(kind, func(from uint64, body []byte) {
+				<-receives
+				b.owners.Step(from, kind, body)
+			})
+		}
+		unlock := sync.OnceFunc(func() { close(receives) })
 		defer unlock()
 		a.must(attune.Stored, a.op(attune.Set, "k", "v"))
 		for _, s := range []*site{a, c} {

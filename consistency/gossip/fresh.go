@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // A read that needs more than the level gives asks the other members for their version vectors, and
@@ -53,19 +54,11 @@ type turnout struct {
 // NewFreshness has e answer the rounds of its peers, and returns its own.
 func NewFreshness(e *Engine) *Freshness {
 	if !e.alone() {
-		e.cluster.HandleCall(callVector, func(context.Context, uint64, []byte) ([]byte, error) { return e.core.encodedVector(), nil })
+		e.cluster.HandleCall(callVector, func(context.Context, uint64, []byte) ([]byte, error) {
+			return (&wire.Needs{Deps: e.core.Vector()}).Append(nil), nil
+		})
 	}
 	return &Freshness{e: e}
-}
-
-func (k *core) encodedVector() []byte {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	var n needs
-	for origin, p := range k.vv {
-		n.deps = append(n.deps, dependency{origin, p.seq})
-	}
-	return n.append(nil)
 }
 
 // Latest waits for the changes that any member had at the call.
@@ -141,36 +134,34 @@ func (f *Freshness) round() (t turnout, err error) {
 		vector   []byte // empty after an error
 		stranger string
 	}
-	k, responses := f.e.core, make(chan response)
-	k.mu.Lock()
-	t = turnout{members: len(k.peers) + 1, alive: 1, responded: 1}
-	for id, p := range k.peers {
-		if !p.alive {
+	others, responses := f.e.core.Status().Peers, make(chan response)
+	t = turnout{members: len(others) + 1, alive: 1, responded: 1}
+	for _, p := range others {
+		if !p.Alive {
 			continue
 		}
 		t.alive++
-		name, known := p.name, p.lastDigest != 0
+		name, known := p.Name, p.Heard >= 0
 		go func() {
-			b, err := f.e.cluster.Call(ctx, id, callVector, nil)
+			b, err := f.e.cluster.Call(ctx, p.ID, callVector, nil)
 			if known || !errors.Is(err, cluster.ErrNotSent) {
 				name = ""
 			}
 			responses <- response{b, name}
 		}()
 	}
-	k.mu.Unlock()
-	w := new(wait)
+	var deps []wire.Dependency
 	for range t.alive - 1 {
 		got := <-responses
-		r := reader{b: got.vector}
-		if n := r.needs(); !r.bad {
+		r := wire.Reader{Rest: got.vector}
+		if n := r.Needs(); !r.Bad {
 			t.responded++
-			w.deps = append(w.deps, n.deps...)
+			deps = append(deps, n.Deps...)
 		} else if got.stranger != "" {
 			t.strangers = append(t.strangers, got.stranger)
 		}
 	}
-	if !f.e.owners.await(w, vectorTimeout) {
+	if !f.e.owners.AwaitUpdates(deps, vectorTimeout) {
 		err = errCatchingUp
 	}
 	return t, err

@@ -9,34 +9,37 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // leave ends a member as Engine.Close does. A call takes as long as an ANSWER frame to the peer and
 // a FORWARD frame back, which share its connections.
 func (s *ownerNet) leave(x *ownerNode, w way) {
-	x.owners.close()
-	x.core.handOver(func(_ context.Context, id uint64) ([]uint64, bool) {
+	x.owners.Close()
+	x.owners.HandOver(func(_ context.Context, id uint64) ([]uint64, bool) {
 		peer := s.nodes[id-1000]
-		time.Sleep(w(x, peer, frameAnswer)[0] + 1)
-		owners := *peer.owners.live.Load()
-		time.Sleep(w(peer, x, frameForward)[0] + 1)
+		time.Sleep(w(x, peer, wire.FrameAnswer)[0] + 1)
+		owners := peer.owners.Live()
+		time.Sleep(w(peer, x, wire.FrameForward)[0] + 1)
 		return owners, true
 	})
 	x.dead.Store(true)
 	for _, peer := range s.nodes {
-		var rest []member
+		var rest []peers.Member
 		for _, o := range s.nodes {
 			if o != x && o != peer {
-				rest = append(rest, member{id: o.id, alive: true})
+				rest = append(rest, peers.Member{ID: o.id, Alive: true})
 			}
 		}
-		peer.core.setMembers(rest)
-		peer.owners.down(x.id, cluster.Calls)
+		peer.core.SetMembers(rest, nil)
+		peer.owners.Down(x.id, cluster.Calls)
 	}
 }
 
 func TestAnOwnerThatLeavesAnswersEveryOp(t *testing.T) {
-	for name, slow := range map[string]byte{"op": frameForward, "response": frameAnswer, "update": frameUpdates} {
+	for name, slow := range map[string]byte{"op": wire.FrameForward, "response": wire.FrameAnswer, "update": wire.FrameUpdates} {
 		t.Run(name+" in transit", func(t *testing.T) {
 			bothLevels(t, 2, func(t *testing.T, s *ownerNet) {
 				a, key := s.nodes[0], s.keyOf(1)
@@ -61,7 +64,7 @@ func TestAnOwnerThatLeavesAnswersEveryOp(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 				began := time.Now()
 				s.leave(s.nodes[1], w)
-				if took := time.Since(began); took >= handoverTimeout {
+				if took := time.Since(began); took >= owner.HandoverTimeout {
 					t.Errorf("the handover took %v", took)
 				}
 				client.Wait()
@@ -73,10 +76,10 @@ func TestAnOwnerThatLeavesAnswersEveryOp(t *testing.T) {
 func TestHandoverIsBounded(t *testing.T) {
 	ownerCluster(t, 3, false, func(t *testing.T, s *ownerNet) {
 		x := s.nodes[2]
-		s.silence(x, frameDigest)
+		s.silence(x, wire.FrameDigest)
 		began := time.Now()
 		s.leave(x, fast)
-		if took := time.Since(began); took < handoverTimeout || took > handoverTimeout+2*handoverPoll {
+		if took := time.Since(began); took < owner.HandoverTimeout || took > owner.HandoverTimeout+2*owner.HandoverPoll {
 			t.Errorf("the handover took %v", took)
 		}
 	})

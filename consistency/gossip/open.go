@@ -11,20 +11,25 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
 	// callHello asks a member which cluster it belongs to.
-	callHello  = framesEnd
+	callHello  = wire.FramesEnd
 	callOwners = callHello + 1 // which members it considers owners
 	// streamBytes are all values of a member.
-	streamBytes = framesEnd
+	streamBytes = wire.FramesEnd
 
 	enterEvery = 300 * time.Millisecond
 	// logWaitEvery is how often a wait is logged.
@@ -41,15 +46,13 @@ const (
 	maxLeaveDelay = 6 * time.Second
 )
 
-var errClosed = errors.New("this controller is shutting down")
-
 // members is an Engine's part in its cluster.
 type members struct {
 	log        *zap.Logger
 	cluster    *cluster.Port
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
-	owners     *owners
+	owners     *owner.Router
 	journal    *journal.Journal // nil without a data-dir
 	ident      disk.Identity
 	fatal      chan error
@@ -57,16 +60,15 @@ type members struct {
 	forGood    atomic.Bool // Close leaves the cluster permanently
 	belongs    atomic.Bool // ident is final
 	// returned: this member restarted with its identity and data.
-	returned    bool
-	changed     chan struct{} // capacity 1: the membership changed
-	flushWanted chan struct{} // capacity 1: there are updates to send
+	returned bool
+	changed  chan struct{} // capacity 1: the membership changed
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
 func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
-	e.changed, e.flushWanted = make(chan struct{}, 1), make(chan struct{}, 1)
+	e.changed = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
 			e.cancel(err)
@@ -116,54 +118,40 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	e.clock = clockFrom(id, start)
-	e.clock.wrong = e.cluster.Cluster().ClockOffset
-	k := newCore(id, e.o.Causal, e.replica, e.clock, e, e.log)
-	k.ring = newRing(ringBytes / max(e.o.Shares, 1))
-	k.synced = founded
-	k.tune(Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge})
-	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
-		k.rec.rate = e.o.RepairRate
+	e.clock = hlc.System(id, start)
+	e.clock.Fault = e.cluster.Cluster().ClockOffset
+	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
+	o := core.Options{
+		Options: self, Network: e.cluster, Synced: founded, RingBytes: state.RingBytes / max(e.o.Shares, 1),
+		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
+	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
+		o.Rate = e.o.RepairRate
+	}
+	e.core = core.New(o)
 	queue := e.replica.Queue()
 	queue.Log(e.log)
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.livePeers, keyProgress{e.replica})
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
-	k.arrived = func(*attune.Change) { queue.AwaitRoom() }
-	e.core = k
 	if e.journal != nil {
-		k.disk.journal = e.journal
-		k.disk.drain = queue.Drain
-		k.disk.release = func(u unsent) {
-			queue.AwaitRoom()
-			queue.Release(u.hash, u.version)
-		}
-		if err = k.load(e.ctx); err == nil {
-			err = k.renew()
-		}
-		if err == nil && rest != nil {
-			err = k.takeOver(e.ctx, rest)
-		}
-		if err != nil {
+		if err = e.core.Load(e.ctx, e.journal, queue, rest); err != nil {
 			queue.Close()
 			return err
-		}
-		if k.logged() {
-			e.replica.HoldBytes() // values read from the journal are sent at once
-			k.arrived = k.follow
 		}
 	}
 	e.returned = known
 	e.cluster.HandleStream(streamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Export(ctx, w)
 	})
-	e.owners = newOwners(k, disk.NewID(), e.execute)
-	e.owners.traceOf, e.owners.room, e.owners.disconnect = e.o.Trace, e.await, e.cluster.Abort
-	for kind := frameUpdates; kind < framesEnd; kind++ {
-		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.frame(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
+	e.owners = owner.New(owner.Options{
+		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(),
+		Execute: e.execute, Room: e.await, Disconnect: e.cluster.Abort, Trace: e.o.Trace,
+	})
+	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
+		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
 	e.cluster.HandleCall(callOwners, e.serveOwners)
-	e.cluster.OnDown(e.owners.down)
+	e.cluster.OnDown(e.owners.Down)
 	e.cluster.OnChange(func() { wake(e.changed) })
 	e.belongs.Store(true)
 	if e.o.Shard == nil {
@@ -174,15 +162,15 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.running.Go(e.sendLoop)
 	e.running.Go(e.initialSync)
 	if e.replica.Immediate() {
-		e.running.Go(e.keepComplete)
+		e.every(awaitEvery, e.fetchAwaited)
 	} else {
 		e.running.Go(func() { e.backfiller.Run(e.ctx) })
 	}
 	if e.journal != nil {
-		e.running.Go(e.renew)
-		e.running.Go(e.save)
+		e.every(core.BoundLeft/4, e.renew)
+		e.every(time.Second, e.checkpoint)
 	}
-	if k.logged() {
+	if e.journal != nil && e.replica.Durable() {
 		e.running.Go(e.reclaim)
 	}
 	return nil
@@ -238,24 +226,6 @@ func ranked(all []cluster.Member) []cluster.Member {
 	return append(ready, rest...)
 }
 
-// send implements env.
-func (e *Engine) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
-	return e.cluster.Send(to, class, kind, body)
-}
-
-// congested implements env.
-func (e *Engine) congested(to uint64) bool { return e.cluster.Congested(to) }
-
-// scheduleFlush implements env.
-func (e *Engine) scheduleFlush() { wake(e.flushWanted) }
-
-func wake(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
 // sendLoop sends new updates: at once after an idle period, else in batches of up to
 // batchDelay.
 func (e *Engine) sendLoop() {
@@ -263,25 +233,21 @@ func (e *Engine) sendLoop() {
 	for {
 		wait := batchDelay
 		select {
-		case <-e.flushWanted:
-			if e.journal != nil {
-				if err := e.core.persist(); err != nil {
-					e.die(err)
-					return // changes that are not in the journal are not sent
-				}
+		case <-e.core.Ready():
+			if err := e.core.Persist(); err != nil {
+				e.die(err)
+				return // changes that are not in the journal are not sent
 			}
 			if age := time.Since(at) / batchDelay; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
-			if recent += e.core.flush(); recent < few {
+			if recent += e.core.Flush(); recent < few {
 				wait /= 8 // a write may be waiting for it
 			}
 		case <-e.ctx.Done():
 			return
 		}
-		select {
-		case <-time.After(wait):
-		case <-e.ctx.Done():
+		if !sleep(e.ctx, wait) {
 			return
 		}
 	}
@@ -302,54 +268,46 @@ func (e *Engine) Fatal() <-chan error { return e.fatal }
 
 // renew keeps the journal's bound of the clock ahead.
 func (e *Engine) renew() {
-	e.every(boundLeft/4, func() error {
-		err := e.core.renew()
-		if err != nil {
-			e.die(err)
-		}
-		return err
-	})
-}
-
-// save keeps the journal short.
-func (e *Engine) save() {
-	e.every(time.Second, func() error {
-		if err := e.core.save(e.ctx); err != nil && e.ctx.Err() == nil {
-			e.log.Warn("the state could not be written; trying again", zap.Error(err))
-		}
-		return nil
-	})
-}
-
-// every calls fn until it fails or the engine closes.
-func (e *Engine) every(d time.Duration, fn func() error) {
-	tick := time.NewTicker(d)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			if fn() != nil {
-				return
-			}
-		case <-e.ctx.Done():
-			return
-		}
+	if e.died.Load() {
+		return
 	}
+	if err := e.core.Renew(); err != nil {
+		e.die(err)
+	}
+}
+
+// checkpoint keeps the journal short.
+func (e *Engine) checkpoint() {
+	if !e.journal.Outgrown() {
+		return
+	}
+	if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+		e.log.Warn("the state could not be written; trying again", zap.Error(err))
+	}
+}
+
+// every starts a goroutine that calls fn at intervals of d, until the engine closes.
+func (e *Engine) every(d time.Duration, fn func()) {
+	e.running.Go(func() {
+		for sleep(e.ctx, d) {
+			fn()
+		}
+	})
 }
 
 // tickLoop calls the core's tick, and notifies it of changes in the membership.
 func (e *Engine) tickLoop() {
-	tick := time.NewTicker(digestEvery)
+	tick := time.NewTicker(peers.DigestEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			e.core.tick()
-			e.owners.tick()
-			e.cluster.SetReady(e.core.unfit() == nil)
+			e.core.Tick()
+			e.owners.Tick()
+			e.cluster.SetReady(e.core.Unfit() == nil)
 		case <-e.changed:
-			e.core.setMembers(e.memberList())
-			e.owners.refresh()
+			e.core.SetMembers(e.memberList(), nil)
+			e.owners.Refresh()
 		case <-e.ctx.Done():
 			return
 		}
@@ -357,12 +315,12 @@ func (e *Engine) tickLoop() {
 }
 
 // memberList is the other members of this cluster, including absent ones.
-func (e *Engine) memberList() []member {
-	var ms []member
+func (e *Engine) memberList() []peers.Member {
+	var ms []peers.Member
 	hash := e.cluster.Cluster().Hash()
 	for _, m := range e.cluster.Members() {
 		if !m.Self && !m.Left && m.Cluster == hash {
-			ms = append(ms, member{id: m.ID, name: m.Name, alive: m.Alive})
+			ms = append(ms, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive})
 		}
 	}
 	return ms
@@ -376,11 +334,9 @@ func (e *Engine) Admission() cluster.Admission {
 // Replicated returns when all members have acknowledged all local writes made before the call. An
 // error is the cause of ctx.
 func (e *Engine) Replicated(ctx context.Context) error {
-	seq := e.core.written()
-	for !e.core.replicated(seq) {
-		select {
-		case <-time.After(digestEvery / 5):
-		case <-ctx.Done():
+	seq := e.core.Written()
+	for !e.core.Replicated(seq) {
+		if !sleep(ctx, peers.DigestEvery/5) {
 			return context.Cause(ctx)
 		}
 	}
@@ -390,7 +346,7 @@ func (e *Engine) Replicated(ctx context.Context) error {
 // LeaveForGood makes Close wait up to 30 s for replication, as this member never
 // returns. It fails if no peer serves.
 func (e *Engine) LeaveForGood() error {
-	if !slices.ContainsFunc(e.core.status().Peers, func(p PeerStatus) bool { return p.Ready }) {
+	if !slices.ContainsFunc(e.core.Status().Peers, func(p PeerStatus) bool { return p.Ready }) {
 		return errors.New("no other controller serves: the data would be gone; to stop this one, send SIGTERM")
 	}
 	e.forGood.Store(true)
@@ -399,18 +355,17 @@ func (e *Engine) LeaveForGood() error {
 
 // leave hands the keys over, waits until a peer has all local writes, and leaves the cluster.
 func (e *Engine) leave() {
-	k := e.core
 	timeout := leaveTimeout
 	if e.forGood.Load() {
 		timeout = removalTimeout
 	}
 	end := time.Now().Add(timeout)
 	if !e.died.Load() {
-		k.handOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
+		e.owners.HandOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
 			owners, _, ok := e.ownersAt(ctx, id)
 			return owners, ok
 		})
-		if left := awaitReplicated(end, k.unreplicated); left > 0 {
+		if left := awaitReplicated(end, e.core.Unreplicated); left > 0 {
 			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Uint64("writes", left), zap.Duration("waited", timeout+time.Since(end)))
 		}
 	}
@@ -419,13 +374,27 @@ func (e *Engine) leave() {
 	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
 }
 
+// awaitReplicated waits until unreplicated returns 0, and returns its last result. It gives up at end,
+// or up to maxLeaveDelay later while a peer is catching up.
+func awaitReplicated(end time.Time, unreplicated func() uint64) uint64 {
+	left, moved := unreplicated(), time.Time{}
+	for left > 0 && (time.Since(end) < 0 || time.Since(moved) < leaveTimeout && time.Since(end) < maxLeaveDelay) {
+		time.Sleep(owner.HandoverPoll)
+		was := left
+		if left = unreplicated(); left < was {
+			moved = time.Now()
+		}
+	}
+	return left
+}
+
 // left ends what enter started, after the goroutines have.
 func (e *Engine) left() error {
 	err := e.cluster.Close()
 	e.replica.Queue().Close()
 	if e.journal != nil {
-		err = errors.Join(err, e.core.persist(), e.journal.Close())
+		err = errors.Join(err, e.core.Persist(), e.journal.Close())
 	}
-	e.core.closeAcks()
+	e.core.Close()
 	return err
 }

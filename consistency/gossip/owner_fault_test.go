@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -12,12 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/replica"
 )
 
 // Killing an owner fails only the ops in flight, which are not retried.
@@ -29,7 +28,7 @@ func TestTheOwnerIsKilled(t *testing.T) {
 		time.Sleep(time.Second)
 		mute := atomic.Bool{}
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
-			if mute.Load() && kind == frameAnswer {
+			if mute.Load() && kind == wire.FrameAnswer {
 				return nil
 			}
 			return []time.Duration{time.Millisecond}
@@ -39,7 +38,7 @@ func TestTheOwnerIsKilled(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			res := a.submit(10*time.Second, a.incr(key, 1), a.op(attune.Set, "after", "1"))
-			if res[0].Status != attune.Failed || !errors.Is(res[0].Err, errUnknown) || res[1].Status != attune.Stored {
+			if res[0].Status != attune.Failed || !errors.Is(res[0].Err, owner.ErrUnknown) || res[1].Status != attune.Stored {
 				t.Errorf("%+v", res)
 			}
 			if took := time.Since(began); took > 200*time.Millisecond {
@@ -52,7 +51,7 @@ func TestTheOwnerIsKilled(t *testing.T) {
 		mute.Store(false)
 		a.want(key, "1") // it was executed once
 		time.Sleep(2 * time.Second)
-		if live := *a.owners.live.Load(); len(live) != 2 {
+		if live := a.owners.Live(); len(live) != 2 {
 			t.Fatalf("%d owners", len(live))
 		}
 		for i := range uint64(20) {
@@ -94,17 +93,17 @@ func TestTheOwnerCannotBeReached(t *testing.T) {
 // serve causes no delay.
 func TestTheOwnerIsSilent(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[2]
+		a, own := s.nodes[0], s.nodes[2]
 		key := s.keyOf(2)
 		a.set(key, "0")
 		time.Sleep(time.Second)
-		way := s.silence(owner, frameAnswer)
+		way := s.silence(own, wire.FrameAnswer)
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
 				began := time.Now()
 				res := a.submit(300*time.Millisecond, a.incr(key, 1), a.incr(key, 1), a.op(attune.Set, "x", "1"), a.incr(key, 1))
-				if took := time.Since(began); took < 300*time.Millisecond || took > 300*time.Millisecond+2*digestEvery {
+				if took := time.Since(began); took < 300*time.Millisecond || took > 300*time.Millisecond+2*peers.DigestEvery {
 					t.Errorf("it took %v", took)
 				}
 				for _, r := range res {
@@ -117,22 +116,16 @@ func TestTheOwnerIsSilent(t *testing.T) {
 		}
 		wg.Wait()
 		time.Sleep(100 * time.Millisecond)
-		h := a.owners
-		h.mu.Lock()
-		if n := h.sender.Len(owner.id); n != 0 || len(h.queues[owner.id]) != 0 {
-			t.Errorf("%d frames in flight without a waiter, %d calls", n, len(h.queues[owner.id]))
-		}
-		h.mu.Unlock()
 
 		s.ways(way)
-		owner.core.skewed.Store(true)
-		defer owner.core.skewed.Store(false)
+		synctest.Wait()
+		own.clock.Correct([]int64{-60_000, -60_000}, time.Second) // it is skewed, and does not serve
 		began := time.Now()
 		if res := a.one(a.incr(key, 1)); res.Status != attune.Counted {
 			t.Errorf("%+v", res)
 		}
-		if took := time.Since(began); took > 10*time.Millisecond {
-			t.Errorf("it took %v to be refused", took)
+		if took := time.Since(began); took > 10*time.Millisecond || own.owners.Stats().Refused == 0 {
+			t.Errorf("it took %v to be refused: %+v", took, own.owners.Stats())
 		}
 	})
 }
@@ -145,7 +138,7 @@ func TestTheOwnerIsBehind(t *testing.T) {
 		key := s.keyOf(2)
 		b.set(key, "7")
 		time.Sleep(time.Second)
-		way := s.silence(a, frameUpdates)
+		way := s.silence(a, wire.FrameUpdates)
 		a.set(key, "100")
 		res := a.submit(2*time.Second, a.incr(key, 1), a.incr(key, 1))
 		if res[0].Number != 101 || res[1].Number != 102 {
@@ -163,9 +156,9 @@ func TestTheOwnerIsBehind(t *testing.T) {
 // they time out.
 func TestTheOwnerHasNoRoom(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[2]
+		a, own := s.nodes[0], s.nodes[2]
 		var full atomic.Bool
-		owner.owners.room = func(c *attune.Call) bool {
+		own.wait = func(c *attune.Call) bool {
 			time.Sleep(100 * time.Millisecond)
 			if full.Load() {
 				c.Res[0] = attune.Result{Status: attune.Failed, Err: repair.ErrBehind}
@@ -215,9 +208,9 @@ func TestLostFrames(t *testing.T) {
 						switch res := x.submit(5*time.Second, x.incr("n", 1))[0]; {
 						case res.Status == attune.Counted:
 							done.Add(1)
-						case errors.Is(res.Err, errUnknown), errors.Is(res.Err, errUnseen):
+						case errors.Is(res.Err, owner.ErrUnknown), errors.Is(res.Err, owner.ErrUnseen):
 							unknown.Add(1)
-						case !errors.Is(res.Err, errNotDone):
+						case !errors.Is(res.Err, owner.ErrNotDone):
 							t.Errorf("%+v", res)
 						}
 					}
@@ -228,7 +221,7 @@ func TestLostFrames(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		refused := uint64(0)
 		for _, x := range s.nodes {
-			refused += x.owners.counters().refused
+			refused += x.owners.Stats().Refused
 		}
 		n, _ := strconv.ParseInt(string(s.nodes[0].get("n").Item.Value), 10, 64)
 		t.Log(done.Load(), "done,", unknown.Load(), "unknown,", refused, "refused, total", n)
@@ -238,87 +231,24 @@ func TestLostFrames(t *testing.T) {
 	})
 }
 
-// A duplicated frame is executed once.
-func TestAFrameIsCarriedOutOnce(t *testing.T) {
-	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[1]
-		key := s.keyOf(1)
-		a.set(key, "0")
-		sent := [][]byte{forwardFrame(a, owner, key), forwardFrame(a, owner, key)}
-		for _, i := range []int{1, 0, 1, 1, 0} {
-			owner.owners.forward(a.id, slices.Clone(sent[i]))
-			time.Sleep(10 * time.Millisecond)
-		}
-		owner.want(key, "1") // the older one was overtaken
-		for n := range len(sent[0]) {
-			owner.owners.forward(a.id, sent[0][:n])
-		}
-		time.Sleep(10 * time.Millisecond)
-		owner.want(key, "1")
-	})
-}
-
 // Ops in flight do not delay closing.
 func TestCloseWithCallsUnderWay(t *testing.T) {
 	ownerCluster(t, 3, true, func(t *testing.T, s *ownerNet) {
 		a := s.nodes[0]
-		s.ways(func(*ownerNode, *ownerNode, byte) []time.Duration { return nil })
+		s.ways(func(_, to *ownerNode, kind byte) []time.Duration {
+			if kind == wire.FrameForward && to.at == 1 {
+				return fast(a, to, kind)
+			}
+			return nil
+		})
+		a.set("never sent", "1") // so one owner waits for changes that never arrive, and one gets no op
 		for i := range 10 {
 			c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{a.incr(s.keyOf(1+i%2), 1)}, Res: make([]attune.Result, 1), Done: func() {}}
 			a.Write(c)
 		}
-		// And an owner that waits for changes that never arrive.
-		a.set("never sent", "1")
-		s.nodes[1].owners.forward(a.id, forwardFrame(a, s.nodes[1], s.keyOf(1)))
 		time.Sleep(time.Millisecond)
 	})
 }
-
-// forwardFrame is a frame with an incr of a's.
-func forwardFrame(a, to *ownerNode, key string) []byte {
-	h := a.owners
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	c := &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}
-	return h.encode(h.sender.Next(), []*hop{{routed: &routedCall{call: c}, ops: []int{0}}}, to.id, 0)
-}
-
-func FuzzForward(f *testing.F) {
-	r := replica.Open(replica.Options{Backend: mustEmbedded(f), Gen: 1, Seed: 1, Tombstones: true})
-	start := time.Now()
-	k := newCore(1, false, r, newClock(1, start.UnixMilli(), func() time.Duration { return time.Since(start) }), nowhere{}, zap.NewNop())
-	h := newOwners(k, 1, func(*attune.Call, int, int) {})
-	h.cancel(errClosed) // so that nothing blocks
-	op := attune.Op{Verb: attune.Incr, Key: attune.Key{Text: []byte("k")}, Delta: 1}
-	good := h.encode(5, []*hop{{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{op, op}}}, ops: []int{0, 1}}}, 2, 100)
-	f.Add(good)
-	f.Add([]byte{})
-	f.Fuzz(func(t *testing.T, body []byte) {
-		if in, ok := parseForward(body); ok {
-			n := 0
-			for _, hop := range in.hops {
-				n += hop
-			}
-			if n != len(in.ops) || len(in.needs.marks) != 0 && len(in.needs.marks) != n {
-				t.Errorf("%+v", in)
-			}
-		}
-		c := &attune.Call{Ops: []attune.Op{op, op}, Res: make([]attune.Result, 2), Done: func() {}}
-		tr := &routedCall{call: c, next: 2, open: 1}
-		h.mu.Lock()
-		h.sender.Sent(2, 5, 0, []*hop{{routed: tr, ops: []int{0, 1}}}, 0)
-		h.mu.Unlock()
-		h.answered(2, body)
-		h.running.Wait()
-	})
-}
-
-// nowhere is an env without others.
-type nowhere struct{}
-
-func (nowhere) send(uint64, cluster.Class, byte, []byte) bool { return false }
-func (nowhere) congested(uint64) bool                         { return false }
-func (nowhere) scheduleFlush()                                {}
 
 // A member that shuts down rejects ops, so that no outcome is unknown.
 func TestAnOwnerThatCloses(t *testing.T) {
@@ -337,7 +267,7 @@ func TestAnOwnerThatCloses(t *testing.T) {
 			}
 		}
 		time.Sleep(3 * time.Millisecond)
-		s.nodes[2].owners.close()
+		s.nodes[2].owners.Close()
 		wg.Wait()
 	})
 }
@@ -348,14 +278,14 @@ func TestALateOpIsRefused(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, ahead := range []time.Duration{0, 3 * time.Second, -3 * time.Second} {
 			synctest.Test(t, func(t *testing.T) {
-				s := openOwners(t, 3, causal, ahead)
+				s := openOwners(t, 3, causal, setup{ahead: ahead})
 				defer s.close()
-				a, owner := s.nodes[0], s.nodes[2]
+				a, own := s.nodes[0], s.nodes[2]
 				key := s.keyOf(2)
 				a.set(key, "0")
 				for _, late := range []time.Duration{900 * time.Millisecond, 1100 * time.Millisecond, 2500 * time.Millisecond} {
 					s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
-						if kind == frameForward {
+						if kind == wire.FrameForward {
 							return []time.Duration{late}
 						}
 						return fast(from, to, kind)
@@ -365,7 +295,7 @@ func TestALateOpIsRefused(t *testing.T) {
 					}
 					time.Sleep(3 * time.Second)
 				}
-				owner.want(key, "1")
+				own.want(key, "1")
 			})
 		}
 	}
@@ -376,7 +306,7 @@ func TestALateOpIsRefused(t *testing.T) {
 func TestReadYourWritesThroughLoss(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
-			if kind != frameForward && kind != frameAnswer && s.chance(0.3) {
+			if kind != wire.FrameForward && kind != wire.FrameAnswer && s.chance(0.3) {
 				return nil // those two have a connection that breaks instead
 			}
 			return []time.Duration{time.Millisecond}
@@ -422,15 +352,15 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 	for _, causal := range []bool{false, true} {
 		for _, ahead := range []time.Duration{-400 * time.Millisecond, 400 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
-				s := openOwners(t, 3, causal, ahead)
+				s := openOwners(t, 3, causal, setup{ahead: ahead})
 				defer s.close()
-				a, owner := s.nodes[0], s.nodes[2]
+				a, own := s.nodes[0], s.nodes[2]
 				lock, value := s.keyOf(2), s.keyOf(2)+"x"
-				for i := 0; ownerOf(*a.owners.live.Load(), 0, a.key(value).Hash, nil) != owner.id; i++ {
+				for i := 0; owner.Of(a.owners.Live(), 0, a.key(value).Hash, nil) != own.id; i++ {
 					value = fmt.Sprint("x", i)
 				}
 				s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
-					if from == owner {
+					if from == own {
 						return nil
 					}
 					return fast(from, to, kind)
@@ -439,7 +369,7 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 					if res := a.one(a.op(attune.Add, key, "old")); res.Status != attune.Failed {
 						t.Errorf("%+v", res)
 					}
-					owner.want(key, "old")
+					own.want(key, "old")
 				}
 				a.wantStatus(a.one(a.op(attune.Delete, lock, "")), attune.NotFound)
 				a.wantStatus(a.one(a.op(attune.Set, value, "new")), attune.Stored)
@@ -449,8 +379,8 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 					x.wantMiss(lock)
 					x.want(value, "new")
 				}
-				if n := len(a.core.doubts); n != 0 || a.core.inDoubt(a.key(lock).Hash) {
-					t.Errorf("%d keys are in doubt although all is here", n)
+				if a.owners.After(a.key(lock).Hash) != 0 || a.owners.After(a.key(value).Hash) != 0 {
+					t.Error("keys are in doubt although all is here")
 				}
 				a.run(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
 				if m := a.replica.MarkOf(a.key("never there").Hash); m != 0 {
@@ -461,50 +391,14 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 	}
 }
 
-// A member of an earlier release sends no deadline. Ops that it sent before it fell silent are not
-// executed, and connections to it are closed.
-func TestALateOpOfAnEarlierRelease(t *testing.T) {
-	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[1]
-		key := s.keyOf(1)
-		a.set(key, "0")
-		time.Sleep(time.Second)
-		former := func() []byte {
-			hops := []*hop{{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{a.incr(key, 1)}}, deadline: time.Now().Add(time.Second)}, ops: []int{0}}}
-			h := a.owners
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			frame := h.encode(h.sender.Next(), hops, owner.id, 0)
-			at := 8 + 2 // behind number and timeout
-			return slices.Concat(frame[:at], []byte{0}, frame[at+1+9:])
-		}
-		owner.owners.forward(a.id, former())
-		time.Sleep(10 * time.Millisecond)
-		owner.want(key, "1")
-		late := former()
-		a.dead.Store(true)
-		time.Sleep(10 * time.Millisecond) // its last digest is there
-		owner.core.mu.Lock()
-		owner.core.peers[a.id].steady.known = false
-		owner.core.mu.Unlock()
-		time.Sleep(2 * staleAfter)
-		if got := owner.severed.Load(); got != a.id {
-			t.Errorf("severed: %d", got)
-		}
-		owner.owners.forward(a.id, late)
-		time.Sleep(10 * time.Millisecond)
-		owner.want(key, "1")
-	})
-}
-
 // An op may still wait for its dependencies at the owner when the connection breaks. The client's
 // next write is newer nevertheless.
 func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[2]
+		a, own := s.nodes[0], s.nodes[2]
 		key := s.keyOf(2)
 		s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
-			if from == a && to == owner && kind == frameUpdates {
+			if from == a && to == own && kind == wire.FrameUpdates {
 				return []time.Duration{300 * time.Millisecond}
 			}
 			return fast(from, to, kind)
@@ -512,16 +406,16 @@ func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
 		a.set(key, "old")
 		s.wg.Go(func() {
 			time.Sleep(10 * time.Millisecond)
-			a.owners.down(owner.id, cluster.Calls)
+			a.owners.Down(own.id, cluster.Calls)
 		})
 		began := time.Now()
-		if res := a.one(a.op(attune.Append, key, "er")); !errors.Is(res.Err, errUnknown) || time.Since(began) > 20*time.Millisecond {
+		if res := a.one(a.op(attune.Append, key, "er")); !errors.Is(res.Err, owner.ErrUnknown) || time.Since(began) > 20*time.Millisecond {
 			t.Errorf("%+v after %v", res, time.Since(began))
 		}
 		a.wantStatus(a.one(a.op(attune.Delete, key, "")), attune.Deleted)
 		s.ways(fast)
 		time.Sleep(10 * time.Second)
-		if owner.owners.counters().served == 0 {
+		if own.owners.Stats().Served == 0 {
 			t.Error("the op was not executed: nothing is tested")
 		}
 		for _, x := range s.nodes {

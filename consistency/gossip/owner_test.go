@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -12,75 +13,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
-
-func TestOwnersAreSpread(t *testing.T) {
-	var live []uint64
-	for i := range 5 {
-		live = append(live, mix(uint64(i), 99))
-	}
-	rng := rand.New(rand.NewPCG(1, 2))
-	count := map[uint64]int{}
-	for range 10000 {
-		key := attune.KeyHash{rng.Uint64(), rng.Uint64()}
-		owner := ownerOf(live, 1, key, nil)
-		count[owner]++
-		turned := slices.Clone(live)
-		slices.Reverse(turned)
-		if other := ownerOf(turned, 2, key, nil); other != owner {
-			t.Fatal("members that list the same in another order disagree")
-		}
-		gone := rng.IntN(5)
-		rest := slices.Delete(slices.Clone(live), gone, gone+1)
-		next := ownerOf(rest, 1, key, nil)
-		if owner != live[gone] && next != owner {
-			t.Fatal("a key lost its owner because another member went")
-		}
-		if refused := ownerOf(live, 1, key, []uint64{live[gone]}); refused != next {
-			t.Fatal("after a rejection the op has another owner than for a member that knows of the owner's absence")
-		}
-	}
-	for id, n := range count {
-		if n < 1800 || n > 2200 {
-			t.Errorf("%x is owner of %d in 10000", id, n)
-		}
-	}
-	if ownerOf(nil, 7, attune.KeyHash{1, 2}, nil) != 7 || ownerOf(live[:1], 7, attune.KeyHash{1, 2}, live) != 7 {
-		t.Error("without other members, the owner is another one")
-	}
-}
-
-func TestWhatNeedsItsOwner(t *testing.T) {
-	for _, c := range []struct {
-		verb attune.Verb
-		mode attune.Mode
-		want bool
-	}{
-		{attune.Get, attune.WantValue, false},
-		{attune.Get, attune.WantValue | attune.Retime, true},
-		{attune.Get, attune.Lease, true},
-		{attune.Get, attune.Vivify, true},
-		{attune.Set, 0, false},
-		{attune.Set, attune.ChooseCAS, false},
-		{attune.Set, attune.IfCAS, true},
-		{attune.Add, 0, true},
-		{attune.Replace, 0, true},
-		{attune.Append, attune.Vivify, true},
-		{attune.Prepend, 0, true},
-		{attune.Delete, 0, false},
-		{attune.Delete, attune.IfCAS, true},
-		{attune.Delete, attune.Invalidate, true},
-		{attune.Delete, attune.Clear, true},
-		{attune.Incr, 0, true},
-		{attune.Decr, 0, true},
-		{attune.Touch, 0, true},
-		{attune.Flush, 0, false},
-	} {
-		if got := needsOwner(&attune.Op{Verb: c.verb, Mode: c.mode}); got != c.want {
-			t.Errorf("verb %d, mode %b: %v", c.verb, c.mode, got)
-		}
-	}
-}
 
 // While all agree on the membership, no increment is lost and no two get the same number, whatever
 // the network does to frames short of losing them.
@@ -92,7 +27,7 @@ func TestIncrIsExactAmongMembers(t *testing.T) {
 				// Not before earlier frames: overtaken ones are never executed.
 				ways = append(ways, s.between(30*time.Millisecond, 80*time.Millisecond))
 			}
-			if kind == frameUpdates && s.chance(0.05) {
+			if kind == wire.FrameUpdates && s.chance(0.05) {
 				return nil // these are sent again
 			}
 			return ways
@@ -137,7 +72,7 @@ func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		key := s.keyOf(2)
 		s.ways(func(_, _ *ownerNode, kind byte) []time.Duration {
-			if kind == frameUpdates {
+			if kind == wire.FrameUpdates {
 				return []time.Duration{40 * time.Millisecond}
 			}
 			return []time.Duration{time.Millisecond}
@@ -166,10 +101,10 @@ func TestReadYourWritesByWayOfTheOwner(t *testing.T) {
 // Another client's acknowledged write, once read here, is visible at the owner.
 func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
-		a, b, owner := s.nodes[0], s.nodes[1], s.nodes[2]
+		a, b, own := s.nodes[0], s.nodes[1], s.nodes[2]
 		key := s.keyOf(2)
 		s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
-			if from == b && to == owner && kind == frameUpdates {
+			if from == b && to == own && kind == wire.FrameUpdates {
 				return []time.Duration{60 * time.Millisecond}
 			}
 			return []time.Duration{time.Millisecond}
@@ -177,7 +112,7 @@ func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 		b.set(key, "5")
 		time.Sleep(5 * time.Millisecond)
 		a.want(key, "5")
-		owner.wantMiss(key)
+		own.wantMiss(key)
 		if res := a.one(a.incr(key, 1)); res.Number != 6 {
 			t.Errorf("status %d (%v), number %d", res.Status, res.Err, res.Number)
 		}
@@ -188,18 +123,18 @@ func TestWhatWasSeenHereIsThereAtTheOwner(t *testing.T) {
 // not visible on any member before those that the client had seen.
 func TestOwnersKeepCauses(t *testing.T) {
 	ownerCluster(t, 4, true, func(t *testing.T, s *ownerNet) {
-		a, b, c, owner := s.nodes[0], s.nodes[1], s.nodes[2], s.nodes[3]
+		a, b, c, own := s.nodes[0], s.nodes[1], s.nodes[2], s.nodes[3]
 		key := s.keyOf(3)
 		slow := func(to ...*ownerNode) { // delays the updates from c to these
 			s.ways(func(from, x *ownerNode, kind byte) []time.Duration {
-				if from == c && kind == frameUpdates && slices.Contains(to, x) {
+				if from == c && kind == wire.FrameUpdates && slices.Contains(to, x) {
 					return []time.Duration{100 * time.Millisecond}
 				}
 				return []time.Duration{time.Millisecond}
 			})
 		}
 		slow(a)
-		owner.set(key, "0")
+		own.set(key, "0")
 		time.Sleep(time.Second)
 		// The owner has x of c, and a does not. Even a failed condition reveals it.
 		c.set("x", "1")
@@ -212,11 +147,11 @@ func TestOwnersKeepCauses(t *testing.T) {
 
 		// The other way round: a has y of c; b and the owner do not.
 		time.Sleep(100 * time.Millisecond) // the updates of c have reached a
-		slow(b, owner)
+		slow(b, own)
 		c.set("y", "1")
 		time.Sleep(10 * time.Millisecond)
 		a.want("y", "1")
-		owner.wantMiss("y")
+		own.wantMiss("y")
 		if res := a.one(a.incr(key, 100)); res.Number != 101 {
 			t.Errorf("status %d (%v), number %d", res.Status, res.Err, res.Number)
 		}
@@ -326,22 +261,22 @@ func TestPipelinedOpsKeepTheirOrder(t *testing.T) {
 // Many Calls share frames.
 func TestCallsShareFrames(t *testing.T) {
 	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
-		a, owner := s.nodes[0], s.nodes[1]
+		a, own := s.nodes[0], s.nodes[1]
 		s.ways(func(*ownerNode, *ownerNode, byte) []time.Duration { return []time.Duration{5 * time.Millisecond} })
 		key := s.keyOf(1)
 		a.set(key, "0")
 		time.Sleep(time.Second)
-		before := owner.got[frameForward].Load()
+		before := own.got[wire.FrameForward].Load()
 		var wg sync.WaitGroup
 		for range 300 {
 			wg.Go(func() { a.wantStatus(a.one(a.incr(key, 1)), attune.Counted) })
 		}
 		wg.Wait()
-		if n := owner.got[frameForward].Load() - before; n > 6 {
+		if n := own.got[wire.FrameForward].Load() - before; n > 6 {
 			t.Errorf("%d frames for 300 ops at a time", n)
 		}
 		// Values larger than a frame may be.
-		big := a.op(attune.Append, key, string(make([]byte, 3*maxForward)))
+		big := a.op(attune.Append, key, string(make([]byte, 3*owner.MaxForward)))
 		big.Mode = attune.Vivify
 		for _, res := range a.submit(time.Second, big, big, a.incr(key, 1), big) {
 			if res.Status == attune.Failed {
@@ -355,9 +290,7 @@ func TestCallsShareFrames(t *testing.T) {
 func TestOwnersWaitForAcknowledgements(t *testing.T) {
 	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
 		for _, x := range s.nodes {
-			x.core.mu.Lock()
-			x.core.acks.want.Store(All)
-			x.core.mu.Unlock()
+			x.writeAcks(All)
 		}
 		key := s.keyOf(2)
 		for _, x := range s.nodes {
@@ -366,6 +299,27 @@ func TestOwnersWaitForAcknowledgements(t *testing.T) {
 			for _, o := range s.nodes {
 				o.want(key, "v")
 			}
+		}
+	})
+}
+
+func TestAnOwnerWaitsForTheFlushOfAPrefix(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		x, key := s.nodes[0], s.keyOf(1)
+		x.set(key, "5")
+		time.Sleep(time.Second)
+		s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
+			if kind == wire.FrameUpdates {
+				return []time.Duration{50 * time.Millisecond}
+			}
+			return fast(from, to, kind)
+		})
+		rule, err := x.replica.PrefixRule([]byte(key[:1]))
+		if err := errors.Join(err, x.core.FlushPrefix(&rule)); err != nil {
+			t.Fatal(err)
+		}
+		if res := x.one(x.incr(key, 1)); res.Status != attune.NotFound {
+			t.Errorf("incr after the flush: %+v", res)
 		}
 	})
 }

@@ -15,6 +15,13 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/sim"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -61,17 +68,16 @@ func (s *ownerNet) silence(one *ownerNode, lost byte) way {
 
 type ownerNode struct {
 	*node
-	net   *ownerNet
-	at    int
-	id    uint64
-	stirs chan struct{}
-	dead  atomic.Bool
+	net  *ownerNet
+	at   int
+	id   uint64
+	dead atomic.Bool
+	// wait, if it is set, replaces the wait for room in the backend before forwarded ops.
+	wait  func(*attune.Call) bool
 	mu    sync.Mutex
 	links map[ownerLink]chan ownerFrame // guarded by mu
 	down  map[int]bool                  // guarded by mu: the peers that it considers down
-	got   [framesEnd]atomic.Int64       // frames, by kind
-	// severed is the sum of the members to which connections were broken on purpose.
-	severed atomic.Uint64
+	got   [wire.FramesEnd]atomic.Int64  // frames, by kind
 }
 
 type ownerLink struct {
@@ -85,28 +91,39 @@ type ownerFrame struct {
 	body []byte
 }
 
-// openOwners makes n members that know each other. The clock of the last one is ahead.
-func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *ownerNet {
+// setup is how a member differs from the default.
+type setup struct {
+	ahead   time.Duration     // its clock
+	backend kvadapter.Backend // nil: embedded
+	limit   int64             // of its memory; 0: none
+}
+
+// openOwners makes n members that know each other. The setups are those of the last ones.
+func openOwners(t testing.TB, n int, causal bool, setups ...setup) *ownerNet {
 	t.Helper()
 	s := &ownerNet{rng: rand.New(rand.NewPCG(uint64(n), 7)), way: fast}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	start := time.Now()
 	for i := range n {
-		x := &ownerNode{net: s, at: i, id: uint64(1000 + i), stirs: make(chan struct{}, 1), links: make(map[ownerLink]chan ownerFrame), down: make(map[int]bool)}
-		r := replica.Open(replica.Options{Backend: embedded(t), Gen: 1, Seed: 1, Tombstones: true})
-		e := &Engine{replica: r}
-		e.flush.changed = make(chan struct{}, 1)
-		e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
-		wall := start
-		if i == n-1 && len(ahead) > 0 {
-			wall = start.Add(ahead[0])
+		var with setup
+		if at := i - (n - len(setups)); at >= 0 {
+			with = setups[at]
 		}
-		e.clock = newClock(x.id, wall.UnixMilli(), func() time.Duration { return time.Since(start) })
-		e.core = newCore(x.id, causal, r, e.clock, x, zap.NewNop())
-		e.core.maxSkew, e.core.synced = 5*time.Second, true
+		if with.backend == nil {
+			with.backend = embedded(t)
+		}
+		x := &ownerNode{net: s, at: i, id: uint64(1000 + i), links: make(map[ownerLink]chan ownerFrame), down: make(map[int]bool)}
+		e := newEngine(Options{Causal: causal})
 		x.node = &node{t: t, Engine: e}
-		x.owners = newOwners(e.core, uint64(i), e.execute)
-		x.owners.disconnect = func(id uint64) { x.severed.Add(id) }
+		e.replica = replica.Open(replica.Options{Backend: with.backend, MemoryLimit: with.limit, Gen: 1, Seed: 1, Tombstones: true})
+		// Not the time of synctest, which is before the clock's epoch: all clocks would show that.
+		e.clock = hlc.New(x.id, sim.Epoch+with.ahead.Milliseconds(), func() time.Duration { return time.Since(start) })
+		self := state.Options{ID: x.id, Causal: causal, Replica: e.replica, Clock: e.clock, Log: zap.NewNop()}
+		e.core = core.New(core.Options{Options: self, Network: x, Synced: true})
+		x.writeAcks(1)
+		e.owners = owner.New(owner.Options{
+			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: e.execute, Room: x.room, Disconnect: func(uint64) {},
+		})
 		s.nodes = append(s.nodes, x)
 	}
 	for _, x := range s.nodes {
@@ -116,17 +133,31 @@ func openOwners(t testing.TB, n int, causal bool, ahead ...time.Duration) *owner
 	}
 	time.Sleep(1500 * time.Millisecond) // all have exchanged digests
 	for _, x := range s.nodes {
-		if live := *x.owners.live.Load(); len(live) != n {
+		if live := x.owners.Live(); len(live) != n {
 			t.Fatalf("%d owners of %d members", len(live), n)
 		}
 	}
 	return s
 }
 
+func (x *ownerNode) writeAcks(n int) {
+	x.Tune(Tuning{WriteAcks: n, MaxSkew: 5 * time.Second, TombstoneMaxAge: time.Hour})
+}
+
+func (x *ownerNode) room(c *attune.Call) bool {
+	if x.wait != nil {
+		return x.wait(c)
+	}
+	return x.await(c)
+}
+
 func (s *ownerNet) close() {
 	s.stop()
 	for _, x := range s.nodes {
-		x.owners.close()
+		x.owners.Close()
+		x.cancel(core.ErrClosed)
+		x.running.Wait()
+		x.replica.Queue().Close()
 	}
 	s.wg.Wait()
 }
@@ -136,8 +167,8 @@ func ownerCluster(t *testing.T, n int, causal bool, test func(t *testing.T, s *o
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := openOwners(t, n, causal)
+		defer s.close()
 		test(t, s)
-		s.close()
 	})
 }
 
@@ -148,23 +179,23 @@ func bothLevels(t *testing.T, n int, test func(t *testing.T, s *ownerNet)) {
 }
 
 func (x *ownerNode) updateMembers() {
-	var ms []member
+	var ms []peers.Member
 	x.mu.Lock()
 	for _, o := range x.net.nodes {
 		if o != x {
-			ms = append(ms, member{id: o.id, name: strconv.Itoa(o.at), alive: !x.down[o.at]})
+			ms = append(ms, peers.Member{ID: o.id, Name: strconv.Itoa(o.at), Alive: !x.down[o.at]})
 		}
 	}
 	x.mu.Unlock()
-	x.core.setMembers(ms)
+	x.core.SetMembers(ms, nil)
 }
 
 func (x *ownerNode) flushLoop() {
 	for {
 		select {
-		case <-x.stirs:
+		case <-x.core.Ready():
 			if !x.dead.Load() {
-				x.core.flush()
+				x.core.Flush()
 			}
 			time.Sleep(time.Millisecond)
 		case <-x.net.ctx.Done():
@@ -176,10 +207,10 @@ func (x *ownerNode) flushLoop() {
 func (x *ownerNode) tick() {
 	for {
 		select {
-		case <-time.After(digestEvery):
+		case <-time.After(peers.DigestEvery):
 			if !x.dead.Load() {
-				x.core.tick()
-				x.owners.tick()
+				x.core.Tick()
+				x.owners.Tick()
 			}
 		case <-x.net.ctx.Done():
 			return
@@ -187,16 +218,9 @@ func (x *ownerNode) tick() {
 	}
 }
 
-func (x *ownerNode) congested(uint64) bool { return false }
+func (x *ownerNode) Congested(uint64) bool { return false }
 
-func (x *ownerNode) scheduleFlush() {
-	select {
-	case x.stirs <- struct{}{}:
-	default:
-	}
-}
-
-func (x *ownerNode) send(to uint64, class cluster.Class, kind byte, body []byte) bool {
+func (x *ownerNode) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	o := x.net.nodes[to-1000]
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -220,7 +244,7 @@ func (x *ownerNode) send(to uint64, class cluster.Class, kind byte, body []byte)
 		l := ownerLink{o.at, class}
 		q := x.links[l]
 		if q == nil {
-			q = make(chan ownerFrame, 1<<16)
+			q = make(chan ownerFrame, 1<<10)
 			x.links[l] = q
 			x.net.wg.Go(func() {
 				for {
@@ -234,7 +258,11 @@ func (x *ownerNode) send(to uint64, class cluster.Class, kind byte, body []byte)
 				}
 			})
 		}
-		q <- ownerFrame{time.Now().Add(d), kind, body}
+		select {
+		case q <- ownerFrame{time.Now().Add(d), kind, body}:
+		default:
+			return false // as a connection whose queue is full
+		}
 	}
 	return true
 }
@@ -242,7 +270,7 @@ func (x *ownerNode) send(to uint64, class cluster.Class, kind byte, body []byte)
 func (x *ownerNode) receive(from *ownerNode, kind byte, body []byte) {
 	if !x.dead.Load() && x.net.ctx.Err() == nil {
 		x.got[kind].Add(1)
-		x.owners.frame(from.id, kind, body)
+		x.owners.Step(from.id, kind, body)
 	}
 }
 
@@ -255,7 +283,7 @@ func (s *ownerNet) kill(at int) {
 		}
 		s.wg.Go(func() {
 			time.Sleep(time.Millisecond)
-			x.owners.down(s.nodes[at].id, cluster.Calls)
+			x.owners.Down(s.nodes[at].id, cluster.Calls)
 			time.Sleep(time.Second)
 			x.mu.Lock()
 			x.down[at] = true
@@ -288,11 +316,11 @@ func (x *ownerNode) incr(text string, by uint64) attune.Op {
 }
 
 // keyOf finds a key whose owner is a member.
-func (s *ownerNet) keyOf(owner int) string {
+func (s *ownerNet) keyOf(own int) string {
 	x := s.nodes[0]
 	for i := 0; ; i++ {
 		text := fmt.Sprint("key", i)
-		if ownerOf(*x.owners.live.Load(), 0, x.key(text).Hash, nil) == s.nodes[owner].id {
+		if owner.Of(x.owners.Live(), 0, x.key(text).Hash, nil) == s.nodes[own].id {
 			return text
 		}
 	}
@@ -308,10 +336,4 @@ func (s *ownerNet) chance(p float64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.rng.Float64() < p
-}
-
-func mustEmbedded(t testing.TB) kvadapter.Backend {
-	b := embedded(t)
-	t.Cleanup(func() { b.Close() })
-	return b
 }

@@ -8,28 +8,23 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // A joining member copies the data, announces that it serves, and accepts clients once its peers
 // know that. Earlier, it would execute commands on keys for which its peers use another owner,
 // and two clients could acquire one lock.
 
-const (
-	// orphanedAfter is how long a joining member waits for a peer with the data before it
-	// concludes that there is none.
-	orphanedAfter = 10 * time.Second
-	// peerWait is how long a member with data waits for a serving peer.
-	peerWait = 2 * time.Second
-	// knownAfter is how long a member waits at most until all know that it serves.
-	knownAfter = 5 * time.Second
-)
+// knownAfter is how long a member waits at most until all know that it serves.
+const knownAfter = 5 * time.Second
 
 // initialSync copies the data of a serving peer, and makes the engine ready.
 func (e *Engine) initialSync() {
-	k := e.core
 	began, loggedAt := time.Now(), time.Now()
 	for {
-		synced, serves := k.readiness()
+		synced, serves := e.core.Readiness()
 		if serves {
 			e.log.Info("initial sync complete", zap.Int("items", e.replica.Len()))
 			e.untilKnown()
@@ -38,13 +33,13 @@ func (e *Engine) initialSync() {
 		}
 		if !synced {
 			done := make(chan error, 1)
-			if k.beginSync(done) {
+			if e.core.BeginSync(func(err error) { done <- err }) {
 				select {
 				case err := <-done:
 					if err == nil {
 						e.backfill()
 						e.fetchAwaited()
-						k.endSync()
+						e.core.EndSync()
 						continue
 					}
 					e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
@@ -52,9 +47,9 @@ func (e *Engine) initialSync() {
 					return
 				}
 				began = time.Now()
-			} else if k.orphaned(time.Since(began)) {
+			} else if e.core.Orphaned(time.Since(began)) {
 				e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
-				k.endSync()
+				e.core.EndSync()
 				continue
 			}
 		}
@@ -62,72 +57,25 @@ func (e *Engine) initialSync() {
 			loggedAt = time.Now()
 			e.log.Warn("not serving yet", zap.Error(e.Health()))
 		}
-		select {
-		case <-time.After(enterEvery):
-		case <-e.ctx.Done():
+		if !sleep(e.ctx, enterEvery) {
 			return
 		}
 	}
-}
-
-// beginSync starts a state transfer from a serving peer, and reports false if there is none.
-func (k *core) beginSync(done chan error) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, id := range k.order {
-		if p := k.peers[id]; p != nil && p.alive && p.ready && p.lastDigest != 0 {
-			k.rec.sync(p, func(err error) { done <- err })
-			return true
-		}
-	}
-	return false
-}
-
-// orphaned reports whether this member, which has found no serving peer for so long, continues with
-// its own data: if it has written before and has a digest of every live neighbour; or later, if it
-// is the live member with the lowest id.
-func (k *core) orphaned(waited time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	silent, lowest := false, true
-	for _, p := range k.peers {
-		if p.alive {
-			silent = silent || p.neighbour && p.lastDigest == 0
-			lowest = lowest && p.id > k.id
-		}
-	}
-	return k.own.seq > 0 && waited > peerWait && !silent || waited > orphanedAfter && lowest
-}
-
-// endSync completes the initial sync.
-func (k *core) endSync() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.join()
-}
-
-// readiness reports whether the initial sync is complete, and whether clients may be served.
-func (k *core) readiness() (synced, serves bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.synced, k.serves()
 }
 
 // untilKnown returns when all live members agree with this one on which members own keys, or
 // after knownAfter: one of them may be unreachable, or still be copying data.
 func (e *Engine) untilKnown() {
 	for end := time.Now().Add(knownAfter); !e.known() && time.Now().Before(end); {
-		select {
-		case <-time.After(digestEvery):
-		case <-e.ctx.Done():
+		if !sleep(e.ctx, peers.DigestEvery) {
 			return
 		}
 	}
 }
 
 func (e *Engine) known() bool {
-	live := *e.owners.live.Load()
-	known, expect := slices.Contains(live, e.core.id), 0
+	live := e.owners.Live()
+	known, expect := slices.Contains(live, e.ident.ID), 0
 	var asking sync.WaitGroup
 	answers := make(chan ownersView, len(live))
 	for _, m := range e.cluster.Members() {
@@ -170,9 +118,9 @@ func (e *Engine) ownersAt(ctx context.Context, id uint64) (owners []uint64, serv
 	if err != nil {
 		return nil, false, false
 	}
-	r := reader{b: answer}
-	serves, owners = r.flag(), r.ids()
-	return owners, serves, r.end()
+	r := wire.Reader{Rest: answer}
+	serves, owners = r.Flag(), r.IDs()
+	return owners, serves, r.End()
 }
 
 // serveOwners answers ownersAt.
@@ -183,7 +131,7 @@ func (e *Engine) serveOwners(context.Context, uint64, []byte) ([]byte, error) {
 		serves = true
 	default:
 	}
-	return appendIDs([]byte{flag(serves)}, *e.owners.live.Load()), nil
+	return wire.AppendIDs([]byte{wire.Flag(serves)}, e.owners.Live()), nil
 }
 
 // Health returns why this controller does not serve its level; nil if it does.
@@ -191,7 +139,7 @@ func (e *Engine) Health() error {
 	if e.alone() {
 		return nil
 	}
-	if err := e.core.unfit(); err != nil {
+	if err := e.core.Unfit(); err != nil {
 		return err
 	}
 	select {
@@ -201,20 +149,3 @@ func (e *Engine) Health() error {
 		return errors.New("announcing readiness to the other controllers")
 	}
 }
-
-// unfit is why this controller must execute no commands, neither of clients nor of peers.
-func (k *core) unfit() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	switch {
-	case !k.synced:
-		return errors.New("initial sync in progress: copying the data of the cluster")
-	case k.skewed.Load():
-		return errSkewed
-	case k.gc.lagging():
-		return errors.New("catching up after an absence in which peers collected tombstones")
-	}
-	return nil
-}
-
-var errSkewed = errors.New("clock skew: this controller's clock is too far ahead of the others'; set it (NTP), then restart, or raise max-skew")

@@ -16,52 +16,57 @@ import (
 // in a partition.
 func TestOneWinnerFromTheFirstMoment(t *testing.T) {
 	t.Parallel()
-	const keys, rounds = 100, 4
-	for range rounds {
-		var apart atomic.Bool
-		agree := func(s *site) {
-			if !s.known() {
-				apart.Store(true)
+	for round := range 4 {
+		t.Run(fmt.Sprint(round), oneWinnerFromTheFirstMoment)
+	}
+}
+
+func oneWinnerFromTheFirstMoment(t *testing.T) {
+	t.Parallel()
+	const keys = 100
+	var apart atomic.Bool
+	agree := func(s *site) {
+		if !s.known() {
+			apart.Store(true)
+		}
+	}
+	bothSites(t, func(s *site) {
+		s.ready = func() {
+			agree(s)
+			defer agree(s)
+			for i := range keys {
+				incr := s.op(attune.Incr, fmt.Sprint("n", i), "")
+				incr.Mode, incr.Initial = attune.Vivify, 1
+				for j, res := range s.do(s.op(attune.Add, fmt.Sprint("lock", i), s.o.Node), incr) {
+					switch {
+					case j == 0 && res.Status == attune.Stored:
+						s.won = append(s.won, i)
+					case j == 0 && res.Status == attune.NotStored, j == 1 && res.Status == attune.Counted:
+					default:
+						s.t.Errorf("%s: op %d of key %d: %+v", s.o.Node, j, i, res)
+					}
+				}
 			}
 		}
-		bothSites(t, func(s *site) {
-			s.ready = func() {
-				agree(s)
-				defer agree(s)
-				for i := range keys {
-					incr := s.op(attune.Incr, fmt.Sprint("n", i), "")
-					incr.Mode, incr.Initial = attune.Vivify, 1
-					for j, res := range s.do(s.op(attune.Add, fmt.Sprint("lock", i), s.o.Node), incr) {
-						switch {
-						case j == 0 && res.Status == attune.Stored:
-							s.won = append(s.won, i)
-						case j == 0 && res.Status == attune.NotStored, j == 1 && res.Status == attune.Counted:
-						default:
-							s.t.Errorf("%s: op %d of key %d: %+v", s.o.Node, j, i, res)
-						}
-					}
+	}, func(t *testing.T, g *sites) {
+		if apart.Load() {
+			t.Log("this machine is too busy: the controllers did not agree all the time")
+			return
+		}
+		winner := make(map[int]string)
+		for _, s := range g.list {
+			for _, i := range s.won {
+				if winner[i] != "" {
+					t.Errorf("lock %d was taken by %s and by %s", i, winner[i], s.o.Node)
 				}
+				winner[i] = s.o.Node
 			}
-		}, func(t *testing.T, g *sites) {
-			if apart.Load() {
-				t.Log("this machine is too busy: the controllers did not agree all the time")
-				return
-			}
-			winner := make(map[int]string)
-			for _, s := range g.list {
-				for _, i := range s.won {
-					if winner[i] != "" {
-						t.Errorf("lock %d was taken by %s and by %s", i, winner[i], s.o.Node)
-					}
-					winner[i] = s.o.Node
-				}
-			}
-			for i := range keys {
-				g.all(fmt.Sprint("n", i), fmt.Sprint(len(g.list)))
-				g.all(fmt.Sprint("lock", i), winner[i])
-			}
-		})
-	}
+		}
+		for i := range keys {
+			g.all(fmt.Sprint("n", i), fmt.Sprint(len(g.list)))
+			g.all(fmt.Sprint("lock", i), winner[i])
+		}
+	})
 }
 
 // TestReadyWithoutAnAnswer: a controller serves even if its peers never agree on the owners, or if

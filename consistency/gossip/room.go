@@ -26,7 +26,7 @@ func (e *Engine) trim() {
 	over := e.replica.Over()
 	if over && e.over {
 		excess := e.replica.Excess()
-		rest := excess - max(excess/int64(max(len(*e.owners.live.Load()), 1)), minTrim)
+		rest := excess - max(excess/int64(max(len(e.owners.Live()), 1)), minTrim)
 		for e.replica.Over() && e.replica.Excess() > rest {
 			victim, ok := e.replica.Victim(attune.KeyHash{})
 			if !ok {

@@ -2,15 +2,13 @@ package gossip
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/consistency/gossip/journal"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -35,63 +33,9 @@ func (e *Engine) salvageable() *disk.Salvage {
 	return rest
 }
 
-// takeOver loads rest, and saves it as a state.
-func (k *core) takeOver(ctx context.Context, rest *disk.Salvage) error {
-	k.mu.Lock()
-	err := readSalvage(ctx, rest, k.replica, func(rec *codec.Record) { k.apply(rec, k.clock.mono()) })
-	if !k.replica.Forgets() {
-		err = errors.Join(err, k.replica.RemoveLost(ctx))
-	}
-	k.indexLoaded()
-	k.clock.observe(k.newest)
-	k.mu.Unlock()
-	if err == nil {
-		err = k.saveNow(ctx)
-	}
-	k.log.Error("recovered the readable part of a damaged or incomplete data directory",
-		zap.Int("items", k.replica.Len()), zap.Strings("missing", rest.Missing), zap.String("kept in", rest.Dir), zap.Error(err))
-	return err
-}
-
-// readSalvage reads the state of rest into r, and passes later records to apply.
-func readSalvage(ctx context.Context, rest *disk.Salvage, r *replica.Replica, apply func(*codec.Record)) error {
-	err := rest.State(func(_ uint64, in *disk.StateReader) error {
-		horizon, _, err := readStateHead(in)
-		if err != nil {
-			return err
-		}
-		r.SetCollected(horizon)
-		return r.InstallSalvaged(ctx, in)
-	})
-	if err != nil {
-		return err
-	}
-	return journal.EachSalvaged(rest, func(record []byte) error {
-		var j journalRecord
-		if err := j.decode(record); err != nil {
-			return err
-		}
-		switch j.kind {
-		case recordUpdate, recordHeld, recordFloor:
-			apply(&j.rec)
-		case recordGC:
-			r.SetCollected(j.horizon)
-		}
-		return nil
-	})
-}
-
-// Salvage reads rest into r, which keeps bytes in this process.
+// Salvage reads rest into a replica that into opens, which keeps bytes in this process.
 func Salvage(rest *disk.Salvage, into func(replica.Options) *replica.Replica) (*replica.Replica, error) {
-	r := into(replica.Options{Gen: rest.Manifest.ID.Gen, Seed: rest.Manifest.ID.Seed, Tombstones: true, Start: time.Now()})
-	return r, readSalvage(context.Background(), rest, r, func(rec *codec.Record) {
-		if rec.Kind == codec.KindFlush {
-			r.Flush(rec.Version)
-			return
-		}
-		if c := &rec.Change; c.Key.Hash == (attune.KeyHash{}) {
-			c.Key.Hash = r.Hash(c.Key.Text)
-		}
-		_, _, _, _ = r.Merge(&rec.Change, false, 0)
-	})
+	start := time.Now()
+	r := into(replica.Options{Gen: rest.Manifest.ID.Gen, Seed: rest.Manifest.ID.Seed, Tombstones: true, Start: start})
+	return r, state.New(state.Options{Replica: r, Clock: hlc.System(0, start)}).Salvage(context.Background(), rest)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,6 +18,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -177,8 +180,8 @@ func (s *site) kill() {
 	}
 	s.open = false
 	s.Engine.closing.Do(func() {
-		s.owners.close()
-		s.cancel(errClosed)
+		s.owners.Close()
+		s.cancel(core.ErrClosed)
 	})
 	s.running.Wait()
 	if err := errors.Join(s.left(), s.backend.Close()); err != nil {
@@ -221,6 +224,18 @@ func (s *site) try(d time.Duration, ops ...attune.Op) []attune.Result {
 
 func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(attunetest.Patience/4, ops...) }
 
+// patiently executes an op, and again while read repair times out waiting for a peer.
+func (s *site) patiently(op attune.Op) (res attune.Result) {
+	s.t.Helper()
+	soon(s.t, func() error {
+		if res = s.do(op)[0]; res.Err != nil && strings.Contains(res.Err.Error(), repair.ErrSilent.Error()) {
+			return res.Err
+		}
+		return nil
+	})
+	return res
+}
+
 // must executes ops, and expects this status of each.
 func (s *site) must(want attune.Status, ops ...attune.Op) {
 	s.t.Helper()
@@ -237,7 +252,10 @@ func (s *site) get(key string) (attune.Item, error) {
 	if errors.Is(err, replica.ErrGone) {
 		ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience/4)
 		defer cancel()
-		it, err = s.recoverItem(ctx, s.key(key), it)
+		lost := it
+		for err = repair.ErrSilent; errors.Is(err, repair.ErrSilent) && ctx.Err() == nil; { // a peer may be late
+			it, err = s.recoverItem(ctx, s.key(key), lost)
+		}
 	}
 	if err == nil && !it.Live(s.Now()) {
 		it = attune.Item{}
@@ -282,7 +300,8 @@ func (g *sites) equal() {
 func soon(t testing.TB, cond func() error) {
 	t.Helper()
 	var err error
-	for end := time.Now().Add(attunetest.Patience); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+	// The pauses grow, so that polling does not slow down what it waits for.
+	for began := time.Now(); time.Since(began) < attunetest.Patience; time.Sleep(2*time.Millisecond + time.Since(began)/20) {
 		if err = cond(); err == nil {
 			return
 		}
@@ -328,4 +347,20 @@ func (s *site) cutOff(others ...string) {
 		}
 		return nil
 	})
+}
+
+// BenchmarkSetInACluster is a set at the eventual level, without a peer to send it to.
+func BenchmarkSetInACluster(b *testing.B) {
+	s := openSites(b, 1, nil).list[0]
+	ops := make([]attune.Op, 10_000)
+	for i := range ops {
+		ops[i] = s.op(attune.Set, fmt.Sprint("k", i), string(make([]byte, 100)))
+	}
+	c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1)}
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i = (i + 7919) % len(ops) {
+		if c.Ops = ops[i : i+1]; !s.Write(c) || c.Res[0].Status != attune.Stored {
+			b.Fatal(c.Res[0])
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -34,7 +35,7 @@ func overServers(t *testing.T, n int, query string) (*node, []*attunetest.Memcac
 
 // Without faults, memcached servers lose nothing.
 func TestSoakMemcached(t *testing.T) {
-	n, _ := overServers(t, 2, "?timeout=10s")
+	n, _ := overServers(t, 2, "?timeout="+attunetest.Patience.String())
 	s := &soak{node: n}
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
@@ -49,10 +50,11 @@ func TestSoakMemcached(t *testing.T) {
 func TestSoakMemcachedWithFaults(t *testing.T) {
 	n, servers := overServers(t, 2, "?timeout=40ms")
 	s := &soak{node: n, lossy: true, hurry: true}
-	end := time.Now().Add(2 * soakTime(t))
+	s.needs = func() bool { return n.replica.Stats().Gone > 0 }
+	ctx, stop := context.WithCancel(t.Context())
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		for time.Now().Before(end) {
+		for ctx.Err() == nil {
 			server := servers[rand.N(len(servers))]
 			switch rand.N(2) {
 			case 0:
@@ -68,35 +70,32 @@ func TestSoakMemcachedWithFaults(t *testing.T) {
 			time.Sleep(rand.N(100 * time.Millisecond))
 		}
 	})
-	wait.Go(func() { s.meddle(servers, end) })
-	if !s.run(end) {
+	wait.Go(func() { s.meddle(ctx, servers) })
+	if !s.run(time.Now().Add(2 * soakTime(t))) {
 		t.Fail()
 	}
+	stop()
 	wait.Wait()
 	s.report()
-	st := n.replica.Stats()
-	for late := time.Now().Add(10 * time.Second); st.Queued != 0 && time.Now().Before(late); st = n.replica.Stats() {
-		time.Sleep(10 * time.Millisecond) // abandoned requests are still in transit to the servers
-	}
-	if st.Gone == 0 || st.Queued != 0 {
+	// Abandoned requests are still in transit to the servers.
+	attunetest.Eventually(t, "nothing is queued", func() bool { return n.replica.Stats().Queued == 0 })
+	if st := n.replica.Stats(); st.Gone == 0 {
 		t.Errorf("%+v", st)
 	}
 	// In the end it is as good as new.
 	for i := range 20 {
 		key := fmt.Sprint("after", i)
-		for tries := 0; n.set(key, "v").Status != attune.Stored || n.get(key).Status != attune.Hit; tries++ {
-			if tries == 100 {
-				t.Fatalf("still fails: %v", n.set(key, "v").Err)
-			}
-			time.Sleep(20 * time.Millisecond) // a server that hung is tried again only now and then
-		}
+		// A server that hung is tried again only now and then.
+		attunetest.Eventually(t, key+" is stored", func() bool {
+			return n.set(key, "v").Status == attune.Stored && n.get(key).Status == attune.Hit
+		})
 	}
 }
 
 // meddle is another program with access to the servers, which tampers with the items of the soak.
-func (s *soak) meddle(servers []*attunetest.Memcached, end time.Time) {
+func (s *soak) meddle(ctx context.Context, servers []*attunetest.Memcached) {
 	var old *memcache.Item
-	for time.Now().Before(end) {
+	for ctx.Err() == nil {
 		time.Sleep(rand.N(2 * time.Millisecond))
 		c := memcache.New(servers[rand.N(len(servers))].Addr)
 		c.Timeout = 20 * time.Millisecond

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // asked is one command on one key, in terms of the numbers that are its values: each is written
@@ -108,7 +108,7 @@ func (in asked) works(value int64) bool {
 // check reports whether h is linearizable, and logs it if not.
 func check(t testing.TB, key string, h history, lossy bool) bool {
 	t.Helper()
-	switch porcupine.CheckOperationsTimeout(register(lossy), h, 20*time.Second) {
+	switch porcupine.CheckOperationsTimeout(register(lossy), h, attunetest.Patience) {
 	case porcupine.Ok:
 		return true
 	case porcupine.Unknown:

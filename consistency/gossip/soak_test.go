@@ -37,6 +37,7 @@ func soakTime(t *testing.T) time.Duration {
 const (
 	soakClients = 8
 	soakKeys    = 4
+	soakRounds  = 3  // so that every verb occurs, however slow the machine is
 	soakOps     = 80 // of a client in a round; longer histories are slow to check
 )
 
@@ -49,6 +50,8 @@ type soak struct {
 	hurry bool
 	// distort, if set, changes what reads show: a bug to be found.
 	distort func(key string, it *attune.Item)
+	// needs, if set, reports whether the faults that the test is about have occurred.
+	needs func() bool
 
 	began  time.Time
 	round  atomic.Int64
@@ -59,10 +62,12 @@ type soak struct {
 // text is a key of this round.
 func (s *soak) text(i int) string { return fmt.Sprint("round", s.round.Load(), "-", i) }
 
-// run soaks until end, or until a round went wrong, which it reports.
+// run soaks until end, but for soakRounds at least and until it has what it needs; or until a round went
+// wrong, which it reports.
 func (s *soak) run(end time.Time) (ok bool) {
 	s.began = time.Now()
-	for ; time.Now().Before(end); s.round.Add(1) {
+	lacks := func() bool { return s.needs != nil && !s.needs() && time.Since(end) < attunetest.Patience }
+	for ; time.Now().Before(end) || s.round.Load() < soakRounds || lacks(); s.round.Add(1) {
 		keys := make([]string, soakKeys)
 		for i := range keys {
 			keys[i] = s.text(i)
@@ -71,7 +76,7 @@ func (s *soak) run(end time.Time) (ok bool) {
 		var wait sync.WaitGroup
 		for id := range clients {
 			clients[id] = &soaker{soak: s, id: id, keys: keys, seen: map[string]attune.Item{}, did: map[string]history{}}
-			wait.Go(func() { clients[id].run(end) })
+			wait.Go(clients[id].run)
 		}
 		wait.Wait()
 		for _, key := range keys {
@@ -109,11 +114,8 @@ type soaker struct {
 	did  map[string]history
 }
 
-func (c *soaker) run(end time.Time) {
+func (c *soaker) run() {
 	for range soakOps {
-		if time.Now().After(end) {
-			return
-		}
 		ctx, cancel := context.Background(), context.CancelFunc(func() {})
 		if c.hurry && rand.N(4) == 0 {
 			ctx, cancel = context.WithTimeout(ctx, rand.N(20*time.Millisecond))
@@ -268,7 +270,7 @@ func TestSoakEmbedded(t *testing.T) {
 // Under a memory limit items get lost, and nothing else happens.
 func TestSoakEmbeddedFull(t *testing.T) {
 	n := open(t, embedded(t), 6<<20)
-	s := &soak{node: n, lossy: true}
+	s := &soak{node: n, lossy: true, needs: func() bool { return n.replica.Stats().Evicted > 0 }}
 	stop := make(chan struct{})
 	var wait sync.WaitGroup
 	wait.Go(func() { // evicts them
@@ -347,6 +349,7 @@ func TestSoakLateBackend(t *testing.T) {
 	f := &late{remote: newRemote()}
 	f.delay = 200 * time.Microsecond
 	s := &soak{node: open(t, f, 0), lossy: true, hurry: true}
+	s.needs = func() bool { return s.replica.Stats().Gone > 0 }
 	if !s.run(time.Now().Add(soakTime(t))) {
 		t.Fail()
 	}
@@ -374,7 +377,7 @@ func TestSoakSeesStaleReads(t *testing.T) {
 			*it = old
 		}
 	}}
-	if s.run(time.Now().Add(20 * time.Second)) {
+	if s.run(time.Now().Add(attunetest.Patience)) {
 		t.Error("stale reads were not detected")
 	}
 	if quiet.logged == 0 {

@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
@@ -95,17 +98,7 @@ func (st *Status) Add(o Status) {
 }
 
 // PeerStatus is another member as this one sees it.
-type PeerStatus struct {
-	ID     uint64
-	Name   string
-	Alive  bool
-	Ready  bool
-	Heard  time.Duration // since its last digest; negative: never
-	Lag    uint64        // changes here that it has not acknowledged
-	Behind uint64        // the other way round
-	Equal  bool          // it has identical data
-	Offset time.Duration // of its clock to this one
-}
+type PeerStatus = core.PeerStatus
 
 // Repairs returns the backend's status.
 func (e *Engine) Repairs() repair.Status {
@@ -119,45 +112,37 @@ func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(k
 
 // Status describes this member and its peers.
 func (e *Engine) Status() Status {
-	st, owners := e.core.status(), e.owners.counters()
-	st.Forwarded, st.Served, st.Refused, st.Unknown = owners.forwarded, owners.served, owners.refused, owners.unknown
+	k, ops := e.core.Status(), e.owners.Stats()
+	st := Status{
+		ID: e.ident.ID, Causal: e.o.Causal, Seq: k.Written, Tombstones: int(e.replica.Stats().Tombstones),
+		RingBytes: k.State.RingBytes, Held: k.State.Held, HeldBytes: k.State.HeldBytes, Waiting: k.Waiting,
+		Skew: k.Skew, Peers: k.Peers, Sent: k.Spread.Sent, Resent: k.Spread.Resent,
+		Received: k.State.Received, Applied: k.State.Applied, Duplicates: k.State.Duplicates,
+		HeldBack: k.State.HeldBack, Overflowed: k.State.Overflowed, TooFar: k.State.TooFar,
+		Reconciles: k.Reconcile.Done, Differing: k.Reconcile.Differing, Repaired: k.Reconcile.Repaired,
+		ReconcileIn: k.Reconcile.In, ReconcileOut: k.Reconcile.Out,
+		Collections: k.Collect.Runs, Forgotten: k.Collect.Collected, Expelled: k.Collect.Expulsions, Waits: k.Collect.Waits,
+		Forwarded: ops.Forwarded, Served: ops.Served, Refused: ops.Refused, Unknown: ops.Unknown,
+	}
+	if horizon := e.replica.Collected(); horizon != 0 {
+		st.Collected = time.UnixMilli(hlc.Millis(horizon))
+	}
 	return st
 }
 
-func (k *core) status() Status {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now := k.clock.mono()
-	st := Status{
-		ID: k.id, Causal: k.causal, Seq: k.own.seq, Tombstones: int(k.replica.Stats().Tombstones),
-		RingBytes: k.ring.bytes, Held: k.held.count(), HeldBytes: k.held.bytes, Waiting: len(k.acks.queue),
-		Skew: k.skew, Sent: k.sent, Received: k.received, Applied: k.applied, Duplicates: k.duplicates,
-		Resent: k.resent, HeldBack: k.heldBack, Overflowed: k.overflowed, TooFar: k.tooFar,
-		Reconciles: k.reconciles, Differing: k.differing, Repaired: k.repaired,
-		ReconcileIn: k.rec.in, ReconcileOut: k.rec.out,
-		Collections: k.gc.runs, Forgotten: k.gc.gcCounters.collected, Expelled: k.gc.expulsions, Waits: k.gc.waits,
+// Owner is the name of the member that now executes read-modify-write commands on a key.
+func (e *Engine) Owner(key attune.KeyHash) string {
+	return e.nameOf(owner.Of(e.owners.Live(), e.ident.ID, key, nil))
+}
+
+// Origin is the name of the member that issued a version; "" if the version's ten node
+// bits match no known member, or several.
+func (e *Engine) Origin(v attune.Version) string { return e.nameOf(e.core.Origin(v)) }
+
+// nameOf is a member's name, "" if it is none any more.
+func (e *Engine) nameOf(id uint64) string {
+	if id == e.ident.ID {
+		return e.o.Node
 	}
-	if c := k.replica.Collected(); c != 0 {
-		st.Collected = time.UnixMilli(millis(c))
-	}
-	for _, p := range k.peers {
-		ps := PeerStatus{ID: p.id, Name: p.name, Alive: p.alive, Ready: p.ready && p.alive, Heard: -1, Offset: time.Duration(p.offset.most) * time.Millisecond}
-		if p.lastDigest != 0 {
-			ps.Heard = now - p.lastDigest
-			for o, h := range p.vv {
-				if own := k.seqOf(o); h.seq > own {
-					ps.Behind += h.seq - own
-				}
-			}
-			for o, own := range k.vv {
-				if h := p.vv[o].seq; h < own.seq {
-					ps.Lag += own.seq - h
-				}
-			}
-			ps.Equal = p.reportedHash == k.hash && p.cell == k.sketch.Total()
-		}
-		st.Peers = append(st.Peers, ps)
-	}
-	slices.SortFunc(st.Peers, func(a, b PeerStatus) int { return cmp.Compare(a.Name, b.Name) })
-	return st
+	return e.core.NameOf(id)
 }

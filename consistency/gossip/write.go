@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -42,11 +43,11 @@ func (e *Engine) Write(c *attune.Call) bool {
 // route has the ops executed here or by the owners of their keys. It returns as Write does.
 func (e *Engine) route(c *attune.Call) bool {
 	c.Err = nil
-	if !e.alone() && !e.owners.allLocal(c.Ops) {
-		return e.owners.write(c)
+	if !e.alone() && !e.owners.AllLocal(c.Ops) {
+		return e.owners.Write(c)
 	}
 	e.execute(c, 0, len(c.Ops))
-	return e.alone() || !e.core.await(c)
+	return e.alone() || !e.core.AwaitAcks(c)
 }
 
 // execute decides and applies c.Ops[from:to] here. Ops on one key are decided in the order given.
@@ -83,9 +84,9 @@ func (e *Engine) execute(c *attune.Call, from, to int) {
 
 // executeFlush flushes all items, or those of a prefix.
 func (e *Engine) executeFlush(op *attune.Op) attune.Result {
-	if e.skewed() {
+	if e.clock.Skewed() {
 		// A clock that is ahead would invalidate later writes, too.
-		return attune.Result{Status: attune.Failed, Err: errSkewed}
+		return attune.Result{Status: attune.Failed, Err: core.ErrSkewed}
 	}
 	if !op.FlushesPrefix() {
 		e.flushAll(op.Exptime)
@@ -94,9 +95,6 @@ func (e *Engine) executeFlush(op *attune.Op) attune.Result {
 	}
 	return attune.Result{Status: attune.Flushed}
 }
-
-// skewed reports whether this clock is too far ahead of the peers' to issue versions.
-func (e *Engine) skewed() bool { return !e.alone() && e.core.skewed.Load() }
 
 // decideConcurrently lets ops wait for the backend together, so other clients may see them take
 // effect in any order. A key always has the same worker, so its ops keep theirs.
@@ -120,8 +118,8 @@ func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []
 // to apply means that another op on the key succeeded, so this ends.
 func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, now int64) {
 	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
-	if e.skewed() {
-		*res = attune.Result{Status: attune.Failed, Err: errSkewed}
+	if e.clock.Skewed() {
+		*res = attune.Result{Status: attune.Failed, Err: core.ErrSkewed}
 		return
 	}
 	if e.o.Full != nil && op.Verb != attune.Delete {
@@ -131,7 +129,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		}
 	}
 	if op.Mode.Has(attune.Copy) {
-		e.clock.observe(attune.Version(op.Compare))
+		e.clock.Observe(attune.Version(op.Compare))
 	}
 	if op.Fills() && !e.alone() {
 		e.fillIn(ctx, op, res, now)
@@ -159,7 +157,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		var c attune.Change
 		c, *res = op.Decide(&cur, now, built)
 		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && !e.alone() &&
-			(op.Mode.Has(attune.Vivify) || e.core.inDoubt(op.Key.Hash))
+			(op.Mode.Has(attune.Vivify) || e.owners.After(op.Key.Hash) != 0)
 		if bury {
 			c = attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}}
 			if !cur.Deleted {
@@ -209,7 +207,7 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 // now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
 // member, as far apart as their clocks may be, and newer than the GC horizon.
 // A controller alone has no such version, and needs a claim.
-func (e *Engine) Before() attune.Version { return e.core.before() }
+func (e *Engine) Before() attune.Version { return e.core.Before() }
 
 // read gets the item on which op is decided.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
@@ -250,10 +248,10 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 	}
 }
 
-// commitAlone is core.commit for a controller alone. It takes no mutex of the engine, and waits
+// commitAlone is [core.Core.Commit] for a controller alone. It takes no mutex of the engine, and waits
 // for an external backend, as there is no other copy.
 func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, now int64) (applied bool, err error) {
-	c.Stamp(e.clock.next(now, c.Prior))
+	c.Stamp(e.clock.Next(now, c.Prior))
 	if applied, err = e.replica.Apply(c); applied && err == nil {
 		err = e.replica.AwaitStored(ctx, c)
 	}
@@ -297,11 +295,11 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 			err = e.admit(op, c, now)
 		}
 		if err == nil {
-			applied, err = e.core.commit(c)
+			applied, err = e.core.Commit(c, e.owners.After(h))
 		}
-		if err == errBound {
-			if err = e.core.renew(); err == nil {
-				applied, err = e.core.commit(c)
+		if err == core.ErrBound {
+			if err = e.core.Renew(); err == nil {
+				applied, err = e.core.Commit(c, e.owners.After(h))
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -98,21 +99,23 @@ func TestOneBatchKeepsTheOrderOfAKey(t *testing.T) {
 }
 
 func TestABatchWaitsTogether(t *testing.T) {
-	f := newRemote()
-	f.delay = 2 * time.Millisecond
-	n := open(t, f, 0)
-	var ops []attune.Op
-	for i := range 64 {
-		ops = append(ops, n.op(attune.Set, fmt.Sprint(i), "v"))
-	}
-	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
-	for i := range ops { // their current values must be read
-		ops[i].Verb = attune.Append
-	}
-	n.run(context.Background(), ops, make([]attune.Result, len(ops)))
-	if f.most < 2 || f.most > writeWorkers {
-		t.Errorf("%d calls at a time, want 2 to %d", f.most, writeWorkers)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newRemote()
+		f.delay = 2 * time.Millisecond
+		n := open(t, f, 0)
+		var ops []attune.Op
+		for i := range 64 {
+			ops = append(ops, n.op(attune.Set, fmt.Sprint(i), "v"))
+		}
+		n.run(context.Background(), ops, make([]attune.Result, len(ops)))
+		for i := range ops { // their current values must be read
+			ops[i].Verb = attune.Append
+		}
+		n.run(context.Background(), ops, make([]attune.Result, len(ops)))
+		if f.most < 2 || f.most > writeWorkers {
+			t.Errorf("%d calls at a time, want 2 to %d", f.most, writeWorkers)
+		}
+	})
 }
 
 // No increment is lost, and each is answered with a number of its own.
@@ -288,7 +291,7 @@ func TestASetOvertakenGoesAgain(t *testing.T) {
 	set, add := n.op(attune.Set, "k", "set"), n.op(attune.Add, "k", "add")
 	now := n.Now()
 	late, _ := set.Decide(nil, now, nil)
-	late.Stamp(n.clock.next(now, late.Prior))
+	late.Stamp(n.clock.Next(now, late.Prior))
 	n.wantStatus(n.do(add), attune.Stored)
 	if applied, err := n.replica.Apply(&late); applied || err != nil {
 		t.Fatalf("a set stamped before the add and applied after it: %v %v", applied, err)

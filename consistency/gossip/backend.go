@@ -1,0 +1,164 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/replica"
+)
+
+// reclaim deletes records of a durable backend that the index does not name.
+func (e *Engine) reclaim() { e.replica.Reclaim(e.ctx, e.log, e.core.Journaled) }
+
+// backfill copies the values to a joining member's durable backend, as reconciliation
+// transfers entries without them. Values that are unavailable are left to read repair.
+func (e *Engine) backfill() {
+	switch {
+	case e.o.Shard != nil && !e.replica.Immediate():
+		e.backfillShard()
+	case e.replica.Durable() && !e.returned:
+		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.All(streamBytes, nil)) // it logs failures
+	}
+}
+
+// backfillShard is backfill for one of several shards. The source may leave once this replica
+// serves, so a joining member retries until it has the values, or no peer serves.
+func (e *Engine) backfillShard() {
+	for {
+		var ready []cluster.Member
+		for _, p := range e.Status().Peers {
+			if p.Ready {
+				ready = append(ready, cluster.Member{Name: p.Name, ID: p.ID})
+			}
+		}
+		if len(ready) == 0 || e.backfiller.Once(e.ctx, ready, e.backfiller.Pass) == nil || e.returned {
+			return
+		}
+		if !sleep(e.ctx, enterEvery) {
+			return
+		}
+	}
+}
+
+// repairLag is the replication lag that read repair waits for.
+const repairLag = 500 * time.Millisecond
+
+// recoverTries is how often a key may change during read repair.
+const recoverTries = 5
+
+// readRepair is recoverItem in a cluster. An eviction applies on all controllers, so it
+// evicts only if all peers respond that they lack the bytes.
+func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
+	began := time.Now()
+	for tries := 0; tries < recoverTries; tries++ {
+		a, err := e.fetcher.Fetch(ctx, key, lost)
+		if err != nil {
+			return attune.Item{}, err
+		}
+		if a.Value != nil {
+			lost.Value = a.Value
+			return lost, nil
+		}
+		it, err := e.replica.Get(ctx, key, nil, false)
+		missing, gone := repair.Missing(err)
+		switch {
+		case !missing:
+			return it, err
+		case it.Stored != lost.Stored: // it was written meanwhile
+		case a.Overtaken && time.Since(began) < e.repairLag:
+			tries-- // the newer version is being replicated
+			if !sleep(ctx, time.Millisecond) {
+				return attune.Item{}, context.Cause(ctx)
+			}
+		case !gone:
+			return attune.Item{}, err // the local backend may have it
+		case a.Sure:
+			if e.core.Evict(attune.Key{Hash: key.Hash}, it.Version) {
+				e.fetcher.Evicted()
+				return attune.Item{}, nil
+			}
+		case e.complete():
+			return absent(it), repair.ErrSilent // gossip will detect whether the silent member is alive
+		default:
+			return absent(it), nil
+		}
+		lost = it
+	}
+	return attune.Item{}, replica.ErrBusy
+}
+
+// absent is an item that counts as missing, but has a version: a write that is decided on it
+// replaces exactly that version, and a read is a miss.
+func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
+
+// livePeers is the other live members; all reports whether no further member can have the data,
+// as every absent one has left or was expelled.
+func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
+	members := e.cluster.Members()
+	ms = ranked(members)
+	known, expect := len(ms), 0
+	for _, m := range members {
+		switch {
+		case m.Self:
+			known, expect = known+1, m.Expect
+		case m.Left:
+			known++
+		case !m.Alive && m.Cluster == e.cluster.Cluster().Hash() && !e.core.Expelled(m.ID):
+			return ms, false
+		}
+	}
+	// A member partitioned since its start does not know all peers.
+	return ms, known >= expect
+}
+
+func (e *Engine) complete() bool {
+	_, all := e.livePeers()
+	return all
+}
+
+// keyProgress reports a replica's progress per key.
+type keyProgress struct{ r *replica.Replica }
+
+var _ repair.Progress = keyProgress{}
+
+// Begun is 0: there is no total order.
+func (keyProgress) Begun() uint64 { return 0 }
+
+// Behind reports whether a version of a key may be still to come.
+func (p keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
+	return !owner.Passed(p.r, key.Hash, replica.MarkOf(v, false))
+}
+
+// awaitEvery is how often values are fetched that did not arrive with the changes that name them,
+// and awaitWorkers how many at a time.
+const (
+	awaitEvery   = time.Second
+	awaitWorkers = 16
+)
+
+// fetchAwaited gets the values that this controller should have in memory and does not: see
+// [replica.Replica.Awaited]. Without it they would be lost with the last peer that has them.
+func (e *Engine) fetchAwaited() {
+	keys := e.replica.Awaited()
+	var wait sync.WaitGroup
+	for worker := range min(awaitWorkers, len(keys)) {
+		wait.Go(func() {
+			for i := worker; i < len(keys) && e.ctx.Err() == nil; i += awaitWorkers {
+				it, err := e.replica.Get(e.ctx, keys[i], nil, false)
+				if !errors.Is(err, replica.ErrGone) {
+					continue // it has arrived, or is gone
+				}
+				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || a.Value == nil && !a.Sure {
+					e.replica.Await(keys[i])
+				}
+			}
+		})
+	}
+	wait.Wait()
+}

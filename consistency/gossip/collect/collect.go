@@ -1,0 +1,575 @@
+// Package collect is tombstone collection.
+//
+// Tombstones prevent a deleted item from coming back from a member that has not seen its
+// deletion yet. Once all members have seen it, the tombstone can be collected. For that all
+// members agree on a version, the horizon, and from then on
+//
+//   - drop tombstones and dead items with a version up to the horizon, and
+//   - reject changes with such a version to a key that they do not have, as it was deleted
+//     (see replica.SetCollected).
+//
+// That is correct if every member has every change up to the horizon when the first one drops
+// something. The coordinator, the live member with the lowest id, ensures it:
+//
+//	PREPARE  Each member advances its clock beyond the horizon, so that it issues no
+//	         version below it any more, and responds with the number of its newest update:
+//	         all of its updates below the horizon are among those. This is its promise. While
+//	         it holds, the member accepts no changes from members that take no part (Bars).
+//	gather   A member that left the cluster may have sent updates to some members only.
+//	         Version vectors do not show that, as updates that arrived out of order, or in
+//	         an interrupted reconciliation, are not covered by them. So, unless all members
+//	         hold the same data, the coordinator reconciles with each member, and then each
+//	         member with the coordinator.
+//	COVER    Each member responds when it has all updates of all members. The vectors must
+//	         be equal for members that left.
+//	COMMIT   Sent to all members. One that misses it learns the horizon by a digest.
+//
+// Whatever frames are lost, no member drops anything that another one lacks: a horizon that one
+// member uses was covered by all. A member without a promise for it, because it was absent, or
+// because its promise had just ended, may have missed changes that were dropped. Before it takes
+// part again it must reconcile with a member that uses the horizon; items of its own below
+// the horizon that the other does not have are deleted.
+//
+// An absent member prevents further agreements until it is expelled. When it returns it must
+// reconcile in the same way.
+//
+// collect.go has what every member does, coordinate.go the coordinator, frame.go the frames. A
+// Collector has no lock.
+package collect
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// gcEvery is the time from one agreement to the next, in a cluster of up to gcMembers.
+	// In larger ones it grows with the size, as the traffic of each grows by its square.
+	gcEvery   = 5 * time.Second
+	gcMembers = 16
+	// gcRare: with few tombstones, only one in gcRare intervals is used.
+	gcRare            = 12
+	fewTombstones     = 64 // few is less than one in this many entries
+	checkMembersEvery = time.Second
+	// gcResendAfter is the time after which the frame of a step is sent again.
+	gcResendAfter = 500 * time.Millisecond
+	// gcTimeout is how long the coordinator waits without progress, and promiseFor how long a
+	// member keeps its promise without a frame from the coordinator.
+	gcTimeout   = 5 * time.Second
+	promiseFor  = 10 * time.Second
+	silentFor   = 3 * time.Second
+	pullAgain   = 500 * time.Millisecond
+	pullTimeout = time.Minute // a reconciliation that takes longer has failed
+	commits     = 3           // how often the commit is sent
+	// warnEvery is how often the log reports why tombstones are not collected.
+	warnEvery = 10 * time.Minute
+
+	// maxTombstones is how many are kept for a member that has been absent for at least minAbsent.
+	maxTombstones = 1_000_000
+	minAbsent     = 30 * time.Second
+	// minorityLag is how much older the horizon of a minority is: if both parts of a
+	// partitioned cluster expelled each other, the newer horizon wins.
+	minorityLag = time.Minute
+	// passTicks is how many ticks a pass over the index takes, if it drops fewer than
+	// passDrops entries in each, and minPassEntries the least number of entries to visit in one.
+	passTicks      = 128
+	minPassEntries = 4096
+	passDrops      = 2 * minPassEntries
+	// resweepEvery is how often a difference between members makes for another pass.
+	resweepEvery = 10 * time.Second
+)
+
+// Collector is a member's part in tombstone collection.
+type Collector struct {
+	Options
+	MaxAge time.Duration // how long tombstones are kept for an absent member
+
+	state  *state.State
+	peers  *peers.Table
+	net    wire.Network
+	syncer Syncer
+
+	checked time.Duration
+	known   uint64                   // a hash of all members
+	absent  map[uint64]time.Duration // since when, as observed here
+	// expelled members are absent, and tombstones are not kept for them.
+	expelled map[uint64]bool
+	// covered is how many updates of an origin that takes no part all members have.
+	covered map[uint64]uint64
+	unsure  bool // the membership changed since the last agreement
+
+	promise *promise   // nil: none
+	run     *agreement // coordinated by this member; nil: none
+	due     time.Duration
+	// requested: another member has tombstones.
+	requested bool
+
+	horizon attune.Version // of the pass
+	passing bool
+	slice   int
+	swept   time.Duration // when the last pass ended
+
+	behind  bool // peers collected tombstones without this member: it must reconcile
+	pulling uint64
+	pulled  time.Duration // when the reconciliation began, or is to be tried again
+
+	warned time.Duration
+	stats  Stats
+}
+
+// Options change the defaults, for tests.
+type Options struct {
+	Every         time.Duration // see gcEvery
+	MaxTombstones int64         // see maxTombstones
+	// Faults are injected to see that the simulations find them.
+	Faults struct {
+		NoWaiting   bool // does not wait for members to have all changes
+		NoGathering bool // assumes that members which left had sent all members everything
+		NoHorizon   bool // keeps no horizon, and does not reconcile after an absence
+	}
+}
+
+// Syncer reconciles.
+type Syncer interface {
+	// Sync calls done when this member has all of p's data, or with an error.
+	Sync(p *peers.Peer, done func(error))
+}
+
+// Stats are metrics.
+type Stats struct {
+	Runs, Aborted uint64 // agreements
+	LastRun       time.Duration
+	Waits         string // why the last agreement failed; "": it did not
+	Collected     uint64 // tombstones
+	Expulsions    uint64
+	Pulls         uint64 // reconciliations
+
+	Promised attune.Version // see [Collector.Promised]
+	Lagging  bool           // see [Collector.Lagging]
+}
+
+// promise is a member's commitment to a coordinator: see PREPARE in the package doc.
+type promise struct {
+	coordinator uint64
+	horizon     attune.Version
+	members     []uint64 // that take part, ascending
+	expelled    []uint64
+	seq         uint64 // of this member's newest update when it was given
+	unsure      bool
+	lastFrame   time.Duration
+	asked       bool // whether it has all updates in seqs
+	seqs        []wire.Dependency
+	gather      bool // it must reconcile with the coordinator first
+	answered    bool
+}
+
+// New returns a Collector of the tombstones of st.
+func New(st *state.State, table *peers.Table, net wire.Network, syncer Syncer, o Options) *Collector {
+	o.Every, o.MaxTombstones = cmp.Or(o.Every, gcEvery), cmp.Or(o.MaxTombstones, maxTombstones)
+	return &Collector{
+		Options: o, state: st, peers: table, net: net, syncer: syncer,
+		absent: make(map[uint64]time.Duration), expelled: make(map[uint64]bool), covered: make(map[uint64]uint64),
+	}
+}
+
+// Stats returns the metrics.
+func (c *Collector) Stats() Stats {
+	st := c.stats
+	st.Promised, st.Lagging = c.Promised(), c.Lagging()
+	return st
+}
+
+// Promised is the horizon of this member's promise, 0 if it has given none: it must not write a version
+// up to that.
+func (c *Collector) Promised() attune.Version {
+	if c.promise == nil {
+		return 0
+	}
+	return c.promise.horizon
+}
+
+// Expelled reports whether a member is absent, and tombstones are not kept for it.
+func (c *Collector) Expelled(id uint64) bool { return c.expelled[id] }
+
+// SameHorizon reports whether p and this member have dropped the same tombstones, so
+// that a difference between their sketches is one of data.
+func (c *Collector) SameHorizon(p *peers.Peer) bool {
+	return !c.passing && !c.behind && p.Horizon == c.state.Replica.Collected()
+}
+
+// collecting reports whether a pass is dropping tombstones. A member that reconciled with this
+// one meanwhile would keep items which the dropped ones had deleted.
+func (c *Collector) collecting() bool { return c.passing || c.horizon != c.state.Replica.Collected() }
+
+// Lagging reports whether peers collected tombstones that this member has not seen. Until it
+// has reconciled it may have items which are deleted everywhere else.
+func (c *Collector) Lagging() bool { return c.behind }
+
+// Bars reports whether changes from a member must be rejected now.
+func (c *Collector) Bars(id uint64) bool { return c.promise != nil && !c.promise.takesPart(id) }
+
+// Drops reports whether a frame of a member must be dropped: one that takes no part may send
+// requests, and no changes.
+func (c *Collector) Drops(from uint64, kind byte) bool {
+	asks := kind == wire.FrameCells || kind == wire.FrameWant || kind == wire.FrameFull
+	// A digest changes no data, and a member without digests is sent nothing.
+	asks = asks || kind == wire.FrameDigest
+	return !asks && c.Bars(from)
+}
+
+func (v *promise) takesPart(id uint64) bool {
+	_, ok := slices.BinarySearch(v.members, id)
+	return ok
+}
+
+// Tick is called about every [peers.DigestEvery].
+func (c *Collector) Tick(now time.Duration) {
+	if now-c.checked >= checkMembersEvery {
+		c.checkMembers(now)
+	}
+	c.pass(now)
+	if c.behind {
+		c.catchUp(now)
+	}
+	if v := c.promise; v != nil && (now-v.lastFrame > promiseFor || c.gone(v.coordinator)) {
+		c.release()
+	}
+	c.answer(now)
+	switch {
+	case c.run != nil:
+		c.drive(now)
+	case now >= c.due:
+		c.due = now + c.interval()
+		c.begin(now)
+	}
+}
+
+// gone reports whether a coordinator is absent, so that its agreement will not end.
+func (c *Collector) gone(id uint64) bool {
+	p := c.peers.ByID[id]
+	return id != c.state.ID && (p == nil || !p.Alive)
+}
+
+func (c *Collector) interval() time.Duration {
+	return c.Every * time.Duration(max(len(c.peers.Order)/gcMembers, 1))
+}
+
+// checkMembers notes membership changes, and which members are absent.
+func (c *Collector) checkMembers(now time.Duration) {
+	c.checked = now
+	known := uint64(0)
+	for _, id := range c.peers.Order {
+		known ^= wire.Mix(id, 1)
+		p := c.peers.ByID[id]
+		switch {
+		case p == nil: // this one
+		case p.Alive:
+			delete(c.absent, id)
+			if c.expelled[id] {
+				delete(c.expelled, id)
+				c.unsure = true
+				c.state.Log.Info("an expelled controller is back: items whose tombstones were collected meanwhile are dropped", zap.String("name", p.Name))
+			}
+		default:
+			if _, ok := c.absent[id]; !ok {
+				c.absent[id] = now
+			}
+		}
+	}
+	if known == c.known {
+		return
+	}
+	c.known, c.unsure = known, true
+	maps.DeleteFunc(c.absent, func(id uint64, _ time.Duration) bool { return c.peers.ByID[id] == nil })
+	maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
+}
+
+// OnDigest is called after each digest of p.
+func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
+	c.unsure = c.unsure || c.expelled[p.ID]
+	switch own := c.state.Replica.Collected(); {
+	case p.Horizon > own:
+		c.committed(p.Horizon, now)
+	case own != 0 && c.SameHorizon(p) && p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell():
+		// It may be an item that was deleted after the pass had visited it.
+		if now-c.swept >= resweepEvery {
+			c.resweep()
+		}
+	}
+}
+
+// committed is called when other members use a horizon that this one does not.
+func (c *Collector) committed(horizon attune.Version, now time.Duration) {
+	// In any case: a write with a version below it could be lost.
+	c.state.Clock.Observe(horizon)
+	switch {
+	case c.promise != nil && c.promise.horizon == horizon && c.promise.answered:
+		c.adopt(now)
+	case !c.Faults.NoHorizon:
+		c.behind = true
+	}
+}
+
+// pass drops tombstones up to the horizon, a share of the index in each tick.
+func (c *Collector) pass(now time.Duration) {
+	if horizon := c.state.Replica.Collected(); horizon != c.horizon {
+		// By an agreement, or by a reconciliation.
+		c.horizon, c.passing = horizon, true
+		if c.promise != nil && c.promise.horizon <= horizon {
+			c.release()
+		}
+		st := c.state.Replica.Stats()
+		c.slice = max(int(st.Items+st.Tombstones)/passTicks, minPassEntries)
+	}
+	if !c.passing {
+		return
+	}
+	for n, enough := 0, c.stats.Collected+passDrops; c.passing && n < c.slice && c.stats.Collected < enough; n += minPassEntries {
+		dropped, done := c.state.Collect(c.horizon, minPassEntries)
+		c.stats.Collected += dropped
+		c.passing = !done
+	}
+	if !c.passing {
+		c.swept = now
+	}
+}
+
+// resweep begins another pass with the same horizon.
+func (c *Collector) resweep() {
+	if c.horizon != 0 && !c.passing {
+		c.state.Collect(0, 0) // ends the last pass, as this is another horizon
+		c.passing = true
+	}
+}
+
+// catchUp reconciles with a member that has a newer horizon.
+func (c *Collector) catchUp(now time.Duration) {
+	var best *peers.Peer
+	for _, p := range c.peers.Near {
+		if p.Reporting() && p.Horizon > c.state.Replica.Collected() && (best == nil || p.Horizon > best.Horizon) {
+			best = p
+		}
+	}
+	if best == nil {
+		c.behind = false
+		return
+	}
+	if c.state.Synced { // else it is reconciling already
+		c.pull(best, now, func(error) {})
+	}
+}
+
+// pull reconciles with p, then calls done. It does nothing if a reconciliation is in progress
+// or has just ended.
+func (c *Collector) pull(p *peers.Peer, now time.Duration, done func(error)) {
+	if now < c.pulled || c.pulling != 0 && now < c.pulled+pullTimeout {
+		return
+	}
+	c.stats.Pulls++
+	n := c.stats.Pulls // an earlier one that timed out may still end
+	c.pulling, c.pulled = n, now
+	c.syncer.Sync(p, func(err error) {
+		if c.pulling != n {
+			return
+		}
+		c.pulling, c.pulled = 0, c.state.Clock.Mono()
+		if err != nil {
+			c.pulled += pullAgain
+		}
+		done(err)
+	})
+}
+
+// Step receives a peer's frame of an agreement.
+func (c *Collector) Step(from uint64, body []byte) {
+	f, ok := parseFrame(body)
+	if !ok {
+		return
+	}
+	now := c.state.Clock.Mono()
+	switch f.step {
+	case StepRequest:
+		c.requested = true
+		for _, id := range f.expelled {
+			// By agreements before this member joined.
+			if p := c.peers.ByID[id]; p != nil && !p.Alive {
+				c.expelled[id] = true
+			}
+		}
+	case StepPrepare:
+		c.send(from, c.prepare(from, &f, now))
+	case StepCover:
+		if v := c.promise; v != nil && v.coordinator == from && v.horizon == f.horizon {
+			if !v.asked {
+				v.asked, v.seqs, v.gather = true, f.seqs, f.gather
+			}
+			v.lastFrame, v.answered = now, false
+			c.answer(now)
+		}
+	case StepCommit:
+		if f.horizon > c.state.Replica.Collected() {
+			c.committed(f.horizon, now)
+		}
+	case StepAbort:
+		if v := c.promise; v != nil && v.coordinator == from && v.horizon == f.horizon {
+			c.release()
+		}
+	case StepFixed, StepCovered, StepRefuse:
+		c.answered(from, &f, now)
+	}
+}
+
+func (c *Collector) send(to uint64, f frame) {
+	c.net.Send(to, cluster.Control, wire.FrameGC, f.append(nil)) // if it is lost, it is sent again
+}
+
+// prepare gives a promise, or not, and returns the response.
+func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
+	c.checkMembers(now)
+	v := c.promise
+	if v == nil || v.coordinator != from || v.horizon != f.horizon {
+		if why := c.refuses(from, f, now); why != refuseNothing {
+			return frame{step: StepRefuse, horizon: f.horizon, why: why}
+		}
+		if v != nil {
+			c.release()
+		}
+		v = &promise{coordinator: from, horizon: f.horizon, expelled: f.expelled, seq: c.state.Written(), unsure: c.unsure}
+		for _, id := range c.peers.Order {
+			if _, ok := slices.BinarySearch(f.expelled, id); !ok {
+				v.members = append(v.members, id)
+			}
+		}
+		c.state.Clock.Observe(f.horizon)
+		c.promise, c.unsure = v, false
+	}
+	v.lastFrame = now
+	return frame{
+		step: StepFixed, horizon: v.horizon, seq: v.seq, unsure: v.unsure || c.strays(v),
+		cell: c.state.Cell(), floor: c.state.Replica.Floor(),
+	}
+}
+
+func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
+	party := c.known
+	for _, id := range f.expelled {
+		party ^= wire.Mix(id, 1)
+		if p := c.peers.ByID[id]; p == nil || p.Alive {
+			return refuseAlive
+		}
+	}
+	switch v := c.promise; {
+	case !c.state.Synced:
+		return refuseUnsynced
+	case c.behind || f.base != c.state.Replica.Collected() || f.horizon <= f.base:
+		return refuseBehind
+	case c.collecting() || v != nil && (v.coordinator != from || f.horizon < v.horizon):
+		return refuseBusy
+	case party != f.participants:
+		return refuseMembers
+	case hlc.Millis(f.horizon) > c.state.Clock.Now()-c.state.MaxSkew.Milliseconds():
+		// The clock would be set forward, and items expire too early.
+		return refuseClock
+	}
+	return refuseNothing
+}
+
+// strays reports whether there are updates of members that left, of which it is unknown
+// whether all members have them.
+func (c *Collector) strays(v *promise) bool {
+	for o, seq := range c.state.All() {
+		if seq != c.covered[o] && !v.takesPart(o) {
+			return true
+		}
+	}
+	return false
+}
+
+// answer responds to the coordinator when all updates are here.
+func (c *Collector) answer(now time.Duration) {
+	v := c.promise
+	if v == nil || !v.asked || v.answered {
+		return
+	}
+	if v.gather {
+		if p := c.peers.ByID[v.coordinator]; p != nil {
+			c.pull(p, now, func(err error) {
+				if c.promise == v && err == nil {
+					v.gather = false
+				}
+			})
+		}
+		if v.gather {
+			return
+		}
+	}
+	for _, d := range v.seqs {
+		if c.state.Seq(d.Origin) < d.Seq && !c.Faults.NoWaiting {
+			return
+		}
+	}
+	v.answered = true
+	f := frame{step: StepCovered, horizon: v.horizon, rest: c.rest(v)}
+	if v.coordinator == c.state.ID {
+		c.answered(c.state.ID, &f, now)
+	} else {
+		c.send(v.coordinator, f)
+	}
+}
+
+// rest is a hash of the version vector, as far as its origins take no part.
+func (c *Collector) rest(v *promise) (hash uint64) {
+	for o, seq := range c.state.All() {
+		if !v.takesPart(o) {
+			hash ^= wire.Mix(o, seq)
+		}
+	}
+	return hash
+}
+
+// release ends a promise. If peers use its horizon anyway, this member must reconcile.
+func (c *Collector) release() {
+	c.unsure = c.unsure || c.promise.unsure
+	c.promise = nil
+}
+
+// adopt begins to use the horizon of the promise.
+func (c *Collector) adopt(now time.Duration) {
+	v := c.promise
+	c.promise = nil
+	for o, seq := range c.state.All() {
+		if !v.takesPart(o) {
+			c.covered[o] = seq
+		}
+	}
+	was := c.expelled
+	c.expelled = make(map[uint64]bool)
+	for _, id := range v.expelled {
+		c.expelled[id] = true
+		if p := c.peers.ByID[id]; p != nil && !was[id] {
+			c.stats.Expulsions++
+			c.state.Log.Warn("expelled a controller that was absent longer than tombstone-max-age: if it returns, it drops older items that its peers do not have",
+				zap.String("name", p.Name), zap.Uint64("id", id), zap.Time("horizon", time.UnixMilli(hlc.Millis(v.horizon))))
+		}
+	}
+	c.stats.Runs++
+	c.stats.LastRun, c.stats.Waits = now, ""
+	if c.Faults.NoHorizon {
+		c.state.Collect(v.horizon, math.MaxInt)
+		return
+	}
+	c.state.SetHorizon(v.horizon)
+	c.pass(now)
+}

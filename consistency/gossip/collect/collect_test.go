@@ -1,0 +1,150 @@
+package collect
+
+import (
+	"bytes"
+	"reflect"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+func newReplica(t testing.TB) *replica.Replica {
+	b, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	return replica.Open(replica.Options{Backend: b, Seed: 1, Gen: 1, Tombstones: true})
+}
+
+// nowhere is a network that loses everything.
+type nowhere struct{}
+
+func (nowhere) Send(uint64, cluster.Class, byte, []byte) bool { return true }
+func (nowhere) Congested(uint64) bool                         { return false }
+func (nowhere) Sync(*peers.Peer, func(error))                 {}
+
+// newCollector is that of member 1 of three.
+func newCollector(t testing.TB) *Collector {
+	clock := hlc.New(1, 1_800_000_000_000, func() time.Duration { return time.Minute })
+	st := state.New(state.Options{ID: 1, Replica: newReplica(t), Clock: clock, Log: zap.NewNop()})
+	st.Synced, st.MaxSkew = true, time.Second
+	table := &peers.Table{Self: 1}
+	table.Set([]peers.Member{{ID: 2, Alive: true}, {ID: 3, Alive: true}}, nil)
+	c := New(st, table, nowhere{}, nowhere{}, Options{})
+	c.checkMembers(time.Minute)
+	return c
+}
+
+// A member drops a tombstone after the commit, and not before. Without its promise it must reconcile.
+func TestTombstonesAreDroppedAfterTheCommit(t *testing.T) {
+	for _, promised := range []bool{true, false} {
+		c := newCollector(t)
+		horizon := hlc.VersionAt(c.state.Clock.Now() - 5000)
+		tombstone := attune.Change{Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
+		tombstone.Stamp(horizon - 1)
+		c.state.Merge(&tombstone, 0)
+		if promised {
+			c.Step(2, (&frame{step: StepPrepare, horizon: horizon, participants: c.known}).append(nil))
+			c.Step(2, (&frame{step: StepCover, horizon: horizon}).append(nil))
+		}
+		if n := c.state.Replica.Stats().Tombstones; n != 1 || (c.Promised() == horizon) != promised {
+			t.Fatalf("promised %v: %d tombstones before the commit, %+v", promised, n, c.Stats())
+		}
+		c.Step(2, (&frame{step: StepCommit, horizon: horizon}).append(nil))
+		if n := c.state.Replica.Stats().Tombstones; (n == 0) != promised || c.Lagging() == promised {
+			t.Errorf("promised %v: %d tombstones, %+v", promised, n, c.Stats())
+		}
+	}
+}
+
+func TestPromiseIsRefused(t *testing.T) {
+	const from, now = 2, time.Minute
+	c := newCollector(t)
+	good := frame{step: StepPrepare, horizon: hlc.VersionAt(c.state.Clock.Now() - 5000), participants: c.known}
+	for _, bad := range []struct {
+		name  string
+		why   refusal
+		frame func(f *frame)
+		undo  func()
+	}{
+		{"other members", refuseMembers, func(f *frame) { f.participants++ }, nil},
+		{"other horizon before", refuseBehind, func(f *frame) { f.base = 5 }, nil},
+		{"too new a horizon", refuseClock, func(f *frame) { f.horizon = hlc.VersionAt(c.state.Clock.Now() - 500) }, nil},
+		{"one expelled is here", refuseAlive, func(f *frame) {
+			f.expelled = []uint64{3}
+			f.participants ^= wire.Mix(3, 1)
+		}, nil},
+		{"expels me", refuseAlive, func(f *frame) { f.expelled = []uint64{1} }, nil},
+		{"newcomer", refuseUnsynced, func(*frame) { c.state.Synced = false }, func() { c.state.Synced = true }},
+		{"promise to another", refuseBusy, func(*frame) { c.promise = &promise{coordinator: 3} }, func() { c.promise = nil }},
+	} {
+		f := good
+		bad.frame(&f)
+		if a := c.prepare(from, &f, now); a.step != StepRefuse || a.why != bad.why {
+			t.Errorf("%s: step %d, %q", bad.name, a.step, a.why)
+		}
+		if bad.undo != nil {
+			bad.undo()
+		}
+	}
+	if a := c.prepare(from, &good, now); a.step != StepFixed {
+		t.Errorf("a valid request was rejected: %q", a.why)
+	}
+	if !c.Bars(99) || c.Bars(from) || !c.Drops(99, wire.FrameUpdates) || c.Drops(99, wire.FrameWant) || c.Drops(from, wire.FrameUpdates) {
+		t.Error("it accepts frames that it must drop, or the reverse")
+	}
+}
+
+func TestGCFrames(t *testing.T) {
+	for _, f := range []frame{
+		{step: StepRequest},
+		{step: StepRequest, expelled: []uint64{1, 7}},
+		{step: StepPrepare, horizon: 9, base: 4, participants: 77, expelled: []uint64{3}},
+		{step: StepFixed, horizon: 9, seq: 300, unsure: true, floor: 2},
+		{step: StepCover, horizon: 9, gather: true, seqs: []wire.Dependency{{Origin: 1, Seq: 5}, {Origin: 2, Seq: 1 << 40}}},
+		{step: StepCovered, horizon: 9, rest: 8},
+		{step: StepCommit, horizon: 9},
+		{step: StepRefuse, horizon: 9, why: refuseClock},
+		{step: StepAbort, horizon: 9},
+	} {
+		b := f.append(nil)
+		got, ok := parseFrame(b)
+		if !ok || !reflect.DeepEqual(got, f) {
+			t.Errorf("step %d: %+v, %v, want %+v", f.step, got, ok, f)
+		}
+		for i := range b {
+			if _, ok := parseFrame(b[:i]); ok {
+				t.Errorf("step %d: %d of %d bytes are taken for a frame", f.step, i, len(b))
+			}
+		}
+		if _, ok := parseFrame(append(b, 0)); ok {
+			t.Errorf("step %d: a byte too many is not noticed", f.step)
+		}
+	}
+}
+
+func FuzzGCFrame(f *testing.F) {
+	f.Add((&frame{step: StepRequest, expelled: []uint64{1, 7}}).append(nil))
+	f.Add((&frame{step: StepPrepare, horizon: 9, base: 4, participants: 77, expelled: []uint64{3}}).append(nil))
+	f.Add((&frame{step: StepFixed, horizon: 9, seq: 300, unsure: true}).append(nil))
+	f.Add((&frame{step: StepCover, horizon: 9, gather: true, seqs: []wire.Dependency{{Origin: 1, Seq: 5}}}).append(nil))
+	f.Add((&frame{step: StepRefuse, horizon: 9, why: refuseClock}).append(nil))
+	c := newCollector(f)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if got, ok := parseFrame(b); ok && !bytes.Equal(got.append(nil), b) {
+			t.Errorf("%x is read as %+v, which is %x", b, got, got.append(nil))
+		}
+		c.Step(2, b) // with any content
+	})
+}

@@ -1,0 +1,183 @@
+package core
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+)
+
+// All is a WriteAcks of every member that is alive.
+const All = math.MaxInt
+
+var errAcks = errors.New("the change took effect here, and not enough other controllers confirmed it in time; see write-acks")
+
+var errSlowDisk = errors.New("the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
+
+// acks are the Calls that wait for write acknowledgements.
+type acks struct {
+	state *state.State
+	peers *peers.Table
+
+	want  atomic.Int64 // members that must have a change, this one included; 0 and 1 are this one
+	queue []ack
+	ended bool // by Close: there will be no more acknowledgements
+}
+
+// ack waits until all changes of this origin up to seq are acknowledged.
+type ack struct {
+	seq  uint64
+	call *attune.Call
+}
+
+// waiting reports whether writes wait for acknowledgements of peers.
+func (a *acks) waiting() bool { return len(a.queue) > 0 }
+
+// AwaitAcks completes c once enough members and the journal have all local writes so far. It
+// reports false if c need not wait.
+func (k *Core) AwaitAcks(c *attune.Call) bool {
+	if k.acks.want.Load() <= 1 && !k.state.Durable() {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.acks.confirmed() >= k.state.Written() {
+		return false
+	}
+	if k.acks.ended {
+		refuse(c, ErrClosed)
+		return false
+	}
+	k.acks.queue = append(k.acks.queue, ack{k.state.Written(), c})
+	k.state.Wake()
+	return true
+}
+
+// Written returns the sequence number of the newest local update.
+func (k *Core) Written() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state.Written()
+}
+
+// Replicated reports whether all members have acknowledged the local updates up to seq. It requests
+// a digest from those that have not.
+func (k *Core) Replicated(seq uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := true
+	for _, p := range k.peers.ByID {
+		if p.Has(k.id) < seq {
+			all = false
+			requestDigest(k.net, p)
+		}
+	}
+	return all
+}
+
+// confirmed is the newest seq of this origin that enough members and the journal have.
+func (a *acks) confirmed() uint64 {
+	want := int(a.want.Load())
+	if want <= 1 {
+		return a.state.Saved()
+	}
+	var seqs []uint64
+	for _, p := range a.peers.ByID {
+		if p.Alive {
+			seqs = append(seqs, p.Has(a.state.ID))
+		}
+	}
+	n := min(want-1, len(seqs))
+	if n < want-1 && want != All {
+		return 0 // too few live peers
+	}
+	if n == 0 {
+		return a.state.Saved()
+	}
+	slices.Sort(seqs)
+	return seqs[len(seqs)-n]
+}
+
+// complete ends the Calls that enough members and the journal have acknowledged by now.
+func (a *acks) complete() {
+	if len(a.queue) == 0 {
+		return
+	}
+	seq := a.confirmed()
+	a.note()
+	n := 0
+	for n < len(a.queue) && a.queue[n].seq <= seq {
+		c := a.queue[n].call
+		if c.Trace != nil {
+			c.Trace.Ended("acks", "acknowledged by enough replicas")
+		}
+		c.Done()
+		n++
+	}
+	a.queue = slices.Delete(a.queue, 0, n)
+}
+
+// note records which peers have the changes of traced Calls.
+func (a *acks) note() {
+	for _, w := range a.queue {
+		t := w.call.Trace
+		if t == nil {
+			continue
+		}
+		if a.state.Durable() && a.state.Saved() >= w.seq {
+			t.Ended("journal", "written to the journal")
+		}
+		for _, p := range a.peers.Near {
+			if p.Has(a.state.ID) >= w.seq {
+				t.Note(p.Name + " has it")
+			}
+		}
+	}
+}
+
+// expire fails timed-out Calls.
+func (a *acks) expire(now time.Time) {
+	err := errAcks
+	if a.want.Load() <= 1 {
+		err = errSlowDisk
+	}
+	kept := a.queue[:0]
+	for _, w := range a.queue {
+		if d := w.call.Deadline; !d.IsZero() && !now.Before(d) {
+			w.fail(err)
+		} else {
+			kept = append(kept, w)
+		}
+	}
+	clear(a.queue[len(kept):])
+	a.queue = kept
+}
+
+// Close fails waiting and future Calls.
+func (k *Core) Close() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, w := range k.acks.queue {
+		w.fail(ErrClosed)
+	}
+	k.acks.queue, k.acks.ended = nil, true
+}
+
+func (w *ack) fail(err error) {
+	refuse(w.call, err)
+	w.call.Done()
+}
+
+// refuse fails every result that reports a change.
+func refuse(c *attune.Call, err error) {
+	for i := range c.Res {
+		if res := &c.Res[i]; res.Status.Changed() {
+			*res = attune.Result{Status: attune.Failed, Err: err}
+		}
+	}
+}

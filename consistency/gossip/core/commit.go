@@ -1,0 +1,85 @@
+package core
+
+import "github.com/attunekv/attune"
+
+// Commit gives a change decided here its version, which is newer than after, and its sequence number,
+// and applies it, in one step: so a write by a client that has read the change follows it on every
+// member. applied is false if the item has changed since the decision, which must be made again. A
+// change that has a version already keeps it. The error may be [ErrBound].
+func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	v, now := c.Item.Version, k.clock.Mono()
+	if v == 0 {
+		// A floor may be ahead of this clock, and nothing below it ever takes effect.
+		newest := max(after, k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(),
+			k.replica.PrefixFloor(c.Key.Text))
+		if v = k.clock.Stamp(now, newest); k.disk.beyond(v) {
+			return false, ErrBound
+		}
+	} else if v <= k.gc.Promised() {
+		return false, nil // the promise rules out versions this old
+	}
+	c.Stamp(v)
+	return k.state.Publish(c, now)
+}
+
+// Evict removes exactly version v of a key, or any with AnyVersion. The tombstone gets
+// no version of its own, so it never wins over a write, and concurrent evictions
+// converge. The key may have its text, by which members recognize a flushed item.
+func (k *Core) Evict(key attune.Key, v attune.Version) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if v == attune.AnyVersion {
+		m := k.replica.MarkOf(key.Hash)
+		if v = m.Version(); m == 0 || m.Evicted() {
+			return false
+		}
+	}
+	c := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}
+	applied, _ := k.state.Publish(c, k.clock.Mono())
+	return applied
+}
+
+// FlushAll invalidates all local items, and earlier writes of peers. The error is [ErrBound].
+func (k *Core) FlushAll() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	v := k.clock.Stamp(now, k.state.Newest()) // newer than every local item, despite clock skew
+	if k.disk.beyond(v) {
+		return ErrBound
+	}
+	k.state.PublishFlush(v, now)
+	return nil
+}
+
+// FlushPrefix commits a change of [replica.Replica.PrefixRule]. It is newer than all items here,
+// of whatever clock. The error may be [ErrBound].
+func (k *Core) FlushPrefix(c *attune.Change) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	v := k.clock.Stamp(now, max(k.state.Newest(), k.replica.Floor(), k.replica.Collected()))
+	if k.disk.beyond(v) {
+		return ErrBound
+	}
+	c.Stamp(v)
+	_, err := k.state.Publish(c, now)
+	return err
+}
+
+// Before is a version that is older than now on every member's clock: a clock that is
+// ahead by more than MaxSkew issues none, and the GC horizon is older than twice that.
+func (k *Core) Before() attune.Version {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.clock.Before(k.state.MaxSkew + k.state.MaxSkew/4)
+}
+
+// AdoptVersions has the clock continue above all versions received, even those that are too far ahead.
+func (k *Core) AdoptVersions() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.clock.Observe(k.state.Newest())
+}

@@ -1,0 +1,221 @@
+// Package core is the state machine of one member of a gossip cluster. It starts no goroutine, and
+// is given its network and its clock, so that thousands can be simulated in one process. The engine
+// and the simulation drive it alike, much as one drives a RawNode of etcd's raft:
+//
+//	Commit      a local change
+//	Step        a frame of a peer
+//	Tick        the periodic work
+//	SetMembers  the membership
+//	Ready       signals that updates wait: Persist journals them, Flush sends them
+//
+// Unlike a RawNode it has a mutex, as a set is committed on the goroutine of its client, and it hands
+// frames to a [wire.Network] instead of returning them, as a stream of updates must stop where the
+// connection's queue is full.
+//
+// Under that mutex are two packages of data, state and peers, and three protocols that work on
+// them: spread, reconcile and collect. None of them knows the Core. It adds:
+//
+//	core.go     the inputs above, and correcting the clock
+//	commit.go   local changes: their versions
+//	digest.go   acknowledging updates, and reporting this member's condition
+//	acks.go     writes that wait for other members, or for the disk
+//	persist.go  the journal in the data-dir
+//	member.go   from the initial sync to serving, and leaving
+//	absence.go  a member that was suspended or unreachable catches up first
+//	forward.go  what package owner must know to forward ops
+//	status.go   metrics and status
+package core
+
+import (
+	"cmp"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/gossip/collect"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/reconcile"
+	"github.com/attunekv/attune/consistency/gossip/spread"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/replica"
+)
+
+// correctEvery is how often the clock is corrected.
+const correctEvery = 500 * time.Millisecond
+
+var (
+	// ErrSkewed is why a member whose clock is [hlc.Clock.Skewed] does not write.
+	ErrSkewed = errors.New("clock skew: this controller's clock is too far ahead of the others'; set it (NTP), then restart, or raise max-skew")
+	// ErrClosed is why a Call fails after Close.
+	ErrClosed = errors.New("this controller is shutting down")
+)
+
+// Options configure a Core.
+type Options struct {
+	state.Options
+	Tuning
+	Network   wire.Network
+	Synced    bool            // it bootstraps the cluster, and needs no initial sync
+	RingBytes int             // 0: state.RingBytes
+	Rate      *repair.Limiter // of the initial sync; nil: no limit
+	Collect   collect.Options
+}
+
+// Tuning is the Options that may change at run time.
+type Tuning struct {
+	// WriteAcks is how many members, this one included, must have a change before it is
+	// acknowledged, or [All].
+	WriteAcks int
+	// MaxSkew is how far this clock may be from those of peers.
+	MaxSkew time.Duration
+	// TombstoneMaxAge is how long an absent member may block tombstone collection.
+	TombstoneMaxAge time.Duration
+}
+
+// Core is the state machine of one member. Its methods may be called concurrently: they take its
+// mutex, which is held for one batch at most. Reading the replica does not.
+type Core struct {
+	id      uint64
+	replica *replica.Replica
+	clock   *hlc.Clock
+	net     wire.Network
+	log     *zap.Logger
+
+	backpressure atomic.Bool // a neighbour's backend is slow
+
+	mu     sync.Mutex // guards the rest
+	state  *state.State
+	peers  *peers.Table
+	spread *spread.Spreader
+	rec    *reconcile.Reconciler
+	gc     *collect.Collector
+	acks   acks
+	away   absence
+	disk   storage
+
+	digested      time.Duration // when the last digest went out
+	reportedFlags byte          // in that one
+	leaving       bool          // digests report it as not ready: see Leave
+	corrected     time.Duration // when the clock last was
+	skew          time.Duration // the median of all clocks, seen from this one
+}
+
+// New returns a member without peers.
+func New(o Options) *Core {
+	st, table := state.New(o.Options), &peers.Table{Self: o.ID}
+	st.Synced, st.Ring.Limit = o.Synced, cmp.Or(o.RingBytes, st.Ring.Limit)
+	k := &Core{
+		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, state: st, peers: table,
+		spread: spread.New(st, table, o.Network),
+		rec:    reconcile.New(st, table, o.Network, o.Rate),
+		acks:   acks{state: st, peers: table},
+		away:   absence{state: st, peers: table, net: o.Network},
+	}
+	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
+	k.rec.Collector = k.gc
+	k.Tune(o.Tuning)
+	return k
+}
+
+// Tune applies settings, also to writes that wait for acknowledgements.
+func (k *Core) Tune(t Tuning) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.state.MaxSkew, k.gc.MaxAge = t.MaxSkew, t.TombstoneMaxAge
+	k.acks.want.Store(int64(t.WriteAcks))
+	k.acks.complete()
+}
+
+// SetMembers sets the other members of the cluster, including absent ones. A controller that left is
+// no member, and tombstones are not kept for it. If it comes back it must reconcile first: see package
+// collect. all is nil but in large simulations: see [peers.Table.Set].
+func (k *Core) SetMembers(members []peers.Member, all []uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.peers.Set(members, all)
+}
+
+// Step receives a frame of another member. The Core may keep the body, which must not be
+// modified. Frames of unknown kinds, or from controllers that are no members, are dropped.
+func (k *Core) Step(from uint64, kind byte, body []byte) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p := k.peers.ByID[from]
+	if p == nil || k.gc.Drops(from, kind) {
+		return
+	}
+	switch kind {
+	case wire.FrameUpdates:
+		k.onUpdates(p, body)
+	case wire.FrameDigest:
+		k.onDigest(p, body)
+	case wire.FrameFull:
+		p.WantsFull = true
+		k.digestTo(p)
+	case wire.FrameMissing:
+		k.spread.Step(from, body)
+	case wire.FrameCells, wire.FrameCellsOf, wire.FrameWant, wire.FrameRecords:
+		k.rec.Step(from, kind, body)
+	case wire.FrameGC:
+		k.gc.Step(from, body)
+	}
+}
+
+// Tick does the periodic work. It is called about every [peers.DigestEvery].
+func (k *Core) Tick() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	rejoined := k.away.tick(now)
+	if wait := now - k.digested; rejoined || wait >= peers.IdleEvery || wait >= peers.DigestEvery && k.hasUnreported() {
+		k.digests(now)
+	}
+	if now-k.corrected >= correctEvery {
+		k.correctClock(now)
+	}
+	k.noteBackpressure(now)
+	k.askFar()
+	k.spread.Tick(now, k.acks.waiting())
+	k.acks.expire(time.Now())
+	k.rec.Tick(now)
+	k.gc.Tick(now)
+}
+
+// Ready has a value when there are updates to journal or to send. The receiver then calls
+// [Core.Persist] and [Core.Flush], at once or after more have gathered.
+func (k *Core) Ready() <-chan struct{} { return k.state.Ready() }
+
+// Flush sends new updates to the neighbours, and returns how many there were.
+func (k *Core) Flush() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.spread.Flush(k.acks.waiting())
+}
+
+// correctClock moves the clock towards those of the peers that serve.
+func (k *Core) correctClock(now time.Duration) {
+	var offsets []int64
+	for _, p := range k.peers.ByID {
+		if p.Reporting() && p.Ready && now-p.LastDigest < 5*peers.IdleEvery {
+			offsets = append(offsets, p.Offset.Most)
+		}
+	}
+	maxSkew, wasSkewed := k.state.MaxSkew, k.clock.Skewed()
+	did := k.clock.Correct(offsets, maxSkew)
+	k.corrected, k.skew = now, time.Duration(did.Skew)*time.Millisecond
+	for _, p := range k.peers.ByID {
+		p.Offset.Shift(did.Stepped + did.Slewed)
+	}
+	if max(did.Stepped, -did.Stepped) > maxSkew.Milliseconds() {
+		k.log.Warn("clock was far from the median of all controllers, and was set", zap.Int64("ms", did.Stepped), zap.Duration("max-skew", maxSkew))
+	}
+	if skewed := k.clock.Skewed(); skewed != wasSkewed {
+		k.log.Warn("clock offset from the median of all controllers crossed max-skew", zap.Int64("ms", -did.Skew), zap.Duration("max-skew", maxSkew), zap.Bool("refusing writes", skewed))
+	}
+}

@@ -1,0 +1,153 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/spread"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+// onUpdates receives an UPDATES frame, and acknowledges it at once if a client waits for that.
+func (k *Core) onUpdates(p *peers.Peer, body []byte) {
+	switch flags, progress := k.state.Receive(body); {
+	case flags&wire.WantDigest == 0:
+	case k.state.Durable() && progress:
+		p.DigestDue = true // the digest follows the journal write
+	default:
+		k.digestTo(p)
+	}
+}
+
+// onDigest receives a DIGEST frame.
+func (k *Core) onDigest(p *peers.Peer, body []byte) {
+	d, ok := wire.ParseDigest(body)
+	if !ok {
+		return
+	}
+	now, first := k.clock.Mono(), p.LastDigest == 0
+	if d.Flags&wire.DigestReady != 0 {
+		k.away.onDigest(p, &d, now)
+	}
+	grown := p.Update(&d, k.clock, now)
+	k.noteBackpressure(now)
+	if k.state.Synced && p.ID < k.id && uint64(p.Node) == k.clock.Node {
+		k.pickNode() // both joined at the same time
+	}
+	if k.state.Durable() && p.Has(k.id) > k.state.Written() {
+		k.disk.outdated = true
+		k.state.Wake()
+	}
+	if p.Hash != p.ReportedHash && now-p.Asked > peers.DigestEvery {
+		p.Asked = now
+		requestDigest(k.net, p)
+	}
+	if first {
+		p.WantsFull = true
+		k.state.Wake() // from now on it is sent updates
+	}
+	k.spread.OnDigest(p, grown)
+	k.acks.complete()
+	k.rec.OnDigest(p, now)
+	k.gc.OnDigest(p, now)
+}
+
+// requestDigest asks a member for a full digest.
+func requestDigest(net wire.Network, p *peers.Peer) {
+	net.Send(p.ID, cluster.Control, wire.FrameFull, nil)
+}
+
+// digest is that of this member now, with the entries that have changed.
+func (k *Core) digest() wire.Digest {
+	return wire.Digest{
+		Flags: k.flags(), Time: k.clock.Now(), Steady: k.clock.Steady(), Node: uint16(k.clock.Node),
+		Hash: k.state.Hash(), Entries: k.state.Changed(),
+		Cell: k.state.Cell(), Floor: k.replica.Floor(), Horizon: k.replica.Collected(),
+	}
+}
+
+// flags are those of a digest now, but for wire.DigestFull.
+func (k *Core) flags() (f byte) {
+	if k.serves() && !k.leaving {
+		f |= wire.DigestReady
+	}
+	if k.missesPeer() {
+		f |= wire.DigestMissesPeer
+	}
+	if k.replica.Queue().Slow() {
+		f |= wire.DigestSlow
+	}
+	return f
+}
+
+// noteBackpressure notes whether a live neighbour has an overloaded backend.
+func (k *Core) noteBackpressure(now time.Duration) {
+	k.backpressure.Store(slices.ContainsFunc(k.peers.Near, func(p *peers.Peer) bool {
+		return p.Slow && p.Alive && now-p.LastDigest < peers.Silence
+	}))
+}
+
+// Backpressure reports whether writes should wait for the backend of a neighbour. It takes no mutex.
+func (k *Core) Backpressure() bool { return k.backpressure.Load() }
+
+// missesPeer reports whether this member receives nothing from a neighbour that is alive as far as
+// it knows.
+func (k *Core) missesPeer() bool {
+	now := k.clock.Mono()
+	return slices.ContainsFunc(k.peers.Near, func(p *peers.Peer) bool {
+		if now-p.LastDigest < peers.Silence {
+			return false
+		}
+		moved := k.state.Moved(p.ID)
+		return p.Alive || moved != 0 && now-moved < spread.RelayFor
+	})
+}
+
+// digestTo sends a digest to one peer: a full one if it needs that, or else what has changed.
+func (k *Core) digestTo(p *peers.Peer) {
+	d := k.digest()
+	if p.WantsFull {
+		d.Flags, d.Entries = d.Flags|wire.DigestFull, k.state.Reported()
+	}
+	if k.net.Send(p.ID, cluster.Control, wire.FrameDigest, d.Append(nil)) {
+		p.WantsFull = false
+	}
+}
+
+// digests sends one to all neighbours.
+func (k *Core) digests(now time.Duration) {
+	d := k.digest()
+	k.digested, k.reportedFlags = now, d.Flags
+	body := d.Append(nil)
+	for _, p := range k.peers.Near {
+		switch {
+		case !p.Alive:
+		case p.WantsFull:
+			k.digestTo(p)
+		default:
+			k.net.Send(p.ID, cluster.Control, wire.FrameDigest, body)
+		}
+	}
+	k.state.ResetChanged()
+}
+
+// askFar requests digests from members that are no neighbours, if a client waits for more
+// acknowledgements than neighbours can give.
+func (k *Core) askFar() {
+	if !k.acks.waiting() || int(k.acks.want.Load()) <= len(k.peers.Near)+1 {
+		return
+	}
+	for _, p := range k.peers.ByID {
+		if p.Alive && !p.Neighbour && p.Has(k.id) < k.state.Written() {
+			requestDigest(k.net, p)
+		}
+	}
+}
+
+// hasUnreported reports whether there are changes for a digest.
+func (k *Core) hasUnreported() bool {
+	return k.flags() != k.reportedFlags || len(k.state.Changed()) > 0 ||
+		slices.ContainsFunc(k.peers.Near, func(p *peers.Peer) bool { return p.WantsFull && p.Alive })
+}

@@ -1,0 +1,6 @@
+package core
+
+import "github.com/attunekv/attune/consistency/gossip/state"
+
+// State is for tests that damage a Core, or check its sketch. It takes no mutex.
+func (k *Core) State() *state.State { return k.state }

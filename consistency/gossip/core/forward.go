@@ -1,0 +1,171 @@
+package core
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+// Owners are the members that can own keys, by id. Members that send no digests to this one
+// are known by membership gossip alone; one that does not serve rejects the ops, which then
+// go to the owner that its neighbours know.
+func (k *Core) Owners() []uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	var ids []uint64
+	if k.serves() {
+		ids = append(ids, k.id)
+	}
+	for id, p := range k.peers.ByID {
+		if p.Alive && (!p.Neighbour || p.Ready && now-p.LastDigest < peers.Silence) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// Absent reports whether this member must not execute read-modify-write commands yet. It takes no mutex.
+func (k *Core) Absent() bool { return k.away.absent() }
+
+// ServesForwarded reports whether this member may execute ops that a peer has just sent.
+func (k *Core) ServesForwarded() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if now := k.clock.Mono(); k.away.isolated(now) {
+		k.away.beginCatchUp(now) // the network works again, and their frame is earlier than any digest
+	}
+	return k.serves()
+}
+
+// Bars reports whether tombstone collection requires that a member's ops and results be dropped.
+func (k *Core) Bars(id uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.gc.Bars(id)
+}
+
+// Vector returns the version vector.
+func (k *Core) Vector() []wire.Dependency {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state.Vector()
+}
+
+// Unacknowledged names the changes here that a member may lack.
+func (k *Core) Unacknowledged(to uint64) (deps []wire.Dependency) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p := k.peers.ByID[to]
+	for o, seq := range k.state.All() {
+		if o != to && (p == nil || p.Has(o) < seq) {
+			deps = append(deps, wire.Dependency{Origin: o, Seq: seq})
+		}
+	}
+	return deps
+}
+
+// SkipApplied returns deps from the first one on that is not applied here.
+func (k *Core) SkipApplied(deps []wire.Dependency) []wire.Dependency {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for len(deps) > 0 && k.state.Seq(deps[0].Origin) >= deps[0].Seq {
+		deps = deps[1:]
+	}
+	return deps
+}
+
+// RequestUpdates asks a member for the missing changes up to deps: see [spread.Spreader.Request].
+func (k *Core) RequestUpdates(from uint64, deps []wire.Dependency) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.spread.Request(from, deps)
+}
+
+// TimeAt returns what a member's clock shows now, in unix milliseconds.
+func (k *Core) TimeAt(id uint64) int64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if p := k.peers.ByID[id]; p != nil {
+		return k.clock.Now() + p.Offset.Most
+	}
+	return k.clock.Now()
+}
+
+// CompleteUntil returns the time, by a member's clock, up to which all of its changes have arrived
+// here. It is 0 if that is unknown, and the end of time if it is no member any more.
+func (k *Core) CompleteUntil(id uint64) int64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch p := k.peers.ByID[id]; {
+	case p == nil:
+		return math.MaxInt64
+	case p.Hash == p.ReportedHash && k.state.Seq(id) >= p.Has(id):
+		return p.Time
+	}
+	return 0
+}
+
+// Clocks of different controllers agree only on their rate. So the deadline of a
+// forwarded op is expressed in the owner's steady clock, as estimated from its digests.
+
+// DeadlineAt converts a timeout to a deadline by a member's steady clock. It may be
+// early by the delay of a digest, but never late, so a frame that arrives after its
+// sender timed out is recognized at any clock skew. A member that is no neighbour sends
+// its time on request; until then its clock is assumed to be within max-skew, like that
+// of any serving member.
+func (k *Core) DeadlineAt(to uint64, timeout time.Duration) int64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	at := k.clock.Steady() + timeout.Milliseconds()
+	p := k.peers.ByID[to]
+	if p == nil {
+		return at
+	}
+	if !p.Neighbour && (p.LastDigest == 0 || now-p.LastDigest > hlc.OffsetTurn) && (p.Asked == 0 || now-p.Asked > peers.DigestEvery) {
+		p.Asked = now
+		requestDigest(k.net, p)
+	}
+	if !p.Steady.Known {
+		return at + k.state.MaxSkew.Milliseconds()
+	}
+	return at + p.Steady.Most
+}
+
+// staleAfter is how long a peer of an earlier release may be silent before ops in
+// transit to or from it may be too old to execute.
+const staleAfter = 3 * peers.IdleEvery / 2
+
+// stale reports whether p sends no steady clock and is silent for staleAfter. The
+// age of an op is then unknown.
+func stale(p *peers.Peer, now time.Duration) bool {
+	return !p.Steady.Known && p.LastDigest != 0 && now-p.LastDigest > staleAfter
+}
+
+// IsStale reports whether the age of ops from a member is unknown.
+func (k *Core) IsStale(id uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p := k.peers.ByID[id]
+	return p != nil && stale(p, k.clock.Mono())
+}
+
+// StalePeers are the members to which connections must be broken, as they have become
+// stale.
+func (k *Core) StalePeers() (ids []uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, p := range k.peers.Near {
+		if !p.Disconnected && stale(p, k.clock.Mono()) {
+			p.Disconnected = true
+			ids = append(ids, p.ID)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,129 @@
+package core
+
+import (
+	"errors"
+	"time"
+
+	"github.com/attunekv/attune/consistency/gossip/peers"
+)
+
+// BeginSync starts the initial sync from a serving neighbour, and reports false if there is none. done
+// is called at its end, under the mutex.
+func (k *Core) BeginSync(done func(error)) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, id := range k.peers.Order {
+		if p := k.peers.ByID[id]; p != nil && p.Reporting() && p.Ready {
+			k.rec.Sync(p, done)
+			return true
+		}
+	}
+	return false
+}
+
+// EndSync completes the initial sync: this member may write from now on.
+func (k *Core) EndSync() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.pickNode()
+	k.state.Synced = true
+}
+
+func (k *Core) pickNode() {
+	if node, ok := k.peers.FreeNode(); ok {
+		k.clock.Node = node
+	}
+}
+
+const (
+	// orphanedAfter is how long a joining member waits for a peer with the data before it
+	// concludes that there is none.
+	orphanedAfter = 10 * time.Second
+	// peerWait is how long a member with data waits for a serving peer.
+	peerWait = 2 * time.Second
+)
+
+// Orphaned reports whether this member, which has found no serving peer for so long, continues with
+// its own data: if it has written before and has a digest of every live neighbour; or later, if it
+// is the live member with the lowest id.
+func (k *Core) Orphaned(waited time.Duration) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	silent, lowest := false, true
+	for _, p := range k.peers.ByID {
+		if p.Alive {
+			silent = silent || p.Neighbour && p.LastDigest == 0
+			lowest = lowest && p.ID > k.id
+		}
+	}
+	return k.state.Written() > 0 && waited > peerWait && !silent || waited > orphanedAfter && lowest
+}
+
+// Readiness reports whether the initial sync is complete, and whether clients may be served.
+func (k *Core) Readiness() (synced, serves bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state.Synced, k.serves()
+}
+
+// serves reports whether this member may serve clients.
+func (k *Core) serves() bool {
+	return k.state.Synced && !k.clock.Skewed() && !k.gc.Lagging() && k.away.since == 0
+}
+
+// Unfit is why this controller must execute no commands, neither of clients nor of peers.
+func (k *Core) Unfit() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case !k.state.Synced:
+		return errors.New("initial sync in progress: copying the data of the cluster")
+	case k.clock.Skewed():
+		return ErrSkewed
+	case k.gc.Lagging():
+		return errors.New("catching up after an absence in which peers collected tombstones")
+	}
+	return nil
+}
+
+// Unreplicated returns how many local writes the most advanced live peer lacks; 0 if there is no such peer.
+func (k *Core) Unreplicated() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	has, alive := uint64(0), false
+	for _, p := range k.peers.ByID {
+		if p.Reporting() {
+			has, alive = max(has, p.Has(k.id)), true
+		}
+	}
+	if !alive {
+		return 0
+	}
+	return k.state.Written() - min(has, k.state.Written())
+}
+
+// Leave has digests report this member as not serving, so that it owns no keys at its peers. It
+// returns the neighbours that may still forward ops to it.
+func (k *Core) Leave() (ids []uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.leaving = true
+	for _, p := range k.peers.Near {
+		if p.Reporting() && k.clock.Mono()-p.LastDigest < peers.Silence {
+			ids = append(ids, p.ID)
+		}
+	}
+	return ids
+}
+
+// Announce sends a peer a digest, and reports whether it has all local writes, or does not serve.
+func (k *Core) Announce(id uint64) (replicated bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p := k.peers.ByID[id]
+	if p == nil {
+		return true
+	}
+	k.digestTo(p)
+	return !p.Ready || p.Has(k.id) >= k.state.Written()
+}

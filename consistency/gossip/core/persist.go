@@ -1,0 +1,204 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/journal"
+)
+
+// With a data directory, a member is the same origin after a restart, with all of its data. So
+// changes made here are sent and acknowledged once they are in the journal, and digests
+// acknowledge changes of other members once these are. Changes that arrive while the journal is
+// written are written together.
+
+const (
+	// boundAhead is how far ahead of the clock the journal's bound on versions is set; it is
+	// renewed when only BoundLeft remains.
+	boundAhead = 4 * time.Second
+	BoundLeft  = 2 * time.Second
+)
+
+// ErrBound: the clock has passed the journal's bound; call [Core.Renew] and retry.
+var ErrBound = errors.New("this controller was stopped for some seconds; try again")
+
+// Queue is the write-behind queue of the replica.
+type Queue interface {
+	// AwaitRoom waits while the backend is behind.
+	AwaitRoom()
+	// Release sends the bytes of a change to a durable backend.
+	Release(attune.KeyHash, attune.Version)
+	// Drain waits until it has them.
+	Drain(context.Context) error
+}
+
+// storage is the persistent half of a member.
+type storage struct {
+	journal *journal.Journal // nil without a data-dir
+	queue   Queue
+
+	// Guarded by Core.mu.
+	limit    int64 // of the clock: see journal.Bound
+	outdated bool  // a peer has changes of this member that the journal lacks
+}
+
+// beyond reports whether v exceeds the journal's bound: after a crash, the same key
+// could get an older version.
+func (d *storage) beyond(v attune.Version) bool { return d.journal != nil && hlc.Millis(v) > d.limit }
+
+// Load restores a new Core from its journal, which it uses from then on. If rest is not nil, its data is
+// added.
+func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *disk.Salvage) error {
+	k.disk = storage{journal: j, queue: queue}
+	if err := k.state.Load(ctx, j); err != nil {
+		return fmt.Errorf("data-dir: %w", err)
+	}
+	k.clock.Observe(hlc.VersionAt(j.Bound() + 1))
+	k.log.Info("loaded the state from disk", zap.Int("items", k.replica.Len()), zap.Uint64("changes", k.state.Written()))
+	err := k.Renew()
+	if err == nil && rest != nil {
+		err = k.salvage(ctx, rest)
+	}
+	if err == nil {
+		k.state.HoldBytes() // values read from the journal were sent at once
+	}
+	return err
+}
+
+// salvage loads rest, and saves it as a checkpoint.
+func (k *Core) salvage(ctx context.Context, rest *disk.Salvage) error {
+	err := k.state.Salvage(ctx, rest)
+	if !k.replica.Forgets() {
+		err = errors.Join(err, k.replica.RemoveLost(ctx))
+	}
+	k.state.Rescan()
+	k.AdoptVersions()
+	if err == nil {
+		err = k.Checkpoint(ctx)
+	}
+	k.log.Error("recovered the readable part of a damaged or incomplete data directory",
+		zap.Int("items", k.replica.Len()), zap.Strings("missing", rest.Missing), zap.String("kept in", rest.Dir), zap.Error(err))
+	return err
+}
+
+// Persist appends the pending records to the journal, if there is one. It is called by one goroutine,
+// which exits the process on an error.
+func (k *Core) Persist() error {
+	d := &k.disk
+	if d.journal == nil {
+		return nil
+	}
+	k.mu.Lock()
+	if d.outdated {
+		k.mu.Unlock()
+		return d.journal.Outdated()
+	}
+	batch := k.state.Unsaved()
+	k.mu.Unlock()
+	if len(batch.Records) > 0 {
+		if err := d.journal.Append(batch.Records); err != nil {
+			return err
+		}
+	}
+	// Backpressure: a slow backend blocks this, and so local writes.
+	for _, u := range batch.Unsent {
+		d.queue.AwaitRoom()
+		d.queue.Release(u.Hash, u.Version)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.state.MarkSaved(batch)
+	k.acks.complete()
+	for _, p := range k.peers.Near {
+		if p.DigestDue {
+			p.DigestDue = false
+			k.digestTo(p)
+		}
+	}
+	return nil
+}
+
+// Renew extends the clock's bound, unless more than BoundLeft remains.
+func (k *Core) Renew() error {
+	k.mu.Lock()
+	limit, now := k.disk.limit, k.clock.Latest()
+	k.mu.Unlock()
+	if limit-now > BoundLeft.Milliseconds() {
+		return nil
+	}
+	limit = now + boundAhead.Milliseconds()
+	if err := k.disk.journal.SetBound(limit); err != nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.disk.limit = max(k.disk.limit, limit)
+	return nil
+}
+
+// Checkpoint writes the state, which replaces the journal so far once a durable backend has synced all
+// bytes that it names.
+func (k *Core) Checkpoint(ctx context.Context) error {
+	d := &k.disk
+	k.mu.Lock()
+	snapshot, err := k.replica.IndexSnapshot()
+	if err != nil {
+		k.mu.Unlock()
+		return err
+	}
+	defer snapshot.Close()
+	at := d.journal.Mark()
+	head := k.state.Head()
+	k.mu.Unlock()
+	return d.journal.Checkpoint(at, func(w io.Writer) error {
+		err := disk.WriteHead(w, head)
+		if err == nil {
+			err = snapshot.WriteState(ctx, w)
+		}
+		if err != nil {
+			return err
+		}
+		// An item overwritten meanwhile was saved without its bytes: the newer write must be in
+		// the journal before this state is valid.
+		if err := k.Journaled(ctx); err != nil || !k.replica.Durable() {
+			return err
+		}
+		if err := d.queue.Drain(ctx); err != nil {
+			return err
+		}
+		// For a key written meanwhile, the backend may have newer bytes than this state names.
+		if err := k.Journaled(ctx); err != nil {
+			return err
+		}
+		return k.replica.Sync(ctx)
+	})
+}
+
+// Journaled waits until the ring's current updates are in the journal.
+func (k *Core) Journaled(ctx context.Context) error {
+	k.mu.Lock()
+	next := k.state.Ring.Next()
+	k.mu.Unlock()
+	for {
+		k.mu.Lock()
+		saved := k.state.Sendable()
+		k.mu.Unlock()
+		if saved >= next {
+			return nil
+		}
+		k.state.Wake()
+		select {
+		case <-time.After(time.Millisecond):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}

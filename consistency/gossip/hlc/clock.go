@@ -1,0 +1,148 @@
+// Package hlc is the hybrid logical clock of the gossip engine. It issues the versions by which
+// the last writer wins, tells the time by which items expire, and follows the clocks of the peers.
+package hlc
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	epoch = 1577836800000 // 2020-01-01 UTC in unix milliseconds
+	// NodeBits are the lowest bits of a version, which identify the clock that issued it.
+	NodeBits    = 10
+	Nodes       = 1 << NodeBits
+	counterBits = 12
+	timeShift   = NodeBits + counterBits
+)
+
+// VersionAt is the smallest version that a clock showing unix milliseconds ms
+// issues.
+func VersionAt(ms int64) attune.Version { return attune.Version(max(ms-epoch, 0)) << timeShift }
+
+// Millis is the time of a version, in unix milliseconds.
+func Millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
+
+// Clock is a hybrid logical clock (Kulkarni et al., 2014, "Logical Physical Clocks").
+// Its physical part is the wall clock at start, plus the monotonic time since, plus an
+// offset. A step of the wall clock does not affect it, so it does not skip a TTL.
+// Slewing sets it back by at most slewStep at a time; versions never decrease. It is
+// stepped forward when it lags behind the peers, as after a suspension of the machine,
+// which stops monotonic time. (An injected fault steps it, too, to simulate a clock that
+// goes wrong after start.) As in memcached, a wall clock that was ahead at start stays
+// ahead here; it is not corrected unless two peers contradict it. An unset wall clock
+// counts from 2020.
+type Clock struct {
+	Mono  func() time.Duration // since some moment
+	Fault func() time.Duration // offset of an injected fault
+	Wall  func() int64         // the machine's clock, which may have been set since
+	// Node is the NodeBits of its versions. It must not change while one is issued.
+	Node uint64
+
+	began int64 // unix milliseconds when Mono was zero, of which they are a whole number
+	// ignored is an injected offset that was already corrected: when the fault ends, the
+	// clock must not be wrong the other way.
+	ignored atomic.Int64
+	// offset is the total correction, in milliseconds.
+	offset atomic.Int64
+	// last is the newest version issued or observed, without the node: milliseconds
+	// since 2020 and the counter. A counter that overflows carries into the
+	// milliseconds, so more than 4096 versions in one run ahead of time.
+	last atomic.Uint64
+
+	skewed  atomic.Bool
+	forward int64 // milliseconds that Correct has set it forward at once
+}
+
+// New makes a clock for a node that shows unix milliseconds wall when mono is zero.
+func New(node uint64, wall int64, mono func() time.Duration) *Clock {
+	c := &Clock{
+		Mono: mono, began: max(wall, epoch), Node: node & (Nodes - 1),
+		Fault: func() time.Duration { return 0 },
+	}
+	c.Wall = c.Now
+	return c
+}
+
+// System makes a clock that reads those of the machine, and begins at start.
+func System(node uint64, start time.Time) *Clock {
+	start = start.Add(-time.Duration(start.Nanosecond()) % time.Millisecond) // see began
+	c := New(node, start.UnixMilli(), func() time.Duration { return time.Since(start) })
+	c.Wall = func() int64 { return time.Now().UnixMilli() }
+	return c
+}
+
+// Now is unix milliseconds.
+func (c *Clock) Now() int64 { return c.At(c.Mono()) }
+
+// At converts mono to unix milliseconds.
+func (c *Clock) At(mono time.Duration) int64 {
+	return c.began + mono.Milliseconds() + c.offset.Load() + c.fault().Milliseconds()
+}
+
+// fault is the injected offset, unless that is ignored.
+func (c *Clock) fault() time.Duration {
+	if d := c.Fault(); d != time.Duration(c.ignored.Load()) {
+		return d
+	}
+	return 0
+}
+
+// Steady is a clock that is neither set nor slewed: unix milliseconds as this process began,
+// and the time since.
+func (c *Clock) Steady() int64 { return c.began + c.Mono().Milliseconds() }
+
+// Latest is the time now or that of the newest version, whichever is later.
+func (c *Clock) Latest() int64 { return max(c.Now(), Millis(attune.Version(c.last.Load()<<NodeBits))) }
+
+// Before returns the version of a moment that was d ago, without issuing it.
+func (c *Clock) Before(d time.Duration) attune.Version {
+	mono := c.Mono()
+	return VersionAt(c.At(mono)-d.Milliseconds()) | attune.Version(fraction(mono)<<NodeBits|c.Node)
+}
+
+// Next issues a version newer than every one before, than prior, and not older
+// than now.
+func (c *Clock) Next(now int64, prior attune.Version) attune.Version {
+	if prior == attune.AnyVersion {
+		prior = 0
+	}
+	return c.issue(uint64(VersionAt(now))>>NodeBits, prior)
+}
+
+// Stamp is Next for the moment mono, to a quarter of a microsecond: the counter begins at
+// the fraction of the millisecond. So of two writes at two controllers, one after the
+// other, the later one has the newer version, as far as the clocks agree.
+func (c *Clock) Stamp(mono time.Duration, prior attune.Version) attune.Version {
+	return c.issue(uint64(VersionAt(c.At(mono)))>>NodeBits+fraction(mono), prior)
+}
+
+// fraction is how far mono is into its millisecond, in units of the counter.
+func fraction(mono time.Duration) uint64 {
+	return uint64(mono%time.Millisecond) << counterBits / uint64(time.Millisecond)
+}
+
+func (c *Clock) issue(v uint64, prior attune.Version) attune.Version {
+	v = c.raise(max(v, uint64(prior)>>NodeBits+1), 1)
+	return attune.Version(v<<NodeBits | c.Node)
+}
+
+// Observe makes all future versions newer than v.
+func (c *Clock) Observe(v attune.Version) { c.raise(uint64(v)>>NodeBits, 0) }
+
+// Reached reports whether a version as new as v was issued or observed: to observe it
+// again changes nothing.
+func (c *Clock) Reached(v attune.Version) bool { return uint64(v)>>NodeBits <= c.last.Load() }
+
+// raise lifts last to at least v, and by at least step.
+func (c *Clock) raise(v, step uint64) uint64 {
+	for {
+		last := c.last.Load()
+		to := max(v, last+step)
+		if to == last || c.last.CompareAndSwap(last, to) {
+			return to
+		}
+	}
+}

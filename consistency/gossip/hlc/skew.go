@@ -1,0 +1,106 @@
+package hlc
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// OffsetTurn: an Offset is the maximum over one to two such periods.
+	OffsetTurn = 5 * time.Second
+	// slewStep is how many milliseconds Correct sets a clock back at most: a twentieth of the
+	// half second between two calls.
+	slewStep = 25
+)
+
+// Offset is how far a peer's clock is ahead of one of this process, in milliseconds. The delay
+// of a digest makes it appear smaller, by seconds on a busy machine, so the largest recent
+// value is the best estimate.
+type Offset struct {
+	Most  int64
+	Known bool
+	// the most since turned, and the most in the OffsetTurn before
+	latest, earlier int64
+	turned          time.Duration
+}
+
+// See adds an observation: a digest's time, less that of the clock here when it arrived.
+func (o *Offset) See(by int64, now time.Duration) {
+	switch {
+	case !o.Known:
+		o.Known, o.latest, o.earlier, o.turned = true, by, by, now
+	case now-o.turned >= OffsetTurn:
+		o.latest, o.earlier, o.turned = by, o.latest, now
+	}
+	o.latest = max(o.latest, by)
+	o.Most = max(o.latest, o.earlier)
+}
+
+// Shift corrects the estimate after the clock here has moved by the given milliseconds.
+func (o *Offset) Shift(by int64) {
+	o.Most, o.latest, o.earlier = o.Most-by, o.latest-by, o.earlier-by
+}
+
+// Correction is what [Clock.Correct] did, in milliseconds.
+type Correction struct {
+	Stepped int64 // at once
+	Skew    int64 // how far the median of all clocks was ahead after that step
+	Slewed  int64 // back, towards the median
+}
+
+// Correct sets the clock to the median of all, given the offsets of the peers: forward at once, back
+// slowly. If it appears to be behind it is, as delays of digests only make the peers' clocks appear
+// slower: its machine was suspended, for example. A clock that is ahead by more than maxSkew is
+// [Clock.Skewed], unless that is only because it was set forward, which is taken back at once.
+//
+// It is for one goroutine at a time.
+func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction) {
+	median, most := c.median(offsets), maxSkew.Milliseconds()
+	if c.Fault() == 0 {
+		c.ignored.Store(0)
+	}
+	switch fault := c.fault(); {
+	case fault < 0 && -fault.Milliseconds() < 2*median:
+		c.ignored.Store(int64(fault))
+		did.Stepped = -fault.Milliseconds()
+	case median > 0:
+		did.Stepped = median
+		c.offset.Add(did.Stepped)
+	case median < -most && c.forward > 0:
+		did.Stepped = -min(c.forward, -median)
+		c.offset.Add(did.Stepped)
+	}
+	if abs(did.Stepped) > most {
+		c.forward = max(c.forward+did.Stepped, 0)
+	}
+	did.Skew = median - did.Stepped
+	c.skewed.Store(abs(did.Skew) > most)
+	// The delay of a digest looks like a clock that is behind. If clocks followed that, all
+	// would run slow, so small differences are ignored.
+	if band := most / 10; !c.Skewed() && did.Skew < -band {
+		did.Slewed = max(did.Skew+band, -slewStep)
+		c.offset.Add(did.Slewed)
+	}
+	return did
+}
+
+// median is that of the offsets and this clock's own. Of two in the middle it is the one nearer to
+// this clock, or the later one if the wall clock agrees with it: of two members, that decides.
+func (c *Clock) median(offsets []int64) int64 {
+	all := append([]int64{0}, offsets...)
+	slices.Sort(all)
+	low, high := all[(len(all)-1)/2], all[len(all)/2]
+	if wall := c.Wall() - c.Now(); abs(high) < abs(low) || high > 0 && 2*wall > low+high {
+		return high
+	}
+	return low
+}
+
+func abs(n int64) int64 { return max(n, -n) }
+
+// Skewed reports whether the clock is too far from the peers' to issue versions.
+func (c *Clock) Skewed() bool { return c.skewed.Load() }
+
+// Corrected is the sum of all corrections, in milliseconds. An injected fault that is ignored does
+// not count.
+func (c *Clock) Corrected() int64 { return c.offset.Load() }

@@ -1,0 +1,117 @@
+package owner
+
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// needsOf is what member to must have applied before it continues with ops that are executed here,
+// or sent from here, at this time.
+func (r *Router) needsOf(to uint64, ops []attune.Op) (n wire.Needs) {
+	if !r.Causal {
+		n.Floor = r.Replica.Floor()
+		for i := range ops {
+			n.Marks = append(n.Marks, r.Replica.MarkOf(ops[i].Key.Hash))
+		}
+		return n
+	}
+	return wire.Needs{Deps: r.Core.Unacknowledged(to)}
+}
+
+// prefixDeps is what the owner needs at the eventual level besides needsOf. The mark of a
+// key does not show that its prefix was flushed, and an incr of the old value would undo the flush.
+func (r *Router) prefixDeps(to uint64, ops []attune.Op) []wire.Dependency {
+	for i := range ops {
+		if r.Replica.PrefixFloor(ops[i].Key.Text) != 0 {
+			return r.Core.Unacknowledged(to)
+		}
+	}
+	return nil
+}
+
+// Passed reports whether a key's entry is m or newer, or m would be refused.
+func Passed(in *replica.Replica, key attune.KeyHash, m replica.Mark) bool {
+	return m == 0 || m.Version() <= max(in.Floor(), in.Collected()) || !m.Newer(in.MarkOf(key))
+}
+
+// wait is a wait for needs. A change that was applied stays applied, so each is checked until
+// it is, and never again.
+type wait struct {
+	wire.Needs
+	ops   []attune.Op // the marks are those of their keys
+	at    int         // marks before it are reached
+	ready chan struct{}
+}
+
+// covered reports whether all changes of w are applied here.
+func (r *Router) covered(w *wait) bool {
+	if len(w.Deps) > 0 {
+		w.Deps = r.Core.SkipApplied(w.Deps)
+	}
+	if len(w.Deps) > 0 || r.Replica.Floor() < w.Floor {
+		return false
+	}
+	for w.at < len(w.Marks) && Passed(r.Replica, w.ops[w.at].Key.Hash, w.Marks[w.at]) {
+		w.at++
+	}
+	return w.at == len(w.Marks)
+}
+
+// AwaitUpdates waits until the updates that deps name are applied here. It reports false if that takes
+// longer than d, or if r is closed.
+func (r *Router) AwaitUpdates(deps []wire.Dependency, d time.Duration) bool {
+	return r.await(&wait{Needs: wire.Needs{Deps: deps}}, d)
+}
+
+// await waits until w is covered. It reports false if that takes longer than d (0: no
+// limit), or if r is closed.
+func (r *Router) await(w *wait, d time.Duration) bool {
+	w.ready = make(chan struct{})
+	r.mu.Lock()
+	r.waiting.Add(1) // before covered: see progress
+	r.waits[w] = struct{}{}
+	came := r.covered(w)
+	r.mu.Unlock()
+	if !came {
+		var timeout <-chan time.Time
+		if d > 0 {
+			t := time.NewTimer(d)
+			defer t.Stop()
+			timeout = t.C
+		}
+		select {
+		case <-w.ready:
+			return true // progress has removed it
+		case <-timeout:
+		case <-r.ctx.Done():
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ok := r.waits[w]; !ok {
+		return true
+	}
+	delete(r.waits, w)
+	r.waiting.Add(-1)
+	return came
+}
+
+// progress is called after every frame of another member, and ends the waits that are
+// covered now. Mostly there are none.
+func (r *Router) progress() {
+	if r.waiting.Load() == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for w := range r.waits {
+		if r.covered(w) {
+			delete(r.waits, w)
+			r.waiting.Add(-1)
+			close(w.ready)
+		}
+	}
+}

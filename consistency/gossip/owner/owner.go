@@ -1,0 +1,568 @@
+// Package owner has read-modify-write commands, such as incr and cas, executed by the key's owner: one
+// member, chosen by rendezvous hashing, so that all members which agree on the
+// membership agree on the owner. While they do, such commands on one key are executed
+// one after the other, and none is lost.
+//
+// The owner must have what the client wrote and read on this controller, and this
+// controller must have what the owner wrote before the client reads again. Neither requests
+// nor responses carry records: changes are replicated anyway, a millisecond later or sooner,
+// so each side names the changes that the other must have applied first (needs), and the
+// other waits for them. Records in the frames would save that millisecond, but would carry
+// values twice, need a path around external backends, and at the causal level overtake their
+// dependencies.
+//
+// An op that may have been executed is never retried. One that certainly was not is sent to
+// the next owner, and at last executed here: then another member may execute an op on the
+// same key at the same time.
+//
+// A [Router] is a layer above package core, with goroutines and a mutex of its own:
+//
+//	owner.go     selecting the owner, and routing ops to it
+//	forward.go   the frames, and the sender's side; trace.go: tracing
+//	serve.go     the owner's side
+//	needs.go     waiting for the changes that an op or its result depends on
+//	doubt.go     writes after an op whose outcome is unknown
+//	handover.go  an owner that stops leaves no op without a response
+package owner
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/forward"
+	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/spread"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// MaxForward bounds the ops of one Call that are under way together, and those
+	// of a frame unless one Call's are more, in bytes.
+	MaxForward = 256 << 10
+	// valueWeight is the size that an op with a value in its response counts as. It
+	// bounds the response to a frame: 64 values.
+	valueWeight = 4 << 10
+	// maxFlights is how many frames may be in flight to one owner. Meanwhile, ops
+	// gather for the next frame.
+	maxFlights = 2
+	// arrival is how long a failed condition waits, at the eventual level, for the change
+	// that made it fail to be replicated here.
+	arrival = 200 * time.Millisecond
+	// arriving is no member: the sender keeps under it the hops that have an answer, and wait for
+	// changes that it depends on, so that they time out as those without one do.
+	arriving = 0
+	// closeTimeout is how long Close waits for the ops that are being executed.
+	closeTimeout = 2 * time.Second
+)
+
+var (
+	// ErrUnknown: the op was sent to its owner, which did not respond.
+	ErrUnknown = errors.New("outcome unknown: the owner of the key does not respond")
+	// ErrUnseen: it was executed, and must not be visible before its dependencies.
+	ErrUnseen = errors.New("executed, but changes that it depends on did not arrive here in time")
+	// ErrNotDone: it was not executed.
+	ErrNotDone = errors.New("timed out before it could be carried out; see op-timeout")
+)
+
+// Options configure a Router.
+type Options struct {
+	state.Options // as those of Core
+	Core          *core.Core
+	Network       wire.Network
+	// Nonce is a number that no other process of this member was given.
+	Nonce uint64
+	// Execute decides and applies c.Ops[from:to] here.
+	Execute func(c *attune.Call, from, to int)
+	// Room waits until the backend has room for a Call that another member sent, and
+	// reports false if its time is over first.
+	Room func(c *attune.Call) bool
+	// Disconnect closes the connections to a member and drops the frames in transit on them.
+	Disconnect func(id uint64)
+	// Trace traces ops of other members; nil: they are not traced.
+	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
+}
+
+// Router routes ops to the owners of their keys, and executes those on keys that this
+// member owns. Its methods may be called concurrently.
+type Router struct {
+	Options
+	live   atomic.Pointer[[]uint64] // see Live
+	doubts doubts
+
+	ctx     context.Context // ends with Close
+	cancel  context.CancelCauseFunc
+	work    context.Context // ends when Close gives up waiting
+	abort   context.CancelCauseFunc
+	running sync.WaitGroup
+	waiting atomic.Int32 // len(waits)
+
+	mu     sync.Mutex // guards the rest; taken before the core's, never after it
+	closed bool
+	over   []*routedCall          // all hops are done: unlock continues them
+	queues map[uint64][]*hop      // for each owner, in order
+	sender forward.Sender[[]*hop] // of frames
+	ops    []attune.Op            // memory for encoding
+	waits  map[*wait]struct{}
+	// receiver detects duplicate frames.
+	receiver forward.Receiver
+	busy     map[uint64]int // frames of each member that are being executed
+	// traced is the TRACE frame of each member, about the frame that it sends next.
+	traced map[uint64][]byte
+	stats  Stats
+}
+
+// Stats are metrics, in ops.
+type Stats struct {
+	Forwarded uint64 // sent to their owners
+	Served    uint64 // executed for other members
+	Refused   uint64 // of other members, and not executed
+	Unknown   uint64 // outcome unknown
+}
+
+// routedCall is a Call with ops that other members execute.
+type routedCall struct {
+	call     *attune.Call
+	deadline time.Time
+	local    bool // some ops were executed here
+	next     int  // the ops before it are done or in flight
+	open     int  // hops that are not done
+}
+
+// hop is the ops of a Call that are sent to one owner together.
+type hop struct {
+	routed *routedCall
+	to     uint64
+	ops    []int    // of the Call
+	tried  []uint64 // owners that certainly did not execute them
+	size   int
+	span   attune.SpanID // of a traced Call: the owner's part
+	done   bool
+}
+
+// New returns a Router, which must be closed.
+func New(o Options) *Router {
+	r := &Router{
+		Options: o, sender: forward.NewSender[[]*hop](o.Nonce), doubts: doubts{keys: make(map[attune.KeyHash]doubt)},
+		queues: make(map[uint64][]*hop), waits: make(map[*wait]struct{}),
+		busy: make(map[uint64]int), traced: make(map[uint64][]byte),
+	}
+	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	r.work, r.abort = context.WithCancelCause(context.Background())
+	r.Refresh()
+	return r
+}
+
+// needsOwner reports whether an op must be executed by its key's owner. A plain delete need not,
+// although its response shows whether there was an item: it takes effect in any case.
+func needsOwner(op *attune.Op) bool {
+	switch op.Verb {
+	case attune.Flush:
+		return false
+	case attune.Get:
+		return op.Mode&(attune.Lease|attune.Vivify|attune.Retime) != 0
+	case attune.Delete:
+		return op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) != 0
+	}
+	return !op.Blind() && !op.Fills()
+}
+
+// Of is the member with the highest score for a key, without those in not
+// (rendezvous hashing: when a member leaves, only its keys change their owner). It is self
+// if there is no other.
+func Of(live []uint64, self uint64, key attune.KeyHash, not []uint64) uint64 {
+	owner, top := self, uint64(0)
+	for _, id := range live {
+		if score := wire.Mix(id, key[1]); score > top && !slices.Contains(not, id) {
+			owner, top = id, score
+		}
+	}
+	return owner
+}
+
+// Live returns the members that can own keys, by id; this one too, if it serves. The caller must not
+// modify the list.
+func (r *Router) Live() []uint64 { return *r.live.Load() }
+
+// Refresh updates Live. It is called when the membership has changed, by the goroutine
+// that calls Tick.
+func (r *Router) Refresh() {
+	live := r.Core.Owners()
+	if was := r.live.Load(); was != nil && slices.Equal(*was, live) {
+		return
+	}
+	r.mu.Lock()
+	r.live.Store(&live)
+	for id, queue := range r.queues {
+		if !slices.Contains(live, id) {
+			delete(r.queues, id) // there may still be responses to sent ops
+			for _, p := range queue {
+				r.reroute(p)
+			}
+		}
+	}
+	r.unlock()
+}
+
+// AllLocal reports whether this member may execute all ops itself, and at once.
+func (r *Router) AllLocal(ops []attune.Op) bool {
+	return r.local(ops) == len(ops) && r.doubts.wait(ops) == 0 && !r.holds(ops)
+}
+
+// holds reports whether one of ops must not be decided here yet.
+func (r *Router) holds(ops []attune.Op) bool {
+	for i := range ops {
+		if needsOwner(&ops[i]) {
+			return r.Core.Absent()
+		}
+	}
+	return false
+}
+
+// Write executes c's ops in order, each on this member or on the owner of its key. It
+// returns true if c is complete, and otherwise calls c.Done when it is.
+func (r *Router) Write(c *attune.Call) bool {
+	t := &routedCall{call: c, deadline: c.Deadline}
+	return r.proceed(t) && r.complete(t)
+}
+
+// local is how many ops, from the first one on, are executed here.
+func (r *Router) local(ops []attune.Op) (n int) {
+	live := r.Live()
+	for n < len(ops) && (!needsOwner(&ops[n]) || Of(live, r.ID, ops[n].Key.Hash, nil) == r.ID) {
+		n++
+	}
+	return n
+}
+
+// proceed continues a Call. False: some ops are in flight, and the last response continues it.
+// Neighbouring ops for other members are in flight together; those on one key go to one owner, in
+// order.
+func (r *Router) proceed(t *routedCall) bool {
+	c := t.call
+	for t.next < len(c.Ops) {
+		if overdue(t.deadline) {
+			for i := t.next; i < len(c.Ops); i++ {
+				c.Res[i] = attune.Result{Status: attune.Failed, Err: ErrNotDone}
+			}
+			return true
+		}
+		at := t.next
+		if end := at + r.local(c.Ops[at:]); end > at {
+			if wait := r.doubts.wait(c.Ops[at:end]); wait > 0 {
+				r.postpone(t, wait, wait+2*peers.DigestEvery) // rather late than not at all
+				return false
+			}
+			if r.holds(c.Ops[at:end]) {
+				r.postpone(t, peers.DigestEvery/2, 0)
+				return false
+			}
+			r.Execute(c, at, end)
+			t.local, t.next = true, end
+			continue
+		}
+		var run []int
+		for size := 0; t.next < len(c.Ops) && needsOwner(&c.Ops[t.next]) && size < MaxForward; t.next++ {
+			run = append(run, t.next)
+			size += weight(&c.Ops[t.next])
+		}
+		r.mu.Lock()
+		r.dispatch(t, run, nil)
+		r.unlock()
+		return false
+	}
+	return true
+}
+
+// postpone continues a Call after wait, extending its time left to least.
+func (r *Router) postpone(t *routedCall, wait, least time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if end := time.Now().Add(least); least > 0 && !t.deadline.IsZero() && t.deadline.Before(end) {
+		t.deadline = end
+	}
+	r.spawn(func() {
+		select {
+		case <-time.After(wait):
+		case <-r.ctx.Done():
+		}
+		r.resume(t)
+	})
+}
+
+// resume continues a Call, and ends it if it is complete.
+func (r *Router) resume(t *routedCall) {
+	if r.proceed(t) && r.complete(t) {
+		t.call.Done()
+	}
+}
+
+// complete reports whether a Call is complete, all ops of which have results. Write
+// acknowledgements are awaited for ops executed here; an owner awaits those of its own part.
+func (r *Router) complete(t *routedCall) bool { return !t.local || !r.Core.AwaitAcks(t.call) }
+
+// weight is the approximate size of an op, or of its response, in a frame.
+func weight(op *attune.Op) int {
+	n := len(op.Key.Text) + len(op.Value) + 16
+	if op.Mode.Has(attune.WantValue) {
+		n += valueWeight
+	}
+	return n
+}
+
+// overdue reports whether a deadline has passed; the zero one never does.
+func overdue(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
+
+// dispatch sends ops of a Call to their owners.
+func (r *Router) dispatch(t *routedCall, ops []int, tried []uint64) {
+	live := r.Live()
+	var hops []*hop
+	for _, i := range ops {
+		op := &t.call.Ops[i]
+		to := Of(live, r.ID, op.Key.Hash, tried)
+		at := slices.IndexFunc(hops, func(p *hop) bool { return p.to == to })
+		if at < 0 {
+			at = len(hops)
+			hops = append(hops, &hop{routed: t, to: to, tried: tried})
+		}
+		hops[at].ops = append(hops[at].ops, i)
+		hops[at].size += weight(op)
+	}
+	t.open += len(hops)
+	for _, p := range hops {
+		if p.to == r.ID {
+			r.spawn(func() { r.executeLocal(p) })
+			continue
+		}
+		r.queues[p.to] = append(r.queues[p.to], p)
+		r.launch(p.to)
+	}
+}
+
+// executeLocal executes a hop's ops on this member.
+func (r *Router) executeLocal(p *hop) {
+	if !r.present(p.routed.deadline) {
+		r.mu.Lock()
+		r.fail(p, ErrNotDone)
+		r.unlock()
+		return
+	}
+	for i := 0; i < len(p.ops); {
+		from := i
+		for i++; i < len(p.ops) && p.ops[i] == p.ops[i-1]+1; i++ {
+		}
+		r.Execute(p.routed.call, p.ops[from], p.ops[i-1]+1)
+	}
+	r.mu.Lock()
+	p.routed.local = true
+	r.arrived(p)
+	r.unlock()
+}
+
+// present waits until ops may be decided here, and reports false if that is not before the
+// deadline, if there is one.
+func (r *Router) present(deadline time.Time) bool {
+	for r.Core.Absent() {
+		if r.ctx.Err() != nil || overdue(deadline) {
+			return false
+		}
+		time.Sleep(peers.DigestEvery / 5)
+	}
+	return true
+}
+
+// launch sends queued hops, up to maxFlights frames.
+func (r *Router) launch(to uint64) {
+	for len(r.queues[to]) > 0 && r.sender.Len(to) < maxFlights {
+		var hops []*hop
+		queue, n, size := r.queues[to], 0, 0
+		for ; n < len(queue) && (len(hops) == 0 || size+queue[n].size <= MaxForward); n++ {
+			if p := queue[n]; !p.done {
+				hops = append(hops, p)
+				size += p.size
+			}
+		}
+		r.queues[to] = slices.Delete(queue, 0, n)
+		if len(hops) == 0 {
+			continue
+		}
+		number := r.sender.Next()
+		r.announce(number, hops, to)
+		if !r.Network.Send(to, cluster.Calls, wire.FrameForward, r.encode(number, hops, to, size)) {
+			for _, p := range hops {
+				r.reroute(p)
+			}
+			continue
+		}
+		r.sender.Sent(to, number, 0, hops, 0)
+		for _, p := range hops {
+			if t := p.routed.call.Trace; t != nil {
+				t.Left(p.span, "forward", "sent to the owner of its key, "+r.Core.NameOf(to))
+			}
+			r.stats.Forwarded += uint64(len(p.ops))
+		}
+	}
+}
+
+// reroute sends a hop, which certainly was not executed, to the next owners.
+func (r *Router) reroute(p *hop) {
+	if p.done {
+		return
+	}
+	r.dispatch(p.routed, p.ops, append(slices.Clip(p.tried), p.to))
+	r.arrived(p) // its ops belong to other hops now
+}
+
+// lost fails a hop whose outcome is unknown.
+func (r *Router) lost(p *hop) {
+	if !p.done {
+		r.stats.Unknown += uint64(len(p.ops))
+		r.unsure(p, ErrUnknown)
+	}
+}
+
+// unsure fails a hop that was, or may have been, executed.
+func (r *Router) unsure(p *hop, err error) {
+	left := time.Duration(0)
+	if err == ErrUnknown && !overdue(p.routed.deadline) {
+		// The connection broke. The owner may have the op, and wait for changes that it needs.
+		left = needsTimeout + spread.StuckAfter
+		if t := p.routed; !t.deadline.IsZero() {
+			left = min(left, time.Until(t.deadline))
+		}
+	}
+	d := doubt{owner: p.to, until: r.Core.TimeAt(p.to) + (left + doubtAhead).Milliseconds(), over: time.Now().Add(left)}
+	for _, i := range p.ops {
+		r.doubts.add(p.routed.call.Ops[i].Key.Hash, d)
+	}
+	r.fail(p, err)
+}
+
+func (r *Router) fail(p *hop, err error) {
+	for _, i := range p.ops {
+		p.routed.call.Res[i] = attune.Result{Status: attune.Failed, Err: err}
+	}
+	r.arrived(p)
+}
+
+// arrived notes that a hop has its results.
+func (r *Router) arrived(p *hop) {
+	t := p.routed
+	p.done = true
+	if t.open--; t.open == 0 {
+		r.over = append(r.over, t)
+	}
+}
+
+// unlock releases r.mu and continues the Calls whose hops are complete.
+func (r *Router) unlock() {
+	over := r.over
+	r.over = nil
+	for i, t := range over {
+		if t.next < len(t.call.Ops) {
+			r.spawn(func() { r.resume(t) })
+			over[i] = nil
+		}
+	}
+	r.mu.Unlock()
+	for _, t := range over {
+		if t != nil {
+			r.resume(t)
+		}
+	}
+}
+
+// spawn runs fn on a goroutine, unless r is closed. Called with r.mu.
+func (r *Router) spawn(fn func()) {
+	if !r.closed {
+		r.running.Go(fn)
+	}
+}
+
+// Step receives any frame of another member, and passes those on to the core that are not about ops.
+func (r *Router) Step(from uint64, kind byte, body []byte) {
+	switch {
+	case kind != wire.FrameForward && kind != wire.FrameAnswer && kind != wire.FrameTrace:
+		r.Core.Step(from, kind, body)
+		r.progress()
+	case r.Core.Bars(from):
+	case kind == wire.FrameForward:
+		r.forward(from, body)
+	case kind == wire.FrameTrace:
+		r.announced(from, body)
+	default:
+		r.answered(from, body)
+	}
+}
+
+// Down is called when a connection to a member broke. Ops sent to it may have been
+// executed.
+func (r *Router) Down(id uint64, class cluster.Class) {
+	if class != cluster.Calls {
+		return
+	}
+	r.mu.Lock()
+	defer r.unlock()
+	for _, hops := range r.sender.TakeAll(id) {
+		for _, p := range hops {
+			r.lost(p)
+		}
+	}
+	r.launch(id)
+}
+
+// Tick expires Calls and sends queued ops. It is called about every [peers.DigestEvery].
+func (r *Router) Tick() {
+	r.Refresh()
+	r.progress() // the core's tick may have applied changes that ops wait for
+	r.doubts.resolve(r.Core.CompleteUntil)
+	for _, id := range r.Core.StalePeers() {
+		r.Disconnect(id)
+	}
+	r.mu.Lock()
+	defer r.unlock()
+	r.sender.DeleteFunc(func(hops []*hop) bool {
+		for _, p := range hops {
+			if overdue(p.routed.deadline) {
+				r.lost(p)
+			}
+		}
+		return !slices.ContainsFunc(hops, func(p *hop) bool { return !p.done })
+	})
+	for id, queue := range r.queues {
+		for _, p := range queue {
+			if !p.done && overdue(p.routed.deadline) {
+				r.fail(p, ErrNotDone)
+			}
+		}
+		r.launch(id)
+	}
+}
+
+// Close rejects ops of other members from now on, and waits for those that are being
+// executed. Ops in flight for this member's clients get no response. It must be called before
+// this member leaves the cluster, so that the senders receive the results.
+func (r *Router) Close() {
+	r.mu.Lock()
+	r.closed = true
+	r.mu.Unlock()
+	r.cancel(core.ErrClosed)
+	timeout := time.AfterFunc(closeTimeout, func() { r.abort(core.ErrClosed) })
+	r.running.Wait()
+	timeout.Stop()
+	r.abort(core.ErrClosed)
+}
+
+// Stats returns the metrics.
+func (r *Router) Stats() Stats {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.stats
+}

@@ -1,0 +1,185 @@
+// Package peers is what a member of a gossip cluster knows of the others: which they are, which of
+// them are its neighbours, and what their digests have reported. It has no lock.
+package peers
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// DigestEvery is the time between digests while there is something new, and
+	// IdleEvery while there is not.
+	DigestEvery = 50 * time.Millisecond
+	IdleEvery   = time.Second
+	// Silence is the time without a digest after which a peer counts as unreachable, and owns no keys.
+	Silence = 2*IdleEvery + 500*time.Millisecond
+	// FullMesh is the largest cluster in which all members are neighbours. In a larger one
+	// each has about twice the logarithm of the size.
+	FullMesh = 16
+)
+
+// Member is another member, as membership gossip reports it.
+type Member struct {
+	ID    uint64
+	Name  string
+	Alive bool
+}
+
+// Peer is another member, and what its digests have reported.
+type Peer struct {
+	Member
+	Neighbour bool
+
+	LastDigest   time.Duration // when it arrived; 0 never
+	Ready        bool
+	MissesPeer   bool       // it receives nothing from some live members
+	Slow         bool       // its backend is overloaded
+	Offset       hlc.Offset // of its clock to this member's
+	Steady       hlc.Offset // of its steady clock; unknown for earlier releases
+	Time         int64      // its clock, in the last digest
+	Node         uint16     // the bits of its clock
+	Vector       map[uint64]Ack
+	Hash         uint64 // of Vector
+	ReportedHash uint64 // the hash that it sent: another one if a digest was lost
+	Cell         sketch.Cell
+	Floor        attune.Version
+	Horizon      attune.Version
+
+	// The exchange of digests with it, which is the core's.
+	WantsFull bool          // it needs a full digest
+	DigestDue bool          // it is to be sent a digest once the journal has been written
+	Asked     time.Duration // when it was last asked for one
+	// Disconnected: this member closed the connections to it since its last digest.
+	Disconnected bool
+	// Answered: the peer sent a full digest since this member was last absent; CaughtUp:
+	// all changes that the digest named have arrived here.
+	Answered, CaughtUp bool
+}
+
+// Ack is how many updates of an origin a peer has acknowledged.
+type Ack struct {
+	Seq   uint64
+	Moved time.Duration // when Seq last changed
+}
+
+// Has is how many updates of an origin p has acknowledged.
+func (p *Peer) Has(origin uint64) uint64 { return p.Vector[origin].Seq }
+
+// Reporting reports whether p is alive and has ever sent a digest.
+func (p *Peer) Reporting() bool { return p.Alive && p.LastDigest != 0 }
+
+// Update takes a digest of p, and returns the origins of which it acknowledges more.
+func (p *Peer) Update(d *wire.Digest, clock *hlc.Clock, now time.Duration) (grown []uint64) {
+	p.LastDigest, p.Disconnected = max(now, 1), false
+	p.Ready = d.Flags&wire.DigestReady != 0
+	p.MissesPeer = d.Flags&wire.DigestMissesPeer != 0
+	p.Slow = d.Flags&wire.DigestSlow != 0
+	p.Node, p.Time = d.Node, d.Time
+	p.Offset.See(d.Time-clock.Now(), now)
+	if d.Steady != 0 {
+		p.Steady.See(d.Steady-clock.Steady(), now)
+	}
+	p.Cell, p.Floor, p.Horizon, p.ReportedHash = d.Cell, d.Floor, d.Horizon, d.Hash
+	if d.Flags&wire.DigestFull != 0 {
+		clear(p.Vector)
+		p.Hash, p.Answered = 0, true
+	}
+	for _, e := range d.Entries {
+		was := p.Has(e.Origin)
+		if e.Seq == was {
+			continue
+		}
+		p.Hash ^= wire.Mix(e.Origin, was) ^ wire.Mix(e.Origin, e.Seq)
+		p.Vector[e.Origin] = Ack{e.Seq, now}
+		if e.Seq > was {
+			grown = append(grown, e.Origin)
+		}
+	}
+	return grown
+}
+
+// Table is the peers of a member. Only Set changes which they are.
+type Table struct {
+	Self  uint64
+	ByID  map[uint64]*Peer
+	Near  []*Peer  // the neighbours, by id
+	Order []uint64 // all members by id, including this one and absent ones
+}
+
+// Set sets the other members. If all is not nil, it is the Order, which Set keeps and does not
+// modify, and members may be the neighbours alone: thousands of tables of one simulation share it.
+func (t *Table) Set(members []Member, all []uint64) {
+	if t.Order = all; all == nil {
+		t.Order = []uint64{t.Self}
+		for _, m := range members {
+			t.Order = append(t.Order, m.ID)
+		}
+		slices.Sort(t.Order)
+	}
+	known := t.ByID
+	t.ByID, t.Near = make(map[uint64]*Peer, len(members)), nil
+	for _, m := range members {
+		p := known[m.ID]
+		if p == nil {
+			p = &Peer{Vector: make(map[uint64]Ack), WantsFull: true}
+		}
+		p.WantsFull = p.WantsFull || p.Alive != m.Alive
+		p.Member, t.ByID[m.ID] = m, p
+		if p.Neighbour = t.Adjacent(t.Self, m.ID); p.Neighbour {
+			t.Near = append(t.Near, p)
+		}
+	}
+	slices.SortFunc(t.Near, func(a, b *Peer) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// Name is that of a peer, "" if it is none.
+func (t *Table) Name(id uint64) string {
+	if p := t.ByID[id]; p != nil {
+		return p.Name
+	}
+	return ""
+}
+
+// Adjacent reports whether two members are neighbours, which exchange updates directly: in a
+// large cluster those whose positions, by id, are a power of two apart.
+func (t *Table) Adjacent(a, b uint64) bool {
+	n := len(t.Order)
+	if n <= FullMesh {
+		return true
+	}
+	i, known := slices.BinarySearch(t.Order, a)
+	j, also := slices.BinarySearch(t.Order, b)
+	if !known || !also {
+		return false
+	}
+	d := uint(i-j+n) % uint(n)
+	return bits.OnesCount(d) == 1 || bits.OnesCount(uint(n)-d) == 1
+}
+
+// FreeNode returns bits for the clock that no other member has, if any are left: of two
+// changes with the same version neither would win.
+func (t *Table) FreeNode() (node uint64, ok bool) {
+	var taken [hlc.Nodes]bool
+	for _, p := range t.ByID {
+		if p.LastDigest != 0 {
+			taken[p.Node%hlc.Nodes] = true
+		}
+	}
+	// Members that begin with the same bits continue in different steps. These are odd, so
+	// that they visit all values.
+	step := t.Self>>hlc.NodeBits | 1
+	for i := range uint64(hlc.Nodes) {
+		if n := (t.Self + i*step) % hlc.Nodes; !taken[n] {
+			return n, true
+		}
+	}
+	return 0, false
+}

@@ -1,0 +1,203 @@
+package reconcile
+
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// difference processes the requested cells or lists.
+func (r *Reconciler) difference(rd *wire.Reader, horizon attune.Version) (ok bool) {
+	p, q := r.pull, r.pull.asked
+	if q.parts == 0 {
+		part, ok := readPart(rd)
+		if !ok || !rd.End() || len(part.cells) == 0 || len(part.cells) > max(q.cells, 1) {
+			return false
+		}
+		r.whole(&part, horizon)
+		return true
+	}
+	var again []redo
+	cells, i := 0, q.first
+	for ; len(rd.Rest) > 0 && i < q.first+q.count; i++ {
+		part, ok := readPart(rd)
+		if !ok {
+			return false
+		}
+		at := partAt(i, q.parts)
+		found, done := r.inCommon(at, &part, horizon)
+		if !done {
+			again = append(again, redo{i, 4 * len(part.cells)})
+			continue
+		}
+		// The next parts differ as much as this one, more or less.
+		cells = max(cells, cellsFor(found))
+	}
+	if !rd.End() || i == q.first {
+		return false
+	}
+	if q.first < p.next { // it was asked for again
+		p.again = p.again[1:]
+	} else {
+		p.next = i
+	}
+	if p.cells != 0 && cells != 0 {
+		p.cells = cells
+	}
+	p.again = append(p.again, again...)
+	return true
+}
+
+// whole takes cells of the whole index.
+func (r *Reconciler) whole(t *partOf, horizon attune.Version) {
+	p, n := r.pull, len(t.cells)
+	d := sketch.NewDecoder(r.secret, n)
+	if done, _ := d.Add(r.wholeCells(n), t.cells); done {
+		r.compare(d.Theirs(), d.Ours(), horizon)
+		p.next = 1
+		return
+	}
+	own := r.state.Cell().Count
+	least := max(own-t.items, t.items-own) // keys that differ, or more
+	if n == p.cells && n < state.SketchCells && least < state.SketchCells*2/3 {
+		for p.cells = 4 * n; int64(p.cells) < 2*least; {
+			p.cells *= 2
+		}
+		p.cells = min(p.cells, state.SketchCells)
+		return
+	}
+	p.parts = partsOf(max(own, t.items))
+	p.cells = cellsFor(int(max(least, state.SketchCells)) / p.parts)
+	if own == 0 {
+		p.cells = 0 // everything is missing
+	}
+}
+
+// cellsFor is how many cells nearly always suffice for the given number of items.
+func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells) }
+
+// wholeCells are the first n cells, including records kept aside.
+func (r *Reconciler) wholeCells(n int) []sketch.Cell {
+	p := r.pull
+	cells := r.state.Cells()[:n]
+	if len(p.changes) == 0 {
+		return cells
+	}
+	over := sketch.New(r.secret, 0, n)
+	for i := range p.changes {
+		c := &p.changes[i]
+		was, is := r.state.Replica.MarkOf(c.Key.Hash), state.MarkOf(c)
+		if !is.Newer(was) || is.Version() <= r.state.Replica.Floor() {
+			continue
+		}
+		if was != 0 {
+			over.Remove(sketch.Item{Key: state.SketchKey(c.Key.Hash), Mark: uint64(was)})
+		}
+		over.Insert(sketch.Item{Key: state.SketchKey(c.Key.Hash), Mark: uint64(is)})
+	}
+	// Cells of the sum of two sets are the sums of theirs.
+	sum := over.Cells()
+	for i := range sum {
+		sum[i].Key ^= cells[i].Key
+		sum[i].Mark ^= cells[i].Mark
+		sum[i].Sum ^= cells[i].Sum
+		sum[i].Count += cells[i].Count
+	}
+	return sum
+}
+
+// inCommon compares a part with the source's, and returns the size of the difference,
+// and whether it could be decoded.
+func (r *Reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found int, done bool) {
+	own := r.own(at)
+	if t.cells != nil {
+		d := sketch.NewDecoder(r.secret, len(t.cells))
+		if done, _ := d.Add(r.cellsOf(own, len(t.cells)), t.cells); !done {
+			return 0, false
+		}
+		r.compare(d.Theirs(), d.Ours(), horizon)
+		return len(d.Theirs()) + len(d.Ours()), true
+	}
+	only := make(map[sketch.Item]struct{}, len(own))
+	for _, it := range own {
+		only[it] = struct{}{}
+	}
+	var theirs, ours []sketch.Item
+	for _, it := range t.list {
+		if _, both := only[it]; both {
+			delete(only, it)
+		} else {
+			theirs = append(theirs, it)
+		}
+	}
+	for _, it := range own {
+		if _, left := only[it]; left {
+			ours = append(ours, it)
+		}
+	}
+	r.compare(theirs, ours, horizon)
+	return len(theirs) + len(ours), true
+}
+
+// own lists a part, including records kept aside.
+func (r *Reconciler) own(at part) []sketch.Item {
+	p, items := r.pull, r.items[:0]
+	var aside map[uint64]replica.Mark
+	for _, places := range p.inSegment[at.first:at.end] {
+		for _, i := range places {
+			c := &p.changes[i]
+			if key := state.SketchKey(c.Key.Hash); at.has(key) && c.Item.Version > r.state.Replica.Floor() {
+				if aside == nil {
+					aside = make(map[uint64]replica.Mark)
+				}
+				aside[key] = state.MarkOf(c)
+			}
+		}
+	}
+	r.walk(at, func(it sketch.Item) {
+		if m, ok := aside[it.Key]; ok {
+			delete(aside, it.Key)
+			if m.Newer(replica.Mark(it.Mark)) {
+				it.Mark = uint64(m)
+			}
+		}
+		items = append(items, it)
+	})
+	for key, m := range aside {
+		items = append(items, sketch.Item{Key: key, Mark: uint64(m)})
+	}
+	r.items = items
+	return items
+}
+
+// compare notes the keys of a difference that are newer at the source. horizon is that
+// of the source's response.
+func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version) {
+	p := r.pull
+	floor, ownHorizon := max(p.Floor, r.state.Replica.Floor()), r.state.Replica.Collected()
+	here := make(map[uint64]replica.Mark, len(ours))
+	for _, it := range ours {
+		here[it.Key] = replica.Mark(it.Mark)
+	}
+	p.differing += len(theirs)
+	for _, it := range theirs {
+		m := replica.Mark(it.Mark)
+		own, known := here[it.Key]
+		delete(here, it.Key)
+		// Without a local entry, a version up to the horizon would be rejected.
+		if m.Version() > floor && (known && m.Newer(own) || !known && m.Version() > ownHorizon) {
+			p.wants = append(p.wants, it.Key)
+		}
+	}
+	p.differing += len(here)
+	// Up to its horizon, the source has every item, or has collected its tombstone. Items
+	// that it lacks date from before this member was expelled.
+	for _, it := range ours {
+		m := replica.Mark(it.Mark)
+		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= horizon {
+			p.obsolete = append(p.obsolete, it)
+		}
+	}
+}

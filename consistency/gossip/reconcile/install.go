@@ -1,0 +1,155 @@
+package reconcile
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// take processes the requested records.
+func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
+	p := r.pull
+	var came []attune.Change
+	n := 0
+	for ; len(rd.Rest) > 0; n++ {
+		if n == len(p.asked.keys) {
+			return false
+		}
+		count := rd.U8()
+		for range count {
+			c, ok := rd.Entry()
+			if !ok {
+				return false
+			}
+			came = append(came, c)
+		}
+		if count == 0 {
+			r.missing(p.asked.keys[n], horizon)
+		}
+	}
+	if !rd.End() || n == 0 && len(p.asked.keys) > 0 {
+		return false
+	}
+	p.wants = p.wants[n:]
+	p.vectorUnknown = r.state.Causal && p.asked.flags&withVector == 0
+	now := r.state.Clock.Mono()
+	for i := range came {
+		c := &came[i]
+		if c.Key.Text != nil {
+			c.Key.Hash = r.state.Replica.Hash(c.Key.Text)
+		}
+		r.state.Observe(c.Item.Version, now)
+		if p.apart {
+			p.keep(c)
+		} else if r.state.Merge(c, now) {
+			p.applied++
+		}
+	}
+	return true
+}
+
+// missing notes that the source has no entry for a key any more.
+func (r *Reconciler) missing(key uint64, horizon attune.Version) {
+	r.buf = r.state.Replica.Fetch(key, r.buf, func(h replica.Held) {
+		if h.Item.Version <= horizon {
+			r.pull.obsolete = append(r.pull.obsolete, sketch.Item{Key: key, Mark: uint64(h.Mark)})
+		}
+	})
+}
+
+// keep puts a record aside.
+func (p *pull) keep(c *attune.Change) {
+	p.bytes += len(c.Item.Value)
+	i, known := p.at[c.Key.Hash]
+	switch {
+	case !known:
+		i = len(p.changes)
+		p.at[c.Key.Hash] = i
+		segment := c.Key.Hash[0] >> 56
+		p.inSegment[segment] = append(p.inSegment[segment], i)
+		p.changes = append(p.changes, *c)
+	case state.MarkOf(c).Newer(state.MarkOf(&p.changes[i])):
+		p.bytes -= len(p.changes[i].Item.Value)
+		p.changes[i] = *c
+	}
+}
+
+// conclude ends a pull that has all the records, if it has all the updates, too.
+func (r *Reconciler) conclude(now time.Duration) {
+	p := r.pull
+	p.finished = p.finished || r.install(now)
+	// A member joining a causal cluster has installed records of different times: it is
+	// consistent once it covers the vector of the last one.
+	if p.finished && r.state.Covers(p.Need) {
+		r.succeed(now)
+		return
+	}
+	if p.waiting == 0 {
+		p.waiting = now
+	} else if now-p.waiting > roundAfter {
+		r.nextRound(now)
+	}
+}
+
+// install ends a round. Records that were kept aside are applied atomically, with the updates up to
+// the time of the last record: it reports false, and does nothing, if one of these updates is missing.
+func (r *Reconciler) install(now time.Duration) bool {
+	p := r.pull
+	if !p.apart {
+		r.state.RaiseFloor(p.Floor)
+		for _, c := range r.obsoleteEvictions() {
+			r.state.Merge(&c, now)
+		}
+		p.moved = r.state.Adopt(&p.Transfer, now) || p.moved
+		return true
+	}
+	between, ok := r.state.Between(&p.Transfer)
+	if ok {
+		applied, moved := r.state.Install(&p.Transfer, append(p.changes, r.obsoleteEvictions()...), between, now)
+		p.applied, p.moved = p.applied+applied, p.moved || moved
+	}
+	return ok
+}
+
+// obsoleteEvictions returns evictions of the obsolete items that are unchanged.
+func (r *Reconciler) obsoleteEvictions() (cs []attune.Change) {
+	for _, it := range r.pull.obsolete {
+		r.buf = r.state.Replica.Fetch(it.Key, r.buf, func(h replica.Held) {
+			if uint64(h.Mark) == it.Mark && !h.Item.Deleted {
+				v := h.Item.Version
+				cs = append(cs, attune.Change{Key: attune.Key{Hash: h.Key.Hash}, Item: attune.Item{Deleted: true, Version: v}, Prior: v})
+			}
+		})
+	}
+	if len(cs) > 0 {
+		r.stats.Obsolete += uint64(len(cs))
+		r.state.Log.Warn("dropped items that peers deleted, or never received, while this controller was absent longer than tombstone-max-age", zap.Int("items", len(cs)))
+	}
+	return cs
+}
+
+// succeed ends the pull.
+func (r *Reconciler) succeed(now time.Duration) {
+	p := r.pull
+	r.pull = nil
+	r.stats.Took = now - p.began
+	r.stats.Done++
+	r.stats.Differing = uint64(p.differing)
+	r.stats.Repaired += uint64(p.applied)
+	if r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff); p.moved || p.applied > 0 {
+		r.backoff = 0
+		r.state.Log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
+			zap.Int("records", p.applied), zap.Duration("in", r.stats.Took))
+	}
+	r.notBefore = now + r.backoff
+	if p.done != nil {
+		p.done(nil)
+	}
+}

@@ -1,0 +1,446 @@
+// Package reconcile finds and repairs the differences between two members.
+//
+// A member that misses updates which are in no ring any more, or whose sketch differs from a
+// peer's, reconciles: it requests the difference from one peer, the source, and then the records
+// that it lacks. Records that only this member has are left to the source's own reconciliation.
+// Each response is complete in itself, so the source keeps no state, and lost frames are requested
+// again:
+//
+//	CELLS, CELLSOF    the first 32, 128, 512, 1024 cells of the sketch, until they
+//	                  decode; else part by part of the index, as cells or as lists
+//	WANT, RECORDS     the records, after each response that showed some to be missing
+//
+// At the end this member adopts the version vector that the source had when it sent the first
+// response: every record that was equal, or was fetched, is at least as new here as it was there
+// at that time.
+//
+// That suffices at the eventual level. At the level causal the records are of many different
+// times. So they are kept aside until the last one has arrived, with the vector that the source
+// had by then. The updates in between, which arrived meanwhile and were held back, are added, and
+// all take effect in one step. Updates whose dependencies are met take effect meanwhile: this
+// member's data and the source's data at the end each contain all their causes, and so does their
+// union. If updates in between are missing, the difference to the records kept aside is fetched,
+// which is smaller, and so on.
+//
+//	reconcile.go  when to reconcile, and with which peer; the next request
+//	serve.go      the source
+//	compare.go    from cells and lists to the records to fetch
+//	install.go    records, and the end of a reconciliation
+//	frames.go     requests and responses
+//
+// A Reconciler has no lock.
+package reconcile
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	firstCells = 32
+	// wantKeys is how many records are asked for at once.
+	wantKeys = 2048
+	// requestTimeout is the timeout of a request, maxAttempts the limit of attempts.
+	requestTimeout = time.Second
+	maxAttempts    = 12
+	// maxRounds is how often a difference is taken before the pull is given up.
+	maxRounds = 10
+	// roundAfter is how long to wait for intermediate updates.
+	roundAfter = time.Second
+
+	// LagFor is how long this member must receive no updates of an origin of which a peer has
+	// more: they would have been sent again by then if they were in any ring.
+	LagFor = 2 * time.Second
+	// jitter keeps members that notice the same from pulling at once.
+	jitter = 300 * time.Millisecond
+	// maxPullBackoff is the longest time between pulls that change nothing.
+	maxPullBackoff = 16 * time.Second
+)
+
+// asideBytes bounds the values kept aside. Beyond it, entries are fetched without
+// values, which are left to read repair.
+var asideBytes = 64 << 20
+
+var (
+	errPulling    = errors.New("a transfer is already in progress")
+	errBarred     = errors.New("tombstone collection is in progress without the source")
+	errPeerGone   = errors.New("the source is gone")
+	errPeerSilent = errors.New("the source does not respond")
+	errPeerBusy   = errors.New("the source is busy with other transfers, or is behind itself")
+	errPeerFrame  = errors.New("the source sent a response that this version cannot decode")
+	errPeerAhead  = errors.New("the source receives writes faster than they can be transferred")
+)
+
+// Reconciler finds and repairs differences between replicas. It pulls from at most one
+// peer at a time.
+type Reconciler struct {
+	// Collector must be set before the first call of a method.
+	Collector Collector
+
+	state  *state.State
+	peers  *peers.Table
+	net    wire.Network
+	secret sketch.Secret
+	random uint64
+	rate   *repair.Limiter // of a Sync; nil: no limit
+
+	pull *pull // nil if none is under way
+
+	// When to pull.
+	turn      int            // index in peers.Near of the next peer to compare with
+	lags      map[uint64]lag // origins that a peer is ahead with
+	unequal   map[uint64]int // per peer, digests with an equal vector but different data
+	source    uint64         // the next source, when it is due; 0: none
+	due       time.Duration
+	notBefore time.Duration // no pull is planned earlier
+	backoff   time.Duration
+
+	serving map[uint64]time.Duration // sessions of peers, and their last request
+
+	stats Stats
+	items []sketch.Item
+	buf   []byte
+}
+
+// Collector is what a Reconciler must know of tombstone collection.
+type Collector interface {
+	// Bars reports whether changes from a member must be rejected now.
+	Bars(id uint64) bool
+	// Lagging reports whether this member may have items which are deleted everywhere else.
+	Lagging() bool
+	// SameHorizon reports whether a difference to the sketch of p is one of data.
+	SameHorizon(p *peers.Peer) bool
+}
+
+// Stats are metrics.
+type Stats struct {
+	Done, Failed uint64        // pulls
+	Differing    uint64        // keys, in the last one that was done
+	Took         time.Duration // by that one
+	Repaired     uint64        // records copied by all of them
+	Obsolete     uint64        // items dropped as peers had collected their tombstones
+	In, Out      uint64        // bytes of frames
+}
+
+// lag is the local seq of an origin when a peer was found ahead.
+type lag struct {
+	seq   uint64
+	since time.Duration
+}
+
+// pull is one reconciliation, from the side that asks.
+type pull struct {
+	from    uint64
+	name    string // of that peer
+	session uint64
+	began   time.Duration
+	done    func(error) // called at the end; or nil
+	apart   bool        // records are kept aside and installed atomically
+
+	// The last request, repeated until there is a response.
+	asked    request
+	waits    bool
+	paused   bool // the next request waits for the rate
+	askedAt  time.Duration
+	tries    int
+	round    int
+	waiting  time.Duration // start of the wait for intermediate updates; 0: none
+	finished bool          // the records of this round are installed
+
+	// Progress of the round.
+	cells         int
+	parts         int    // of the index; 0: undivided
+	next          int    // part
+	again         []redo // parts of which more cells are needed
+	wants         []uint64
+	vectorUnknown bool // the source's vector at its last response is unknown
+
+	state.Transfer // as reported by the source
+
+	// Records received.
+	changes   []attune.Change
+	at        map[attune.KeyHash]int // place in changes
+	inSegment [replica.Segments][]int
+	bytes     int
+	obsolete  []sketch.Item // only here, and not above the source's horizon
+
+	differing, applied int
+	moved              bool
+}
+
+// redo is a part whose cells did not suffice.
+type redo struct{ part, cells int }
+
+// New returns a Reconciler of st. rate limits a Sync, and may be nil.
+func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Limiter) *Reconciler {
+	return &Reconciler{
+		state: st, peers: table, net: net, rate: rate, secret: st.Secret(), random: st.ID,
+		lags: make(map[uint64]lag), unequal: make(map[uint64]int), serving: make(map[uint64]time.Duration),
+	}
+}
+
+// Stats returns the metrics.
+func (r *Reconciler) Stats() Stats { return r.stats }
+
+// draw returns a random number, which in a simulation is always the same.
+func (r *Reconciler) draw() uint64 {
+	r.random = wire.Mix(r.random, 1)
+	return r.random
+}
+
+func (r *Reconciler) upTo(d time.Duration) time.Duration {
+	return time.Duration(r.draw() % uint64(d))
+}
+
+// Sync pulls from p at once. done is called, by this or a later method, when this member has all of p's
+// data, or with an error: at once, if a sync is in progress.
+func (r *Reconciler) Sync(p *peers.Peer, done func(error)) {
+	switch {
+	case r.pull != nil && r.pull.done != nil:
+		done(errPulling)
+	case r.Collector.Bars(p.ID):
+		done(errBarred)
+	default:
+		r.begin(p, done, r.state.Clock.Mono())
+	}
+}
+
+// OnDigest processes a digest of p: equal vectors with different sketches or floors, twice
+// in a row, mean that the replicas have diverged.
+func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
+	if !r.state.Synced || p.ReportedHash != r.state.Hash() || p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell() || !r.Collector.SameHorizon(p) {
+		delete(r.unequal, p.ID)
+		return
+	}
+	if r.unequal[p.ID]++; r.unequal[p.ID] >= 2 {
+		r.plan(p, now)
+	}
+}
+
+// Tick starts, continues or ends a pull. It is called about every [peers.DigestEvery].
+func (r *Reconciler) Tick(now time.Duration) {
+	if r.pull != nil {
+		r.wait(now)
+		return
+	}
+	if !r.state.Synced || len(r.peers.Near) == 0 || r.state.JournalBehind() {
+		return
+	}
+	r.turn = (r.turn + 1) % len(r.peers.Near)
+	if p := r.peers.Near[r.turn]; r.lagging(p, now) {
+		r.plan(p, now)
+	}
+	if r.source == 0 || now < r.due {
+		return
+	}
+	p := r.peers.ByID[r.source]
+	r.source = 0
+	// They may have converged.
+	if p != nil && r.usable(p, now) && (p.Hash != r.state.Hash() || p.Cell != r.state.Cell() || p.Floor != r.state.Replica.Floor()) {
+		r.begin(p, nil, now)
+	}
+}
+
+func (r *Reconciler) usable(p *peers.Peer, now time.Duration) bool {
+	return p.Reporting() && p.Neighbour && now-p.LastDigest <= 3*peers.IdleEvery && !r.Collector.Bars(p.ID)
+}
+
+// lagging reports whether p is ahead with an origin that does not move here, or by more
+// than p can send.
+func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
+	if !r.usable(p, now) || p.Hash == r.state.Hash() {
+		return false
+	}
+	for o, h := range p.Vector {
+		own := r.state.Seq(o)
+		if o == r.state.ID || h.Seq <= own {
+			continue
+		}
+		if h.Seq-own > 2*r.state.Ring.Holds() {
+			long = true // probably more than p's ring holds
+		} else if l, ok := r.lags[o]; !ok || l.seq != own {
+			r.lags[o] = lag{own, now}
+		} else if now-l.since >= LagFor {
+			long = true
+		}
+	}
+	return long
+}
+
+func (r *Reconciler) plan(p *peers.Peer, now time.Duration) {
+	if r.source == 0 && r.pull == nil && now >= r.notBefore {
+		r.source, r.due = p.ID, now+r.upTo(jitter)
+	}
+}
+
+func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration) {
+	clear(r.unequal)
+	r.source = 0
+	r.pull = &pull{
+		from: from.ID, name: from.Name, session: r.draw(), began: now, done: done,
+		apart: r.state.Causal && r.state.Synced, at: make(map[attune.KeyHash]int),
+	}
+	r.nextRound(now)
+}
+
+// nextRound computes the difference again.
+func (r *Reconciler) nextRound(now time.Duration) {
+	p := r.pull
+	if p.round++; p.round > maxRounds {
+		r.fail(errPeerAhead, now)
+		return
+	}
+	p.cells, p.parts, p.next, p.waiting, p.finished = firstCells, 0, 0, 0, false
+	p.again, p.wants, p.obsolete = nil, nil, nil
+	r.askNext(now)
+}
+
+// askNext sends the next request.
+func (r *Reconciler) askNext(now time.Duration) {
+	p := r.pull
+	q := request{kind: wire.FrameWant}
+	switch {
+	case len(p.wants) > 0:
+		q.keys = p.wants[:min(len(p.wants), wantKeys)]
+		if p.bytes > asideBytes {
+			q.flags |= withoutBytes
+		}
+		if r.state.Causal && p.compared() && len(q.keys) == len(p.wants) {
+			q.flags |= withVector // it may be the last
+		}
+	case len(p.again) > 0:
+		q = request{kind: wire.FrameCells, parts: p.parts, first: p.again[0].part, count: 1, cells: max(p.again[0].cells, p.cells)}
+	case p.parts == 0 && p.next == 0:
+		q = request{kind: wire.FrameCells, cells: p.cells, flags: withVector}
+	case !p.compared():
+		q = request{kind: wire.FrameCells, parts: p.parts, first: p.next, count: p.parts - p.next, cells: p.cells}
+		if p.next == 0 {
+			q.flags |= withVector
+		}
+	case p.vectorUnknown:
+		q.flags |= withVector
+	default:
+		r.conclude(now)
+		return
+	}
+	q.session, q.number = p.session, p.asked.number+1
+	p.asked, p.waits, p.tries = q, true, 0
+	r.ask(now)
+}
+
+// compared reports whether the whole difference was found.
+func (p *pull) compared() bool {
+	return len(p.again) == 0 && p.next == max(p.parts, 1)
+}
+
+func (r *Reconciler) ask(now time.Duration) {
+	p := r.pull
+	p.tries++
+	p.askedAt = now
+	r.send(p.from, p.asked.kind, p.asked.append(nil))
+}
+
+// wait retries, resumes or ends a pull.
+func (r *Reconciler) wait(now time.Duration) {
+	p := r.pull
+	source := r.peers.ByID[p.from]
+	switch {
+	case source == nil || !source.Alive:
+		r.fail(errPeerGone, now)
+	case p.paused:
+		if p.paused = r.rate.Take(0) > peers.DigestEvery; !p.paused {
+			r.askNext(now)
+		}
+	case !p.waits:
+		r.conclude(now)
+	case now-p.askedAt < requestTimeout:
+	case p.tries >= maxAttempts:
+		r.fail(errPeerSilent, now)
+	default:
+		r.ask(now)
+	}
+}
+
+func (r *Reconciler) fail(err error, now time.Duration) {
+	p := r.pull
+	r.pull = nil
+	r.stats.Failed++
+	r.notBefore = now + jitter + r.upTo(time.Second)
+	r.state.Log.Info("reconciliation with a peer failed", zap.String("peer", p.name), zap.Error(err))
+	if p.done != nil {
+		p.done(err)
+	}
+}
+
+// Step receives a request or response of a peer.
+func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
+	now := r.state.Clock.Mono()
+	r.stats.In += uint64(len(body))
+	if kind == wire.FrameCells || kind == wire.FrameWant {
+		r.serve(from, kind, body, now)
+		return
+	}
+	rd := wire.Reader{Rest: body}
+	a, ok := parseAnswer(&rd)
+	p := r.pull
+	if p == nil || from != p.from || a.session != p.session || a.number != p.asked.number || !p.waits ||
+		(kind == wire.FrameRecords) != (p.asked.kind == wire.FrameWant) {
+		return // late, or twice
+	}
+	p.waits = false
+	switch {
+	case !ok:
+		r.fail(errPeerFrame, now)
+		return
+	case r.Collector.Bars(from):
+		r.fail(errBarred, now)
+		return
+	case a.flags&isBusy != 0:
+		r.fail(errPeerBusy, now)
+		return
+	case a.flags&hasVector == 0 && p.asked.flags&withVector != 0:
+		r.fail(errPeerFrame, now)
+		return
+	}
+	p.Floor = max(p.Floor, a.floor)
+	if a.flags&hasVector != 0 {
+		p.Need, p.vectorUnknown = a.vector, false
+		if kind == wire.FrameCellsOf {
+			p.Vector, p.Horizon = a.vector, a.horizon
+			r.forget(p.Vector)
+		}
+	}
+	if kind == wire.FrameCellsOf {
+		ok = r.difference(&rd, a.horizon)
+	} else {
+		ok = r.take(&rd, a.horizon)
+	}
+	if !ok {
+		r.fail(errPeerFrame, now)
+		return
+	}
+	if p.paused = p.done != nil && r.rate.Take(len(body)) > peers.DigestEvery; !p.paused {
+		r.askNext(now)
+	}
+}
+
+// forget drops held updates covered by v, to make room for later ones: the pull
+// transfers their effects.
+func (r *Reconciler) forget(v []wire.Dependency) {
+	if !r.pull.apart || r.state.Stats().HeldBytes < state.HeldBytes/2 {
+		return
+	}
+	for _, d := range v {
+		r.state.DropHeld(d.Origin, d.Seq)
+	}
+}

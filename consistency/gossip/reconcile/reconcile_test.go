@@ -1,0 +1,355 @@
+package reconcile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	wall               = 1_800_000_000_000 // unix milliseconds
+	sourceID, pullerID = 1, 2
+)
+
+func newReplica(t testing.TB) *replica.Replica {
+	b, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	return replica.Open(replica.Options{Backend: b, Seed: 1, Gen: 1, Tombstones: true})
+}
+
+// pair is two members that exchange the frames of reconciliation, and no updates or digests.
+type pair struct {
+	t              testing.TB
+	now            time.Duration
+	source, puller *member
+	inFlight       []func()
+	compared       int // bytes sent to find differences
+	// intercept sees a frame before it arrives: true drops it. It may be nil.
+	intercept func(kind byte, body []byte) bool
+}
+
+// member is a Reconciler, its network, and a Collector that never collects.
+type member struct {
+	*Reconciler
+	pair  *pair
+	other *member
+}
+
+func newPair(t testing.TB, causal bool) *pair {
+	s := &pair{t: t, now: time.Second}
+	open := func(id, other uint64) *member {
+		clock := hlc.New(id, wall, func() time.Duration { return s.now })
+		st := state.New(state.Options{ID: id, Causal: causal, Replica: newReplica(t), Clock: clock, Log: zap.NewNop()})
+		st.Synced, st.MaxSkew = true, time.Second
+		table := &peers.Table{Self: id}
+		table.Set([]peers.Member{{ID: other, Name: fmt.Sprint("n", other), Alive: true}}, nil)
+		m := &member{pair: s}
+		m.Reconciler = New(st, table, m, nil)
+		m.Collector = m
+		return m
+	}
+	s.source, s.puller = open(sourceID, pullerID), open(pullerID, sourceID)
+	s.source.other, s.puller.other = s.puller, s.source
+	return s
+}
+
+func (m *member) Bars(uint64) bool             { return false }
+func (m *member) Lagging() bool                { return false }
+func (m *member) SameHorizon(*peers.Peer) bool { return true }
+func (m *member) Congested(uint64) bool        { return false }
+
+func (m *member) Send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
+	s := m.pair
+	if kind == wire.FrameCells || kind == wire.FrameCellsOf {
+		s.compared += len(body)
+	}
+	s.inFlight = append(s.inFlight, func() {
+		if s.intercept == nil || !s.intercept(kind, body) {
+			m.other.Step(m.state.ID, kind, body)
+		}
+	})
+	return true
+}
+
+// run lets time pass. A frame takes a millisecond.
+func (s *pair) run(d time.Duration) {
+	for end := s.now + d; s.now < end; s.now += time.Millisecond {
+		arriving := s.inFlight
+		s.inFlight = nil
+		for _, arrive := range arriving {
+			arrive()
+		}
+		if s.now%peers.DigestEvery == 0 {
+			s.puller.Tick(s.now)
+		}
+	}
+}
+
+func (s *pair) sync(done func(error)) { s.puller.Sync(s.puller.peers.ByID[sourceID], done) }
+
+// mustSync runs until the puller has what the source has.
+func (s *pair) mustSync() {
+	s.t.Helper()
+	err := errPulling
+	s.sync(func(result error) { err = result })
+	for end := s.now + time.Minute; err == errPulling && s.now < end; {
+		s.run(time.Millisecond)
+	}
+	if err != nil || s.puller.state.Cell() != s.source.state.Cell() {
+		s.t.Fatalf("they do not agree: %v, %+v", err, s.puller.Stats())
+	}
+}
+
+func (m *member) set(key string, value []byte) {
+	st := m.state
+	c := attune.Change{Key: attune.Key{Text: []byte(key), Hash: st.Replica.Hash([]byte(key))}, Item: attune.Item{Value: value, Size: len(value)}, Prior: attune.AnyVersion}
+	c.Stamp(st.Clock.Stamp(m.pair.now, 0))
+	if applied, err := st.Publish(&c, m.pair.now); !applied {
+		m.pair.t.Fatal(key, err)
+	}
+}
+
+// stock gives members the same n items, without an update.
+func stock(n int, members ...*member) {
+	for i := range n {
+		text := fmt.Appendf(nil, "stock%07d", i)
+		c := attune.Change{Key: attune.Key{Text: text}, Item: attune.Item{Value: text[5:], Size: 7}, Prior: attune.AnyVersion}
+		c.Stamp(hlc.VersionAt(wall-3600_000) + attune.Version(i)<<hlc.NodeBits)
+		for _, m := range members {
+			c.Key.Hash = m.state.Replica.Hash(text)
+			m.state.Merge(&c, 0)
+		}
+	}
+}
+
+// TestSimPullKeepsLittleAside: beyond a bound, values stay where they are.
+func TestSimPullKeepsLittleAside(t *testing.T) {
+	defer func(n int) { asideBytes = n }(asideBytes)
+	asideBytes = 100 << 10
+	s := newPair(t, true)
+	const n = 10_000
+	value := []byte(strings.Repeat("v", 100))
+	for i := range n {
+		s.source.set(fmt.Sprintf("stock%07d", i), value)
+	}
+	s.mustSync()
+	b := s.puller.state
+	gone, there := 0, 0
+	for i := range n {
+		key := attune.Key{Text: fmt.Appendf(nil, "stock%07d", i)}
+		key.Hash = b.Replica.Hash(key.Text)
+		it, err := b.Replica.Get(t.Context(), key, nil, false)
+		switch {
+		case errors.Is(err, replica.ErrGone) && it.Size == 100:
+			gone++
+		case err == nil && len(it.Value) == 100:
+			there++
+		default:
+			t.Fatalf("%s: %+v, %v", key.Text, it, err)
+		}
+	}
+	if there*100 < asideBytes || there*100 > asideBytes+2*recordsBytes || gone+there != n {
+		t.Errorf("%d values arrived and %d did not", there, gone)
+	}
+}
+
+// TestSimPullFails with the reason if the source leaves, is busy, or never responds.
+func TestSimPullFails(t *testing.T) {
+	try := func(why error, spoil func(s *pair)) {
+		t.Helper()
+		s := newPair(t, false)
+		stock(10_000, s.source)
+		var got error
+		called := 0
+		spoil(s)
+		s.sync(func(err error) { got, called = err, called+1 })
+		s.run(time.Minute)
+		if !errors.Is(got, why) || called != 1 {
+			t.Errorf("got %v, %d times, want %v", got, called, why)
+		}
+	}
+	says := func(body func(q *request) []byte) func(s *pair) {
+		return func(s *pair) {
+			s.intercept = func(kind byte, b []byte) bool {
+				if kind != wire.FrameCells && kind != wire.FrameWant {
+					return false
+				}
+				q, _ := parseRequest(kind, b)
+				s.puller.Step(sourceID, wire.FrameCellsOf, body(&q))
+				return true
+			}
+		}
+	}
+	head := func(q *request, flags byte) *answer { // as in the frame
+		return &answer{session: q.session, number: q.number, flags: flags}
+	}
+	try(nil, func(*pair) {})
+	try(errPeerGone, func(s *pair) { s.puller.peers.ByID[sourceID].Alive = false })
+	try(errPeerSilent, func(s *pair) {
+		s.intercept = func(kind byte, _ []byte) bool { return kind == wire.FrameWant }
+	})
+	try(errPeerBusy, func(s *pair) {
+		for i := range uint64(servedAtOnce) {
+			s.source.serving[i] = time.Hour
+		}
+	})
+	try(errPeerBusy, says(func(q *request) []byte { return head(q, isBusy).append(nil) }))
+	try(errPeerFrame, says(func(q *request) []byte { return head(q, 0).append(nil) }))
+	try(errPeerFrame, says(func(q *request) []byte { return head(q, hasVector).append(nil) }))
+	try(errPeerFrame, says(func(q *request) []byte { return append(head(q, hasVector).append(nil), 1, 2, 3) }))
+	try(errPeerSilent, says(func(q *request) []byte { q.session++; return head(q, hasVector).append(nil) }))
+}
+
+// TestSimReconciliationLogsNames: an operator knows peers by their names, not by their ids.
+func TestSimReconciliationLogsNames(t *testing.T) {
+	s := newPair(t, false)
+	stock(100, s.source)
+	lines, logs := observer.New(zap.InfoLevel)
+	s.puller.state.Log = zap.New(lines)
+	s.mustSync()
+	s.sync(func(error) {})
+	s.puller.fail(errPeerGone, s.now)
+	for _, line := range []string{"reconciliation with a peer failed", "reconciled with a peer"} {
+		if got := logs.FilterMessage(line).All(); len(got) == 0 || got[0].ContextMap()["peer"] != "n1" {
+			t.Errorf("%s: %v, want peer n1", line, got)
+		}
+	}
+}
+
+// TestSimOnePullAtATime: a second sync is refused, and one that is asked for ends what
+// the member began for itself.
+func TestSimOnePullAtATime(t *testing.T) {
+	s := newPair(t, false)
+	stock(10_000, s.source)
+	var errs []error
+	s.puller.begin(s.puller.peers.ByID[sourceID], nil, s.now)
+	s.sync(func(err error) { errs = append(errs, err) })
+	s.sync(func(err error) { errs = append(errs, err) })
+	s.run(10 * time.Second)
+	if n := s.puller.state.Replica.Len(); len(errs) != 2 || !errors.Is(errs[0], errPulling) || errs[1] != nil || n != 10_000 {
+		t.Errorf("errors %v, %d items", errs, n)
+	}
+}
+
+// TestSimPullTakesAnotherRound if intermediate updates are lost: for the keys that changed since, not
+// for the buffered records.
+func TestSimPullTakesAnotherRound(t *testing.T) {
+	s := newPair(t, true)
+	stock(5000, s.source, s.puller)
+	for i := range 20_000 {
+		s.source.set(fmt.Sprintf("stock%07d", i), fmt.Append(nil, "new", i))
+	}
+	rounds, later := 0, 0
+	s.intercept = func(kind byte, body []byte) bool {
+		p := s.puller.pull
+		if rounds = max(rounds, p.round); p.round > 1 && kind == wire.FrameRecords {
+			later += len(body)
+		}
+		if kind == wire.FrameWant && p.round == 1 {
+			s.source.set(fmt.Sprint("between", p.asked.number), []byte("new"))
+		}
+		return false
+	}
+	s.mustSync()
+	if pulls := s.puller.Stats().Done; rounds != 2 || later == 0 || later > 10_000 || pulls != 1 {
+		t.Errorf("%d rounds, %d bytes of records in the second, %d pulls", rounds, later, pulls)
+	}
+	st := s.puller.state
+	cells := slices.Clone(st.Cells())
+	if st.Rescan(); !slices.Equal(cells, st.Cells()) || st.Hash() != s.source.state.Hash() || st.Replica.Digest() != s.source.state.Replica.Digest() {
+		t.Error("the sketch is not that of the index, or vector or index are not the source's")
+	}
+}
+
+// FuzzReconcileFrames: whatever comes, a member neither panics nor does what it was
+// not asked.
+func FuzzReconcileFrames(f *testing.F) {
+	cells := &request{kind: wire.FrameCells, session: 1, number: 1, cells: 32, flags: withVector}
+	f.Add(byte(0), cells.append(nil))
+	f.Add(byte(0), (&request{kind: wire.FrameCells, session: 1, number: 2, parts: 16, first: 3, count: 9, cells: 5}).append(nil))
+	f.Add(byte(2), (&request{kind: wire.FrameWant, session: 1, number: 3, keys: []uint64{1, 2}}).append(nil))
+	a := (&answer{session: 7, number: 1, flags: hasVector, floor: 3, horizon: 2, vector: []wire.Dependency{{Origin: 1, Seq: 2}, {Origin: 3, Seq: 4}}}).append(nil)
+	a = a[:len(a):len(a)] // each gets memory of its own
+	s := newPair(f, false)
+	stock(300, s.source)
+	f.Add(byte(1), appendCells(a, 300, s.source.state.Cells()[:40]))
+	f.Add(byte(1), appendList(a, nil))
+	var key uint64
+	for i := range replica.Segments {
+		s.source.state.Replica.Each(i, func(h attune.KeyHash, _ replica.Mark) { key = state.SketchKey(h) })
+	}
+	record := append(a, 1)
+	s.source.state.Replica.Fetch(key, nil, func(h replica.Held) { record = wire.AppendEntry(record, &h, false) })
+	f.Add(byte(3), record)
+	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
+		s := newPair(t, false)
+		s.sync(func(error) {})
+		p := s.puller.pull
+		p.session, p.asked.number = 7, 1
+		if kind%4 == 3 {
+			p.asked.kind, p.asked.keys, p.next = wire.FrameWant, []uint64{key}, 1
+			p.wants = p.asked.keys
+		} else if len(body)%2 == 0 {
+			p.asked.parts, p.parts, p.asked.count = 8, 8, 8
+		}
+		s.puller.Step(sourceID, wire.FrameCells+kind%4, body)
+		s.run(time.Second)
+	})
+}
+
+func TestPartWithOverflowingCountIsMalformed(t *testing.T) {
+	r := wire.Reader{Rest: append(binary.AppendUvarint(nil, 1<<60), 1)}
+	if _, ok := readPart(&r); ok {
+		t.Error("2^60 items in no bytes were accepted")
+	}
+}
+
+// BenchmarkReconcile is what it takes to find d differing items among n, in bytes,
+// next to a list of all and to a Merkle tree of fanout 16 and 8-byte hashes.
+func BenchmarkReconcile(b *testing.B) {
+	const n = 1_000_000
+	s := newPair(b, false)
+	stock(n, s.source, s.puller)
+	next := 0
+	for _, d := range []int{1, 10, 100, 1000, 10_000, 100_000} {
+		b.Run(fmt.Sprintf("d=%d", d), func(b *testing.B) {
+			s.compared = 0
+			for range b.N {
+				b.StopTimer()
+				for range d {
+					next++
+					s.source.set(fmt.Sprint("new", next), []byte("new"))
+				}
+				s.run(servedFor)
+				b.StartTimer()
+				s.mustSync()
+			}
+			bytes := s.compared
+			levels := math.Log(float64(n)/float64(d))/math.Log(16) + 1
+			b.ReportMetric(float64(bytes)/float64(b.N), "wire-B")
+			b.ReportMetric(float64(bytes)/float64(b.N*d), "wire-B/d")
+			b.ReportMetric(float64(n*itemBytes), "list-B")
+			b.ReportMetric(float64(d)*levels*16*8+float64(d*itemBytes), "merkle-B")
+		})
+	}
+}

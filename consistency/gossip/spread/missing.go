@@ -1,0 +1,222 @@
+package spread
+
+import (
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// MissingAfter is how long a gap in the updates may last before it is requested, and the
+	// interval of retries.
+	MissingAfter = 2 * peers.DigestEvery
+	// FetchAfter is how long to wait for the changes that a response depends on before
+	// requesting them from the owner; it doubles with each retry.
+	FetchAfter = 10 * time.Millisecond
+	// probeUpdates is how many of the last changes are requested then, and probeEvery how often
+	// while they have not arrived.
+	probeUpdates = 4
+	probeEvery   = MissingAfter / 2
+	// missingBytes is the approximate size of a response to a request for updates.
+	missingBytes = 1 << 20
+	// maxSpans is how many gaps of an origin are asked for at a time.
+	maxSpans = 256
+	// LostAfter is how long updates wait for earlier ones that no member has any more.
+	LostAfter = 10 * time.Second
+)
+
+// span is updates of one origin.
+type span struct{ origin, first, last uint64 }
+
+// gap is the state of requests for one origin's updates.
+type gap struct {
+	// noticed is when a gap was noticed, 0 if there is none; asked is when the missing updates were
+	// last requested, and asks how often.
+	noticed, asked time.Duration
+	asks           int
+	// probe is the last update that was requested although no gap showed its loss, at probed.
+	probe  uint64
+	probed time.Duration
+}
+
+func (s *Spreader) gap(origin uint64) *gap {
+	if s.gaps[origin] == nil {
+		s.gaps[origin] = new(gap)
+	}
+	return s.gaps[origin]
+}
+
+// missing returns an origin's missing updates before those that are held; none if the next one is
+// here, and waits for another origin.
+func (s *Spreader) missing(origin uint64) (spans []span) {
+	next := s.state.Seq(origin) + 1
+	if s.state.Holds(origin, next) {
+		return nil
+	}
+	for _, seq := range slices.Sorted(s.state.Held(origin)) {
+		if seq > next && len(spans) < maxSpans {
+			spans = append(spans, span{origin, next, seq - 1})
+		}
+		next = max(next, seq+1)
+	}
+	return spans
+}
+
+// askMissing requests the updates in gaps, which packet loss or a broken connection
+// left. Retransmission by timeout would fill them, too, but later and with more traffic.
+func (s *Spreader) askMissing(now time.Duration) {
+	asks := make(map[uint64][]span)
+	for _, origin := range s.state.HeldOrigins() {
+		g := s.gap(origin)
+		switch {
+		case s.state.Holds(origin, s.state.Seq(origin)+1): // it waits for another origin
+			g.noticed, g.asked = 0, 0
+			continue
+		case g.noticed == 0 || s.state.Moved(origin) >= g.noticed:
+			g.noticed, g.asked = max(now, 1), 0
+			continue
+		case now-max(g.noticed, g.asked) < MissingAfter:
+			continue
+		}
+		spans := s.missing(origin)
+		if len(spans) == 0 {
+			continue
+		}
+		from := s.sourceOf(&spans[0], g.asks, now)
+		if from == nil {
+			if now-g.noticed > LostAfter {
+				s.giveUp(origin)
+			}
+			continue
+		}
+		g.asked = now
+		g.asks++
+		asks[from.ID] = append(asks[from.ID], spans...)
+	}
+	for _, id := range slices.Sorted(maps.Keys(asks)) {
+		s.net.Send(id, cluster.Control, wire.FrameMissing, appendSpans(nil, asks[id]))
+	}
+}
+
+// Request asks a member for the missing changes up to deps. It skips origins
+// whose updates are still arriving. Those after the last one received may only be late, and a copy of
+// all for each waiting command would congest the connection for good. So it asks for the last few,
+// whose arrival shows any gap before them.
+func (s *Spreader) Request(from uint64, deps []wire.Dependency) {
+	if p := s.peers.ByID[from]; len(deps) == 0 && p != nil {
+		deps = []wire.Dependency{{Origin: from, Seq: p.Has(from)}} // by its last digest
+	}
+	now := s.state.Clock.Mono()
+	var spans []span
+	for _, d := range deps {
+		g, last := s.gap(d.Origin), s.state.Seq(d.Origin)
+		if last >= d.Seq || now-s.state.Moved(d.Origin) < FetchAfter || last < g.probe && now-g.probed < probeEvery {
+			continue
+		}
+		g.probe, g.probed = d.Seq, now
+		spans = append(spans, s.missing(d.Origin)...)
+		for seq := range s.state.Held(d.Origin) {
+			last = max(last, seq)
+		}
+		if last < d.Seq {
+			spans = append(spans, span{d.Origin, d.Seq + 1 - min(d.Seq-last, probeUpdates), d.Seq})
+		}
+	}
+	if len(spans) > 0 {
+		s.net.Send(from, cluster.Control, wire.FrameMissing, appendSpans(nil, spans))
+	}
+}
+
+// sourceOf is the member to request updates from: in turns their origin and other neighbours that
+// have them, as one of them may be unreachable. Nil: none has them.
+func (s *Spreader) sourceOf(wanted *span, turn int, now time.Duration) *peers.Peer {
+	var have []*peers.Peer
+	for _, p := range s.peers.Near {
+		switch {
+		case !responsive(p, now):
+		case p.ID == wanted.origin:
+			have = slices.Insert(have, 0, p)
+		case p.Has(wanted.origin) >= wanted.first:
+			have = append(have, p)
+		}
+	}
+	if len(have) == 0 {
+		return nil
+	}
+	return have[turn%len(have)]
+}
+
+// giveUp drops held updates whose predecessors were lost with their origin: they can
+// never be applied, and would occupy the buffer for ever. If the origin was only
+// unreachable, it retransmits them all.
+func (s *Spreader) giveUp(origin uint64) {
+	n := s.state.DropHeld(origin, math.MaxUint64)
+	s.state.Log.Warn("dropped updates whose dependencies no reachable controller has: if their origin is gone, they are lost", zap.Int("updates", n))
+}
+
+// Step receives a MISSING frame of a peer, a request for updates, and sends those in the ring, in the
+// order in which they took effect here.
+func (s *Spreader) Step(from uint64, body []byte) {
+	spans, ok := parseSpans(body)
+	if !ok || s.net.Congested(from) {
+		return
+	}
+	wanted := make(map[uint64][]span)
+	for _, sp := range spans {
+		wanted[sp.origin] = append(wanted[sp.origin], sp)
+	}
+	// The updates of an origin are in the ring in their order, and the spans in theirs.
+	left, pos := len(wanted), s.state.Sendable()
+	for ; left > 0 && pos > s.state.Ring.First(); pos-- {
+		u := s.state.Ring.At(pos - 1)
+		if of := wanted[u.Origin]; len(of) > 0 && u.Seq == of[0].first {
+			left--
+		}
+	}
+	isWanted := func(origin, seq, _ uint64) bool {
+		of := wanted[origin]
+		for len(of) > 0 && of[0].last < seq {
+			of = of[1:]
+			wanted[origin] = of
+		}
+		return len(of) > 0 && seq >= of[0].first
+	}
+	for sent := 0; sent < missingBytes; {
+		var frame []byte
+		if frame, pos = s.encode(pos, 0, isWanted); frame == nil || !s.send(from, frame) {
+			return // if some are left, it asks again
+		}
+		sent += len(frame)
+	}
+}
+
+// A MISSING frame is spans: uvarint count; each: origin u64, first uvarint, uvarint how
+// many more.
+func appendSpans(b []byte, spans []span) []byte {
+	b = binary.AppendUvarint(b, uint64(len(spans)))
+	for _, s := range spans {
+		b = binary.LittleEndian.AppendUint64(b, s.origin)
+		b = binary.AppendUvarint(b, s.first)
+		b = binary.AppendUvarint(b, s.last-s.first)
+	}
+	return b
+}
+
+func parseSpans(b []byte) (spans []span, ok bool) {
+	r := wire.Reader{Rest: b}
+	for range r.Count(10) {
+		s := span{r.U64(), r.Uvarint(), 0}
+		s.last = s.first + r.Uvarint()
+		r.Bad = r.Bad || s.last < s.first
+		spans = append(spans, s)
+	}
+	return spans, r.End()
+}

@@ -1,0 +1,236 @@
+// Package spread gets the updates in a member's ring to its peers. It sends each to the neighbours
+// once ([Spreader.Flush]), and repairs losses from both sides:
+//
+//   - The sender retransmits what a peer's digests have not acknowledged after half a second, whatever
+//     the origin (spread.go). That also relays updates around a broken link or a failed origin.
+//   - The receiver requests the gaps that later updates reveal, which is faster (missing.go).
+//
+// Updates that no ring has any more are left to package reconcile. A Spreader has no lock.
+package spread
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// StuckAfter is how long a peer may lack an update before it is sent again, and
+	// RelayFor how long it is then sent all updates of that origin; longer while the peer
+	// reports that it receives nothing from some live members.
+	StuckAfter = 500 * time.Millisecond
+	RelayFor   = 5 * time.Second
+)
+
+// Spreader is one member's part in spreading updates.
+type Spreader struct {
+	state *state.State
+	peers *peers.Table
+	net   wire.Network
+
+	links   map[*peers.Peer]*link
+	gaps    map[uint64]*gap   // by origin
+	past    []wire.Dependency // the vector at pastAt
+	pastAt  time.Duration
+	flushed uint64 // ring position of the last Flush
+	stats   Stats
+}
+
+// Stats are metrics.
+type Stats struct {
+	Sent   uint64 // bytes of updates
+	Resent uint64 // times that a peer was stuck
+}
+
+// link is the stream of updates to one peer.
+type link struct {
+	*peers.Peer
+	cursor uint64 // position in the ring of the next update to send
+	// resend are the origins whose updates do not reach it. Until the given time it is sent
+	// all updates of theirs that it has not acknowledged, and before position resendTo no
+	// others.
+	resend   map[uint64]time.Duration
+	resendTo uint64
+	tries    int // since it was first stuck, or made progress
+}
+
+// New returns a Spreader of the updates of st.
+func New(st *state.State, table *peers.Table, net wire.Network) *Spreader {
+	return &Spreader{state: st, peers: table, net: net, links: make(map[*peers.Peer]*link), gaps: make(map[uint64]*gap)}
+}
+
+// Stats returns the metrics.
+func (s *Spreader) Stats() Stats { return s.stats }
+
+// link returns that to p, which begins at the oldest update.
+func (s *Spreader) link(p *peers.Peer) *link {
+	l := s.links[p]
+	if l == nil {
+		l = &link{Peer: p, resend: make(map[uint64]time.Duration)}
+		s.links[p] = l
+	}
+	return l
+}
+
+// Flush sends new updates to the neighbours, and returns how many there were. With wantAcks the
+// frames ask for a digest at once, as a client waits for acknowledgements.
+func (s *Spreader) Flush(wantAcks bool) int {
+	now := s.state.Sendable()
+	fresh := int(now - s.flushed)
+	s.flushed = now
+	var last sentFrame
+	for _, p := range s.peers.Near {
+		if p.Reporting() {
+			s.stream(s.link(p), &last, wantAcks)
+		}
+	}
+	return fresh
+}
+
+// sentFrame is the frame that one peer was sent. Where all members are neighbours, the next
+// one mostly gets the same.
+type sentFrame struct {
+	from, to uint64 // positions
+	body     []byte
+	after    uint64 // it has local changes after this seq
+	valid    bool
+}
+
+// stream sends a peer the updates in the ring that it needs.
+func (s *Spreader) stream(l *link, last *sentFrame, wantAcks bool) {
+	l.cursor = max(l.cursor, s.state.Ring.First())
+	for l.cursor < s.state.Sendable() {
+		plain := len(s.peers.Order) <= peers.FullMesh && len(l.resend) == 0 && l.resendTo <= l.cursor
+		if has := l.Has(s.state.ID); !plain || !last.valid || last.from != l.cursor || has < last.after {
+			body, to := s.gather(l, l.cursor, wantAcks)
+			*last = sentFrame{l.cursor, to, body, has, plain}
+		}
+		if last.body != nil && !s.send(l.ID, last.body) {
+			return // the connection is busy: the next flush continues
+		}
+		l.cursor = last.to
+	}
+}
+
+// gather is encode of the updates that a peer needs: those of this member, those that their origin
+// does not send it directly, and those that did not reach it.
+func (s *Spreader) gather(l *link, from uint64, wantAcks bool) (body []byte, to uint64) {
+	flags := byte(0)
+	if wantAcks {
+		flags = wire.WantDigest
+	}
+	return s.encode(from, flags, func(origin, seq, pos uint64) bool {
+		if origin == l.ID || seq <= l.Has(origin) {
+			return false
+		}
+		if _, stuck := l.resend[origin]; stuck {
+			return true
+		}
+		return pos >= l.resendTo && (origin == s.state.ID || !s.peers.Adjacent(origin, l.ID))
+	})
+}
+
+// encode makes an UPDATES frame of the wanted updates from a position on, nil if there are none, and
+// returns the position behind them.
+func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos uint64) bool) (body []byte, to uint64) {
+	var prev wire.Update
+	for to = from; to < s.state.Sendable() && len(body) < wire.FrameBytes; to++ {
+		u := s.state.Ring.At(to)
+		if !wanted(u.Origin, u.Seq, to) {
+			continue
+		}
+		if body == nil {
+			body = append(make([]byte, 0, s.state.Ring.Room(to)), flags)
+		}
+		body = wire.AppendUpdate(body, prev, u)
+		prev = u
+	}
+	return body, to
+}
+
+func (s *Spreader) send(to uint64, updates []byte) bool {
+	sent := s.net.Send(to, cluster.Log, wire.FrameUpdates, updates)
+	if sent {
+		s.stats.Sent += uint64(len(updates))
+	}
+	return sent
+}
+
+// Tick retransmits and requests updates. It is called about every [peers.DigestEvery]. wantAcks is as
+// for Flush.
+func (s *Spreader) Tick(now time.Duration, wantAcks bool) {
+	if now-s.pastAt >= StuckAfter {
+		maps.DeleteFunc(s.links, func(p *peers.Peer, _ *link) bool { return s.peers.ByID[p.ID] != p })
+		for _, p := range s.peers.Near {
+			if responsive(p, now) {
+				s.retransmit(s.link(p), now, wantAcks)
+			}
+		}
+		s.past, s.pastAt = s.state.Vector(), now
+	}
+	s.askMissing(now)
+}
+
+// responsive reports whether the digests of p are recent enough to show what it lacks.
+func responsive(p *peers.Peer, now time.Duration) bool {
+	return p.Reporting() && now-p.LastDigest <= 2*peers.IdleEvery
+}
+
+// retransmit sends a peer the updates again which this member had a while ago, and it has not
+// acknowledged.
+func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
+	maps.DeleteFunc(l.resend, func(_ uint64, until time.Duration) bool { return now > until && !l.MissesPeer })
+	if s.net.Congested(l.ID) {
+		return // they may only be late, and copies would be later still
+	}
+	stuck := false
+	for _, d := range s.past {
+		ack := l.Vector[d.Origin]
+		if d.Origin == l.ID || ack.Seq >= d.Seq || now-ack.Moved < StuckAfter || ack.Seq < s.state.Ring.Dropped(d.Origin) {
+			continue
+		}
+		l.resend[d.Origin] = now + RelayFor
+		stuck = true
+	}
+	switch {
+	case !stuck:
+		l.tries = 0
+	case l.tries == 0:
+		s.rewind(l)
+	default:
+		// That did not help. The peer may be overloaded, or the network lose many
+		// packets: only the first frame is sent until that has arrived. An exponential
+		// backoff would still wait when the network works again.
+		if body, _ := s.gather(l, s.state.Ring.First(), wantAcks); body != nil && s.send(l.ID, body) {
+			l.tries++
+		}
+	}
+}
+
+// rewind sends a peer again all updates that did not reach it.
+func (s *Spreader) rewind(l *link) {
+	l.tries = 1
+	l.resendTo = max(l.resendTo, l.cursor)
+	l.cursor = s.state.Ring.First()
+	s.stats.Resent++
+	s.state.Wake()
+}
+
+// OnDigest is called when p has acknowledged more updates of some origins. If these were sent again,
+// and only the first ones, the rest follows.
+func (s *Spreader) OnDigest(p *peers.Peer, grown []uint64) {
+	l := s.links[p]
+	if l == nil || !slices.ContainsFunc(grown, func(origin uint64) bool { _, stuck := l.resend[origin]; return stuck }) {
+		return
+	}
+	if l.tries > 1 {
+		s.rewind(l)
+	} else {
+		l.tries = 0
+	}
+}

@@ -1,0 +1,151 @@
+package spread
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+const wall = 1_800_000_000_000 // unix milliseconds
+
+func newReplica(t testing.TB) *replica.Replica {
+	b, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	return replica.Open(replica.Options{Backend: b, Seed: 1, Gen: 1, Tombstones: true})
+}
+
+// madeBy is a change of an origin that is no member, encoded.
+func madeBy(origin, seq uint64, key, value string, deps ...wire.Dependency) wire.Update {
+	c := attune.Change{Key: attune.Key{Text: []byte(key)}, Item: attune.Item{Value: []byte(value), Size: len(value)}, Prior: attune.AnyVersion}
+	c.Stamp(hlc.VersionAt(wall) + attune.Version(seq))
+	var b codec.Builder
+	b.BeginBare()
+	b.Change(&c)
+	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw())}
+}
+
+// frameOf is an UPDATES frame.
+func frameOf(us ...wire.Update) []byte {
+	b := []byte{0}
+	for i := range us {
+		b = wire.AppendUpdate(b, wire.Update{}, us[i])
+	}
+	return b
+}
+
+// member is member 1 of three, and the network of its Spreader. Origin 3 is one of its peers.
+type member struct {
+	*Spreader
+	now     time.Duration
+	updates map[uint64][]uint64 // the seqs that each peer was sent
+	asked   map[uint64][]span
+}
+
+func newMember(t testing.TB) *member {
+	m := &member{now: time.Second, updates: make(map[uint64][]uint64), asked: make(map[uint64][]span)}
+	st := state.New(state.Options{ID: 1, Causal: true, Replica: newReplica(t), Clock: hlc.New(1, wall, func() time.Duration { return m.now }), Log: zap.NewNop()})
+	table := &peers.Table{Self: 1}
+	table.Set([]peers.Member{{ID: 2, Alive: true}, {ID: 3, Alive: true}}, nil)
+	m.Spreader = New(st, table, m)
+	return m
+}
+
+func (m *member) Congested(uint64) bool { return false }
+
+func (m *member) Send(to uint64, _ cluster.Class, kind byte, body []byte) bool {
+	if kind == wire.FrameMissing {
+		m.asked[to], _ = parseSpans(body)
+		return true
+	}
+	var u wire.Decoded
+	for r, prev := (wire.Reader{Rest: body[1:]}), u.Update; len(r.Rest) > 0 && r.Update(&prev, &u); prev = u.Update {
+		m.updates[to] = append(m.updates[to], u.Seq)
+	}
+	return true
+}
+
+// receive gives m updates of origin 3.
+func (m *member) receive(seqs ...uint64) {
+	for _, seq := range seqs {
+		m.state.Receive(frameOf(madeBy(3, seq, "k", "v")))
+	}
+}
+
+// run lets time pass, in which both peers acknowledge origin 3 up to acked.
+func (m *member) run(d time.Duration, acked uint64) {
+	for end := m.now + d; m.now < end; m.now += peers.DigestEvery {
+		for _, p := range m.peers.Near {
+			m.OnDigest(p, p.Update(&wire.Digest{Entries: []wire.Dependency{{Origin: 3, Seq: acked}}}, m.state.Clock, m.now))
+		}
+		m.Tick(m.now, false)
+		m.Flush(false)
+	}
+}
+
+// Updates of another origin are relayed only to a peer that does not acknowledge them, and for a while.
+func TestRelay(t *testing.T) {
+	m := newMember(t)
+	m.receive(1, 2)
+	if m.run(StuckAfter, 0); len(m.updates) != 0 {
+		t.Errorf("relayed too early: %v", m.updates)
+	}
+	if m.run(2*peers.DigestEvery, 0); !slices.Equal(m.updates[2], []uint64{1, 2}) || len(m.updates[3]) != 0 {
+		t.Errorf("relayed: %v", m.updates)
+	}
+	m.receive(3)
+	if m.run(peers.DigestEvery, 2); !slices.Equal(m.updates[2], []uint64{1, 2, 3}) {
+		t.Errorf("the next update was not relayed at once: %v", m.updates)
+	}
+	if m.run(RelayFor+StuckAfter, 3); len(m.links[m.peers.ByID[2]].resend) > 0 {
+		t.Error("still relayed, though all is acknowledged")
+	}
+}
+
+func TestGapsAreRequestedFromTheirOrigin(t *testing.T) {
+	m := newMember(t)
+	m.receive(1, 4, 6)
+	m.run(MissingAfter+3*peers.DigestEvery, 1)
+	if want := []span{{3, 2, 3}, {3, 5, 5}}; !slices.Equal(m.asked[3], want) || len(m.asked[2]) != 0 {
+		t.Errorf("asked for %v, want %v", m.asked, want)
+	}
+}
+
+func TestRequestedUpdatesAreSent(t *testing.T) {
+	m := newMember(t)
+	m.receive(1, 2, 3, 4, 5, 6)
+	m.Step(2, appendSpans(nil, []span{{3, 2, 3}, {3, 5, 5}, {9, 1, 1}}))
+	if !slices.Equal(m.updates[2], []uint64{2, 3, 5}) {
+		t.Errorf("sent %v", m.updates)
+	}
+}
+
+func FuzzMissing(f *testing.F) {
+	f.Add(appendSpans(nil, []span{{1, 1, 1}, {1, 3, 1 << 40}, {3, 2, 9}}))
+	f.Add(appendSpans(nil, []span{{3, 9, 9}, {3, 1, 2}, {3, 1, 1}}))
+	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 1})
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if spans, ok := parseSpans(body); ok {
+			if again := appendSpans(nil, spans); !slices.Equal(again, body) {
+				t.Errorf("%x was read as %x", body, again)
+			}
+		}
+		m := newMember(t)
+		m.receive(1, 2, 4)
+		m.Step(2, body)
+	})
+}

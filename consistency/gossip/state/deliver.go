@@ -1,0 +1,246 @@
+package state
+
+import (
+	"bytes"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// HeldBytes bounds the updates that wait for their dependencies. More are dropped, and sent
+// again later.
+const HeldBytes = 16 << 20
+
+// held are updates that arrived out of order, or before their dependencies.
+type held struct {
+	bytes  int
+	origin map[uint64]map[uint64]heldUpdate
+	// passed: some may have been applied by another path.
+	passed bool
+}
+
+type heldUpdate struct {
+	wire.Decoded
+	// frame is the size of the frame that Data is a part of; 0: of none. As long as Data is
+	// referenced, the whole frame stays in memory.
+	frame int
+}
+
+// own has u keep its own bytes alone in memory, unless they are most of a frame. It
+// reports whether they were copied.
+func (u *heldUpdate) own() (copied bool) {
+	if copied = len(u.Data) < u.frame/2; copied {
+		u.Data = bytes.Clone(u.Data)
+	}
+	u.frame = 0
+	return copied
+}
+
+func (h *held) add(u heldUpdate) bool {
+	waiting := h.origin[u.Origin]
+	if _, ok := waiting[u.Seq]; ok {
+		return true
+	}
+	if h.bytes+cost(len(u.Data)) > HeldBytes {
+		return false
+	}
+	if waiting == nil {
+		waiting = make(map[uint64]heldUpdate)
+		h.origin[u.Origin] = waiting
+	}
+	u.Deps = slices.Clone(u.Deps) // they are in a buffer of Receive
+	if u.own() {
+		r := wire.Reader{Rest: u.Data}
+		r.Data(&u.Decoded) // so that the Record aliases the copy
+	}
+	waiting[u.Seq] = u
+	h.bytes += cost(len(u.Data))
+	return true
+}
+
+func (h *held) has(origin, seq uint64) bool {
+	_, ok := h.origin[origin][seq]
+	return ok
+}
+
+func (h *held) remove(origin, seq uint64) {
+	waiting := h.origin[origin]
+	u, ok := waiting[seq]
+	if !ok {
+		return
+	}
+	h.bytes -= cost(len(u.Data))
+	if delete(waiting, seq); len(waiting) == 0 {
+		delete(h.origin, origin)
+	}
+}
+
+// count is how many there are.
+func (h *held) count() (n int) {
+	for _, w := range h.origin {
+		n += len(w)
+	}
+	return n
+}
+
+// lookahead is how many changes are read before they take effect.
+const lookahead = 32
+
+// Receive takes an UPDATES frame, which it may keep. It returns the frame's flags, and whether the
+// vector grew.
+func (s *State) Receive(body []byte) (flags byte, progress bool) {
+	if s.JournalBehind() {
+		s.stats.Overflowed++
+		return 0, false
+	}
+	r := wire.Reader{Rest: body}
+	flags = r.U8()
+	now := s.Clock.Mono()
+	var prev wire.Update
+	used := 0
+	for !r.Bad && len(r.Rest) > 0 {
+		batch, deps := s.batch[:0], s.deps[:0]
+		for len(batch) < lookahead && !r.Bad && len(r.Rest) > 0 {
+			batch = batch[:len(batch)+1]
+			used = max(used, len(batch))
+			u, n := &batch[len(batch)-1], len(deps)
+			if u.Deps = deps[n:]; !r.Update(&prev, &u.Decoded) {
+				r.Bad = true
+				batch = batch[:len(batch)-1]
+				break
+			}
+			if n+len(u.Deps) <= cap(deps) {
+				deps = deps[:n+len(u.Deps)]
+			}
+			prev, u.frame = u.Update, len(body)
+			s.stats.Received++
+			c := &u.Record.Change
+			if n := len(c.Item.Value); n >= kvadapter.Large && n < len(body)/2 {
+				c.Item.Value = bytes.Clone(c.Item.Value) // the backend would retain the whole frame
+			}
+			if c.Key.Text != nil {
+				// Most of the time that a change takes goes to waiting for memory.
+				c.Key.Hash = s.Replica.Hash(c.Key.Text)
+				s.Replica.Prefetch(c.Key.Hash, 0)
+			}
+		}
+		for step := 1; step < replica.PrefetchSteps; step++ {
+			for i := range batch {
+				s.Replica.Prefetch(batch[i].Record.Change.Key.Hash, step)
+			}
+		}
+		for i := range batch {
+			progress = s.deliver(&batch[i], now) || progress
+		}
+	}
+	clear(s.batch[:used])
+	if r.Bad {
+		s.Log.Warn("a peer sent updates that cannot be decoded: do all controllers run one version?")
+	}
+	if progress {
+		s.release(now)
+		s.Wake()
+	}
+	return flags, progress
+}
+
+// deliver applies an update or holds it back, and reports whether its origin's vector
+// entry grew.
+func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
+	p := s.reach(u.Origin)
+	switch {
+	case u.Seq <= p.seq || u.Origin == s.ID:
+		s.stats.Duplicates++
+		return false
+	case u.Seq == p.seq+1 && s.Covers(u.Deps):
+		s.accept(u, p, now)
+		return true
+	case !s.Causal:
+		// Last writer wins, so it may be applied out of order. The vector advances when the gap
+		// is filled; if there is no room to hold it, it is retransmitted.
+		s.apply(&u.Record, now)
+		s.held.add(*u)
+		return false
+	}
+	if s.held.add(*u) {
+		s.stats.HeldBack++
+	} else {
+		s.stats.Overflowed++
+	}
+	return false
+}
+
+func (s *State) accept(u *heldUpdate, p *progress, now time.Duration) {
+	s.apply(&u.Record, now)
+	s.held.remove(u.Origin, u.Seq)
+	s.advance(p, u.Seq, now)
+	if len(u.Data) >= ringOwn {
+		u.own()
+	}
+	s.Ring.add(u.Update)
+}
+
+// Covers reports whether everything that an update depends on took effect; at the eventual level it
+// depends on nothing.
+func (s *State) Covers(deps []wire.Dependency) bool {
+	if !s.Causal {
+		return true
+	}
+	for _, d := range deps {
+		if s.Seq(d.Origin) < d.Seq {
+			return false
+		}
+	}
+	return true
+}
+
+// release applies the held updates whose dependencies are met.
+func (s *State) release(now time.Duration) {
+	for again := true; again; {
+		again = false
+		for _, origin := range s.HeldOrigins() {
+			p, waiting := s.reach(origin), s.held.origin[origin]
+			for {
+				u, ok := waiting[p.seq+1]
+				if !ok || !s.Covers(u.Deps) {
+					break
+				}
+				s.accept(&u, p, now)
+				again = true
+			}
+		}
+	}
+	if !s.held.passed {
+		return
+	}
+	s.held.passed = false
+	for origin := range s.held.origin {
+		s.DropHeld(origin, s.Seq(origin))
+	}
+}
+
+// HeldOrigins are the origins of which updates are held. They are sorted, to keep simulations
+// deterministic.
+func (s *State) HeldOrigins() []uint64 { return slices.Sorted(maps.Keys(s.held.origin)) }
+
+// Holds reports whether an update is held.
+func (s *State) Holds(origin, seq uint64) bool { return s.held.has(origin, seq) }
+
+// Held yields the seqs of an origin's held updates, in no order.
+func (s *State) Held(origin uint64) iter.Seq[uint64] { return maps.Keys(s.held.origin[origin]) }
+
+// DropHeld drops an origin's held updates up to a seq, and returns how many there were.
+func (s *State) DropHeld(origin, upTo uint64) (n int) {
+	for seq := range s.held.origin[origin] {
+		if seq <= upTo {
+			s.held.remove(origin, seq)
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,261 @@
+package state
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/journal"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// maxUnsaved is how many bytes beyond the ring's limit may wait for the journal, which
+// a full backend can block, before updates of peers are dropped.
+var maxUnsaved = 64 << 20
+
+// Kinds of records in the journal.
+const (
+	recordUpdate byte = iota + 3 // and an update, its origin and seq given
+	recordGC                     // and a version: the GC horizon
+	recordFloor                  // and a version: the flush floor
+	recordEntry                  // and a reconciled entry: see wire.AppendEntry
+	recordVector                 // and dependencies: all are covered here
+)
+
+// headFormat is the first byte of the head of a checkpoint.
+const headFormat = 1
+
+var errFormat = errors.New("the data directory was not written by this version of attune")
+
+// backlog is what waits for the journal, besides the ring's updates from its position keep on.
+type backlog struct {
+	extra  []extra
+	unsent []Unsent
+
+	batch Batch // reused, as buf and ends are
+	buf   []byte
+	ends  []int
+}
+
+// extra is a record that belongs before the update at a position of the ring.
+type extra struct {
+	pos    uint64
+	record []byte
+}
+
+// Unsent is a change whose bytes wait for the journal.
+type Unsent struct {
+	Hash    attune.KeyHash
+	Version attune.Version
+}
+
+// Batch is one write to the journal.
+type Batch struct {
+	Records [][]byte
+	Unsent  []Unsent // to be released to the backend afterwards
+
+	next uint64            // the position in the ring behind its updates
+	seqs []wire.Dependency // that digests may report afterwards
+}
+
+// Durable reports whether changes wait for the journal: after Load.
+func (s *State) Durable() bool { return s.backlog != nil }
+
+// HoldBytes has bytes go to a durable backend only once their change is in the journal, from now on.
+// Otherwise they could overwrite bytes that the index names after a crash, losing both the new change
+// and the old bytes.
+func (s *State) HoldBytes() {
+	if s.holdsBytes = s.Replica.Durable(); s.holdsBytes {
+		s.Replica.HoldBytes()
+	}
+}
+
+// follow queues a change's bytes for the backend until it is journaled.
+func (s *State) follow(c *attune.Change) {
+	if s.Replica.Enqueues(c) {
+		s.backlog.unsent = append(s.backlog.unsent, Unsent{c.Key.Hash, c.Item.Version})
+		s.Wake()
+	}
+}
+
+// Sendable is the position in the ring before which updates may leave: they are in the journal, if
+// there is one.
+func (s *State) Sendable() uint64 { return min(s.Ring.keep, s.Ring.Next()) }
+
+// JournalBehind reports whether the journal is so far behind that updates of peers are
+// dropped. Retransmission or reconciliation recovers them.
+func (s *State) JournalBehind() bool {
+	return s.Ring.first >= s.Ring.keep && s.Ring.bytes > s.Ring.Limit+maxUnsaved
+}
+
+// note queues a journal record after the ring's current updates.
+func (s *State) note(kind byte, fill func([]byte) []byte) {
+	if s.Durable() {
+		s.backlog.extra = append(s.backlog.extra, extra{s.Ring.Next(), fill([]byte{kind})})
+		s.Wake()
+	}
+}
+
+func (s *State) noteVersion(kind byte, v attune.Version) {
+	s.note(kind, func(b []byte) []byte { return binary.LittleEndian.AppendUint64(b, uint64(v)) })
+}
+
+func (s *State) noteEntry(c *attune.Change) {
+	s.note(recordEntry, func(b []byte) []byte {
+		return wire.AppendEntry(b, &replica.Held{Key: c.Key, Item: c.Item, Mark: MarkOf(c)}, false)
+	})
+}
+
+// Unsaved returns all that waits for the journal. The caller writes it, which needs no lock, and
+// calls MarkSaved before it asks for the next one.
+func (s *State) Unsaved() *Batch {
+	l := s.backlog
+	b := &l.batch
+	*b = Batch{Records: b.Records[:0], Unsent: l.unsent, next: s.Ring.Next(), seqs: b.seqs[:0]}
+	buf, ends, more := l.buf[:0], l.ends[:0], l.extra
+	for pos := s.Ring.keep; ; pos++ {
+		for ; len(more) > 0 && more[0].pos <= pos; more = more[1:] {
+			buf = append(buf, more[0].record...)
+			ends = append(ends, len(buf))
+		}
+		if pos == b.next {
+			break
+		}
+		buf = wire.AppendUpdate(append(buf, recordUpdate), wire.Update{}, s.Ring.At(pos))
+		ends = append(ends, len(buf))
+	}
+	from := 0
+	for _, end := range ends {
+		b.Records = append(b.Records, buf[from:end])
+		from = end
+	}
+	for _, p := range s.vector {
+		if p.reported != p.seq {
+			b.seqs = append(b.seqs, wire.Dependency{Origin: p.origin, Seq: p.seq})
+		}
+	}
+	if cap(buf) > 4<<20 {
+		buf = nil
+	}
+	l.buf, l.ends, l.extra, l.unsent = buf, ends, nil, nil
+	return b
+}
+
+// MarkSaved lets the updates of b be sent and acknowledged.
+func (s *State) MarkSaved(b *Batch) {
+	s.Ring.keep = b.next
+	for _, d := range b.seqs {
+		s.report(s.reach(d.Origin), d.Seq)
+	}
+}
+
+// Head is the beginning of a checkpoint: everything but the replica.
+func (s *State) Head() []byte {
+	b := binary.LittleEndian.AppendUint64([]byte{headFormat}, uint64(s.Replica.Collected()))
+	return wire.AppendDeps(b, s.Vector())
+}
+
+// readHead sets the horizon, and returns the vector.
+func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
+	head, err := disk.ReadHead(in, 64<<20)
+	if err != nil {
+		return nil, err
+	}
+	r := wire.Reader{Rest: head}
+	format, horizon, vector := r.U8(), attune.Version(r.U64()), r.Deps(nil)
+	if format != headFormat || !r.End() {
+		return nil, errFormat
+	}
+	s.Replica.SetCollected(horizon)
+	return vector, nil
+}
+
+// Load restores a new State from its journal. From then on changes wait for that.
+func (s *State) Load(ctx context.Context, j *journal.Journal) error {
+	err := j.LoadState(func(_ uint64, in *disk.StateReader) error {
+		vector, err := s.readHead(in)
+		if err != nil {
+			return err
+		}
+		for _, d := range vector {
+			s.skipTo(d, 0)
+		}
+		return s.Replica.ReadState(ctx, in)
+	})
+	if err == nil {
+		err = j.Replay(func(record []byte) error { return s.replay(record, true) })
+	}
+	if err != nil {
+		return err
+	}
+	s.Rescan()
+	s.Ring.keep, s.backlog = s.Ring.Next(), new(backlog)
+	return nil
+}
+
+// Salvage reads the entries of a damaged journal, without their vector: they become the data of a new
+// cluster. The caller calls Rescan afterwards.
+func (s *State) Salvage(ctx context.Context, rest *disk.Salvage) error {
+	err := rest.State(func(_ uint64, in *disk.StateReader) error {
+		if _, err := s.readHead(in); err != nil {
+			return err
+		}
+		return s.Replica.InstallSalvaged(ctx, in)
+	})
+	if err != nil {
+		return err
+	}
+	return journal.EachSalvaged(rest, func(record []byte) error { return s.replay(record, false) })
+}
+
+// replay applies a record of the journal; to the vector and the ring only with withVector.
+func (s *State) replay(record []byte, withVector bool) error {
+	var (
+		u       wire.Decoded // of a recordEntry and a recordFloor only its Record is set
+		horizon attune.Version
+		vector  []wire.Dependency
+	)
+	r, ok := wire.Reader{Rest: bytes.Clone(record)}, true // the ring and the backend keep parts of it
+	kind := r.U8()
+	switch kind {
+	case recordUpdate:
+		ok = r.Update(&wire.Update{}, &u)
+	case recordEntry:
+		u.Record.Change, ok = r.Entry()
+		u.Record.Version = u.Record.Change.Item.Version
+	case recordFloor:
+		u.Record.Version = attune.Version(r.U64())
+	case recordGC:
+		horizon = attune.Version(r.U64())
+	case recordVector:
+		vector = r.Deps(nil)
+	default:
+		ok = false
+	}
+	if !ok || !r.End() {
+		return errFormat
+	}
+	switch kind {
+	case recordUpdate, recordEntry:
+		s.apply(&u.Record, s.Clock.Mono())
+	case recordFloor:
+		s.RaiseFloor(u.Record.Version)
+	case recordGC:
+		s.Replica.SetCollected(horizon)
+	}
+	if !withVector {
+		return nil
+	}
+	if u.Seq > s.Seq(u.Origin) {
+		s.advance(s.reach(u.Origin), u.Seq, 0)
+		s.Ring.add(u.Update)
+	}
+	for _, d := range vector {
+		s.skipTo(d, 0)
+	}
+	return nil
+}

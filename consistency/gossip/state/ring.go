@@ -1,0 +1,155 @@
+package state
+
+import (
+	"math"
+
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+const (
+	// chunkSize is the ring's unit of allocation.
+	chunkSize = 256 << 10
+	// ringOwn is the size from which an update has its own allocation in the ring.
+	ringOwn = chunkSize / 8
+)
+
+// Ring keeps the newest updates of all origins, in the order in which they took effect here, to
+// send them to peers, also repeatedly. Its size is bounded; a peer that needs older ones must
+// reconcile.
+type Ring struct {
+	Limit   int // bytes
+	bytes   int
+	first   uint64  // position of entries[head]
+	entries []place // without pointers: there are 100,000, and the garbage collector would look at each
+	head    int
+	// keep is a position: from there on nothing is dropped, whatever the limit.
+	keep uint64
+	// dropped is the newest seq of each origin that is not kept any more.
+	dropped map[uint64]uint64
+
+	chunks  []chunk
+	chunk0  uint32 // number of chunks[0]
+	fill    uint32 // number of the one that is being filled,
+	filling bool   // if there is one
+	spare   []byte // a released chunk for reuse, or nil
+}
+
+// place is where an update is.
+type place struct {
+	origin, seq uint64
+	chunk       uint32 // its number
+	from, n     uint32
+}
+
+// chunk is memory of one update that is large, or of many.
+type chunk struct {
+	data   []byte // nil once released
+	live   int    // updates in it that are kept
+	shared bool   // of many, and the ring's own
+}
+
+func newRing(limit int) Ring {
+	return Ring{Limit: limit, keep: math.MaxUint64, dropped: make(map[uint64]uint64)}
+}
+
+// First is the position of the oldest update.
+func (r *Ring) First() uint64 { return r.first }
+
+// Dropped is the newest seq of an origin that is not in the ring any more, or never was.
+func (r *Ring) Dropped(origin uint64) uint64 { return r.dropped[origin] }
+
+// Next is the position after the newest update.
+func (r *Ring) Next() uint64 { return r.first + uint64(len(r.entries)-r.head) }
+
+// At is the update at a position between First and Next. Its data is the ring's, until
+// something is added.
+func (r *Ring) At(pos uint64) wire.Update {
+	e := &r.entries[r.head+int(pos-r.first)]
+	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
+}
+
+// Room is about how many bytes the updates from a position on take in a frame, of which
+// there may be one more than wire.FrameBytes.
+func (r *Ring) Room(pos uint64) int {
+	each := r.bytes / (len(r.entries) - r.head)
+	return min(int(r.Next()-pos)*each, wire.FrameBytes+each)
+}
+
+// Holds is about how many updates there is room for.
+func (r *Ring) Holds() uint64 {
+	if n := len(r.entries) - r.head; n > 0 {
+		return uint64(r.Limit) / uint64(r.bytes/n)
+	}
+	return uint64(r.Limit) / uint64(cost(100)) // it has seen none: a guess
+}
+
+// cost is the bytes that an update with n bytes of data is counted for.
+func cost(n int) int { return n + 40 }
+
+// add appends u. Its data, from ringOwn bytes on, is not copied, and must not be modified.
+func (r *Ring) add(u wire.Update) {
+	r.entries = append(r.entries, r.store(u))
+	r.bytes += cost(len(u.Data))
+	for r.bytes > r.Limit && len(r.entries)-r.head > 1 && r.first < r.keep {
+		r.Drop()
+	}
+}
+
+func (r *Ring) store(u wire.Update) place {
+	if len(u.Data) >= ringOwn {
+		return place{u.Origin, u.Seq, r.push(chunk{data: u.Data, live: 1}), 0, uint32(len(u.Data))}
+	}
+	if !r.filling || chunkSize-len(r.chunk(r.fill).data) < len(u.Data) {
+		data := r.spare
+		if r.spare = nil; data == nil {
+			data = make([]byte, 0, chunkSize)
+		}
+		full, was := r.fill, r.filling
+		if r.fill, r.filling = r.push(chunk{data: data, shared: true}), true; was {
+			r.release(full)
+		}
+	}
+	c := r.chunk(r.fill)
+	from := len(c.data)
+	c.data = append(c.data, u.Data...)
+	c.live++
+	return place{u.Origin, u.Seq, r.fill, uint32(from), uint32(len(u.Data))}
+}
+
+// push adds a chunk and returns its number.
+func (r *Ring) push(c chunk) uint32 {
+	r.chunks = append(r.chunks, c)
+	return r.chunk0 + uint32(len(r.chunks)-1)
+}
+
+func (r *Ring) chunk(number uint32) *chunk { return &r.chunks[number-r.chunk0] }
+
+// release frees an empty chunk, unless it is being filled.
+func (r *Ring) release(number uint32) {
+	c := r.chunk(number)
+	if c.live > 0 || r.filling && number == r.fill {
+		return
+	}
+	if c.shared {
+		r.spare = c.data[:0]
+	}
+	for c.data = nil; len(r.chunks) > 0 && r.chunks[0].data == nil; r.chunk0++ {
+		r.chunks = r.chunks[1:]
+	}
+}
+
+// Drop drops the oldest update.
+func (r *Ring) Drop() {
+	e := &r.entries[r.head]
+	r.bytes -= cost(int(e.n))
+	r.dropped[e.origin] = max(r.dropped[e.origin], e.seq)
+	r.chunk(e.chunk).live--
+	r.release(e.chunk)
+	r.head++
+	r.first++
+	// Compact once half is dropped, so that the amortized cost is constant.
+	if r.head > 1024 && r.head > len(r.entries)/2 {
+		n := copy(r.entries, r.entries[r.head:])
+		r.entries, r.head = r.entries[:n], 0
+	}
+}

@@ -1,0 +1,89 @@
+package state
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+// bytesOf has a value of so many.
+func bytesOf(n int) []byte { return []byte(strings.Repeat("v", n)) }
+
+func TestRingIsBounded(t *testing.T) {
+	r := newRing(1 << 10)
+	for seq := uint64(1); seq <= 3000; seq++ {
+		r.add(wire.Update{Origin: 1 + seq%2, Seq: seq, Data: bytesOf(100)})
+		if r.bytes > 1<<10 {
+			t.Fatalf("%d bytes", r.bytes)
+		}
+		if u := r.At(r.Next() - 1); u.Seq != seq {
+			t.Fatalf("the newest is %d, want %d", u.Seq, seq)
+		}
+	}
+	if n := r.Next() - r.first; n != 7 { // of 140 each
+		t.Errorf("%d are kept", n)
+	}
+	if r.dropped[1] != 2992 || r.dropped[2] != 2993 {
+		t.Errorf("dropped: %v", r.dropped)
+	}
+	if len(r.entries) > 4096 {
+		t.Errorf("%d places for 7", len(r.entries))
+	}
+	r.add(wire.Update{Origin: 1, Seq: 3002, Data: bytesOf(5000)}) // the newest is always kept
+	if r.Next()-r.first != 1 {
+		t.Error("others are kept beyond the limit")
+	}
+	// Updates that are not in the journal yet are kept, even beyond the limit.
+	r.keep = r.Next()
+	for seq := uint64(3003); seq < 3103; seq++ {
+		r.add(wire.Update{Origin: 1, Seq: seq, Data: bytesOf(100)})
+	}
+	if r.Next()-r.keep != 100 || r.first != r.keep {
+		t.Errorf("kept %d to %d, want %d", r.first, r.Next(), r.keep)
+	}
+	r.keep = r.Next()
+	if r.add(wire.Update{Origin: 1, Seq: 3103, Data: bytesOf(100)}); r.bytes > 1<<10 {
+		t.Errorf("%d bytes after they were written", r.bytes)
+	}
+}
+
+// TestTheRingKeepsWhatItIsGiven: small updates and large ones, in any order; it changes none that
+// it was given, and dropped ones take no memory.
+func TestTheRingKeepsWhatItIsGiven(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	sizes := []int{0, 1, 100, 3000, ringOwn - 1, ringOwn, chunkSize, 2 * chunkSize}
+	for range 20 {
+		const limit = 2 << 20
+		r := newRing(limit)
+		given := make(map[uint64][]byte) // by seq
+		for seq := uint64(1); seq <= 2000; seq++ {
+			n := sizes[rng.IntN(len(sizes))]
+			if rng.IntN(3) > 0 {
+				n = 100
+			}
+			data := bytes.Repeat([]byte{byte(seq)}, n)
+			given[seq] = data
+			r.add(wire.Update{Origin: 1, Seq: seq, Data: data})
+			for _, pos := range []uint64{r.first, r.first + rng.Uint64N(r.Next()-r.first), r.Next() - 1} {
+				if u := r.At(pos); len(u.Data) != len(given[u.Seq]) || bytes.Count(u.Data, []byte{byte(u.Seq)}) != len(u.Data) {
+					t.Fatalf("at %d is update %d, of %d bytes that are not its own", pos, u.Seq, len(u.Data))
+				}
+			}
+		}
+		for seq, data := range given {
+			if bytes.Count(data, []byte{byte(seq)}) != len(data) {
+				t.Fatalf("update %d was written over", seq)
+			}
+		}
+		takes := cap(r.spare)
+		for _, c := range r.chunks {
+			takes += cap(c.data)
+		}
+		if most := limit + 3*chunkSize; takes > most {
+			t.Errorf("%d bytes are kept in %d chunks, at most %d should be", takes, len(r.chunks), most)
+		}
+	}
+}

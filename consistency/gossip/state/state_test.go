@@ -1,0 +1,267 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/journal"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+const wall = 1_800_000_000_000 // unix milliseconds
+
+// levels runs a test at both levels.
+func levels(t *testing.T, run func(t *testing.T, causal bool)) {
+	for _, causal := range []bool{false, true} {
+		t.Run(map[bool]string{false: "eventual", true: "causal"}[causal], func(t *testing.T) { run(t, causal) })
+	}
+}
+
+func newReplica(t testing.TB) *replica.Replica {
+	b, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	return replica.Open(replica.Options{Backend: b, Seed: 1, Gen: 1, Tombstones: true})
+}
+
+// madeBy is a change of an origin that is no member, encoded.
+func madeBy(origin, seq uint64, key, value string, deps ...wire.Dependency) wire.Update {
+	c := attune.Change{Key: attune.Key{Text: []byte(key)}, Item: attune.Item{Value: []byte(value), Size: len(value)}, Prior: attune.AnyVersion}
+	c.Stamp(hlc.VersionAt(wall) + attune.Version(seq))
+	var b codec.Builder
+	b.BeginBare()
+	b.Change(&c)
+	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw())}
+}
+
+// frameOf is an UPDATES frame.
+func frameOf(us ...wire.Update) []byte {
+	b := []byte{0}
+	for i := range us {
+		b = wire.AppendUpdate(b, wire.Update{}, us[i])
+	}
+	return b
+}
+
+func newState(t testing.TB, causal bool) *State {
+	s := New(Options{ID: 1, Causal: causal, Replica: newReplica(t), Clock: hlc.New(1, wall, func() time.Duration { return 0 }), Log: zap.NewNop()})
+	s.MaxSkew = 5 * time.Second
+	return s
+}
+
+func (s *State) key(text string) attune.Key {
+	return attune.Key{Text: []byte(text), Hash: s.Replica.Hash([]byte(text))}
+}
+
+func (s *State) get(key string) string {
+	it, _ := s.Replica.Get(context.Background(), s.key(key), nil, false)
+	return string(it.Value)
+}
+
+// An update that is early is visible at once at the eventual level, and after its causes at the level
+// causal. The vector never covers a gap.
+func TestDeliveryOrder(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		s := newState(t, causal)
+		_, progress := s.Receive(frameOf(madeBy(77, 2, "link", "v", wire.Dependency{Origin: 78, Seq: 1})))
+		if progress || s.Seq(77) != 0 || (s.get("link") == "") != causal {
+			t.Errorf("after a gap: at %d, link %q", s.Seq(77), s.get("link"))
+		}
+		s.Receive(frameOf(madeBy(77, 1, "other", "v")))
+		if (s.Seq(77) == 1) != causal || (s.get("link") == "") != causal {
+			t.Errorf("without its dependency: at %d, link %q", s.Seq(77), s.get("link"))
+		}
+		s.Receive(frameOf(madeBy(78, 1, "page", "v")))
+		if s.Seq(77) != 2 || s.get("link") != "v" || s.Stats().Held != 0 || s.Hash() != wire.Mix(77, 2)^wire.Mix(78, 1) {
+			t.Errorf("in the end: %v, link %q, %+v", s.Vector(), s.get("link"), s.Stats())
+		}
+	})
+}
+
+// TestTheRingKeepsNoFrames: a few new changes among many that are known do not keep
+// all of them in memory.
+func TestTheRingKeepsNoFrames(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		s := newState(t, causal)
+		var us []wire.Update
+		for seq := range uint64(100) {
+			us = append(us, madeBy(77, seq+1, fmt.Sprint("k", seq+1), "v"))
+		}
+		s.Receive(frameOf(us...))
+		frame := frameOf(append(us, madeBy(77, 101, "k101", "v"), madeBy(77, 103, "k103", "v"))...)
+		s.Receive(frame)
+		clear(frame) // were it kept, it would be destroyed
+		if causal {
+			if u := s.held.origin[77][103]; string(u.Record.Change.Key.Text) != "k103" {
+				t.Errorf("held back, and a piece of a frame: %+v", u)
+			}
+		}
+		s.Receive(frameOf(madeBy(77, 102, "k102", "v"), madeBy(77, 103, "k103", "v")))
+		if s.Seq(77) != 103 || s.held.count() != 0 {
+			t.Fatalf("at %d, %d held back", s.Seq(77), s.held.count())
+		}
+		seq := uint64(0)
+		for pos := s.Ring.first; pos < s.Ring.Next(); pos++ {
+			u := s.Ring.At(pos)
+			seq++
+			r, d := wire.Reader{Rest: u.Data}, wire.Decoded{}
+			if !r.Data(&d) || u.Seq != seq || string(d.Record.Change.Key.Text) != fmt.Sprint("k", seq) {
+				t.Errorf("the ring has %+v, want %d", d.Record, seq)
+			}
+		}
+	})
+}
+
+// journaled is a State with its journal.
+type journaled struct {
+	*State
+	t   *testing.T
+	dir string
+	j   *journal.Journal
+}
+
+func load(t *testing.T, dir string, causal bool) *journaled {
+	t.Helper()
+	j, err := journal.Open(disk.Options{Dir: dir, Sync: disk.OS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { j.Close() })
+	if _, known := j.Identity(); !known {
+		err = j.Start(disk.Identity{ID: 1, Name: "one", Gen: 1, Seed: 1, Cluster: [16]byte{1}})
+	}
+	s := newState(t, causal)
+	if err := errors.Join(err, s.Load(t.Context(), j)); err != nil {
+		t.Fatal(err)
+	}
+	return &journaled{s, t, dir, j}
+}
+
+func (s *journaled) persist() {
+	b := s.Unsaved()
+	if len(b.Records) > 0 {
+		if err := s.j.Append(b.Records); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	s.MarkSaved(b)
+}
+
+// crashed is the State that a restart would find now.
+func (s *journaled) crashed() *journaled {
+	dir := s.t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(s.dir)); err != nil {
+		s.t.Fatal(err)
+	}
+	return load(s.t, dir, s.Causal)
+}
+
+// The records, vector and horizon of a state transfer, and later updates, survive a crash; or else the
+// vector covers none of them.
+func TestATransferIsOnDisk(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		s := load(t, t.TempDir(), causal)
+		s.Receive(frameOf(madeBy(77, 1, "t1", "x")))
+		s.persist()
+		c := attune.Change{Key: s.key("t90"), Item: attune.Item{Value: []byte("y"), Size: 1}, Prior: attune.AnyVersion}
+		c.Stamp(hlc.VersionAt(wall) + 90)
+		transfer := &Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}, Horizon: hlc.VersionAt(wall - 1000)}
+		if causal {
+			s.Install(transfer, []attune.Change{c}, nil, 0)
+		} else {
+			s.Merge(&c, 0)
+			s.Adopt(transfer, 0)
+		}
+		if next := s.crashed(); next.Seq(77) != 1 || next.Replica.Collected() != 0 {
+			t.Errorf("at %d, horizon %d, and nothing was written", next.Seq(77), next.Replica.Collected())
+		}
+		s.Receive(frameOf(madeBy(77, 91, "t91", "z")))
+		s.persist()
+		next := s.crashed()
+		if next.Seq(77) != 91 || next.get("t90") != "y" || next.get("t91") != "z" || next.Replica.Collected() != transfer.Horizon {
+			t.Errorf("at %d, %q %q, horizon %d", next.Seq(77), next.get("t90"), next.get("t91"), next.Replica.Collected())
+		}
+		if r := &next.Ring; r.Dropped(77) != 90 || r.Next()-r.First() != 2 {
+			t.Errorf("the ring: dropped %d, has %d", r.Dropped(77), r.Next()-r.First())
+		}
+		if next.Cell() != s.Cell() || next.Cell().Count != 3 {
+			t.Error("the sketch is not that of the index")
+		}
+	})
+}
+
+// TestWhatWaitsForTheJournalIsBounded: while the journal is blocked, as by a full backend, updates of
+// peers use bounded memory. Dropped ones are accepted when they are sent again.
+func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
+	defer func(n int) { maxUnsaved = n }(maxUnsaved)
+	maxUnsaved = 1 << 20
+	s := load(t, t.TempDir(), false)
+	s.Ring.Limit = 1 << 20
+	const n, size = 100, 64 << 10
+	value := strings.Repeat("v", size)
+	send := func(from uint64) (next uint64) {
+		for next = from; next <= n; next++ {
+			s.Receive(frameOf(madeBy(77, next, fmt.Sprint("k", next%3), value)))
+		}
+		return s.Seq(77) + 1
+	}
+	next := send(1)
+	if most := s.Ring.Limit + maxUnsaved + 2*size; s.Ring.bytes > most || next > n || s.stats.Overflowed == 0 {
+		t.Errorf("%d bytes wait for the journal, at most %d should; %d changes of %d were taken, %d not", s.Ring.bytes, most, next-1, n, s.stats.Overflowed)
+	}
+	for last := uint64(0); next <= n && next > last; {
+		last = next
+		s.persist()
+		next = send(next)
+	}
+	if next != n+1 {
+		t.Errorf("%d changes of %d are here in the end", next-1, n)
+	}
+	// One that is larger than all that may wait is no reason to take nothing more.
+	s.persist()
+	s.Ring.Limit = size / 2
+	s.Receive(frameOf(madeBy(77, n+1, "k", value)))
+	s.persist()
+	if s.JournalBehind() {
+		t.Error("overloaded by updates that are journaled")
+	}
+}
+
+// BenchmarkPass measures a tick during a pass of tombstone collection: writes wait.
+func BenchmarkPass(b *testing.B) {
+	const entries = 4096
+	s := newState(b, false)
+	for _, deleted := range []bool{false, true} {
+		b.Run(fmt.Sprint("deleted=", deleted), func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				b.StopTimer()
+				for i := range entries {
+					c := attune.Change{Key: s.key(fmt.Sprint("k", i)), Item: attune.Item{Deleted: deleted}, Prior: attune.AnyVersion}
+					c.Stamp(s.Clock.Next(wall, 0))
+					_, _ = s.Publish(&c, 0)
+				}
+				all := s.Clock.Next(wall, 0)
+				b.StartTimer()
+				for done := false; !done; {
+					_, done = s.Collect(all, entries)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,114 @@
+package state
+
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// Transfer is what a reconciliation has received from its source.
+type Transfer struct {
+	Floor, Horizon attune.Version
+	Vector         []wire.Dependency // of the source, when the comparison began
+	Need           []wire.Dependency // when the last entry was read; causal only
+}
+
+// MarkOf is the mark of the entry that results from c.
+func MarkOf(c *attune.Change) replica.Mark {
+	return replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)
+}
+
+// Merge applies one entry of a reconciliation, if it is newer.
+func (s *State) Merge(c *attune.Change, now time.Duration) (applied bool) {
+	was, is, applied, _ := s.Replica.Merge(c, false, now) // bytes that do not fit are left to read repair
+	if applied {
+		s.sketched(c.Key.Hash, was, is)
+		s.noteEntry(c)
+		s.arrived(c)
+	}
+	return applied
+}
+
+// Adopt ends a transfer whose entries were merged: it adopts the source's vector and horizon, and
+// reports whether the vector grew.
+func (s *State) Adopt(t *Transfer, now time.Duration) (moved bool) { return s.adopt(t, nil, now) }
+
+// adopt adds the intermediate updates, which have taken effect, after the vector.
+func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (moved bool) {
+	for _, d := range t.Vector {
+		if d.Origin != s.ID && s.skipTo(d, now) {
+			moved = true
+		}
+	}
+	s.note(recordVector, func(b []byte) []byte { return wire.AppendDeps(b, t.Vector) })
+	for i := range between {
+		u := &between[i]
+		s.advance(s.reach(u.Origin), u.Seq, now)
+		s.Ring.add(u.Update)
+	}
+	if t.Horizon > s.Replica.Collected() {
+		s.SetHorizon(t.Horizon)
+	}
+	s.release(now)
+	s.Wake()
+	return moved
+}
+
+// Between returns the held updates between the source's first and last vector; ok if
+// none is missing.
+func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
+	first := make(map[uint64]uint64, len(t.Vector))
+	for _, d := range t.Vector {
+		first[d.Origin] = d.Seq
+	}
+	for _, d := range t.Need {
+		if d.Origin == s.ID {
+			continue
+		}
+		for seq := max(s.Seq(d.Origin), first[d.Origin]) + 1; seq <= d.Seq; seq++ {
+			u, ok := s.held.origin[d.Origin][seq]
+			if !ok {
+				return nil, false
+			}
+			us = append(us, u.Decoded)
+		}
+	}
+	return us, true
+}
+
+// Install atomically applies the entries of a transfer and the updates of [State.Between], and ends
+// it as Adopt does. It returns how many changes were newer.
+func (s *State) Install(t *Transfer, changes []attune.Change, between []wire.Decoded, now time.Duration) (n int, moved bool) {
+	floor := t.Floor
+	for i := range between {
+		rec := &between[i].Record
+		s.Observe(rec.Version, now)
+		if rec.Kind == codec.KindFlush {
+			floor = max(floor, rec.Version)
+			continue
+		}
+		c := rec.Change
+		if c.Key.Text != nil {
+			c.Key.Hash = s.Replica.Hash(c.Key.Text)
+		}
+		changes = append(changes, c)
+	}
+	// Flush first: it invalidates older versions of any origin, and no local write can
+	// intervene.
+	s.RaiseFloor(floor)
+	var applied []int
+	s.Replica.MergeAll(changes, func(i int, was, is replica.Mark, ok bool, _ error) {
+		if ok {
+			applied = append(applied, i)
+			s.sketched(changes[i].Key.Hash, was, is)
+		}
+	})
+	for _, i := range applied {
+		s.noteEntry(&changes[i])
+		s.arrived(&changes[i])
+	}
+	return len(applied), s.adopt(t, between, now)
+}

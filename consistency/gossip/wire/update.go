@@ -1,0 +1,74 @@
+package wire
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/attunekv/attune/consistency/codec"
+)
+
+// WantDigest is the flag of an UPDATES frame that asks to acknowledge it at once: a client is waiting.
+const WantDigest = 1
+
+// Update is one replicated change, as encoded by its origin. An UPDATES frame is a byte of flags
+// and updates, each of which is
+//
+//	0, or 1 origin u64, seq uvarint      0: the same origin as before, the next seq
+//	uvarint count of dependencies; each: origin u64, seq uvarint
+//	uvarint length; record               of codec, bare
+type Update struct {
+	Origin, Seq uint64
+	Data        []byte // the part after the seq: dependencies and record
+}
+
+// Decoded is an update with the content of its Data.
+type Decoded struct {
+	Update
+	Deps   []Dependency
+	Record codec.Record // aliases Data
+}
+
+// AppendUpdate appends u to a frame whose last update was prev, the zero update if none.
+func AppendUpdate(b []byte, prev, u Update) []byte {
+	if prev.Origin == u.Origin && prev.Seq+1 == u.Seq && prev.Seq != 0 {
+		b = append(b, 0)
+	} else {
+		b = append(b, 1)
+		b = binary.LittleEndian.AppendUint64(b, u.Origin)
+		b = binary.AppendUvarint(b, u.Seq)
+	}
+	return append(b, u.Data...)
+}
+
+// AppendData appends the Data of an update.
+func AppendData(b []byte, deps []Dependency, record []byte) []byte {
+	b = AppendDeps(b, deps)
+	b = binary.AppendUvarint(b, uint64(len(record)))
+	return append(b, record...)
+}
+
+// Update reads the update behind prev to u. Its dependencies are appended to u.Deps[:0].
+func (r *Reader) Update(prev *Update, u *Decoded) bool {
+	switch r.U8() {
+	case 0:
+		u.Origin, u.Seq = prev.Origin, prev.Seq+1
+	case 1:
+		u.Origin, u.Seq = r.U64(), r.Uvarint()
+	default:
+		r.Bad = true
+	}
+	return r.Data(u) && u.Origin != 0 && u.Seq != 0
+}
+
+// Data reads the part of an update after its seq, which has exactly one record.
+func (r *Reader) Data(u *Decoded) bool {
+	from := r.Rest
+	u.Deps = r.Deps(u.Deps[:0])
+	records := codec.Bare(r.Take(r.Uvarint()))
+	if r.Bad {
+		return false
+	}
+	u.Data = slices.Clip(from[:len(from)-len(r.Rest)])
+	rec := &u.Record
+	return records.Next(rec) && len(records.Rest()) == 0 && rec.Version != 0 && (rec.Kind == codec.KindChange || rec.Kind == codec.KindFlush)
+}

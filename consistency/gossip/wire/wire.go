@@ -1,0 +1,89 @@
+// Package wire has what the parts of the gossip engine share of the peer protocol: the kinds of
+// frames, the interface to the network, and the encodings that more than one part or the journal
+// uses. Numbers are little-endian, or uvarints in their shortest form.
+package wire
+
+import (
+	"encoding/binary"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/sketch"
+)
+
+// Kinds of frames between members.
+const (
+	FrameUpdates byte = 4*cluster.MinKind + iota
+	FrameDigest
+	FrameCells   // a reconciliation requests cells
+	FrameCellsOf // and gets them
+	FrameWant    // it requests records
+	FrameRecords // and gets them
+	FrameGC      // a step of tombstone collection
+	FrameForward // ops for the owner of their keys
+	FrameAnswer  // and their results
+	FrameFull    // asks for a whole digest
+	_            // reserved: the later kinds keep their numbers
+	FrameTrace   // the next FORWARD frame has ops that are traced
+	FrameMissing // requests the updates in gaps
+	FramesEnd
+)
+
+// FrameBytes is how much of a stream of updates or cells goes into a frame, unless one is larger.
+const FrameBytes = 64 << 10
+
+// Network carries frames to other members: a [cluster.Port], or a simulation.
+type Network interface {
+	// Send queues a frame for a member and never blocks. False: certainly not sent.
+	Send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// Congested reports whether updates wait for the connection to a member.
+	Congested(to uint64) bool
+}
+
+// Dependency names all updates of an origin up to Seq. A list of them is a version vector.
+type Dependency struct{ Origin, Seq uint64 }
+
+// AppendDeps appends a uvarint count; each: origin u64, seq uvarint.
+func AppendDeps(b []byte, deps []Dependency) []byte {
+	b = binary.AppendUvarint(b, uint64(len(deps)))
+	for _, d := range deps {
+		b = binary.LittleEndian.AppendUint64(b, d.Origin)
+		b = binary.AppendUvarint(b, d.Seq)
+	}
+	return b
+}
+
+// Mix is one entry's part in the hash of a vector: the parts are added up by xor.
+func Mix(origin, seq uint64) uint64 {
+	if seq == 0 {
+		return 0
+	}
+	x := origin + seq*0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// AppendIDs appends a uvarint count; each: id u64.
+func AppendIDs(b []byte, ids []uint64) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = binary.LittleEndian.AppendUint64(b, id)
+	}
+	return b
+}
+
+// AppendCell appends a cell of a sketch as 4 u64.
+func AppendCell(b []byte, c sketch.Cell) []byte {
+	for _, word := range [...]uint64{c.Key, c.Mark, c.Sum, uint64(c.Count)} {
+		b = binary.LittleEndian.AppendUint64(b, word)
+	}
+	return b
+}
+
+// Flag is the byte of a boolean.
+func Flag(on bool) byte {
+	if on {
+		return 1
+	}
+	return 0
+}
