@@ -61,10 +61,17 @@ func zipOf(files []file, made time.Time) []byte {
 	return b.Bytes()
 }
 
-// compress is gzip -9n.
-func compress(raw []byte) []byte {
+// compress is gzip -9n, which Debian requires for documents.
+func compress(raw []byte) []byte { return gzipped(raw, gzip.BestCompression) }
+
+// tarball is a compressed tar. For a program, gzip -9 would take three times as long, and save 0.4 %.
+func tarball(files []file, made time.Time) []byte {
+	return gzipped(tarOf(files, made), gzip.DefaultCompression)
+}
+
+func gzipped(raw []byte, level int) []byte {
 	var b bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression)
+	w, _ := gzip.NewWriterLevel(&b, level)
 	_, _ = w.Write(raw)
 	_ = w.Close()
 	return b.Bytes()

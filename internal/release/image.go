@@ -57,7 +57,7 @@ func (r *release) image(arch string, program []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return compress(tarOf([]file{{name, described, 0o644, 0}, {"layer.tar", layer, 0o644, 0}, {"manifest.json", manifest, 0o644, 0}}, r.made)), nil
+	return tarball([]file{{name, described, 0o644, 0}, {"layer.tar", layer, 0o644, 0}, {"manifest.json", manifest, 0o644, 0}}, r.made), nil
 }
 
 // operatorFiles returns the Kubernetes operator, with the licenses and the list of its libraries.

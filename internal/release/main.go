@@ -257,7 +257,7 @@ func (r *release) target(system, arch string) error {
 		f.name = folder + "/" + f.name
 		files = append(files, f)
 	}
-	name, pack := folder+".tar.gz", func() []byte { return compress(tarOf(files, r.made)) }
+	name, pack := folder+".tar.gz", func() []byte { return tarball(files, r.made) }
 	if system == "windows" {
 		name, pack = folder+".zip", func() []byte { return zipOf(files, r.made) }
 	}
