@@ -45,7 +45,7 @@ func TestStoreOneOfTwo(t *testing.T) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "3s"}},
 			workload:       history.Mixed,
-			prepare:        func(s *stage) { fleets = s.fleets(2) },
+			prepare:        func(s *stage) { fleets, s.hasty = s.fleets(2), history.Leaderless(level) },
 			keeps:          100,
 			unfailing:      true,
 			faults: func(s *stage) {

@@ -115,6 +115,9 @@ type stage struct {
 	targets []history.Target
 	losses  []history.Loss
 	values  map[string]string // see scenario.keeps
+	// hasty says that a read of a value that the backend lacks is a miss if peers do not send it
+	// within 300 ms, as at the levels without a leader over memcached. The item is not lost then.
+	hasty bool
 }
 
 // run runs a scenario and checks what its clients saw, which it returns.
@@ -134,10 +137,8 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 		sc.Args = append(slices.Clip(sc.Args), "--op-timeout", "20s")
 		patience = attunetest.Patience
 	}
-	s := &stage{Cluster: attunetest.StartCluster(t, sc.ClusterOptions), t: t}
-	for _, n := range s.Nodes[:len(s.Nodes)-sc.idle] {
-		s.targets = append(s.targets, target(n))
-	}
+	s := start(t, sc.ClusterOptions)
+	s.targets = s.targets[:len(s.targets)-sc.idle]
 	s.rec = &history.Recorder{
 		Targets: s.targets, Clients: cmp.Or(sc.clients, 8), Workload: sc.workload, Size: sc.size, Hop: sc.hop, Timeout: patience,
 		Pause: cmp.Or(sc.pause, pick(12*time.Millisecond, 2*time.Millisecond)), Seed: seed,
@@ -392,6 +393,11 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 		if err != nil { // one failure spoils the pipeline
 			out = s.do(n, get(key))
 		}
+		if s.hasty && value != "" && out.Status == history.Miss {
+			slow(s.t, "%s is a miss at %s", key, n.Name)
+			s.spread(n, map[string]string{key: value})
+			continue
+		}
 		if value == "" && out.Status != history.Miss || value != "" && (out.Status != history.Hit || out.Value != value) {
 			s.t.Errorf("%s at %s: %v; want %q", key, n.Name, out, value)
 			return
@@ -411,7 +417,7 @@ func gone(values map[string]string) map[string]string {
 // start starts a cluster without a workload.
 func start(t *testing.T, o attunetest.ClusterOptions) *stage {
 	t.Helper()
-	s := &stage{Cluster: attunetest.StartCluster(t, o), t: t}
+	s := &stage{Cluster: attunetest.StartCluster(t, o), t: t, hasty: history.Leaderless(o.Level) && (o.Memcached || o.Valkey)}
 	for _, n := range s.Nodes {
 		s.targets = append(s.targets, target(n))
 	}
