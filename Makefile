@@ -37,8 +37,10 @@ operator:
 	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
 # Two sequences side by side. What only compiles and lints has the lowest priority: it uses the cores
-# while tests wait, and takes none from tests that record histories.
+# while tests wait, and takes none from tests that record histories. Lint and several tests need the
+# packages as make build has them: compiled first, they are compiled once.
 test: told deps
+	$(STATIC) $(LAZY_GC) go build ./...
 	@$(MAKE) -j 2 test-timed test-untimed
 
 test-timed:

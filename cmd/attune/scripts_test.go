@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -239,9 +240,15 @@ func TestStartupAndStop(t *testing.T) {
 	}
 }
 
+// compiling is held by tests in which startup.sh has the real go: side by side, each would compile
+// the same packages.
+var compiling sync.Mutex
+
 // An installed attune is started if it has the version of the tree.
 func TestStartupInstalled(t *testing.T) {
 	t.Parallel()
+	compiling.Lock()
+	defer compiling.Unlock()
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -402,6 +409,8 @@ func TestStartupAlone(t *testing.T) {
 // Pebble and Valkey are compiled once one is needed, and from then on.
 func TestStartupBuildsBackendsWhenNeeded(t *testing.T) {
 	t.Parallel()
+	compiling.Lock()
+	defer compiling.Unlock()
 	dir, ports := clone(t), freePorts(t, 1)
 	built := filepath.Join(dir, "bin", "attune")
 	for _, start := range []struct {
