@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -157,15 +158,31 @@ func appendHead(b []byte, kind byte, n int) []byte {
 // readHead reads the head of a frame: its kind and the length of its body, at most MaxFrame.
 // The error is io.EOF if the input ends before the frame.
 func readHead(r io.Reader) (kind byte, n int, err error) {
-	var b [frameHead]byte
-	if _, err := io.ReadFull(r, b[:]); err != nil {
+	b, err := readFixed(r, frameHead)
+	if err != nil {
 		return 0, 0, err
 	}
-	size := binary.LittleEndian.Uint32(b[:])
+	size := binary.LittleEndian.Uint32(b)
 	if size == 0 || size > 1+addressLen+MaxFrame {
 		return 0, 0, protocolError("invalid frame length")
 	}
 	return b[4], int(size) - 1, nil
+}
+
+// readFixed is [io.ReadFull] of a few bytes, which are valid until the next read. It allocates nothing if
+// r has a buffer.
+func readFixed(r io.Reader, n int) ([]byte, error) {
+	if r, ok := r.(*bufio.Reader); ok {
+		b, err := r.Peek(n)
+		if len(b) > 0 {
+			err = unexpectedEOF(err)
+		}
+		_, _ = r.Discard(len(b)) // they are buffered
+		return b, err
+	}
+	b := make([]byte, n)
+	_, err := io.ReadFull(r, b)
+	return b, err
 }
 
 // bodyStep is how much memory is allocated for a body in advance. For a longer one it is doubled

@@ -11,8 +11,8 @@ import (
 )
 
 // Raft's messages are protocol buffers (raftpb/raft.proto). The library allocates each field that it
-// decodes, and copies the entries. So the fields of appends, heartbeats and read indexes are decoded
-// here, and messages with other fields by the library.
+// decodes, copies the entries, and encodes by tables. So the fields of appends,
+// heartbeats and read indexes are handled here, and messages with other fields by the library.
 
 // Tags: the number of a field, and its wire type.
 const (
@@ -37,49 +37,50 @@ const maxPinned = 128
 
 // appendMessage appends the length of m, and m.
 func appendMessage(buf []byte, m *pb.Message) []byte {
-	var small [smallMessage]byte
-	if b := appendSmall(small[:0], m); b != nil {
-		return append(append(slices.Grow(buf, 1+len(b)), byte(len(b))), b...)
-	}
-	size := proto.Size(m)
-	buf = binary.AppendUvarint(slices.Grow(buf, size+binary.MaxVarintLen32), uint64(size))
-	buf, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buf, m)
-	if err != nil {
-		panic(err) // it is Raft's own
-	}
-	return buf
-}
-
-// smallMessage is the most bytes whose number takes one byte.
-const smallMessage = 127
-
-// appendSmall encodes a heartbeat, an acknowledgement or a message of a read-index round, and returns nil
-// for others. With many shards these are most of all messages.
-func appendSmall(b []byte, m *pb.Message) []byte {
-	if m.Type == nil || m.Snapshot != nil || m.Reject != nil || m.RejectHint != nil || m.Vote != nil || len(m.Responses) > 0 ||
-		len(m.Entries) > 1 || len(m.Context) > roundIDLen {
-		return nil
-	}
-	b = binary.AppendUvarint(append(b, tagType), uint64(*m.Type))
-	b = appendNumber(appendNumber(appendNumber(b, tagTo, m.To), tagFrom, m.From), tagTerm, m.Term)
-	b = appendNumber(appendNumber(b, tagLogTerm, m.LogTerm), tagIndex, m.Index)
-	for _, e := range m.Entries {
-		if e.Type != nil || e.Term != nil || e.Index != nil || len(e.Data) != roundIDLen {
-			return nil
+	if m.Snapshot != nil || m.Reject != nil || m.RejectHint != nil || m.Vote != nil || len(m.Responses) > 0 {
+		b, err := proto.Marshal(m)
+		if err != nil {
+			panic(err) // it is Raft's own
 		}
-		b = append(append(b, tagEntry, 2+roundIDLen, tagEntryData, roundIDLen), e.Data...)
+		return protowire.AppendBytes(buf, b)
 	}
-	if b = appendNumber(b, tagCommit, m.Commit); m.Context != nil {
-		b = append(append(b, tagContext, byte(len(m.Context))), m.Context...)
+	var headBuf, tailBuf, entryBuf [6 * (1 + binary.MaxVarintLen64)]byte
+	head := appendNumber(appendNumber(appendNumber(headBuf[:0], tagType, m.Type), tagTo, m.To), tagFrom, m.From)
+	head = appendNumber(appendNumber(appendNumber(head, tagTerm, m.Term), tagLogTerm, m.LogTerm), tagIndex, m.Index)
+	tail := appendLength(appendNumber(tailBuf[:0], tagCommit, m.Commit), tagContext, m.Context)
+	size := len(head) + len(tail) + len(m.Context)
+	for _, e := range m.Entries {
+		size += 1 + protowire.SizeBytes(len(appendEntryHead(entryBuf[:0], e))+len(e.Data))
 	}
-	return b
+	buf = append(binary.AppendUvarint(slices.Grow(buf, protowire.SizeBytes(size)), uint64(size)), head...)
+	for _, e := range m.Entries {
+		head := appendEntryHead(entryBuf[:0], e)
+		buf = binary.AppendUvarint(append(buf, tagEntry), uint64(len(head)+len(e.Data)))
+		buf = append(append(buf, head...), e.Data...)
+	}
+	return append(append(buf, tail...), m.Context...)
 }
 
-func appendNumber(b []byte, tag byte, n *uint64) []byte {
+// appendEntryHead appends what precedes the data of e.
+func appendEntryHead(b []byte, e *pb.Entry) []byte {
+	b = appendNumber(appendNumber(appendNumber(b, tagType, e.Type), tagEntryTerm, e.Term), tagEntryIndex, e.Index)
+	return appendLength(b, tagEntryData, e.Data)
+}
+
+// appendNumber appends a field, if it is set.
+func appendNumber[T ~int32 | ~uint64](b []byte, tag byte, n *T) []byte {
 	if n == nil {
 		return b
 	}
-	return binary.AppendUvarint(append(b, tag), *n)
+	return binary.AppendUvarint(append(b, tag), uint64(*n))
+}
+
+// appendLength appends what precedes the bytes of a field, if it is set.
+func appendLength(b []byte, tag byte, data []byte) []byte {
+	if data == nil {
+		return b
+	}
+	return binary.AppendUvarint(append(b, tag), uint64(len(data)))
 }
 
 // field splits off the first field of b, which is not empty. The tag is 0 if it is malformed.

@@ -27,6 +27,8 @@ type memory struct {
 	baseTerm uint64
 	baseEnd  uint64 // as slot.end, of the entry at base
 	last     uint64 // base, if empty
+	// The entries from newestFrom on, if that is not 0, are of newestTerm. Raft asks for it all the time.
+	newestFrom, newestTerm uint64
 
 	blocks []*block
 	start  uint64 // index of the first slot of blocks[0]; at most base+1
@@ -55,8 +57,11 @@ func (m *memory) bytes() uint64 { return m.end(m.last) - m.baseEnd }
 
 // term of entry i, which must be here, or at base.
 func (m *memory) term(i uint64) uint64 {
-	if i == m.base {
+	switch {
+	case i == m.base:
 		return m.baseTerm
+	case m.newestFrom != 0 && i >= m.newestFrom:
+		return m.newestTerm
 	}
 	return m.at(i).entry.GetTerm()
 }
@@ -76,7 +81,9 @@ func (m *memory) put(ents []*pb.Entry) {
 		}
 		end += entrySize(e)
 		m.blocks[p/blockLen][p%blockLen] = slot{e, end}
-		m.last++
+		if m.last++; m.newestFrom == 0 || m.newestFrom >= m.last || e.GetTerm() != m.newestTerm {
+			m.newestFrom, m.newestTerm = m.last, e.GetTerm()
+		}
 	}
 }
 
