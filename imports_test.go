@@ -17,7 +17,7 @@ import (
 const module = "github.com/attunekv/attune"
 
 // allowed is the set of packages of this module that each package may import. It is the tree of
-// docs/design.md: imports go down only, and siblings never import each other. A new line here
+// docs/design.md: imports go down only, and the two engines never import each other. A new line here
 // is a design decision.
 var allowed = map[string][]string{
 	"":               {"internal/trace"}, // the central types: every package may import them
@@ -29,26 +29,39 @@ var allowed = map[string][]string{
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch"},
 	"replica/writebehind": {"", "kvadapter"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
-	"consistency/gossip":  {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/gossip/sketch", "consistency/gossip/journal"},
-	"consistency/ordered": {"", "replica", "cluster", "consistency/repair", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/relay", "consistency/ordered/raftlog"},
-	"consistency":         {"", "replica", "cluster", "consistency/disk", "consistency/repair", "consistency/gossip", "consistency/ordered"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 
 	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 
-	"consistency/codec":           {""},
-	"consistency/forward":         {""},
-	"consistency/repair":          {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
-	"consistency/keyspace":        {"internal/typed"},
-	"consistency/placement":       {"consistency/keyspace"},
-	"consistency/gossip/sketch":   {},
-	"consistency/disk":            {},
-	"consistency/disk/disktest":   {"consistency/disk"}, // for tests only
-	"consistency/gossip/journal":  {"consistency/disk"},
+	"consistency/codec":         {""},
+	"consistency/forward":       {""},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
+	"consistency/keyspace":      {"internal/typed"},
+	"consistency/placement":     {"consistency/keyspace"},
+	"consistency/disk":          {},
+	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
+
+	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "replica"},
+	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica"},
+	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
-	"consistency/ordered/machine": {"", "kvadapter", "replica", "consistency/codec"},
 	"consistency/ordered/relay":   {"cluster"},
-	"consistency/ordered/group":   {"", "replica", "cluster", "consistency/codec", "consistency/forward", "consistency/repair", "consistency/disk", "consistency/ordered/machine", "consistency/ordered/relay", "consistency/ordered/raftlog"},
+	"consistency/ordered/rounds":  {"", "cluster"},
+
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "replica/writebehind"},
+	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
+	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
+	"consistency/gossip/hlc":       {""},
+	"consistency/gossip/journal":   {"consistency/disk"},
+	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
+	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
+	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
+	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
+	"consistency/gossip/sketch":    {},
+	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire"},
+	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica"},
+	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica"},
 
 	// Clients share no code with the server.
 	"client":                  {},

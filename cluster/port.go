@@ -217,6 +217,9 @@ func (p *Port) SetReplicas(lives map[uint64]uint16) {
 	p.cluster.members.changed()
 }
 
+// Shard returns the number of the shard.
+func (p *Port) Shard() uint16 { return p.shard }
+
 // Cluster returns the cluster that p belongs to.
 func (p *Port) Cluster() *Cluster { return p.cluster }
 
@@ -367,14 +370,14 @@ func (a address) size() int {
 // the frame is for, which has no handlers if there is none here, and the sender, kind and length of
 // what follows.
 func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, from uint64, kind byte, left int, err error) {
-	var b [addressLen]byte
-	if n < len(b) {
+	if n < addressLen {
 		return nil, 0, 0, 0, protocolError("truncated address")
 	}
-	if _, err := io.ReadFull(r, b[:]); err != nil {
+	b, err := readFixed(r, addressLen)
+	if err != nil {
 		return nil, 0, 0, 0, unexpectedEOF(err)
 	}
-	shard, life, to := binary.LittleEndian.Uint16(b[:]), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
+	shard, life, to := binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
 	if shard == 0 {
 		return nil, 0, 0, 0, protocolError("invalid address")
 	}

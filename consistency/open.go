@@ -54,6 +54,8 @@ type Options struct {
 	TombstoneMaxAge time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *Limiter
+	// Rounds are shared by all engines of a controller that have a Shard; with nil each has its own.
+	Rounds *Rounds
 	// Trace begins to trace ops of another controller, as part of its span. It returns nil if
 	// traces are not collected here, and is nil if they never are.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
@@ -65,6 +67,9 @@ type Shard = cluster.Replica
 
 // Limiter limits the bytes per second that the engines of a controller fetch in the background.
 type Limiter = repair.Limiter
+
+// Rounds are the read-index rounds that the shards of a controller share. The zero value is ready.
+type Rounds = ordered.Rounds
 
 // AllAcks is a WriteAcks of every controller that is alive.
 const AllAcks = gossip.All
@@ -159,7 +164,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 			}
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
-			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate,
+			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
 			DataDir: o.DataDir, Sync: sync, Full: o.Full, Shard: o.Shard, Shares: o.Shares, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})

@@ -429,7 +429,7 @@ func (s *session) prefetch() {
 			}
 		}
 	}
-	prefetch(lookups)
+	prefetchAll(lookups)
 }
 
 // lookup is a key that is about to be read or written.
@@ -438,8 +438,8 @@ type lookup struct {
 	hash    attune.KeyHash
 }
 
-// prefetch advances all lookups in turns. A single one gains nothing.
-func prefetch(lookups []lookup) {
+// prefetchAll advances all lookups in turns. A single one gains nothing.
+func prefetchAll(lookups []lookup) {
 	for step := 0; step < replica.PrefetchSteps && len(lookups) > 1; step++ {
 		for _, l := range lookups {
 			l.replica.Prefetch(l.hash, step)

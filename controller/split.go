@@ -5,8 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/prefetch"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
@@ -108,6 +110,13 @@ func (s *session) position(shard int) attune.Session {
 		return s.seen[shard]
 	}
 	return attune.Session{}
+}
+
+// prefetchPosition prefetches the memory of position.
+func (s *session) prefetchPosition(shard int) {
+	if shard < len(s.seen) {
+		prefetch.Line(unsafe.Pointer(&s.seen[shard]))
+	}
 }
 
 // setPosition records this connection's position in a shard.

@@ -25,6 +25,7 @@ type storage struct {
 	layout     *layout
 	backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
 	repairRate consistency.Limiter
+	rounds     consistency.Rounds
 	room       *room.Watch // monitors free disk space; nil if no disk is written to
 }
 
@@ -67,6 +68,7 @@ func (st *storage) engineOptions(sh *shard, dir string) consistency.Options {
 		DataDir: dir, Sync: c.Sync, Shares: sh.shares,
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 		RepairRate: &st.repairRate,
+		Rounds:     &st.rounds,
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
 			return st.tracing.traceFor(sh.number, span, ops)
 		},

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/protocol"
 )
@@ -134,14 +135,36 @@ func (l *loop) prefetch() {
 		if r := &t.reads[i]; r.N > 0 && t.readers[i].s.work == nil && t.readers[i].tls == nil {
 			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
 				key := attune.Key{Text: text}
-				if sh := t.readers[i].s.shards.route(&key); sh != nil {
+				s := t.readers[i].s
+				sh := s.shards.route(&key)
+				if sh == nil {
+					continue
+				}
+				if s.prefetchPosition(sh.number); sh.level != consistency.Linearizable { // else see prefetchAnswered
 					t.lookups = append(t.lookups, lookup{sh.replica, key.Hash})
 				}
 			}
 		}
 	}
-	prefetch(t.lookups)
+	prefetchAll(t.lookups)
 	clear(t.lookups) // a replica may move away
+}
+
+// prefetchAnswered is prefetch for the reads whose barrier has ended. What was prefetched before it has
+// left the cache.
+func (l *loop) prefetchAnswered(answers []*loopConn) {
+	t := &l.turn
+	t.lookups = t.lookups[:0]
+	for _, lc := range answers {
+		if s := lc.s; lc.parked && s.pending == waitBarrier {
+			key := &s.work.batch[s.next].Op.Key
+			if sh := s.route(key); sh != nil {
+				t.lookups = append(t.lookups, lookup{sh.replica, key.Hash})
+			}
+		}
+	}
+	prefetchAll(t.lookups)
+	clear(t.lookups)
 }
 
 // gather adds a small response to the batched write, if it is all that lc sends in this turn, and

@@ -5,6 +5,7 @@
 //
 //	group    the Core: one member of the Raft group, driven by Tick, Step, Submit and Ready
 //	machine  applying entries to the replica, and the leader's deciding of ops
+//	rounds   read-index rounds that the groups of a controller share
 //	relay    the path of each frame
 //	raftlog  the log
 //
@@ -12,6 +13,7 @@
 //
 //	engine.go    Write, Barrier, Health, Close
 //	loop.go      the goroutine that owns the Core, and its inbox
+//	shared.go    the engine in the shared rounds
 //	open.go      Open: which cluster, which member; bootstrap, joining, restarting
 //	transfer.go  state transfer: index and values from a peer; states on disk
 //	repair.go    read repair: a value from a peer, of exactly one version

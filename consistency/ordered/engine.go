@@ -54,6 +54,8 @@ type Options struct {
 	Shard *cluster.Replica
 	// Shares divides the bytes of log that are kept in memory for followers, 64 MiB; 0 is 1.
 	Shares int
+	// Rounds are those of the controller, if there is a Shard. It may be nil.
+	Rounds *Rounds
 	// OpenReplica opens the shard's local replica over a backend, with the given generation and seed,
 	// which are the same on all members.
 	OpenReplica func(replica.Options) (*replica.Replica, error)
@@ -83,6 +85,7 @@ type Engine struct {
 	machine    *machine.Machine
 	core       *group.Core // only the loop uses it, but for its concurrent methods
 	loop       *loop
+	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
 
@@ -129,6 +132,9 @@ func (e *Engine) barrier(c *attune.Call, sequential bool) bool {
 			}
 			kind = group.Seen
 		}
+	}
+	if s := e.sharer; s != nil && kind == group.Barrier && c.Trace == nil && s.member.Add(c) {
+		return false
 	}
 	return e.submit(group.Request{Call: c, Kind: kind})
 }
@@ -180,7 +186,11 @@ func (e *Engine) do(ctx context.Context, fn func(*group.Core) error) error {
 // turned starts the slow work of a turn, and publishes the status.
 func (e *Engine) turned(rd *group.Ready) {
 	if rd.Ticked {
-		e.status.Store(e.core.Status())
+		st := e.core.Status()
+		if s := e.sharer; s != nil {
+			st.Rounds, st.Completed = st.Rounds+s.rounds.Load(), st.Completed+s.completed.Load()
+		}
+		e.status.Store(st)
 		healthy := e.Health() == nil
 		if e.cluster.SetReady(healthy); healthy {
 			select {

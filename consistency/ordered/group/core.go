@@ -77,7 +77,7 @@ type Ready struct {
 }
 
 // Core is one member of a Raft group, and makes all of its decisions. One goroutine uses it; any may
-// call Serving, LeaderTime and WriteIndex.
+// call Serving, LeaderTime, Quorum and WriteIndex.
 type Core struct {
 	cfg  Config
 	st   *machine.State
@@ -115,6 +115,7 @@ type Core struct {
 	sender   forward.Sender[*request] // of requests to the leader
 	receiver forward.Receiver         // of requests from followers
 	reads    rounds
+	quorum   Quorum
 
 	members membership
 	self    departure
@@ -198,7 +199,7 @@ func (c *Core) Tick(now time.Duration) {
 	}
 	c.separate(0) // this keeps the connection open whose end shows that a peer has died
 	c.raft.Tick()
-	c.reads.quickest = 0
+	c.reads.racing = true
 	c.router.Tick(c.peers())
 	c.repeat()
 	if c.leads() {
@@ -216,9 +217,11 @@ func (c *Core) Ready() Ready {
 	c.retryReads()
 	c.campaignEarly()
 	c.drive()
+	c.in.reset()
 	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
 	c.expire()
 	c.flush()
+	c.publishStanding()
 	c.cfg.Machine.Started()
 	rd := c.work
 	c.work = Ready{}
@@ -277,6 +280,7 @@ func (c *Core) advance() {
 	if rd.SoftState != nil {
 		c.softState(*rd.SoftState)
 	}
+	c.publishStanding()
 	early := c.isLeader()
 	if early {
 		for _, m := range rd.Messages {

@@ -17,6 +17,7 @@
 //	outbox.go   the frames of a turn; protobuf.go: the encoding of Raft's messages
 //	resend.go   which lost messages are sent again
 //	rounds.go   barriers that wait for a read index
+//	quorum.go   the proof of a read index by two members
 //	members.go  the next membership change: learners, voters, leaving
 //	offer.go    the snapshot that followers may fetch
 //	clock.go    the leader's clock between its entries

@@ -24,7 +24,7 @@ const (
 	frameSnapFailed                               // a snapshot could not be fetched
 	_                                             // the two kinds of package relay
 	_
-	frameAsk // queries the outcome of requests
+	frameAsk // queries the outcome of requests; the next two are those of package rounds
 )
 
 // FrameKinds are the kinds of frames that Step takes.
@@ -60,12 +60,16 @@ func (c *Core) Step(f relay.Frame) {
 
 // inbox holds the messages of a turn for Raft.
 type inbox struct {
-	messages []*pb.Message
+	messages []*message
+	free     []*message
 	// Memory for the next message, which is used again unless Raft gets it.
 	spare      *message
 	spareEntry *entry
 	spareID    [roundIDLen]byte
 }
+
+// maxFree limits the messages that an inbox keeps for later turns.
+const maxFree = 8
 
 func newInbox() inbox { return inbox{spare: new(message), spareEntry: new(entry)} }
 
@@ -74,7 +78,25 @@ func (in *inbox) keep() {
 	if len(in.spare.Entries) > 0 {
 		in.spareEntry = new(entry)
 	}
-	in.messages, in.spare = append(in.messages, &in.spare.Message), new(message)
+	in.messages = append(in.messages, in.spare)
+	if last := len(in.free) - 1; last >= 0 {
+		in.spare, in.free = in.free[last], in.free[:last]
+	} else {
+		in.spare = new(message)
+	}
+}
+
+// reset ends a turn, once Raft has no Ready. Then it refers to no append or acknowledgement any more,
+// which are most messages.
+func (in *inbox) reset() {
+	for _, m := range in.messages {
+		if t := m.GetType(); (t == pb.MsgApp || t == pb.MsgAppResp) && len(in.free) < maxFree {
+			*m = message{}
+			in.free = append(in.free, m)
+		}
+	}
+	clear(in.messages)
+	in.messages = in.messages[:0]
 }
 
 // receiveRaft decodes the messages of a frame. stepRaft passes them to Raft once all frames of the
@@ -110,8 +132,8 @@ func (c *Core) receiveRaft(f relay.Frame) {
 func (c *Core) stepRaft() {
 	all := c.in.messages
 	overloaded := len(all) > 0 && c.cfg.Queue.Full()
-	for i, m := range all {
-		all[i] = nil
+	for i := range all {
+		m := &all[i].Message
 		if t := m.GetType(); overloaded && (t == pb.MsgApp || t == pb.MsgSnap) {
 			continue
 		}
@@ -120,7 +142,7 @@ func (c *Core) stepRaft() {
 			c.snapshotAnnounced(m)
 			continue
 		case pb.MsgHeartbeat, pb.MsgHeartbeatResp:
-			if slices.ContainsFunc(all[i+1:], func(o *pb.Message) bool {
+			if slices.ContainsFunc(all[i+1:], func(o *message) bool {
 				return o.GetType() == m.GetType() && o.GetFrom() == m.GetFrom() && o.GetTerm() >= m.GetTerm()
 			}) {
 				continue
@@ -133,14 +155,13 @@ func (c *Core) stepRaft() {
 		if c.outdated {
 			continue
 		}
-		if m.GetType() == pb.MsgHeartbeatResp && c.reads.quickest == 0 && c.conf.voter(m.GetFrom()) {
-			c.reads.quickest = m.GetFrom()
+		if m.GetType() == pb.MsgHeartbeatResp && c.reads.racing && c.conf.voter(m.GetFrom()) {
+			c.reads.quickest, c.reads.racing = m.GetFrom(), false
 		}
 		c.noteAck(m)
 		// An error means that the sender is not a member, or not yet: ignore the message.
 		_ = c.raft.Step(m)
 	}
-	c.in.messages = all[:0]
 }
 
 // sendRaft queues a message for the end of the turn. Only appends carry values; they use their own

@@ -13,6 +13,7 @@ import (
 
 // moveReads begins a round if barriers are waiting.
 func (c *Core) moveReads() {
+	c.learnCommit()
 	c.releaseReads()
 	if c.soft.Lead != raft.None && c.reads.begin() {
 		c.askIndex()
@@ -74,10 +75,51 @@ func (c *Core) releaseReads() {
 	})
 }
 
-// With up to three voters the leader and one follower are a quorum, so a read-index round needs two
-// messages, and not Raft. A message of the follower that was sent after the reads began names its term.
-// If that is the leader's, neither of the two had voted for a later leader, so there was none. It proves
-// nothing for other reads, which may have begun after it was sent.
+// standing is that of Raft's last Ready.
+func (c *Core) standing() standing {
+	s, voters := standing{term: c.term, commit: c.commit, leads: c.leads()}, c.conf.GetVoters()
+	if c.outdated || len(voters) > 3 || c.conf.joint() || !c.conf.voter(c.cfg.ID) {
+		return s
+	}
+	n := 0
+	for _, id := range voters {
+		if id != c.cfg.ID && (s.leads || id == c.soft.Lead) {
+			s.partners[n] = id
+			n++
+			if c.serving() && (!s.leads || id == c.reads.quickest) {
+				s.witness = id
+			}
+		}
+	}
+	return s
+}
+
+// Quorum lets the groups of a Sharded controller confirm reads outside their turns.
+func (c *Core) Quorum() *Quorum { return &c.quorum }
+
+// publishStanding updates the Quorum.
+func (c *Core) publishStanding() {
+	if c.cfg.Sharded {
+		c.quorum.set(c.standing())
+	}
+}
+
+// learnCommit tells Raft that a read index is committed, once the log has that entry: the leader may have
+// deferred its own announcement. A leader that confirms reads has last committed an entry of its term.
+func (c *Core) learnCommit() {
+	k := c.reads.committed
+	if k.index <= c.commit || k.index > c.lastIndex() {
+		return
+	}
+	c.reads.committed = sentIndex{}
+	if term, _ := c.cfg.Store.Term(k.index); term == k.term && term == c.term && !c.isLeader() && c.soft.Lead != raft.None && !c.outdated {
+		_ = c.raft.Step(&pb.Message{
+			Type: pb.MsgApp.Enum(), From: new(c.soft.Lead), To: new(c.cfg.ID), Term: new(term), LogTerm: new(term), Index: new(k.index), Commit: new(k.index),
+		})
+	}
+}
+
+// A short round is the proof of quorum.go in messages of Raft:
 //
 //	reads on a follower   MsgReadIndex, with its term in LogTerm   MsgReadIndexResp
 //	reads on the leader   MsgHeartbeat to one follower             MsgHeartbeatResp
@@ -88,21 +130,22 @@ func (c *Core) releaseReads() {
 // confirmedBy reports whether this member leads, knows all committed entries, and is a quorum with a
 // follower that is in a term.
 func (c *Core) confirmedBy(follower, term uint64) bool {
-	return c.leads() && c.term == term && !c.outdated &&
-		len(c.conf.GetVoters()) <= 3 && !c.conf.joint() && c.conf.voter(c.cfg.ID) && c.conf.voter(follower)
+	now := c.standing()
+	_, ok := now.confirm(follower, term)
+	return ok && now.leads
 }
 
 // beginShortRound sends the first message of a round, or reports that Raft must.
 func (c *Core) beginShortRound(id []byte) bool {
-	m := c.in.spare
+	m, now := c.in.spare, c.standing()
 	*m = message{term: c.term}
 	switch {
 	case c.soft.RaftState == raft.StateFollower && c.soft.Lead != raft.None:
 		m.address(pb.MsgReadIndex, c.cfg.ID, c.soft.Lead)
 		c.in.spareEntry.Entry = pb.Entry{Data: id}
 		m.LogTerm, m.Entries = &m.term, append(m.first[:0], &c.in.spareEntry.Entry)
-	case c.confirmedBy(c.reads.quickest, m.term):
-		m.address(pb.MsgHeartbeat, c.cfg.ID, c.reads.quickest)
+	case now.leads && now.witness != 0:
+		m.address(pb.MsgHeartbeat, c.cfg.ID, now.witness)
 		m.Term, m.Context = &m.term, id
 	default:
 		return false

@@ -59,6 +59,8 @@ type Request struct {
 	Call     *attune.Call
 	Kind     Kind
 	Deadline time.Duration // by the Core's clock; 0 is none
+	// Index, if not 0, is the read index of a Barrier, which the leader of Term has confirmed.
+	Term, Index uint64
 	// Removals name exactly version Prior of each Key. A member that does not lead forwards only the
 	// first one.
 	Removals []attune.Change
@@ -210,6 +212,7 @@ func (c *Core) finish(r *request, index uint64, err error) {
 // Close fails all requests, and those that are submitted later. No turn follows.
 func (c *Core) Close() {
 	c.open.closed = true
+	c.quorum.set(standing{})
 	c.failAll(ErrClosed)
 }
 

@@ -23,8 +23,11 @@ type rounds struct {
 	counter, first uint64
 	issued         time.Duration // when counter was sent
 
-	// quickest is the voter that responded first to the last heartbeats of this leader; 0 until one has.
+	// quickest is the voter that last responded first to the heartbeats of this leader; 0 if none is known.
 	quickest uint64
+	racing   bool // no voter has responded since the last tick
+	// committed is the newest read index that came with a Request.
+	committed sentIndex
 }
 
 // awaited are requests that may go on when index is applied.
@@ -34,11 +37,19 @@ type awaited struct {
 }
 
 func (r *rounds) add(q *request) {
-	if q.Kind == Seen {
+	switch last := len(r.confirmed) - 1; {
+	case q.Kind == Seen:
 		r.seen = append(r.seen, q)
-		return
+	case q.Index == 0:
+		r.next = append(r.next, q)
+	case last >= 0 && r.confirmed[last].index == q.Index:
+		r.confirmed[last].reqs = append(r.confirmed[last].reqs, q)
+	default:
+		r.confirmed, r.spare = append(r.confirmed, awaited{q.Index, append(r.spare, q)}), nil
 	}
-	r.next = append(r.next, q)
+	if q.Index > r.committed.index {
+		r.committed = sentIndex{term: q.Term, index: q.Index}
+	}
 }
 
 func (r *rounds) running() bool { return r.first != 0 }

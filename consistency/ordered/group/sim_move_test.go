@@ -51,7 +51,7 @@ func TestSimulationOfMoves(t *testing.T) {
 	for seed := first; seed < first+count; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed)
-			s := newSim(t, seed, broken{})
+			s := newSim(t, seed, broken{sharded: true})
 			s.keep()
 			if err := s.judge(t, seed); err != nil {
 				t.Error(err)

@@ -157,7 +157,11 @@ func (n *simNode) do(in simInput, then func(simOutput)) {
 			}
 		})
 	}
-	n.requests = append(n.requests, local)
+	if in.read && s.sharded {
+		n.member.Add(call)
+	} else {
+		n.requests = append(n.requests, local)
+	}
 	n.wake(time.Duration(s.rng.IntN(50)) * time.Microsecond)
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/ordered/relay"
+	"github.com/attunekv/attune/consistency/ordered/rounds"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -34,11 +35,13 @@ type simNode struct {
 	durable bool
 	life    int // counts restarts
 
-	core  *group.Core // nil while down
-	m     *machine.Machine
-	rep   *replica.Replica
-	store *raftlog.Log
-	disk  *simState
+	core   *group.Core // nil while down
+	m      *machine.Machine
+	rep    *replica.Replica
+	store  *raftlog.Log
+	disk   *simState
+	table  *rounds.Table
+	member *rounds.Member
 
 	skew     time.Duration // of the wall clock
 	lag      time.Duration // of the monotonic clock
@@ -129,13 +132,15 @@ func (n *simNode) start(complete bool) {
 	n.calls, n.queued = make(map[*attune.Call]func(error)), make(map[uint64]int)
 	var err error
 	n.core, err = group.New(group.Config{
-		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n,
+		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
 		Store: n.store, Durable: n.durable, Syncs: n.durable, LogBudget: simLogBudget, DiskFull: func() error { return n.diskFull },
 		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())
 	n.s.must(err)
+	n.table = new(rounds.Table)
+	n.member = n.table.Join(1, n.id, simGroup{n})
 	n.wake(time.Duration(n.s.rng.IntN(int(group.TickEvery))))
 }
 
@@ -176,12 +181,19 @@ func (n *simNode) turn() {
 		task()
 	}
 	for _, f := range frames {
-		n.core.Step(f)
+		if f.Kind == rounds.KindQuestion || f.Kind == rounds.KindResponse {
+			n.member.Receive(n.clock(), f.From, f.Kind, f.Body)
+		} else {
+			n.core.Step(f)
+		}
 	}
 	for _, r := range requests {
 		n.core.Submit(r)
 	}
 	rd := n.core.Ready()
+	if next := n.table.Flush(n.clock()); next != 0 {
+		rd.Wait = min(rd.Wait, next-n.clock())
+	}
 	if n.observe != nil {
 		n.observe(&rd)
 	}

@@ -2,6 +2,7 @@ package group
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -125,11 +126,16 @@ func (c *Core) fetchFirst(r *request) bool {
 
 // propose gives entries to Raft, and reports whether it has appended them.
 func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
-	m := &pb.Message{Type: pb.MsgProp.Enum(), From: new(c.cfg.ID), Entries: make([]*pb.Entry, len(entries))}
-	for i := range entries {
-		m.Entries[i] = &pb.Entry{Data: entries[i].Data}
+	m := c.in.spare // Raft copies the entries
+	*m = message{}
+	m.address(pb.MsgProp, c.cfg.ID, 0)
+	c.in.spareEntry.Entry = pb.Entry{Data: entries[0].Data}
+	m.Entries = append(m.first[:0], &c.in.spareEntry.Entry)
+	for _, e := range entries[1:] {
+		m.Entries = append(m.Entries, &pb.Entry{Data: e.Data})
 	}
-	if c.raft.Step(m) != nil {
+	// Raft would forward the proposal of a follower, and so keep it, were that not disabled.
+	if c.raft.Step(&m.Message) != nil {
 		// A leader transfer is in progress, or too much is in flight: the requests wait until their
 		// deadlines.
 		c.writes = append(waiters, c.writes...)
@@ -174,8 +180,7 @@ func (c *Core) numbered(entries []*pb.Entry) {
 func (c *Core) completeProposals(e *pb.Entry) {
 	for len(c.inflight) > 0 && (c.inflight[0].index <= e.GetIndex() || c.inflight[0].term < e.GetTerm()) {
 		p := c.inflight[0]
-		c.inflight[0] = nil
-		c.inflight = c.inflight[1:]
+		c.inflight = slices.Delete(c.inflight, 0, 1)
 		if p.index != e.GetIndex() || p.term != e.GetTerm() {
 			for _, r := range p.waiters {
 				c.again(r) // it is not in the log, so it was not executed

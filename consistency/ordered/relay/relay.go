@@ -66,8 +66,7 @@ type Peer struct {
 
 // Router sends and receives the frames of one member. One goroutine uses it.
 type Router struct {
-	// Share lets small frames use the connection of the appends. With many shards some append goes to
-	// each peer all the time, and frames on its connection share a system call and a wakeup with it.
+	// Share has direct frames use SendShared.
 	Share bool
 
 	id     uint64
@@ -125,8 +124,17 @@ func (r *Router) Send(to uint64, class cluster.Class, kind byte, body []byte) bo
 }
 
 func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) bool {
-	shares := r.Share && class != cluster.Log && len(body)+r.net.Backlog(to, cluster.Log) <= smallBacklog
-	return shares && r.net.Send(to, cluster.Log, kind, body) || r.net.Send(to, class, kind, body)
+	if r.Share {
+		return SendShared(r.net, to, class, kind, body)
+	}
+	return r.net.Send(to, class, kind, body)
+}
+
+// SendShared sends a small frame on the connection of the appends, while these are few. With many shards
+// some append goes to each peer all the time, and shares its system call and its wakeup.
+func SendShared(net Network, to uint64, class cluster.Class, kind byte, body []byte) bool {
+	shares := class != cluster.Log && len(body)+net.Backlog(to, cluster.Log) <= smallBacklog
+	return shares && net.Send(to, cluster.Log, kind, body) || net.Send(to, class, kind, body)
 }
 
 func wrap(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {

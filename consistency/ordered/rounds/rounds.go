@@ -1,0 +1,343 @@
+// Package rounds gets the read indexes of all Raft groups of a controller with one frame per peer.
+//
+// A round of its own costs a group three turns of a goroutine, on two controllers. With many shards few
+// reads share one. Here the groups only publish their terms and commit indexes, and a round is a question
+// to a peer for each group that has reads, and its response:
+//
+//	question  number u64 | (shard uvarint | sender u64 | receiver u64 | term uvarint)...
+//	response  number u64 | (0, or read index + 1: uvarint)...
+//
+// The proof is that of the short rounds of package group. A read for which a peer gives no index, or none
+// in time, is handed back to its group.
+package rounds
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+)
+
+// The kinds of frames of this package. They use the connection of any one of the groups that they concern.
+const (
+	KindQuestion byte = cluster.MinKind + 10
+	KindResponse byte = cluster.MinKind + 11
+)
+
+const (
+	// Timeout is how long reads wait for a peer before they are handed back.
+	Timeout = 20 * time.Millisecond
+	// probeEvery is how often a peer is asked after that, until it responds in time again.
+	probeEvery = 100 * time.Millisecond
+	// meanReads is about how many reads make a peer's mean wait.
+	meanReads = 1024
+	// forgetAfter is how long a peer is kept that is not asked.
+	forgetAfter = time.Minute
+)
+
+// Group is the local member of one Raft group. Its methods are called from any goroutine, and must not
+// block.
+type Group interface {
+	// Witness returns the member with which this one is a quorum, 0 if there is none, and the term.
+	Witness() (peer, term uint64)
+	// Confirm reports whether this member is in a term, and a quorum with a peer that is or was. The one
+	// that leads also returns its commit index.
+	Confirm(peer, term uint64) (index uint64, ok bool)
+	// Send queues a frame for a member. False means that it will certainly not be sent.
+	Send(to uint64, kind byte, body []byte) bool
+	// Continue takes reads back, with their read index and its term, or with 0 for both. It must not keep
+	// the slice.
+	Continue(calls []*attune.Call, term, index uint64)
+}
+
+// Table has the groups of one controller. The zero value is empty; it may be used concurrently. It has no
+// goroutine and no clock.
+type Table struct {
+	mu      sync.Mutex
+	members map[uint16]*Member
+	waiting []*Member // those that have reads
+	peers   []*peer
+	wake    chan struct{}
+}
+
+// Member is a Group in a Table.
+type Member struct {
+	table *Table
+	shard uint16
+	id    uint64
+	group Group
+	calls []*attune.Call // for the next round
+	left  bool
+}
+
+// peer is another controller. At most one round is in progress with it: reads that begin meanwhile share
+// the next, and one that fails delays only its own groups.
+type peer struct {
+	id     uint64
+	number uint64 // of the newest round; it begins where no earlier process did
+	sent   time.Duration
+	round  *round // nil if there is none
+	next   *round // while Flush runs
+	slow   bool   // its last response was not in time
+	// wait is the mean time that recent reads have waited for its responses.
+	wait time.Duration
+}
+
+// due returns when the next round may begin. A controller that is short of CPU responds late to one round,
+// and then at once to many small ones, which cost the CPU that it lacks. So a round lasts half as long as
+// reads wait on average, unless that is too short for a timer.
+func (p *peer) due() time.Duration {
+	if p.wait < time.Millisecond {
+		return 0
+	}
+	return p.sent + p.wait/2
+}
+
+// responded notes the response to a round with a number of reads.
+func (p *peer) responded(now time.Duration, reads int) {
+	p.wait += (min(now-p.sent, Timeout) - p.wait) * time.Duration(min(reads, meanReads)) / meanReads
+}
+
+// round is the reads of several groups that wait for one response.
+type round struct {
+	asks  []ask
+	calls []*attune.Call // of all asks, in their order
+}
+
+type ask struct {
+	member   *Member
+	to, term uint64
+	calls    int
+}
+
+var spareRounds = sync.Pool{New: func() any { return new(round) }}
+
+// take moves the waiting reads of m into the round.
+func (r *round) take(m *Member, to, term uint64) {
+	r.asks, r.calls = append(r.asks, ask{m, to, term, len(m.calls)}), append(r.calls, m.calls...)
+	clear(m.calls)
+	m.calls = m.calls[:0]
+}
+
+// end hands all reads back, with the indexes of a response as far as it has some.
+func (r *round) end(response []byte) {
+	calls := r.calls
+	for _, a := range r.asks {
+		var term, index uint64
+		if theirs, n := binary.Uvarint(response); n <= 0 {
+			response = nil
+		} else if response = response[n:]; theirs != 0 {
+			if ours, ok := a.member.group.Confirm(a.to, a.term); ok {
+				term, index = a.term, max(theirs-1, ours)
+			}
+		}
+		a.member.group.Continue(calls[:a.calls], term, index)
+		calls = calls[a.calls:]
+	}
+	clear(r.asks)
+	clear(r.calls)
+	r.asks, r.calls = r.asks[:0], r.calls[:0]
+	spareRounds.Put(r)
+}
+
+// Join adds the member with an id of a shard's group.
+func (t *Table) Join(shard uint16, id uint64, g Group) *Member {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.members == nil {
+		t.members, t.wake = make(map[uint16]*Member), make(chan struct{}, 1)
+	}
+	m := &Member{table: t, shard: shard, id: id, group: g}
+	t.members[shard] = m
+	return m
+}
+
+// Leave removes m. All of its reads are handed back, and with them those in the same rounds.
+func (m *Member) Leave() {
+	t, ended := m.table, []*round{spareRounds.Get().(*round)}
+	t.mu.Lock()
+	if m.left = true; t.members[m.shard] == m {
+		delete(t.members, m.shard)
+	}
+	t.waiting = slices.DeleteFunc(t.waiting, func(o *Member) bool { return o == m })
+	ended[0].take(m, 0, 0)
+	for _, p := range t.peers {
+		if p.round != nil && slices.ContainsFunc(p.round.asks, func(a ask) bool { return a.member == m }) {
+			ended, p.round = append(ended, p.round), nil
+		}
+	}
+	t.mu.Unlock()
+	t.Wake()
+	for _, r := range ended {
+		r.end(nil)
+	}
+}
+
+// Add has a read wait for the next round, unless m has left.
+func (m *Member) Add(c *attune.Call) bool {
+	t := m.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m.left {
+		return false
+	}
+	if m.calls = append(m.calls, c); len(m.calls) == 1 {
+		t.waiting = append(t.waiting, m)
+		t.Wake()
+	}
+	return true
+}
+
+// Woken receives when Flush should be called. It may be used after the first Join.
+func (t *Table) Woken() <-chan struct{} { return t.wake }
+
+// Wake makes Woken receive.
+func (t *Table) Wake() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Flush begins a round with each peer that has none and is needed, and ends those that have timed out. It
+// returns when it must be called again at the latest, 0 for never.
+func (t *Table) Flush(now time.Duration) (next time.Duration) {
+	again := func(at time.Duration) { next = min(cmp.Or(next, at), at) }
+	var ended []*round
+	var back *round
+	t.mu.Lock()
+	for _, p := range t.peers {
+		if p.round != nil && now-p.sent >= Timeout {
+			ended, p.round, p.slow = append(ended, p.round), nil, true
+		}
+	}
+	t.peers = slices.DeleteFunc(t.peers, func(p *peer) bool { return now-p.sent > forgetAfter })
+	t.waiting = slices.DeleteFunc(t.waiting, func(m *Member) bool {
+		to, term := m.group.Witness()
+		into := &back
+		if to != 0 {
+			switch p := t.peer(to); {
+			case p.round != nil:
+				return false
+			case !p.slow && now < p.due():
+				again(p.due())
+				return false
+			case !p.slow:
+				into = &p.next
+			case now-p.sent >= probeEvery:
+				m.group.Send(to, KindQuestion, p.question(now, nil))
+			}
+		}
+		if *into == nil {
+			*into = spareRounds.Get().(*round)
+		}
+		(*into).take(m, to, term)
+		return true
+	})
+	for _, p := range t.peers {
+		if r := p.next; r != nil {
+			if first := r.asks[0]; first.member.group.Send(first.to, KindQuestion, p.question(now, r.asks)) {
+				p.round = r
+			} else {
+				ended = append(ended, r)
+			}
+		}
+		if p.next = nil; p.round != nil {
+			again(p.sent + Timeout)
+		}
+	}
+	t.mu.Unlock()
+	if back != nil {
+		back.end(nil)
+	}
+	for _, r := range ended {
+		r.end(nil)
+	}
+	return next
+}
+
+// peer returns the controller that has a replica.
+func (t *Table) peer(replica uint64) *peer {
+	id := cluster.ReplicaID(replica, 0)
+	for _, p := range t.peers {
+		if p.id == id {
+			return p
+		}
+	}
+	t.peers = append(t.peers, &peer{id: id, number: rand.Uint64()})
+	return t.peers[len(t.peers)-1]
+}
+
+// question begins a round, and returns its frame.
+func (p *peer) question(now time.Duration, asks []ask) []byte {
+	p.number++
+	p.sent = now
+	b := binary.LittleEndian.AppendUint64(make([]byte, 0, 8+20*len(asks)), p.number)
+	for _, a := range asks {
+		b = binary.AppendUvarint(b, uint64(a.member.shard))
+		b = binary.LittleEndian.AppendUint64(b, a.member.id)
+		b = binary.LittleEndian.AppendUint64(b, a.to)
+		b = binary.AppendUvarint(b, a.term)
+	}
+	return b
+}
+
+// Receive takes a frame that a member of m's group has sent. A malformed one is dropped.
+func (m *Member) Receive(now time.Duration, from uint64, kind byte, body []byte) {
+	if len(body) < 8 {
+		return
+	}
+	if kind == KindQuestion {
+		m.group.Send(from, KindResponse, m.table.respond(body))
+		return
+	}
+	t := m.table
+	t.mu.Lock()
+	var r *round
+	if p := t.peer(from); p.number == binary.LittleEndian.Uint64(body) {
+		r, p.round, p.slow = p.round, nil, p.round == nil && now-p.sent >= Timeout
+		if r != nil {
+			p.responded(now, len(r.calls))
+		}
+	}
+	more := len(t.waiting) > 0
+	t.mu.Unlock()
+	if r != nil {
+		r.end(body[8:])
+	}
+	if more {
+		t.Wake()
+	}
+}
+
+// respond returns the response to a question, up to its first malformed part.
+func (t *Table) respond(question []byte) []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b := append(make([]byte, 0, 8+len(question)/4), question[:8]...)
+	for rest := question[8:]; ; {
+		shard, n := binary.Uvarint(rest)
+		if n <= 0 || len(rest) < n+16 {
+			return b
+		}
+		from, to := binary.LittleEndian.Uint64(rest[n:]), binary.LittleEndian.Uint64(rest[n+8:])
+		rest = rest[n+16:]
+		term, n := binary.Uvarint(rest)
+		if n <= 0 {
+			return b
+		}
+		rest = rest[n:]
+		var answer uint64
+		if m := t.members[uint16(shard)]; m != nil && m.id == to {
+			if index, ok := m.group.Confirm(from, term); ok {
+				answer = index + 1
+			}
+		}
+		b = binary.AppendUvarint(b, answer)
+	}
+}

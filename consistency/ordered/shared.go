@@ -1,0 +1,104 @@
+package ordered
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/relay"
+	"github.com/attunekv/attune/consistency/ordered/rounds"
+)
+
+// Rounds lets the engines of a controller's shards share their read-index rounds. The zero value is ready.
+type Rounds struct {
+	table rounds.Table
+
+	mu    sync.Mutex    // guards the rest
+	timer *time.Timer   // wakes the table
+	alarm time.Duration // when
+}
+
+// run flushes the table until stop is closed. Each engine calls it, so that it runs as long as any does.
+func (r *Rounds) run(stop <-chan struct{}) {
+	for {
+		select {
+		case <-r.table.Woken():
+		case <-stop:
+			return
+		}
+		// Yield so that runnable goroutines can add reads to these rounds.
+		runtime.Gosched()
+		now := time.Since(processStart)
+		if next := r.table.Flush(now); next != 0 {
+			r.wakeAt(now, next)
+		}
+	}
+}
+
+// wakeAt has the table woken at a time, or earlier: that costs less than a timer for each round.
+func (r *Rounds) wakeAt(now, at time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.timer == nil:
+		r.timer = time.AfterFunc(at-now, r.table.Wake)
+	case r.alarm <= time.Since(processStart) || at < r.alarm:
+		r.timer.Reset(at - now)
+	default:
+		return
+	}
+	r.alarm = at
+}
+
+// sharer is an engine as a [rounds.Group].
+type sharer struct {
+	*group.Quorum
+	e      *Engine
+	member *rounds.Member
+	// Counted besides the core's.
+	rounds, completed atomic.Uint64
+}
+
+// share adds the engine to the Rounds of its controller, until it is closed.
+func (e *Engine) share(r *Rounds) {
+	s := &sharer{Quorum: e.core.Quorum(), e: e}
+	s.member = r.table.Join(e.cluster.Shard(), e.ident.ID, s)
+	for _, kind := range []byte{rounds.KindQuestion, rounds.KindResponse} {
+		e.cluster.Handle(kind, func(from uint64, body []byte) {
+			s.member.Receive(time.Since(processStart), from, kind, body)
+		})
+	}
+	e.sharer = s
+	e.tasks.Go(func() {
+		r.run(e.ctx.Done())
+		s.member.Leave()
+	})
+}
+
+func (s *sharer) Send(to uint64, kind byte, body []byte) bool {
+	return relay.SendShared(s.e.cluster, to, cluster.Control, kind, body)
+}
+
+func (s *sharer) Continue(calls []*attune.Call, term, index uint64) {
+	applied := s.e.machine.Applied()
+	if index != 0 {
+		s.rounds.Add(1)
+	}
+	if index == 0 || index > applied {
+		for _, c := range calls {
+			if s.e.submit(group.Request{Call: c, Kind: group.Barrier, Term: term, Index: index}) {
+				c.Done()
+			}
+		}
+		return
+	}
+	s.completed.Add(uint64(len(calls)))
+	for _, c := range calls {
+		c.Session.Seen, c.Session.Anchored, c.Err = max(c.Session.Seen, applied), true, nil
+		c.Done()
+	}
+}
