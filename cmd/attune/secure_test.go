@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // certificates has attune certs create the files for three controllers. Tests that start them
@@ -83,8 +85,6 @@ func TestCommandsWithEverythingEncrypted(t *testing.T) {
 		t.Error(out, errs)
 	}
 	for _, line := range []string{`"what":"POST /leader/transfer","form":"to=n2","who":"certificate of alice"`, `"msg":"flush_all","node":"n1","client":"127.0.0.1:`, `"what":"GET /snapshot","form":"","who":"certificate of alice"`} {
-		if log := cluster[0].logged(); !strings.Contains(log, line) {
-			t.Errorf("the log lacks %s:\n%s", line, log)
-		}
+		attunetest.Eventually(t, "the log, which arrives through a pipe, has "+line, func() bool { return strings.Contains(cluster[0].logged(), line) })
 	}
 }
