@@ -127,7 +127,7 @@ func (c *Cluster) ClockOffset() (sum time.Duration) {
 // measured with Go's monotonic clock, which faults do not change.
 func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
 
-// faults are the active faults. Those who send and receive ask what becomes of their messages.
+// faults are the active faults. Senders and receivers look up what becomes of each message.
 type faults struct {
 	// active is read by hot paths: nil if there are no faults. Its target is never modified.
 	active atomic.Pointer[[]Fault]

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// identity is who this controller is, and what it tells its peers about itself. It decides whom it
-// accepts (kind.go, handshake.go), and knows no member.
+// identity is this controller's id and what it announces to its peers. It decides which peers are
+// accepted (kind.go, handshake.go), and knows no member.
 type identity struct {
 	o          Options
 	log        *zap.Logger

@@ -112,7 +112,9 @@ func startCounting(t *testing.T, nodes ...*Node) *counting {
 func (c *counting) run(conn *client, name string) {
 	const keys = 20
 	for i := range keys {
-		conn.ask(fmt.Sprintf("set %s%d 0 0 1\r\n0\r\n", name, i), "STORED\r\n")
+		if got := c.do(conn, fmt.Sprintf("set %s%d 0 0 1\r\n0", name, i)); got != "STORED" {
+			c.t.Errorf("set %s%d: %q", name, i, got)
+		}
 	}
 	for n := 1; !c.t.Failed(); n++ {
 		for i := range keys {

@@ -90,8 +90,8 @@ func (a *absence) askAll() {
 	}
 }
 
-// tick makes this member an owner again when it has caught up with its peers, who are then to be sent
-// a digest at once.
+// tick makes this member an owner again when it has caught up with its peers. The caller then sends
+// them a digest at once.
 func (a *absence) tick(now time.Duration) (rejoined bool) {
 	last := time.Duration(a.ticked.Swap(int64(max(now, 1))))
 	if last != 0 && now-last > absentAfter && len(a.peers.Near) > 0 {

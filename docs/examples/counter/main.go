@@ -22,7 +22,7 @@ import (
 	"github.com/attunekv/attune/client"
 )
 
-// errAgain: somebody else was faster, and nothing was done.
+// errAgain: another client was faster, and the increment was not executed.
 var errAgain = errors.New("again")
 
 // The ways to add one to a key, which begins to exist with the first one. After an
@@ -40,14 +40,14 @@ func incr(c *client.Client, key string) (uint64, error) {
 	return n, err
 }
 
-// cas reads, counts here, and stores only if nobody else has since.
+// cas reads, counts here, and stores only if no other client has since.
 func cas(c *client.Client, key string) (uint64, error) {
 	item, err := c.Get(key)
 	if errors.Is(err, memcache.ErrCacheMiss) {
 		return begin(c, key)
 	}
 	if err != nil {
-		return 0, errAgain // a read: nothing was done
+		return 0, errAgain // a read has no effect
 	}
 	n := number(item) + 1
 	item.Value = []byte(strconv.FormatUint(n, 10))
@@ -71,7 +71,7 @@ func set(c *client.Client, key string) (uint64, error) {
 	return n, c.Set(&memcache.Item{Key: key, Value: []byte(strconv.FormatUint(n, 10))})
 }
 
-// begin makes the counter, if nobody else does.
+// begin creates the counter, unless another client does.
 func begin(c *client.Client, key string) (uint64, error) {
 	err := c.Add(&memcache.Item{Key: key, Value: []byte("1")})
 	if errors.Is(err, memcache.ErrNotStored) {
@@ -142,7 +142,7 @@ func main() {
 }
 
 // report prints what each controller says that the counter is, and returns the
-// largest. It gives them a moment to tell each other.
+// largest. It gives them a moment to replicate.
 func report(servers []string, key string) (most uint64) {
 	time.Sleep(100 * time.Millisecond)
 	for _, server := range servers {

@@ -28,13 +28,13 @@ type lock struct {
 }
 
 // take returns the token if it got the lock, "" if another one has it. After an
-// error nobody knows: whoever has it then, the TTL frees it.
+// error the outcome is unknown; in either case the TTL frees the lock.
 func (l *lock) take() (token string, err error) {
 	return l.do(fmt.Sprintf("ms %s 1 T%d ME c\r\nx\r\n", l.key, int(l.ttl.Seconds())))
 }
 
 // release deletes the lock only if its token is still this one. A plain delete
-// would free somebody else's lock, if the TTL was over.
+// would free another holder's lock, if the TTL was over.
 func (l *lock) release(token string) error {
 	_, err := l.do(fmt.Sprintf("md %s C%s\r\n", l.key, token))
 	return err

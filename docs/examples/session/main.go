@@ -28,7 +28,7 @@ type place struct {
 	close func(*client.Client)
 }
 
-// patience is how long all controllers may take to hear of something.
+// patience is how long all controllers may take to receive a write.
 const patience = 10 * time.Second
 
 func main() {
@@ -56,7 +56,7 @@ func main() {
 			if !found(p, key) {
 				missed++
 			}
-			// A user logs out later. By then everybody has heard of the login.
+			// A user logs out later. By then all controllers have the login.
 			for end := time.Now().Add(patience); !found(places[1], key); time.Sleep(time.Millisecond) {
 				if time.Now().After(end) {
 					check(fmt.Errorf("%s does not hear of what %s was told", there, here))
