@@ -71,11 +71,14 @@ BULK = KeyspacesKeepTheirLevels|Row17DamagedFiles|Row05PebbleHasWhatTheLogForgot
 NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
-# The longest packages begin first, so that none of them is left at the end, but not all of those
-# that keep the cores busy: faults, cmd/attune and internal/release. make lint vets them.
+# The packages whose tests start many processes run by themselves: beside them, a cluster within one
+# process would get a tenth of a core. The longest packages begin first, so that none of them is left
+# at the end. make lint vets them.
+PROCESSES = faults internal/release cmd/attune docs/examples
+RACE_TEST = $(RACE) go test -race -vet=off -p $(AT_ONCE) -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$'
 race:
-	$(RACE) go test -race -vet=off -p $(AT_ONCE) -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$' \
-		./faults ./controller/... ./consistency/... ./cmd/attune ./internal/release ./...
+	$(RACE_TEST) ./controller ./kvadapter $$(go list ./... | grep -v $(PROCESSES:%=-e '/%$$'))
+	$(RACE_TEST) $(PROCESSES:%=./%)
 	$(STATIC) go test -vet=off -p $(AT_ONCE) -timeout 30m -run '^Test($(WITHOUT_RACE))$$' \
 		$$(grep -rlE --include='*_test.go' '^func Test($(WITHOUT_RACE))\(' . | xargs -n 1 dirname | sort -u)
 

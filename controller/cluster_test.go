@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/attunetest"
 )
@@ -23,13 +26,13 @@ func startThree(t *testing.T, level consistency.Level, change ...func(i int, cfg
 	for range 3 {
 		join = append(join, attunetest.FreeAddr(t))
 	}
-	nodes := make([]*Node, 3)
+	nodes, log := make([]*Node, 3), logIfFailed(t)
 	var wait sync.WaitGroup
 	for i := range nodes {
 		cfg := testConfig()
 		cfg.Name = "n" + strconv.Itoa(i+1)
 		cfg.Level, cfg.Join, cfg.Gossip, cfg.Peer, cfg.Expect = level, join, join[i], attunetest.FreeAddr(t), 3
-		cfg.Admin = "127.0.0.1:0"
+		cfg.Admin, cfg.Log = "127.0.0.1:0", log
 		for _, fn := range change {
 			fn(i, &cfg)
 		}
@@ -50,6 +53,19 @@ func startThree(t *testing.T, level consistency.Level, change ...func(i int, cfg
 		t.FailNow()
 	}
 	return nodes
+}
+
+// logIfFailed returns a log whose first lines are shown if the test fails.
+func logIfFailed(t *testing.T) *zap.Logger {
+	core, lines := observer.New(zap.InfoLevel)
+	t.Cleanup(func() {
+		if t.Failed() {
+			for _, l := range lines.All()[:min(lines.Len(), 300)] {
+				t.Log(l.Time.Format("04:05.000"), l.Message, l.ContextMap())
+			}
+		}
+	})
+	return zap.New(core)
 }
 
 // closeAll closes nodes at the same time.

@@ -170,7 +170,7 @@ func TestShardsMove(t *testing.T) {
 	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
-			change := func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.ReplaceAfter = 8, 2, time.Second }
+			change := func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.ReplaceAfter = 8, 2, awayAfter }
 			nodes := startThree(t, level, change)
 			load := startCounting(t, nodes[0], nodes[1])
 			cfg := nodes[0].cfg
@@ -502,7 +502,10 @@ func TestMovesKeepTheRate(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
-			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.RepairRate = 2, 1, 200_000 })
+			nodes := startThree(t, level, func(_ int, cfg *Config) {
+				// On a busy machine a controller may count as away, lose its replica, and be given one after replace-after.
+				cfg.Shards, cfg.Replicas, cfg.RepairRate, cfg.ReplaceAfter = 2, 1, 200_000, stuck
+			})
 			c := dial(t, nodes[0])
 			for i := range 70 {
 				c.set(fmt.Sprint("{one}", i), make([]byte, 10_000))
