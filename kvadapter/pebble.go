@@ -68,7 +68,10 @@ type pebbleStore struct {
 	using  sync.RWMutex // held for reading during a read of db; guards closed
 	closed bool
 
-	repairing  sync.RWMutex  // writes hold it for reading
+	repairing sync.RWMutex // writes hold it for reading
+	// swapping is held while a damaged file is exchanged. For a moment Pebble then has neither file, so a
+	// miss counts only under this lock.
+	swapping   sync.RWMutex
 	closing    chan struct{} // closed when Close begins
 	damages    chan damage
 	repairDone chan struct{} // closed when repair has returned
@@ -231,6 +234,11 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 	defer s.using.RUnlock()
 	name := pebbleKey(key.Hash)
 	raw, closer, err := s.db.Get(name[:])
+	if errors.Is(err, pebble.ErrNotFound) {
+		s.swapping.RLock()
+		raw, closer, err = s.db.Get(name[:])
+		s.swapping.RUnlock()
+	}
 	if err != nil {
 		return buf[:0], Record{}, s.classify(err)
 	}

@@ -147,6 +147,8 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 		return false, err
 	}
 	span := pebble.KeyRange{Start: d.first, End: end}
+	s.swapping.Lock()
+	defer s.swapping.Unlock()
 	if records == 0 {
 		return true, s.db.Excise(context.Background(), span)
 	}

@@ -1,11 +1,13 @@
 package kvadapter_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"go.uber.org/zap"
@@ -212,12 +214,27 @@ func TestPebbleKeepsWhatIsAroundDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _ = openPebble(t, dir, "")
+	var reading sync.WaitGroup
+	replaced, stop := context.WithCancel(t.Context())
+	defer stop()
+	for range 4 {
+		reading.Go(func() {
+			for replaced.Err() == nil {
+				if _, err := s.Get(context.Background(), storetest.Key("key0"), nil); err != nil {
+					t.Errorf("an intact record, while its file is replaced: %v", err)
+					return
+				}
+			}
+		})
+	}
 	there := found(t, s, records, 100)
 	if there == records {
-		t.Fatal("nothing was damaged")
+		t.Error("nothing was damaged")
 	}
 	putPebble(t, s, records, records+100, 100)
 	attunetest.Eventually(t, "the file is replaced", func() bool { return given(s) > 0 })
+	stop()
+	reading.Wait()
 	for range 2 {
 		if n := found(t, s, records+100, 100); n < records*95/100+100 || n > there+100 {
 			t.Errorf("%d records are there, of %d that could be read", n, there+100)
