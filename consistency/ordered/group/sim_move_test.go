@@ -43,8 +43,8 @@ func (s *sim) keep() {
 	}
 }
 
-// A shard stays linearizable, and keeps its quorum, while its replicas move amid all faults. Shards share
-// nothing but the network, so each seed is one of them.
+// A shard stays linearizable, and keeps its quorum, while its replicas move amid all faults. Each seed is
+// one shard: several share only the network and the frames of package rounds, which has tests for that.
 func TestSimulationOfMoves(t *testing.T) {
 	first, count := simSeeds(t, 16)
 	moved := 0
