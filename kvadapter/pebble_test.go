@@ -609,6 +609,10 @@ func TestPebbleWaitsForAFullDisk(t *testing.T) {
 	if err := <-synced; err != nil {
 		t.Error(err)
 	}
+	// Free space is checked twice a second, and Close does not flush to a disk that counts as full.
+	attunetest.Eventually(t, "writes are accepted again", func() bool {
+		return s.Put(t.Context(), storetest.Key("key0"), pebbleRecord(0, size)) == nil
+	})
 	closed(t, s)
 	s, _ = openPebble(t, disk+"/store", "?reserve=16MiB")
 	defer closed(t, s)
