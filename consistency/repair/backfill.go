@@ -2,6 +2,7 @@ package repair
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,6 +59,9 @@ type BackfillStatus struct {
 	Lacking int64 // of these, not here: they are fetched
 	Fetched int64 // values, by all passes
 	Passes  int64 // completed
+	// Blocked is why no backfill can run: the backend cannot be counted, so that a loss would go
+	// unnoticed, or it lacks values and the last pass failed. It is empty otherwise, and without peers.
+	Blocked string
 }
 
 // NewBackfiller begins to serve peers; [Backfiller.Run] backfills the local backend. rate limits
@@ -79,6 +83,7 @@ func (f *Backfiller) Status() BackfillStatus {
 // Run backfills as needed until ctx ends.
 func (f *Backfiller) Run(ctx context.Context) {
 	var seen backendState
+	var passErr error // of the last pass, while the backend lacks values
 	pause, next, turn := 2*f.every, time.Time{}, 0
 	tick := time.NewTicker(f.every)
 	defer tick.Stop()
@@ -89,13 +94,22 @@ func (f *Backfiller) Run(ctx context.Context) {
 			return
 		}
 		short := f.short(ctx, &seen)
-		if seen.damaged {
+		if seen.damaged || seen.restarted {
 			next = time.Time{}
 		}
+		if !short {
+			passErr = nil
+		}
 		peers := f.peers()
-		if !short || time.Now().Before(next) || len(peers) == 0 {
+		if len(peers) == 0 {
+			f.setBlocked(ctx, nil)
 			continue
 		}
+		f.setBlocked(ctx, cmp.Or(seen.countErr, passErr))
+		if !short || time.Now().Before(next) {
+			continue
+		}
+		seen.restarted = false
 		if seen.damaged {
 			seen.damaged, seen.passesDue = false, len(peers)
 		}
@@ -106,10 +120,13 @@ func (f *Backfiller) Run(ctx context.Context) {
 		err := f.Pass(ctx, m)
 		switch {
 		case err == nil:
+			passErr = nil
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
+			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
 		}
+		f.setBlocked(ctx, passErr)
 		// Back off if the backend still lacks values, perhaps for lack of memory.
 		if f.short(ctx, &seen) {
 			pause = min(2*pause, maxBackfillPause)
@@ -120,12 +137,33 @@ func (f *Backfiller) Run(ctx context.Context) {
 	}
 }
 
+// setBlocked records why no backfill can run, or nil, and logs when that begins and ends.
+func (f *Backfiller) setBlocked(ctx context.Context, why error) {
+	if ctx.Err() != nil {
+		return // the failure is that of the shutdown
+	}
+	f.mu.Lock()
+	was := f.status.Blocked != ""
+	f.status.Blocked = ""
+	if why != nil {
+		f.status.Blocked = why.Error()
+	}
+	f.mu.Unlock()
+	switch {
+	case why != nil && !was:
+		f.log.Warn("the backfill is blocked: values that the backend loses are fetched only when they are read", zap.Error(why))
+	case why == nil && was:
+		f.log.Info("the backfill is not blocked any more")
+	}
+}
+
 // backendState is the result of the last poll.
 type backendState struct {
-	gone int64 // reads that found nothing
-	held int64 // items in the backend
-	// restarts of its servers
-	restarts  int64
+	gone      int64 // reads that found nothing
+	held      int64 // items in the backend
+	countErr  error // why they could not be counted
+	restarts  int64 // of its servers
+	restarted bool  // there is a new restart
 	damages   int64 // of the backend
 	damaged   bool  // there is new damage
 	passesDue int   // passes still due; after damage, one per peer
@@ -141,18 +179,23 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()
 	held, err := f.replica.BackendItems(ctx)
+	last.countErr = nil
 	switch {
 	case errors.Is(err, replica.ErrNoCount):
 		return is
 	case err != nil:
-		return false // the backend is unavailable
+		last.countErr = fmt.Errorf("the items of the backend cannot be counted: %w", err)
+		return false
 	}
 	// It may hold many records from before this cluster, which the index does not name: so a
 	// drop in the count matters more than the count.
 	expected, steady := f.replica.Expected()
 	is = is || held+slack < expected || steady && held+slack < last.held
-	if n := f.replica.Restarts(); n > last.restarts {
-		last.restarts, last.passesDue, is = n, max(last.passesDue, 1), true
+	// The number falls when servers are replaced in the settings, which calls for a pass, too.
+	if n := f.replica.Restarts(); n != last.restarts {
+		last.restarts, last.restarted = n, true
+		last.passesDue = max(last.passesDue, 1)
+		is = true
 	}
 	last.held = held
 	return is

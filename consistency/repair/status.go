@@ -39,6 +39,7 @@ func (st *Status) Add(o Status) {
 	st.Found += o.Found
 	st.Evicted += o.Evicted
 	st.Fill.From = cmp.Or(st.Fill.From, o.Fill.From)
+	st.Fill.Blocked = cmp.Or(st.Fill.Blocked, o.Fill.Blocked)
 	st.Fill.Looked += o.Fill.Looked
 	st.Fill.Of += o.Fill.Of
 	st.Fill.Lacking += o.Fill.Lacking

@@ -1,0 +1,57 @@
+package repair_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// A backfill that cannot run says why in its status, and runs when the cause is gone.
+func TestBlockedBackfillIsReported(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, verb string
+		failing    int // the peer whose backend rejects verb
+	}{
+		{"the backend cannot be counted", "items", 0},
+		{"the peer cannot list its keys", "scan", 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			all := peers(t, 2)
+			a := all[0]
+			keys := same(t, all, 100)
+			var mended atomic.Bool
+			all[c.failing].store.before = func(_ context.Context, verb, _ string) error {
+				if verb == c.verb && !mended.Load() {
+					return fmt.Errorf("%w: NOPERM", kvadapter.ErrUnavailable)
+				}
+				return nil
+			}
+			for _, key := range keys {
+				a.store.forget(key)
+			}
+			a.filler.Every(10 * time.Millisecond)
+			ctx, stop := context.WithCancel(t.Context())
+			var running sync.WaitGroup
+			running.Go(func() { a.filler.Run(ctx) })
+			defer running.Wait()
+			defer stop()
+			attunetest.Eventually(t, "the status has the cause", func() bool {
+				return strings.Contains(a.filler.Status().Blocked, "NOPERM")
+			})
+			mended.Store(true)
+			attunetest.Eventually(t, "the backend is filled", func() bool {
+				st := a.filler.Status()
+				return st.Blocked == "" && st.Fetched == int64(len(keys))
+			})
+		})
+	}
+}
