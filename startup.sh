@@ -91,45 +91,36 @@ await() {
 	fail "$1 does not answer on $2 after 10 s; see $run/$1.log"
 }
 
-# build makes bin/attune, without pebble and valkey if neither is needed: they take a third of the
-# time. On a terminal it shows what it downloads and compiles, elsewhere every hundredth package.
+# build makes bin/attune, the same program as make build. On a terminal it shows what it downloads
+# and compiles; elsewhere each download, and the number of packages every 5 s.
 # With this GOGC the compiler needs 2 to 10 % less time, and a third more memory.
 build() {
-	local compiled=0 line every=100 tags=fewbackends
-	[ ! -t 1 ] || every=1
-	if needs_all || { [ -x bin/attune ] && has_all bin/attune; }; then tags=""; fi
-	env GOGC="${GOGC-400}" CGO_ENABLED=0 go build -v -tags "$tags" -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$version" \
+	local compiled=0 line shown=$SECONDS
+	env GOGC="${GOGC-400}" CGO_ENABLED=0 go build -v -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$version" \
 		-o bin/attune ./cmd/attune 2>&1 | while IFS= read -r line; do
 		case $line in
-		"go: downloading "*) [ $every != 1 ] || printf '\r\033[K  %.70s' "${line#go: }" ;;
+		"go: downloading "*) progress "${line#go: }" ;;
 		*" "* | "#"*) printf '%s\n' "$line" ;; # an error
 		*)
 			compiled=$((compiled + 1))
-			if [ $every = 1 ]; then
-				printf '\r\033[K  %d packages, now %.50s' $compiled "$line"
-			elif [ $((compiled % every)) = 0 ]; then
-				echo "  $compiled packages"
+			if [ -t 1 ] || [ $((SECONDS - shown)) -ge 5 ]; then
+				progress "$compiled packages, now $line"
+				shown=$SECONDS
 			fi
 			;;
 		esac
 	done
-	[ $every != 1 ] || printf '\r\033[K'
+	[ ! -t 1 ] || printf '\r\033[K'
 }
 
-# needs_all: the environment or config.ini names a backend that the first build leaves out.
-needs_all() {
-	local others='(pebble|valkey|redis)'
-	[[ ${BACKEND:-${ATTUNE_BACKEND-}} =~ $others ]] || grep -Eiqs "^[[:space:]]*backend[^[:alnum:]]+$others" config.ini
+# progress TEXT: prints a line, which on a terminal replaces the one before.
+progress() {
+	if [ -t 1 ]; then printf '\r\033[K  %.76s' "$1"; else echo "  $1"; fi
 }
 
-# has_all PROGRAM: it has all backends.
-has_all() { [[ "$("$1" --version 2>/dev/null || echo " without all")" != *" without "* ]]; }
-
-# is PROGRAM: it is an attune of the version of this tree, with what BACKEND needs. A tree with
-# changes has no version.
+# is PROGRAM: it is an attune of the version of this tree. A tree with changes has no version.
 is() {
-	[[ $version != dev && $version != *-dirty ]] && [[ "$("$1" --version 2>/dev/null) " == "attune $version "* ]] &&
-		{ ! needs_all || has_all "$1"; }
+	[[ $version != dev && $version != *-dirty ]] && [[ "$("$1" --version 2>/dev/null) " == "attune $version "* ]]
 }
 
 # find_attune leaves the program to start in bin/attune: one of this version that is there or
@@ -145,7 +136,7 @@ find_attune() {
 		echo "starting $installed, which is $version"
 		ln -sf "$installed" bin/attune
 	elif command -v go >/dev/null; then
-		echo "building bin/attune; the first time takes about a minute"
+		echo "building bin/attune; the first time takes one to two minutes"
 		[ ! -L bin/attune ] || rm bin/attune # or an installed one would be overwritten
 		build
 	elif [ -x bin/attune ]; then

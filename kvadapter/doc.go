@@ -15,7 +15,7 @@
 //	            list of files
 //
 // [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have what
-// memcached and valkey share; left_out.go has stubs for builds without pebble and valkey.
+// memcached and valkey share.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.

@@ -1,5 +1,3 @@
-//go:build !fewbackends
-
 package kvadapter
 
 import (

@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -406,29 +408,22 @@ func TestStartupAlone(t *testing.T) {
 	}
 }
 
-// Pebble and Valkey are compiled once one is needed, and from then on.
-func TestStartupBuildsBackendsWhenNeeded(t *testing.T) {
+// The program that a plain startup.sh builds has all backends.
+func TestStartupBuildsAllBackends(t *testing.T) {
 	t.Parallel()
 	compiling.Lock()
 	defer compiling.Unlock()
 	dir, ports := clone(t), freePorts(t, 1)
-	built := filepath.Join(dir, "bin", "attune")
-	for _, start := range []struct {
-		environ []string
-		pebble  bool
-	}{{nil, false}, {[]string{"BACKEND=pebble", "DATA=data"}, true}, {nil, true}} {
-		started(t, dir, append(append(ports.environ(), "NODES=1", "CONSISTENCY=eventual", "PATH="+os.Getenv("PATH")), start.environ...)...)
-		script(t, dir, "stop.sh")
-		version, err := exec.Command(built, "version").Output()
-		if pebble := !strings.HasSuffix(string(version), " without pebble and valkey\n"); err != nil || pebble != start.pebble {
-			t.Errorf("startup.sh with %q left %q, %v", start.environ, version, err)
-		}
-		if start.pebble {
-			continue
-		}
-		out, err := exec.Command(built, "serve", "--listen", ports.listen(0), "--admin", "", "--backend", "pebble://"+dir+"/bytes").CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "make build") {
-			t.Errorf("a backend that was left out: %v, %s", err, out)
+	environ := append(ports.environ(), "NODES=1", "CONSISTENCY=eventual")
+	started(t, dir, append(environ, "PATH="+os.Getenv("PATH"))...)
+	script(t, dir, "stop.sh")
+	built, err := buildinfo.ReadFile(filepath.Join(dir, "bin", "attune"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, library := range []string{"github.com/cockroachdb/pebble", "github.com/valkey-io/valkey-go"} {
+		if !slices.ContainsFunc(built.Deps, func(m *debug.Module) bool { return strings.HasPrefix(m.Path, library) }) {
+			t.Errorf("the program lacks %s", library)
 		}
 	}
 }
