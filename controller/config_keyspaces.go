@@ -39,7 +39,7 @@ func (c *Config) validateBackends() error {
 // checkKeyspaces returns why this controller cannot hold the keyspaces of a complete table, or nil.
 func (c *Config) checkKeyspaces(t keyspace.Table, replicas int) error {
 	if err := t.Check(); err != nil {
-		return err
+		return fmt.Errorf("keyspaces: %w", err)
 	}
 	for _, k := range t {
 		switch replicas, need := cmp.Or(k.Replicas, replicas), (k.Shards*100-1)/t.Share(&k)+1; {

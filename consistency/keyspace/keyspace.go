@@ -63,6 +63,9 @@ const (
 	maxTTL       = 30 * 24 * time.Hour // memcache takes a longer one for a date
 )
 
+// levels are the values of the option level.
+var levels = []string{"linearizable", "sequential", "causal", "eventual"}
+
 // Gossips reports whether replicas answer without a quorum: at causal and eventual.
 func (k *Keyspace) Gossips() bool { return k.Level == "causal" || k.Level == "eventual" }
 
@@ -127,11 +130,26 @@ func number(name string, at *int, most int, unit string) option {
 
 func duration(name string, at *time.Duration, least time.Duration) option {
 	return field(name, at, time.Duration.String, func(text string) (time.Duration, error) {
-		if d, err := time.ParseDuration(strings.ToLower(text)); err == nil && (d == 0 || d >= least && d <= maxTTL) {
-			return d, nil
+		d, err := typed.Duration(text)
+		inRange := least <= d && d <= maxTTL
+		if err != nil || (d != 0 && !inRange) {
+			return 0, fmt.Errorf("want a duration of %v to 720h, have %q", least, text)
 		}
-		return 0, fmt.Errorf("want a duration of %v to 720h, have %q", least, text)
+		return d, nil
 	})
+}
+
+// ttl is a duration that may also be a number of seconds, as in memcache commands.
+func ttl(name string, at *time.Duration) option {
+	o := duration(name, at, time.Second)
+	setDuration := o.set
+	o.set = func(text string) error {
+		if _, err := strconv.Atoi(text); err == nil {
+			text += "s"
+		}
+		return setDuration(text)
+	}
+	return o
 }
 
 func size(text string) (int, error) {
@@ -152,13 +170,13 @@ func (r *Reads) options() []option {
 
 func (k *Keyspace) options() []option {
 	return append([]option{
-		word("level", &k.Level, "linearizable", "sequential", "causal", "eventual"),
+		word("level", &k.Level, levels...),
 		word("backend", &k.Backend),
 		number("shards", &k.Shards, MaxShards, ""),
 		number("replicas", &k.Replicas, 7, ""),
 		number("memory", &k.Memory, 99, "%"),
-		duration("ttl", &k.TTL, time.Second),
-		duration("max-ttl", &k.MaxTTL, time.Second),
+		ttl("ttl", &k.TTL),
+		ttl("max-ttl", &k.MaxTTL),
 		field("max-item-size", &k.MaxItemSize, strconv.Itoa, size),
 		word("read-only", &k.ReadOnly),
 	}, k.Reads.options()...)
@@ -222,7 +240,7 @@ func Parse(spec string) (Keyspace, error) {
 	return k, err
 }
 
-// String returns what [Parse] reads.
+// String returns what [Parse] reads. Clusters store checksums of this text, so it must not change.
 func (k Keyspace) String() string {
 	text := k.Name()
 	for _, o := range k.options() {

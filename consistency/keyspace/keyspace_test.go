@@ -28,7 +28,7 @@ func TestRefusalsNameTheCause(t *testing.T) {
 		"a memory=512":                 "1% to 99%",
 		"a memory=90%, b":              "take 100%",
 		`"" memory=5%`:                 "what the others leave",
-		"a ttl=60":                     "want a duration",
+		"a ttl=1y":                     "want a duration",
 		"a ttl=2m max-ttl=1m":          "longer than max-ttl",
 		"a shards=1000, b shards=1000": "at most 1024",
 	} {
@@ -45,6 +45,7 @@ func FuzzTable(f *testing.F) {
 		if err != nil {
 			return
 		}
+		_ = TableMistake(text, func(string) bool { return false })
 		if again, err := ParseTable(table.String()); err != nil || !slices.Equal(table, again) {
 			t.Errorf("%q is written as %q, which reads as %q, %v", text, table, again, err)
 		}

@@ -20,10 +20,7 @@ type Table []Keyspace
 // ParseTable reads keyspaces with a comma and a blank between them. Other commas belong to a prefix or
 // a value.
 func ParseTable(text string) (t Table, err error) {
-	for spec := range strings.SplitSeq(strings.Join(strings.Fields(text), " ")+" ", ", ") {
-		if strings.TrimSpace(spec) == "" {
-			continue
-		}
+	for _, spec := range specs(text) {
 		k, err := Parse(spec)
 		if err != nil {
 			return nil, err
@@ -36,6 +33,12 @@ func ParseTable(text string) (t Table, err error) {
 		}
 	}
 	return t, t.Check()
+}
+
+// specs splits the text of a table into the texts of its keyspaces.
+func specs(text string) []string {
+	all := strings.Split(strings.Join(strings.Fields(text), " ")+" ", ", ")
+	return slices.DeleteFunc(all, func(spec string) bool { return strings.TrimSpace(spec) == "" })
 }
 
 // String returns what [ParseTable] reads.
