@@ -31,8 +31,8 @@ func Millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
 // Slewing sets it back by at most slewStep at a time; versions never decrease. It is
 // stepped forward when it lags behind the peers, as after a suspension of the machine,
 // which stops monotonic time. (An injected fault steps it, too, to simulate a clock that
-// goes wrong after start.) As in memcached, a wall clock that was ahead at start stays
-// ahead here; it is not corrected unless two peers contradict it. An unset wall clock
+// goes wrong after start.) If the wall clock was ahead at start, this clock stays ahead
+// until the wall clock is set and the peers confirm its new time. An unset wall clock
 // counts from 2020.
 type Clock struct {
 	Mono  func() time.Duration // since some moment
@@ -54,6 +54,7 @@ type Clock struct {
 
 	skewed  atomic.Bool
 	forward int64 // milliseconds that Correct has set it forward at once
+	agreed  agreement
 }
 
 // New makes a clock for a node that shows unix milliseconds wall when mono is zero.
@@ -95,7 +96,10 @@ func (c *Clock) fault() time.Duration {
 func (c *Clock) Steady() int64 { return c.began + c.Mono().Milliseconds() }
 
 // Latest is the time now or that of the newest version, whichever is later.
-func (c *Clock) Latest() int64 { return max(c.Now(), Millis(attune.Version(c.last.Load()<<NodeBits))) }
+func (c *Clock) Latest() int64 { return max(c.Now(), c.newest()) }
+
+// newest is the time of the newest version that was issued or observed.
+func (c *Clock) newest() int64 { return Millis(attune.Version(c.last.Load() << NodeBits)) }
 
 // Before returns the version of a moment that was d ago, without issuing it.
 func (c *Clock) Before(d time.Duration) attune.Version {

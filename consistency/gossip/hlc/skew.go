@@ -51,11 +51,12 @@ type Correction struct {
 // Correct sets the clock to the median of all, given the offsets of the peers: forward at once, back
 // slowly. If it appears to be behind it is, as delays of digests only make the peers' clocks appear
 // slower: its machine was suspended, for example. A clock that is ahead by more than maxSkew is
-// [Clock.Skewed], unless that is only because it was set forward, which is taken back at once.
+// [Clock.Skewed], unless it can be set back at once: if it was only set forward, or if the wall clock
+// agrees with the median and no version is from the time that is taken back.
 //
 // It is for one goroutine at a time.
 func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction) {
-	median, most := c.median(offsets), maxSkew.Milliseconds()
+	median, most := c.median(offsets, maxSkew), maxSkew.Milliseconds()
 	if c.Fault() == 0 {
 		c.ignored.Store(0)
 	}
@@ -69,6 +70,9 @@ func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction)
 	case median < -most && c.forward > 0:
 		did.Stepped = -min(c.forward, -median)
 		c.offset.Add(did.Stepped)
+	case c.wallWasSetBack(median, maxSkew) && c.newest() <= c.Now()+median+most:
+		did.Stepped = median
+		c.offset.Add(did.Stepped)
 	}
 	if abs(did.Stepped) > most {
 		c.forward = max(c.forward+did.Stepped, 0)
@@ -81,15 +85,26 @@ func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction)
 		did.Slewed = max(did.Skew+band, -slewStep)
 		c.offset.Add(did.Slewed)
 	}
+	c.agree(offsets, did.Stepped+did.Slewed, maxSkew)
 	return did
 }
 
+// wallWasSetBack reports whether a clock at that offset is more than maxSkew behind this one, and the
+// wall clock agrees with it. An injected fault stands for a wall clock that is still wrong.
+func (c *Clock) wallWasSetBack(offset int64, maxSkew time.Duration) bool {
+	most, wall := maxSkew.Milliseconds(), c.Wall()-c.Now()
+	return offset < -most && wall < -most && abs(wall-offset) <= most && c.Fault() == 0
+}
+
 // median is that of the offsets and this clock's own. Of two in the middle it is the one nearer to
-// this clock, or the later one if the wall clock agrees with it: of two members, that decides.
-func (c *Clock) median(offsets []int64) int64 {
+// this clock, or the other one if the wall clock agrees with it: of two members, that decides.
+func (c *Clock) median(offsets []int64, maxSkew time.Duration) int64 {
 	all := append([]int64{0}, offsets...)
 	slices.Sort(all)
 	low, high := all[(len(all)-1)/2], all[len(all)/2]
+	if c.wallWasSetBack(low, maxSkew) {
+		return low
+	}
 	if wall := c.Wall() - c.Now(); abs(high) < abs(low) || high > 0 && 2*wall > low+high {
 		return high
 	}

@@ -1,0 +1,61 @@
+package hlc
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// peerWait is how long a new clock waits for the offset of a peer before it trusts itself.
+	peerWait = 3 * time.Second
+	// jumpWait is how long a jump forward is doubted: an Offset shows it only after two turns.
+	jumpWait = 3 * OffsetTurn
+)
+
+// agreement is the state behind [Clock.Agreed].
+type agreement struct {
+	known atomic.Bool
+	lead  atomic.Int64 // milliseconds that the agreed time is ahead of the steady clock
+
+	doubted bool          // a time waits to be adopted
+	since   time.Duration // when that wait began
+}
+
+// Agreed returns a time, in unix milliseconds, that neither this clock nor that of a peer contradicts;
+// ok is false until the clocks were compared. It is for what cannot be undone, such as freeing the
+// bytes of expired items: a clock that is ahead would take those of live ones.
+func (c *Clock) Agreed() (ms int64, ok bool) {
+	if !c.agreed.known.Load() {
+		return 0, false
+	}
+	return min(c.Now(), c.Steady()+c.agreed.lead.Load()), true
+}
+
+// agree updates the agreed time. The offsets are from before this clock moved by that many milliseconds.
+func (c *Clock) agree(offsets []int64, moved int64, maxSkew time.Duration) {
+	a, most := &c.agreed, maxSkew.Milliseconds()
+	behind := int64(0) // the offset of the slowest peer, unless the delay of a digest explains it
+	for _, offset := range offsets {
+		if offset-moved < -most {
+			behind = min(behind, offset-moved)
+		}
+	}
+	lead := c.Now() - c.Steady() + behind
+
+	var wait time.Duration
+	switch known := a.known.Load(); {
+	case !known && len(offsets) == 0:
+		wait = peerWait
+	case known && lead > a.lead.Load()+most:
+		wait = jumpWait
+	}
+	now := c.Mono()
+	if !a.doubted {
+		a.since = now
+	}
+	a.doubted = now-a.since < wait
+	if !a.doubted {
+		a.lead.Store(lead)
+		a.known.Store(true)
+	}
+}
