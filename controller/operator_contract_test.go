@@ -94,6 +94,7 @@ func TestOperatorContract(t *testing.T) {
 	// A healthy cluster with the embedded backend omits these fields.
 	for text, v := range map[string]any{
 		`{"repairs": {"fill_from": "n2"}}`:               new(admin.View),
+		`{"repairs": {"fill_blocked": "e"}}`:             new(admin.View),
 		`{"error": "e"}`:                                 new(admin.Resharding),
 		`{"keyspaces": {"last_change": {"error": "e"}}}`: new(admin.Placement),
 	} {

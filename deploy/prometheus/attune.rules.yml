@@ -256,6 +256,15 @@ groups:
           summary: 'The backfill of {{ $labels.instance }} has made no progress for an hour'
           description: 'The source controller does not respond, or the backend rejects values.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-fill-stuck
+      - alert: AttuneFillBlocked
+        expr: 'attune_store_fill_blocked == 1'
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The backend of {{ $labels.instance }} cannot be backfilled'
+          description: 'Values that it loses come back only when they are read. attune ready --filled has the reason.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-fill-blocked
       - alert: AttuneStoreDamaged
         expr: 'attune_store_damages_total > 0 and on (job, instance) (increase(attune_store_damages_total[1h]) > 0 or time() - process_start_time_seconds < 3600)'
         labels:
