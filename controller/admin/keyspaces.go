@@ -75,6 +75,11 @@ func (a *Server) postKeyspaces(w http.ResponseWriter, r *http.Request) {
 	case err != nil || !r.PostForm.Has("prefix") || action != "set" && action != "remove":
 		status, err = http.StatusBadRequest, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
 	case action == "set":
+		isNew := a.keyspace([]byte(k.Prefix)).Prefix != k.Prefix
+		if mistake := keyspace.PrefixMistake(r.PostFormValue("prefix")); isNew && mistake != nil {
+			status, err = http.StatusBadRequest, mistake
+			break
+		}
 		change, err = s.SetKeyspace(r.Context(), k.Prefix, r.PostForm["option"])
 	default:
 		change, err = s.RemoveKeyspace(r.Context(), k.Prefix)
