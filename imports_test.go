@@ -82,6 +82,9 @@ var allowed = map[string][]string{
 	"internal/history":        {},
 	"internal/history/broken": {"internal/history"},
 	"internal/testbed":        {},
+	"internal/simnet":         {"cluster"}, // for tests only
+	"internal/sim":            {},
+	"internal/sim/overlay":    {},
 	"internal/verify":         {"internal/history", "internal/history/broken", "internal/testbed"},
 	"internal/attunetest":     {"internal/testbed"}, // for tests only
 	"internal/release":        {},

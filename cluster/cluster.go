@@ -53,6 +53,8 @@ type Options struct {
 	GossipKeys GossipKeys
 
 	Log *zap.Logger
+	// Net has the sockets; nil is the operating system.
+	Net Network
 
 	// slack is added to the timeouts of connections. Tests set it, as their machine may be busy.
 	slack time.Duration
@@ -97,11 +99,12 @@ func Open(o Options) (*Cluster, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	listener, err := net.Listen("tcp", o.Peer) // served once gossip is open too
+	self := newIdentity(o)
+	listener, err := self.o.Net.Listen(o.Peer) // served once gossip is open too
 	if err != nil {
 		return nil, fmt.Errorf("peer address: %w", err)
 	}
-	self, life := newIdentity(o), newLifetime()
+	life := newLifetime()
 	c := &Cluster{identity: self, life: life, members: newMembers(self), conns: newConns(self.warnings), ports: newPorts(), listener: listener}
 	c.faults.open(life, c.members, self.log)
 	c.links = &links{

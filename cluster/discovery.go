@@ -71,10 +71,11 @@ func (d *discovery) openGossip() error {
 	if d.bound.Port != 0 {
 		port = d.bound.Port
 	}
-	transport, err := openTransport(d.life, d.faults, host, port, conf.Logger)
+	sockets, err := d.self.o.Net.ListenGossip(host, port, conf.Logger)
 	if err != nil {
 		return fmt.Errorf("gossip address: %w", err)
 	}
+	transport := newTransport(d.life, d.faults, d.self.o.Net, sockets)
 	d.transport, conf.Transport = transport, transport
 	conf.BindAddr, conf.BindPort = host, transport.GetAutoBindPort()
 	conf.AdvertisePort = conf.BindPort

@@ -19,12 +19,11 @@ func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class 
 	if s.o.TLS.Required && !at.tls {
 		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
 	}
-	dialer := net.Dialer{Timeout: connectTimeout + s.o.slack, KeepAliveConfig: keepAlive}
-	tcp, err := dialer.DialContext(ctx, "tcp", at.addr)
+	raw, err := dialWithin(ctx, s.o.Net, at.addr, connectTimeout+s.o.slack)
 	if err != nil {
 		return nil, w, err
 	}
-	conn := &socket{Conn: rawio.Conn(tcp)}
+	conn := &socket{Conn: rawio.Conn(raw)}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer func() {
 		if !stop() && err == nil {
@@ -38,9 +37,11 @@ func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class 
 	if class == Bulk {
 		timeout = stuckAfter
 	}
-	setUserTimeout(tcp.(*net.TCPConn), timeout+s.o.slack)
-	if class == Log {
-		limitUnsent(tcp.(*net.TCPConn), congestedBytes)
+	if tcp := tcpOf(conn); tcp != nil {
+		setUserTimeout(tcp, timeout+s.o.slack)
+		if class == Log {
+			limitUnsent(tcp, congestedBytes)
+		}
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout + s.o.slack))
 	if at.tls && s.o.TLS.Files != nil {

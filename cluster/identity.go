@@ -33,6 +33,9 @@ func newIdentity(o Options) *identity {
 	if o.Log == nil {
 		o.Log = zap.NewNop()
 	}
+	if o.Net == nil {
+		o.Net = systemNetwork{}
+	}
 	s := &identity{
 		o: o, log: o.Log, warnings: newWarner(o.Log), nonce: rand.Uint64(), opened: time.Now(),
 		metaChanged: make(chan struct{}, 1), fatal: make(chan error, 1), whenSharded: make(chan struct{}),
@@ -58,6 +61,9 @@ func (s *identity) GossipAddr() string { return s.advertised.Load().gossip }
 
 // age is the time since Open in milliseconds.
 func (s *identity) age() uint64 { return uint64(time.Since(s.opened).Milliseconds()) }
+
+// Opened returns when the cluster was opened.
+func (s *identity) Opened() time.Time { return s.opened }
 
 // ID returns the id of this controller.
 func (s *identity) ID() uint64 { return s.o.ID }

@@ -137,8 +137,8 @@ func (l *link) abort() {
 	if l.conn == nil {
 		return
 	}
-	if tcp := tcpOf(l.conn); tcp != nil {
-		tcp.SetLinger(0)
+	if c, ok := streamOf(l.conn).(interface{ SetLinger(seconds int) error }); ok {
+		c.SetLinger(0)
 	}
 	l.conn.Close() // its reader marks it as broken
 }
@@ -392,7 +392,7 @@ func (l *link) write(batch []frame) error {
 	if len(parts) == 1 {
 		_, err = l.conn.Write(parts[0])
 	} else {
-		_, err = rest.WriteTo(tcpOf(l.conn)) // uses writev
+		_, err = rest.WriteTo(streamOf(l.conn)) // uses writev
 	}
 	clear(l.parts)
 	l.scratch = b

@@ -49,12 +49,17 @@ func (s *socket) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// tcpOf returns the TCP connection below conn, or nil.
-func tcpOf(conn net.Conn) *net.TCPConn {
+// streamOf returns the connection that the [Network] has opened for conn.
+func streamOf(conn net.Conn) net.Conn {
 	if s, ok := conn.(*socket); ok {
 		conn = s.Conn
 	}
-	tcp, _ := rawio.Unwrap(conn).(*net.TCPConn)
+	return rawio.Unwrap(conn)
+}
+
+// tcpOf returns the TCP connection below conn, or nil.
+func tcpOf(conn net.Conn) *net.TCPConn {
+	tcp, _ := streamOf(conn).(*net.TCPConn)
 	return tcp
 }
 

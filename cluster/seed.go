@@ -96,8 +96,7 @@ func (d *discovery) explain(ctx context.Context, addr string, err error) error {
 	if text == errFault.Error() {
 		return fmt.Errorf("%s: %s", addr, text)
 	}
-	dialer := net.Dialer{Timeout: seedDialTimeout}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	conn, err := dialWithin(ctx, d.self.o.Net, addr, seedDialTimeout)
 	if err != nil {
 		return fmt.Errorf("%s: %w: does a controller run there, with this as its gossip address, and does a firewall let it through?", addr, err)
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"log"
 	"net"
 	"sync"
 	"time"
@@ -13,7 +12,8 @@ import (
 // transport is memberlist's own transport, except that faults apply to it, and that its dials
 // and connections end with the cluster: a peer that does not respond must not block Close.
 type transport struct {
-	*memberlist.NetTransport
+	GossipTransport
+	net     Network
 	faults  *faults
 	ctx     context.Context         // ends with the cluster
 	packets chan *memberlist.Packet // from filter
@@ -25,25 +25,9 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-// openTransport listens for gossip. With port 0 the kernel picks a TCP port, which may be
-// in use for UDP: then it tries again.
-func openTransport(life *lifetime, faults *faults, host string, port int, logger *log.Logger) (t *transport, err error) {
-	for range 10 {
-		var net *memberlist.NetTransport
-		net, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{host}, BindPort: port, Logger: logger})
-		if err == nil {
-			return newTransport(life, faults, net), nil
-		}
-		if port != 0 {
-			break
-		}
-	}
-	return nil, err
-}
-
-func newTransport(life *lifetime, faults *faults, inner *memberlist.NetTransport) *transport {
+func newTransport(life *lifetime, faults *faults, network Network, inner GossipTransport) *transport {
 	t := &transport{
-		NetTransport: inner, faults: faults, ctx: life.ctx,
+		GossipTransport: inner, net: network, faults: faults, ctx: life.ctx,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), down: make(chan struct{}),
 	}
 	t.closeDown = sync.OnceFunc(func() { close(t.down) })
@@ -59,8 +43,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if t.faults.gossipLost(a.Addr, false) {
 		return nil, errFault
 	}
-	dialer := net.Dialer{Timeout: timeout}
-	conn, err := dialer.DialContext(t.ctx, "tcp", a.Addr)
+	conn, err := dialWithin(t.ctx, t.net, a.Addr, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +65,7 @@ func (b *ctxConn) Close() error {
 func (t *transport) filter() {
 	for {
 		select {
-		case p := <-t.NetTransport.PacketCh():
+		case p := <-t.GossipTransport.PacketCh():
 			if t.faults.gossipLost(p.From.String(), false) {
 				continue
 			}
@@ -90,7 +73,7 @@ func (t *transport) filter() {
 			case t.packets <- p:
 			case <-t.ctx.Done():
 			}
-		case conn := <-t.NetTransport.StreamCh():
+		case conn := <-t.GossipTransport.StreamCh():
 			if t.faults.gossipLost(conn.RemoteAddr().String(), true) {
 				conn.Close()
 				continue
@@ -109,7 +92,7 @@ func (t *transport) filter() {
 // Shutdown stops listening. It may be called repeatedly.
 func (t *transport) Shutdown() error {
 	defer t.closeDown()
-	return t.NetTransport.Shutdown()
+	return t.GossipTransport.Shutdown()
 }
 
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
@@ -123,5 +106,5 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	if t.faults.gossipLost(a.Addr, false) {
 		return time.Now(), nil // as if the network had dropped it
 	}
-	return t.NetTransport.WriteToAddress(b, a)
+	return t.GossipTransport.WriteToAddress(b, a)
 }

@@ -46,7 +46,7 @@ func (srv *server) openListeners(context.Context) error {
 // listenClients opens a client address.
 func (srv *server) listenClients(addr string) (net.Listener, error) {
 	plain, secure := splitTLS(addr)
-	l, err := listen(plain, "listen")
+	l, err := srv.env.listen(plain, "listen")
 	if err != nil || !secure {
 		return l, err
 	}

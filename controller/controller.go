@@ -72,7 +72,10 @@ func (n *Node) newSession(c *counters) *session {
 
 // Open starts a node. The node serves when Open returns: in a cluster that is when it is a full
 // member, for which it waits until ctx ends. On error nothing is left running.
-func Open(ctx context.Context, cfg Config) (*Node, error) {
+func Open(ctx context.Context, cfg Config) (*Node, error) { return Simulation{}.Open(ctx, cfg) }
+
+// Open is [Open] within a simulation.
+func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -80,17 +83,17 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return open(ctx, cfg, l)
+	return open(ctx, cfg, l, sim)
 }
 
-func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
+func open(outer context.Context, cfg Config, l *layout, sim Simulation) (*Node, error) {
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err
 	}
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
 	n := newNode(cfg, l)
-	n.abortOpen = giveUp
+	n.abortOpen, n.sim = giveUp, sim
 	n.tracing.configure(&n.cfg)
 	for _, part := range []struct {
 		name string
@@ -117,7 +120,7 @@ func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 				}
 				n.log.Info("the cluster has several shards; joining it again with them")
 				cfg.foundShards = true
-				return open(outer, cfg, l)
+				return open(outer, cfg, l, sim)
 			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)
 		}
@@ -201,6 +204,10 @@ func (n *Node) Close(ctx context.Context) error {
 	n.log.Info("stopped", zap.Error(err))
 	return err
 }
+
+// Abandon stops the node without a drain. A simulation uses it to free what a killed controller has
+// opened.
+func (n *Node) Abandon() error { return n.closeNow(errors.New("node abandoned")) }
 
 // closeNow closes what Open has opened, in reverse order.
 func (n *Node) closeNow(cause error) error {

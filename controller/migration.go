@@ -137,6 +137,9 @@ func (m *migration) run(previous *migration) {
 		if err = m.await(step); err == nil {
 			err = m.take(step)
 		}
+		if err == nil {
+			m.router.env.sim.stepped(Migration, step)
+		}
 		if hook := m.router.env.cfg.migrated; hook != nil && err == nil {
 			hook(step)
 		}

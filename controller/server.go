@@ -68,7 +68,7 @@ func newServer(e *env, certs *certificates, newSession func(*counters) *session)
 
 // openLoops starts the event loops. alone is that of the shard: see loop.pollTimeout.
 func (srv *server) openLoops(alone bool) (err error) {
-	if !srv.env.cfg.goroutines {
+	if !srv.env.cfg.goroutines && srv.env.sim.Net == nil { // epoll needs real sockets
 		srv.loops, err = newLoops(srv, alone)
 	}
 	return err

@@ -104,6 +104,9 @@ func (s *session) unplace() {
 	s.placed = 0
 }
 
+// position is what a connection has seen of a shard.
+type position = attune.Session
+
 // position returns this connection's position in a shard.
 func (s *session) position(shard int) attune.Session {
 	if shard < len(s.seen) {

@@ -78,6 +78,7 @@ type Engine struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 
+	start      time.Time // the zero of the core's clock: the same for all shards, so that they tick together
 	ident      disk.Identity
 	store      *raftlog.Log
 	cluster    *cluster.Port
@@ -142,7 +143,7 @@ func (e *Engine) barrier(c *attune.Call, sequential bool) bool {
 // submit hands a request to the core. It reports whether the call is complete already.
 func (e *Engine) submit(r group.Request) bool {
 	if !r.Call.Deadline.IsZero() {
-		r.Deadline = max(r.Call.Deadline.Sub(processStart), 1)
+		r.Deadline = max(r.Call.Deadline.Sub(e.start), 1)
 	}
 	if e.loop.submit(r) {
 		return false

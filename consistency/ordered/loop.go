@@ -13,9 +13,6 @@ import (
 // blocks their connections.
 const inboxBytes = 64 << 20
 
-// processStart is the zero of the clocks of all cores, so that they tick together.
-var processStart = time.Now()
-
 // loop runs a core in turns on one goroutine, and queues its input from all others.
 type loop struct {
 	wake chan struct{} // capacity 1
@@ -111,8 +108,9 @@ func (l *loop) close() {
 	l.signal()
 }
 
-// run drives c, and passes the result of each turn to ready. At its end all requests have failed.
-func (l *loop) run(c *group.Core, ready func(*group.Ready)) {
+// run drives c by a clock that begins at start, and passes the result of each turn to ready. At its end
+// all requests have failed.
+func (l *loop) run(c *group.Core, start time.Time, ready func(*group.Ready)) {
 	timer, alarm := time.AfterFunc(group.TickEvery, l.signal), time.Duration(0)
 	defer timer.Stop()
 	var in input
@@ -132,7 +130,7 @@ func (l *loop) run(c *group.Core, ready func(*group.Ready)) {
 		// Yield so that runnable goroutines can add requests to this turn.
 		runtime.Gosched()
 		l.take(&in, false)
-		now := time.Since(processStart)
+		now := time.Since(start)
 		c.Tick(now)
 		for _, task := range in.tasks {
 			task(c)

@@ -70,6 +70,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.cluster, err = e.o.OpenCluster(e.ident.ID); err != nil {
 		return err
 	}
+	e.start = e.cluster.Cluster().Opened()
 	e.handle()
 	var founders map[uint64]string // nil: the group exists already
 	var rest *raftlog.Salvage
@@ -100,7 +101,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if e.core, err = group.New(e.config(known || founders != nil), time.Since(processStart)); err != nil {
+	if e.core, err = group.New(e.config(known || founders != nil), time.Since(e.start)); err != nil {
 		return err
 	}
 	e.serve()
@@ -115,7 +116,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.o.Shard != nil && e.o.Rounds != nil {
 		e.share(e.o.Rounds)
 	}
-	e.tasks.Go(func() { e.loop.run(e.core, e.turned) })
+	e.tasks.Go(func() { e.loop.run(e.core, e.start, e.turned) })
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
 	if !e.replica.Immediate() {

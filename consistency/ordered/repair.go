@@ -36,7 +36,7 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 func (e *Engine) fetchValues(f group.Fetch) {
 	var deadline time.Time
 	if f.Deadline != 0 {
-		deadline = processStart.Add(f.Deadline)
+		deadline = e.start.Add(f.Deadline)
 	}
 	ctx, cancel := e.until(deadline)
 	defer cancel()
@@ -165,7 +165,7 @@ const dueSlack = 20
 func (e *Engine) Due(expires int64) bool {
 	now := e.Now()
 	return expires > now && expires-now <= 4*machine.ClockGrain &&
-		expires-dueSlack <= e.core.LeaderTime(time.Since(processStart)) && e.Status().Leader != ""
+		expires-dueSlack <= e.core.LeaderTime(time.Since(e.start)) && e.Status().Leader != ""
 }
 
 // expire advances the log clock for an item that is due, and returns the item as of then. It

@@ -23,7 +23,7 @@ type Rounds struct {
 }
 
 // run flushes the table until stop is closed. Each engine calls it, so that it runs as long as any does.
-func (r *Rounds) run(stop <-chan struct{}) {
+func (r *Rounds) run(start time.Time, stop <-chan struct{}) {
 	for {
 		select {
 		case <-r.table.Woken():
@@ -32,21 +32,21 @@ func (r *Rounds) run(stop <-chan struct{}) {
 		}
 		// Yield so that runnable goroutines can add reads to these rounds.
 		runtime.Gosched()
-		now := time.Since(processStart)
+		now := time.Since(start)
 		if next := r.table.Flush(now); next != 0 {
-			r.wakeAt(now, next)
+			r.wakeAt(start, now, next)
 		}
 	}
 }
 
 // wakeAt has the table woken at a time, or earlier: that costs less than a timer for each round.
-func (r *Rounds) wakeAt(now, at time.Duration) {
+func (r *Rounds) wakeAt(start time.Time, now, at time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.timer == nil:
 		r.timer = time.AfterFunc(at-now, r.table.Wake)
-	case r.alarm <= time.Since(processStart) || at < r.alarm:
+	case r.alarm <= time.Since(start) || at < r.alarm:
 		r.timer.Reset(at - now)
 	default:
 		return
@@ -69,12 +69,12 @@ func (e *Engine) share(r *Rounds) {
 	s.member = r.table.Join(e.cluster.Shard(), e.ident.ID, s)
 	for _, kind := range []byte{rounds.KindQuestion, rounds.KindResponse} {
 		e.cluster.Handle(kind, func(from uint64, body []byte) {
-			s.member.Receive(time.Since(processStart), from, kind, body)
+			s.member.Receive(time.Since(e.start), from, kind, body)
 		})
 	}
 	e.sharer = s
 	e.tasks.Go(func() {
-		r.run(e.ctx.Done())
+		r.run(e.start, e.ctx.Done())
 		s.member.Leave()
 	})
 }

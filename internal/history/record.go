@@ -33,6 +33,8 @@ type Recorder struct {
 	// Hop sends every command to a random controller, over a new connection. Otherwise a client
 	// stays at its controller until a command is Unknown.
 	Hop bool
+	// Stay keeps a client at its controller in any case, so that both sides of a partition have clients.
+	Stay bool
 	// Pause is the average pause of a client between two commands. Without pauses a history is
 	// soon too long for a search.
 	Pause time.Duration
@@ -169,14 +171,14 @@ func (r *Recorder) client(ctx context.Context, n int) {
 		op := w.gen.Next(wary)
 		out, asked := w.do(ctx, op)
 		if !asked {
-			w.target++
+			w.moveOn()
 			pause(ctx, afterUnknown)
 			continue
 		}
 		if out.Status == Unknown || out.Status == Broken {
 			w.disconnect()
 			w.client = int(r.clients.Add(1))
-			w.target++
+			w.moveOn()
 			wary = true
 			pause(ctx, afterUnknown)
 			continue
@@ -187,6 +189,13 @@ func (r *Recorder) client(ctx context.Context, n int) {
 		if r.Pause > 0 {
 			pause(ctx, time.Duration(w.rand.Int64N(int64(2*r.Pause))))
 		}
+	}
+}
+
+// moveOn chooses the controller for the next connection, after a failure.
+func (w *worker) moveOn() {
+	if !w.Stay {
+		w.target++
 	}
 }
 
