@@ -6,6 +6,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -29,8 +31,10 @@ func (n *Node) newAdmin() *admin.Server {
 	for _, a := range c.Listen {
 		addrs = append(addrs, announced(a))
 	}
+	machine, _ := os.Hostname() // without one, it has no such name
 	o := admin.Options{
 		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
+		Hosts: []string{c.Name, c.PeerAdvertise, machine},
 		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
 		Log: n.log, LogLevel: c.LogLevel, Events: &n.events,
 		RequireTLS: !c.AdminTLS.plain(), MaxTrace: inSize, Internal: isReserved,
@@ -52,7 +56,7 @@ func (n *Node) openAdmin(context.Context) error {
 	if n.cfg.Admin == "" {
 		return nil
 	}
-	ln, err := listen(n.cfg.Admin, "admin")
+	ln, err := n.listen(n.cfg.Admin, "admin")
 	if err != nil {
 		return err
 	}
@@ -171,10 +175,22 @@ func (n operated) Leave() {
 
 func (n *Node) unprotected() string { return n.cfg.unprotected(n.certificates.plainGossip.Load()) }
 
-// warnUnprotected logs the unprotected ports once, at startup.
+// warnUnprotected logs what is unprotected once, at startup.
 func (n *Node) warnUnprotected(context.Context) error {
 	if ports := n.unprotected(); ports != "" {
 		n.log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
 	}
+	if n.adminBypassesLogin() {
+		n.log.Warn("clients must log in, but the admin address gives all data to anyone who reaches it: set admin-token-file", zap.String("admin", n.adminAddr))
+	}
 	return nil
+}
+
+// adminBypassesLogin reports whether memcache clients are authenticated, and those of the admin
+// address are not. A unix socket has the permissions of its directory.
+func (n *Node) adminBypassesLogin() bool {
+	c := n.inUse()
+	authenticates := c.AuthFile != "" || c.TLSClients == RequireCertificate
+	protected := c.AdminTokenFile != "" || c.AdminTLS.Mode == TLSMutual || strings.HasPrefix(c.Admin, "unix:")
+	return authenticates && c.Admin != "" && !protected
 }

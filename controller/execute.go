@@ -318,7 +318,7 @@ func (s *session) write() {
 // logFlush logs flush_all. Prefixes may be flushed as often as keys are deleted.
 func (s *session) logFlush(op *attune.Op) {
 	if !op.FlushesPrefix() {
-		s.env.log.Info("flush_all", zap.String("client", s.remote), zap.Int64("delay", op.Exptime))
+		s.audit("flush_all", zap.Int64("delay", op.Exptime))
 	}
 }
 

@@ -3,6 +3,7 @@ package controller
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/placement"
@@ -15,10 +16,6 @@ func (s *session) enforce(routes *routes) {
 	if !routes.limits {
 		return
 	}
-	user := ""
-	if s.user != nil {
-		user = s.user.Name
-	}
 	for i := range s.n {
 		r := &s.work.batch[i]
 		if r.Kind != protocol.Op {
@@ -26,10 +23,10 @@ func (s *session) enforce(routes *routes) {
 		}
 		switch op, space := &r.Op, routes.plan.Spaces.Of(r.Op.Key.Text); {
 		case op.Verb == attune.Flush:
-			if slices.ContainsFunc(routes.plan.Spaces.Under(op.Key.Text), func(s placement.Space) bool { return !s.MayWrite(user) }) {
-				r.Deny()
+			if slices.ContainsFunc(routes.plan.Spaces.Under(op.Key.Text), func(under placement.Space) bool { return !s.mayWrite(&under) }) {
+				s.deny(r)
 			}
-		case !space.MayWrite(user) && !mayExecute(&users.User{ReadOnly: true}, op):
+		case !s.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):
 			r.Deny()
 		case space.MaxItemSize != 0 && len(op.Value) > space.MaxItemSize:
 			r.RejectValue()
@@ -41,6 +38,21 @@ func (s *session) enforce(routes *routes) {
 			op.Exptime, op.VivifyTTL = limitTTL(space, op.Exptime, now), limitTTL(space, op.VivifyTTL, now)
 		}
 	}
+}
+
+// mayWrite reports whether the option read-only of a keyspace lets this client change its items.
+func (s *session) mayWrite(space *placement.Space) bool {
+	if space.ReadOnly == "" {
+		return true
+	}
+	if s.user != nil {
+		for name := range strings.SplitSeq(space.ReadOnly, ",") {
+			if s.logins.users.Means(name, s.user) {
+				return false
+			}
+		}
+	}
+	return space.MayWrite("")
 }
 
 // limitTTL returns the exptime of an item for which a client has sent one. now is in unix milliseconds.

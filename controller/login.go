@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"runtime"
 	"strings"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -16,24 +14,14 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-const (
-	// loginPause delays the next login of the same user from the same address after a failure, which
-	// slows password guessing.
-	loginPause = time.Second
-	// loginTimeout is how long a login may be queued before it fails unchecked.
-	loginTimeout = 10 * time.Second
-)
-
 // logins authenticates clients. A password is compared with its hash on a separate goroutine, as that
 // takes about 50 ms: see session.login.
 type logins struct {
-	log       *zap.Logger
+	audit     *zap.Logger
 	users     *users.Users  // nil: authentication is disabled
 	hashing   chan struct{} // semaphore that bounds concurrent hashing
 	ok, wrong atomic.Uint64
-
-	mu     sync.Mutex
-	paused map[string]time.Time // until when, by address and user; guarded by mu
+	origins   origins
 }
 
 // open reads the auth-file, if there is one. changed is called after each reload.
@@ -41,21 +29,30 @@ func (l *logins) open(file string, log *zap.Logger, changed func()) (err error) 
 	if file == "" {
 		return nil
 	}
-	l.log = log
+	l.audit = admin.Audit(log)
 	l.hashing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
-	l.paused = make(map[string]time.Time)
+	warn := func() {
+		for _, warning := range l.users.Warnings() {
+			log.Warn("auth-file may have a mistake", zap.String("file", file), zap.String("where", warning))
+		}
+	}
 	l.users, err = users.Open(file, func(err error) {
 		if err != nil {
 			log.Error("auth-file was not reloaded; the previous users stay", zap.Error(err))
 			return
 		}
 		log.Info("auth-file reloaded", zap.Bool("anonymous", l.users.Anonymous()))
+		warn()
 		changed()
 	})
-	if err == nil && l.users.Anonymous() {
+	if err != nil {
+		return err
+	}
+	warn()
+	if l.users.Anonymous() {
 		log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", file))
 	}
-	return err
+	return nil
 }
 
 func (l *logins) close() {
@@ -73,38 +70,13 @@ func (l *logins) collect(s *admin.Scrape) {
 	}
 }
 
-// pause returns how long logins of a user from an address must wait; 0 for no delay.
-func (l *logins) pause(from string) time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return max(0, time.Until(l.paused[from]))
-}
-
-// record counts a login and, if it failed, delays the next one.
-func (l *logins) record(remote string, name []byte, ok bool) {
-	if ok {
-		l.ok.Add(1)
-		return
-	}
-	l.failed(remote, name)
-	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for other, until := range l.paused {
-		if until.Before(now) {
-			delete(l.paused, other)
-		}
-	}
-	l.paused[l.origin(remote, name)] = now.Add(loginPause)
-}
-
 // failed counts and logs a failed login. An unknown name is left out, as it may be a password.
 func (l *logins) failed(remote string, name []byte) {
 	l.wrong.Add(1)
-	l.log.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
+	l.audit.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
 }
 
-// origin returns the key in l.paused of a user at a client's address.
+// origin returns the key in l.origins of a user at a client's address.
 func (l *logins) origin(remote string, name []byte) string {
 	if i := strings.LastIndexByte(remote, ':'); i >= 0 {
 		remote = remote[:i]
@@ -117,36 +89,43 @@ func (l *logins) origin(remote string, name []byte) string {
 
 // quick checks a name and password if that takes no time. Otherwise sure is false: call check.
 func (l *logins) quick(remote string, name, password []byte) (user *users.User, sure bool) {
-	if l.pause(l.origin(remote, name)) > 0 {
+	from := l.origin(remote, name)
+	if l.origins.pause(from) > 0 {
 		return nil, false
 	}
-	if user, sure = l.users.Quick(name, password); sure {
-		l.record(remote, name, user != nil)
+	attempt := l.users.Attempt(name, password) // first: the file may change
+	user, sure = l.users.Quick(name, password)
+	switch {
+	case user != nil:
+		l.ok.Add(1)
+	case !sure || l.origins.repeats(from, attempt):
+		return nil, false
+	default:
+		l.origins.fail(from, attempt)
+		l.failed(remote, name)
 	}
-	return user, sure
+	return user, true
 }
 
-// check waits for its turn, then verifies a name and password. It may block for long.
+// check waits for its turn, then verifies a name and password. It may block for long, but not once
+// over returns true.
 func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
-	from := l.origin(remote, name)
-	for until := time.Now().Add(loginTimeout); ; time.Sleep(min(l.pause(from), 100*time.Millisecond)) {
+	var user *users.User
+	err := l.origins.try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
 		l.hashing <- struct{}{}
-		if over() {
-			<-l.hashing
-			return nil, errLeaving
-		}
-		if l.pause(from) == 0 { // other logins may have failed meanwhile
-			user := l.users.Slow(name, password)
-			l.record(remote, name, user != nil)
-			<-l.hashing
-			return user, nil
-		}
-		<-l.hashing
-		if time.Now().After(until) {
-			l.failed(remote, name)
-			return nil, nil
-		}
+		defer func() { <-l.hashing }()
+		user = l.users.Slow(name, password)
+		return user != nil
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case user == nil:
+		l.failed(remote, name)
+	default:
+		l.ok.Add(1)
 	}
+	return user, nil
 }
 
 // login handles an authentication request. Slow checks are detached from the event loop, like long
@@ -191,16 +170,40 @@ func (s *session) restrict() {
 		switch r.Kind {
 		case protocol.Op:
 			if !mayExecute(s.user, &r.Op) {
+				s.deny(r)
+			}
+		case protocol.Stats:
+			if len(r.Args) > 0 && string(r.Args[0]) == "reset" {
 				r.Deny()
 			}
 		case protocol.Dump: // it lists all keys
 			if len(s.user.Prefixes) > 0 {
 				r.Deny()
 			}
-		case protocol.Shutdown:
-			r.Deny()
+		case protocol.Shutdown, protocol.RefreshCerts:
+			s.deny(r)
 		}
 	}
+}
+
+// deny refuses a command. Those that would have been in the audit log are logged.
+func (s *session) deny(r *protocol.Request) {
+	switch {
+	case r.Kind == protocol.Shutdown:
+		s.audit("shutdown refused")
+	case r.Kind == protocol.Op && r.Op.Verb == attune.Flush && !r.Op.FlushesPrefix():
+		s.audit("flush_all refused")
+	}
+	r.Deny()
+}
+
+// audit writes a line about a command of this client to the audit log.
+func (s *session) audit(message string, fields ...zap.Field) {
+	who := []zap.Field{zap.String("client", s.remote)}
+	if s.user != nil && s.user != users.Operator {
+		who = append(who, zap.String("user", s.user.Name))
+	}
+	admin.Audit(s.env.log).Info(message, append(who, fields...)...)
 }
 
 // mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:

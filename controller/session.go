@@ -128,7 +128,7 @@ type session struct {
 	placed int
 	only   *shard
 	split  *split
-	seen   []attune.Session
+	seen   []position
 	part   *part // that this session executes; nil for a connection
 
 	// routed is false for a part and on a standalone controller: their shard never changes. Other
@@ -465,6 +465,10 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 		if s.failed = res.Status == attune.Failed; s.failed {
 			s.out.undo(s.reply)
 		}
+	}
+	if r.Op.Verb == attune.Get && res.Status == attune.Hit && !res.Won {
+		// A read that cannot win the lease, such as that of a read-only user, reports this state, too.
+		res.Stale, res.Taken = res.Stale || res.Item.Stale, res.Item.Leased
 	}
 	if r.Hint != nil || res.Stale {
 		s.annotate(r, res)

@@ -488,6 +488,7 @@ func (n *Node) shutdown(s *session, r *protocol.Request) {
 		s.out.grew(r.AppendText(s.out.buf, "CLIENT_ERROR invalid shutdown mode"))
 		return
 	}
+	s.audit("shutdown")
 	s.closing = true
 	s.n = s.next + 1
 	n.stopOnce.Do(func() { close(n.stop) })

@@ -157,6 +157,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 		query.Set("controller", c.Controller)
 		req.URL.RawQuery = query.Encode()
 	}
+	req.Header.Set("Sec-Attune-Client", "1") // a browser cannot send it, so any host name is accepted
 	if kind != "" {
 		req.Header.Set("Content-Type", kind)
 	}
@@ -209,7 +210,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	}
 	refused := &Refused{Addr: c.Addr, Status: resp.StatusCode, Text: clean(strings.TrimSpace(string(text)))}
 	switch {
-	case resp.StatusCode == http.StatusNotFound:
+	case resp.StatusCode == http.StatusNotFound && !isAnswer(resp, refused.Text):
 		before, _, _ := strings.Cut(path, "?")
 		refused.Text = fmt.Sprintf("unknown path %s: it is an older release, or no controller", before)
 	case strings.Contains(refused.Text, "HTTP request to an HTTPS server"):
@@ -218,6 +219,12 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 		refused.Text = resp.Status
 	}
 	return nil, refused
+}
+
+// isAnswer reports whether the text of a 404 is a controller's answer on a route that it has, and
+// not the default of its router, or the page of another server.
+func isAnswer(resp *http.Response, text string) bool {
+	return strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain") && text != "" && text != "404 page not found"
 }
 
 // Identify checks that Addr belongs to the intended controller. It is for releases that execute

@@ -83,16 +83,18 @@ func TestRefusals(t *testing.T) {
 		status int
 		want   string
 	}{
-		"a reason":   {Client{Addr: responds(409, "not now\n")}, 409, "refuses: not now"},
-		"tricks":     {Client{Addr: responds(409, "not\x1b[2Jnow")}, 409, `refuses: "not\x1b[2Jnow"`},
-		"no reason":  {Client{Addr: responds(503, "")}, 503, "refuses: 503 Service Unavailable"},
-		"older":      {Client{Addr: responds(404, "404 page not found")}, 404, "unknown path /p: it is an older release"},
-		"leads away": {Client{Addr: responds(302, "")}, 302, "302 Found"},
-		"no JSON":    {Client{Addr: responds(200, "<html>")}, 0, "cannot decode the response"},
-		"nobody":     {Client{Addr: free.Addr().String()}, 0, "attune show"},
-		"no address": {Client{Addr: "a b"}, 0, `admin address "a b"`},
-		"off":        {Client{Addr: "off"}, 0, "--admin host:port"},
-		"no token":   {Client{Addr: responds(200, "{}"), TokenFile: filepath.Join(t.TempDir(), "token")}, 0, "the admin token: open"},
+		"a reason":     {Client{Addr: responds(409, "not now\n")}, 409, "refuses: not now"},
+		"tricks":       {Client{Addr: responds(409, "not\x1b[2Jnow")}, 409, `refuses: "not\x1b[2Jnow"`},
+		"no reason":    {Client{Addr: responds(503, "")}, 503, "refuses: 503 Service Unavailable"},
+		"no shards":    {Client{Addr: responds(404, "this cluster has one shard")}, 404, "this cluster has one shard"},
+		"other server": {Client{Addr: responds(404, "<html>Not Found</html>")}, 404, "or no controller"},
+		"older":        {Client{Addr: responds(404, "404 page not found")}, 404, "unknown path /p: it is an older release"},
+		"leads away":   {Client{Addr: responds(302, "")}, 302, "302 Found"},
+		"no JSON":      {Client{Addr: responds(200, "<html>")}, 0, "cannot decode the response"},
+		"nobody":       {Client{Addr: free.Addr().String()}, 0, "attune show"},
+		"no address":   {Client{Addr: "a b"}, 0, `admin address "a b"`},
+		"off":          {Client{Addr: "off"}, 0, "--admin host:port"},
+		"no token":     {Client{Addr: responds(200, "{}"), TokenFile: filepath.Join(t.TempDir(), "token")}, 0, "the admin token: open"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var v struct{}

@@ -3,11 +3,13 @@ package admin
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"fmt"
 	"net"
 	"net/http"
+	"strings"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 )
 
 // connKey is the key of a request's connection in its context.
@@ -17,30 +19,90 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// caller identifies the client of a request for the log: the name in its certificate, or how else
-// it was authorized. [http.Request.TLS] is not set where a port accepts TLS and plain text.
-func caller(r *http.Request) string {
-	var certificates []*x509.Certificate
+// tlsState returns the state of a request's connection; zero without TLS. [http.Request.TLS] is not
+// set where a port accepts TLS and plain text.
+func tlsState(r *http.Request) tls.ConnectionState {
 	if c, ok := r.Context().Value(connKey{}).(interface{ ConnectionState() tls.ConnectionState }); ok {
-		certificates = c.ConnectionState().PeerCertificates
+		return c.ConnectionState()
 	}
+	return tls.ConnectionState{}
+}
+
+// caller identifies the client of a request for the log: the name in its certificate, or how else
+// it was authorized.
+func caller(r *http.Request, status int) string {
+	certificates := tlsState(r).PeerCertificates
+	_, _, basic := r.BasicAuth()
 	switch {
 	case len(certificates) > 0:
 		return "certificate of " + certificates[0].Subject.CommonName
-	case r.Header.Get("Authorization") != "":
-		return "token"
+	case r.Header.Get("Authorization") == "":
+		return "anonymous"
+	case status == http.StatusUnauthorized:
+		return "wrong credentials"
+	case basic:
+		return "password"
 	}
-	return "anonymous"
+	return "token"
 }
 
-// audited passes requests to next and logs each with its outcome.
+// Audit returns a logger that writes all lines to log, whatever its level, and without sampling.
+func Audit(log *zap.Logger) *zap.Logger {
+	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return auditCore{core} }))
+}
+
+// auditCore skips the checks of a core, in which it would drop a line.
+type auditCore struct{ zapcore.Core }
+
+func (auditCore) Enabled(zapcore.Level) bool { return true }
+
+func (c auditCore) With(fields []zapcore.Field) zapcore.Core { return auditCore{c.Core.With(fields)} }
+
+func (c auditCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	return to.AddCore(line, c)
+}
+
+// audited passes requests to next, and logs with their outcome those that operate the controller or
+// copy all data, and all that are refused.
 func (a *Server) audited(next http.Handler) http.Handler {
+	log := Audit(a.o.Log)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		outcome := &statusWriter{ResponseWriter: w, status: http.StatusOK}
+		defer func() { // a handler aborts its response by a panic
+			path, query := r.URL.Path, r.URL.RawQuery
+			isKey := strings.HasPrefix(path, keysPath)
+			operates := !isKey && (!reads(r) || path == "/snapshot")
+			if !operates && !outcome.refused() {
+				return
+			}
+			// The log is shown to clients that may not see keys.
+			if isKey {
+				path = keysPath
+			}
+			if !operates {
+				query = ""
+			}
+			fields := []zap.Field{
+				zap.String("what", shorten(r.Method+" "+path)), zap.String("form", shorten(r.PostForm.Encode())),
+				zap.String("who", shorten(caller(r, outcome.status))), zap.String("from", r.RemoteAddr), zap.Int("status", outcome.status),
+			}
+			if query != "" {
+				fields = append(fields, zap.String("query", shorten(query)))
+			}
+			log.Info("admin request", fields...)
+		}()
 		next.ServeHTTP(outcome, r)
-		a.o.Log.Info("admin request", zap.String("what", r.Method+" "+r.URL.Path), zap.String("form", r.PostForm.Encode()),
-			zap.String("who", caller(r)), zap.String("from", r.RemoteAddr), zap.Int("status", outcome.status))
 	})
+}
+
+// maxAudited bounds each text of a client in a line of the log, in bytes.
+const maxAudited = 512
+
+func shorten(text string) string {
+	if len(text) <= maxAudited {
+		return text
+	}
+	return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text[:maxAudited], ""), len(text))
 }
 
 // statusWriter records the status of a response.
@@ -52,6 +114,11 @@ type statusWriter struct {
 func (w *statusWriter) WriteHeader(status int) {
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)
+}
+
+// refused reports whether the client was not allowed to make its request.
+func (w *statusWriter) refused() bool {
+	return w.status == http.StatusUnauthorized || w.status == http.StatusForbidden || w.status == http.StatusMisdirectedRequest
 }
 
 // Unwrap is for http.ResponseController.

@@ -21,6 +21,7 @@ type Options struct {
 	Name, Version string
 	Level         consistency.Level
 	Address       string   // of the admin API, as set
+	Hosts         []string // further names under which it is reached
 	Listen        []string // addresses of clients, as set
 	Alone         bool     // it has no cluster, and opens no port for one
 	Pprof         bool     // serve /debug/pprof

@@ -29,7 +29,7 @@ type Keys interface {
 // ErrLogin is returned by [Keys.Login] if the password is wrong, or users may not use HTTP.
 var ErrLogin = errors.New("login failed: wrong user or password, or auth-file lacks the line http")
 
-// Executor executes a command as the only one of a connection, and returns the reply.
+// Executor executes a command as the only one of a new connection, and returns the reply.
 type Executor func(Command) (reply []byte, err error)
 
 // Command is a command of the meta protocol. Its key may have any bytes.
@@ -48,7 +48,8 @@ const (
 )
 
 // gateway serves /keys/{key}. It is in front of the ServeMux, which would redirect keys that
-// contain // or /../ to other keys. Its requests are those of applications, and are not logged.
+// contain // or /../ to other keys. Its requests are those of applications, and are logged
+// only if they are refused.
 type gateway struct {
 	a     *Server
 	keys  Keys
@@ -92,7 +93,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case token && r.Header.Get("Authorization") == "", !token && !g.keys.Anonymous():
 		respondError(w, failure(http.StatusUnauthorized, "this needs a user of auth-file (curl -u USER), or the token in admin-token-file"))
 	default:
-		g.a.authorized(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		g.a.private(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			respondError(w, g.serve(w, r, g.keys.Operator(r.RemoteAddr)))
 		}))(w, r)
 	}
@@ -112,13 +113,18 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 	}
 	_, shard, _ := g.a.c.Route(&attune.Key{Text: q.Key})
 	w.Header().Set("Attune-Shard", strconv.Itoa(shard))
-	raw, err := execute(q.Command)
-	if err != nil {
-		return err
-	}
-	reply, err := parseMetaReply(raw)
-	if err != nil {
-		return err
+	var reply metaReply
+	for _, command := range q.commands() {
+		raw, err := execute(command)
+		if err != nil {
+			return err
+		}
+		if reply, err = parseMetaReply(raw); err != nil {
+			return err
+		}
+		if reply.status != "EX" {
+			break
+		}
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout))
 	return q.respond(w, reply, receipt{Controller: g.a.o.Name, Shard: shard, Version: reply.cas})

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,6 +33,8 @@ type keyRequest struct {
 	Command
 	json                 bool   // the value is in a JSON object
 	ifMatch, ifNoneMatch string // empty: no condition
+	// versions are those of which a write requires one, in ascending order; empty: it requires none.
+	versions []uint64
 }
 
 func badRequest(format string, args ...any) error {
@@ -169,8 +172,7 @@ func (q *keyRequest) put(query url.Values, now time.Time) error {
 	return q.condition()
 }
 
-// condition adds the condition of a write to the flags. It rejects those that one command cannot
-// decide.
+// condition sets the condition of a write. It rejects those that commands cannot decide.
 func (q *keyRequest) condition() error {
 	switch put := q.Verb == "ms"; {
 	case put && q.ifNoneMatch == "*" && q.ifMatch == "":
@@ -180,13 +182,49 @@ func (q *keyRequest) condition() error {
 	case put && q.ifMatch == "*":
 		q.Flags += " MR"
 	case q.ifMatch != "" && q.ifMatch != "*":
-		cas, err := strconv.ParseUint(strings.Trim(q.ifMatch, `"`), 10, 64)
-		if err != nil {
-			return badRequest(`If-Match on a write: want * or one ETag, such as "123"`)
+		q.versions = versionsOf(q.ifMatch, false)
+		if len(q.versions) > maxETags {
+			return badRequest("If-Match on a write: want at most %d ETags", maxETags)
 		}
-		q.Flags += fmt.Sprint(" C", cas)
+		if len(q.versions) == 0 {
+			q.versions = []uint64{0} // no item has it, and the command still checks rights and existence
+		}
 	}
 	return nil
+}
+
+// commands returns the commands to execute until one does not find another version. Versions grow, so
+// an item that changes from one listed version to another meanwhile is not missed.
+func (q *keyRequest) commands() []Command {
+	if len(q.versions) == 0 {
+		return []Command{q.Command}
+	}
+	var all []Command
+	for _, version := range q.versions {
+		c := q.Command
+		c.Flags += fmt.Sprint(" C", version)
+		all = append(all, c)
+	}
+	return all
+}
+
+// maxETags bounds the versions in the condition of a write, each of which may take a command.
+const maxETags = 100
+
+// etag matches an element of a list of ETags. Quotes may be left out, as shells remove them.
+var etag = regexp.MustCompile(`(W/)?("[^"]*"|[^\s,"]+)`)
+
+// versionsOf returns the versions in a list of ETags, in ascending order. Weak ones count only with
+// weak: RFC 9110 has If-None-Match compare them, and If-Match not.
+func versionsOf(list string, weak bool) (versions []uint64) {
+	for _, tag := range etag.FindAllStringSubmatch(list, -1) {
+		version, err := strconv.ParseUint(strings.Trim(tag[2], `"`), 10, 64)
+		if err == nil && (weak || tag[1] == "") {
+			versions = append(versions, version)
+		}
+	}
+	slices.Sort(versions)
+	return slices.Compact(versions)
 }
 
 // jsonValue is a value in JSON: one of the fields is set.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -15,7 +16,7 @@ type metaReply struct {
 	status           string // VA, HD, EN, NF, NS or EX
 	cas, flags, size uint64
 	ttl              uint64 // remaining seconds; 0: no expiry
-	stale            bool
+	stale, leased    bool
 	value            []byte
 }
 
@@ -44,6 +45,8 @@ func parseMetaReply(raw []byte) (m metaReply, err error) {
 			m.ttl = n
 		case 'X':
 			m.stale = true
+		case 'Z':
+			m.leased = true
 		}
 	}
 	return m, nil
@@ -81,15 +84,24 @@ type jsonItem struct {
 	jsonValue
 }
 
-var errCondition = failure(http.StatusPreconditionFailed, "the condition of If-Match or If-None-Match does not hold")
+// conditionError returns the error for a condition that does not hold.
+func (q *keyRequest) conditionError() error {
+	hint := ""
+	if strings.Contains(q.ifMatch, "W/") {
+		hint = "; a weak ETag never satisfies If-Match: send it without W/"
+	}
+	return failure(http.StatusPreconditionFailed, "the condition of If-Match or If-None-Match does not hold%s", hint)
+}
 
 // respond responds with the reply to q, unless it returns an error.
 func (q *keyRequest) respond(w http.ResponseWriter, m metaReply, from receipt) error {
 	switch {
 	case m.status == "EN", m.status == "NF" && q.Verb == "md":
 		return failure(http.StatusNotFound, "key not found")
+	case m.leased && m.size == 0:
+		return failure(http.StatusNotFound, "key not found: a memcache client has the lease to compute its value")
 	case m.status != "VA" && m.status != "HD":
-		return errCondition
+		return q.conditionError()
 	}
 	h, version := w.Header(), strconv.FormatUint(m.cas, 10)
 	if q.Verb != "md" {
@@ -105,9 +117,9 @@ func (q *keyRequest) respond(w http.ResponseWriter, m metaReply, from receipt) e
 		h.Set("Attune-Stale", "true")
 	}
 	switch {
-	case q.ifMatch != "" && !hasETag(q.ifMatch, version):
-		return errCondition
-	case hasETag(strings.ReplaceAll(q.ifNoneMatch, "W/", ""), version): // proxies that compress make ETags weak
+	case q.ifMatch != "" && !hasETag(q.ifMatch, false, m.cas):
+		return q.conditionError()
+	case hasETag(q.ifNoneMatch, true, m.cas): // proxies that compress make ETags weak
 		w.WriteHeader(http.StatusNotModified)
 	case q.json:
 		value := jsonValue{Bytes: m.value}
@@ -124,12 +136,7 @@ func (q *keyRequest) respond(w http.ResponseWriter, m metaReply, from receipt) e
 	return nil
 }
 
-// hasETag reports whether a list of ETags matches a version.
-func hasETag(list, version string) bool {
-	for tag := range strings.SplitSeq(list, ",") {
-		if strings.Trim(tag, " \t\"") == version {
-			return true
-		}
-	}
-	return list == "*"
+// hasETag reports whether a list of ETags matches a version: see versionsOf.
+func hasETag(list string, weak bool, version uint64) bool {
+	return list == "*" || slices.Contains(versionsOf(list, weak), version)
 }

@@ -32,7 +32,7 @@ func startGateway(t *testing.T, execute Executor) func(method, target, header, b
 	a.c = fakeKeys{f, execute}
 	handler := a.guard(http.NotFoundHandler(), nil)
 	return func(method, target, header, body string) *httptest.ResponseRecorder {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(method, keysPath+target, strings.NewReader(body))
+		w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://localhost"+keysPath+target, strings.NewReader(body))
 		r.ContentLength = -1
 		if name, value, ok := strings.Cut(header, ": "); ok {
 			r.Header.Set(name, value)
@@ -54,7 +54,7 @@ func TestInvalidKeyRequestsAreNotExecuted(t *testing.T) {
 			{"GET", "!?key-encoding=base64url"}, {"GET", "k?key-encoding=hex"},
 			{"PUT", "k?tll=1"}, {"PUT", "k?ttl="}, {"PUT", "k?ttl=-1"}, {"PUT", "k?ttl=1&ttl=2"}, {"PUT", "k?ttl=2000000000"},
 			{"PUT", "k?flags=4294967296"}, {"PUT", "k", "Content-Encoding: gzip"}, {"PUT", "k", "Content-Range: bytes 0-0/2"},
-			{"PUT", "k", "If-Match: "}, {"PUT", "k", `If-Match: "1", "2"`}, {"PUT", "k", `If-Match: W/"1"`},
+			{"PUT", "k", "If-Match: "},
 			{"PUT", "k", `If-None-Match: "1"`}, {"DELETE", "k", "If-None-Match: *"},
 			{"PUT", "k?format=json", "", `{}`}, {"PUT", "k?format=json", "", `{"value":"a","ttl":1}`},
 			{"PUT", "k?format=json", "", `{"value":"a"}}`}, {"PUT", "k?format=json", "", "{\"value\":\"\xff\"}"},
@@ -105,6 +105,7 @@ func TestKeyRequestsAreBounded(t *testing.T) {
 func FuzzKeyRequest(f *testing.F) {
 	f.Add("PUT", "k", "ttl=3000000&flags=1&format=json", `"1"`, `{"value_base64":"AA=="}`)
 	f.Add("GET", "aw", "key-encoding=base64url&read=causal&after=1&max-staleness=1s", "*", "")
+	f.Add("PUT", "k", "", `W/"1", "2,3", "4",5`, "")
 	f.Add("DELETE", "k\r\n", "", "7", "")
 	valid := regexp.MustCompile(`^(mg c f s t( v)?( P[-a-z0-9=,]+)?|ms c T\d+ F\d+( MR| C\d+)?|md ( C\d+)?)$`)
 	f.Fuzz(func(t *testing.T, method, key, query, match, body string) {
@@ -114,8 +115,13 @@ func FuzzKeyRequest(f *testing.F) {
 			r.Header.Set("If-Match", match)
 		}
 		q, err := parseKeyRequest(r, func([]byte) int { return 10 }, time.Unix(1.8e9, 0))
-		if err == nil && (!valid.MatchString(q.Verb+" "+q.Flags) || len(q.Key) == 0 || len(q.Key) > maxKey || len(q.Value) > 10) {
-			t.Errorf("accepted: %q", q.Command)
+		if err != nil {
+			return
+		}
+		for _, c := range q.commands() {
+			if !valid.MatchString(c.Verb+" "+c.Flags) || len(c.Key) == 0 || len(c.Key) > maxKey || len(c.Value) > 10 {
+				t.Errorf("accepted: %q", c)
+			}
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 
 	"go.uber.org/zap"
@@ -15,35 +14,37 @@ import (
 
 // A client may be a browser, which any site that is open in it can make send requests here. If the
 // site has its own name resolve to this address, it can read the responses, too. So browsers cannot
-// change anything, nor does the page that is served here; and a loopback address responds only to
-// names of this machine.
+// change anything, nor does the page that is served here; a loopback address responds only to names
+// of this machine; and any other address, which may be published on a loopback one, gives keys and
+// values to anonymous clients only under names that no other site can have.
 
 // guard passes to next the requests that are allowed on a listener at address.
 func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
 	tcp, _ := address.(*net.TCPAddr)
 	local := tcp != nil && tcp.IP.IsLoopback()
 	next = a.addressed(next)
-	change := a.audited(a.authorized(next))
+	change := a.authorized(next)
 	read := a.requireToken(next, true)
 	keys := a.addressed(a.gateway())
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+	return a.audited(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case local && !a.localHost(r.Host):
 			http.Error(w, fmt.Sprintf("this address is for this machine only, and not called %.100q: ask 127.0.0.1 or localhost, or have the proxy in front of it send that as Host", r.Host), http.StatusForbidden)
 		case r.URL.Path == "/healthz" || r.URL.Path == "/readyz":
 			next.ServeHTTP(w, r)
-		case !reads && (r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != ""):
+		case !reads(r) && (r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != ""):
 			http.Error(w, "changes from a browser are rejected: use attune, or curl", http.StatusForbidden)
 		case strings.HasPrefix(r.URL.Path, keysPath):
 			keys.ServeHTTP(w, r)
-		case reads:
+		case reads(r):
 			read.ServeHTTP(w, r)
 		default:
 			change.ServeHTTP(w, r)
 		}
-	})
+	}))
 }
+
+func reads(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
 
 // addressed rejects requests for another controller: those whose URL has controller=NAME with
 // another name. An address that was copied from another machine, a published port or a load
@@ -56,19 +57,6 @@ func (a *Server) addressed(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
-}
-
-// localHost reports whether a Host header has a name that no other site can have: an address,
-// localhost, or the name in the setting admin. HTTP/1.0 clients send none.
-func (a *Server) localHost(header string) bool {
-	host, _, err := net.SplitHostPort(header)
-	if err != nil {
-		host = header
-	}
-	given, _, _ := net.SplitHostPort(a.o.Address)
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	_, err = netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil || host == "" || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == strings.ToLower(given)
 }
 
 // authorized passes to next the requests that have the admin token, or all if there is none.

@@ -145,7 +145,7 @@ components:
     If-Match:
       name: If-Match
       in: header
-      description: An ETag that the item must have, or * if it must exist. Reads accept a list.
+      description: ETags of which the item must have one, or * if it must exist. A weak ETag never matches.
       schema: {type: string}
     If-None-Match:
       name: If-None-Match
@@ -158,7 +158,7 @@ components:
     Attune-Shard: {description: The shard of the key., schema: {type: integer}}
     Attune-Flags: {description: The flags of the item., schema: {type: integer, format: int64}}
     Attune-TTL: {description: Seconds until the item expires; 0 is never., schema: {type: integer, format: int64}}
-    Attune-Stale: {description: Present if the keyspace fell back to a stale read., schema: {type: boolean}}
+    Attune-Stale: {description: Present if the item was invalidated or the keyspace fell back to a stale read., schema: {type: boolean}}
   responses:
     Item:
       description: The value itself or, with format=json, an Item.
@@ -201,7 +201,7 @@ components:
       description: The user or the keyspace does not allow it, or a browser sent the write.
       content: {text/plain: {schema: {type: string}}}
     NotFound:
-      description: There is no such item.
+      description: There is no such item, or only the placeholder of a lease.
       content: {text/plain: {schema: {type: string}}}
     ConditionFailed:
       description: The condition does not hold. Nothing was changed.

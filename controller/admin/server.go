@@ -102,16 +102,16 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 		ErrorHandling: promhttp.ContinueOnError, ErrorLog: zap.NewStdLog(a.o.Log),
 	}).ServeHTTP))
 	whileOpen := func(serve http.HandlerFunc) http.HandlerFunc { return whenEngine(a.whileOpen(serve)) }
-	mux.Handle("GET /snapshot", a.audited(a.authorized(whileOpen(a.serveSnapshot))))
-	mux.HandleFunc("GET /explain", a.authorized(whileOpen(a.serveExplain)))
-	mux.HandleFunc("GET /watch", a.authorized(whileOpen(a.serveWatch)))
+	mux.HandleFunc("GET /snapshot", a.private(whileOpen(a.serveSnapshot)))
+	mux.HandleFunc("GET /explain", a.private(whileOpen(a.serveExplain)))
+	mux.HandleFunc("GET /watch", a.private(whileOpen(a.serveWatch)))
 	mux.HandleFunc("GET /shards", whileOpen(a.serveShards))
 	mux.HandleFunc("POST /shards", whileOpen(a.serveReshard))
 	mux.HandleFunc("GET /shards/progress", a.serveResharding)
 	mux.HandleFunc("GET /keyspaces", whileOpen(a.getKeyspaces))
 	mux.HandleFunc("POST /keyspaces", whileOpen(a.postKeyspaces))
 	mux.HandleFunc("POST /flush", whileOpen(a.postFlush))
-	mux.HandleFunc("/trace", whileOpen(a.serveTrace))
+	mux.HandleFunc("/trace", a.private(whileOpen(a.serveTrace)))
 	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
 	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster
 	mux.HandleFunc("/leave", whenEngine(a.serveLeave))
@@ -127,7 +127,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 		for path, serve := range map[string]http.HandlerFunc{
 			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 		} {
-			mux.HandleFunc("/debug/pprof/"+path, a.authorized(serve))
+			mux.HandleFunc("/debug/pprof/"+path, a.private(serve))
 		}
 	}
 	return mux

@@ -1,11 +1,11 @@
 // Package users checks the logins of memcache clients against a file with a line for each user:
 //
-//	name:password
+//	name:password [read-only] [prefix=TEXT]...
 //	name:$2a$10$ri9z...cO [read-only] [prefix=TEXT]...
 //
-// The first form is that of memcached. The second has a bcrypt hash, as made by [Line] and
-// htpasswd -B, and optional restrictions. A name may have several lines while its password is
-// being replaced. The line
+// The first form, without restrictions, is that of memcached. The second has a bcrypt hash, as made
+// by [Line] and htpasswd -B. A name may have several lines while its password is being replaced.
+// The line
 //
 //	anonymous
 //
@@ -21,9 +21,8 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -32,10 +31,6 @@ import (
 	"github.com/attunekv/attune/internal/reread"
 	"github.com/attunekv/attune/internal/typed"
 )
-
-// maxCost is the largest accepted cost of a hash. Each increment doubles the time of a login,
-// which is a second or two at this cost.
-const maxCost = 15
 
 // Users are the users in a file. The methods may be called concurrently.
 type Users struct {
@@ -53,6 +48,9 @@ type list struct {
 
 	anonymous bool // clients need not log in
 	http      bool // users may log in over HTTP
+
+	warnings   []string
+	generation uint64 // counts the lists of one Users
 }
 
 // named returns the users that a client may mean by name. With memcached's SASL all names have a
@@ -97,6 +95,39 @@ func (u *User) MayUse(key []byte) bool {
 	return len(u.Prefixes) == 0
 }
 
+// covers reports whether u may do everything that other may.
+func (u *User) covers(other *User) bool {
+	if u.ReadOnly && !other.ReadOnly {
+		return false
+	}
+	if len(other.Prefixes) == 0 {
+		return len(u.Prefixes) == 0
+	}
+	return !slices.ContainsFunc(other.Prefixes, func(p string) bool { return !u.MayUse([]byte(p)) })
+}
+
+// limitedBy returns u with only those rights that other has, too; nil if they have no key in common.
+func (u *User) limitedBy(other *User) *User {
+	both := &User{Name: u.Name, ReadOnly: u.ReadOnly || other.ReadOnly, hash: u.hash}
+	both.sum.Store(u.sum.Load())
+	all := slices.Concat(u.Prefixes, other.Prefixes)
+	for _, p := range all {
+		if u.MayUse([]byte(p)) && other.MayUse([]byte(p)) && !slices.Contains(both.Prefixes, p) {
+			both.Prefixes = append(both.Prefixes, p)
+		}
+	}
+	if len(all) > 0 && len(both.Prefixes) == 0 {
+		return nil
+	}
+	return both
+}
+
+// hasPasswordOf reports whether the passwords of u and other are known to be the same.
+func (u *User) hasPasswordOf(other *User) bool {
+	sameHash := len(u.hash) > 0 && bytes.Equal(u.hash, other.hash)
+	return sameHash || same(u.sum.Load(), other.sum.Load())
+}
+
 // Open reads a file, and reloads it when it changes, until Close. report is called after each
 // later change: with nil if it is in use, else with the reason why the previous users stay.
 func Open(file string, report func(error)) (*Users, error) {
@@ -137,22 +168,63 @@ func (u *Users) Known(name []byte) string {
 	return ""
 }
 
-// Now returns the current entry of a user that logged in earlier; nil if the name no longer
-// exists.
+// Warnings describes the lines that are valid, but probably do not mean what their author meant.
+func (u *Users) Warnings() []string { return u.now.Load().warnings }
+
+// Means reports whether a name in a setting refers to user. A name without a realm refers to the users
+// of all realms; one with a realm also to the user as whom a client of that name logs in.
+func (u *Users) Means(name string, user *User) bool {
+	switch {
+	case user == Operator:
+		return false
+	case name == user.Name, name == withoutRealm(user.Name):
+		return true
+	}
+	return withoutRealm(name) == user.Name && len(u.now.Load().byName[name]) == 0
+}
+
+func withoutRealm(name string) string {
+	if i := strings.LastIndexByte(name, '@'); i >= 0 {
+		return name[:i]
+	}
+	return name
+}
+
+// Now returns the current rights of a user that logged in earlier; nil if it has none. If the line
+// with its password is gone, it can lose rights, but gains none: it has not shown the password of
+// another line.
 func (u *Users) Now(earlier *User) *User {
 	if earlier == Operator {
 		return Operator
 	}
 	all := u.now.Load().byName[earlier.Name]
-	for _, user := range all {
-		if user == earlier || string(user.hash) == string(earlier.hash) && same(user.sum.Load(), earlier.sum.Load()) {
+	if slices.Contains(all, earlier) {
+		return earlier
+	}
+	if i := slices.IndexFunc(all, earlier.hasPasswordOf); i >= 0 {
+		return all[i]
+	}
+	if slices.ContainsFunc(all, func(line *User) bool { return line.covers(earlier) }) {
+		return earlier
+	}
+	for _, line := range all {
+		if user := earlier.limitedBy(line); user != nil {
 			return user
 		}
 	}
-	if len(all) > 0 { // with a new password
-		return all[0]
-	}
 	return nil
+}
+
+// Attempt identifies a name and a password, and the content of the file that they are checked against.
+// Equal attempts have the same outcome.
+type Attempt struct {
+	name, password [sha256.Size]byte // keyed hashes
+	generation     uint64
+}
+
+// Attempt returns the attempt to log in now with that name and password.
+func (u *Users) Attempt(name, password []byte) Attempt {
+	return Attempt{*u.sum(name), *u.sum(password), u.now.Load().generation}
 }
 
 // Quick checks a password without bcrypt, in microseconds. If the result is not certain, sure
@@ -162,7 +234,7 @@ func (u *Users) Quick(name, password []byte) (user *User, sure bool) {
 	all := l.named(name)
 	sure = len(all) > 0 || l.hashed == nil
 	for _, one := range all {
-		if same(one.sum.Load(), sum) {
+		if same(one.sum.Load(), sum) && user == nil {
 			user = one
 		}
 		sure = sure && len(one.hash) == 0
@@ -202,114 +274,4 @@ func (u *Users) sum(password []byte) *[sha256.Size]byte {
 // same compares two sums. nil, an unknown sum, differs from every other.
 func same(a, b *[sha256.Size]byte) bool {
 	return a != nil && b != nil && hmac.Equal(a[:], b[:])
-}
-
-// hashes matches lines whose password is a bcrypt hash; foreign matches unsupported hashes,
-// which would otherwise count as the password itself.
-var (
-	hashes  = regexp.MustCompile(`^(\$2[abxy]?\$[0-9]{2}\$[./A-Za-z0-9]{53})( .*)?$`)
-	foreign = regexp.MustCompile(`^(\$(1|2[abxy]?|5|6|7|y|gy|apr1|argon2[a-z]*|scrypt|pbkdf2[a-z0-9-]*)\$|\{SHA\})`)
-)
-
-// load parses the lines of text. Errors have the line number, but not its content.
-func (u *Users) load(text string) error {
-	before := u.now.Load()
-	l := &list{byName: make(map[string][]*User), inRealm: make(map[string][]*User)}
-	for i, line := range strings.Split(text, "\n") {
-		if line == "" || line[0] == '#' {
-			continue
-		}
-		if line == "anonymous" {
-			l.anonymous = true
-			continue
-		}
-		if line == "http" {
-			l.http = true
-			continue
-		}
-		user, err := u.parse(line)
-		if err != nil {
-			return fmt.Errorf("line %d: %w", i+1, err)
-		}
-		if len(user.hash) > 0 {
-			l.hashed = user
-			if before != nil {
-				for _, was := range before.byName[user.Name] {
-					if string(was.hash) == string(user.hash) {
-						user.sum.Store(was.sum.Load())
-					}
-				}
-			}
-		}
-		l.byName[user.Name] = append(l.byName[user.Name], user)
-		if i := strings.LastIndexByte(user.Name, '@'); i >= 0 {
-			l.inRealm[user.Name[:i]] = append(l.inRealm[user.Name[:i]], user)
-		}
-	}
-	if len(l.byName) == 0 {
-		return errors.New("it has no users")
-	}
-	u.now.Store(l)
-	return nil
-}
-
-func (u *Users) parse(line string) (*User, error) {
-	name, secret, found := strings.Cut(line, ":")
-	if !found || name == "" {
-		return nil, errors.New("want name:password")
-	}
-	user := &User{Name: name}
-	m := hashes.FindStringSubmatch(secret)
-	if m == nil {
-		if foreign.MatchString(secret) {
-			return nil, errors.New("the hash of the password is damaged or not supported: create the line with attune passwd")
-		}
-		user.sum.Store(u.sum([]byte(secret)))
-		return user, nil
-	}
-	user.hash = []byte(m[1])
-	if cost, err := bcrypt.Cost(user.hash); err != nil {
-		return nil, errors.New("the hash of the password is damaged")
-	} else if cost > maxCost {
-		return nil, fmt.Errorf("the cost of the hash is %d, and each login would take seconds: want up to %d", cost, maxCost)
-	}
-	for _, option := range strings.Fields(m[2]) {
-		prefix, is := strings.CutPrefix(option, "prefix=")
-		switch {
-		case is && prefix != "":
-			user.Prefixes = append(user.Prefixes, prefix)
-		case option == "read-only":
-			user.ReadOnly = true
-		default:
-			return nil, errors.New("want read-only or prefix=TEXT after the hash")
-		}
-	}
-	return user, nil
-}
-
-// Line returns a line for the file, with a hashed password.
-func Line(name, password string, readOnly bool, prefixes []string) (string, error) {
-	switch {
-	case name == "" || name[0] == '#' || strings.ContainsAny(name, ": \t\r\n\x00"):
-		return "", errors.New("want a name without colons and blanks that does not begin with #")
-	case password == "" || strings.ContainsAny(password, "\r\n\x00"):
-		return "", errors.New("want a password of one line")
-	case len(password) > 72:
-		return "", errors.New("the password is longer than 72 bytes, of which bcrypt would ignore the rest")
-	}
-	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
-	if err != nil {
-		return "", err
-	}
-	line := name + ":" + string(hash)
-	if readOnly {
-		line += " read-only"
-	}
-	for _, p := range prefixes {
-		if p == "" || strings.ContainsAny(p, " \t\r\n") {
-			return "", errors.New("want prefixes without blanks")
-		}
-		line += " prefix=" + p
-	}
-	return line, nil
 }

@@ -1,0 +1,57 @@
+package admin
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// privateDomains are not in the public DNS, so no web site has a name in them. Services of Kubernetes
+// end in .svc or .local.
+var privateDomains = []string{".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".svc"}
+
+// private passes to next, which exposes keys or values, the requests that have the admin token. If
+// there is none, it passes those that cannot come from another site in a browser.
+func (a *Server) private(next http.Handler) http.HandlerFunc {
+	authorized := a.authorized(next)
+	return func(w http.ResponseWriter, r *http.Request) {
+		hasToken := a.c.Settings().TokenFile != ""
+		verifiesName := tlsState(r).HandshakeComplete       // a browser has compared it with the certificate
+		isAttune := r.Header.Get("Sec-Attune-Client") != "" // a page cannot set headers that begin with Sec-
+		if hasToken || verifiesName || isAttune || a.knownHost(r.Host) {
+			authorized(w, r)
+			return
+		}
+		http.Error(w, fmt.Sprintf("%.100q may be the name of another web site, and gets no keys or values: use an IP address, add the name to admin-hosts, or set admin-token-file", hostOf(r.Host)), http.StatusForbidden)
+	}
+}
+
+// localHost reports whether a Host header has an IP address, localhost, or a name of this controller.
+// HTTP/1.0 clients send none.
+func (a *Server) localHost(header string) bool {
+	host := hostOf(header)
+	if _, err := netip.ParseAddr(host); err == nil || host == "" {
+		return true
+	}
+	isHost := func(name string) bool { return hostOf(name) == host }
+	return host == "localhost" || strings.HasSuffix(host, ".localhost") || isHost(a.o.Address) || slices.ContainsFunc(a.o.Hosts, isHost)
+}
+
+// knownHost reports whether a Host header has a name that no other site can have.
+func (a *Server) knownHost(header string) bool {
+	host := hostOf(header)
+	inDomain := func(domain string) bool { return strings.HasSuffix(host, domain) }
+	return a.localHost(header) || !strings.Contains(host, ".") || slices.ContainsFunc(privateDomains, inDomain)
+}
+
+// hostOf returns the host of an address, which may lack a port, in its usual form.
+func hostOf(address string) string {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		host = strings.Trim(address, "[]")
+	}
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}
