@@ -314,7 +314,10 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 		met := 0
 		if !e.alone() {
 			// The entry stays, as the other members have it, too, and know that it has expired.
-			met = e.replica.Free(now, n)
+			// Freed bytes are not repaired, so the clock here alone must not decide that.
+			if agreed, ok := e.clock.Agreed(); ok {
+				met = e.replica.Free(agreed, n)
+			}
 		} else {
 			buf = e.replica.Dead(now, n, buf[:0])
 			met = len(buf)
