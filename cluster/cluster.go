@@ -45,7 +45,8 @@ type Options struct {
 	Listen, Admin string // addresses that peers display
 	// ListenAlso is a second address for clients, if one uses TLS and one does not.
 	ListenAlso string
-	AdminTLS   bool // Admin uses TLS
+	AdminTLS   bool   // Admin uses TLS
+	Release    string // version of this program, which peers display
 
 	// TLS protects the peer port; without Files it is plain text.
 	TLS TLS

@@ -39,6 +39,7 @@ type Member struct {
 	Self     bool
 	Ready    bool // it announces that it serves clients
 	Servers  Servers
+	Release  string // version of its program; empty if it announces none
 }
 
 // members is the member table, by name. A controller that restarts with the same name and
@@ -157,7 +158,7 @@ func (m *members) memberLocked(r *record) Member {
 func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
 		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
-		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers,
+		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Release: m.release,
 	}
 }
 

@@ -27,10 +27,11 @@ const (
 
 // meta is the metadata that a controller announces by gossip.
 //
-//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64
+//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64 | release
 //
 // also is present if metaAlso is set.
-// servers is omitted if its version is 0 or it does not fit.
+// servers is omitted if it does not fit, or if its version is 0 and nothing follows.
+// release is omitted if it is empty or does not fit.
 type meta struct {
 	id, cluster               uint64
 	expect                    uint16
@@ -40,6 +41,7 @@ type meta struct {
 	kind, peer, listen, admin string
 	also                      string
 	servers                   Servers
+	release                   string
 }
 
 // Servers identifies the list of servers that a controller gives to its clients, by hash and
@@ -65,9 +67,14 @@ func (m *meta) append(b []byte) []byte {
 	if m.also != "" {
 		b = appendText(b, m.also)
 	}
-	if m.servers.Version > 0 && len(b)+serversSize <= memberlist.MetaMaxSize {
+	room := memberlist.MetaMaxSize - len(b) - serversSize
+	hasRelease := m.release != "" && len(m.release) < min(room, math.MaxUint8)
+	if hasRelease || (m.servers.Version > 0 && room >= 0) {
 		b = binary.LittleEndian.AppendUint64(b, m.servers.Hash)
 		b = binary.LittleEndian.AppendUint64(b, m.servers.Version)
+	}
+	if hasRelease {
+		b = appendText(b, m.release)
 	}
 	return b
 }
@@ -106,6 +113,7 @@ func parseMeta(b []byte) (meta, error) {
 	}
 	if len(c.b) >= serversSize { // older releases send none
 		m.servers = Servers{Hash: c.u64(), Version: c.u64()}
+		m.release = c.text() // empty if there is none
 	}
 	return m, nil
 }

@@ -42,7 +42,8 @@ type copier struct {
 	to      *placement.Space
 	selects func(key []byte) bool
 	copied  *atomic.Int64
-	changes *changes // which the caller closes
+	skipped *atomic.Int64 // keys that are not selected
+	changes *changes      // which the caller closes
 	// inUse is set if clients already use the target shards. Then a flush is executed there too,
 	// unordered with respect to the copies.
 	inUse bool
@@ -52,7 +53,7 @@ type copier struct {
 
 func newCopier(ctx context.Context, rt *router, rate *consistency.Limiter, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
 	return &copier{
-		router: rt, rate: rate, ctx: ctx, old: old, to: to, selects: selects, copied: copied,
+		router: rt, rate: rate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
 		changes: watchChanges(old.replica, changesBuffer/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
 	}
 }
@@ -139,6 +140,7 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 	}
 	err := list(func(text []byte) bool {
 		if !c.selects(text) || isReserved(text) {
+			c.skipped.Add(1)
 			return ctx.Err() == nil
 		}
 		key := c.old.key(string(text))

@@ -51,6 +51,7 @@ type migration struct {
 	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
 	copied   atomic.Int64
+	skipped  atomic.Int64 // keys of the source that stay there
 
 	mu   sync.Mutex // guards the rest, and the changes of the gate
 	done int        // steps
@@ -58,10 +59,11 @@ type migration struct {
 }
 
 type migrationReport struct {
-	ID     uint64 `json:"id"`
-	Done   int    `json:"done"` // steps
-	Copied int64  `json:"copied"`
-	Error  string `json:"error,omitempty"`
+	ID      uint64 `json:"id"`
+	Done    int    `json:"done"` // steps
+	Copied  int64  `json:"copied"`
+	Skipped int64  `json:"skipped,omitempty"`
+	Error   string `json:"error,omitempty"`
 }
 
 // newMigration prepares the migration of plan. If this process missed its beginning, it holds the
@@ -110,6 +112,7 @@ func (m *migration) report() (r migrationReport) {
 		r.Error = m.err.Error()
 	}
 	r.ID, r.Done, r.Copied = m.plan.Migration.ID, m.done, m.copied.Load()
+	r.Skipped = m.skipped.Load()
 	return r
 }
 
@@ -258,6 +261,7 @@ func (m *migration) copy() error {
 			return fmt.Errorf("shard %d is not served", number)
 		}
 		c := newCopier(m.ctx, m.router, &m.storage.repairRate, sh, m.to, m.plan.Migrates, &m.copied)
+		c.skipped = &m.skipped
 		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
 		if err := c.copyAll(); err != nil { // one at a time leaves CPU to clients
 			return err
