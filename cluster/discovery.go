@@ -94,7 +94,10 @@ func (d *discovery) openGossip() error {
 	}
 	if err != nil {
 		transport.Shutdown()
-		return fmt.Errorf("the announced gossip address: %w; set it", err)
+		if d.self.o.GossipAdvertise == "" {
+			return fmt.Errorf("gossip = %s: found no private address to announce: set gossip to the address at which peers reach this machine, or to 127.0.0.1:%d for a cluster on one machine: %w", d.self.o.Gossip, conf.BindPort, err)
+		}
+		return fmt.Errorf("the announced gossip address: %w", err)
 	}
 	conf.AdvertiseAddr = ip.String()
 	at := &advertised{ip: ip, gossip: net.JoinHostPort(conf.AdvertiseAddr, strconv.Itoa(conf.AdvertisePort))}

@@ -122,8 +122,11 @@ func (k sharding) SetKeyspace(ctx context.Context, prefix string, options []stri
 		if of.Prefix != prefix {
 			of = keyspace.Keyspace{Prefix: prefix, Level: of.Level, Backend: of.Backend}
 		}
-		err := of.Apply(options...)
-		return t.With(of), err
+		readOnly := of.ReadOnly
+		if err := of.Apply(options...); err != nil {
+			return nil, err
+		}
+		return t.With(of), k.planner.env.inUse().readOnlyMistake(&of, readOnly)
 	})
 }
 
