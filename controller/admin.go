@@ -34,7 +34,7 @@ func (n *Node) newAdmin() *admin.Server {
 	machine, _ := os.Hostname() // without one, it has no such name
 	o := admin.Options{
 		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
-		Hosts: []string{c.Name, c.PeerAdvertise, machine},
+		Hosts: append([]string{c.Name, c.PeerAdvertise, machine}, c.AdminHosts...),
 		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
 		Log: n.log, LogLevel: c.LogLevel, Events: &n.events,
 		RequireTLS: !c.AdminTLS.plain(), MaxTrace: inSize, Internal: isReserved,

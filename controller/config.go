@@ -53,6 +53,8 @@ type Config struct {
 	// AdminTokenFile names the file of the token that requests to Admin need to change something,
 	// or to read keys or values; empty: none is needed.
 	AdminTokenFile string
+	// AdminHosts are host names under which Admin is reached, beyond those that it knows.
+	AdminHosts []string
 	// AdminReadTokenFile names the file of the token for all other requests to Admin but /healthz
 	// and /readyz; empty: none is needed.
 	AdminReadTokenFile string

@@ -79,6 +79,14 @@ var allSettings = []setting{
 			}
 			return nil
 		}},
+	{"admin-hosts", "", "further host names by which programs reach the admin address without a token, comma-separated",
+		func(s *settings, v string) error {
+			if strings.ContainsAny(v, "*/") {
+				return fmt.Errorf("want names such as cache.example.com, without wildcard or scheme, have %q", v)
+			}
+			s.AdminHosts = list(v)
+			return nil
+		}},
 	{"admin-token-file", "", "file with the bearer token required for admin requests that change state or read keys and values; empty disables authentication",
 		func(s *settings, v string) error { s.AdminTokenFile = v; return nil }},
 	{"admin-read-token-file", "", "file with the bearer token required for all other admin requests except /healthz and /readyz; browsers send it as a password",

@@ -119,7 +119,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"peer": "127.0.0.1:1", "peer-advertise": "example.org:2", "gossip": "127.0.0.1:3", "join": "a:1, b:2",
 		"expect": "3", "data-dir": "data", "sync": "always",
 		"write-acks": "all", "max-skew": "1s", "tombstone-max-age": "1h",
-		"admin-token-file": file(t, "s3cret\n"), "admin-read-token-file": file(t, "read\n"),
+		"admin-hosts": "a.example, b.example", "admin-token-file": file(t, "s3cret\n"), "admin-read-token-file": file(t, "read\n"),
 		"auth-file": "users", "tls-auth-clients": "yes", "max-conns-per-address": "7", "gossip-key-file": "keys",
 		"tls-cert": "a.crt", "tls-key": "a.key", "tls-ca": "ca.crt", "admin-tls": "require", "peer-tls": "accept",
 		"disable-tls-resumption": "true", "listen-tls-cert": "a.crt", "listen-tls-key": "a.key", "listen-tls-ca": "ca.crt",
