@@ -105,7 +105,7 @@ func (m *memcached) Reconfigure(spec string) error {
 	}
 	fleet, err := m.newFleet(spec, old)
 	if err != nil {
-		return err
+		return refusal(spec, err)
 	}
 	for _, s := range fleet.servers {
 		s.watchWith(m.watch)
@@ -123,20 +123,20 @@ func (m *memcached) Reconfigure(spec string) error {
 func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	if scheme += "://"; scheme != memcachedScheme && scheme != memcachedTLSScheme {
-		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", withoutPassword(spec))
+		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", WithoutPassword(spec))
 	}
 	u, err := parseServers(rest)
 	if err != nil {
-		return nil, fmt.Errorf("backend %q: %w", withoutPassword(spec), err)
+		return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 	}
 	options, err := parseMemcachedOptions(u, scheme == memcachedTLSScheme)
 	if err != nil {
-		return nil, fmt.Errorf("backend %s: %w", u.Redacted(), err)
+		return nil, fmt.Errorf("backend %s: %w", WithoutPassword(spec), err)
 	}
 	access := memcachedAccess{user: options.user, passwordFile: options.passwordFile}
 	if options.tls {
 		if access.tls, err = m.tlsFiles(options.files); err != nil {
-			return nil, fmt.Errorf("backend %s: %w", u, err)
+			return nil, fmt.Errorf("backend %s: %w", WithoutPassword(spec), err)
 		}
 	}
 	list := u.Host + u.Path

@@ -3,8 +3,10 @@ package kvadapter
 import (
 	"bytes"
 	"context"
+	"errors"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/attunekv/attune"
 )
@@ -15,6 +17,8 @@ const (
 	// memcachedItemHead is what an item has besides key and record, at most: the
 	// header, a cas, two ends, and 16 bytes of text in releases before 1.5.
 	memcachedItemHead = 48 + 8 + 3 + 16
+	// limitPause is the pause after a query of the limit that failed.
+	limitPause = time.Second
 )
 
 // memcachedLimit is a server's item size limit. Once wanted, it is queried in the background at
@@ -23,6 +27,7 @@ type memcachedLimit struct {
 	most   atomic.Int64 // bytes of an item, all included; 0: unknown
 	wanted atomic.Bool
 	asking atomic.Bool
+	retry  atomic.Int64 // before then no write repeats a failed query; nanoseconds since the server was made
 }
 
 // fits reports whether an item of that size is within the limit; if that is unknown, within
@@ -47,8 +52,14 @@ func (s *memcachedServer) learn() {
 			}
 			return bytes.HasPrefix(line, []byte("STAT ")), nil
 		})
-		if err == nil {
+		switch {
+		case err == nil:
 			l.most.Store(most)
+		case errors.Is(err, errNoAnswer):
+			// A limit that is known stays: the server may only be stopping.
+			l.most.CompareAndSwap(0, most)
+		default:
+			l.retry.Store(int64(time.Since(s.made) + limitPause))
 		}
 		_, _ = s.items(ctx) // also reads the time; a proxy may omit it
 	})
@@ -56,7 +67,10 @@ func (s *memcachedServer) learn() {
 
 // wantLimit queries an unknown limit unless the server is down, and enables later queries.
 func (s *memcachedServer) wantLimit() {
-	if s.limit.most.Load() == 0 && s.down.Load() == nil {
+	if s.limit.most.Load() != 0 || s.down.Load() != nil {
+		return
+	}
+	if time.Since(s.made) >= time.Duration(s.limit.retry.Load()) {
 		s.limit.wanted.Store(true)
 		s.learn()
 	}

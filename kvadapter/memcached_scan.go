@@ -14,6 +14,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -54,6 +55,34 @@ func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
 		each:  func(key []byte, _ Stamp, _ int) bool { return fn(key) },
 		plain: fn,
 	})
+}
+
+// MemcachedKeys calls fn with the key of every item in the memcached server at addr, which is that of
+// another program, until fn returns false. Errors: those of a [Scanner].
+func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) error {
+	b, err := newMemcached(memcachedScheme+addr, new(options))
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	s := b.(*memcached).fleet.Load().servers[0]
+	list := memcachedList{bound: memcachedListBound, foreign: true}
+	for more := true; more; more = list.next() {
+		if err := s.list(ctx, &list); err != nil {
+			return err
+		}
+		for rest := list.entries; len(rest) > 0; {
+			var entry []byte
+			entry, rest = cutListEntry(rest)
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if !fn(entry[listHead:]) {
+				return nil
+			}
+		}
+	}
+	return nil
 }
 
 // Sift implements Keeper.
@@ -216,6 +245,7 @@ func (m *memcached) Restarts() (n int64) {
 // as many as are within the bound.
 type memcachedList struct {
 	bound   int
+	foreign bool   // keys that no record can have are kept, too
 	from    uint64 // the range's first checksum
 	to      uint64 // the one behind its last; 0 before the first listing
 	entries []byte // 1 key length | 4 size of the item | key
@@ -306,7 +336,8 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 		if !ok {
 			return false, s.badResponse(line)
 		}
-		if verbatim(name) || name[0] == memcachedHashed && verbatim(name[1:]) { // else it is not ours
+		hashed := name[0] == memcachedHashed && verbatim(name[1:])
+		if verbatim(name) || hashed || l.foreign {
 			l.add(name, size)
 		}
 		return true, nil
@@ -320,6 +351,8 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 		return false, fmt.Errorf("%w: it answered %q; try again later", errListBusy, line)
 	case string(line) == notInBinary:
 		return false, s.unavailable("it cannot list its keys over the binary protocol, which SASL requires")
+	case bytes.Contains(line, []byte("not allowed")):
+		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without -X (--disable-dumping)", line))
 	case bytes.Contains(line, []byte("disabled")):
 		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):
@@ -403,7 +436,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 		return s.unavailable(fmt.Sprintf("no answer within %v", timeout))
 	case dialling.Err() != nil:
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
-	case errors.Is(err, errNoRoom):
+	case errors.Is(err, errNoRoom), errors.Is(err, errNoAnswer):
 		return fmt.Errorf("backend %s: %w: %w", s.addr, ErrUnavailable, err)
 	case errors.Is(err, io.EOF):
 		return s.unavailable("it closed the connection in the middle of an answer")
@@ -419,9 +452,17 @@ const memcachedLine = 64 << 10
 
 var errLongLine = fmt.Errorf("it answered with a line longer than %d bytes", memcachedLine)
 
+// errNoAnswer is how a proxy such as twemproxy rejects a command that it does not know.
+var errNoAnswer = errors.New("it closed the connection without an answer")
+
 func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err error)) error {
 	_, failed := io.WriteString(nc, command+"\r\n") // the server may have sent a reason
 	in := bufio.NewReaderSize(nc, memcachedLine)
+	if _, err := in.Peek(1); errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return fmt.Errorf("%w to %q, which a proxy may not support", errNoAnswer, command)
+	} else if err != nil {
+		return cmp.Or(failed, err)
+	}
 	for more := true; more; {
 		line, err := in.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {

@@ -235,7 +235,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 		{"ERROR\r\n", "1.6.9"},
 		{"CLIENT_ERROR bad command line format\r\n", "1.6.9"},
 		{"key=a size=1", "in the middle"},
-		{"", "in the middle"},
+		{"", "without an answer"},
 		{"key=a\nEND\r\n", "key=a"},
 		{"key=a exp=-1 size=x\nEND\r\n", "size=x"},
 		{"key=%zz size=1\nEND\r\n", "%zz"},

@@ -63,7 +63,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
 		p, err := parsePebble(rest)
 		if err != nil {
-			return nil, fmt.Errorf("backend %q: %w", spec, err)
+			return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 		}
 		if o.shard != 0 {
 			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleBytes), int64(o.held)
@@ -74,5 +74,5 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		}
 		return s, nil
 	}
-	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", withoutPassword(spec))
+	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", WithoutPassword(spec))
 }

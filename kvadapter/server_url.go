@@ -31,7 +31,7 @@ type serverOptions struct {
 // The values of the options in own are stored there; valid begins the list of names in an error.
 func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*string, valid string) (o serverOptions, err error) {
 	if _, password := u.User.Password(); password {
-		return o, errors.New("a password there could be read by others: write it to a file, and add password_file=FILE")
+		return o, errPassword
 	}
 	if u.Fragment != "" {
 		return o, errors.New("want options as in ?timeout=500ms, and no fragment")
@@ -79,15 +79,6 @@ func parseServers(rest string) (*url.URL, error) {
 	}
 	u.Host = rest[start:end]
 	return u, nil
-}
-
-// withoutPassword removes the password from a URL that cannot be parsed.
-func withoutPassword(spec string) string {
-	scheme, rest, _ := strings.Cut(spec, "://")
-	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
-		return scheme + "://..." + rest[at:]
-	}
-	return spec
 }
 
 // checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"

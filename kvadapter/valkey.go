@@ -5,19 +5,15 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/typed"
 )
 
 // valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a
@@ -69,7 +65,7 @@ func newValkey(spec string, o *options) (Backend, error) {
 func (v *valkeyStore) Reconfigure(spec string) error {
 	o, err := parseValkey(spec)
 	if err != nil {
-		return err
+		return refusal(spec, err)
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -166,10 +162,19 @@ func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (R
 }
 
 // notText reports whether err means that a foreign key, such as a list, has the name of a record.
-func notText(err error) bool {
+func notText(err error) bool { return hasCode(err, "WRONGTYPE") }
+
+// readOnly reports whether err is the reply of a replica to a write.
+func readOnly(err error) bool { return hasCode(err, "READONLY") }
+
+// hasCode reports whether err is a reply of a server with this first word.
+func hasCode(err error, code string) bool {
 	reply, ok := valkey.IsValkeyErr(err)
-	return ok && strings.HasPrefix(reply.Error(), "WRONGTYPE ")
+	return ok && strings.HasPrefix(reply.Error(), code+" ")
 }
+
+// isReplica is why a server that rejects writes counts as down.
+const isReplica = "it is a read-only replica, not the primary"
 
 // Put implements Backend.
 func (v *valkeyStore) Put(ctx context.Context, key attune.Key, rec Record) error {
@@ -288,141 +293,26 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	results := client.DoMulti(limited, build(client.B())...)
 	took := time.Since(start)
 	s.latency.add(len(results), took)
-	silent := 0
+	silent, demoted := 0, false
 	for i := range results {
 		if err = results[i].NonValkeyError(); err != nil {
 			silent++
 		} else if reply := results[i].Error(); reply != nil && !valkey.IsValkeyNil(reply) && !notText(reply) {
 			s.errors.Add(1)
+			demoted = demoted || readOnly(reply)
 		}
 	}
 	s.errors.Add(int64(silent))
 	switch {
+	case demoted && client.Mode() != valkey.ClientModeCluster:
+		s.failed(downAfter, s.unavailable(isReplica))
+		s.leaveReplica(client)
 	case silent < len(results):
 		s.answered(start.Add(took))
 	case ctx.Err() == nil && !s.answeredSince(start):
 		s.failed(silent, s.explain(ctx, err))
 	}
 	return results, nil
-}
-
-// connect returns the client, which it makes before the first use. Callers that wait for one
-// attempt share its failure.
-func (s *valkeySite) connect() (valkey.Client, error) {
-	if c := s.client.Load(); c != nil {
-		return *c, nil
-	}
-	began := time.Now()
-	s.dialing.Lock()
-	defer s.dialing.Unlock()
-	if c := s.client.Load(); c != nil {
-		return *c, nil
-	}
-	switch {
-	case s.closed:
-		return nil, valkey.ErrClosing
-	case s.tried.After(began):
-		return nil, s.failure
-	}
-	client, err := valkey.NewClient(s.clientOptions())
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
-		if s.tls == nil {
-			err = denied("it closed a new connection: does it want TLS (valkeys://)?")
-		} else {
-			err = denied("it closed a new connection: does it want a client's certificate (cert=..&key=..)?")
-		}
-	}
-	s.tried, s.failure = time.Now(), err
-	if err != nil {
-		return nil, err
-	}
-	s.client.Store(&client)
-	return client, nil
-}
-
-// sentinelRefresh is how often Sentinels are asked for the primary, besides what they announce: a
-// client that missed a promotion would stay with the former primary.
-const sentinelRefresh = 5 * time.Second
-
-func (s *valkeySite) clientOptions() valkey.ClientOption {
-	o := &s.options
-	conf := valkey.ClientOption{
-		InitAddress: strings.Split(o.servers, ","),
-		SelectDB:    o.database,
-		ClientName:  "attune",
-		Dialer:      net.Dialer{Timeout: o.timeout},
-		// Commands have deadlines; this is for idle connections.
-		ConnWriteTimeout:    10 * o.timeout,
-		DisableCache:        true,
-		PipelineMultiplex:   1,
-		ReadBufferEachConn:  64 << 10,
-		WriteBufferEachConn: 64 << 10,
-		Sentinel:            valkey.SentinelOption{MasterSet: o.master, TopologyRefreshInterval: sentinelRefresh},
-		DialCtxFn:           s.dial,
-	}
-	if o.passwordFile != "" {
-		conf.AuthCredentialsFn = func(valkey.AuthCredentialsContext) (valkey.AuthCredentials, error) {
-			password, err := typed.Word(o.passwordFile)
-			return valkey.AuthCredentials{Username: o.user, Password: password}, err
-		}
-	}
-	return conf
-}
-
-// valkeyConn is a connection of the client. A client of a Cluster that is closed while it looks
-// for its members leaves some open, and makes others, so the site ends them.
-type valkeyConn struct {
-	net.Conn
-	site *valkeySite
-}
-
-// Close implements net.Conn.
-func (c *valkeyConn) Close() error {
-	c.site.conns.Delete(c)
-	return c.Conn.Close()
-}
-
-// dial implements DialCtxFn of the client.
-func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, _ *tls.Config) (net.Conn, error) {
-	nc, err := s.reach(ctx, addr, d)
-	if err != nil {
-		return nil, err
-	}
-	c := &valkeyConn{nc, s}
-	s.conns.Store(c, nil)
-	if s.retired.Load() { // close may have missed it
-		c.Close()
-		return nil, valkey.ErrClosing
-	}
-	return c, nil
-}
-
-// reach opens a connection, with TLS if the URL requires it.
-func (s *valkeySite) reach(ctx context.Context, addr string, d *net.Dialer) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.options.timeout)
-	defer cancel()
-	nc, err := d.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	nc = rawio.Conn(nc)
-	if s.tls == nil {
-		return nc, nil
-	}
-	host, _, _ := net.SplitHostPort(addr) // which was dialled
-	conn := tls.Client(nc, s.tls(host))
-	var plain tls.RecordHeaderError
-	if err = conn.HandshakeContext(ctx); err == nil {
-		return &tlsConn{conn}, nil
-	}
-	nc.Close()
-	switch {
-	case errors.As(err, &plain):
-		return nil, denied("it does not speak TLS: use valkey://")
-	case ctx.Err() != nil: // a server without TLS waits for the end of a line
-		return nil, denied("no TLS within the timeout: does it speak TLS?")
-	}
-	return nil, denied(fmt.Sprintf("no TLS: %v", err))
 }
 
 // explain returns an error of the client as the Backend interface has it.
@@ -433,8 +323,10 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 	switch {
 	case valkey.IsValkeyNil(err):
 		return ErrNotFound
-	case replied && strings.HasPrefix(reply.Error(), "OOM "):
+	case hasCode(err, "OOM"):
 		return fmt.Errorf("backend %s: %w: raise its maxmemory, or set a maxmemory-policy that evicts", s.options.name, ErrFull)
+	case readOnly(err):
+		return s.unavailable(isReplica)
 	case replied:
 		return s.unavailable(fmt.Sprintf("it answered %.120q", reply.Error()))
 	case ctx.Err() != nil:
@@ -447,36 +339,4 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 		return s.unavailable(op.Err.Error())
 	}
 	return s.unavailable(err.Error())
-}
-
-// ping probes the server.
-func (s *valkeySite) ping() error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.options.timeout)
-	defer cancel()
-	client, err := s.connect()
-	if err != nil {
-		return err
-	}
-	err = client.Do(ctx, client.B().Ping().Build()).Error()
-	if reply, ok := valkey.IsValkeyErr(err); ok && !strings.HasPrefix(reply.Error(), "LOADING") {
-		return nil
-	}
-	return err
-}
-
-func (s *valkeySite) close() {
-	s.tasks.close()
-	s.dialing.Lock()
-	defer s.dialing.Unlock()
-	s.closed = true
-	if c := s.client.Load(); c != nil {
-		(*c).Close()
-	}
-	s.retired.Store(true)
-	// Calls in progress get their time. A deadline would not do: the client library clears it.
-	time.AfterFunc(s.options.timeout, func() {
-		for c := range s.conns.Range {
-			c.(*valkeyConn).Close()
-		}
-	})
 }

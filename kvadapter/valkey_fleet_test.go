@@ -25,19 +25,21 @@ func say(t *testing.T, v *testbed.Valkey, format string, args ...any) string {
 	return reply
 }
 
+// startClusterMember starts a server for a Cluster, and returns the port at which members meet it.
+func startClusterMember(t *testing.T) (m *testbed.Valkey, bus string) {
+	t.Helper()
+	_, bus, _ = net.SplitHostPort(attunetest.FreeAddr(t))
+	return attunetest.StartValkey(t, "--cluster-enabled", "yes", "--cluster-port", bus,
+		"--cluster-node-timeout", "500", "--repl-diskless-sync-delay", "0"), bus
+}
+
 // startCluster starts a Cluster of three primaries, and a replica of the first.
 func startCluster(t *testing.T) (members []*testbed.Valkey) {
 	t.Helper()
 	var buses []string
 	for range 4 {
-		bus, err := testbed.FreeAddr("127.0.0.1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, port, _ := net.SplitHostPort(bus)
-		buses = append(buses, port)
-		members = append(members, attunetest.StartValkey(t, "--cluster-enabled", "yes",
-			"--cluster-port", port, "--cluster-node-timeout", "500", "--repl-diskless-sync-delay", "0"))
+		m, bus := startClusterMember(t)
+		members, buses = append(members, m), append(buses, bus)
 	}
 	for i, m := range members[:3] {
 		say(t, m, "CLUSTER ADDSLOTSRANGE %d %d", []int{0, 5000, 10000}[i], []int{4999, 9999, 16383}[i])
@@ -140,7 +142,7 @@ func TestValkeySentinel(t *testing.T) {
 	t.Parallel()
 	primary := attunetest.StartValkey(t, "--repl-diskless-sync-delay", "0")
 	host, port, _ := net.SplitHostPort(primary.Addr)
-	replica := attunetest.StartValkey(t, "--replicaof", host+" "+port)
+	replica := attunetest.StartValkey(t, "--replicaof", host, port)
 	attunetest.Eventually(t, "the replica is in sync", func() bool {
 		return strings.Contains(say(t, replica, "INFO replication"), "master_link_status:up")
 	})

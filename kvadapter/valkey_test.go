@@ -247,14 +247,12 @@ func TestValkeyOverwrittenByOthers(t *testing.T) {
 
 func TestValkeyPassword(t *testing.T) {
 	server := attunetest.StartValkey(t)
-	if reply, err := server.Do("ACL SETUSER cache on >secret ~attune:* +get +set +unlink +pexpire +scan +getrange +strlen +dbsize +info +ping +hello +client +cluster"); err != nil || reply != "+OK" {
-		t.Fatal(reply, err)
-	}
+	addDocumentedUser(t, server, "cache", "secret")
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("wrong\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := openValkey(t, "valkey://cache@"+server.Addr+"?timeout=2m&password_file="+file)
+	b := openValkey(t, "valkey://cache@"+server.Addr+"/1?timeout=2m&password_file="+file)
 	if err := b.Put(t.Context(), mkey("k"), mrec(1, "v")); !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Errorf("%v, want a rejected password", err)
 	}
@@ -294,6 +292,9 @@ func TestValkeyURLs(t *testing.T) {
 		{"valkey://a:1?size=1", "size"},
 		{"valkey://a:1?timeout=5", "500ms"},
 		{"valkey://a:1?prefix=a&prefix=b", "twice"},
+		{"valkey://a:1?sentinel_password_file=x", "master="},
+		{"valkey://a:1?master=m&sentinel_user=u", "sentinel_password_file"},
+		{"valkey://a:1?master=m&sentinel_password_file=/does/not/exist", "/does/not/exist"},
 	} {
 		b, err := kvadapter.Open(test.spec)
 		if err == nil {

@@ -1,10 +1,13 @@
 package kvadapter
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
 	"strings"
+
+	"github.com/attunekv/attune/internal/typed"
 )
 
 // valkeySchemes are those of Valkey and Redis, which are the same here; true: by TLS.
@@ -17,6 +20,7 @@ const valkeyPrefix = "attune:"
 //
 //	valkey://[user@]host:port[,host:port...][/database][?master=..&prefix=..&timeout=..]
 //	valkeys://...[?password_file=..&ca=..&cert=..&key=..]  by TLS
+//	valkey://...?master=..[&sentinel_user=..&sentinel_password_file=..]
 //
 // Several servers are members of a Cluster or, with master, the name of their primary, Sentinels.
 // The port is 6379 by default, and 26379 that of Sentinels.
@@ -26,25 +30,32 @@ type valkeyOptions struct {
 	servers        string // host:port,host:port
 	database       int
 	master, prefix string
+	sentinel       valkeyLogin // if Sentinels have their own
 }
+
+// login returns the login at the servers.
+func (o *valkeyOptions) login() valkeyLogin { return valkeyLogin{o.user, o.passwordFile} }
 
 func parseValkey(spec string) (o valkeyOptions, err error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	secure, known := valkeySchemes[scheme]
 	if !known {
-		return o, fmt.Errorf("backend %q: want valkey://host:port[,host:port...]; another kind of backend takes a restart", withoutPassword(spec))
+		return o, fmt.Errorf("backend %q: want valkey://host:port[,host:port...]; another kind of backend takes a restart", WithoutPassword(spec))
 	}
 	u, err := parseServers(rest)
 	if err != nil {
-		return o, fmt.Errorf("backend %q: %w", withoutPassword(spec), err)
+		return o, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 	}
-	u.Scheme = scheme
 	fail := func(format string, args ...any) (valkeyOptions, error) {
-		return valkeyOptions{}, fmt.Errorf("backend %s: %s", u.Redacted(), fmt.Sprintf(format, args...))
+		return valkeyOptions{}, fmt.Errorf("backend %s: %s", WithoutPassword(spec), fmt.Sprintf(format, args...))
 	}
 	o = valkeyOptions{name: u.Host, prefix: valkeyPrefix}
-	own := map[string]*string{"master": &o.master, "prefix": &o.prefix}
-	if o.serverOptions, err = parseServerOptions(u, secure, "valkeys://", own, "master, prefix, timeout"); err != nil {
+	own := map[string]*string{
+		"master": &o.master, "prefix": &o.prefix,
+		"sentinel_user": &o.sentinel.user, "sentinel_password_file": &o.sentinel.passwordFile,
+	}
+	const valid = "master, sentinel_user, sentinel_password_file, prefix, timeout"
+	if o.serverOptions, err = parseServerOptions(u, secure, "valkeys://", own, valid); err != nil {
 		return fail("%v", err)
 	}
 	if number := strings.Trim(u.Path, "/"); number != "" {
@@ -54,6 +65,9 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 	}
 	if o.user != "" && o.passwordFile == "" {
 		return fail("want password_file=FILE for the user")
+	}
+	if err := o.checkSentinelLogin(); err != nil {
+		return fail("%v", err)
 	}
 	port := "6379"
 	if o.master != "" {
@@ -72,4 +86,17 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 	}
 	o.servers = strings.Join(servers, ",")
 	return o, nil
+}
+
+func (o *valkeyOptions) checkSentinelLogin() error {
+	switch {
+	case o.sentinel == valkeyLogin{}:
+		return nil
+	case o.master == "":
+		return errors.New("a login for Sentinels needs master=NAME")
+	case o.sentinel.passwordFile == "":
+		return errors.New("want sentinel_password_file=FILE for sentinel_user")
+	}
+	_, err := typed.Word(o.sentinel.passwordFile)
+	return err
 }

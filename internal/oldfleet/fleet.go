@@ -43,6 +43,15 @@ const scheme = "memcached://"
 // servers, it lists all of them. prefix is the key prefix that the client library adds. Open
 // does not connect. The caller closes the Fleet.
 func Open(spec string) (*Fleet, error) {
+	f, err := parse(spec)
+	if shown := kvadapter.WithoutPassword(spec); err != nil && shown != spec {
+		// err repeats the URL, or parts of it.
+		return nil, fmt.Errorf("%q: want memcached://host:port[,host:port...]?hash=HOW, without user and password: these servers are used without a login", shown)
+	}
+	return f, err
+}
+
+func parse(spec string) (*Fleet, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(spec), scheme)
 	if !ok {
 		return nil, fmt.Errorf("%q: want memcached://host:port[,host:port...]?hash=HOW", spec)
@@ -171,15 +180,9 @@ func (s *Server) Flush() error {
 	return all[0].Err
 }
 
-// Keys calls fn for every key of s, until that returns false. It can take long. Keys that the
-// text protocol does not support are omitted.
+// Keys calls fn for every key of s, until that returns false. It can take long.
 func (s *Server) Keys(ctx context.Context, fn func(key []byte) bool) error {
-	b, err := kvadapter.Open(scheme + s.Addr)
-	if err != nil {
-		return err
-	}
-	defer b.Close()
-	return b.(kvadapter.Lister).Keys(ctx, fn)
+	return kvadapter.MemcachedKeys(ctx, s.Addr, fn)
 }
 
 // Items returns the number of items in s.

@@ -1,0 +1,66 @@
+package kvadapter_test
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// startSettingsCounter starts a server that answers any line with answer and hangs up. It counts how
+// often it is asked for its settings.
+func startSettingsCounter(t *testing.T, answer string) (b kvadapter.Keeper, asked *atomic.Int64) {
+	l, asked := listen(t), new(atomic.Int64)
+	serveEach(t, l, func(nc net.Conn) {
+		if line, _ := bufio.NewReader(nc).ReadString('\n'); line == "stats settings\r\n" {
+			asked.Add(1)
+		}
+		io.WriteString(nc, answer)
+	})
+	return openMemcached(t, l.Addr().String(), "?timeout=2m").(kvadapter.Keeper), asked
+}
+
+// twemproxy closes the connection at a command that it does not know. Memcached's default limit holds then.
+func TestProxyThatHangsUpIsAskedOnce(t *testing.T) {
+	t.Parallel()
+	b, asked := startSettingsCounter(t, "")
+	attunetest.Eventually(t, "the default limit holds", func() bool {
+		return errors.Is(b.Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
+	})
+	for range 100 {
+		if err := b.Takes(mkey("k"), 100); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	if n := asked.Load(); n != 1 {
+		t.Errorf("it was asked %d times", n)
+	}
+	_, err := b.Items(t.Context())
+	mustFail(t, err, kvadapter.ErrUnavailable, `"stats"`, "proxy")
+}
+
+// After any other failure, writes repeat the query once a second at most.
+func TestFailedQueryOfTheLimitIsPaced(t *testing.T) {
+	t.Parallel()
+	began := time.Now()
+	b, asked := startSettingsCounter(t, "STAT maxbytes")
+	attunetest.Eventually(t, "it is asked again", func() bool {
+		return b.Takes(mkey("k"), 100) == nil && asked.Load() >= 2
+	})
+	if took := time.Since(began); took < time.Second {
+		t.Errorf("it was asked again after %v", took)
+	}
+}
+
+func TestMemcachedThatForbidsListing(t *testing.T) {
+	t.Parallel()
+	_, err := listed(t, openMemcached(t, attunetest.StartMemcached(t, "-X").Addr, "?timeout=2m"))
+	mustFail(t, err, kvadapter.ErrUnavailable, "without -X")
+}

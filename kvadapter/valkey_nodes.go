@@ -1,0 +1,195 @@
+package kvadapter
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/valkey-io/valkey-go"
+)
+
+const (
+	// valkeyAskTimeout is added to the timeout for a request that counts or lists. The client would
+	// repeat it for ever.
+	valkeyAskTimeout = 10 * time.Second
+	// A listing waits layoutTimeout at most for the client to learn of a new primary of a Cluster, and
+	// checks every layoutPause.
+	layoutTimeout = 3 * topologyRefresh
+	layoutPause   = 200 * time.Millisecond
+)
+
+// valkeyNode is a server that accepts writes.
+type valkeyNode struct {
+	client valkey.Client
+	run    string // run_id: changes at each start
+}
+
+// ask sends commands that count or list. Its error is a failure of the connection; the results have the
+// errors that the server replied.
+func (s *valkeySite) ask(ctx context.Context, c valkey.Client, commands ...valkey.Completed) ([]valkey.ValkeyResult, error) {
+	timeout := s.options.timeout + valkeyAskTimeout
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, s.unavailable(fmt.Sprintf("no answer within %v", timeout)))
+	defer cancel()
+	results := c.DoMulti(ctx, commands...)
+	for i := range results {
+		if err := results[i].NonValkeyError(); err != nil {
+			return nil, s.explain(ctx, err)
+		}
+	}
+	return results, nil
+}
+
+// askText is ask for commands that reply with a text. It returns all texts as one.
+func (s *valkeySite) askText(ctx context.Context, c valkey.Client, commands ...valkey.Completed) (string, error) {
+	results, err := s.ask(ctx, c, commands...)
+	if err != nil {
+		return "", err
+	}
+	var all strings.Builder
+	for i := range results {
+		text, err := results[i].ToString()
+		if err != nil {
+			return "", s.explain(ctx, err)
+		}
+		all.WriteString(strings.TrimPrefix(text, "txt:") + "\n") // RESP3 names the format
+	}
+	return all.String(), nil
+}
+
+// primaries returns the servers that have all records, at least one, and the client of all.
+func (s *valkeySite) primaries(ctx context.Context) (valkey.Client, []valkeyNode, error) {
+	if ctx.Err() != nil {
+		return nil, nil, context.Cause(ctx)
+	}
+	client, err := s.connect()
+	if err != nil {
+		return nil, nil, s.explain(ctx, err)
+	}
+	nodes, err := s.writable(ctx, client)
+	if err == nil && len(nodes) == 0 {
+		s.leaveReplica(client) // a new connection may reach the new primary
+		nodes, err = s.writable(ctx, client)
+	}
+	if err == nil && len(nodes) == 0 {
+		err = s.unavailable(isReplica)
+		s.failed(downAfter, err)
+		s.leaveReplica(client)
+	}
+	return client, nodes, err
+}
+
+// writable returns those of the client's servers that accept writes.
+func (s *valkeySite) writable(ctx context.Context, client valkey.Client) (nodes []valkeyNode, err error) {
+	for _, c := range client.Nodes() {
+		// Before Redis 7.0, INFO takes only one section.
+		text, err := s.askText(ctx, c,
+			c.B().Info().Section("server").Build().ToRetryable(),
+			c.B().Info().Section("replication").Build().ToRetryable())
+		if err != nil {
+			return nil, err
+		}
+		info := make(map[string]string)
+		for line := range strings.Lines(text) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+			info[name] = value
+		}
+		// A replica in a Cluster redirects writes, whatever its setting is.
+		writableReplica := info["slave_read_only"] == "0" && client.Mode() != valkey.ClientModeCluster
+		if info["role"] != "slave" || writableReplica {
+			nodes = append(nodes, valkeyNode{c, info["run_id"]})
+		}
+	}
+	return nodes, nil
+}
+
+// valkeyLayout is where the records are at one time.
+type valkeyLayout struct {
+	client    valkey.Client
+	primaries []valkeyNode
+	// The rest is for a Cluster.
+	slots  []string // for each primary, its id and its slots as it reports them; sorted
+	moving bool     // a slot is being migrated
+	absent string   // the id of a primary that may have records, and is not among primaries
+}
+
+// layout returns a layout from which no primary is absent.
+func (s *valkeySite) layout(ctx context.Context) (*valkeyLayout, error) {
+	for start := time.Now(); ; {
+		l, err := s.readLayout(ctx)
+		if err != nil || l.absent == "" {
+			return l, err
+		}
+		if time.Since(start) > layoutTimeout {
+			return nil, s.unavailable(fmt.Sprintf("the keys of primary %s of the Cluster cannot be listed: it has failed, or receives its first slot", l.absent))
+		}
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(layoutPause):
+		}
+	}
+}
+
+func (s *valkeySite) readLayout(ctx context.Context) (l *valkeyLayout, err error) {
+	l = new(valkeyLayout)
+	l.client, l.primaries, err = s.primaries(ctx)
+	if err != nil || l.client.Mode() != valkey.ClientModeCluster {
+		return l, err
+	}
+	var holders []string
+	reached := make(map[string]bool)
+	for _, node := range l.primaries {
+		text, err := s.askText(ctx, node.client, node.client.B().ClusterNodes().Build().ToRetryable())
+		if err != nil {
+			return nil, err
+		}
+		view := parseClusterNodes(text)
+		reached[view.id] = true
+		holders = append(holders, view.holders...)
+		l.slots = append(l.slots, view.id+" "+view.slots)
+		l.moving = l.moving || view.moving
+	}
+	slices.Sort(l.slots)
+	if i := slices.IndexFunc(holders, func(id string) bool { return !reached[id] }); i >= 0 {
+		l.absent = holders[i]
+	}
+	return l, nil
+}
+
+// clusterView is a Cluster as one member sees it.
+type clusterView struct {
+	id, slots string   // of that member
+	moving    bool     // it sends or receives a slot
+	holders   []string // ids of the members that have slots, or receive one from it
+}
+
+// parseClusterNodes reads the reply to CLUSTER NODES, a line for each member:
+//
+//	id address flags primary ping pong epoch link slot slot-slot [slot->-id] [slot-<-id]
+//
+// The slots in brackets are being sent to another member, or received from it.
+func parseClusterNodes(text string) (view clusterView) {
+	const flagsField, slotsField = 2, 8
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		if len(fields) < slotsField {
+			continue
+		}
+		id, slots := fields[0], fields[slotsField:]
+		if slices.Contains(strings.Split(fields[flagsField], ","), "myself") {
+			view.id, view.slots = id, strings.Join(slots, " ")
+		}
+		if len(slots) > 0 {
+			view.holders = append(view.holders, id)
+		}
+		for _, slot := range slots {
+			view.moving = view.moving || slot[0] == '['
+			if _, target, sent := strings.Cut(slot, "->-"); sent {
+				view.holders = append(view.holders, strings.TrimSuffix(target, "]"))
+			}
+		}
+	}
+	return view
+}
