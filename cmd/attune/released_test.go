@@ -15,7 +15,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -32,8 +34,16 @@ type released struct {
 			Name  string
 			Flags []string
 		}
+		Keyspaces []releasedKeyspace
 	}
 	Items []releasedItem
+}
+
+// releasedKeyspace is a row of the response to /keyspaces, and its further options in the setting.
+type releasedKeyspace struct {
+	Prefix, Level, Backend   string
+	Shards, Replicas, Memory int
+	Options                  []string
 }
 
 type releasedItem struct {
@@ -51,52 +61,104 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 		t.Fatal("no release", err)
 	}
 	for _, file := range files {
-		dir := filepath.Dir(file)
-		raw, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+		openReleased(t, filepath.Dir(file))
+	}
+}
+
+// The script that makes the archives of a release works with this one.
+func TestReleasedDataCanBeMade(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("needs python3")
+	}
+	dir, port := filepath.Join(t.TempDir(), "next"), freePorts(t, 1).base
+	out, err := exec.Command("python3", "testdata/released/make.py", "--port", fmt.Sprint(port), attune, dir, "causal-term").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	openReleased(t, dir)
+}
+
+// openReleased opens each archive of a release in a parallel subtest.
+func openReleased(t *testing.T, dir string) {
+	raw, err := os.ReadFile(filepath.Join(dir, "expected.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r released
+	if err := json.Unmarshal(raw, &r); err != nil {
+		t.Fatal(err)
+	}
+	for name, archive := range r.Archives {
+		t.Run(filepath.Base(dir)+"/"+name, func(t *testing.T) {
+			t.Parallel()
+			data := t.TempDir()
+			if err := unpack(filepath.Join(dir, name+".tar.gz"), data); err != nil {
+				t.Fatal(err)
+			}
+			nodes := make([]*process, len(archive.Controllers))
+			var gossip []string
+			for range nodes {
+				gossip = append(gossip, attunetest.FreeAddr(t))
+			}
+			var started sync.WaitGroup
+			for i, c := range archive.Controllers {
+				args := []string{"--name", c.Name, "--peer", "127.0.0.1:0", "--gossip", gossip[i], "--op-timeout", opTimeout}
+				if len(nodes) > 1 {
+					args = append(args, "--expect", fmt.Sprint(len(nodes)), "--join", strings.Join(gossip, ","))
+				}
+				for _, flag := range c.Flags {
+					args = append(args, strings.ReplaceAll(flag, "{dir}", data))
+				}
+				started.Go(func() { nodes[i] = startServe(t, args...) })
+			}
+			started.Wait()
+			if slices.Contains(nodes, nil) {
+				t.FailNow()
+			}
+			if archive.Snapshot != "" {
+				out, errs, code := run(t, "", "snapshot", "restore", filepath.Join(data, archive.Snapshot), "--server", nodes[0].addr)
+				if code != 0 {
+					t.Fatalf("restore: exit %d, %s%s", code, out, errs)
+				}
+			}
+			for i, p := range nodes {
+				compareReleased(t, archive.Controllers[i].Name, p.addr, r.Items, archive.Snapshot != "")
+				if archive.Keyspaces != nil {
+					compareKeyspaces(t, p, archive.Keyspaces)
+				}
+			}
+		})
+	}
+}
+
+// compareKeyspaces compares the table of keyspaces. It may have options that the release did not have.
+func compareKeyspaces(t *testing.T, p *process, want []releasedKeyspace) {
+	t.Helper()
+	var table struct {
+		All     []releasedKeyspace
+		Setting string
+	}
+	if err := json.Unmarshal([]byte(p.get(t, "/keyspaces")), &table); err != nil {
+		t.Fatal(err)
+	}
+	if len(table.All) != len(want) {
+		t.Errorf("%d keyspaces, want %d", len(table.All), len(want))
+	}
+	options := make(map[string][]string)
+	for entry := range strings.SplitSeq(table.Setting, ", ") {
+		prefix, rest, _ := strings.Cut(entry, " ")
+		options[strings.Trim(prefix, `"`)] = strings.Fields(rest)
+	}
+	for _, k := range want {
+		for _, option := range k.Options {
+			if !slices.Contains(options[k.Prefix], option) {
+				t.Errorf("keyspace %q lacks %s", k.Prefix, option)
+			}
 		}
-		var r released
-		if err := json.Unmarshal(raw, &r); err != nil {
-			t.Fatal(err)
-		}
-		for name, archive := range r.Archives {
-			t.Run(filepath.Base(dir)+"/"+name, func(t *testing.T) {
-				t.Parallel()
-				data := t.TempDir()
-				if err := unpack(filepath.Join(dir, name+".tar.gz"), data); err != nil {
-					t.Fatal(err)
-				}
-				nodes := make([]*process, len(archive.Controllers))
-				var gossip []string
-				for range nodes {
-					gossip = append(gossip, attunetest.FreeAddr(t))
-				}
-				var started sync.WaitGroup
-				for i, c := range archive.Controllers {
-					args := []string{"--name", c.Name, "--peer", "127.0.0.1:0", "--gossip", gossip[i]}
-					if len(nodes) > 1 {
-						args = append(args, "--expect", fmt.Sprint(len(nodes)), "--join", strings.Join(gossip, ","))
-					}
-					for _, flag := range c.Flags {
-						args = append(args, strings.ReplaceAll(flag, "{dir}", data))
-					}
-					started.Go(func() { nodes[i] = startServe(t, args...) })
-				}
-				started.Wait()
-				if slices.Contains(nodes, nil) {
-					t.FailNow()
-				}
-				if archive.Snapshot != "" {
-					out, errs, code := run(t, "", "snapshot", "restore", filepath.Join(data, archive.Snapshot), "--server", nodes[0].addr)
-					if code != 0 {
-						t.Fatalf("restore: exit %d, %s%s", code, out, errs)
-					}
-				}
-				for i, p := range nodes {
-					compareReleased(t, archive.Controllers[i].Name, p.addr, r.Items, archive.Snapshot != "")
-				}
-			})
+		k.Options = nil
+		if !slices.ContainsFunc(table.All, func(have releasedKeyspace) bool { return reflect.DeepEqual(have, k) }) {
+			t.Errorf("keyspace %+v is not among %+v", k, table.All)
 		}
 	}
 }

@@ -1,22 +1,24 @@
-"""make.py BINARY OUT: what a release of attune leaves behind, as archives, and in
-expected.json what is to be found in them. OUT is a new folder beside this file, named
-after the release's commit. Needs ports 25000 to 25099, and takes some minutes."""
-import base64, hashlib, json, os, shutil, signal, socket, subprocess, sys, tarfile, tempfile, time, urllib.request
+"""Makes archives of what a release of attune leaves behind, and expected.json with what is to be
+found in them. All of them take some minutes."""
+import argparse, base64, hashlib, json, os, shutil, signal, socket, subprocess, sys, tarfile, tempfile, time, urllib.error, urllib.request
 
-if len(sys.argv) != 3:
-    sys.exit(__doc__)
-ATTUNE, OUT = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2])
-os.makedirs(OUT)
-WORK = tempfile.mkdtemp(prefix="attune-released-")
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("binary", help="attune of that release")
+parser.add_argument("out", help="a new folder beside this file, named after the release's commit")
+parser.add_argument("names", nargs="*", help="the archives to make (default: all)")
+parser.add_argument("--port", type=int, default=25000, help="the first of 12 free ports")
+ARGS = parser.parse_args()
+ATTUNE, OUT = os.path.abspath(ARGS.binary), os.path.abspath(ARGS.out)
 
-FAR = 2208988800  # 2040-01-01
+FAR = 2145916800  # 2038-01-01. As in memcached, a time from 2^31 on is in the past.
+PATIENCE = 120  # seconds
 
 def text(n):  # compresses, and no two pieces are alike
     return b"".join(b"%08d of a value that is long enough to be stored apart\n" % i for i in range(n // 50 + 1))[:n]
 
 class Conn:
     def __init__(self, port):
-        self.s = socket.create_connection(("127.0.0.1", port), 10)
+        self.s = socket.create_connection(("127.0.0.1", port), PATIENCE)
         self.f = self.s.makefile("rb")
     def ask(self, line, value=None):
         self.s.sendall(line + b"\r\n" + (value + b"\r\n" if value is not None else b""))
@@ -26,7 +28,7 @@ class Conn:
         if got != want:
             sys.exit("%r: %r, want %r" % (line[:80], got, want))
 
-def fill(port, before=lambda: None):
+def fill(port):
     """Returns {key bytes: item}, by what the commands mean, not by what the server says then."""
     c, items = Conn(port), {}
     def put(verb, key, value, flags=0, exp=0):
@@ -42,14 +44,13 @@ def fill(port, before=lambda: None):
     for i in range(5):
         put(b"set", b"expired:%02d" % i, b"a second", 0, 1)
         gone(b"expired:%02d" % i)
-    before()
     for i in range(60):
         put(b"set", b"plain:%02d" % i, b"the value of plain:%02d" % i)
     for i in range(32):
         put(b"set", b"flags:%02d" % i, b"%d" % i, 1 << i)
     put(b"set", b"flags:all", b"all", 0xffffffff)
     for i in range(20):
-        put(b"set", b"ttl:%02d" % i, b"until 2040", i, FAR)
+        put(b"set", b"ttl:%02d" % i, b"until 2038", i, FAR)
     for i in range(20):
         put(b"set", b"deleted:%02d" % i, b"was here", 0, FAR if i % 2 else 0)
         if i % 4 < 2:
@@ -135,74 +136,165 @@ def expected(items):
         out.append(e)
     return out
 
-port = 25000
-archives, said = {}, None
+def store(c, items, key, value, flags=0, exp=0):
+    c.must(b"STORED", b"set %s %d %d %d" % (key, flags, exp, len(value)), value)
+    items[key] = dict(value=value, flags=flags, ttl=exp != 0)
 
-def start(dir, flags, n=1):
-    global port
-    ps, ports = [], list(range(port, port + 4 * n)); port += 4 * n
-    a = ["127.0.0.1:%d" % p for p in ports]
-    for i in range(n):
-        f = ["--name", "n%d" % (i + 1), "--listen", a[4*i], "--admin", a[4*i+1], "--peer", a[4*i+2], "--gossip", a[4*i+3]]
-        if n > 1: f += ["--expect", str(n), "--join", ",".join(a[3::4])]
-        f += [x.replace("{dir}", dir).replace("{name}", "n%d" % (i + 1)) for x in flags]
-        ps.append(subprocess.Popen([ATTUNE, "serve"] + f, stdout=open("%s-n%d.log" % (dir, i + 1), "w"), stderr=subprocess.STDOUT))
-    for i in range(n):
-        while True:
-            try: urllib.request.urlopen("http://%s/readyz" % a[4*i+1]).close(); break
-            except OSError: time.sleep(.05)
-    return ps, ports
+def delete(c, items, key):
+    c.must(b"DELETED", b"delete " + key)
+    items[key] = None
 
-def churn(p):  # more than a log holds before a state is written
-    c = Conn(p)
+def flush_prefix(c, items, prefix):
+    """Flushes the keys 0 and 1 of a prefix, and stores 1 again."""
+    c.must(b"OK", b"flush_prefix " + prefix)
+    items[prefix + b"0"] = None
+    store(c, items, prefix + b"1", b"stored after the flush")
+
+PREFIXES = b"lock:", b"feed:", b"feed:hot:", b"img:", b"seq:", b"disk:", b"moved:", b"back:", b"{user7}:"
+
+def fill_prefixes(c, items):
+    """Runs before shards or keyspaces change."""
+    for prefix in PREFIXES:
+        for i in range(8):
+            store(c, items, prefix + b"%d" % i, b"the value of %s%d" % (prefix, i), i, FAR if i % 2 else 0)
+        delete(c, items, prefix + b"7")
+        for i in range(2):
+            store(c, items, prefix + b"early:%d" % i, b"flushed by prefix")
+            store(c, items, prefix + b"late:%d" % i, b"flushed by prefix")
+        flush_prefix(c, items, prefix + b"early:")
+
+def overwrite(c, items):
+    """Runs after they have changed, so that a former shard that comes back is noticed."""
+    for prefix in b"lock:", b"moved:", b"back:", b"{user7}:":
+        store(c, items, prefix + b"0", b"overwritten after the change", 9)
+        delete(c, items, prefix + b"1")
+
+def churn(c):
+    """Writes more than a log holds before a state is written."""
     for i in range(150):
         c.must(b"STORED", b"set churn 0 0 1000000", b"%03d" % i + b"x" * 999997)
     time.sleep(2)
-    c.must(b"STORED", b"set churn 0 0 7", b"settled")
 
-def make(name, flags, sig, n=1, big=False, snapshot=False):
-    global said
-    dir = os.path.join(WORK, name); os.makedirs(dir)
-    ps, ports = start(dir, flags, n)
-    items = fill(ports[0])
-    if big: churn(ports[0])
-    else: Conn(ports[0]).must(b"STORED", b"set churn 0 0 7", b"settled")
-    items[b"churn"] = dict(value=b"settled", flags=0, ttl=False)
-    want = expected(items)
-    if said is None: said = want
-    assert said == want
-    if n > 1: time.sleep(1)
-    if snapshot:
-        subprocess.run([ATTUNE, "snapshot", "save", dir + "/all.snap", "--admin", "127.0.0.1:%d" % ports[-3]], check=True)
-        sig = signal.SIGTERM
-    for p in ps: p.send_signal(sig)
-    for p in ps: print(name, "exit status", p.wait())
-    if snapshot:
-        archives[name] = dict(snapshot="all.snap", controllers=[dict(name="n1", flags=["--consistency", flags[1]])])
-        for x in os.listdir(dir):
-            if x != "all.snap": shutil.rmtree(dir + "/" + x)
+class Cluster:
+    def __init__(self, dir, flags, n):
+        address = ["127.0.0.1:%d" % (ARGS.port + i) for i in range(4 * n)]
+        self.admins, self.processes = address[1::4], []
+        for i in range(n):
+            name, (listen, admin, peer, gossip) = "n%d" % (i + 1), address[4 * i : 4 * i + 4]
+            args = ["--name", name, "--listen", listen, "--admin", admin, "--peer", peer, "--gossip", gossip, "--op-timeout", "%ds" % PATIENCE]
+            if n > 1:
+                args += ["--expect", str(n), "--join", ",".join(address[3::4])]
+            args += [f.replace("{dir}", dir).replace("{name}", name) for f in flags]
+            with open("%s-%s.log" % (dir, name), "w") as log:
+                self.processes.append(subprocess.Popen([ATTUNE, "serve"] + args, stdout=log, stderr=log))
+
+    def wait(self):
+        """Returns when all controllers have their data."""
+        until = time.monotonic() + PATIENCE
+        for admin in self.admins:
+            while subprocess.run([ATTUNE, "ready", "--filled", "--admin", admin], capture_output=True).returncode != 0:
+                if time.monotonic() > until:
+                    sys.exit("%s is not ready; the logs are in %s" % (admin, WORK))
+                time.sleep(.1)
+
+    def run(self, *args):
+        subprocess.run([ATTUNE, *args, "--admin", self.admins[0]], check=True, stdout=subprocess.DEVNULL)
+        self.wait()
+
+    def keyspaces(self):
+        """Returns the table of keyspaces, or None for a cluster with one shard."""
+        try:
+            table = json.load(urllib.request.urlopen("http://%s/keyspaces" % self.admins[0]))
+        except urllib.error.HTTPError:
+            return None
+        columns = "prefix", "level", "backend", "shards", "replicas", "memory"
+        options = {}
+        for prefix, *words in (k.split() for k in table["setting"].split(", ") if k):
+            options[prefix.strip('"')] = [w for w in words if w.split("=")[0] not in columns]
+        return [dict({c: k.get(c, "") for c in columns}, options=options.get(k["prefix"], [])) for k in table["all"]]
+
+    def stop(self, sig):
+        for p in self.processes:
+            p.send_signal(sig)
+        for p in self.processes:
+            p.wait()
+
+def without_owner(member):
+    member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+    return member
+
+def make(name, flags, sig, n=1, big=False, steps=(), restore=None):
+    """steps are commands that change the cluster. With restore, the flags of the controller that it is
+    restored to, the archive is a snapshot."""
+    if ARGS.names and name not in ARGS.names:
+        return
+    dir = os.path.join(WORK, name)
+    os.makedirs(dir)
+    cluster = Cluster(dir, flags, n)
+    try:
+        cluster.wait()
+        items = fill(ARGS.port)
+        fill_prefixes(Conn(ARGS.port), items)
+        for step in steps:
+            cluster.run(*step.split())
+        c = Conn(ARGS.port)
+        overwrite(c, items)
+        if big:
+            churn(c)
+        store(c, items, b"churn", b"settled")
+        keyspaces = cluster.keyspaces()
+        for prefix in PREFIXES:  # a moment before the end: the items are still there, and only the prefix hides them
+            flush_prefix(c, items, prefix + b"late:")
+        if n > 1:
+            time.sleep(.3)  # for the peers at causal and eventual
+        if restore:
+            cluster.run("snapshot", "save", dir + "/all.snap")
+    finally:
+        cluster.stop(sig)
+    assert result.setdefault("items", expected(items)) == expected(items)
+    if restore:
+        files, archive = ["all.snap"], dict(snapshot="all.snap", controllers=[dict(name="n1", flags=restore)])
     else:
-        archives[name] = dict(controllers=[dict(name="n%d" % (i + 1), flags=[f.replace("{name}", "n%d" % (i + 1)) for f in flags]) for i in range(n)])
-    for base, _, files in os.walk(dir):
-        for f in files: print("  ", os.path.join(base, f)[len(dir):], os.path.getsize(os.path.join(base, f)))
+        names = ["n%d" % (i + 1) for i in range(n)]
+        files, archive = sorted(os.listdir(dir)), dict(controllers=[dict(name=x, flags=[f.replace("{name}", x) for f in flags]) for x in names])
+        if keyspaces:
+            archive["keyspaces"] = keyspaces
+    result["archives"][name] = archive
     with tarfile.open("%s/%s.tar.gz" % (OUT, name), "w:gz", compresslevel=9) as t:
-        for x in sorted(os.listdir(dir)): t.add(dir + "/" + x, x)
-    print("  ", name, os.path.getsize("%s/%s.tar.gz" % (OUT, name)), flush=True)
+        for file in files:
+            t.add(os.path.join(dir, file), file, filter=without_owner)
+    print(name, os.path.getsize("%s/%s.tar.gz" % (OUT, name)), "bytes", flush=True)
+
+os.makedirs(OUT)
+WORK = tempfile.mkdtemp(prefix="attune-released-")
+result = dict(release=os.path.basename(OUT), archives={})
 
 T, K = signal.SIGTERM, signal.SIGKILL
 D, P = ["--data-dir", "{dir}/{name}"], ["--backend", "pebble://{dir}/{name}"]
-lin, ev, always = ["--consistency", "linearizable"], ["--consistency", "eventual"], ["--sync", "always"]
+lin, seq, causal, ev = (["--consistency", x] for x in ("linearizable", "sequential", "causal", "eventual"))
+always, shards = ["--sync", "always"], ["--shards", "4", "--replicas", "2"]
+table = ["--shards", "2", "--replicas", "2", "--keyspace-backends", "disk=pebble://{dir}/{name}-disk", "--keyspaces",
+         "lock: level=linearizable, feed: level=causal shards=2, img: level=eventual memory=20% max-item-size=256KiB, "
+         "seq: level=sequential, back: level=eventual memory=5%, brief: max-ttl=1m memory=5%"]
+changes = ["keyspace set moved: level=eventual memory=5%", "keyspace set moved: level=linearizable shards=2",
+           "keyspace set feed:hot: memory=5%", "keyspace set disk: backend=disk memory=5%", "keyspace remove back:"]
 make("linearizable-term", lin + D, T)
-make("linearizable-kill", lin + always + D, K, big=True)
-make("eventual-term", ev + D, T)
+make("sequential-kill", seq + always + D, K, big=True)
+make("causal-term", causal + D, T)
 make("eventual-kill", ev + always + D, K, big=True)
 make("linearizable-pebble-term", lin + P, T)
-make("linearizable-pebble-kill", lin + always + P, K, big=True)
-make("eventual-pebble-term", ev + P, T, big=True)
-make("eventual-pebble-kill", ev + always + P, K)
-make("linearizable-three-term", lin + D, T, n=3, big=True)
-make("linearizable-three-kill", lin + always + D, K, n=3)
-make("linearizable-snapshot", lin, T, n=3, snapshot=True)
-make("eventual-snapshot", ev, T, n=3, snapshot=True)
-json.dump(dict(release=os.path.basename(OUT), archives=archives, items=said), open(OUT + "/expected.json", "w"), indent=1)
+make("linearizable-shards-term", lin + shards + D, T, n=3, big=True)
+make("linearizable-shards-kill", lin + shards + always + D, K, n=3)
+make("causal-shards-term", causal + shards + D, T, n=3)
+make("eventual-shards-kill", ev + shards + always + D, K, n=3, big=True)
+make("linearizable-resharded-kill", lin + always + D, K, n=3, steps=["shards 2 --replicas 2", "shards 4"])
+make("eventual-resharded-term", ev + D, T, n=3, steps=["shards 4 --replicas 2"])
+make("keyspaces-term", lin + table + D, T, n=3, steps=changes)
+make("keyspaces-kill", lin + table + always + D, K, n=3, steps=changes)
+make("linearizable-pebble-shards-kill", lin + shards + always + P, K, n=3, big=True)
+make("eventual-pebble-shards-term", ev + shards + P, T, n=3)
+make("shards-snapshot", lin + shards, T, n=3, restore=ev)
+make("keyspaces-snapshot", lin + table + D, T, n=3, steps=changes, restore=lin + ["--shards", "2", "--keyspaces", "img: level=eventual"])
+with open(OUT + "/expected.json", "w") as f:
+    json.dump(result, f, indent=1)
 shutil.rmtree(WORK)
