@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,7 +31,11 @@ type importer struct {
 	connections int
 	rate        int
 
+	fleet *oldfleet.Fleet
+	errs  io.Writer
+
 	there, gone, refused atomic.Int64
+	left                 atomic.Int64 // misses in the cluster that the old servers may still have
 }
 
 func newImportCommand() *cobra.Command {
@@ -42,6 +48,9 @@ warm-from, while clients work. It lists the keys of these servers and reads each
 controller, which fetches what is missing and keeps it. So a key that was written or deleted in the
 cluster keeps what it has there, and an interrupted import can be repeated: what was copied is not
 fetched again.
+
+The exit status is 0 if all items are in the cluster. It is 1 if some were rejected or could not be
+copied, or if the cluster evicted items meanwhile, and 2 if the import did not come to its end.
 
 Listing keys needs memcached 1.6.9 or newer with its crawler enabled.`,
 		Example: `  attune import --server 10.0.1.1:8000,10.0.1.2:8000
@@ -85,6 +94,11 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 		return err
 	}
 	defer fleet.Close()
+	m.fleet, m.errs = fleet, errs
+	c := client.New(m.servers...)
+	defer c.Close()
+	c.Access = m.access
+	evictedBefore := evictions(ctx, c)
 	var total int64
 	for _, s := range fleet.Servers {
 		n, err := s.Items(ctx)
@@ -130,8 +144,8 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 		}
 		return failed
 	})
-	fmt.Fprintf(out, "listed %d items: %d are in the cluster; %d are not, as they have expired, were deleted, or are too large; rejected %d\n",
-		listed, m.there.Load(), m.gone.Load(), m.refused.Load())
+	fmt.Fprintf(out, "listed %d items: %d are in the cluster; %d are not, as they have expired or were deleted; not copied %d; rejected %d\n",
+		listed, m.there.Load(), m.gone.Load(), m.left.Load(), m.refused.Load())
 	if astray > 0 {
 		fmt.Fprintf(errs, "left %d items that are on another server than the one where clients look for them\n", astray)
 	}
@@ -140,10 +154,29 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 		return fmt.Errorf("import incomplete, it can be repeated: %w", err)
 	case wrongHash(astray, listed):
 		return fmt.Errorf("import incomplete: warm-from has the wrong hash, or its servers in another order: %s", spec)
-	case m.refused.Load() > 0:
+	}
+	if m.left.Load() > 0 {
+		fmt.Fprintln(errs, "import incomplete: items that were not copied exceed max-item-size, or the controller could not read their server: see its log")
+	}
+	evicted := evictions(ctx, c) - evictedBefore
+	if evicted > 0 {
+		fmt.Fprintf(errs, "import incomplete: the cluster evicted %d items meanwhile: raise memory-limit, and repeat it\n", evicted)
+	}
+	if m.refused.Load() > 0 || m.left.Load() > 0 || evicted > 0 {
 		return exitCode(1)
 	}
 	return nil
+}
+
+// evictions returns how many items a server has evicted, or 0 if it does not say, as a proxy may not.
+func evictions(ctx context.Context, c *client.Client) (n int64) {
+	_ = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
+		if digits, ok := bytes.CutPrefix(line, []byte("STAT evictions ")); ok {
+			n, _ = strconv.ParseInt(string(digits), 10, 64)
+		}
+		return bytes.HasPrefix(line, []byte("STAT "))
+	})
+	return n
 }
 
 // wrongHash distinguishes a wrong hash, with which at least half of the items are astray, from the
@@ -182,20 +215,42 @@ func (m *importer) warmFrom(ctx context.Context) (spec string, err error) {
 
 // test appends a request that tests whether a key exists.
 func (b *batch) test(key []byte) {
-	b.requests = append(append(append(b.requests, "mg "...), key...), "\r\n"...)
+	req, binary := appendKey(append(b.requests, "mg "...), key)
+	if binary {
+		req = append(req, " b"...)
+	}
+	b.requests = append(req, "\r\n"...)
 	b.ends = append(b.ends, len(b.requests))
 	b.keys = append(b.keys, string(key))
 }
 
-func (m *importer) count(_, reply string) {
-	switch reply {
-	case "HD":
+// count counts the response to the request for a key.
+func (m *importer) count(key, reply string) {
+	switch {
+	case reply == "HD":
 		m.there.Add(1)
-	case "EN":
-		m.gone.Add(1)
+	case reply != "EN":
+		if m.refused.Add(1) <= maxListed {
+			fmt.Fprintf(m.errs, "rejected: %q: %s\n", key, reply)
+		}
+	case m.inOldFleet([]byte(key)):
+		if m.left.Add(1) <= maxListed {
+			fmt.Fprintf(m.errs, "not copied: %q\n", key)
+		}
 	default:
-		m.refused.Add(1)
+		m.gone.Add(1)
 	}
+}
+
+// inOldFleet reports whether an old server has a key, or does not answer. A controller answers with a
+// miss if it cannot fetch an item, too; but what was deleted in the cluster is deleted there as well.
+func (m *importer) inOldFleet(key []byte) bool {
+	var looks []oldfleet.Request
+	m.fleet.Pick(key, func(s *oldfleet.Server) {
+		looks = append(looks, oldfleet.Request{Server: s, Verb: oldfleet.Look, Key: key})
+	})
+	oldfleet.Do(looks)
+	return slices.ContainsFunc(looks, func(r oldfleet.Request) bool { return r.Found || r.Err != nil })
 }
 
 // exporter copies a cluster to plain memcached servers.
@@ -204,6 +259,7 @@ type exporter struct {
 	errs  io.Writer
 
 	stored, left, refused int64
+	missing               int64 // items whose values the cluster has lost
 
 	mu      sync.Mutex // guards the rest
 	changed map[string]bool
@@ -223,7 +279,10 @@ ketama_weighted, or gomemcache. Items keep their flags and their remaining time 
 
 With --follow it then goes on until it is interrupted, and removes from the plain servers what
 changes in the cluster, from that moment on. So clients can move one after the other, and find no
-outdated value.`,
+outdated value.
+
+The exit status is 1 if the cluster has lost the values of some items, or if the plain servers
+rejected or evicted items, and 2 if the export did not come to its end.`,
 		Example: `  attune export 'memcached://10.0.0.7:11211,10.0.0.8:11211?hash=ketama' --follow`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -258,6 +317,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 		}
 		watching.Go(func() { e.watch(first) })
 	}
+	evictedBefore := e.evictions(ctx)
 	body, err := at.Get(ctx, "/snapshot", nil)
 	if err != nil {
 		return err
@@ -267,6 +327,11 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 	fmt.Fprintf(out, "stored %d items; skipped %d that have expired, were invalidated or never filled; rejected %d\n", e.stored, e.left, e.refused)
 	if err != nil {
 		return fmt.Errorf("export incomplete, it can be repeated: %w", err)
+	}
+	warnMissing(e.errs, e.missing)
+	evicted := e.evictions(ctx) - evictedBefore
+	if evicted > 0 {
+		fmt.Fprintf(e.errs, "export incomplete: the plain servers evicted %d items meanwhile: give them more memory\n", evicted)
 	}
 	if follow {
 		fmt.Fprintln(out, "following changes: move the clients, then interrupt this")
@@ -280,10 +345,24 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 			}
 		}
 	}
-	if e.refused > 0 {
+	if e.refused > 0 || e.missing > 0 || evicted > 0 {
 		return exitCode(1)
 	}
 	return nil
+}
+
+// evictions returns how many items the plain servers have evicted.
+func (e *exporter) evictions(ctx context.Context) (n int64) {
+	for _, s := range e.fleet.Servers {
+		addr := s.Addr
+		if strings.HasPrefix(addr, "/") {
+			addr = "unix:" + addr
+		}
+		c := client.New(addr)
+		n += evictions(ctx, c)
+		c.Close()
+	}
+	return n
 }
 
 // copy stores the items of a snapshot.
@@ -304,6 +383,7 @@ func (e *exporter) copy(ctx context.Context, from io.Reader) error {
 		}
 		switch {
 		case err == io.EOF:
+			e.missing = in.Summary().Missing
 			return nil
 		case err != nil:
 			return err

@@ -69,12 +69,18 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 	return strings.TrimSpace(string(answer)), err
 }
 
-// filled returns an error while a controller that serves still receives data from its peers.
+// filled returns an error while a controller that serves still receives data from its peers, or would
+// not get them if its backend lacked them.
 func filled(ctx context.Context, at *admin.Client) error {
 	var node struct {
 		Name    string
 		Repairs struct {
-			From string `json:"fill_from"`
+			From    string `json:"fill_from"`
+			Blocked string `json:"fill_blocked"`
+		}
+		Stores []struct {
+			Server string
+			Down   bool
 		}
 	}
 	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
@@ -82,6 +88,14 @@ func filled(ctx context.Context, at *admin.Client) error {
 	}
 	if node.Repairs.From != "" {
 		return fmt.Errorf("the backend of %s is being filled from %s", node.Name, node.Repairs.From)
+	}
+	if node.Repairs.Blocked != "" {
+		return fmt.Errorf("the backend of %s cannot be backfilled: %s", node.Name, node.Repairs.Blocked)
+	}
+	for _, s := range node.Stores {
+		if s.Down {
+			return fmt.Errorf("the backend of %s is down: see what its log says of %s", node.Name, s.Server)
+		}
 	}
 	var placement struct {
 		Shards []struct {

@@ -58,5 +58,6 @@ func salvage(cmd *cobra.Command, dir, backend, file string) error {
 	})
 	defer written.Wait()
 	defer from.Close()
-	return saveFrom(cmd, from, file)
+	_, err := saveFrom(cmd, from, file, file) // missing items are expected here
+	return err
 }

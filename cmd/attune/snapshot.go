@@ -49,7 +49,9 @@ func newSaveCommand() *cobra.Command {
 keeps serving. The moment is that of a read of all items at the level of the cluster: at
 linearizable, the snapshot has every write that was acknowledged before.
 
-Checksums are verified on arrival. FILE appears only when it is complete and on disk.
+Checksums are verified on arrival. FILE appears only when it is complete and on disk. If no backend
+has the values of some items any more, the other items are saved to FILE.incomplete, FILE stays as it
+is, and the exit status is 1. After any other failure it is 2.
 
 Items that are overwritten before they were sent are kept in the controller's memory until then, up
 to 256 MiB; beyond that the save fails. A controller sends one snapshot at a time. The backend must
@@ -99,41 +101,52 @@ func save(ctx context.Context, cmd *cobra.Command, at *admin.Client, file string
 	if rate > 0 {
 		from = &slowReader{ctx: ctx, r: from, rate: rate}
 	}
-	return saveFrom(cmd, from, file)
+	sum, err := saveFrom(cmd, from, file, file+".incomplete")
+	if err != nil {
+		return err
+	}
+	return sum.status()
 }
 
-// saveFrom saves a snapshot while reading it.
-func saveFrom(cmd *cobra.Command, from io.Reader, file string) error {
+// saveFrom saves a snapshot while reading it: to file, or to incomplete if it lacks items.
+func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*contents, error) {
 	out := cmd.OutOrStdout()
 	if file == "-" {
 		sum, err := check(from, out)
 		if err == nil {
-			sum.warn(cmd.ErrOrStderr())
+			warnMissing(cmd.ErrOrStderr(), sum.missing)
 		}
-		return err
+		return sum, err
 	}
 	// In the directory of FILE, so that it can be renamed to it; with a random name, as several
 	// processes may do this.
 	temp, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.part")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	sum, err := check(from, temp)
 	if err == nil {
 		err = temp.Sync()
 	}
+	target := file
+	if err == nil && sum.missing > 0 {
+		target = incomplete
+	}
 	if err = errors.Join(err, temp.Close()); err == nil {
-		err = os.Rename(temp.Name(), file)
+		err = os.Rename(temp.Name(), target)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("nothing was saved: %w", err), os.Remove(temp.Name()))
+		return nil, errors.Join(fmt.Errorf("nothing was saved: %w", err), os.Remove(temp.Name()))
 	}
 	if err := syncDir(filepath.Dir(file)); err != nil {
-		return fmt.Errorf("saved, but possibly not durable after a power failure: %w", err)
+		return nil, fmt.Errorf("saved, but possibly not durable after a power failure: %w", err)
 	}
 	fmt.Fprintf(out, "saved %d items, %s\n", sum.items, humanize.IBytes(uint64(sum.file)))
-	sum.warn(cmd.ErrOrStderr())
-	return nil
+	warnMissing(cmd.ErrOrStderr(), sum.missing)
+	if target != file {
+		fmt.Fprintf(cmd.ErrOrStderr(), "The incomplete snapshot is in %s; %s was not written.\n", target, file)
+	}
+	return sum, nil
 }
 
 // syncDir syncs the list of files in a directory.
@@ -148,14 +161,22 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// warn reports missing items.
-func (sum *contents) warn(errs io.Writer) {
-	if sum.missing > 0 {
-		fmt.Fprintf(errs, "%d items are missing: neither the backend nor another controller had their values.\n", sum.missing)
+// warnMissing reports the items that a snapshot lacks, if any.
+func warnMissing(errs io.Writer, missing int64) {
+	if missing > 0 {
+		fmt.Fprintf(errs, "%d items are missing: neither the backend nor another controller had their values.\n", missing)
 	}
 }
 
-// check copies a snapshot, and returns an error if it is incomplete. It copies all bytes
+// status returns the result of a command that has read the whole snapshot: exit status 1 if that lacks items.
+func (sum *contents) status() error {
+	if sum.missing > 0 {
+		return exitCode(1)
+	}
+	return nil
+}
+
+// check copies a snapshot, and returns an error if it is damaged or cut off. It copies all bytes
 // nevertheless, as the reason is at their end.
 func check(from io.Reader, to io.Writer) (sum *contents, err error) {
 	buffered := bufio.NewWriterSize(to, 256<<10)
@@ -207,7 +228,7 @@ type biggest struct {
 // maxBiggest is the number of biggest items that are shown.
 const maxBiggest = 10
 
-// survey reads a snapshot, which must be complete.
+// survey reads a snapshot to its end.
 func survey(in *snapshot.Reader, each func(*snapshot.Record) error) (*contents, error) {
 	sum := &contents{}
 	now := time.Now().UnixMilli()
@@ -256,7 +277,8 @@ func newInspectCommand() *cobra.Command {
 		Use:   "inspect FILE",
 		Short: "Verify a snapshot and print a summary",
 		Long: `Inspect verifies the checksums of a snapshot (- is standard input) and prints a summary. It needs no
-cluster. The exit status is 0 if the snapshot is complete and undamaged.
+cluster. The exit status is 0 if the snapshot is complete, 1 if it lacks items whose values were lost
+when it was saved, and 2 if it is damaged.
 
 With --list it prints one line per item instead, in no particular order, with tabs between: the key,
 quoted as in Go, the length of the value, the flags, the expiry in unix milliseconds (0: never), and
@@ -265,7 +287,7 @@ stale if the item was invalidated.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return withSnapshot(cmd, args[0], func(in *snapshot.Reader, _ *os.File) error {
 				if list {
-					return listItems(cmd.OutOrStdout(), in)
+					return listItems(cmd.OutOrStdout(), cmd.ErrOrStderr(), in)
 				}
 				return inspect(cmd.OutOrStdout(), in)
 			})
@@ -312,14 +334,20 @@ func inspect(w io.Writer, in *snapshot.Reader) error {
 	for _, b := range sum.biggest {
 		fmt.Fprintf(w, "largest: %d bytes, %q\n", b.size, b.key)
 	}
-	_, err = fmt.Fprintln(w, "the snapshot is complete")
-	return err
+	verdict := "the snapshot is complete"
+	if sum.missing > 0 {
+		verdict = fmt.Sprintf("the snapshot is undamaged, but lacks %d items", sum.missing)
+	}
+	if _, err := fmt.Fprintln(w, verdict); err != nil {
+		return err
+	}
+	return sum.status()
 }
 
-func listItems(w io.Writer, in *snapshot.Reader) error {
+func listItems(w, errs io.Writer, in *snapshot.Reader) error {
 	out := bufio.NewWriter(w)
 	var line []byte
-	_, err := survey(in, func(rec *snapshot.Record) error {
+	sum, err := survey(in, func(rec *snapshot.Record) error {
 		expires := rec.Expires
 		if expires != 0 {
 			expires += in.Header.Time - in.Header.Clock
@@ -332,5 +360,9 @@ func listItems(w io.Writer, in *snapshot.Reader) error {
 		_, err := out.Write(append(line, '\n'))
 		return err
 	})
-	return errors.Join(err, out.Flush())
+	if err := errors.Join(err, out.Flush()); err != nil {
+		return err
+	}
+	warnMissing(errs, sum.missing)
+	return sum.status()
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -63,7 +64,8 @@ placeholders that were never filled (mg with N).
 A file is read twice: it is verified first, and nothing is restored from a damaged one. Standard
 input is stored as it arrives. An interrupted restore can be repeated.
 
-The exit status is 1 if the server rejected items, for example for their size; they are listed.`,
+The exit status is 1 if the server rejected items, for example for their size; they are listed. It is
+1 as well if the snapshot itself lacks items.`,
 		Example: `  attune snapshot restore backup.snap --server 10.0.1.1:8000,10.0.1.2:8000
   attune snapshot save - | attune snapshot restore - --server 10.0.1.1:8000`,
 		Args: cobra.ExactArgs(1),
@@ -96,6 +98,9 @@ The exit status is 1 if the server rejected items, for example for their size; t
 }
 
 func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Reader, file *os.File) error {
+	if err := r.checkServers(ctx); err != nil {
+		return fmt.Errorf("nothing was restored: %w", err)
+	}
 	if file != nil {
 		if _, err := survey(in, func(*snapshot.Record) error { return ctx.Err() }); err != nil {
 			return fmt.Errorf("nothing was restored: %w", err)
@@ -111,13 +116,36 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 	err := r.send(ctx, in)
 	fmt.Fprintf(out, "restored %d items; kept %d existing; skipped %d expired, %d invalidated, %d never filled; rejected %d\n",
 		r.stored, r.kept, r.expired, r.stale, r.unfilled, r.refused)
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("restore incomplete, it can be repeated: %w", err)
-	case r.refused > 0:
+	}
+	missing := in.Summary().Missing
+	warnMissing(r.errs, missing)
+	if r.refused > 0 || missing > 0 {
 		return exitCode(1)
 	}
 	return nil
+}
+
+// checkServers fails at once if the addresses are wrong, instead of after all retries. It only warns
+// about a server that accepts connections and does not answer, as that may be starting.
+func (r *restorer) checkServers(ctx context.Context) error {
+	c := client.New(r.servers...)
+	defer c.Close()
+	c.Access = r.access
+	var reply string
+	err := c.Raw(ctx, []byte("version\r\n"), func(line, _ []byte) bool {
+		reply = string(line)
+		return false
+	})
+	switch {
+	case err == nil && !strings.HasPrefix(reply, "VERSION "):
+		return fmt.Errorf("%s answers %.40q: --server needs the listen address of a controller", strings.Join(r.servers, ","), reply)
+	case temporary(err) && !errors.Is(err, client.ErrUnreachable):
+		fmt.Fprintf(r.errs, "%v; retrying for %v\n", err, retryTimeout)
+		return nil
+	}
+	return err
 }
 
 // send reads items, sends them, and waits until they are stored.
@@ -221,16 +249,7 @@ func (r *restorer) skip(rec *snapshot.Record, left int64) bool {
 
 // add appends the request for an item with left remaining milliseconds.
 func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
-	req := append(b.requests, "ms "...)
-	binary := false
-	for _, c := range rec.Key {
-		binary = binary || c <= ' ' || c >= 0x7f
-	}
-	if binary {
-		req = base64.StdEncoding.AppendEncode(req, rec.Key)
-	} else {
-		req = append(req, rec.Key...)
-	}
+	req, binary := appendKey(append(b.requests, "ms "...), rec.Key)
 	req = strconv.AppendInt(append(req, ' '), int64(len(rec.Value)), 10)
 	req = strconv.AppendUint(append(req, " F"...), uint64(rec.Flags), 10)
 	if rec.Expires != 0 {
@@ -252,6 +271,15 @@ func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	b.requests = append(req, "\r\n"...)
 	b.ends = append(b.ends, len(b.requests))
 	b.keys = append(b.keys, string(rec.Key))
+}
+
+// appendKey appends the key of a meta command. If the text protocol cannot carry it, it is in base64,
+// and the command needs the flag b.
+func appendKey(req, key []byte) (_ []byte, binary bool) {
+	if slices.ContainsFunc(key, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
+		return base64.StdEncoding.AppendEncode(req, key), true
+	}
+	return append(req, key...), false
 }
 
 // send sends a batch until every request has a final response. The requests must be idempotent.

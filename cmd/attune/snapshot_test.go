@@ -176,7 +176,7 @@ func TestSaveOfAStoreThatLostSome(t *testing.T) {
 	behind.send("delete a\r\n")
 	behind.expect("DELETED\r\n")
 	for _, file := range []string{"-", filepath.Join(t.TempDir(), "a.snap")} {
-		if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin); code != 0 || !strings.HasPrefix(errs, "1 items are missing") {
+		if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin); code != 1 || !strings.HasPrefix(errs, "1 items are missing") {
 			t.Errorf("save to %s: %d %q", file, code, errs)
 		}
 	}
