@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -168,14 +167,9 @@ func newVersionCommand() *cobra.Command {
 	}
 }
 
-// about returns the version of this binary and of Go, the platform, and whether startup.sh built
-// it without some backends.
+// about returns the version of this binary and of Go, and the platform.
 func about() string {
-	text := fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "fewbackends"}) {
-		text += " without pebble and valkey"
-	}
-	return text
+	return fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 // release returns the version set at link time, or else that in the build information.
