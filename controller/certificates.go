@@ -70,6 +70,7 @@ func (c *certificates) files(names tlsfiles.Names) (*tlsfiles.Files, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tls: %w", err)
 	}
+	f.MinVersion = c.cfg.TLSMinVersion
 	if err := f.Err(); err != nil {
 		c.log.Error("clients and controllers will refuse this one", zap.Error(err))
 	}

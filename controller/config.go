@@ -2,12 +2,16 @@ package controller
 
 import (
 	"cmp"
+	"crypto/tls"
 	"fmt"
+	"io/fs"
 	"net"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"go.uber.org/zap"
 
@@ -23,6 +27,9 @@ import (
 // memcached require. It is the memcached release whose protocol is implemented, as clients choose
 // their features by it; the release of attune is in `stats` as attune_version.
 const wireVersion = "1.6.45"
+
+// MemcachedVersion returns the release of memcached whose protocol is implemented.
+func MemcachedVersion() string { return wireVersion }
 
 // MaxMaxItemSize is the largest value of Config.MaxItemSize.
 const MaxMaxItemSize = 128 << 20
@@ -40,6 +47,8 @@ type Config struct {
 	// Listen holds memcache addresses: host:port, or unix:/path. With tls: in front, clients
 	// speak TLS there. ?read=LEVEL&max-staleness=2s behind one applies to its reads.
 	Listen []string
+	// SocketMode has the permissions of the Unix sockets in Listen; 0 leaves them to the umask.
+	SocketMode fs.FileMode
 	// ListenTLS names the files for that which differ from those of TLS, and TLSClients says
 	// whether clients need a certificate.
 	ListenTLS  tlsfiles.Names
@@ -60,6 +69,8 @@ type Config struct {
 	AdminReadTokenFile string
 	// TLS names the certificate, key and CA of all ports without their own.
 	TLS tlsfiles.Names
+	// TLSMinVersion is the oldest version that all ports accept, and at least tls.VersionTLS12.
+	TLSMinVersion uint16
 	// AdminTLS and PeerTLS are how these ports speak TLS.
 	AdminTLS, PeerTLS PortTLS
 	// Pprof serves /debug/pprof on Admin.
@@ -200,6 +211,7 @@ func Default() Config {
 		OpTimeout:       time.Second,
 		DrainTimeout:    10 * time.Second,
 		TraceSample:     0.001,
+		TLSMinVersion:   tls.VersionTLS12,
 		PeerTLS:         PortTLS{Mode: TLSOff},
 		AdminTLS:        PortTLS{Mode: TLSOff},
 		LogSample:       LogSample{First: 50, Every: 500},
@@ -220,7 +232,7 @@ func (c *Config) Validate() error {
 	bad := func(key, format string, args ...any) error {
 		return fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...))
 	}
-	if c.Name == "" || len(c.Name) > 64 || strings.ContainsAny(c.Name, " \t\r\n") {
+	if c.Name == "" || len(c.Name) > 64 || strings.Contains(c.Name, " ") || !visible(c.Name) {
 		return bad("name", "want 1 to 64 characters without blanks, have %q", c.Name)
 	}
 	if len(c.Listen) == 0 {
@@ -380,12 +392,19 @@ func (c *Config) validateShards(bad func(key, format string, args ...any) error)
 		return bad("replace-after", "want at least 1s, have %v", c.ReplaceAfter)
 	case len(c.Zone) > 64:
 		return bad("zone", "want at most 64 characters, have %d", len(c.Zone))
+	case !visible(c.Zone):
+		return bad("zone", "want UTF-8 without control characters, have %q", c.Zone)
 	case !c.sharded():
 		return nil
 	case c.WarmFrom != "":
 		return bad("shards", "several, or keyspaces, are not possible together with warm-from")
 	}
 	return c.checkKeyspaces(c.table(), c.Replicas)
+}
+
+// visible reports whether text is safe for terminals and for the lines of stats.
+func visible(text string) bool {
+	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) })
 }
 
 // splitAddr returns the arguments of net.Listen for a.

@@ -40,9 +40,11 @@ func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 	addTLS(fs, t)
 }
 
-// addTLS adds the flags for servers that use TLS, or require memcache clients to log in. There
-// is no flag for a password, as other users of the machine could see it.
+// addTLS adds the flags for servers that use TLS, or require memcache clients to log in, and
+// --config, from which useConfig fills them. There is no flag for a password, as other users of
+// the machine could see it.
 func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
+	fs.String("config", os.Getenv(envName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
 	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
 	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if they require one")
 	fs.StringVar(&t.Key, "tls-key", os.Getenv(clientEnv("tls-key")), "file with the key of --tls-cert")

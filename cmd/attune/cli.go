@@ -112,6 +112,9 @@ func newShellCommands() (all []*cobra.Command) {
 			if err := own.Parse(flags); err != nil {
 				return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
 			}
+			if err := useConfig(cmd); err != nil {
+				return err
+			}
 			return o.run(cmd, append([]string{c.Name}, words...))
 		}
 		cmd.Flags().AddFlagSet(own)
@@ -157,6 +160,9 @@ func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, ar
 		root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
 			understood = true
 			f := cmd.Flags()
+			if f.Changed("config") {
+				return prepare(cmd, words)
+			}
 			for _, name := range []string{"admin-token-file", "tls-ca", "tls-cert", "tls-key", "user", "password-file"} {
 				if flag := f.Lookup(name); flag != nil && !flag.Changed {
 					_ = flag.Value.Set(given.Lookup(name).Value.String()) // any text is valid

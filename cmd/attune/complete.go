@@ -26,7 +26,7 @@ func complete(root *cobra.Command) {
 	for name, flags := range map[string]map[string][]string{
 		"serve": {
 			"consistency": levels, "sync": words["sync"], "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
-			"log-level": words["log-level"], "log-format": words["log-format"], "admin-tls": words["admin-tls"], "peer-tls": words["peer-tls"], "after-leave": {"exit", "wait"},
+			"log-level": words["log-level"], "log-format": words["log-format"], "admin-tls": words["admin-tls"], "peer-tls": words["peer-tls"], "after-leave": words["after-leave"],
 		},
 		"verify": {
 			"level": levels, "store": {"embedded", "memcached", "pebble"},
@@ -62,6 +62,7 @@ func completeLine(before ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, begun string) (all []string, how cobra.ShellCompDirective) {
 		if len(before) == 0 && len(args) > 0 {
 			if own, _, err := cmd.Root().Find(args[:1]); err == nil && !own.DisableFlagParsing && shell.Complete(args[0]) != nil {
+				_ = useConfig(cmd) // without its file, the default address is asked
 				return completeOperator(cmd.Context(), selected(cmd.Flags()), append(slices.Clone(args), begun)), cobra.ShellCompDirectiveNoFileComp
 			}
 		}
@@ -160,7 +161,7 @@ func members(cmd *cobra.Command) (names []string) {
 		}
 		at.Addr, at.TokenFile, at.TLS = its.Addr, its.TokenFile, its.TLS // the timeout is that of Admin
 	} else {
-		if findAdmin(ctx, cmd) != nil {
+		if useConfig(cmd) != nil || findAdmin(ctx, cmd) != nil {
 			return nil
 		}
 		at.TokenFile, at.TLS = access(f)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math"
@@ -8,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -33,6 +33,8 @@ type settings struct {
 	raw       []byte            // content of file
 	lines     map[string]int    // line numbers of its settings; negative if commented out
 	ended     bool              // file ends with a line end
+	client    map[string]string // values of the clientKeys in file
+	warnings  []string          // about values that are used, but may not be what was meant
 	// listening, if not nil, is called once clients are served, with their addresses.
 	listening func(addrs []string)
 }
@@ -53,6 +55,8 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.Name = v; return nil }},
 	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates; ?read=LEVEL behind one sets the level of its reads",
 		func(s *settings, v string) error { s.Listen = list(v); return nil }},
+	{"unix-socket-mode", "", "permissions of the unix: sockets of listen, in octal, such as 660; empty: the umask decides",
+		func(s *settings, v string) (err error) { s.SocketMode, err = socketMode(v); return }},
 	{"auth-file", "", "file with the users that clients must log in as, name:password a line; empty: no login",
 		func(s *settings, v string) error { s.AuthFile = v; return nil }},
 	{"tls-auth-clients", "no", "whether clients at a tls: address need a certificate from tls-ca: no, optional or yes",
@@ -97,6 +101,8 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.TLS.Key = v; return nil }},
 	{"tls-ca", "", "file with the CA certificates that those of clients and other controllers must lead to",
 		func(s *settings, v string) error { s.TLS.CA = v; return nil }},
+	{"tls-min-version", "1.2", "oldest version of TLS that the addresses of this controller accept: 1.2 or 1.3",
+		func(s *settings, v string) (err error) { s.TLSMinVersion, err = tlsVersion(v); return }},
 	{"admin-tls", "off", "TLS at the admin address: off, accept (TLS and plain text), require, or mutual (require client certificates, too)",
 		func(s *settings, v string) (err error) {
 			s.AdminTLS.Mode, err = tlsMode(v, controller.TLSMutual)
@@ -135,7 +141,7 @@ var allSettings = []setting{
 	{"zone", "", "with several shards: what fails together with this controller, such as a rack; copies are spread over zones",
 		func(s *settings, v string) error { s.Zone = v; return nil }},
 	{"replace-after", "10m", "with several shards: how long a controller is absent before its copies are made anew on others",
-		func(s *settings, v string) (err error) { s.ReplaceAfter, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.ReplaceAfter, err = typed.Duration(v); return }},
 	{"data-dir", "", "directory for log and state; empty: a restarted controller is a new member (over pebble:///dir the default is dir/state)",
 		func(s *settings, v string) error { s.DataDir = v; return nil }},
 	{"sync", "os", "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
@@ -164,9 +170,9 @@ var allSettings = []setting{
 			return err
 		}},
 	{"max-skew", "5s", "at causal and eventual: a controller whose clock is further ahead of the median rejects writes",
-		func(s *settings, v string) (err error) { s.MaxSkew, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.MaxSkew, err = typed.Duration(v); return }},
 	{"tombstone-max-age", "24h", "at causal and eventual: how long tombstones are kept for an absent controller",
-		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = typed.Duration(v); return }},
 	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir",
 		func(s *settings, v string) error { s.Backend = v; return nil }},
 	{"warm-from", "", "memcached servers to take over from, memcached://host:port[,host:port...]?hash=modula: misses are fetched there and kept",
@@ -193,13 +199,13 @@ var allSettings = []setting{
 	{"threads", "0", "CPU cores to use, and event loops that serve connections; 0 means all available",
 		func(s *settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return plain(err) }},
 	{"idle-timeout", "0s", "close connections that are idle for this long; 0s means never",
-		func(s *settings, v string) (err error) { s.IdleTimeout, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.IdleTimeout, err = typed.Duration(v); return }},
 	{"op-timeout", "1s", "how long a command may wait for other controllers or the backend before SERVER_ERROR; 0s means forever",
-		func(s *settings, v string) (err error) { s.OpTimeout, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.OpTimeout, err = typed.Duration(v); return }},
 	{"drain-timeout", "10s", "how long a stopping controller lets connections finish",
-		func(s *settings, v string) (err error) { s.DrainTimeout, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.DrainTimeout, err = typed.Duration(v); return }},
 	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; 0s rejects them at once",
-		func(s *settings, v string) (err error) { s.DrainIdle, err = duration(v); return }},
+		func(s *settings, v string) (err error) { s.DrainIdle, err = typed.Duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)",
 		func(s *settings, v string) error {
 			if s.waits = v == "wait"; !s.waits && v != "exit" {
@@ -253,6 +259,30 @@ func tlsMode(v string, more ...string) (string, error) {
 	return v, nil
 }
 
+// tlsVersion parses a version of TLS, such as 1.3 or TLSv1.3.
+func tlsVersion(v string) (uint16, error) {
+	switch strings.TrimLeft(strings.ToLower(v), "tlsv ") {
+	case "1.2":
+		return tls.VersionTLS12, nil
+	case "1.3":
+		return tls.VersionTLS13, nil
+	}
+	return 0, fmt.Errorf("want 1.2 or 1.3, have %q", v)
+}
+
+// socketMode parses permissions as chmod takes them in octal. The empty text is 0.
+func socketMode(v string) (os.FileMode, error) {
+	if v == "" {
+		return 0, nil
+	}
+	bits, err := strconv.ParseUint(v, 8, 12)
+	mode := os.FileMode(bits).Perm()
+	if err != nil || mode&0o222 == 0 { // a client needs the permission to write
+		return 0, fmt.Errorf("want permissions in octal that allow writing, such as 660, have %q", v)
+	}
+	return mode, nil
+}
+
 func logSample(v string) (s controller.LogSample, err error) {
 	if v == "off" {
 		return s, nil
@@ -268,73 +298,6 @@ func logSample(v string) (s controller.LogSample, err error) {
 	return s, err
 }
 
-func list(v string) []string {
-	var out []string
-	for part := range strings.SplitSeq(v, ",") {
-		if part = unquote(part); part != "" {
-			out = append(out, part)
-		}
-	}
-	return out
-}
-
-// unquote removes blanks and one pair of quotes around a value.
-func unquote(v string) string {
-	v = strings.TrimSpace(v)
-	for _, q := range [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"‘", "’"}} {
-		inner, opened := strings.CutPrefix(v, q[0])
-		inner, closed := strings.CutSuffix(inner, q[1])
-		if opened && closed && !strings.Contains(inner, q[0]) {
-			return strings.TrimSpace(inner)
-		}
-	}
-	return v
-}
-
-// words are the valid values of settings with a fixed set of values. Their case is ignored.
-var words = map[string][]string{
-	"admin": {"off"}, "sync": {"os", "always"}, "write-acks": {"all"}, "backend": {"embedded"},
-	"admin-tls": {"off", "accept", "require", "mutual"}, "peer-tls": {"off", "accept", "require"},
-	"consistency": {"linearizable", "linearizability", "sequential", "causal", "eventual"},
-	"log-level":   {"debug", "info", "warn", "error"}, "log-format": {"auto", "console", "json"}, "log-sample": {"off"},
-	"when-behind": {"ask", "refuse"}, "fallback": {"refuse", "stale", "local"},
-	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of controller.TLSClients
-}
-
-// clean returns the canonical form of a setting's text.
-func (st *setting) clean(v string) string {
-	v = unquote(v)
-	of := words[st.key]
-	if st.value == "false" {
-		of = []string{"true", "false"}
-	}
-	if scheme, rest, ok := strings.Cut(v, "://"); ok {
-		v = strings.ToLower(scheme) + "://" + rest
-	}
-	for _, word := range of {
-		if strings.EqualFold(v, word) {
-			return word
-		}
-	}
-	return v
-}
-
-func duration(v string) (time.Duration, error) {
-	d, err := time.ParseDuration(v)
-	if err != nil {
-		return 0, fmt.Errorf("want a duration such as 500ms or 10s, have %q", v)
-	}
-	return d, nil
-}
-
-func boolean(v string) (bool, error) {
-	b, err := strconv.ParseBool(v)
-	if err != nil {
-		return false, fmt.Errorf("want true or false, have %q", v)
-	}
-	return b, nil
-}
-
 // plain removes strconv's prefix from its errors.
 func plain(err error) error {
 	var num *strconv.NumError
@@ -348,7 +311,7 @@ func plain(err error) error {
 func addFlags(fs *pflag.FlagSet) {
 	for _, s := range allSettings {
 		if s.value == "false" {
-			fs.Bool(s.key, false, s.usage)
+			fs.VarPF(new(boolFlag), s.key, "", s.usage).NoOptDefVal = "true"
 			continue
 		}
 		fs.String(s.key, s.value, s.usage)
@@ -356,10 +319,27 @@ func addFlags(fs *pflag.FlagSet) {
 	fs.String("config", "", "file of settings, see config.ini; the environment and flags override it")
 }
 
-// load resolves every setting: flag before environment before file before default. An error has
-// the flag, variable, or file and line that it concerns.
+// load reads and validates the settings. An error has the flag, variable, or file and line that it
+// concerns.
 func load(fs *pflag.FlagSet, environ []string) (settings, error) {
-	s := settings{Config: controller.Default(), values: make(map[string]string), from: make(map[string]string)}
+	s, err := readSettings(fs, environ)
+	if err != nil {
+		return s, err
+	}
+	if err := s.Validate(); err != nil {
+		// The error of Validate has the setting; add its source.
+		key, rest, _ := strings.Cut(err.Error(), ": ")
+		if _, isSetting := s.from[key]; !isSetting {
+			return s, err
+		}
+		return s, fmt.Errorf("%s: %s", s.source(key), rest)
+	}
+	return s, nil
+}
+
+// readSettings resolves every setting: flag before environment before file before default.
+func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
+	s := settings{Config: controller.Default(), values: make(map[string]string), from: make(map[string]string), client: make(map[string]string)}
 	v := viper.New()
 	v.SetEnvPrefix("ATTUNE")
 	v.SetEnvKeyReplacer(strings.NewReplacer("-", "_"))
@@ -388,18 +368,68 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		return s, err
 	}
 	for _, st := range allSettings {
-		s.values[st.key] = st.clean(v.GetString(st.key))
 		s.from[st.key] = origin(st.key, fs, env, file, s.lines)
-		if err := st.set(&s, s.values[st.key]); err != nil {
+		value, err := s.valueOf(&st, v.GetString(st.key), !fs.Changed(st.key))
+		if err == nil {
+			s.values[st.key] = value
+			err = st.set(&s, value)
+		}
+		if err != nil {
 			return s, fmt.Errorf("%s: %w", s.source(st.key), err)
 		}
 	}
-	if err := s.Validate(); err != nil {
-		// The error of Validate has the setting; add its source.
-		key, rest, _ := strings.Cut(err.Error(), ": ")
-		return s, fmt.Errorf("%s: %s", s.source(key), rest)
+	for _, key := range clientKeys {
+		s.from[key] = origin(key, fs, env, file, s.lines)
+		if s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true); err != nil {
+			return s, fmt.Errorf("%s: %w", s.source(key), err)
+		}
 	}
 	return s, nil
+}
+
+// valueOf returns the value of a setting, given its text, which may have a comment unless it is a flag.
+func (s *settings) valueOf(st *setting, text string, comments bool) (value string, err error) {
+	whole := st.clean(text)
+	if comments {
+		if text, err = st.withoutComment(text); err != nil {
+			return "", err
+		}
+	}
+	value = st.clean(text)
+	if path, found := st.pathWithComment(value, whole); found {
+		s.warn(st.key, "using %q, with the comment in its name, as it has data; rename it while the controller is stopped", path)
+		return whole, nil
+	}
+	if err := st.checkCharacters(value); err != nil {
+		return "", err
+	}
+	if (st.key == "name" || st.key == "zone") && variable.MatchString(value) {
+		s.warn(st.key, "using %q as it is: variables are not expanded", value)
+	}
+	quoted := quotedLength(strings.TrimSpace(text)) > 0
+	return s.expandPaths(st, value, quoted)
+}
+
+// warn adds a warning about a setting.
+func (s *settings) warn(key, format string, args ...any) {
+	s.warnings = append(s.warnings, s.source(key)+": "+fmt.Sprintf(format, args...))
+}
+
+// checkKeyspaces rejects keyspaces that would match none of the intended keys or users. If a
+// cluster may have them already, it only warns, so that the controller can return to it.
+func (s *settings) checkKeyspaces() error {
+	if len(s.Keyspaces) == 0 {
+		return nil
+	}
+	mistake := s.KeyspacesMistake(s.values["keyspaces"])
+	if mistake == nil {
+		return nil
+	}
+	if !s.ClusterExists() {
+		return fmt.Errorf("%s: %w", s.source("keyspaces"), mistake)
+	}
+	s.warn("keyspaces", "%v; attune keyspace changes those of a running cluster", mistake)
+	return nil
 }
 
 // source returns the source of key's value, for an error.
@@ -461,7 +491,7 @@ func envNames(environ []string) (map[string]bool, error) {
 // settings. For those that are commented out, as in # name = n1, the line number is negative.
 func parse(file, text string) (lines map[string]int, values map[string]any, err error) {
 	lines, values = make(map[string]int), make(map[string]any)
-	var valid []string
+	valid := slices.Clone(clientKeys)
 	for _, st := range allSettings {
 		valid = append(valid, st.key)
 	}

@@ -126,7 +126,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"admin-tls-cert": "a.crt", "admin-tls-key": "a.key", "admin-tls-ca": "ca.crt",
 		"peer-tls-cert": "a.crt", "peer-tls-key": "a.key", "peer-tls-ca": "ca.crt",
 		"keyspaces": `"" ttl=1h, lock: level=linearizable memory=5%`, "keyspace-backends": "a=memcached://h:1,h:2?timeout=1s b=valkey://h:3",
-		"max-staleness": "2s", "when-behind": "refuse", "fallback": "stale",
+		"unix-socket-mode": "660", "tls-min-version": "1.3", "max-staleness": "2s", "when-behind": "refuse", "fallback": "stale",
 		"warm-from": "memcached://old:11211?hash=modula",
 		"shards":    "16", "replicas": "2", "zone": "rack 1", "replace-after": "1m",
 	}
@@ -225,7 +225,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "colon for equals sign", file: "name: x\n", want: `FILE:1: want key = value, have "name: x"`},
 		{name: "bad value in a file", file: "name = x\nmax-conns = many\n", want: `FILE:2: max-conns: want a whole number, have "many"`},
 		{name: "value out of range in a file", file: "max-conns = 0\n", want: `FILE:1: max-conns: want at least 1, have 0`},
-		{name: "comment behind a value", file: "op-timeout = 1s # short\n", want: `FILE:1: op-timeout: want a duration such as 500ms or 10s, have "1s # short"`},
+		{name: "bad value before a comment", file: "op-timeout = 500 # ms\n", want: `FILE:1: op-timeout: want a duration such as 500ms or 10s, have "500"`},
 		{name: "no such file", args: []string{"--config", "/nowhere/a.ini"}, want: `config: open /nowhere/a.ini: no such file or directory`},
 
 		{name: "bad value in the environment", env: "ATTUNE_MEMORY_LIMIT=lots", want: `ATTUNE_MEMORY_LIMIT: want a size such as 64MiB or 1GiB, have "lots"`},

@@ -37,7 +37,7 @@ func main() {
 			err = fmt.Errorf("%w: this is an admin address; --server requires the one for memcache clients", err)
 		}
 		if strings.Contains(err.Error(), `"CLIENT_ERROR unauthenticated`) {
-			err = fmt.Errorf("%w: the server requires a login: give --user and --password-file", err)
+			err = fmt.Errorf("%w: the server requires a login: give --user and --password-file, or --config with client-user and client-password-file", err)
 		}
 		fmt.Fprintln(os.Stderr, "attune:", err)
 		os.Exit(2)
@@ -57,6 +57,12 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.DisableFlagParsing { // its flags are not known yet
+				return nil
+			}
+			if err := useConfig(cmd); err != nil {
+				return err
+			}
 			if cmd.Flags().Lookup("controller") == nil { // the command does not need the admin address, or finds it itself
 				return nil
 			}

@@ -22,6 +22,7 @@ import (
 )
 
 func newServeCommand() *cobra.Command {
+	var checkOnly bool
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Start a controller",
@@ -38,7 +39,10 @@ When the --config file changes, or on SIGHUP, it is read again. What can change
 while a controller runs does: limits, timeouts, the log level, the servers and
 options of a memcached backend. For the rest the log says that they take a
 restart, and if anything in the file makes no sense, nothing changes. GET /config
-on the admin address shows what is in use.`,
+on the admin address shows what is in use.
+
+With --check nothing starts: it validates the settings and the files that they
+name, also while the controller runs. Run it as the user of the controller.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			read := func() (settings, error) { return load(cmd.Flags(), os.Environ()) }
@@ -46,12 +50,31 @@ on the admin address shows what is in use.`,
 			if err != nil {
 				return err
 			}
+			if checkOnly {
+				return checkSettings(cmd, s)
+			}
 			return serve(s, read)
 		},
 	}
 	addFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&checkOnly, "check", false, "validate the settings and the files that they name, and exit")
 	cmd.Flags().SortFlags = false
 	return cmd
+}
+
+// checkSettings is `attune serve --check`.
+func checkSettings(cmd *cobra.Command, s settings) error {
+	if err := controller.Check(s.Config); err != nil {
+		return err
+	}
+	if err := s.checkKeyspaces(); err != nil {
+		return err
+	}
+	for _, warning := range s.warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "attune: warning:", warning)
+	}
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")
+	return err
 }
 
 // sameSignal is the time after a signal in which another one counts as the same: timeout(1)
@@ -61,6 +84,9 @@ const sameSignal = 200 * time.Millisecond
 
 // serve runs a controller until it is stopped. read reads the settings again.
 func serve(s settings, read func() (settings, error)) error {
+	if err := s.checkKeyspaces(); err != nil {
+		return err
+	}
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	hangups := make(chan os.Signal, 1) // capacity 1: further ones are redundant
@@ -80,6 +106,9 @@ func serve(s settings, read func() (settings, error)) error {
 	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
 	if s.file != "" && len(s.lines) == 0 {
 		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.file))
+	}
+	for _, warning := range s.warnings {
+		s.Log.Warn(warning)
 	}
 	s.LogLevel = &level
 	s.Version = release()

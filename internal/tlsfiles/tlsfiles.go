@@ -43,6 +43,10 @@ func (n Names) Or(shared Names) Names {
 
 // Files is the content of such files. Its methods may be called concurrently.
 type Files struct {
+	// MinVersion is the oldest version of TLS that servers accept, if it is above 1.2. Set it
+	// before the first call of Server.
+	MinVersion uint16
+
 	names Names
 	files *reread.Files
 	now   atomic.Pointer[content]
@@ -101,7 +105,7 @@ func (f *Files) Read() time.Time { return f.now.Load().read }
 // the newest CA file does not cover.
 func (f *Files) Server(base *tls.Config) *tls.Config {
 	base = base.Clone()
-	base.MinVersion = max(base.MinVersion, tls.VersionTLS12)
+	base.MinVersion = max(base.MinVersion, f.MinVersion, tls.VersionTLS12)
 	server := base.Clone()
 	server.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		now := f.now.Load()

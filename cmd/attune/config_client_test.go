@@ -1,0 +1,114 @@
+package main
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+// securedConfig starts a controller that requires TLS 1.3, certificates, a token and a login, and
+// returns its configuration file.
+func securedConfig(t *testing.T) (p *process, path string) {
+	t.Helper()
+	certs, secret := certificates(t), file(t, "s3cret\n")
+	listen, admin := "mtls:"+attunetest.FreeAddr(t)+"?read=eventual", attunetest.FreeAddr(t)
+	path = file(t, fmt.Sprintf(`listen = %s
+admin = %s # for operators
+admin-tls = mutual
+admin-token-file = %s
+auth-file = %s
+tls-min-version = 1.3
+tls-cert = %[5]s/n.crt
+tls-key = %[5]s/n.key
+tls-ca = %[5]s/ca.crt
+client-user = shop
+client-password-file = %[3]s
+`, listen, admin, secret, file(t, "shop:s3cret"), certs))
+	return startServe(t, "--config", path, "--listen", listen, "--admin", admin), path
+}
+
+func TestCommandsUseTheConfigurationFile(t *testing.T) {
+	t.Parallel()
+	p, path := securedConfig(t)
+	for _, line := range []string{
+		"set k v", "get k", "explain k", "show", "ready", "serve --check", "snapshot save " + filepath.Join(t.TempDir(), "snap"),
+		"bench --ops 10 --keys 10 --conns 1 --warmup 0 --rounds 1",
+	} {
+		if out, errs, code := run(t, "", append(strings.Fields(line), "--config", path)...); code != 0 {
+			t.Errorf("%s --config: %d, %s%s", line, code, out, errs)
+		}
+	}
+	variable := []string{"ATTUNE_CONFIG=" + path}
+	if out, errs, code := runWith(t, variable, "get k\nshow\n", "cli"); code != 0 {
+		t.Errorf("a script with ATTUNE_CONFIG: %d, %s%s", code, out, errs)
+	}
+	if _, errs, _ := run(t, "", "get", "k", "--config", path, "--user", "ann"); !strings.Contains(errs, "no password for user ann") {
+		t.Errorf("another user: %s", errs)
+	}
+	// A login would be stored as an item by a server without users.
+	other := startServe(t)
+	if _, errs, code := runWith(t, variable, "", "get", "k", "-s", other.addr); code != 1 {
+		t.Errorf("another server: %d, %s", code, errs)
+	}
+	if out, _, _ := run(t, "", "stats", "-s", other.addr); !strings.Contains(strings.Join(strings.Fields(out), " "), "cmd_set 0") {
+		t.Errorf("another server received the login:\n%s", out)
+	}
+	for _, addr := range []string{strings.TrimPrefix(p.addr, "tls:"), p.admin} {
+		if _, err := tls.Dial("tcp", addr, &tls.Config{MaxVersion: tls.VersionTLS12}); err == nil || !strings.Contains(err.Error(), "protocol version") {
+			t.Errorf("TLS 1.2 at %s: %v", addr, err)
+		}
+	}
+}
+
+func TestAddressesOfAConfigurationFile(t *testing.T) {
+	for line, want := range map[string]string{
+		"--listen=0.0.0.0:1 --admin=:2":                                            "127.0.0.1:1 127.0.0.1:2",
+		"--listen=tls:[::]:1,unix:/s --admin=off":                                  "unix:/s off",
+		"--listen=btls:0.0.0.0:1 --admin=:2 --admin-tls=require --peer=10.0.0.1:3": "tls:10.0.0.1:1 10.0.0.1:2",
+	} {
+		s := mustResolve(t, append(strings.Fields(line), "--tls-cert=c"))
+		if got := s.clientAddress(false).address + " " + s.adminAddress(); got != want {
+			t.Errorf("%s: %s, want %s", line, got, want)
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	t.Parallel()
+	dir, junk := t.TempDir(), file(t, "junk\n")
+	busy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	for line, want := range map[string]string{
+		"--listen=" + busy.Addr().String() + " --backend=pebble://" + dir + "/new/values": "",
+		"--backend=memcached://" + attunetest.FreeAddr(t):                                 "",
+		"--backend=valkey://" + attunetest.FreeAddr(t):                                    "",
+		"--max-conns=0":                                      "--max-conns",
+		"--auth-file=" + junk:                                "auth-file",
+		"--tls-cert=" + junk:                                 junk,
+		"--expect=3 --gossip-key-file=" + junk:               "gossip-key-file",
+		"--data-dir=" + junk + "/data":                       "not a directory",
+		"--backend=pebble://" + junk:                         "not a directory",
+		"--backend=pebble://relative":                        "absolute",
+		"--backend=mongo://a":                                "unknown backend",
+		"--keyspaces=lock:*":                                 "wildcards",
+		"--listen=tls:127.0.0.1:0 --listen-tls-cert=" + junk: "listen: ",
+		"--admin-tls=require --admin-tls-cert=" + junk:       "admin: ",
+	} {
+		_, errs, code := run(t, "", append([]string{"serve", "--check"}, strings.Fields(line)...)...)
+		if (code == 0) != (want == "") || !strings.Contains(errs, want) {
+			t.Errorf("%s: %d, %s; want %q", line, code, errs, want)
+		}
+	}
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("it has created %v", left)
+	}
+}

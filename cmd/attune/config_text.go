@@ -1,0 +1,171 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// This file turns the text of a setting, as people write it, into its value.
+
+// quotePairs are the opening and closing quotation marks around a value.
+var quotePairs = [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"‘", "’"}}
+
+// listSettings have several elements, which may be on several lines of a variable.
+var listSettings = []string{"listen", "join", "keyspaces", "keyspace-backends", "backend", "warm-from"}
+
+var (
+	// commentMark matches the beginning of a comment, behind a blank.
+	commentMark = regexp.MustCompile(`^(#|;|//(\s|$))`)
+	// numberSign matches a word such as #1, which is part of a value such as rack #1.
+	numberSign = regexp.MustCompile(`^#[0-9]+(\s|$)`)
+	// nextElement matches a semicolon in front of an address, a URL or a prefix.
+	nextElement = regexp.MustCompile(`^;\s*(\S*[:=]|\S+\s+\S+=)`)
+	// variable matches $NAME, ${NAME} and $(NAME).
+	variable = regexp.MustCompile(`\$[A-Za-z_{(]`)
+)
+
+// withoutComment removes the comment behind a value in a file. Variables are treated alike, as
+// the environment files of Docker and systemd pass such comments on.
+func (st *setting) withoutComment(text string) (string, error) {
+	value, comment := cutComment(text)
+	hasValue := strings.TrimSpace(value) != ""
+	if hasValue && slices.Contains(listSettings, st.key) && nextElement.MatchString(comment) {
+		return "", errors.New("a semicolon begins a comment: write commas between several, or # before a comment")
+	}
+	return value, nil
+}
+
+// cutComment splits text at the first comment outside of quotes.
+func cutComment(text string) (value, comment string) {
+	wordBegins := true
+	for i := 0; i < len(text); {
+		rest := text[i:]
+		// A variable has no blank in front of its value, which may begin with #.
+		beginsValue := i == 0 && !strings.HasPrefix(rest, "# ")
+		if wordBegins && !beginsValue && commentMark.MatchString(rest) && !numberSign.MatchString(rest) {
+			return text[:i], rest
+		}
+		if n := quotedLength(rest); wordBegins && n > 0 {
+			i += n
+			continue
+		}
+		r, size := utf8.DecodeRuneInString(rest)
+		wordBegins = unicode.IsSpace(r)
+		i += size
+	}
+	return text, ""
+}
+
+// quotedLength returns the length of the quoted text at the beginning of s, with its quotes, or 0.
+func quotedLength(s string) int {
+	for _, q := range quotePairs {
+		rest, opened := strings.CutPrefix(s, q[0])
+		if end := strings.Index(rest, q[1]); opened && end >= 0 {
+			return len(q[0]) + end + len(q[1])
+		}
+	}
+	return 0
+}
+
+// checkCharacters rejects control characters, which would reach terminals and the lines of stats
+// settings. The error does not repeat the value, which may have a password.
+func (st *setting) checkCharacters(value string) error {
+	isList := slices.Contains(listSettings, st.key)
+	for _, r := range value {
+		separates := isList && unicode.IsSpace(r)
+		if unicode.IsControl(r) && !separates {
+			return fmt.Errorf("the value has the control character %q: remove it", r)
+		}
+	}
+	return nil
+}
+
+// boolean parses the value of a setting that is on or off.
+func boolean(v string) (bool, error) {
+	switch strings.ToLower(v) {
+	case "yes", "y", "on":
+		return true, nil
+	case "no", "n", "off":
+		return false, nil
+	}
+	b, err := strconv.ParseBool(v)
+	if err != nil {
+		return false, fmt.Errorf("want true or false, have %q", v)
+	}
+	return b, nil
+}
+
+// boolFlag is a flag that takes the same words as a file does.
+type boolFlag bool
+
+func (b *boolFlag) String() string   { return strconv.FormatBool(bool(*b)) }
+func (b *boolFlag) Type() string     { return "bool" }
+func (b *boolFlag) IsBoolFlag() bool { return true }
+
+func (b *boolFlag) Set(text string) error {
+	on, err := boolean(text)
+	*b = boolFlag(on)
+	return err
+}
+
+func list(v string) []string {
+	var out []string
+	for part := range strings.SplitSeq(v, ",") {
+		if part = unquote(part); part != "" {
+			out = append(out, part)
+		}
+	}
+	return out
+}
+
+// unquote removes blanks and one pair of quotes around a value.
+func unquote(v string) string {
+	v = strings.TrimSpace(v)
+	for _, q := range quotePairs {
+		inner, opened := strings.CutPrefix(v, q[0])
+		inner, closed := strings.CutSuffix(inner, q[1])
+		if opened && closed && !strings.Contains(inner, q[0]) {
+			return strings.TrimSpace(inner)
+		}
+	}
+	return v
+}
+
+// words are the valid values of settings with a fixed set of values. Their case is ignored.
+var words = map[string][]string{
+	"admin": {"off"}, "sync": {"os", "always"}, "write-acks": {"all"}, "backend": {"embedded"},
+	"admin-tls": {"off", "accept", "require", "mutual"}, "peer-tls": {"off", "accept", "require"},
+	"consistency": {"linearizable", "linearizability", "sequential", "causal", "eventual"},
+	"log-level":   {"debug", "info", "warn", "error"}, "after-leave": {"exit", "wait"}, "log-format": {"auto", "console", "json"}, "log-sample": {"off"},
+	"when-behind": {"ask", "refuse"}, "fallback": {"refuse", "stale", "local"},
+	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of controller.TLSClients
+}
+
+// clean returns the canonical form of a setting's text.
+func (st *setting) clean(v string) string {
+	v = unquote(v)
+	on, err := boolean(v)
+	switch isBoolean := err == nil; {
+	case isBoolean && st.value == "false":
+		return strconv.FormatBool(on)
+	case isBoolean && st.key == "tls-auth-clients" && strings.Trim(v, "01") != "": // memcached's 1 means optional
+		return map[bool]string{true: "yes", false: "no"}[on]
+	case isBoolean && !on && slices.Contains(words[st.key], "off"):
+		return "off"
+	}
+	if scheme, rest, ok := strings.Cut(v, "://"); ok {
+		v = strings.ToLower(scheme) + "://" + rest
+	}
+	for _, word := range words[st.key] {
+		if strings.EqualFold(v, word) {
+			return word
+		}
+	}
+	return v
+}

@@ -1,0 +1,142 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/attunetest"
+)
+
+func TestValuesAsPeopleWriteThem(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("HOME", "/home/ann")
+	for line, want := range map[string]string{
+		"data-dir = data  # on the ssd":         "data",
+		"data-dir = data\t;it's on /dev/sda":    "data",
+		"data-dir = data #ssd":                  "data",
+		"data-dir = data // ssd":                "data",
+		`data-dir = "my data" # "ssd"`:          "my data",
+		`data-dir = “data”# ssd`:                "data",
+		`data-dir = "a # b" # c`:                "a # b",
+		"data-dir = a#b;c":                      "a#b;c",
+		"data-dir = # none":                     "",
+		"data-dir =# none":                      "",
+		"data-dir = ~/attune # home":            "/home/ann/attune",
+		"data-dir = ~":                          "/home/ann",
+		"tls-ca = '~/ca.crt'":                   "/home/ann/ca.crt",
+		"backend = pebble://~/a?cache=1GiB # c": "pebble:///home/ann/a?cache=1GiB",
+		"backend = embedded # pebble:///":       "embedded",
+		"listen = unix:~/a, unix:~/ab # two":    "unix:/home/ann/a, unix:/home/ann/ab",
+		"join = a:1 ; the seed":                 "a:1",
+		"zone = a # by the door":                "a",
+		"zone = rack #1 # by the door":          "rack #1",
+		`keyspaces = "" ttl=1d, a: ttl=60 # b`:  `"" ttl=1d, a: ttl=60`,
+		"pprof = Yes":                           "true",
+		"pprof = on # for now":                  "true",
+		"pprof = no":                            "false",
+		"tls-auth-clients = false":              "no",
+		"peer-tls = no":                         "off",
+		"after-leave = Wait":                    "wait",
+	} {
+		key, text, _ := strings.Cut(line, " =")
+		if s, err := resolve(t, []string{"--config", file(t, line)}); err != nil || s.values[key] != want {
+			t.Errorf("%s: %q, %v; want %q", line, s.values[key], err, want)
+		}
+		if s, err := resolve(t, nil, envName(key)+"="+text); err != nil || s.values[key] != want {
+			t.Errorf("%s in the environment: %q, %v; want %q", line, s.values[key], err, want)
+		}
+		t.Setenv(envName(key), "")
+	}
+	s := mustResolve(t, []string{"--pprof=yes", "--enable-faults", "--tombstone-max-age=7d", "--zone=a # b", "--data-dir=~/a"})
+	if !s.Pprof || !s.EnableFaults || s.TombstoneMaxAge != 7*24*time.Hour || s.Zone != "a # b" || s.DataDir != "/home/ann/a" {
+		t.Errorf("flags are read as %+v", bare(s.Config))
+	}
+}
+
+func TestDoubtfulValuesNameTheCause(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for line, want := range map[string]string{
+		"data-dir = $HOME/attune":             "variable",
+		`data-dir = "${STATE}/attune"`:        "variable",
+		"backend = pebble:///$HOME/a":         "variable",
+		"keyspace-backends = d=pebble:///~/a": "in the middle",
+		"data-dir = ~no-such-user/a":          "unknown user",
+		"data-dir = data# ssd":                "comment",
+		"data-dir = data;":                    "stray",
+		`data-dir = "data`:                    "stray",
+		"join = a:1 ; b:2":                    "commas",
+		"keyspaces = a ttl=1m ; b ttl=2m":     "commas",
+		"keyspaces = a: shards=1024":          "keyspaces: want at most 1024 shards",
+		"zone = a\x1b[2Jb":                    "control character",
+		"zone = a\rSTAT b\n":                  "control character",
+		"zone = a\u202eb":                     "control characters",
+		"name = a\u200bb":                     "want 1 to 64 characters",
+		"auth-file = a\x07":                   "control character",
+		"unix-socket-mode = rw":               "octal",
+		"tls-min-version = 1.1":               "1.2 or 1.3",
+	} {
+		path := file(t, line)
+		if _, err := resolve(t, []string{"--config", path}); err == nil || !strings.HasPrefix(err.Error(), path+":1: ") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want its line and %q", line, err, want)
+		}
+	}
+}
+
+// Earlier releases created directories with these names.
+func TestDirectoriesWithMistakesInTheirNamesStillOpen(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	for _, c := range []struct{ key, scheme, path string }{
+		{"data-dir", "", "data  # on the ssd"},
+		{"data-dir", "", `"data" ; on /dev/sda`},
+		{"data-dir", "", "~/attune"},
+		{"data-dir", "", "~/attune # home"},
+		{"data-dir", "", "$HOME/attune"},
+		{"backend", "pebble://", dir + "/values # on the ssd"},
+	} {
+		if err := os.MkdirAll(filepath.Join(c.path, "state"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		s, err := resolve(t, []string{"--config", file(t, c.key+" = "+c.scheme+c.path)})
+		if err != nil || s.values[c.key] != c.scheme+c.path {
+			t.Errorf("%s: %q, %v", c.path, s.values[c.key], err)
+		}
+		if len(s.warnings) != 1 && c.path[0] != '$' {
+			t.Errorf("%s: warnings %q", c.path, s.warnings)
+		}
+	}
+}
+
+func TestMistakenKeyspacesStopOnlyANewCluster(t *testing.T) {
+	t.Parallel()
+	const table = "lock:* level=linearizable"
+	if _, errs, code := run(t, "", "serve", "--keyspaces", table, "--join", attunetest.FreeAddr(t)); code != 2 || !strings.Contains(errs, "--keyspaces: keyspace lock:*: a prefix has no wildcards") {
+		t.Errorf("a new cluster: %d, %s", code, errs)
+	}
+	// The quotes make a cluster take a prefix that earlier releases took without.
+	gossip := attunetest.FreeAddr(t)
+	args := []string{"--peer", attunetest.FreeAddr(t), "--gossip", gossip, "--data-dir", t.TempDir(), "--keyspaces"}
+	p := startServe(t, append(args, `"a:,b:" ttl=1h`)...)
+	p.signal(t, os.Interrupt)
+	p.wait(t)
+	p = startServe(t, append(args, "a:,b: ttl=1h")...)
+	if !strings.Contains(p.logged(), "a keyspace has one prefix") {
+		t.Errorf("no warning after a restart:\n%s", p.logged())
+	}
+	if _, errs, code := run(t, "", "serve", "--check", "--join", gossip, "--keyspaces", "a:,b: ttl=1h"); code != 0 || !strings.Contains(errs, "warning") {
+		t.Errorf("a controller that joins: %d, %s", code, errs)
+	}
+}
+
+func FuzzCutComment(f *testing.F) {
+	f.Add(` "a # b" ‘c’ #1 ; d`)
+	f.Fuzz(func(t *testing.T, text string) {
+		value, comment := cutComment(text)
+		if value+comment != text || (comment != "" && !commentMark.MatchString(comment)) {
+			t.Errorf("%q is cut into %q and %q", text, value, comment)
+		}
+	})
+}
