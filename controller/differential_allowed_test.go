@@ -97,11 +97,6 @@ var differences = []difference{
 		match: refusedSet,
 	},
 	{
-		name:  "binary exptime below 0",
-		why:   "a binary exptime has no sign, so memcached takes the -1 of a client for a moment in 2106 and keeps the item; attune drops it, as both do in text",
-		match: func(stream []byte) int { return bytes.Index(stream, []byte("\xff\xff\xff\xce")) },
-	},
-	{
 		name:  "younger flags of meta",
 		why:   "1.6.18 does not know E, md x, mg C and ms N, refuses an M without a letter where it means nothing, and reads a few others otherwise",
 		old:   true,

@@ -24,9 +24,6 @@ const (
 	binMaxBody = 1 << 30
 	// binNoCreate is the exptime of an incr or decr that must not create.
 	binNoCreate = 1<<32 - 1
-	// binPast is the number of seconds before 2^32 that are parsed as negative times, and not as
-	// times in 2106: see binSeconds.
-	binPast = 60 * 60 * 24 * 30
 )
 
 // Opcodes used outside of binCommands.
@@ -261,7 +258,7 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 		if p.NoFlush {
 			r.rejectBinary(binAuthError, 0)
 		} else if len(extras) > 0 {
-			op.Exptime = int64(endian.BigEndian.Uint32(extras))
+			op.Exptime = binSeconds(extras)
 		}
 		return
 	case attune.Incr, attune.Decr:
@@ -300,15 +297,9 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 	}
 }
 
-// binSeconds parses an exptime, which is unsigned here. Clients nevertheless send -1 for an item
-// that expires now, which memcached keeps for 80 years. Times after 2038 remain valid.
-func binSeconds(field []byte) int64 {
-	v := int64(endian.BigEndian.Uint32(field))
-	if v >= 1<<32-binPast {
-		v -= 1 << 32
-	}
-	return v
-}
+// binSeconds parses an exptime, which is unsigned here. As in memcached, the -1 of a client is a
+// time in 2106: bmemcached sends 0xfffffffe for the longest life.
+func binSeconds(field []byte) int64 { return int64(endian.BigEndian.Uint32(field)) }
 
 // rejectBinary makes r a Reply with status, and has skip bytes of its packet skipped.
 func (r *Request) rejectBinary(status uint16, skip int64) {

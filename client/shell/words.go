@@ -1,8 +1,10 @@
 package shell
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -18,89 +20,160 @@ type word struct {
 // bare reports whether the first n bytes, or all if there are fewer, are not quoted.
 func (w word) bare(n int) bool { return !w.quoted || w.plain >= n }
 
-var errQuote = errors.New("a quote is not closed")
+const blanks = " \t"
 
-// split splits a line into words. Blanks separate them, except in quotes:
+var (
+	errQuote       = errors.New("a quote is not closed")
+	errAfterQuote  = errors.New("text follows a closing quote: put the whole word in quotes of the other kind, or separate it with a blank")
+	errWindowsPath = errors.New("a backslash in double quotes begins an escape: put a Windows path in 'single quotes'")
+)
+
+var (
+	// openingQuote matches a word up to its opening quote, which may follow the @ of a file or
+	// the name of an option.
+	openingQuote = regexp.MustCompile(`^(@|--[a-z-]+=)?['"]`)
+	// windowsPath matches the beginning of a path with single backslashes: C:\temp or .\new.
+	windowsPath = regexp.MustCompile(`^@?([A-Za-z]:|\.\.?)\\([^\\x]|x[0-9A-Fa-f]?[^0-9A-Fa-f]|$)`)
+	// escapedPath matches a path of which the first backslash would be decoded without an error.
+	escapedPath = regexp.MustCompile(`^[A-Z]:\\[nrt][a-z]`)
+	// doubtfulEscape matches an escape that may also be a backslash and a name: CORP\tom.
+	doubtfulEscape = regexp.MustCompile(`^\\[nrt0][\pL\pN]`)
+)
+
+// split splits a line into words. Blanks separate them, except in quotes and in JSON:
 //
 //	'...'    literal
 //	"..."    with escapes: \n \r \t \0 \\ \" \' \xHH and backslash blank
 //
-// A bare word may have the same escapes. Any other escape is an error, as a wrong guess would
-// end up in the data.
-func split(line string) ([]word, error) {
-	var words []word
-	var b strings.Builder
-	var w word
-	quoted := func() {
-		if !w.quoted {
-			w.quoted, w.plain = true, b.Len()
+// See bareWord for words without quotes. What could be read in two ways is an error, as a wrong
+// guess would end up in the data.
+func split(line string) (words []word, err error) {
+	for {
+		line = strings.TrimLeft(line, blanks)
+		if line == "" {
+			return words, nil
 		}
-	}
-	started := false // a word has begun: it may be empty, if quoted
-	var quote byte   // the open quote, or 0
-	for i := 0; i < len(line); i++ {
-		ch := line[i]
-		switch {
-		case quote == 0 && (ch == ' ' || ch == '\t'):
-			if started {
-				w.text = b.String()
-				words = append(words, w)
-			}
-			b.Reset()
-			w, started = word{}, false
-			continue
-		case quote == 0 && (ch == '\'' || ch == '"'):
-			quote = ch
-			quoted()
-		case quote != 0 && ch == quote:
-			quote = 0
-		case ch == '\\' && quote != '\'':
-			decoded, n, err := unescape(line[i+1:])
-			if err != nil {
-				return nil, err
-			}
-			quoted()
-			b.WriteByte(decoded)
-			i += n
-		default:
-			b.WriteByte(ch)
+		var w word
+		if opening := openingQuote.FindString(line); opening != "" {
+			w, line, err = quotedWord(line, len(opening)-1)
+		} else if n := jsonLength(line); n > 0 {
+			w, line = word{text: line[:n]}, line[n:]
+		} else {
+			w, line, err = bareWord(line)
 		}
-		started = true
-	}
-	if quote != 0 {
-		return nil, errQuote
-	}
-	if started {
-		w.text = b.String()
+		if err != nil {
+			return nil, err
+		}
 		words = append(words, w)
 	}
-	return words, nil
 }
 
-// unescape decodes the escape at the beginning of s, which follows a backslash, and returns its
-// length.
+// endsWord reports whether rest, the text behind a word, is empty or begins with a blank.
+func endsWord(rest string) bool { return rest == "" || strings.IndexByte(blanks, rest[0]) >= 0 }
+
+// jsonLength returns the length of the JSON object or array that is the first word of line, or 0.
+func jsonLength(line string) int {
+	if line[0] != '{' && line[0] != '[' {
+		return 0
+	}
+	var value json.RawMessage
+	if json.NewDecoder(strings.NewReader(line)).Decode(&value) != nil || !endsWord(line[len(value):]) {
+		return 0
+	}
+	return len(value)
+}
+
+// quotedWord reads a word with a quote at line[plain]. As in a Unix shell, escapes and quotes of
+// the other kind may continue it.
+func quotedWord(line string, plain int) (w word, rest string, err error) {
+	text := []byte(line[:plain])
+	rest = line[plain:]
+	if rest[0] == '"' && escapedPath.MatchString(rest[1:]) {
+		return w, "", errWindowsPath
+	}
+	var open, closed byte // the open quote; the quote that the previous byte has closed
+	for open != 0 || !endsWord(rest) {
+		if rest == "" {
+			return w, "", errQuote
+		}
+		ch, n, justClosed := rest[0], 1, closed
+		closed = 0
+		switch isQuote := ch == '\'' || ch == '"'; {
+		case open != 0 && ch == open:
+			open, closed = 0, ch
+		case ch == '\\' && open != '\'':
+			if ch, n, err = unescape(rest); err != nil {
+				return w, "", err
+			}
+			text = append(text, ch)
+		case open != 0:
+			text = append(text, ch)
+		case isQuote && ch != justClosed:
+			open = ch
+		default:
+			return w, "", errAfterQuote
+		}
+		rest = rest[n:]
+	}
+	return word{text: string(text), quoted: true, plain: plain}, rest, nil
+}
+
+// bareWord reads a word that does not begin with a quote. It may have the escapes of double quotes.
+// It stays as it was typed if it is a Windows path, has a quote, or has a backslash that is no escape.
+func bareWord(line string) (w word, rest string, err error) {
+	end := strings.IndexAny(line+" ", blanks)
+	asTyped := word{text: line[:end]}
+	if windowsPath.MatchString(asTyped.text) {
+		return asTyped, line[end:], nil
+	}
+	var text []byte
+	var doubt error
+	for rest = line; !endsWord(rest); {
+		ch, n := rest[0], 1
+		switch ch {
+		case '\'', '"':
+			return asTyped, line[end:], nil
+		case '\\':
+			if ch, n, err = unescape(rest); err != nil {
+				return asTyped, line[end:], nil
+			}
+			if doubtfulEscape.MatchString(rest) {
+				doubt = fmt.Errorf(`%s may be an escape or not: put the word in "double quotes" if it is, and in 'single quotes' if not`, rest[:n])
+			}
+			if !w.quoted {
+				w.quoted, w.plain = true, len(text)
+			}
+		}
+		text = append(text, ch)
+		rest = rest[n:]
+	}
+	w.text = string(text)
+	return w, rest, doubt
+}
+
+// unescape decodes the escape at the beginning of s, and returns its length with the backslash.
 func unescape(s string) (decoded byte, n int, err error) {
-	if s == "" {
+	if len(s) == 1 {
 		return 0, 0, errors.New(`the line ends in a backslash`)
 	}
-	switch s[0] {
+	switch s[1] {
 	case 'n':
-		return '\n', 1, nil
+		return '\n', 2, nil
 	case 'r':
-		return '\r', 1, nil
+		return '\r', 2, nil
 	case 't':
-		return '\t', 1, nil
+		return '\t', 2, nil
 	case '0':
-		return 0, 1, nil
+		return 0, 2, nil
 	case '\\', '"', '\'', ' ':
-		return s[0], 1, nil
+		return s[1], 2, nil
 	case 'x':
-		if len(s) >= 3 {
-			if v, err := strconv.ParseUint(s[1:3], 16, 8); err == nil {
-				return byte(v), 3, nil
+		if len(s) >= 4 {
+			if v, err := strconv.ParseUint(s[2:4], 16, 8); err == nil {
+				return byte(v), 4, nil
 			}
 		}
 		return 0, 0, errors.New(`\x requires two hexadecimal digits`)
 	}
-	return 0, 0, fmt.Errorf(`unknown escape \%c: use \\ for a backslash, or '...'`, []rune(s)[0])
+	return 0, 0, fmt.Errorf(`unknown escape \%c: use \\ for a backslash, or '...'`, []rune(s)[1])
 }

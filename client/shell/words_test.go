@@ -12,18 +12,24 @@ func TestSplit(t *testing.T) {
 	quoted := func(s string) word { return word{text: s, quoted: true} }
 	after := func(n int, s string) word { return word{s, true, n} }
 	for line, want := range map[string][]word{
-		"":                            nil,
-		"  \t ":                       nil,
-		"get a  b":                    {bare("get"), bare("a"), bare("b")},
-		`set k "hello, world"`:        {bare("set"), bare("k"), quoted("hello, world")},
-		`'a\n"b'`:                     {quoted(`a\n"b`)},
-		`"a\n\r\t\0\\\"\'\x7F"`:       {quoted("a\n\r\t\x00\\\"'\x7f")},
-		`\x00\xfF a\ b`:               {quoted("\x00\xff"), after(1, "a b")},
-		`"a"'b'c`:                     {quoted("abc")},
-		`'' ""`:                       {quoted(""), quoted("")},
-		`set k 'it'\''s' @f "@f"`:     {bare("set"), bare("k"), quoted("it's"), bare("@f"), quoted("@f")},
-		`set k @"My File" --ttl="6"0`: {bare("set"), bare("k"), after(1, "@My File"), after(6, "--ttl=60")},
-		"ключ\tзначение":              {bare("ключ"), bare("значение")},
+		"":                                   nil,
+		"  \t ":                              nil,
+		"get a  b":                           {bare("get"), bare("a"), bare("b")},
+		`set k "hello, world"`:               {bare("set"), bare("k"), quoted("hello, world")},
+		`'a\n"b'`:                            {quoted(`a\n"b`)},
+		`"a\n\r\t\0\\\"\'\x7F"`:              {quoted("a\n\r\t\x00\\\"'\x7f")},
+		`\x00\xfF a\ b`:                      {quoted("\x00\xff"), after(1, "a b")},
+		`"a"'b'`:                             {quoted("ab")},
+		`'' ""`:                              {quoted(""), quoted("")},
+		`set k 'it'\''s' @f "@f"`:            {bare("set"), bare("k"), quoted("it's"), bare("@f"), quoted("@f")},
+		`set k @"My File" --ttl="60"`:        {bare("set"), bare("k"), after(1, "@My File"), after(6, "--ttl=60")},
+		`{"a":"b"} it's a="b" x`:             {bare(`{"a":"b"}`), bare("it's"), bare(`a="b"`), bare("x")},
+		`{"a": ["b c\n", 1]} [1, 2] --ttl 5`: {bare(`{"a": ["b c\n", 1]}`), bare("[1, 2]"), bare("--ttl"), bare("5")},
+		`{1}:a [1]x {'a':'b\n'}`:             {bare("{1}:a"), bare("[1]x"), bare(`{'a':'b\n'}`)},
+		`C:\temp\new @d:\ .\t C:\xampp\t`:    {bare(`C:\temp\new`), bare(`@d:\`), bare(`.\t`), bare(`C:\xampp\t`)},
+		`App\Models\tag \\host\share \d+\`:   {bare(`App\Models\tag`), bare(`\\host\share`), bare(`\d+\`)},
+		`C:\\temp k:\x41 a\n {\"a\":1}`:      {after(2, `C:\temp`), after(2, "k:A"), after(1, "a\n"), after(1, `{"a":1}`)},
+		"ключ\tзначение":                     {bare("ключ"), bare("значение")},
 	} {
 		got, err := split(line)
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -31,7 +37,8 @@ func TestSplit(t *testing.T) {
 		}
 	}
 	for line, want := range map[string]string{
-		`"a`: "quote", `'a"`: "quote", `a\`: "backslash", `\x1`: "hexadecimal", `\xg1`: "hexadecimal", `\é`: `\é`,
+		`"a`: "quote", `'a"`: "quote", `"a\`: "backslash", `"\x1"`: "hexadecimal", `"\xg1"`: "hexadecimal", `"\é"`: `\é`,
+		`"a":"b"`: "closing quote", `'it''s'`: "closing quote", `CORP\tom`: `\t may be an escape`, `"C:\temp"`: "Windows path",
 	} {
 		if got, err := split(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("split(%q) = %v, %v; want an error about %s", line, got, err, want)
@@ -49,7 +56,7 @@ func quote(s string) string {
 }
 
 func FuzzWords(f *testing.F) {
-	for _, s := range []string{"", `set k "a b" --ttl 5`, `'a\'`, `\x41\`, `"\n"'x'y`, "a\x00\xff"} {
+	for _, s := range []string{"", `set k "a b" --ttl 5`, `'a\'`, `\x41\`, `"\n"'x'y`, `{"a": 1} C:\t`, "a\x00\xff"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, line string) {

@@ -4,8 +4,8 @@ package main
 
 import "errors"
 
-// become returns an error for a user: this system has no such users and masks.
-func become(name string, _ int) error {
+// become returns an error for a user: this system has no such users.
+func become(name string) error {
 	if name != "" {
 		return errors.New("-u: this system has no way to run as another user")
 	}

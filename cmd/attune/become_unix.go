@@ -10,9 +10,8 @@ import (
 	"syscall"
 )
 
-// become switches a process that runs as root to another user, and sets the umask to mask.
-func become(name string, mask int) error {
-	syscall.Umask(0o777 &^ mask)
+// become switches a process that runs as root to another user.
+func become(name string) error {
 	if name == "" || os.Getuid() != 0 {
 		return nil
 	}

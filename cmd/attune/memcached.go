@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/typed"
 )
 
@@ -23,6 +23,7 @@ type memcachedFlag struct {
 	short, long string
 	value       string // its default; "false": a boolean option
 	usage       string
+	number      bool // memcached reads the value with atoi
 	// One of these: a setting of serve and, if its values differ, their translation; why the
 	// option is ignored; why it is rejected.
 	key       string
@@ -35,25 +36,27 @@ type memcachedFlag struct {
 const noMeaning = "has no meaning here"
 
 var memcachedFlags = []memcachedFlag{
-	{short: "p", long: "port", value: "11211", usage: "TCP port to listen on; -1 for any free one"},
+	{short: "p", long: "port", value: "11211", number: true, usage: "TCP port to listen on; -1 for any free one"},
 	{short: "l", long: "listen", value: "0.0.0.0", usage: "addresses to listen on, host or host:port, comma-separated"},
 	{short: "s", long: "unix-socket", usage: "Unix socket to listen on, instead of TCP"},
 	{short: "a", long: "unix-mask", value: "700", usage: "access mask of the Unix socket, in octal"},
 	{short: "u", long: "user", usage: "user to run as, when started as root"},
 	{short: "P", long: "pidfile", usage: "file to write the process id to"},
-	{short: "m", long: "memory-limit", value: "64", usage: "memory for index and values, in megabytes", key: "memory-limit", translate: megabytes},
-	{short: "c", long: "conn-limit", value: "1024", usage: "maximum number of client connections", key: "max-conns"},
-	{short: "t", long: "threads", value: "0", usage: "number of event loops; 0 means one for each core", key: "threads"},
+	{short: "m", long: "memory-limit", value: "64", number: true, usage: "memory for index and values, in megabytes", key: "memory-limit", translate: megabytes},
+	{short: "c", long: "conn-limit", value: "1024", number: true, usage: "maximum number of client connections", key: "max-conns"},
+	{short: "t", long: "threads", value: "0", number: true, usage: "number of event loops; 0 means one for each core", key: "threads"},
 	{short: "I", long: "max-item-size", value: "1m", usage: "largest value that a client may store", key: "max-item-size"},
 	{short: "F", long: "disable-flush-all", value: "false", usage: "reject flush_all", key: "disable-flush-all"},
 	{short: "A", long: "enable-shutdown", value: "false", usage: "let clients stop the process with the shutdown command", key: "enable-shutdown"},
-	{short: "o", long: "extended", usage: "comma-separated extended options: idle_timeout=SECONDS is honored, those of memcached's memory management are ignored"},
+	{short: "o", long: "extended", usage: "comma-separated extended options: idle_timeout=SECONDS and those of TLS are honored, those of memcached's memory management are ignored"},
 
 	{short: "Y", long: "auth-file", usage: "file with users and passwords, for the text protocol and SASL", key: "auth-file"},
 	{short: "S", long: "enable-sasl", value: "false", usage: "have clients log in as a user in the file of -Y, or of the variable MEMCACHED_SASL_PWDB"},
 	{short: "Z", long: "enable-ssl", value: "false", usage: "use TLS at all addresses without notls: in front; see -o ssl_chain_cert and ssl_key"},
+	{short: "V", long: "version", value: "false", usage: "print the release of memcached whose protocol is implemented"},
+	{short: "i", long: "license", value: "false", usage: "print the version of attune, which has no code of memcached"},
 
-	{short: "U", long: "udp-port", value: "0", usage: "must be 0"},
+	{short: "U", long: "udp-port", value: "0", number: true, usage: "must be 0"},
 	{short: "k", long: "lock-memory", value: "false", ignored: noMeaning},
 	{short: "r", long: "enable-coredumps", value: "false", ignored: noMeaning},
 	{short: "f", long: "slab-growth-factor", ignored: noMeaning},
@@ -64,12 +67,13 @@ var memcachedFlags = []memcachedFlag{
 	{short: "B", long: "protocol", ignored: "all protocols are accepted on one port"},
 	{short: "C", long: "disable-cas", value: "false", ignored: "every item has a cas value"},
 	{short: "W", long: "disable-watch", value: "false", ignored: "there is no watch command for clients"},
+	{short: "D", long: "prefix-delimiter", ignored: "there are no statistics by prefix"},
+	{short: "N", long: "napi-ids", ignored: noMeaning},
 
 	{short: "d", long: "daemon", value: "false", refused: "attune stays in the foreground: use systemd, or an & and nohup"},
 	{short: "M", long: "disable-evictions", value: "false", refused: "attune always evicts when memory-limit is reached"},
 	{short: "X", long: "disable-dumping", value: "false", refused: "clients can always list keys"},
 	{short: "e", long: "memory-file", refused: "use --data-dir DIR, which keeps items across restarts"},
-	{short: "D", long: "prefix-delimiter", refused: "there are no statistics by prefix"},
 }
 
 // minMemory is the smallest memory-limit, in megabytes.
@@ -85,12 +89,42 @@ func tlsPrefix(addr string) string {
 	return ""
 }
 
-// megabytes adds the unit that memcached assumes for a number.
+const digits = "0123456789"
+
+// megabytes adds the unit that memcached assumes for a number. memcached ignores a unit behind it,
+// so MB is the same.
 func megabytes(v string) string {
-	if strings.Trim(v, "0123456789") == "" {
-		return v + "MiB"
+	number := strings.TrimSuffix(strings.ToLower(v), "mb")
+	if strings.Trim(number, digits) == "" {
+		return number + "MiB"
 	}
 	return v
+}
+
+// argument returns the value of an option as memcached reads it: charts pass "-m 64" as one
+// argument, whose value begins with a blank. Of a number it also returns the words behind it, which
+// memcached ignores.
+func (f *memcachedFlag) argument(fs *pflag.FlagSet) (value, ignored string) {
+	value = strings.TrimSpace(fs.Lookup(f.long).Value.String())
+	if i := strings.Index(value, " -"); f.number && i >= 0 {
+		return strings.TrimSpace(value[:i]), value[i+1:]
+	}
+	return value, ""
+}
+
+// completeLongName completes the beginning of one long option of memcached, as getopt_long does.
+// Other names stay.
+func completeLongName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	var matches []string
+	for _, f := range memcachedFlags {
+		if strings.HasPrefix(f.long, name) {
+			matches = append(matches, f.long)
+		}
+	}
+	if len(matches) == 1 {
+		return pflag.NormalizedName(matches[0])
+	}
+	return pflag.NormalizedName(name)
 }
 
 func newMemcachedCommand() *cobra.Command {
@@ -105,7 +139,7 @@ All long flags of attune serve work, too. With --join and the addresses of all c
 command line on each machine makes a cluster. --admin ADDRESS adds the web page and metrics.`,
 		Example: `  attune memcached -m 4096 -c 4096 -p 11211 -l 10.0.0.1 -I 5m -t 4
   attune memcached -m 4096 -l 10.0.0.1 --join 10.0.0.1,10.0.0.2,10.0.0.3 --consistency causal`,
-		Args: cobra.NoArgs,
+		Args: cobra.ArbitraryArgs, // memcached ignores them
 	}
 	fs := cmd.Flags()
 	for _, f := range memcachedFlags {
@@ -124,7 +158,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 			fs.StringP(f.long, f.short, f.value, usage)
 		}
 	}
-	verbose := fs.CountP("verbose", "v", "log more: -vv logs at level debug")
+	fs.CountP("verbose", "v", "log more: -vv logs at level debug")
 	own := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	addFlags(own)
 	own.VisitAll(func(f *pflag.Flag) {
@@ -133,76 +167,75 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 			fs.AddFlag(f)
 		}
 	})
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		run, notes, err := fromMemcached(fs)
-		if err != nil {
-			return err
-		}
-		if *verbose > 1 {
-			run["log-level"] = cmp.Or(run["log-level"], "debug")
-		}
-		for _, note := range notes {
-			fmt.Fprintln(cmd.ErrOrStderr(), "attune:", note)
-		}
-		serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-		addFlags(serving)
-		for key, value := range run {
-			if err := serving.Set(key, value); err != nil {
-				return err
-			}
-		}
-		mask, err := strconv.ParseUint(fs.Lookup("unix-mask").Value.String(), 8, 9)
-		if err != nil {
-			return errors.New("-a: want an access mask in octal, such as 700")
-		}
-		if fs.Lookup("unix-socket").Value.String() == "" {
-			mask = 0o755 // the mask is for the socket
-		}
-		if err := become(fs.Lookup("user").Value.String(), int(mask)); err != nil {
-			return err
-		}
-		if file := fs.Lookup("pidfile").Value.String(); file != "" {
-			if err := os.WriteFile(file, fmt.Appendln(nil, os.Getpid()), 0o644); err != nil {
-				return fmt.Errorf("-P: %w", err)
-			}
-			defer os.Remove(file)
-		}
-		read := func() (settings, error) { return load(serving, os.Environ()) }
-		s, err := read()
-		if err != nil {
-			return err
-		}
-		if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
-			s.listening = func(addrs []string) {
-				if err := writePorts(file, addrs); err != nil {
-					s.Log.Warn("the file with the ports could not be written", zap.Error(err))
-				}
-			}
-		}
-		return serve(s, read)
-	}
+	fs.SetNormalizeFunc(completeLongName)
+	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		printMemcachedVersion(cmd) // scripts take the version from the first line of memcached -h
+		cmd.Root().HelpFunc()(cmd, args)
+	})
+	cmd.RunE = runMemcached
 	return cmd
 }
 
-// writePorts writes the TCP ports to a file, in memcached's format. Test suites of clients have it
-// listen on any free port, and wait for this file.
-func writePorts(file string, addrs []string) error {
-	var lines []byte
-	for _, addr := range addrs {
-		host, port, err := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
-		if err != nil || strings.HasPrefix(addr, "unix:") {
-			continue
-		}
-		family := "INET"
-		if strings.Contains(host, ":") {
-			family = "INET6"
-		}
-		lines = fmt.Appendf(lines, "TCP %s: %s\n", family, port)
+func printMemcachedVersion(cmd *cobra.Command) {
+	fmt.Fprintln(cmd.OutOrStdout(), "memcached", controller.MemcachedVersion())
+}
+
+func runMemcached(cmd *cobra.Command, args []string) error {
+	fs := cmd.Flags()
+	switch {
+	case fs.Changed("version"):
+		printMemcachedVersion(cmd)
+		return nil
+	case fs.Changed("license"):
+		fmt.Fprintln(cmd.OutOrStdout(), about())
+		return nil
 	}
-	if err := os.WriteFile(file+".lck", lines, 0o644); err != nil {
+	run, notes, err := fromMemcached(fs)
+	if err != nil {
 		return err
 	}
-	return os.Rename(file+".lck", file)
+	if len(args) > 0 {
+		notes = append(notes, fmt.Sprintf("ignored %q: these arguments belong to no option", args))
+	}
+	for _, note := range notes {
+		fmt.Fprintln(cmd.ErrOrStderr(), "attune:", note)
+	}
+	if verbose, _ := fs.GetCount("verbose"); verbose > 1 {
+		run["log-level"] = cmp.Or(run["log-level"], "debug")
+	}
+	if !strings.HasPrefix(run["listen"], "unix:") {
+		run["listen"] = strings.Join(resolveListeners(list(run["listen"]), net.LookupHost), ",")
+	}
+	serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	addFlags(serving)
+	for key, value := range run {
+		if err := serving.Set(key, value); err != nil {
+			return err
+		}
+	}
+	if err := become(strings.TrimSpace(fs.Lookup("user").Value.String())); err != nil {
+		return err
+	}
+	read := func() (settings, error) { return load(serving, os.Environ()) }
+	s, err := read()
+	if err != nil {
+		return err
+	}
+	if file := strings.TrimSpace(fs.Lookup("pidfile").Value.String()); file != "" {
+		if err := os.WriteFile(file, fmt.Appendln(nil, os.Getpid()), 0o644); err != nil {
+			fmt.Fprintln(cmd.ErrOrStderr(), "attune: ignored -P:", err) // memcached serves without it, too
+		} else {
+			defer os.Remove(file)
+		}
+	}
+	if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
+		s.listening = func(addrs []string) {
+			if err := writePorts(file, addrs); err != nil {
+				fmt.Fprintln(cmd.ErrOrStderr(), "attune: the file with the ports could not be written:", err)
+			}
+		}
+	}
+	return serve(s, read)
 }
 
 // fromMemcached translates flags of memcached into settings of serve, and returns notes on the
@@ -210,10 +243,16 @@ func writePorts(file string, addrs []string) error {
 func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, err error) {
 	run = make(map[string]string)
 	fs.Visit(func(f *pflag.Flag) { run[f.Name] = f.Value.String() })
+	delete(run, "verbose")
+	arguments := make(map[string]string) // by short name
 	for _, f := range memcachedFlags {
-		given, value := fs.Changed(f.long), fs.Lookup(f.long).Value.String()
+		value, rest := f.argument(fs)
+		if rest != "" {
+			notes = append(notes, fmt.Sprintf("ignored %q in the value of -%s: pass each option as an argument of its own", rest, f.short))
+		}
+		arguments[f.short] = value
 		delete(run, f.long)
-		switch {
+		switch given := fs.Changed(f.long); {
 		case f.key != "":
 			if f.translate != nil {
 				value = f.translate(value)
@@ -225,8 +264,7 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 			notes = append(notes, fmt.Sprintf("ignored -%s: %s", f.short, f.ignored))
 		}
 	}
-	delete(run, "verbose")
-	if fs.Lookup("udp-port").Value.String() != "0" {
+	if arguments["U"] != "0" {
 		return nil, nil, errors.New("-U: UDP is not supported: leave it out, or use 0")
 	}
 	if fs.Changed("enable-sasl") && run["auth-file"] == "" {
@@ -234,19 +272,15 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 			return nil, nil, errors.New("-S: use -Y FILE, whose users can also log in by SASL; a database of saslpasswd2 cannot be read")
 		}
 	}
-	if size, err := strconv.Atoi(fs.Lookup("memory-limit").Value.String()); err == nil && 0 < size && size < minMemory {
-		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
-		notes = append(notes, fmt.Sprintf("-m %d is too little: using %d", size, minMemory))
-	}
 	options, _ := fs.GetStringArray("extended")
-	more, err := extended(run, strings.Join(options, ","))
+	optionNotes, err := extended(run, options)
 	if err != nil {
 		return nil, nil, err
 	}
 	if fs.Changed("enable-ssl") && run["disable-tls-resumption"] == "" {
 		run["disable-tls-resumption"] = "true" // memcached's default
 	}
-	port, socket := fs.Lookup("port").Value.String(), fs.Lookup("unix-socket").Value.String()
+	port, socket := arguments["p"], arguments["s"]
 	switch {
 	case port == "-1":
 		port = "0"
@@ -254,13 +288,14 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 		return nil, nil, errors.New("-p 0 disables TCP: use -s PATH as well, or -p -1 for any free port")
 	}
 	hosts, _ := fs.GetStringArray("listen")
-	listen, err := memcachedAddrs(hosts, port, fs.Changed("enable-ssl"))
+	listen, listenNotes, err := memcachedAddrs(hosts, port, fs.Changed("enable-ssl"))
 	if err != nil {
 		return nil, nil, err
 	}
 	run["listen"] = strings.Join(listen, ",")
 	if socket != "" {
 		run["listen"] = "unix:" + socket
+		run["unix-socket-mode"] = cmp.Or(run["unix-socket-mode"], arguments["a"])
 	}
 	if run["admin"] == "" {
 		run["admin"] = "off" // several servers on one machine may have only different client ports
@@ -268,31 +303,22 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 	if run["join"] != "" {
 		joinAsMemcached(run, listen[0][len(tlsPrefix(listen[0])):])
 	}
-	return run, append(notes, more...), nil
+	return run, slices.Concat(notes, limitSizes(run), optionNotes, listenNotes), nil
 }
 
-// memcachedAddrs returns the addresses for -l, -p and -Z.
-func memcachedAddrs(hosts []string, port string, secure bool) (addrs []string, err error) {
-	for _, host := range strings.Split(strings.Join(hosts, ","), ",") {
-		host, plain := strings.CutPrefix(host, "notls:")
-		tls := tlsPrefix(host) // btls: or mtls:, regardless of -o ssl_verify_mode
-		host = host[len(tls):]
-		switch {
-		case tls != "" && !secure:
-			return nil, fmt.Errorf("-l %s%s: %s needs -Z", tls, host, tls)
-		case tls == "" && secure && !plain:
-			tls = "tls:"
-		}
-		if strings.Contains(host, "proto[") || strings.Contains(host, "tag") && strings.Count(host, ":") > 1 {
-			return nil, fmt.Errorf("-l %s: want host or host:port; all protocols are accepted on one port", host)
-		}
-		if _, _, err := net.SplitHostPort(host); err == nil {
-			addrs = append(addrs, tls+host)
-			continue
-		}
-		addrs = append(addrs, tls+net.JoinHostPort(strings.Trim(host, "[]"), port))
+// limitSizes replaces sizes that only memcached accepts by the nearest valid ones, and returns
+// notes on them.
+func limitSizes(run map[string]string) (notes []string) {
+	if size, err := typed.Size(run["memory-limit"]); err == nil && 0 < size && size < minMemory<<20 {
+		notes = append(notes, fmt.Sprintf("-m %s is too little: using %d", run["memory-limit"], minMemory))
+		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
 	}
-	return addrs, nil
+	if size, err := typed.Size(run["max-item-size"]); err == nil && size > controller.MaxMaxItemSize {
+		most := fmt.Sprintf("%dm", controller.MaxMaxItemSize>>20)
+		notes = append(notes, fmt.Sprintf("-I %s is too much: using %s", run["max-item-size"], most))
+		run["max-item-size"] = most
+	}
+	return notes
 }
 
 // joinAsMemcached makes controllers with the same command line on several machines form a
@@ -318,55 +344,6 @@ func joinAsMemcached(run map[string]string, listen string) {
 			run[key] = value
 		}
 	}
-}
-
-// extended parses the suboptions of -o.
-func extended(run map[string]string, options string) (notes []string, err error) {
-	for _, option := range strings.Split(options, ",") {
-		name, value, _ := strings.Cut(option, "=")
-		switch {
-		case name == "":
-		case name == "idle_timeout":
-			run["idle-timeout"] = value + "s"
-		case strings.HasPrefix(name, "ext_"):
-			return nil, fmt.Errorf("-o %s: use --backend pebble:///DIR, which keeps values on disk", name)
-		case memcachedTLS[name] != "":
-			run[memcachedTLS[name]] = value
-		case name == "ssl_verify_mode":
-			modes := map[string]string{"0": "no", "1": "optional", "2": "yes", "3": "yes"}
-			if run["tls-auth-clients"] = modes[value]; modes[value] == "" {
-				return nil, fmt.Errorf("-o %s: want 0 to 3, have %q", name, value)
-			}
-		case name == "ssl_session_cache":
-			run["disable-tls-resumption"] = "false"
-		case option == "ssl_min_version=2": // TLS 1.2
-		case name == "ssl_ciphers", name == "ssl_min_version":
-			return nil, fmt.Errorf("-o %s: TLS 1.2 and newer are supported, with secure ciphers only", name)
-		case strings.HasPrefix(name, "proxy_"):
-			return nil, fmt.Errorf("-o %s: use --backend memcached://HOST:PORT", name)
-		case slices.Contains(extendedIgnored, strings.TrimPrefix(name, "no_")):
-			notes = append(notes, fmt.Sprintf("ignored -o %s: %s", name, noMeaning))
-		default:
-			if near := typed.Nearest(name, append([]string{"idle_timeout"}, extendedIgnored...)); near != "" {
-				return nil, fmt.Errorf("-o %s: memcached has no such option; did you mean %s?", name, near)
-			}
-			return nil, fmt.Errorf("-o %s: memcached has no such option", name)
-		}
-	}
-	return notes, nil
-}
-
-// memcachedTLS are the suboptions of -o with an equivalent setting.
-var memcachedTLS = map[string]string{"ssl_chain_cert": "tls-cert", "ssl_key": "tls-key", "ssl_ca_cert": "tls-ca"}
-
-// extendedIgnored are suboptions of -o for memcached's memory management and threads.
-var extendedIgnored = []string{
-	"maxconns_fast", "hashpower", "hashexpand", "tail_repair_time", "hash_algorithm", "lru_crawler", "lru_crawler_sleep",
-	"lru_crawler_tocrawl", "read_buf_mem_limit", "resp_obj_mem_limit", "lru_maintainer", "hot_lru_pct", "warm_lru_pct",
-	"hot_max_factor", "warm_max_factor", "temporary_ttl", "slab_chunk_max", "slab_reassign", "slab_automove",
-	"slab_automove_freeratio", "slab_automove_window", "watcher_logbuf_size", "worker_logbuf_size", "track_sizes",
-	"modern", "sock_cookie_id", "drop_privileges", "relaxed_privileges", "inline_ascii_resp",
-	"ssl_keyformat", "ssl_wbuf_size", "ssl_kernel_tls",
 }
 
 // legacyArgs translates a command line of attune's predecessor in Python: -cons LEVEL -kvh HOST

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// This file has the addresses of `attune memcached`.
+
+// listenerLabels matches the protocol and the tag that memcached accepts in front of a host.
+var listenerLabels = regexp.MustCompile(`^(proto\[(ascii|binary|negotiating)\]:)?(tag(\[\w+\]|_[^_]+_):)?`)
+
+// memcachedAddrs returns the addresses for -l, -p and -Z, and notes on ignored parts.
+func memcachedAddrs(hosts []string, port string, secure bool) (addrs, notes []string, err error) {
+	separates := func(r rune) bool { return r == ',' || r == ';' || r == ' ' }
+	for _, host := range strings.FieldsFunc(strings.Join(hosts, ","), separates) {
+		host, plain := strings.CutPrefix(host, "notls:")
+		tls := tlsPrefix(host) // btls: or mtls:, regardless of -o ssl_verify_mode
+		host = host[len(tls):]
+		switch {
+		case tls != "" && !secure:
+			return nil, nil, fmt.Errorf("-l %s%s: %s needs -Z", tls, host, tls)
+		case tls == "" && secure && !plain:
+			tls = "tls:"
+		}
+		if labels := listenerLabels.FindString(host); labels != "" {
+			notes = append(notes, fmt.Sprintf("ignored %s in -l: all protocols are accepted on one port", labels))
+			host = host[len(labels):]
+		}
+		if strings.HasPrefix(host, "proto[") {
+			return nil, nil, fmt.Errorf("-l %s: want the protocol ascii, binary or negotiating; for a proxy, use --backend memcached://HOST:PORT", host)
+		}
+		name, itsPort, err := net.SplitHostPort(host)
+		if err != nil {
+			name, itsPort = strings.Trim(host, "[]"), port
+		}
+		if name == "*" {
+			name = "0.0.0.0"
+		}
+		if addr := tls + net.JoinHostPort(name, itsPort); !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) == 0 {
+		return nil, nil, errors.New("-l: want a host or host:port")
+	}
+	return addrs, notes, nil
+}
+
+// resolveListeners replaces each name in addrs by all of its addresses, as memcached does: clients
+// of localhost may connect to ::1 or to 127.0.0.1. lookup is net.LookupHost.
+func resolveListeners(addrs []string, lookup func(name string) ([]string, error)) (all []string) {
+	for _, addr := range addrs {
+		tls := tlsPrefix(addr)
+		name, port, _ := net.SplitHostPort(addr[len(tls):])
+		var hosts []string
+		if net.ParseIP(name) == nil && name != "unix" {
+			hosts, _ = lookup(name) // listening reports the error
+		}
+		if hosts = slices.DeleteFunc(hosts, unavailable); len(hosts) == 0 {
+			hosts = []string{name}
+		}
+		// The first address is announced to clients, and more of them have IPv4.
+		slices.SortStableFunc(hosts, func(a, b string) int { return strings.Count(a, ":") - strings.Count(b, ":") })
+		for _, host := range hosts {
+			if one := tls + net.JoinHostPort(host, port); !slices.Contains(all, one) {
+				all = append(all, one)
+			}
+		}
+	}
+	return all
+}
+
+// unavailable reports whether this machine lacks an IP address, such as ::1 without IPv6.
+func unavailable(ip string) bool {
+	l, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
+	if err == nil {
+		l.Close()
+	}
+	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT)
+}
+
+// writePorts writes the TCP ports to a file, in memcached's format. Test suites of clients have it
+// listen on any free port, and wait for this file.
+func writePorts(file string, addrs []string) error {
+	var lines []byte
+	for _, addr := range addrs {
+		host, port, err := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+		if err != nil || strings.HasPrefix(addr, "unix:") {
+			continue
+		}
+		ipv6 := strings.Contains(host, ":")
+		if !ipv6 || (host == "::" && len(addrs) == 1) { // alone, it accepts IPv4 as well
+			lines = fmt.Appendf(lines, "TCP INET: %s\n", port)
+		}
+		if ipv6 {
+			lines = fmt.Appendf(lines, "TCP INET6: %s\n", port)
+		}
+	}
+	if err := os.WriteFile(file+".lck", lines, 0o644); err != nil {
+		return err
+	}
+	return os.Rename(file+".lck", file)
+}
