@@ -15,8 +15,21 @@ import (
 )
 
 // Check returns the first error that [Open] would find in the settings and the files that they
-// name. It listens on no address and opens no stored data, so the controller may be running.
-func Check(cfg Config) error {
+// name, and the warnings about AuthFile. It listens on no address and opens no stored data, so the
+// controller may be running.
+func Check(cfg Config) (warnings []string, err error) {
+	if err := checkFiles(cfg); err != nil || cfg.AuthFile == "" {
+		return nil, err
+	}
+	all, err := cfg.readUsers()
+	if err != nil {
+		return nil, err
+	}
+	return all.Warnings(), nil
+}
+
+// checkFiles is Check without AuthFile.
+func checkFiles(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
@@ -24,9 +37,6 @@ func Check(cfg Config) error {
 		return err
 	}
 	if err := cfg.Validate(); err != nil { // with the shards that were found
-		return err
-	}
-	if _, err := cfg.knownUsers(); err != nil {
 		return err
 	}
 	if err := checkDirectory(cfg.dataDir()); err != nil {

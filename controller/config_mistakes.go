@@ -40,12 +40,21 @@ func (c *Config) knownUsers() (func(name string) bool, error) {
 	if c.AuthFile == "" {
 		return func(string) bool { return false }, nil
 	}
+	all, err := c.readUsers()
+	if err != nil {
+		return nil, err
+	}
+	return func(name string) bool { return all.Known([]byte(name)) != "" }, nil
+}
+
+// readUsers reads AuthFile once.
+func (c *Config) readUsers() (*users.Users, error) {
 	all, err := users.Open(c.AuthFile, func(error) {})
 	if err != nil {
 		return nil, fmt.Errorf("auth-file: %w", err)
 	}
 	all.Close() // the users that it has read stay
-	return func(name string) bool { return all.Known([]byte(name)) != "" }, nil
+	return all, nil
 }
 
 // ClusterExists reports whether this controller would continue a cluster with keyspaces instead of

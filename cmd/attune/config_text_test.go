@@ -131,6 +131,21 @@ func TestMistakenKeyspacesStopOnlyANewCluster(t *testing.T) {
 	}
 }
 
+func TestKeyspaceSetRefusesMistakes(t *testing.T) {
+	t.Parallel()
+	p := startServe(t, "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--auth-file", file(t, "ann:a\n"), "--keyspaces", `"a,b" ttl=1h`)
+	for _, c := range []struct{ line, refusal string }{
+		{"lock:* ttl=1m", "no wildcards"},
+		{"a,b read-only=ann,bob", `no user "bob"`},
+		{"a,b read-only=ann ttl=3600", ""},
+	} {
+		_, errs, code := run(t, "", append([]string{"keyspace", "set", "--admin", p.admin}, strings.Fields(c.line)...)...)
+		if (code == 0) != (c.refusal == "") || !strings.Contains(errs, c.refusal) {
+			t.Errorf("%s: %d, %s; want %q", c.line, code, errs, c.refusal)
+		}
+	}
+}
+
 func FuzzCutComment(f *testing.F) {
 	f.Add(` "a # b" ‘c’ #1 ; d`)
 	f.Fuzz(func(t *testing.T, text string) {

@@ -96,7 +96,8 @@ func writePorts(file string, addrs []string) error {
 			continue
 		}
 		ipv6 := strings.Contains(host, ":")
-		if !ipv6 || (host == "::" && len(addrs) == 1) { // alone, it accepts IPv4 as well
+		both := host == "::" && !slices.Contains(addrs, tlsPrefix(addr)+"0.0.0.0:"+port)
+		if !ipv6 || both {
 			lines = fmt.Appendf(lines, "TCP INET: %s\n", port)
 		}
 		if ipv6 {

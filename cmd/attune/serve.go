@@ -64,16 +64,17 @@ name, also while the controller runs. Run it as the user of the controller.`,
 
 // checkSettings is `attune serve --check`.
 func checkSettings(cmd *cobra.Command, s settings) error {
-	if err := controller.Check(s.Config); err != nil {
+	userWarnings, err := controller.Check(s.Config)
+	if err != nil {
 		return err
 	}
 	if err := s.checkKeyspaces(); err != nil {
 		return err
 	}
-	for _, warning := range s.warnings {
+	for _, warning := range append(s.warnings, userWarnings...) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "attune: warning:", warning)
 	}
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")
 	return err
 }
 
