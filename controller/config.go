@@ -404,7 +404,10 @@ func (c *Config) validateShards(bad func(key, format string, args ...any) error)
 
 // visible reports whether text is safe for terminals and for the lines of stats.
 func visible(text string) bool {
-	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) })
+	hidden := func(r rune) bool {
+		return !unicode.IsGraphic(r) && !unicode.Is(unicode.Join_Control, r) // some scripts need joiners
+	}
+	return utf8.ValidString(text) && !strings.ContainsFunc(text, hidden)
 }
 
 // splitAddr returns the arguments of net.Listen for a.

@@ -31,7 +31,7 @@ func extendedOption(run map[string]string, name, value string) (ignored string, 
 	case name == "":
 	case name == "idle_timeout":
 		run["idle-timeout"] = value
-		if strings.Trim(value, digits) == "" {
+		if value != "" && strings.Trim(value, digits) == "" {
 			run["idle-timeout"] += "s"
 		}
 	case memcachedTLS[name] != "":
