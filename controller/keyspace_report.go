@@ -78,6 +78,7 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 	for _, r := range reports {
 		if d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch); r.Migration.ID == d.Last.ID {
 			d.Last.Copied += r.Migration.Copied
+			d.Last.Skipped += r.Migration.Skipped
 		}
 	}
 	for _, s := range m.Spaces {
@@ -93,6 +94,9 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 			k.Items, k.Bytes, k.Failing = k.Items+items, k.Bytes+bytes, k.Failing || !served
 		}
 		d.All = append(d.All, k)
+		if m.Migration != nil && m.Spaces.Of([]byte(m.Migration.Prefix)).Prefix == s.Prefix {
+			d.Last.Items = k.Items
+		}
 	}
 	return d
 }

@@ -79,6 +79,9 @@ func (n *Node) stats(s *session, r *protocol.Request) {
 		// A scan of all items would block other connections.
 		s.detached = func(line func([]byte) error) error { return n.sizeStats(r, line) }
 		return
+	case "shards":
+		s.detached = func(send func([]byte) error) error { return n.shardStats(r, send) }
+		return
 	case "reset":
 		s.tally.flushCounts(s.counts)
 		f := n.figures()
@@ -99,6 +102,8 @@ func (n *Node) stats(s *session, r *protocol.Request) {
 		emit("shards", n.shards.count())
 		n.shards.keyspaceStats(emit)
 		emit("name", n.cfg.Name)
+		emit("attune_version", n.cfg.Version)
+		emit("uptime", int64(time.Since(n.started)/time.Second))
 		emit("admin", cmp.Or(n.adminAddr, "-"))
 		if ports := n.unprotected(); ports != "" {
 			emit("unprotected", ports)

@@ -30,8 +30,8 @@ type keyspaces struct {
 	Last struct {
 		ID            uint64
 		Prefix, Error string
-		Copied        int64
-		Ended         bool
+		copyProgress
+		Ended bool
 	} `json:"last_change"`
 }
 
@@ -51,7 +51,8 @@ max-staleness, when-behind and fallback; an empty value is the default.
 
 For a new keyspace, and for another level, backend or number of shards, the items are copied, at
 repair-rate. Then their commands wait for a moment, and go to the new shards. All controllers
-must run; if one fails meanwhile, nothing changes.`,
+must run; if one fails meanwhile, nothing changes. Every two seconds the command prints how
+many items are copied, an estimate of their total, the rate, and the time left.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
 	}), keyspaceAction(&cobra.Command{
@@ -88,6 +89,7 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 
 // awaitKeyspaces prints the progress of a change about every two seconds, and returns its outcome.
 func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progress io.Writer) (keyspaces, error) {
+	var meter progressMeter
 	for i := 1; ; i++ {
 		time.Sleep(100 * time.Millisecond)
 		var now keyspaces
@@ -102,8 +104,11 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 			return now, fmt.Errorf("nothing has changed: %s", last.Error)
 		case last.Ended:
 			return now, nil
-		case i%20 == 0:
-			fmt.Fprintf(progress, "copied %d items\n", last.Copied)
+		default:
+			meter.observe(last.copyProgress, time.Now())
+			if i%20 == 0 {
+				fmt.Fprintln(progress, meter.line(last.copyProgress, time.Now()))
+			}
 		}
 	}
 }
@@ -120,9 +125,9 @@ func (d keyspaces) print(out io.Writer) error {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)))
 	}
 	if !d.Last.Ended && d.Last.Copied > 0 {
-		fmt.Fprintf(w, "\nKeyspace %q is being changed: %d items are copied.\n", d.Last.Prefix, d.Last.Copied)
+		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, d.Last.done())
 	}
-	fmt.Fprintf(w, "\nVersion %d. For the day that all controllers start without data:\nkeyspaces = %s\n", d.Version, d.Setting)
+	fmt.Fprintf(w, "\nVersion %d. Add this line to config.ini; it applies if the cluster bootstraps again:\nkeyspaces = %s\n", d.Version, d.Setting)
 	return w.Flush()
 }
 

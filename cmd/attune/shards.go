@@ -25,6 +25,7 @@ func newShardsCommand() *cobra.Command {
 items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
 then the cluster has each item twice, so memory-limit and backends need room for that. If a
 controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
+Every two seconds it prints how many items are copied, the rate, and the time left.
 
 All controllers must run. The first call, also with NUMBER 1, makes keyspaces possible; there
 is no way back from it to a release without shards. NUMBER is for the keyspace "".
@@ -59,7 +60,7 @@ Without NUMBER, --replicas changes on how many controllers each shard is.`,
 			if begun.Resharding && args[0] == "1" {
 				done = "The cluster can have keyspaces now: see attune keyspace set --help."
 			} else if begun.Resharding || begun.Change != 0 {
-				done = fmt.Sprintf("The cluster has %s shards. Set shards = %[1]s for the day that all controllers start without data.", args[0])
+				done = fmt.Sprintf("The cluster has %s shards. Set shards = %[1]s in config.ini; it applies if the cluster bootstraps again.", args[0])
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), done)
 			return err
@@ -72,16 +73,18 @@ Without NUMBER, --replicas changes on how many controllers each shard is.`,
 
 // awaitResharding prints the progress about every two seconds, and returns the outcome.
 func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) error {
+	var meter progressMeter
 	for i := 1; ; i++ {
 		time.Sleep(100 * time.Millisecond)
 		var st struct {
-			Items, Copied int64
-			Ended         bool
-			Error         string
+			copyProgress
+			Ended bool
+			Error string
 		}
 		once, cancel := context.WithTimeout(ctx, adminTimeout)
 		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
 		cancel()
+		meter.observe(st.copyProgress, time.Now())
 		switch {
 		case err != nil:
 			return fmt.Errorf("outcome unknown, see attune show shards: %w", err)
@@ -90,7 +93,7 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 		case st.Ended:
 			return nil
 		case i%20 == 0:
-			fmt.Fprintf(progress, "copied %d of %d items\n", min(st.Copied, st.Items), st.Items)
+			fmt.Fprintln(progress, meter.line(st.copyProgress, time.Now()))
 		}
 	}
 }

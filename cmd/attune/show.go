@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -29,6 +30,10 @@ func newShowCommand() *cobra.Command {
 		Short: "Show the cluster: members, leader, replication lag",
 		Long: `Show prints the cluster as one controller sees it: the first of --server that answers. "stats
 attune" and the metrics have the same figures.
+
+The first line ends in ok, in the reason why that controller does not serve, or in degraded: a
+member has failed or is not ready, a shard lacks a copy, or the controller's backend or disk is in
+trouble. Then the next lines tell what that means for the data, and what happens next.
 
 STATE of a member is ready (serves its level), alive (runs but does not serve), failed, or left
 (shut down in order; quorums do not count it). A stopped member with a data-dir stays a voter
@@ -81,17 +86,20 @@ queries at the controllers' addresses for clients.`,
 
 // shown is the state of a cluster as reported by a controller.
 type shown struct {
-	Stats   map[string]string `json:"stats"`
-	Members []member          `json:"members,omitempty"`
-	Servers []storeServer     `json:"servers,omitempty"` // of its backend
-	Faults  []string          `json:"faults,omitempty"`  // injected there
-	Traffic []traffic         `json:"traffic,omitempty"` // with --watch
+	Status   string            `json:"status"` // ok, degraded, or why the controller does not serve
+	Degraded diagnosis         `json:"degraded,omitzero"`
+	Stats    map[string]string `json:"stats"`
+	Members  []member          `json:"members,omitempty"`
+	Servers  []storeServer     `json:"servers,omitempty"` // of its backend
+	Faults   []string          `json:"faults,omitempty"`  // injected there
+	Traffic  []traffic         `json:"traffic,omitempty"` // with --watch
 }
 
 // member is a controller as in "stats attune". Fields has the columns of the table.
 type member struct {
-	Name   string   `json:"name"`
-	Fields []string `json:"fields"` // state, role or copy, clients, admin, lag, and at some levels ahead and clock
+	Name    string   `json:"name"`
+	Fields  []string `json:"fields"` // state, role or copy, clients, admin, lag, and at some levels ahead and clock
+	Version string   `json:"version,omitempty"`
 }
 
 // storeServer is a server of a backend: its state, failed calls, mean microseconds.
@@ -133,29 +141,49 @@ func ended(ctx context.Context, every time.Duration, err error) error {
 	return err
 }
 
-// queryStats requests "stats attune".
+// queryStats requests "stats attune" and "stats shards".
 func queryStats(ctx context.Context, c *client.Client) (*shown, error) {
 	s := &shown{Stats: make(map[string]string)}
-	err := c.Raw(ctx, []byte("stats attune\r\n"), func(line, _ []byte) bool {
-		name, value, ok := strings.Cut(strings.TrimPrefix(string(line), "STAT "), " ")
-		if m, is := strings.CutPrefix(name, "member_"); is {
-			s.Members = append(s.Members, member{m, strings.Fields(value)})
-		} else if addr, is := strings.CutPrefix(name, "fleet_"); is {
-			s.Servers = append(s.Servers, storeServer{addr, strings.Fields(value)})
-		} else if strings.HasPrefix(name, "fault_") {
-			s.Faults = append(s.Faults, value)
-		} else if ok {
-			s.Stats[name] = value
-		}
-		return string(line) != "END" && !strings.HasPrefix(string(line), "ERROR")
-	})
-	if _, answered := client.ErrorLine(err); err != nil && !answered {
+	if err := s.query(ctx, c, "attune"); err != nil {
 		return nil, err
 	}
 	if s.Stats["level"] == "" {
 		return nil, fmt.Errorf("%s is not an attune controller", c.Controller())
 	}
+	if err := s.query(ctx, c, "shards"); err != nil {
+		return nil, err
+	}
+	for i := range s.Members {
+		m := &s.Members[i]
+		m.Version = s.Stats["version_"+m.Name]
+	}
+	s.diagnose()
 	return s, nil
+}
+
+// query adds a section of the stats to s. A server that does not have it adds nothing.
+func (s *shown) query(ctx context.Context, c *client.Client, section string) error {
+	err := c.Raw(ctx, []byte("stats "+section+"\r\n"), func(line, _ []byte) bool {
+		stat, isStat := strings.CutPrefix(string(line), "STAT ")
+		if !isStat {
+			return false
+		}
+		name, value, _ := strings.Cut(stat, " ")
+		if m, is := strings.CutPrefix(name, "member_"); is {
+			s.Members = append(s.Members, member{Name: m, Fields: strings.Fields(value)})
+		} else if addr, is := strings.CutPrefix(name, "fleet_"); is {
+			s.Servers = append(s.Servers, storeServer{addr, strings.Fields(value)})
+		} else if strings.HasPrefix(name, "fault_") {
+			s.Faults = append(s.Faults, value)
+		} else {
+			s.Stats[name] = value
+		}
+		return true
+	})
+	if _, answered := client.ErrorLine(err); answered {
+		return nil
+	}
+	return err
 }
 
 // print writes s. again: it is repeated.
@@ -184,7 +212,8 @@ func (s *shown) print(out io.Writer, asJSON, again bool) error {
 // text writes s as text.
 func (s *shown) text(out *strings.Builder) {
 	stats := s.Stats
-	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], orDefault(stats["health"], "ok"))
+	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], s.Status)
+	s.Degraded.text(out)
 	if stats["keyspace_1"] != "" {
 		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
 	}
@@ -202,6 +231,7 @@ func (s *shown) text(out *strings.Builder) {
 	}
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
+		fmt.Fprintln(out, "version", orDefault(stats["attune_version"], "-"))
 		s.tables(out)
 		return
 	}
@@ -237,9 +267,9 @@ func (s *shown) text(out *strings.Builder) {
 func (s *shown) members(out *strings.Builder, head string) {
 	var rows [][]string
 	for _, m := range s.Members {
-		rows = append(rows, append([]string{m.Name}, m.Fields...))
+		rows = append(rows, slices.Concat([]string{m.Name}, m.Fields, []string{orDefault(m.Version, "-")}))
 	}
-	table(out, head, rows)
+	table(out, head+"\tVERSION", rows)
 	s.tables(out)
 }
 

@@ -34,11 +34,13 @@ type Keyspace struct {
 
 // KeyspaceChange is the progress of a change of the table.
 type KeyspaceChange struct {
-	ID     uint64 `json:"id"`               // later ones have higher ids; 0: there was none
-	Prefix string `json:"prefix,omitempty"` // while keys are copied
-	Copied int64  `json:"copied"`           // an item that changes is copied again
-	Ended  bool   `json:"ended"`            // and all controllers that respond know it
-	Error  string `json:"error,omitempty"`  // why the table stays as it was
+	ID      uint64 `json:"id"`               // later ones have higher ids; 0: there was none
+	Prefix  string `json:"prefix,omitempty"` // while keys are copied
+	Copied  int64  `json:"copied"`           // an item that changes is copied again
+	Items   int64  `json:"items"`            // of the source keyspace, while keys are copied
+	Skipped int64  `json:"skipped"`          // those of them that were found to stay there
+	Ended   bool   `json:"ended"`            // and all controllers that respond know it
+	Error   string `json:"error,omitempty"`  // why the table stays as it was
 }
 
 const noKeyspaces = "this cluster has one level for all keys; attune shards 1, or more, prepares it for keyspaces"

@@ -49,6 +49,7 @@ type memberInfo struct {
 	ListenAlso string `json:"listen_also,omitempty"`
 	Admin      string `json:"admin"`
 	Lag        string `json:"lag"`
+	Version    string `json:"version,omitempty"` // of its program, if it announces one
 	// Behind and Offset are known at the levels causal and eventual: how many changes the member
 	// has and this controller lacks, and how far its clock is ahead.
 	Behind string `json:"behind"`
@@ -79,7 +80,7 @@ func (a *Server) members() []memberInfo {
 	var all []memberInfo
 	seen := make(map[string]bool)
 	for _, m := range c.Members() {
-		info := memberInfo{Name: m.Name, State: stateOf(m), Role: none, Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin}
+		info := memberInfo{Name: m.Name, State: stateOf(m), Role: none, Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release}
 		if s, ok := byID[m.ID]; ok {
 			info.Role, info.Lag = roleOf(s, &st), lagOf(s, &st)
 			if m.Left {
@@ -129,7 +130,7 @@ func gossipMembers(c *cluster.Cluster, st consistency.GossipStatus) []memberInfo
 	}
 	var all []memberInfo
 	for _, m := range c.Members() {
-		info := memberInfo{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin}
+		info := memberInfo{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release}
 		p, known := byID[m.ID]
 		switch {
 		case m.Self:

@@ -75,6 +75,9 @@ func (a *Server) clusterStats(emit func(string, any)) {
 			line += " " + cmp.Or(m.Behind, "-") + " " + cmp.Or(m.Offset, "-")
 		}
 		emit("member_"+m.Name, line)
+		if m.Version != "" {
+			emit("version_"+m.Name, m.Version)
+		}
 		if m.ListenAlso != "" {
 			emit("listen_also_"+m.Name, m.ListenAlso)
 		}
@@ -93,6 +96,9 @@ func repairStats(st consistency.RepairStatus, emit func(string, any)) {
 	emit("fill_lacking", st.Fill.Lacking)
 	emit("fill_fetched", st.Fill.Fetched)
 	emit("fill_passes", st.Fill.Passes)
+	if st.Fill.Blocked != "" {
+		emit("fill_blocked", st.Fill.Blocked)
+	}
 }
 
 func orderedStats(st consistency.Status, emit func(string, any)) {

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"fmt"
+	"time"
+)
+
+// copyProgress is how far the items of shards are copied into others.
+type copyProgress struct {
+	Items   int64 // of the source shards; 0: the controller does not report them
+	Copied  int64 // an item that changes is copied again
+	Skipped int64 // items that stay in the source shards
+}
+
+// total estimates how many items are to be copied, as only a pass over the keys shows which have a prefix.
+func (p copyProgress) total() string {
+	if p.Skipped == 0 {
+		return fmt.Sprint(p.Items)
+	}
+	share := float64(p.Copied) / float64(p.Copied+p.Skipped)
+	return fmt.Sprintf("about %.0f", share*float64(p.Items))
+}
+
+// done returns how much is copied.
+func (p copyProgress) done() string {
+	switch examined := p.Copied + p.Skipped; {
+	case p.Items == 0:
+		return fmt.Sprintf("copied %d items", p.Copied)
+	case examined >= p.Items:
+		return fmt.Sprintf("copied %d items; finishing with those that have changed", p.Copied)
+	default:
+		return fmt.Sprintf("copied %d of %s items (%d%%)", p.Copied, p.total(), 100*examined/p.Items)
+	}
+}
+
+// progressMeter derives the rate and the time left from reports of progress.
+type progressMeter struct {
+	first copyProgress // the last report before anything was examined, or else the first one
+	began time.Time
+}
+
+func (m *progressMeter) observe(p copyProgress, now time.Time) {
+	if m.began.IsZero() || p.Copied+p.Skipped == 0 {
+		m.first, m.began = p, now
+	}
+}
+
+// line describes a report that was observed at now.
+func (m *progressMeter) line(p copyProgress, now time.Time) string {
+	examined, took := p.Copied+p.Skipped, now.Sub(m.began).Seconds()
+	gained := examined - m.first.Copied - m.first.Skipped
+	left := p.Items - examined
+	if gained <= 0 || took <= 0 || (left <= 0 && p.Items > 0) {
+		return p.done()
+	}
+	text := fmt.Sprintf("%s, %.0f/s", p.done(), float64(p.Copied-m.first.Copied)/took)
+	if left > 0 {
+		seconds := float64(left) * took / float64(gained)
+		text += fmt.Sprintf(", about %v left", time.Duration(max(seconds, 1))*time.Second)
+	}
+	return text
+}

@@ -1,0 +1,48 @@
+package admin
+
+// Copies sums up how completely the shards of a cluster are replicated.
+type Copies struct {
+	Shards      int
+	Unavailable int // shards of which no copy serves
+	Short       int // shards that are served, by fewer copies than they should have
+	Single      int // those of Short that have one copy
+	Filling     int // those of Short of which another copy is being filled
+	Waiting     int // those of Short that have a copy on an unreachable controller
+	Wanted      int // the most copies that a shard should have
+}
+
+// Copies counts the shards that lack copies. A cluster of fewer controllers than replicas is not meant
+// to have more copies than controllers.
+func (p *Placement) Copies(controllers int) Copies {
+	c := Copies{Shards: len(p.Shards)}
+	wanted := make(map[string]int) // by keyspace
+	for _, k := range p.Keyspaces.All {
+		wanted[k.Prefix] = min(k.Replicas, controllers)
+		c.Wanted = max(c.Wanted, wanted[k.Prefix])
+	}
+	for _, sh := range p.Shards {
+		states := make(map[string]int)
+		for _, r := range sh.Replicas {
+			states[r.State]++
+		}
+		serving := states[Serving] + states[Leaving]
+		if serving == 0 {
+			c.Unavailable++
+			continue
+		}
+		if serving >= wanted[sh.Keyspace] {
+			continue
+		}
+		c.Short++
+		if serving == 1 {
+			c.Single++
+		}
+		if states[Filling] > 0 {
+			c.Filling++
+		}
+		if states[Unreachable] > 0 {
+			c.Waiting++
+		}
+	}
+	return c
+}

@@ -1,0 +1,38 @@
+package controller
+
+import (
+	"fmt"
+
+	"github.com/attunekv/attune/protocol"
+)
+
+// shardStats answers `stats shards`: how many shards lack copies. It asks all controllers, which may
+// take a second. A cluster with one shard has no such figures.
+func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
+	sharding := operated{n}.Sharding()
+	if sharding == nil {
+		return send(r.AppendStatEnd(nil))
+	}
+	placement, err := sharding.Placement(n.ctx)
+	if err != nil {
+		return send(r.AppendError(nil, err.Error()))
+	}
+	members := 0
+	for _, m := range n.cluster.Load().Members() {
+		if !m.Left {
+			members++
+		}
+	}
+	copies := placement.Copies(max(members, n.cfg.Expect, len(placement.Controllers)))
+	var reply []byte
+	emit := func(name string, value any) { reply = r.AppendStat(reply, name, fmt.Sprint(value)) }
+	emit("shards", copies.Shards)
+	emit("shards_unavailable", copies.Unavailable)
+	emit("shards_short", copies.Short)
+	emit("shards_single", copies.Single)
+	emit("shards_filling", copies.Filling)
+	emit("shards_waiting", copies.Waiting)
+	emit("replicas", copies.Wanted)
+	emit("replace_after", n.cfg.ReplaceAfter)
+	return send(r.AppendStatEnd(reply))
+}
