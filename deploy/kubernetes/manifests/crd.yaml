@@ -100,6 +100,7 @@ spec:
                 tolerations: *objects
                 priorityClassName: {type: string}
                 podAnnotations: *strings
+                omitUserID: {type: boolean, description: "Leave the ids of user and groups to the platform, as OpenShift requires."}
                 networkPolicy:
                   type: object
                   properties:

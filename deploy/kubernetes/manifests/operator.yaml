@@ -46,8 +46,7 @@ spec:
       serviceAccountName: attune-operator
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
+        runAsNonRoot: true # as the user of the image, or one that the platform assigns
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator

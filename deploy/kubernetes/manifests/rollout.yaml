@@ -6,7 +6,7 @@ kind: ServiceAccount
 metadata:
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-delete-policy: before-hook-creation
   name: cache-rollout
 ---
 # Source: attune/templates/job-rollout.yaml
@@ -15,7 +15,7 @@ kind: Role
 metadata:
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-delete-policy: before-hook-creation
   name: cache-rollout
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: ["cache"], verbs: [get]}
@@ -29,7 +29,7 @@ kind: RoleBinding
 metadata:
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-delete-policy: before-hook-creation
   name: cache-rollout
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: cache-rollout}
 subjects: [{kind: ServiceAccount, name: cache-rollout}]

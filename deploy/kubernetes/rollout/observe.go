@@ -17,6 +17,9 @@ import (
 // clientsLabel is in the selector of the Service for clients.
 const clientsLabel = "attunekv.github.io/clients"
 
+// sidecarName is the name of the container of the backend sidecar.
+const sidecarName = "memcached"
+
 // ErrNoCluster is returned by Observe if the StatefulSet does not exist.
 var ErrNoCluster = errors.New("the StatefulSet does not exist")
 
@@ -43,7 +46,7 @@ func (c Cluster) Observe(ctx context.Context) (*State, error) {
 	}
 	s := &State{
 		Pods: make([]Pod, *set.Spec.Replicas), Surplus: len(pods.Items), Stale: set.Status.ObservedGeneration != set.Generation,
-		Volumes: len(set.Spec.VolumeClaimTemplates) > 0, version: set.ResourceVersion,
+		Volumes: len(set.Spec.VolumeClaimTemplates) > 0, Sidecar: hasSidecar(&set.Spec.Template.Spec), version: set.ResourceVersion,
 	}
 	var queries sync.WaitGroup
 	for i := range s.Pods {
@@ -64,6 +67,10 @@ func (c Cluster) Observe(ctx context.Context) (*State, error) {
 		}
 	}
 	return s, nil
+}
+
+func hasSidecar(pod *corev1.PodSpec) bool {
+	return slices.ContainsFunc(pod.InitContainers, func(c corev1.Container) bool { return c.Name == sidecarName })
 }
 
 func observePod(ctx context.Context, a admin, revision string) Pod {

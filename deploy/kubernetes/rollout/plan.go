@@ -99,7 +99,7 @@ func Next(s *State, g Goal) Step {
 	if why := s.unbalanced(); why != "" && size == g.Controllers {
 		return Step{Phase: Scaling, Message: why}
 	}
-	onlyCopy := !s.Volumes && !g.AllowDataLoss &&
+	onlyCopy := !s.durable() && !g.AllowDataLoss &&
 		(size == 1 || slices.ContainsFunc(s.Layout.Shards, func(sh Shard) bool { return len(sh.Replicas) == 1 }))
 	switch {
 	// Fewer replicas make room for pods with less memory, and a second one makes a restart safe.

@@ -53,6 +53,7 @@ func TestNext(t *testing.T) {
 	plain := func(pods int) *State { return healthy(pods, 1, 0) }
 	filling := func(s *State) { s.Layout.Shards[1].Replicas[0].State = "filling" }
 	withdrawn := func(s *State) { s.Pods[4].Withdrawn = true }
+	sidecar := func(s *State) { s.Volumes, s.Sidecar = true, true }
 	roll := Goal{Replace: true}
 	for name, c := range map[string]struct {
 		s      *State
@@ -77,6 +78,10 @@ func TestNext(t *testing.T) {
 		"invalid settings":         {plain(3).with(func(s *State) { s.Pods[0].Rejected = "line 4" }), roll, Wait, "line 4"},
 		"the only copy":            {plain(1).outdated(), roll, Wait, "Refused"},
 		"the only copy, on disk":   {plain(1).outdated().with(func(s *State) { s.Volumes = true }), roll, Evict, "c-0"},
+		"the only copy, sidecar":   {plain(1).outdated().with(sidecar), roll, Wait, "Refused"},
+		"one replica, sidecar":     {healthy(3, 6, 1).outdated().with(sidecar), roll, Wait, "Refused"},
+		"three copies, sidecar":    {plain(3).outdated().with(sidecar), roll, Evict, "c-1"},
+		"a blocked backfill":       {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Repairs.FillBlocked = "NOPERM" }), roll, Wait, "NOPERM"},
 		"a second copy first":      {healthy(3, 6, 1).outdated(), Goal{Replicas: 2, Memory: 100 << 20, Replace: true}, Reshard, "2 replicas"},
 
 		"grow first":              {plain(3).outdated(), Goal{Controllers: 5, Replace: true}, Grow, "4 of 5"},

@@ -15,6 +15,7 @@ type State struct {
 	Surplus int   // pods beyond those, which are stopping
 	Stale   bool  // Kubernetes has yet to process a change of the StatefulSet
 	Volumes bool
+	Sidecar bool // values are in a memcached server in each pod
 	// Layout is nil if no controller reports it.
 	Layout *Layout
 
@@ -46,7 +47,8 @@ type View struct {
 	MemoryUsed  int64 `json:"memory_used"`
 	MemoryLimit int64 `json:"memory_limit"`
 	Repairs     struct {
-		FillFrom string `json:"fill_from"`
+		FillFrom    string `json:"fill_from"`
+		FillBlocked string `json:"fill_blocked"`
 	}
 	// Samples has a figure for every 5 s, oldest first; 0 if there is none.
 	Samples map[string][]float64
@@ -108,6 +110,9 @@ type Holder struct {
 	Controller, Zone string
 	Replicas         int
 }
+
+// durable reports whether the items of a pod outlast it. With a sidecar, a volume has only their index.
+func (s *State) durable() bool { return s.Volumes && !s.Sidecar }
 
 // Shards returns the number of shards. Layout must not be nil.
 func (s *State) Shards() int { return s.Layout.keyspace("").Shards }

@@ -25,6 +25,7 @@ nodeSelector: {pool: cache}
 tolerations: [{key: cache, operator: Exists}]
 priorityClassName: high
 podAnnotations: {team: shop}
+omitUserID: true
 networkPolicy:
   enabled: true
   clients: [{podSelector: {matchLabels: {app: shop}}}]

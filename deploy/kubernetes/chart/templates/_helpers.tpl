@@ -26,9 +26,11 @@ securityContext:
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.omitUserID }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 {{- range $name, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}

@@ -1,8 +1,7 @@
-{{/* A hook that runs a command of the operator, and permissions that last as long as the job.
-All hooks have one name, so that each ends a job for which Helm has stopped waiting. */}}
-{{- define "attune.job" }}
+{{/* The account of the jobs and its permissions, as hooks with the given policy for their deletion. */}}
+{{- define "attune.jobAccount" }}
 {{- $name := printf "%s-rollout" .Release.Name }}
-{{- $metadata := dict "name" $name "annotations" (dict "helm.sh/hook" .hooks "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded") -}}
+{{- $metadata := dict "name" $name "annotations" (dict "helm.sh/hook" .hooks "helm.sh/hook-delete-policy" .policy) -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -30,12 +29,23 @@ metadata:
   {{- toYaml $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: [{kind: ServiceAccount, name: {{ $name }}}]
+{{- end }}
+
+{{/* A hook that runs a command of the operator. All hooks have one name, so that each ends a job for
+which Helm has stopped waiting. The account is not deleted with hook-succeeded: Helm applies that
+policy to earlier hooks when it times out, too, while the job still runs. */}}
+{{- define "attune.job" }}
+{{- $name := printf "%s-rollout" .Release.Name }}
+{{- include "attune.jobAccount" (dict "Release" .Release "Values" .Values "hooks" .hooks "policy" "before-hook-creation") }}
 ---
-{{- $_ := set $metadata.annotations "helm.sh/hook-weight" "1" }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- toYaml $metadata | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ .hooks }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "1"
+  name: {{ $name }}
 spec:
   podFailurePolicy:
     rules:
