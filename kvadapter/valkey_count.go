@@ -111,8 +111,9 @@ func (s *valkeySite) countForeign(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	after, err := s.size(ctx, nodes)
-	// A record that was added or removed meanwhile may not be listed, and must not pass for foreign.
-	return max(min(before, after)-ours, 0), err
+	// Records that were added or removed meanwhile may or may not be listed. Too many foreign keys cost
+	// a needless backfill, but too few would hide a loss.
+	return max(max(before, after)-ours, 0), err
 }
 
 // size counts all keys, foreign ones too.

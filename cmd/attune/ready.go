@@ -25,7 +25,11 @@ func newReadyCommand() *cobra.Command {
 		Long: `Ready checks whether a controller serves its consistency level. The exit status is 0 if it does, and
 1 if not, with the reason: it is starting or draining, has no quorum, or does not answer. A
 controller becomes ready by itself as soon as it can, so route clients elsewhere and do not restart
-it. The same is available as /readyz of the admin address.`,
+it. The same is available as /readyz of the admin address.
+
+With --filled the status is 1 as well while the controller receives shards or values from its peers,
+while its backend is down, and while no backfill can run. It takes a controller up to 4 s to notice
+that a server of its backend has stopped or restarted.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
