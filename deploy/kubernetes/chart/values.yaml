@@ -17,9 +17,9 @@ level: linearizable
 # The memory-limit of each controller, in Mi or Gi.
 memory: 1Gi
 
-# embedded; pebble, which requires storage; sidecar, a memcached server in each pod, whose values end with it, also
-# with storage; or the URL of your servers, in which $(POD_INDEX) is 0, 1, 2 and so on.
-# Its kind is fixed.
+# embedded; pebble, which requires storage; sidecar, a memcached server in each pod, whose values end
+# with the pod also with storage; or the URL of your servers, in which $(POD_INDEX) is 0, 1, 2 and so
+# on. Its kind is fixed.
 backend: embedded
 sidecar:
   image: memcached:1.6-alpine

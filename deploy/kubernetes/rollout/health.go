@@ -21,7 +21,8 @@ func (s *State) missingMember(except string) string {
 			return fmt.Sprintf("waiting for %s: %s", p.Name, p.Problem)
 		case p.View.Repairs.FillFrom != "":
 			return fmt.Sprintf("waiting for the backfill of %s", p.Name)
-		case p.View.Repairs.FillBlocked != "":
+		// An outdated pod is not waited for: its replacement may be the repair.
+		case p.View.Repairs.FillBlocked != "" && !p.Outdated:
 			return fmt.Sprintf("waiting for the backfill of %s, which cannot run: %s", p.Name, p.View.Repairs.FillBlocked)
 		case p.View.Cluster != pods[0].View.Cluster:
 			return fmt.Sprintf("%s and %s belong to different clusters", pods[0].Name, p.Name)

@@ -54,6 +54,7 @@ func TestNext(t *testing.T) {
 	filling := func(s *State) { s.Layout.Shards[1].Replicas[0].State = "filling" }
 	withdrawn := func(s *State) { s.Pods[4].Withdrawn = true }
 	sidecar := func(s *State) { s.Volumes, s.Sidecar = true, true }
+	blocked := func(s *State) { s.Pods[2].View.Repairs.FillBlocked = "NOPERM" }
 	roll := Goal{Replace: true}
 	for name, c := range map[string]struct {
 		s      *State
@@ -81,7 +82,8 @@ func TestNext(t *testing.T) {
 		"the only copy, sidecar":   {plain(1).outdated().with(sidecar), roll, Wait, "Refused"},
 		"one replica, sidecar":     {healthy(3, 6, 1).outdated().with(sidecar), roll, Wait, "Refused"},
 		"three copies, sidecar":    {plain(3).outdated().with(sidecar), roll, Evict, "c-1"},
-		"a blocked backfill":       {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Repairs.FillBlocked = "NOPERM" }), roll, Wait, "NOPERM"},
+		"a blocked backfill":       {plain(3).with(blocked).with(func(s *State) { s.Pods[0].Outdated = true }), roll, Wait, "NOPERM"},
+		"the repair of a backfill": {plain(3).with(blocked).outdated(), roll, Evict, "c-1"},
 		"a second copy first":      {healthy(3, 6, 1).outdated(), Goal{Replicas: 2, Memory: 100 << 20, Replace: true}, Reshard, "2 replicas"},
 
 		"grow first":              {plain(3).outdated(), Goal{Controllers: 5, Replace: true}, Grow, "4 of 5"},
