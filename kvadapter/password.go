@@ -17,7 +17,8 @@ var (
 	urlScheme = regexp.MustCompile(`^\s*[A-Za-z][A-Za-z0-9+.-]*://`)
 	// passwordOption matches the name of an option that other programs take a password in.
 	passwordOption = regexp.MustCompile(`(?i)[?&,;][a-z_.-]*(password|passwd|pass|pwd|auth|secret|token)=`)
-	// plainServers matches a user without a password, a list of servers and a database.
+	// plainServers matches a user without a password, a list of servers and a database. Only after
+	// these can an @ be part of an option.
 	plainServers = regexp.MustCompile(`^([^:@]*@)?(([\w.-]+|\[[^\]]*\])(:\d+)?,?)+(/\d*)?$`)
 	// freeOption matches an option in whose value an @ is ordinary.
 	freeOption = regexp.MustCompile(`[?&](password_file|sentinel_password_file|sentinel_user|ca|cert|key|master|prefix)=[^&]*`)

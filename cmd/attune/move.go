@@ -95,10 +95,7 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 	}
 	defer fleet.Close()
 	m.fleet, m.errs = fleet, errs
-	c := client.New(m.servers...)
-	defer c.Close()
-	c.Access = m.access
-	evictedBefore := evictions(ctx, c)
+	evictions := watchEvictions(ctx, m.access, m.servers...)
 	var total int64
 	for _, s := range fleet.Servers {
 		n, err := s.Items(ctx)
@@ -158,7 +155,7 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 	if m.left.Load() > 0 {
 		fmt.Fprintln(errs, "import incomplete: items that were not copied exceed max-item-size, or the controller could not read their server: see its log")
 	}
-	evicted := evictions(ctx, c) - evictedBefore
+	evicted := evictions()
 	if evicted > 0 {
 		fmt.Fprintf(errs, "import incomplete: the cluster evicted %d items meanwhile: raise memory-limit, and repeat it\n", evicted)
 	}
@@ -168,15 +165,30 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 	return nil
 }
 
-// evictions returns how many items a server has evicted, or 0 if it does not say, as a proxy may not.
-func evictions(ctx context.Context, c *client.Client) (n int64) {
-	_ = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
-		if digits, ok := bytes.CutPrefix(line, []byte("STAT evictions ")); ok {
-			n, _ = strconv.ParseInt(string(digits), 10, 64)
+// watchEvictions returns a function that reports how many items the first of servers that answers has
+// evicted since this call. That is 0 if the server has no such statistic, as with a proxy.
+func watchEvictions(ctx context.Context, access client.Access, servers ...string) func() int64 {
+	read := func() (n int64, known bool) {
+		c := client.New(servers...)
+		defer c.Close()
+		c.Timeout, c.Access = retryTimeout, access
+		_ = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
+			if digits, ok := bytes.CutPrefix(line, []byte("STAT evictions ")); ok {
+				parsed, err := strconv.ParseInt(string(digits), 10, 64)
+				n, known = parsed, err == nil
+			}
+			return bytes.HasPrefix(line, []byte("STAT "))
+		})
+		return n, known
+	}
+	before, known := read()
+	return func() int64 {
+		if !known {
+			return 0
 		}
-		return bytes.HasPrefix(line, []byte("STAT "))
-	})
-	return n
+		after, _ := read()
+		return max(after-before, 0)
+	}
 }
 
 // wrongHash distinguishes a wrong hash, with which at least half of the items are astray, from the
@@ -317,7 +329,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 		}
 		watching.Go(func() { e.watch(first) })
 	}
-	evictedBefore := e.evictions(ctx)
+	evictions := e.watchEvictions(ctx)
 	body, err := at.Get(ctx, "/snapshot", nil)
 	if err != nil {
 		return err
@@ -329,7 +341,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 		return fmt.Errorf("export incomplete, it can be repeated: %w", err)
 	}
 	warnMissing(e.errs, e.missing)
-	evicted := e.evictions(ctx) - evictedBefore
+	evicted := evictions()
 	if evicted > 0 {
 		fmt.Fprintf(e.errs, "export incomplete: the plain servers evicted %d items meanwhile: give them more memory\n", evicted)
 	}
@@ -351,18 +363,22 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 	return nil
 }
 
-// evictions returns how many items the plain servers have evicted.
-func (e *exporter) evictions(ctx context.Context) (n int64) {
+// watchEvictions is [watchEvictions] for the sum of all plain servers.
+func (e *exporter) watchEvictions(ctx context.Context) func() int64 {
+	var all []func() int64
 	for _, s := range e.fleet.Servers {
 		addr := s.Addr
 		if strings.HasPrefix(addr, "/") {
 			addr = "unix:" + addr
 		}
-		c := client.New(addr)
-		n += evictions(ctx, c)
-		c.Close()
+		all = append(all, watchEvictions(ctx, client.Access{}, addr))
 	}
-	return n
+	return func() (sum int64) {
+		for _, evictions := range all {
+			sum += evictions()
+		}
+		return sum
+	}
 }
 
 // copy stores the items of a snapshot.
