@@ -513,8 +513,8 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 		}
 		key, value, found := strings.Cut(line, "=")
 		key = strings.TrimSpace(key)
-		if !found {
-			return nil, nil, fmt.Errorf("%s: want key = value, have %q", at, line)
+		if !found || strings.Contains(key, "://") { // the = of a URL's option does not count
+			return nil, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
 		}
 		if !slices.Contains(valid, key) {
 			hint := "attune serve --help lists them"

@@ -169,3 +169,13 @@ func (st *setting) clean(v string) string {
 	}
 	return v
 }
+
+// withoutPassword returns text that was not validated for a message. If a URL in it may have a
+// password, it ends behind the first scheme.
+func withoutPassword(text string) string {
+	before, rest, isURL := strings.Cut(text, "://")
+	if isURL && (strings.Contains(rest, "@") || strings.Contains(strings.ToLower(rest), "password=")) {
+		return before + "://..."
+	}
+	return text
+}

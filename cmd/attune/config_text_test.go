@@ -75,6 +75,7 @@ func TestDoubtfulValuesNameTheCause(t *testing.T) {
 		"zone = a\u202eb":                     "control characters",
 		"name = a\u200bb":                     "want 1 to 64 characters",
 		"auth-file = a\x07":                   "control character",
+		"backend valkey://u:s3cret@h:1?db=1":  `have "backend valkey://..."`,
 		"unix-socket-mode = rw":               "octal",
 		"tls-min-version = 1.1":               "1.2 or 1.3",
 	} {

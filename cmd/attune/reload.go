@@ -93,7 +93,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 		if before == now {
 			continue
 		}
-		change := st.key + " " + orDefault(before, "none") + " -> " + orDefault(now, "none")
+		change := st.key + " " + orDefault(before, "none") + " -> " + orDefault(withoutPassword(now), "none")
 		if slices.Contains(reloadable, st.key) {
 			changed = append(changed, change)
 			if err := st.set(&merged, now); err != nil {
@@ -133,7 +133,7 @@ func (s *settings) shown(next *settings) (all []controller.Setting) {
 			Name: st.key, Value: s.values[st.key], From: s.from[st.key], Reloads: slices.Contains(reloadable, st.key),
 		}
 		if now := next.values[st.key]; now != one.Value {
-			one.Waiting = orDefault(now, "none")
+			one.Waiting = orDefault(withoutPassword(now), "none")
 		}
 		all = append(all, one)
 	}
