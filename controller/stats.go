@@ -3,6 +3,7 @@ package controller
 import (
 	"bytes"
 	"cmp"
+	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"os"
@@ -257,7 +258,11 @@ func (n *Node) settingStats(emit func(string, any)) {
 		emit("ssl_ca_cert", cmp.Or(files.CA, "NULL"))
 		emit("ssl_verify_mode", map[TLSClients]int{OptionalCertificate: 1, RequireCertificate: 3}[n.cfg.TLSClients]) // as OpenSSL has them
 		emit("ssl_session_cache", yes(!n.cfg.DisableTLSResumption))
-		emit("ssl_min_version", "tlsv1.2")
+		oldest := "tlsv1.2"
+		if n.cfg.TLSMinVersion == tls.VersionTLS13 {
+			oldest = "tlsv1.3"
+		}
+		emit("ssl_min_version", oldest)
 		emit("ssl_keyformat", 1)    // PEM
 		emit("ssl_ciphers", "NULL") // the default ones
 		emit("ssl_wbuf_size", 16<<10)
