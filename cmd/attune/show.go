@@ -11,6 +11,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -164,7 +165,7 @@ func queryStats(ctx context.Context, c *client.Client) (*shown, error) {
 // query adds a section of the stats to s. A server that does not have it adds nothing.
 func (s *shown) query(ctx context.Context, c *client.Client, section string) error {
 	err := c.Raw(ctx, []byte("stats "+section+"\r\n"), func(line, _ []byte) bool {
-		stat, isStat := strings.CutPrefix(string(line), "STAT ")
+		stat, isStat := strings.CutPrefix(withoutControls(string(line)), "STAT ")
 		if !isStat {
 			return false
 		}
@@ -300,6 +301,16 @@ func table(out *strings.Builder, head string, rows [][]string) {
 		fmt.Fprintln(w, strings.Join(m, "\t"))
 	}
 	w.Flush()
+}
+
+// withoutControls replaces the control characters in a text of a controller, which could change the terminal.
+func withoutControls(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, text)
 }
 
 func orDefault(s, d string) string {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -53,6 +54,19 @@ func TestDiagnosis(t *testing.T) {
 				t.Errorf("%s, %s: want %q in\n%s", c.stats, c.members, want, &out)
 			}
 		}
+	}
+}
+
+// A controller of an earlier release may have any zone.
+func TestShowShardsHasNoEscapes(t *testing.T) {
+	t.Parallel()
+	var p placement
+	if err := json.Unmarshal([]byte(`{"controllers": [{"controller": "n1", "zone": "a\u001b[2J\r\nb"}]}`), &p); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := p.print(&out); err != nil || !strings.Contains(out.String(), "a\ufffd[2J\ufffd\ufffdb") {
+		t.Errorf("%q, %v", &out, err)
 	}
 }
 

@@ -77,7 +77,7 @@ func (d placement) print(out io.Writer) error {
 	for _, sh := range d.Shards {
 		var copies []string
 		for _, r := range sh.Replicas {
-			text := r.Controller
+			text := withoutControls(r.Controller)
 			if r.State == "filling" {
 				text += fmt.Sprintf(" (filling, %d%%)", 100*r.Bytes/max(sh.Bytes, 1))
 			} else if r.State != "serving" {
@@ -85,11 +85,11 @@ func (d placement) print(out io.Writer) error {
 			}
 			copies = append(copies, text)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), orDefault(sh.Leader, "-"), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), withoutControls(orDefault(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
 	}
 	fmt.Fprintln(w, "\nCONTROLLER\tZONE\tCOPIES\tLEADS\tSIZE")
 	for _, c := range d.Controllers {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", c.Controller, orDefault(c.Zone, "-"), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", withoutControls(c.Controller), withoutControls(orDefault(c.Zone, "-")), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)))
 	}
 	return w.Flush()
 }
