@@ -50,8 +50,8 @@ keeps serving. The moment is that of a read of all items at the level of the clu
 linearizable, the snapshot has every write that was acknowledged before.
 
 Checksums are verified on arrival. FILE appears only when it is complete and on disk. If no backend
-has the values of some items any more, the other items are saved to FILE.incomplete, FILE stays as it
-is, and the exit status is 1. After any other failure it is 2.
+has the values of some items any more, the other items are saved to FILE.incomplete, FILE stays as
+it is, and the exit status is 1. After any other failure it is 2.
 
 Items that are overwritten before they were sent are kept in the controller's memory until then, up
 to 256 MiB; beyond that the save fails. A controller sends one snapshot at a time. The backend must
@@ -277,8 +277,8 @@ func newInspectCommand() *cobra.Command {
 		Use:   "inspect FILE",
 		Short: "Verify a snapshot and print a summary",
 		Long: `Inspect verifies the checksums of a snapshot (- is standard input) and prints a summary. It needs no
-cluster. The exit status is 0 if the snapshot is complete, 1 if it lacks items whose values were lost
-when it was saved, and 2 if it is damaged.
+cluster. The exit status is 0 if the snapshot is complete, 1 if it lacks items whose values were
+lost when it was saved, and 2 if it is damaged.
 
 With --list it prints one line per item instead, in no particular order, with tabs between: the key,
 quoted as in Go, the length of the value, the flags, the expiry in unix milliseconds (0: never), and

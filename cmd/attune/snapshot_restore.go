@@ -64,8 +64,8 @@ placeholders that were never filled (mg with N).
 A file is read twice: it is verified first, and nothing is restored from a damaged one. Standard
 input is stored as it arrives. An interrupted restore can be repeated.
 
-The exit status is 1 if the server rejected items, for example for their size; they are listed. It is
-1 as well if the snapshot itself lacks items.`,
+The exit status is 1 if the server rejected items, for example for their size; they are listed.
+It is 1 as well if the snapshot itself lacks items.`,
 		Example: `  attune snapshot restore backup.snap --server 10.0.1.1:8000,10.0.1.2:8000
   attune snapshot save - | attune snapshot restore - --server 10.0.1.1:8000`,
 		Args: cobra.ExactArgs(1),

@@ -200,6 +200,7 @@ class Cluster:
     def run(self, *args):
         subprocess.run([ATTUNE, *args, "--admin", self.admins[0]], check=True, stdout=subprocess.DEVNULL)
         self.wait()
+        time.sleep(2)  # for the change to reach all controllers
 
     def keyspaces(self):
         """Returns the table of keyspaces, or None for a cluster with one shard."""
