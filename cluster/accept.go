@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -144,8 +145,8 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	if err == nil && conn.tls != nil {
 		err = verifyCert(conn.tls, h.name, h.peer)
 	}
-	if err == nil && c.faults.partitioned(h.name) {
-		return h, errFault
+	if err == nil {
+		err = c.faults.connect(c.life.ctx, cmp.Or(conn.relay, h.name))
 	}
 	if err == nil {
 		if why := c.checkHello(&h); why != "" {
@@ -183,10 +184,18 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	return h, nil
 }
 
+// hop returns the controller from which an accepted connection comes last: its peer, or the relay.
+func (c *Cluster) hop(conn *socket, h hello) uint64 {
+	if conn.relay == "" {
+		return h.from
+	}
+	return c.members.idOf(conn.relay)
+}
+
 // read reads frames until the connection ends.
-func (c *Cluster) read(conn net.Conn, h hello) error {
+func (c *Cluster) read(conn *socket, h hello) error {
 	r := bufio.NewReaderSize(conn, readSize)
-	st := &c.stats[h.class]
+	st, path := &c.stats[h.class], c.links.paths.to(h.from)
 	for {
 		kind, n, err := readHead(r)
 		if err != nil {
@@ -196,12 +205,13 @@ func (c *Cluster) read(conn net.Conn, h hello) error {
 			return err
 		}
 		if c.faults.active.Load() != nil {
-			if lost, err := c.faults.applyIn(r, &h, kind, n); err != nil {
+			if lost, err := c.faults.applyIn(r, cmp.Or(conn.relay, h.name), h.class, kind, n); err != nil {
 				return err
 			} else if lost {
 				continue
 			}
 		}
+		path.received()
 		to, from, size := c.Port, h.from, n
 		if kind == kindAddressed {
 			if to, from, kind, n, err = c.readAddress(r, h.from, n); err != nil {

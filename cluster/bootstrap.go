@@ -20,6 +20,8 @@ const (
 	// Kinds of the calls within this package.
 	callPromise = 1
 	callLeave   = 2
+	callPing    = 3
+	callReroute = 4
 )
 
 // bootstrap is the state of this controller in the bootstrap of a cluster.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,8 @@ var (
 	// and never will be: the peer is unknown, unreachable or overloaded, rejects this
 	// controller, or has no handler for the request. The caller may retry, there or elsewhere.
 	ErrNotSent = errors.New("not sent")
+	// ErrNoHandler is wrapped besides ErrNotSent if the peer does not know the kind of the call.
+	ErrNoHandler = errors.New("has no handler for calls")
 	// ErrLost is wrapped by errors of Call if the connection broke after the request was
 	// sent: it may have been executed.
 	ErrLost = errors.New("connection lost while waiting for the response")
@@ -69,7 +72,19 @@ func (p *Port) Call(ctx context.Context, to uint64, kind byte, body []byte) ([]b
 	return p.call(ctx, to, kind, body)
 }
 
+// CallWhileResponding is Call that also fails with [ErrLost] or [ErrNotSent] when the peer falls silent: see
+// [Cluster.Responds]. It does not do so before a time, which may be zero.
+func (p *Port) CallWhileResponding(ctx context.Context, to uint64, kind byte, body []byte, notBefore time.Time) ([]byte, error) {
+	checkKind(kind)
+	return p.request(ctx, to, kind, body, &notBefore)
+}
+
 func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte) ([]byte, error) {
+	return p.request(ctx, replica, kind, body, nil)
+}
+
+// request makes a call. impatientFrom is that of [call].
+func (p *Port) request(ctx context.Context, replica uint64, kind byte, body []byte, impatientFrom *time.Time) ([]byte, error) {
 	c, to := p.cluster, p.controller(replica)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, context.Cause(ctx))
@@ -88,7 +103,7 @@ func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte)
 	if end, ok := ctx.Deadline(); ok {
 		timeout = max(time.Until(end), time.Millisecond)
 	}
-	request := c.calls.add(to)
+	request := c.calls.add(to, impatientFrom)
 	f := frame{to: p.address(replica), kind: kindRequest, body: body, call: request}
 	putRequest(&f, request.id, timeout, kind)
 	if !l.send(f) {
@@ -124,7 +139,9 @@ const (
 type call struct {
 	id, to uint64
 	state  atomic.Int32
-	answer chan answer // receives exactly one, from the goroutine that removed the call from the table
+	// impatientFrom is the time from which the call fails if the peer is silent; nil: never.
+	impatientFrom *time.Time
+	answer        chan answer // receives exactly one, from the goroutine that removed the call from the table
 }
 
 type answer struct {
@@ -208,8 +225,8 @@ func (rs *requests) isNew(from, id uint64) bool {
 	return is
 }
 
-func (cs *calls) add(to uint64) *call {
-	p := &call{to: to, answer: make(chan answer, 1)}
+func (cs *calls) add(to uint64, impatientFrom *time.Time) *call {
+	p := &call{to: to, impatientFrom: impatientFrom, answer: make(chan answer, 1)}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.waiting == nil {
@@ -258,6 +275,25 @@ func (cs *calls) failSent(to uint64) {
 	}
 }
 
+// failImpatient fails the calls to a silent peer that do not wait for such a one.
+func (cs *calls) failImpatient(to uint64) {
+	cs.mu.Lock()
+	var impatient []*call
+	for _, p := range cs.waiting {
+		if p.to == to && p.impatientFrom != nil && !time.Now().Before(*p.impatientFrom) {
+			impatient = append(impatient, p)
+		}
+	}
+	cs.mu.Unlock()
+	for _, p := range impatient {
+		why := ErrLost
+		if p.state.CompareAndSwap(callQueued, callCanceled) {
+			why = ErrNotSent
+		}
+		cs.finish(p, nil, fmt.Errorf("%w: the peer is silent", why))
+	}
+}
+
 // readRequest reads a call from a peer and executes it on a new goroutine.
 func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 	c, controller := p.cluster, p.controller(from)
@@ -283,7 +319,7 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 		if _, err := r.Discard(n); err != nil {
 			return unexpectedEOF(err)
 		}
-		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s has no handler for calls of kind %d", c.o.Name, kind))
+		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s %v of kind %d", c.o.Name, ErrNoHandler, kind))
 		return nil
 	}
 	if n > handler.limit {
@@ -350,9 +386,18 @@ func (cs *calls) readResponse(r *bufio.Reader, from uint64, n int) error {
 	case statusFailed:
 		cs.finish(p, nil, &RemoteError{From: from, Text: string(body)})
 	case statusNotExecuted:
-		cs.finish(p, nil, fmt.Errorf("%w: %s", ErrNotSent, printable(body)))
+		cs.finish(p, nil, notExecuted(printable(body)))
 	default:
 		return protocolError("unknown response status")
 	}
 	return nil
+}
+
+// notExecuted returns the error of a call that a peer has rejected. Released versions give the reason as
+// text only.
+func notExecuted(reason string) error {
+	if peer, rest, found := strings.Cut(reason, ErrNoHandler.Error()); found {
+		return fmt.Errorf("%w: %s%w%s", ErrNotSent, peer, ErrNoHandler, rest)
+	}
+	return fmt.Errorf("%w: %s", ErrNotSent, reason)
 }

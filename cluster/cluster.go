@@ -108,6 +108,7 @@ func Open(o Options) (*Cluster, error) {
 	life := newLifetime()
 	c := &Cluster{identity: self, life: life, members: newMembers(self), conns: newConns(self.warnings), ports: newPorts(), listener: listener}
 	c.faults.open(life, c.members, self.log)
+	c.faults.abort = c.Abort
 	c.links = &links{
 		self: self, life: life, members: c.members, faults: &c.faults, calls: &c.calls, stats: &c.stats,
 		down: c.linkDown, byKey: make(map[linkKey]*link),
@@ -118,6 +119,8 @@ func Open(o Options) (*Cluster, error) {
 	c.Port = newPort(c, 0, 0)
 	c.callees[callPromise].Store(&callHandler{DefaultLimit, c.handlePromise})
 	c.callees[callLeave].Store(&callHandler{DefaultLimit, c.handleLeave})
+	c.callees[callPing].Store(&callHandler{DefaultLimit, c.handlePing})
+	c.callees[callReroute].Store(&callHandler{DefaultLimit, c.handleReroute})
 	if err := c.discovery.openGossip(); err != nil {
 		c.Close()
 		return nil, err
@@ -126,6 +129,7 @@ func Open(o Options) (*Cluster, error) {
 	life.wg.Go(c.discovery.join)
 	life.wg.Go(c.discovery.announce)
 	life.wg.Go(c.notify)
+	life.wg.Go(c.watchPaths)
 	return c, nil
 }
 

@@ -24,6 +24,7 @@
 //	requests   those of its peers                       call.go
 //	bootstrap  its promise to a founder                 bootstrap.go
 //	links      queues, dials and writes                 links.go, link.go
+//	paths      silent peers, and detours to them        path.go, tunnel.go
 //	streams    long responses                           stream.go
 //	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
 //	                                                    join.go, seed.go, address.go, conflict.go
@@ -53,6 +54,7 @@
 //	END      (7) total u64                       sent back: the stream is complete
 //	FAILED   (8) text                            sent back: the stream is incomplete
 //	ADDRESSED (9) shard u16 | from u16 | to u16 | kind u8 | body
+//	TUNNEL   (10) id u64                         on Bulk instead of STREAM: a connection to id follows
 //
 // name, kind and peer (the address at which peers reach the sender) are a length byte and
 // text. cluster is [Hash] of the cluster id, 0 for none: such a controller may only call

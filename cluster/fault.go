@@ -40,7 +40,8 @@ const (
 //
 // A frame of Control or Log, or a gossip packet, is dropped silently. A dropped call breaks
 // its connection, as its caller may wait for the response without a deadline. So does a
-// dropped chunk of a stream.
+// dropped chunk of a stream. A Silent partition is like a firewall that drops packets: calls and
+// attempts to connect get no response, and connections break when it ends.
 type Fault struct {
 	ID      int           `json:"id"`
 	Kind    string        `json:"kind"`
@@ -48,6 +49,7 @@ type Fault struct {
 	Percent int           `json:"percent,omitempty"`
 	Delay   time.Duration `json:"delay,omitempty"` // nanoseconds in JSON, as Offset
 	Offset  time.Duration `json:"offset,omitempty"`
+	Silent  bool          `json:"silent,omitempty"`
 	Until   time.Time     `json:"until"`
 }
 
@@ -61,6 +63,9 @@ func (f Fault) String() string {
 			text += " "
 		}
 		text += p
+	}
+	if f.Silent {
+		text += " silent"
 	}
 	switch f.Kind {
 	case FaultDrop:
@@ -89,7 +94,7 @@ func (f *Fault) loses() bool {
 // and end are logged.
 func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
 	f, err := c.faults.start(f, lasts)
-	if err == nil && f.partitions() {
+	if err == nil && f.partitions() && !f.Silent {
 		// The peers wait for responses on these.
 		c.conns.closeIf(func(p connPeer) bool {
 			return p.from != 0 && (p.class == Calls || p.class == Bulk) && f.affects(c.members.nameOf(p.from))
@@ -135,6 +140,7 @@ type faults struct {
 	life    *lifetime
 	members *members // faults name their peers
 	log     *zap.Logger
+	abort   func(id uint64) // see [Cluster.Abort]
 
 	mu   sync.Mutex                 // guards the fields below, and stores to active
 	next int                        // ID
@@ -168,6 +174,8 @@ func (fs *faults) check(f *Fault, lasts time.Duration) error {
 		return fmt.Errorf("unknown fault %q: choose drop, delay, partition, pause or clock", f.Kind)
 	case (f.Kind == FaultPause || f.Kind == FaultClock) != (len(f.Peers) == 0):
 		return errors.New("drop, delay and partition take the names of other controllers, and pause and clock none")
+	case f.Silent && f.Kind != FaultPartition:
+		return errors.New("only a partition can be silent")
 	case (f.Kind == FaultDrop) != (f.Percent != 0) || f.Percent < 0 || f.Percent > 100:
 		return fmt.Errorf("drop takes 1 to 100 percent, and nothing else does; have %d", f.Percent)
 	case (f.Kind == FaultDelay) != (f.Delay != 0) || f.Delay < 0 || f.Delay > maxFaultDelay:
@@ -219,6 +227,11 @@ func (fs *faults) endLocked(f Fault) {
 	} else {
 		fs.active.Store(nil)
 	}
+	if f.Silent {
+		for _, name := range f.Peers {
+			fs.abort(fs.members.idOf(name)) // calls without a deadline would wait for ever
+		}
+	}
 	fs.log.Warn("injected fault ended", zap.Stringer("fault", f))
 }
 
@@ -247,6 +260,26 @@ func (fs *faults) partitioned(name string) bool {
 	return slices.ContainsFunc(fs.list(), func(f Fault) bool { return f.partitions() && f.affects(name) })
 }
 
+// silent reports whether a silent partition separates this controller from a peer.
+func (fs *faults) silent(name string) bool {
+	return slices.ContainsFunc(fs.list(), func(f Fault) bool { return f.Silent && f.affects(name) })
+}
+
+// connect applies faults to a new connection from or to a peer. During a silent partition it returns only
+// when the attempt would have timed out.
+func (fs *faults) connect(ctx context.Context, name string) error {
+	if !fs.partitioned(name) {
+		return nil
+	}
+	if fs.silent(name) {
+		select {
+		case <-time.After(connectTimeout):
+		case <-ctx.Done():
+		}
+	}
+	return errFault
+}
+
 // errFault is the reason why a connection is closed or not opened.
 var errFault = errors.New("injected fault")
 
@@ -266,15 +299,15 @@ func (fs *faults) apply(id uint64) error {
 
 // applyIn applies faults to a received frame, of whose body, n bytes, none is read
 // yet. Frames that arrive together are delayed together: separate delays would add up.
-func (fs *faults) applyIn(r *bufio.Reader, h *hello, kind byte, n int) (lost bool, err error) {
-	gone, hold := fs.fate(h.name)
+func (fs *faults) applyIn(r *bufio.Reader, name string, class Class, kind byte, n int) (lost bool, err error) {
+	gone, hold := fs.fate(name)
 	if r.Buffered() <= n {
 		fs.life.sleep(hold)
 	}
 	switch {
-	case !gone || kind == kindResponse && !fs.partitioned(h.name):
+	case !gone || kind == kindResponse && !fs.partitioned(name):
 		return false, nil
-	case h.class == Calls:
+	case class == Calls && !fs.silent(name):
 		return true, errFault
 	}
 	_, err = r.Discard(n)

@@ -15,11 +15,18 @@ type rejection struct{ reason string }
 func (r *rejection) Error() string { return "rejected: " + r.reason }
 
 // handshake opens a connection to an address. With id 0 it asks for the peer's identity.
-func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class Class) (_ net.Conn, w welcome, err error) {
+func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class Class) (net.Conn, welcome, error) {
+	return s.handshakeOver(ctx, at, id, class, func() (net.Conn, error) {
+		return dialWithin(ctx, s.o.Net, at.addr, connectTimeout+s.o.slack)
+	})
+}
+
+// handshakeOver is handshake over the stream that dial returns.
+func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, class Class, dial func() (net.Conn, error)) (_ net.Conn, w welcome, err error) {
 	if s.o.TLS.Required && !at.tls {
 		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
 	}
-	raw, err := dialWithin(ctx, s.o.Net, at.addr, connectTimeout+s.o.slack)
+	raw, err := dial()
 	if err != nil {
 		return nil, w, err
 	}

@@ -81,7 +81,7 @@ func (s *identity) SetServers(list Servers) {
 func (s *identity) meta() meta {
 	m := meta{
 		id: s.o.ID, cluster: s.hash.Load(), expect: uint16(s.o.Expect), ready: s.ready.Load(),
-		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, adopts: true, release: s.o.Release,
+		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, adopts: true, tunnels: true, release: s.o.Release,
 		kind: s.kind(), peer: s.advertised.Load().peer, listen: s.o.Listen, also: s.o.ListenAlso, admin: s.o.Admin,
 	}
 	if list := s.served.Load(); list != nil {

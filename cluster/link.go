@@ -68,6 +68,7 @@ type link struct {
 	links  *links
 	stats  *classCounters
 	id     uint64
+	path   *path
 	class  Class
 	ctx    context.Context // ends with the link
 	cancel context.CancelFunc
@@ -85,6 +86,7 @@ type link struct {
 	retryAt time.Time // frames are rejected until then; set if failed > 0
 
 	// Used by the goroutine only.
+	hop     uint64 // the controller that conn leads to first: the peer, or its relay
 	batch   []frame
 	scratch []byte
 	parts   net.Buffers
@@ -105,6 +107,9 @@ func (l *link) send(f frame) bool {
 	if !ok {
 		l.stats.dropped.Add(1)
 		return false
+	}
+	if f.kind != kindResponse { // or pings would follow each other for ever
+		l.path.sent()
 	}
 	l.stats.queued.Add(int64(n))
 	l.wake()
@@ -217,14 +222,16 @@ func (l *link) process() {
 // applyFaults applies faults to a batch that is about to be written, and returns the
 // remaining frames. A response is dropped only with its connection: see [Cluster.Inject].
 func (l *link) applyFaults(batch []frame) []frame {
-	name := l.links.members.nameOf(l.id)
+	name := l.links.members.nameOf(l.hop)
 	kept, lost := make([]frame, 0, len(batch)), make([]frame, 0, len(batch))
 	var longest time.Duration
 	for _, f := range batch {
 		gone, hold := l.links.faults.fate(name)
 		gone = gone && (l.class != Calls || f.call != nil || l.links.faults.partitioned(name))
 		if longest = max(longest, hold); gone {
-			if f.call != nil {
+			if f.call != nil && l.links.faults.silent(name) {
+				f.call.state.CompareAndSwap(callQueued, callSent)
+			} else if f.call != nil {
 				l.links.calls.finish(f.call, nil, ErrLost)
 			}
 			lost = append(lost, f)
@@ -327,10 +334,12 @@ func (l *link) notifyDown() {
 }
 
 func (l *link) connect() bool {
-	conn, err := l.links.dial(l.ctx, l.id, l.class)
+	conn, hop, err := l.links.dial(l.ctx, l.id, l.class)
 	if err != nil {
+		l.path.refused()
 		return false
 	}
+	l.hop = hop
 	l.mu.Lock()
 	l.conn, l.opened, l.broken, l.failed = conn, time.Now(), false, 0
 	l.mu.Unlock()

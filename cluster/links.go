@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -18,6 +19,8 @@ type links struct {
 	calls   *calls // which fail with their frames
 	stats   *[classes]classCounters
 	down    func(id uint64, class Class) // see [Port.OnDown]
+
+	paths paths
 
 	mu    sync.RWMutex
 	byKey map[linkKey]*link
@@ -45,7 +48,7 @@ func (ls *links) to(id uint64, class Class) *link {
 	if l = ls.byKey[key]; l != nil {
 		return l
 	}
-	l = &link{links: ls, stats: &ls.stats[class], id: id, class: class, wakeup: make(chan struct{}, 1)}
+	l = &link{links: ls, stats: &ls.stats[class], id: id, path: ls.paths.to(id), class: class, wakeup: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(ls.life.ctx)
 	if !ls.life.start(l.run) {
 		return nil
@@ -104,6 +107,7 @@ func (ls *links) abort(id uint64, class Class) {
 
 // remove closes the links to an id that is not used any more.
 func (ls *links) remove(id uint64) {
+	ls.paths.remove(id)
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	for class := range classes {
@@ -124,16 +128,49 @@ func (ls *links) respond(to, id uint64, status byte, body []byte) {
 	}
 }
 
-// dial connects to a peer and completes the handshake.
-func (ls *links) dial(ctx context.Context, id uint64, class Class) (net.Conn, error) {
+// dial connects to a peer by its present route, and completes the handshake. It also returns the controller
+// at the other end of the TCP connection: the peer, or its relay.
+func (ls *links) dial(ctx context.Context, id uint64, class Class) (_ net.Conn, hop uint64, _ error) {
+	for {
+		route := ls.paths.to(id).route.Load()
+		attempt, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(route.current, cancel) // else it would wait for the timeout of a broken link
+		conn, err := ls.dialVia(attempt, id, route.via, class)
+		outdated := !stop()
+		cancel()
+		if !outdated {
+			return conn, cmp.Or(route.via, id), err
+		}
+		if conn != nil {
+			conn.Close()
+		}
+	}
+}
+
+// reaches reports whether a connection to a peer can be made through a relay, or with 0 directly.
+func (ls *links) reaches(ctx context.Context, id, via uint64) bool {
+	conn, err := ls.dialVia(ctx, id, via, Bulk)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// dialVia connects to a peer through a relay, or with 0 directly, and completes the handshake.
+func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.Conn, error) {
 	at := ls.members.endpoint(id)
 	if at.addr == "" {
 		return nil, errors.New("peer address unknown")
 	}
-	if ls.faults.active.Load() != nil && ls.faults.partitioned(ls.members.nameOf(id)) {
-		return nil, errFault
-	}
-	conn, _, err := ls.self.handshake(ctx, at, id, class)
+	conn, _, err := ls.self.handshakeOver(ctx, at, id, class, func() (net.Conn, error) {
+		if via != 0 {
+			return ls.openTunnel(ctx, via, id)
+		}
+		if err := ls.faults.connect(ctx, ls.members.nameOf(id)); err != nil {
+			return nil, err
+		}
+		return dialWithin(ctx, ls.self.o.Net, at.addr, connectTimeout+ls.self.o.slack)
+	})
 	var refused *rejection
 	var untrusted *tlsError
 	switch {

@@ -40,6 +40,8 @@ type Member struct {
 	Ready    bool // it announces that it serves clients
 	Servers  Servers
 	Release  string // version of its program; empty if it announces none
+
+	tunnels bool // its release has them
 }
 
 // members is the member table, by name. A controller that restarts with the same name and
@@ -159,6 +161,7 @@ func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
 		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
 		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Release: m.release,
+		tunnels: m.tunnels,
 	}
 }
 
@@ -331,4 +334,14 @@ func (m *members) nameAt(matches func(name, gossip string) bool) string {
 		}
 	}
 	return ""
+}
+
+// idOf returns the id of the peer with a name, 0 if gossip has not announced it.
+func (m *members) idOf(name string) uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.byName[name]; r != nil {
+		return r.id
+	}
+	return 0
 }

@@ -23,6 +23,7 @@ const (
 	metaAlso     // there is a second address for clients
 	metaAdopts   // the release can change from one shard to several
 	metaPrefixes // the release has flush_prefix
+	metaTunnels  // the release relays and accepts tunnels
 )
 
 // meta is the metadata that a controller announces by gossip.
@@ -36,7 +37,7 @@ type meta struct {
 	id, cluster               uint64
 	expect                    uint16
 	ready, tls, adminTLS      bool
-	adopts                    bool
+	adopts, tunnels           bool
 	noPrefixes                bool
 	kind, peer, listen, admin string
 	also                      string
@@ -52,7 +53,7 @@ const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
 	var flags byte
-	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts, metaPrefixes: !m.noPrefixes} {
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts, metaPrefixes: !m.noPrefixes, metaTunnels: m.tunnels} {
 		if set {
 			flags |= bit
 		}
@@ -102,7 +103,7 @@ func parseMeta(b []byte) (meta, error) {
 	flags := c.u8()
 	m := meta{
 		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0, adopts: flags&metaAdopts != 0,
-		noPrefixes: flags&metaPrefixes == 0, id: c.u64(), cluster: c.u64(), expect: c.u16(),
+		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, id: c.u64(), cluster: c.u64(), expect: c.u16(),
 	}
 	m.kind, m.peer, m.listen, m.admin = c.text(), c.text(), c.text(), c.text()
 	if flags&metaAlso != 0 {

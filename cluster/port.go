@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -220,6 +221,9 @@ func (p *Port) SetReplicas(lives map[uint64]uint16) {
 // Shard returns the number of the shard.
 func (p *Port) Shard() uint16 { return p.shard }
 
+// IsDirectory reports whether p is the Port of [Cluster.OpenDirectory].
+func (p *Port) IsDirectory() bool { return p.shard == directoryShard }
+
 // Cluster returns the cluster that p belongs to.
 func (p *Port) Cluster() *Cluster { return p.cluster }
 
@@ -234,9 +238,10 @@ func (p *Port) Members() []Member {
 	if lives == nil {
 		return all
 	}
-	held := all[:0]
+	held, unknown := all[:0], maps.Clone(*lives)
 	for _, m := range all {
 		if life := (*lives)[m.ID]; life != 0 {
+			delete(unknown, m.ID)
 			since := p.cluster.members.aliveSince(m.ID)
 			m.ID = ReplicaID(m.ID, life)
 			// A replica that keeps its data rejoins when its controller restarts.
@@ -245,6 +250,11 @@ func (p *Port) Members() []Member {
 			}
 			held = append(held, m)
 		}
+	}
+	// Gossip knows nothing of a controller that was cut off before this one started. Its replica counts all
+	// the same, or tombstones would be collected without it.
+	for _, id := range slices.Sorted(maps.Keys(unknown)) {
+		held = append(held, Member{Name: p.cluster.members.describe(id), ID: ReplicaID(id, unknown[id]), Cluster: p.cluster.Hash()})
 	}
 	for i := range held {
 		held[i].Expect = min(held[i].Expect, len(held))

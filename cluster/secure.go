@@ -31,7 +31,8 @@ type TLS struct {
 // close_notify, which could block on a peer that does not read: frames have a length, so
 // truncation is detected anyway.
 type socket struct {
-	net.Conn           // of TCP
+	net.Conn           // of TCP, or of a tunnel
+	relay    string    // the name of the controller that relays an accepted connection; "": none does
 	tls      *tls.Conn // set before the connection is shared; nil: plain text
 }
 

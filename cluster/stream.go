@@ -50,7 +50,7 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 	if len(request) > MaxFrame-1 {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(request))
 	}
-	conn, err := c.links.dial(ctx, to, Bulk)
+	conn, hop, err := c.links.dial(ctx, to, Bulk)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
@@ -58,6 +58,7 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 		return nil, fmt.Errorf("%w: too many connections", ErrNotSent)
 	}
 	s := c.streams.open(ctx, to, conn, conn)
+	s.hop = hop
 	head := append(p.address(replica).appendHead(nil, kindStream, 1+len(request)), kind)
 	parts := net.Buffers{head, request}
 	if _, err := parts.WriteTo(conn); err != nil {
@@ -81,6 +82,7 @@ type stream struct {
 	streams     *streams
 	ctx         context.Context // of the caller
 	from        uint64
+	hop         uint64 // the controller whose faults apply: from, or its relay
 	conn        net.Conn
 	r           *bufio.Reader
 	idleTimeout time.Duration // for a sender that neither sends nor disconnects
@@ -97,7 +99,7 @@ func (ss *streams) open(ctx context.Context, from uint64, conn net.Conn, r io.Re
 	ss.stats.connsOut.Add(1)
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	return &stream{
-		streams: ss, ctx: ctx, from: from, conn: conn, r: bufio.NewReaderSize(r, readSize), idleTimeout: stuckAfter,
+		streams: ss, ctx: ctx, from: from, hop: from, conn: conn, r: bufio.NewReaderSize(r, readSize), idleTimeout: stuckAfter,
 		close: sync.OnceFunc(func() {
 			stop()
 			ss.conns.remove(conn)
@@ -123,7 +125,7 @@ func (s *stream) next() error {
 	s.conn.SetReadDeadline(time.Now().Add(s.idleTimeout))
 	kind, n, err := readHead(s.r)
 	if err == nil {
-		err = s.streams.faults.apply(s.from)
+		err = s.streams.faults.apply(s.hop)
 	}
 	if err != nil {
 		return s.endError(err)
@@ -181,12 +183,15 @@ func (s *stream) Close() error {
 }
 
 // serveStream serves the single request of a Bulk connection.
-func (c *Cluster) serveStream(conn net.Conn, h hello) error {
+func (c *Cluster) serveStream(conn *socket, h hello) error {
 	if tcp := tcpOf(conn); tcp != nil {
 		setUserTimeout(tcp, stuckAfter)
 	}
 	conn.SetReadDeadline(time.Now().Add(stuckAfter))
 	kind, n, err := readHead(conn)
+	if err == nil && kind == kindTunnel {
+		return c.serveTunnel(conn, h, n)
+	}
 	p, from := c.Port, h.from
 	if err == nil && kind == kindAddressed {
 		p, from, kind, n, err = c.readAddress(conn, h.from, n)
@@ -202,7 +207,7 @@ func (c *Cluster) serveStream(conn net.Conn, h hello) error {
 		return unexpectedEOF(err)
 	}
 	n--
-	w := &chunkWriter{streams: c.streams, to: h.from, conn: conn}
+	w := &chunkWriter{streams: c.streams, to: c.hop(conn, h), conn: conn}
 	handler := p.streamers[b[0]].Load()
 	if handler == nil || !p.begin() {
 		c.unknown.Add(1)

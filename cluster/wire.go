@@ -64,6 +64,7 @@ const (
 	kindEnd
 	kindFailed
 	kindAddressed
+	kindTunnel
 )
 
 // Statuses of a response.

@@ -24,6 +24,7 @@ behave. A network fault applies to both directions between this controller and t
 so one side is enough. The controller must run with enable-faults=true.
 
   attune fault partition n2,n3 --for 30s      network partition: no traffic with n2 and n3
+  attune fault partition n2 --silent --for 1m the same, and requests time out instead of failing
   attune fault drop n2 30% --for 1m           lose 30% of the traffic
   attune fault delay n2 100ms --for 1m        add latency in each direction, at most 2s
   attune fault pause --for 10s                stop serving peers and clients
@@ -54,6 +55,15 @@ injected faults into account.`,
 		_ = sub.MarkFlagRequired("for") // the flag exists
 		return sub
 	}
+	var silent bool
+	partition := inject("partition NAMES", "Partition the controller from peers", 1, func(args []string) url.Values {
+		form := url.Values{"peers": {args[0]}}
+		if silent {
+			form.Set("silent", "yes")
+		}
+		return form
+	})
+	partition.Flags().BoolVar(&silent, "silent", false, "let requests time out, as a firewall that drops packets does; else they fail at once")
 	cmd.AddCommand(
 		inject("drop NAMES PERCENT", "Lose a share of the traffic with peers", 2, func(args []string) url.Values {
 			return url.Values{"peers": {args[0]}, "percent": {strings.TrimSuffix(args[1], "%")}}
@@ -61,9 +71,7 @@ injected faults into account.`,
 		inject("delay NAMES DURATION", "Add latency to the traffic with peers", 2, func(args []string) url.Values {
 			return url.Values{"peers": {args[0]}, "delay": {args[1]}}
 		}),
-		inject("partition NAMES", "Partition the controller from peers", 1, func(args []string) url.Values {
-			return url.Values{"peers": {args[0]}}
-		}),
+		partition,
 		inject("pause", "Stop serving peers and clients", 0, func([]string) url.Values { return url.Values{} }),
 		inject("clock ahead|behind DURATION", "Shift the controller's wall clock", 2, func(args []string) url.Values {
 			return url.Values{"offset": {strings.NewReplacer("ahead", "+", "behind", "-").Replace(args[0]) + args[1]}}

@@ -51,9 +51,10 @@ func (a *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 }
 
 // parseFault reads the form of a POST: kind, peers (comma-separated), percent, delay,
-// offset, and for, how long it lasts.
+// offset, silent (yes), and for, how long it lasts.
 func parseFault(r *http.Request) (f cluster.Fault, lasts time.Duration, err error) {
 	f.Kind = r.PostFormValue("kind")
+	f.Silent = r.PostFormValue("silent") == "yes"
 	if peers := r.PostFormValue("peers"); peers != "" {
 		f.Peers = strings.Split(peers, ",")
 	}

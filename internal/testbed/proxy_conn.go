@@ -171,7 +171,7 @@ func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader,
 		if !q.room(ctx.Done()) {
 			return context.Cause(ctx)
 		}
-		frame, err := readFrame(r, maxFrame)
+		frame, err := readNext(r, class)
 		if err != nil {
 			if ctx.Err() == nil && !gone(err) {
 				n.note(fmt.Sprintf("%s to %s: %v", l.from, l.to, err))
@@ -188,6 +188,19 @@ func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader,
 			q.put(frame, now.Add(due[i]), late[i])
 		}
 	}
+}
+
+// readNext reads a frame, or of class Bulk whatever has arrived: a tunnel carries a whole connection.
+func readNext(r *bufio.Reader, class byte) ([]byte, error) {
+	if class != bulk {
+		return readFrame(r, maxFrame)
+	}
+	if _, err := r.Peek(1); err != nil {
+		return nil, err
+	}
+	b := make([]byte, r.Buffered())
+	_, err := io.ReadFull(r, b)
+	return b, err
 }
 
 // write writes frames when they are due.

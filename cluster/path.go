@@ -1,0 +1,306 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// With several shards, commands and replicas depend on single pairs of controllers. Gossip does not
+// report that the link between two of them is broken, as it probes through others, and it needs seconds to
+// report a controller that hangs. So a controller that has sent something to a peer, and receives nothing
+// from it, checks the path itself:
+//
+//	after 0.2 s    it sends a ping
+//	after 0.35 s   it tries to connect through other controllers (tunnel.go); if one such connection works
+//	               and the peer stays silent, both use that detour until the direct link works again
+//	after 0.45 s   the peer counts as not responding
+//
+// Any frame from the peer ends the check. Nothing here is evidence that a peer is dead.
+const (
+	// pathTick is the unit of silence. Ticks are counted, so that a pause of this process is no silence.
+	pathTick          = 50 * time.Millisecond
+	pingTicks         = 4
+	unresponsiveTicks = 9
+	// searchAfter is how long a ping is awaited before a detour is searched.
+	searchAfter = 150 * time.Millisecond
+	// confirmFor is how long the peer must stay silent after a detour has reached it. One that was only
+	// busy responds on both paths at about the same time.
+	confirmFor = 100 * time.Millisecond
+	// checkEvery is how often a peer that stays silent is checked.
+	checkEvery = time.Second
+	// returnEvery is how often the direct link is tried during a detour.
+	returnEvery = 2 * time.Second
+	// relaysTried is the number of controllers that one search tries.
+	relaysTried = 3
+)
+
+// path is the state of the connections to one peer.
+type path struct {
+	id uint64
+	// silence is 0 if nothing was sent since the last frame of the peer, else one more than the ticks since.
+	silence  atomic.Int32
+	route    atomic.Pointer[route]
+	checking atomic.Bool
+}
+
+// route is how new connections to a peer are made.
+type route struct {
+	via      uint64 // the controller that relays them; 0: they are direct
+	chosen   time.Time
+	current  context.Context // ends when another route replaces this one
+	replaced context.CancelFunc
+}
+
+func newRoute(via uint64) *route {
+	r := &route{via: via, chosen: time.Now()}
+	r.current, r.replaced = context.WithCancel(context.Background())
+	return r
+}
+
+// sent records a frame to the peer.
+func (p *path) sent() {
+	if p.silence.Load() == 0 {
+		p.silence.CompareAndSwap(0, 1)
+	}
+}
+
+// received records a frame from the peer.
+func (p *path) received() {
+	if p.silence.Load() != 0 {
+		p.silence.Store(0)
+	}
+}
+
+// refused records that no connection could be made, which is known sooner than silence.
+func (p *path) refused() { p.silence.Store(unresponsiveTicks) }
+
+// tick counts silence, and returns it.
+func (p *path) tick() int32 {
+	ticks := p.silence.Load()
+	if ticks > 0 && ticks < unresponsiveTicks {
+		p.silence.CompareAndSwap(ticks, ticks+1)
+	}
+	return p.silence.Load()
+}
+
+// paths has the path to each peer.
+type paths struct {
+	mu   sync.RWMutex
+	byID map[uint64]*path
+}
+
+func (ps *paths) to(id uint64) *path {
+	ps.mu.RLock()
+	p := ps.byID[id]
+	ps.mu.RUnlock()
+	if p != nil {
+		return p
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.byID == nil {
+		ps.byID = make(map[uint64]*path)
+	}
+	if ps.byID[id] == nil {
+		ps.byID[id] = &path{id: id}
+		ps.byID[id].route.Store(newRoute(0))
+	}
+	return ps.byID[id]
+}
+
+func (ps *paths) all() []*path {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+	return slices.Collect(maps.Values(ps.byID))
+}
+
+func (ps *paths) remove(id uint64) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	delete(ps.byID, id)
+}
+
+// Responds reports whether a controller is alive according to gossip and, in a cluster with several shards,
+// has not been silent for half a second after something was sent to it. It is a hint for choosing a peer.
+func (c *Cluster) Responds(id uint64) bool {
+	if m, _ := c.Member(id); !m.Alive || m.Self || !c.Sharded() {
+		return m.Alive
+	}
+	return c.links.paths.to(id).silence.Load() < unresponsiveTicks
+}
+
+// Responds is [Cluster.Responds] for the controller of a replica.
+func (p *Port) Responds(id uint64) bool { return p.cluster.Responds(p.controller(id)) }
+
+// watchPaths checks the paths to silent peers, from the time that the cluster has several shards.
+func (c *Cluster) watchPaths() {
+	select {
+	case <-c.WhenSharded():
+	case <-c.life.ctx.Done():
+		return
+	}
+	tick := time.NewTicker(pathTick)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-c.life.ctx.Done():
+			return
+		}
+		for _, p := range c.links.paths.all() {
+			silence := p.tick()
+			if silence >= pingTicks {
+				c.beginCheck(p)
+			}
+			if silence >= unresponsiveTicks {
+				c.calls.failImpatient(p.id)
+			}
+		}
+	}
+}
+
+func (c *Cluster) beginCheck(p *path) {
+	if m, _ := c.Member(p.id); !m.Alive || p.checking.Swap(true) {
+		return
+	}
+	c.life.wg.Go(func() {
+		defer p.checking.Store(false)
+		c.check(p)
+	})
+}
+
+// check pings a silent peer, and changes the route to it if another one works.
+func (c *Cluster) check(p *path) {
+	ctx, cancel := context.WithTimeout(c.life.ctx, checkEvery)
+	defer cancel()
+	c.life.wg.Go(func() { _, _ = c.call(ctx, p.id, callPing, nil) }) // any response ends the silence
+	if !p.staysSilent(ctx, searchAfter) {
+		return
+	}
+	if via, found := c.search(ctx, p); found && p.staysSilent(ctx, confirmFor) {
+		c.reroute(p, via)
+		// The responses need the same route. If this call fails, the next check repeats it.
+		_, _ = c.call(ctx, p.id, callReroute, binary.LittleEndian.AppendUint64(nil, via))
+	}
+	p.staysSilent(ctx, checkEvery)
+}
+
+// staysSilent reports whether nothing arrives for a time, and ctx lasts as long.
+func (p *path) staysSilent(ctx context.Context, lasts time.Duration) bool {
+	for waited := time.Duration(0); waited < lasts && p.silence.Load() >= pingTicks; waited += pathTick {
+		select {
+		case <-time.After(pathTick):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return p.silence.Load() >= pingTicks
+}
+
+// search returns the route by which a new connection reaches a peer first.
+func (c *Cluster) search(ctx context.Context, p *path) (via uint64, found bool) {
+	candidates := c.relaysTo(p.id)
+	if p.route.Load().via != 0 {
+		candidates = append(candidates, 0)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var trying sync.WaitGroup
+	var first sync.Once
+	for _, candidate := range candidates {
+		trying.Go(func() {
+			if c.links.reaches(ctx, p.id, candidate) {
+				first.Do(func() { via, found = candidate, true })
+				cancel()
+			}
+		})
+	}
+	trying.Wait()
+	return via, found
+}
+
+// relaysTo returns a few controllers that may be able to relay to a peer.
+func (c *Cluster) relaysTo(id uint64) (relays []uint64) {
+	if peer, _ := c.Member(id); !peer.tunnels {
+		return nil
+	}
+	for _, m := range c.Members() {
+		if m.tunnels && !m.Self && m.ID != id && c.Responds(m.ID) && c.links.paths.to(m.ID).route.Load().via == 0 {
+			relays = append(relays, m.ID)
+		}
+	}
+	rand.Shuffle(len(relays), func(i, j int) { relays[i], relays[j] = relays[j], relays[i] })
+	return relays[:min(len(relays), relaysTried)]
+}
+
+// reroute gives up the connections to a peer, and makes the next ones by another route.
+func (c *Cluster) reroute(p *path, via uint64) {
+	next := newRoute(via)
+	was := p.route.Swap(next)
+	was.replaced()
+	for _, l := range c.links.existing(p.id) {
+		l.abort()
+		l.reconnect()
+	}
+	if via == 0 {
+		return
+	}
+	if was.via != via {
+		c.log.Warn("the link to a peer is broken; connecting through another controller",
+			zap.String("peer", c.members.describe(p.id)), zap.String("through", c.members.describe(via)))
+	}
+	c.life.start(func() { c.endDetour(p, next) })
+}
+
+// endDetour returns to the direct link as soon as that works.
+func (c *Cluster) endDetour(p *path, detour *route) {
+	for {
+		select {
+		case <-time.After(returnEvery):
+		case <-detour.current.Done():
+			return
+		case <-c.life.ctx.Done():
+			return
+		}
+		// The next process of a peer that has failed starts with a direct link, too.
+		if m, _ := c.Member(p.id); !m.Alive || c.links.reaches(c.life.ctx, p.id, 0) {
+			break
+		}
+	}
+	if !p.route.CompareAndSwap(detour, newRoute(0)) {
+		return
+	}
+	detour.replaced()
+	for _, l := range c.links.existing(p.id) {
+		l.reconnect() // what was written still arrives
+	}
+	c.log.Info("connecting directly to a peer again", zap.String("peer", c.members.describe(p.id)))
+}
+
+func (c *Cluster) handlePing(context.Context, uint64, []byte) ([]byte, error) { return nil, nil }
+
+// handleReroute takes the route by which a peer has reached this controller.
+func (c *Cluster) handleReroute(_ context.Context, from uint64, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, errors.New("malformed route")
+	}
+	via := binary.LittleEndian.Uint64(body)
+	if via == from || via == c.o.ID {
+		return nil, errors.New("invalid route")
+	}
+	// If both ends have found a detour at the same time, each keeps its own.
+	p := c.links.paths.to(from)
+	if own := p.route.Load(); own.via == 0 || time.Since(own.chosen) > checkEvery {
+		c.reroute(p, via)
+	}
+	return nil, nil
+}
