@@ -117,6 +117,8 @@ func (n operated) Reshard(ctx context.Context, shards, replicas int) error {
 
 func (n operated) Resharding() *admin.Resharding { return n.resharder.status() }
 
+func (n operated) AbandonResharding() bool { return n.resharder.abandon() }
+
 // sharding is the keeper as package admin uses it.
 type sharding struct{ *keeper }
 

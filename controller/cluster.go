@@ -22,6 +22,7 @@ const (
 	callRename
 	callProbe
 	callReshard
+	callSwitch
 )
 
 // handleJSON registers the handler of calls whose request and response are JSON.

@@ -170,6 +170,9 @@ func (n *Node) Ready() error {
 	if !n.opened.Load() {
 		return n.opening()
 	}
+	if n.shards.gate.state.Load() == gateRejecting {
+		return errUndecided
+	}
 	if err := n.shards.service().Health(); err != nil {
 		return fmt.Errorf("level %v is not served: %w", n.shards.level(), err)
 	}
@@ -194,10 +197,16 @@ func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
 // Close drains the node, within DrainTimeout and until ctx ends: it accepts no more connections,
 // finishes the commands it received, rejects further ones and closes their connections, then stops
-// the admin API, the engine and the backend. The error says what was interrupted.
+// the admin API, the engine and the backend. Before all that, a node without a data directory
+// hands over the shards of which it has the last copy, for as long as that makes progress and ctx lasts. The
+// error says what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {
+	var lost error
+	if k := n.shards.keeper.Load(); k != nil && n.cfg.dataDir() == "" {
+		lost = k.handOverLastCopies(ctx)
+	}
 	interrupted := n.server.drain(ctx, n.shards.awaitForwarded)
-	err := errors.Join(n.closeNow(errors.New("node closed")), interrupted)
+	err := errors.Join(lost, n.closeNow(errors.New("node closed")), interrupted)
 	if n.Left() {
 		n.noteLeft()
 	}

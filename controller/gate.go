@@ -31,7 +31,10 @@ const (
 	gateRejecting // commands were held for too long, and are rejected
 )
 
-var errResharding = errors.New("not executed: the key is changing over to another shard; retry")
+var (
+	errResharding = errors.New("not executed: the key is changing over to another shard; retry")
+	errUndecided  = errors.New("commands are rejected until it is known whether keys have changed over to other shards: bring the missing controllers back, or run attune recover --force-new-cluster")
+)
 
 // set changes the state, and wakes the held sessions to retry.
 func (g *gate) set(state int32, only *placement.Map) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -28,6 +27,8 @@ const (
 	// startTimeout is how long a starting controller waits for all of its shards; after that, most of
 	// them suffice.
 	startTimeout = 10 * time.Second
+	// confirmEvery is how often the keeper has a quorum confirm that its map is the newest.
+	confirmEvery = 2 * time.Second
 	// mapKey is the item of the directory that has the map of shards.
 	mapKey = reserved + "shards"
 )
@@ -50,6 +51,8 @@ type keeper struct {
 	// current is set once the local directory has caught up with its leader. A map from disk may list
 	// replicas that an operator has declared lost.
 	current atomic.Bool
+	// stopping is set when the controller is about to exit without keeping its replicas.
+	stopping atomic.Bool
 
 	mu         sync.Mutex       // guards the next group
 	version    attune.Version   // of the map that was read last
@@ -103,6 +106,7 @@ func openKeeper(ctx context.Context, st *storage, g *gate, f founding, as *clust
 	handleJSON(c, callReport, k.serveReport)
 	handleJSON(c, callRename, k.planner.serveRename)
 	handleJSON(c, callProbe, k.serveProbe)
+	handleJSON(c, callSwitch, k.serveSwitch)
 	k.loops.Go(func() {
 		for sleep(k.ctx, k.pace(reconcileEvery)) {
 			k.reconcile()
@@ -129,6 +133,23 @@ func (k *keeper) goLive() {
 	k.live.Store(true)
 	k.env.monitorFatal(k.directory.fatal)
 	k.loops.Go(k.sweep)
+	k.loops.Go(k.confirm)
+}
+
+// confirm keeps the replicas that gossip informed of when their list of members was last known to be complete.
+func (k *keeper) confirm() {
+	for {
+		asked := time.Now()
+		err := awaitBarrier(k.ctx, confirmEvery, k.directory.engine.Latest)
+		if !sleep(k.ctx, confirmEvery) { // meanwhile that map reaches the replicas
+			return
+		}
+		for sh := range k.routes.Load().serving() {
+			if g, ok := sh.gossiping(); ok && err == nil {
+				g.ConfirmMembers(asked)
+			}
+		}
+	}
 }
 
 // Ready is closed when this controller first serves what the map gives it.
@@ -155,8 +176,8 @@ func (k *keeper) reconcile() {
 	}
 	next.local = make([]*shard, len(next.plan.Shards)+1)
 	for i := range next.plan.Shards {
-		k.reconcileShard(i+1, next.plan)
-		if h := k.held[i+1]; h != nil && k.serves(h) && (current || h.sh.gossips()) {
+		k.reconcileShard(i+1, next.plan, current)
+		if h := k.held[i+1]; h != nil && h.serves() && (current || h.sh.gossips()) {
 			next.local[i+1] = h.sh
 		}
 	}
@@ -229,91 +250,6 @@ func (k *keeper) follow(plan *placement.Map) {
 
 func (k *keeper) pace(usual time.Duration) time.Duration {
 	return pace(k.routes.Load().plan, k.gate, usual)
-}
-
-// announce advertises whether this controller serves clients.
-func (k *keeper) announce() {
-	err := k.health()
-	if err == nil {
-		select {
-		case <-k.ready:
-		default:
-			close(k.ready)
-		}
-	}
-	if k.live.Load() {
-		k.c.SetReady(err == nil && !k.env.draining.Load())
-	}
-}
-
-// health returns why this controller does not serve its assigned replicas, or nil. After startup, a
-// shard without a quorum does not make the whole controller unready.
-func (k *keeper) health() error {
-	plan := k.routes.Load().plan
-	if plan == nil || k.refused != nil || !k.checked && !slices.ContainsFunc(plan.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
-		return errNoMap
-	}
-	all, bad := 0, 0
-	var why error
-	for i := range plan.Shards {
-		if plan.Spaces.Holding(i+1) == nil || !slices.ContainsFunc(plan.Shards[i].Seats, func(s placement.Seat) bool { return s.ID == k.id }) {
-			continue
-		}
-		all++
-		err := errors.New("not open yet")
-		if h := k.held[i+1]; h != nil && h.sh != nil && (k.checked || h.sh.gossips()) {
-			err = h.sh.Health()
-			if !h.served && h.joins {
-				continue // it is being filled, and its commands are forwarded meanwhile
-			}
-		}
-		if err != nil {
-			bad++
-			why = fmt.Errorf("shard %d: %w", i+1, err)
-		}
-	}
-	select {
-	case <-k.ready:
-		if 2*bad <= all {
-			return nil
-		}
-	default:
-		if err := k.refilling(plan); err != nil {
-			return err
-		}
-		if bad == 0 || 2*bad <= all && time.Since(k.env.started) > startTimeout {
-			return nil
-		}
-	}
-	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
-}
-
-// refilling returns an error during the state transfer to a controller that restarted without its
-// data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
-// lost must not block startup, so it waits only while there is progress.
-func (k *keeper) refilling(plan *placement.Map) error {
-	lacks, progress := plan.Held(k.env.cfg.Name), int64(0)
-	for _, h := range k.held {
-		if h.served && !h.reassigned {
-			lacks--
-		} else if h.sh != nil {
-			progress += h.sh.replica.Usage()
-		}
-	}
-	if progress += int64(lacks); progress != k.refilled {
-		k.refilled, k.refilledAt = progress, time.Now()
-	}
-	if lacks > 0 && time.Since(k.refilledAt) < startTimeout {
-		return fmt.Errorf("waiting for %d of its shards", lacks)
-	}
-	return nil
-}
-
-// Health is health for other goroutines.
-func (k *keeper) Health() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.health()
 }
 
 // publishShards publishes the local shards to the admin API.

@@ -56,8 +56,12 @@ func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs
 	}
 	for id, name := range pl.members(m) {
 		r, answers := reports[id]
-		if !answers {
+		switch {
+		case answers:
+		case m.Held(name) > 0:
 			err = fmt.Errorf("%s does not respond, or has just restarted: all controllers must run", name)
+		default:
+			err = fmt.Errorf("%s does not respond, and may still serve the keys as they are: start it or, if it is lost for good, run attune recover --force-new-cluster", name)
 		}
 		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: true, Takes: true})
 	}
@@ -92,6 +96,8 @@ func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]
 		switch r, answers := reports[id]; {
 		case !answers && time.Since(seen[id].since) > reportTimeout:
 			failed = fmt.Errorf("%s does not respond", name)
+		case r.Stopping:
+			failed = fmt.Errorf("%s is stopping", name)
 		case r.Migration.ID == mig.ID && r.Migration.Error != "":
 			failed = fmt.Errorf("%s: %s", name, r.Migration.Error)
 		case r.Migration.ID != mig.ID || r.Migration.Done <= mig.Step:

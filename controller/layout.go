@@ -2,7 +2,9 @@ package controller
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
@@ -119,6 +121,18 @@ func (l *layout) ran(number int, s placement.Seat) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.saved.ID == s.ID && l.saved.Lives[number] >= s.Life
+}
+
+// hasFiles reports whether the directory of a shard is that of a replica.
+func (l *layout) hasFiles(number int, s placement.Seat) bool {
+	l.mu.Lock()
+	newest := l.saved.ID == s.ID && l.saved.Lives[number] == s.Life
+	l.mu.Unlock()
+	if !newest || l.dir == "" {
+		return false
+	}
+	_, err := os.Stat(l.shardDir(number))
+	return !errors.Is(err, fs.ErrNotExist)
 }
 
 func (l *layout) attempt() (a *attempt, held bool) {

@@ -105,7 +105,7 @@ func (pl *planner) rebalance(f founding, seen presences, live bool) error {
 		return pl.advance(m, it, reports, seen)
 	}
 	pl.removeReplaced(cs)
-	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].of(shard, s).State }, pl.c.WallClock().UnixMilli())
+	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].stateIn(m, shard, s) }, pl.c.WallClock().UnixMilli())
 	if next == m {
 		return nil
 	}
@@ -135,7 +135,11 @@ func (pl *planner) removeReplaced(cs []placement.Controller) {
 func (pl *planner) logChanges(m, next *placement.Map) {
 	for i := range next.Shards {
 		was, is := &m.Shards[i], &next.Shards[i]
-		if !slices.Equal(was.Founders, is.Founders) {
+		switch refounded := !slices.Equal(was.Founders, is.Founders); {
+		case refounded && len(is.Before) > 0:
+			pl.env.log.Error("no replica of a shard responds: it begins anew, empty, and gets their items if they return", zap.Int("shard", i+1))
+			continue
+		case refounded:
 			pl.env.log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
 			continue
 		}
@@ -161,11 +165,12 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 		}
 		since := time.Since(seen[id].since)
 		leaving := m != nil && slices.Contains(m.Leaving, name)
+		member, _ := pl.c.Member(id)
 		cs = append(cs, placement.Controller{
-			Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: answers,
+			Name: name, ID: id, Zone: r.Zone, Keeps: r.Keeps, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
 			Gone:  leaving || !answers && since > patience,
 			Away:  !answers && since > min(awayAfter, patience),
-			Takes: answers && !leaving && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
+			Takes: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
 		})
 	}
 	for _, of := range pl.c.Members() {

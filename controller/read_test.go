@@ -3,6 +3,7 @@ package controller
 import (
 	"bufio"
 	"fmt"
+	"math"
 	"net"
 	"regexp"
 	"slices"
@@ -167,6 +168,6 @@ func TestCatchUpOutlastsASilentPeer(t *testing.T) {
 	dial(t, nodes[0]).comesTo("ms k 1\r\n1", "HD")
 	key := attune.Key{Text: []byte("k")}
 	sh := nodes[1].shards.route(&key)
-	attunetest.Eventually(t, "n2 catches up", func() bool { return k.catchUp(t.Context(), sh, before.id) })
+	attunetest.Eventually(t, "n2 catches up", func() bool { return k.catchUp(t.Context(), sh, before.id, math.MaxInt64) })
 	dial(t, nodes[1]).ask("mg k\r\n", "HD\r\n")
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -21,8 +22,8 @@ import (
 //	for each shard: number | seen | anchored | length | ops (see codec.AppendOps) | their rules
 //
 // The numbers are varints. seen and anchored are the [attune.Session]. At causal and eventual, seen
-// is the controller that the connection used before, or 0 if that is the receiver. The response has
-// the same shards in the same order:
+// is the controller that the connection used before, or 0 if the receiver has all that it has seen there
+// (remote_switch.go). The response has the same shards in the same order:
 //
 //	process | clock | verdict
 //	for each shard: time+2 | seen | anchored | length | results
@@ -53,12 +54,9 @@ func (rt *router) send(sp *split) {
 	routes := rt.routes.Load()
 	byHolder := make(map[uint64][]*part)
 	for _, p := range sp.parts {
-		if sh := routes.local[p.number]; sh != nil && !(p.gossips && usedAnother(p.call.Session, rt.id)) {
+		if sh := routes.local[p.number]; sh != nil && !p.at.usedAnother(rt.id) {
 			p.begin(sh)
 			p.call.Trace = sp.trace
-			if p.gossips {
-				p.call.Session = attune.Session{Seen: rt.id}
-			}
 			continue
 		}
 		p.forwarded.Store(true)
@@ -79,12 +77,6 @@ func (rt *router) send(sp *split) {
 			}
 		})
 	}
-}
-
-// usedAnother reports whether a connection last used a replica other than to. Then to must first
-// catch up with that replica, or the connection would miss its own writes.
-func usedAnother(seen attune.Session, to uint64) bool {
-	return seen.Seen != 0 && seen.Seen != to
 }
 
 // forward sends parts to a controller, and retries those not executed on other holders of their
@@ -135,7 +127,7 @@ func (rt *router) holders(shard int) []uint64 {
 	holders := slices.Clone(routes.holders[shard-1])
 	rank := func(id uint64) int {
 		switch m, _ := rt.c.Member(id); {
-		case !m.Alive:
+		case !rt.c.Responds(id):
 			return 2
 		case !m.Ready || rt.peers.stops(id):
 			return 1
@@ -151,12 +143,16 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 	if to == 0 {
 		return parts
 	}
+	parts, left = rt.switchHolder(ctx, to, parts)
+	if len(parts) == 0 {
+		return left
+	}
 	request := rt.peers.appendDeadline(ctx, nil, to)
 	for _, p := range parts {
 		request = binary.AppendUvarint(request, uint64(p.number))
-		seen := p.call.Session
-		if p.gossips && !usedAnother(seen, to) {
-			seen = attune.Session{}
+		seen := p.at.Session
+		if p.at.usedAnother(to) && p.switchesTo != to {
+			seen.Seen = p.at.holder
 		}
 		request = appendSession(request, &seen)
 		request = appendSized(request, codec.AppendOps(nil, p.ops))
@@ -166,13 +162,14 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 	}
 	var answer []byte
 	var err error
+	sent := time.Now()
 	if to == rt.id { // the shard became local meanwhile
 		answer, err = rt.serveExecute(ctx, to, request)
 	} else {
-		answer, err = rt.c.Call(ctx, to, callExecute, request)
+		answer, err = rt.call(ctx, to, request, parts)
 	}
 	if errors.Is(err, cluster.ErrNotSent) {
-		return parts
+		return append(left, parts...)
 	}
 	d := decoder{b: answer}
 	if err == nil {
@@ -180,17 +177,14 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 		case d.bad:
 			err = errBadResponse
 		case verdict == verdictUnknownClock:
-			return rt.execute(ctx, to, parts) // it is known now
+			return append(left, rt.execute(ctx, to, parts)...) // it is known now
 		case verdict != verdictExecuted:
-			return parts
+			return append(left, parts...)
 		}
 	}
 	for _, p := range parts {
 		if err == nil {
 			now, seen := d.uvarint(), d.session()
-			if p.gossips {
-				seen = attune.Session{Seen: to}
-			}
 			if !d.bad && now == 0 {
 				left = append(left, p)
 				continue
@@ -199,7 +193,10 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 				p.fail(errMoved)
 				continue
 			}
-			p.time, p.call.Session = int64(now)-2, seen
+			p.time, p.at = int64(now)-2, position{Session: seen}
+			if p.gossips {
+				p.at = position{holder: to, until: p.time + time.Since(sent).Milliseconds() + 1}
+			}
 			p.results = slices.Grow(p.results[:0], len(p.ops))[:len(p.ops)]
 			if results := d.sized(); d.bad || codec.DecodeResults(results, p.results) != nil {
 				err, p.results = errBadResponse, p.results[:0]
@@ -208,10 +205,8 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 		if err == nil {
 			continue
 		}
-		if errors.Is(err, cluster.ErrLost) && !slices.ContainsFunc(p.ops, func(op attune.Op) bool {
-			return !isRead(&op) || op.Mode.Has(attune.Lease) || op.Mode.Has(attune.Vivify)
-		}) {
-			left = append(left, p) // reads may be repeated
+		if errors.Is(err, cluster.ErrLost) && p.repeatable() {
+			left = append(left, p)
 			continue
 		}
 		switch {
@@ -223,6 +218,29 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 		p.fail(err)
 	}
 	return left
+}
+
+// call sends a request for parts to a peer, and waits for the response. It stops waiting for a peer that has
+// fallen silent: at once if the parts may be repeated elsewhere, else as soon as the peer would not begin to
+// execute them any more.
+func (rt *router) call(ctx context.Context, to uint64, request []byte, parts []*part) ([]byte, error) {
+	deadline, bounded := ctx.Deadline()
+	repeatable := !slices.ContainsFunc(parts, func(p *part) bool { return !p.repeatable() })
+	if !repeatable && !bounded {
+		return rt.c.Call(ctx, to, callExecute, request)
+	}
+	var notBefore time.Time
+	if !repeatable {
+		notBefore = holderDeadline(deadline)
+	}
+	return rt.c.CallWhileResponding(ctx, to, callExecute, request, notBefore)
+}
+
+// repeatable reports whether a part has only reads that change nothing.
+func (p *part) repeatable() bool {
+	return !slices.ContainsFunc(p.ops, func(op attune.Op) bool {
+		return !isRead(&op) || op.Mode.Has(attune.Lease) || op.Mode.Has(attune.Vivify)
+	})
 }
 
 // serveExecute executes commands that a peer forwarded for local shards.
@@ -258,11 +276,11 @@ func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (a
 			all = append(all, nil)
 			continue
 		}
-		if sh.gossips() && seen.Seen != 0 && !rt.catchUp(ctx, sh, seen.Seen) {
+		if sh.gossips() && seen.Seen != 0 && !rt.catchUp(ctx, sh, seen.Seen, math.MaxInt64) {
 			all = append(all, notCaughtUp)
 			continue
 		}
-		p := rt.newPart(int(number), seen, sp.answered)
+		p := rt.newPart(int(number), position{Session: seen}, sp.answered)
 		for i := range ops {
 			p.add(&ops[i], rules[i])
 		}
@@ -298,17 +316,6 @@ func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (a
 
 // notCaughtUp marks a part whose connection last used a replica that is unreachable from this one.
 var notCaughtUp = new(part)
-
-// catchUp pulls the peers' writes into sh, for a connection that last used the controller before. It
-// returns false if that controller is unreachable.
-func (rt *router) catchUp(ctx context.Context, sh *shard, before uint64) bool {
-	alive := func() bool { // or it left, and handed over its writes
-		m, ok := rt.c.Member(before)
-		return ok && (m.Alive || m.Left)
-	}
-	m, _ := rt.c.Member(before)
-	return alive() && sh.catchUp(ctx, rt.env.inUse().OpTimeout, m.Name) == nil && alive()
-}
 
 func appendSession(b []byte, s *attune.Session) []byte {
 	b = binary.AppendUvarint(b, s.Seen)

@@ -58,6 +58,10 @@ func (h *holderStates) stops(id uint64) bool {
 	return !at.IsZero() && time.Since(at) < awayAfter
 }
 
+// holderDeadline returns the deadline of a holder, which is a fifth of the remaining time before that of
+// the sender. So the holder's own error arrives in time, and one that hangs costs less than op-timeout.
+func holderDeadline(deadline time.Time) time.Time { return deadline.Add(-time.Until(deadline) / 5) }
+
 // appendDeadline begins a request to a controller.
 func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) []byte {
 	st := h.get(to)
@@ -67,7 +71,7 @@ func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) 
 	case time.Since(st.measured) > 6*clockAge:
 		return append(b, 0, 1) // matches no process: the response carries the clock
 	default:
-		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(deadline.Sub(st.started).Milliseconds(), 1)))
+		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(holderDeadline(deadline).Sub(st.started).Milliseconds(), 1)))
 	}
 }
 

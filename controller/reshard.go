@@ -247,6 +247,15 @@ func (r *resharder) open(a *attempt, held bool) error {
 
 // hold holds the commands of clients until the outcome is known.
 func (r *resharder) hold(ctx context.Context, p *participation) error {
+	if err := r.closeGate(p); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	defer cancel()
+	return r.shards.gate.awaitEmpty(ctx)
+}
+
+func (r *resharder) closeGate(p *participation) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := cmp.Or(context.Cause(p.ctx), r.sameMembers(p.attempt)); err != nil {
@@ -256,10 +265,8 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 		return err
 	}
 	p.held.Store(new(time.Now()))
-	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
-	defer cancel()
 	r.shards.gate.set(gateHolding, nil)
-	return r.shards.gate.awaitEmpty(ctx)
+	return nil
 }
 
 // propose adds an outcome to the directory, unless that has one.
@@ -295,10 +302,42 @@ func (r *resharder) watchPeers(p *participation) {
 			p.abort(err)
 		}
 		r.mu.Unlock()
-		if late {
+		if late && r.undecidable(p, all) {
+			p.abort(errors.New("a majority of the controllers has restarted without its data"))
+		} else if late {
 			p.propose(aborted)
 		}
 	}
+}
+
+// undecidable reports whether the directory of an attempt can never have an outcome, and no controller can be
+// using its shards: each one has just responded that it does not, or has restarted without its data.
+func (r *resharder) undecidable(p *participation, responses map[uint64]reshardStatus) bool {
+	members := r.c.Members()
+	voters, lost := min(len(p.Members), maxFounders), 0
+	for i, was := range p.Members {
+		if _, responded := responses[was.ID]; responded {
+			continue
+		}
+		if !slices.ContainsFunc(members, func(m cluster.Member) bool { return m.Name == was.Name && m.ID != was.ID && m.Alive }) {
+			return false
+		}
+		if i < voters {
+			lost++
+		}
+	}
+	return 2*(voters-lost) <= voters && !r.c.Sharded()
+}
+
+// abandon ends an attempt that cannot be decided without controllers which an operator has declared lost, and
+// reports whether there was one. The peers follow when they see that this controller has given up.
+func (r *resharder) abandon() bool {
+	p := r.current.Load()
+	if p == nil || p.held.Load() == nil || r.c.Sharded() || p.keeper.directory.group.Status().Leaderless < noQuorumAfter {
+		return false
+	}
+	p.abort(errors.New("an operator has declared the missing controllers lost"))
+	return true
 }
 
 // finish waits for the outcome, and cuts over to the new shards or discards them.

@@ -79,7 +79,7 @@ func (rt *router) executeAll(ctx context.Context, to *placement.Space, ops []att
 		}
 		for number := first; number <= last; number++ {
 			if p := newest[number]; p == nil || len(p.ops) == batchSize {
-				newest[number] = rt.newPart(number, attune.Session{}, sp.answered)
+				newest[number] = rt.newPart(number, position{}, sp.answered)
 				newest[number].conf = &patient
 				sp.parts = append(sp.parts, newest[number])
 			}

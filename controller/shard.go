@@ -65,9 +65,14 @@ func (sh *shard) open(ctx context.Context, cfg *Config, level consistency.Level,
 // Ready returns a channel that is closed when the engine is ready.
 func (sh *shard) Ready() <-chan struct{} { return sh.engine.Ready() }
 
-// gossips reports whether replicas respond without coordination, and so may lag. Then the Session of
-// a connection holds the id of the controller that it last used for the shard.
+// gossips reports whether replicas respond without coordination, and so may lag.
 func (sh *shard) gossips() bool { return sh.level >= consistency.Causal }
+
+// gossiping returns the engine of a shard whose replicas gossip.
+func (sh *shard) gossiping() (consistency.Gossiping, bool) {
+	g, ok := sh.leaver.(consistency.Gossiping)
+	return g, ok
+}
 
 func (sh *shard) close() error { return errors.Join(sh.engine.Close(), sh.release()) }
 
@@ -137,10 +142,10 @@ func (sh *shard) do(ctx context.Context, op attune.Op) (attune.Status, error) {
 	return res[0].Status, res[0].Err
 }
 
-// catchUp waits for the barrier CatchUp of a gossip engine.
-func (sh *shard) catchUp(ctx context.Context, timeout time.Duration, before string) error {
+// awaitBarrier waits for a barrier of an engine.
+func awaitBarrier(ctx context.Context, timeout time.Duration, request func(*attune.Call) bool) error {
 	c := new(attune.Call)
-	if err := await(ctx, timeout, c, func(c *attune.Call) bool { return sh.leaver.(consistency.Gossiping).CatchUp(c, before) }); err != nil {
+	if err := await(ctx, timeout, c, request); err != nil {
 		return err
 	}
 	return c.Err
@@ -150,8 +155,8 @@ func (sh *shard) catchUp(ctx context.Context, timeout time.Duration, before stri
 // acknowledged before, and issues newer versions. At the ordered levels that holds for this replica as
 // soon as it returns.
 func (sh *shard) sync(ctx context.Context) error {
-	if g, ok := sh.leaver.(consistency.Gossiping); ok {
-		if err := sh.catchUp(ctx, copyTimeout, ""); err != nil {
+	if g, ok := sh.gossiping(); ok {
+		if err := awaitBarrier(ctx, copyTimeout, g.Sync); err != nil {
 			return err
 		}
 		g.AdoptVersions()

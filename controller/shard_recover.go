@@ -138,8 +138,25 @@ func (pl *planner) recoverShards(ctx context.Context) (done []string, err error)
 			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, seats[id].Name))
 		}
 	}
-	if len(survivors) == 0 {
+	for _, name := range replacedSilent(m, reports) {
+		done = append(done, fmt.Sprintf("%s is forgotten, with any writes that only it has", name))
+	}
+	if len(done) == 0 {
 		return nil, nil
 	}
 	return done, pl.store(ctx, m.Recover(survivors, pl.controllers(make(presences), nil, reports), pl.c.WallClock().UnixMilli()), it)
+}
+
+// replacedSilent returns the names of the controllers that have not responded, and whose replicas were
+// given to others.
+func replacedSilent(m *placement.Map, reports map[uint64]report) (names []string) {
+	for _, sh := range m.Shards {
+		for _, s := range sh.Before {
+			if _, answers := reports[s.ID]; !answers {
+				names = append(names, s.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -16,11 +15,6 @@ import (
 )
 
 const (
-	// retireAfter is how long a replica stays open for requests in flight after clients stop using
-	// it.
-	retireAfter = 500 * time.Millisecond
-	// leaveTimeout bounds how long a reassigned replica waits to be removed from its group.
-	leaveTimeout = 10 * time.Second
 	// survivorAfter is how long the last of two replicas stays leaderless before it continues alone.
 	survivorAfter = 2 * time.Second
 	// transferEvery is how often a leader attempts a leader transfer to the preferred replica.
@@ -45,33 +39,31 @@ type holding struct {
 	listed     bool             // the map lists it, if only as reassigned
 	reassigned bool             // the map has given it to another controller
 	closing    bool             // and it is being closed, once its successor has caught up
-	retired    time.Time        // when clients stopped using it; zero: not yet
+	retired    bool             // and clients do not use it any more
 	failed     time.Time        // when it could not be opened
 	forced     time.Time        // last attempt to continue alone
 	offered    time.Time        // last attempt at a leader transfer
 }
 
 // serves reports whether clients use the replica. A reassigned replica may have been removed from its
-// group without notice, and would serve stale data for ever. The only replica of a shard is replaced
-// when this controller is unreachable for long, so it must not serve clients then.
-func (k *keeper) serves(h *holding) bool {
-	if !h.served || h.lost || !h.listed || !h.retired.IsZero() || h.reassigned && h.sh.engine.Health() != nil {
+// group without notice, and would serve stale data for ever.
+func (h *holding) serves() bool {
+	if !h.served || h.lost || !h.listed || h.retired {
 		return false
 	}
-	return h.sh.group == nil || h.sh.group.Status().Voters > 1 || k.directory.group.Status().Leaderless < k.env.cfg.ReplaceAfter/2
+	return !h.reassigned || h.sh.engine.Health() == nil
 }
 
-// reconcileShard opens, maintains or closes the replica of a shard.
-func (k *keeper) reconcileShard(number int, m *placement.Map) {
+// reconcileShard opens, maintains or closes the replica of a shard. current is that of the keeper.
+func (k *keeper) reconcileShard(number int, m *placement.Map, current bool) {
 	sh := &m.Shards[number-1]
 	all := sh.All()
 	i := slices.IndexFunc(all, func(s placement.Seat) bool { return s.ID == k.id })
 	h := k.held[number]
 	switch {
-	// After a restart, a reassigned replica may still be the source of its successor.
-	case h == nil && i >= 0 && (i < len(sh.Seats) || !k.cleaned[number] && k.storage.layout.shardDir(number) != ""):
+	case h == nil && i >= 0 && k.opens(number, all[i], i >= len(sh.Seats)):
 		k.open(number, m, all[i])
-	case h == nil && !k.cleaned[number]:
+	case h == nil && !k.cleaned[number] && current: // an older map may not list the files yet
 		k.cleaned[number] = true
 		k.loops.Go(func() { k.cleanUp(number) })
 	case h == nil:
@@ -86,13 +78,24 @@ func (k *keeper) reconcileShard(number int, m *placement.Map) {
 	}
 }
 
+// opens reports whether the replica of a seat of this controller is to be opened.
+func (k *keeper) opens(number int, seat placement.Seat, reassigned bool) bool {
+	if reassigned {
+		// After a restart it may still be the source of its successor, or have writes that no other one has.
+		return !k.cleaned[number] && k.storage.layout.hasFiles(number, seat)
+	}
+	// A map from disk may be older than the files, which opening an earlier replica would delete.
+	seat.Life++
+	return !k.storage.layout.ran(number, seat)
+}
+
 // maintain does the periodic work for an open replica.
 func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 	if h.plan != sh && h.listed {
 		h.plan = sh
 		h.port.SetReplicas(lives(sh))
 		if h.sh.group != nil {
-			h.sh.group.SetHolders(replicas(sh))
+			h.sh.group.SetHolders(replicaIDs(sh.Seats))
 		}
 	}
 	select {
@@ -102,6 +105,9 @@ func (k *keeper) maintain(h *holding, sh *placement.Shard) {
 		}
 		h.served = true
 	default:
+	}
+	if g, ok := h.sh.gossiping(); ok {
+		g.SetIncomplete(sh.Refounded() || g.Orphaned() && len(sh.Before) > 0)
 	}
 	select {
 	case err := <-h.sh.fatal:
@@ -156,7 +162,7 @@ func (k *keeper) survivor(h *holding, sh *placement.Shard) bool {
 	if st.Leader != "" || st.Leaderless < survivorAfter || !pair && sh.Survivor != h.seat.Life || time.Since(h.forced) < survivorAfter {
 		return false
 	}
-	wanted := replicas(sh)
+	wanted := replicaIDs(sh.Members())
 	for _, m := range st.Members {
 		if m.Voter && m.ID != cluster.ReplicaID(h.seat.ID, h.seat.Life) && slices.Contains(wanted, m.ID) {
 			return false
@@ -175,9 +181,9 @@ func lives(sh *placement.Shard) map[uint64]uint16 {
 	return all
 }
 
-// replicas returns the ids of the replicas that a shard should have.
-func replicas(sh *placement.Shard) (ids []uint64) {
-	for _, s := range sh.Seats {
+// replicaIDs returns the ids of the replicas in some seats.
+func replicaIDs(seats []placement.Seat) (ids []uint64) {
+	for _, s := range seats {
 		ids = append(ids, cluster.ReplicaID(s.ID, s.Life))
 	}
 	return ids
@@ -242,7 +248,7 @@ func (k *keeper) openReplica(h *holding, m *placement.Map) (*shard, error) {
 		return nil, err
 	}
 	if sh.group != nil {
-		sh.group.SetHolders(replicas(plan))
+		sh.group.SetHolders(replicaIDs(plan.Seats))
 	}
 	if !as.Returns {
 		if err := k.storage.layout.opened(h.number, h.seat); err != nil {
@@ -266,104 +272,4 @@ func (k *keeper) share(of *holding) float64 {
 		return 1
 	}
 	return float64(of.sh.replica.Len()) / float64(all)
-}
-
-// retire closes a reassigned replica once its successors have caught up, or the map no longer lists
-// it.
-func (k *keeper) retire(h *holding) {
-	complete := false
-	for !k.stopServing(h, complete) {
-		if k.kept(h) || !sleep(k.ctx, decideEvery) {
-			return
-		}
-		complete = k.complete(h.number)
-	}
-	if !sleep(k.ctx, retireAfter) {
-		return
-	}
-	// If its peers removed it while it was down, none of them responds.
-	for end := time.Now().Add(leaveTimeout); complete && time.Now().Before(end) && h.sh.leaver.LeaveForGood() != nil; {
-		if !sleep(k.ctx, reconcileEvery) {
-			return
-		}
-	}
-	err := h.sh.close()
-	if complete {
-		err = errors.Join(err, k.storage.removeShard(h.number))
-	}
-	k.env.log.Info("closed a replica whose keys have moved", zap.Int("shard", h.number), zap.Error(err))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.held, h.number)
-	k.past.Add(h.sh.replica.Stats().Counters())
-	k.changed, k.cleaned[h.number] = true, complete
-	k.sweeper.done.Store(false)
-}
-
-// stopServing stops routing clients to a reassigned replica if it may be closed, and reports whether
-// it did.
-func (k *keeper) stopServing(h *holding, complete bool) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if h.reassigned && (complete || !h.listed) {
-		h.retired = time.Now()
-	}
-	return !h.retired.IsZero()
-}
-
-// kept reports whether a reassigned replica has its seat again, as the survivor of its shard.
-func (k *keeper) kept(h *holding) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	h.closing = h.reassigned
-	return !h.reassigned
-}
-
-// cleanUp removes the files of a shard that was reassigned while this controller was down, once the
-// successor has caught up.
-func (k *keeper) cleanUp(number int) {
-	if _, err := os.Stat(k.storage.layout.shardDir(number)); err != nil {
-		return
-	}
-	for !k.complete(number) {
-		if !sleep(k.ctx, decideEvery) {
-			return
-		}
-	}
-	k.mu.Lock()
-	free := k.held[number] == nil
-	if free {
-		k.held[number] = &holding{number: number} // so that it is not opened meanwhile
-	}
-	k.mu.Unlock()
-	if !free {
-		return
-	}
-	err := k.storage.removeShard(number)
-	k.env.log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.held, number)
-}
-
-// complete reports whether all of a shard's assigned replicas on live controllers are serving.
-func (k *keeper) complete(number int) bool {
-	k.mu.Lock() // the reconcile that started the caller publishes its map first
-	seats := k.routes.Load().plan.Shards[number-1].Seats
-	k.mu.Unlock()
-	members := slices.DeleteFunc(liveMembers(k.c), func(m cluster.Member) bool {
-		return !slices.ContainsFunc(seats, func(s placement.Seat) bool { return s.ID == m.ID })
-	})
-	reports := k.planner.reports(k.ctx, members)
-	serving := 0
-	for _, s := range seats {
-		r, answers := reports[s.ID]
-		switch m, ok := k.c.Member(s.ID); {
-		case answers && r.of(number, s).State == placement.Serving:
-			serving++
-		case ok && m.Alive:
-			return false
-		}
-	}
-	return serving > 0 || len(seats) == 0 // retired
 }

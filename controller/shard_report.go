@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/attunekv/attune/consistency/placement"
@@ -11,7 +12,8 @@ import (
 // report is the status that a controller sends to its peers.
 type report struct {
 	Zone      string             `json:"zone,omitempty"`
-	Keeps     bool               `json:"keeps,omitempty"` // on disk
+	Keeps     bool               `json:"keeps,omitempty"`    // on disk
+	Stopping  bool               `json:"stopping,omitempty"` // and it loses its replicas then
 	Directory holdReport         `json:"directory"`
 	Holds     map[int]holdReport `json:"holds"` // by shard
 	Epoch     uint64             `json:"epoch"` // of the map in use
@@ -40,6 +42,15 @@ func (r report) of(shard int, s placement.Seat) holdReport {
 	return holdReport{}
 }
 
+// stateIn returns the state of a replica that a map lists.
+func (r report) stateIn(m *placement.Map, shard int, s placement.Seat) placement.State {
+	// With an older map, the controller may still be going to open it.
+	if r.Epoch >= m.Epoch && r.Holds[shard].Life != s.Life && slices.Contains(m.Shards[shard-1].Before, s) {
+		return placement.Released
+	}
+	return r.of(shard, s).State
+}
+
 func describe(sh *shard) holdReport {
 	h := holdReport{State: placement.Filling, Items: int64(sh.replica.Len()), Bytes: sh.replica.Usage(), Fallback: sh.fresh.degraded()}
 	if sh.group != nil {
@@ -57,6 +68,7 @@ func (k *keeper) report() report {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := report{Zone: k.env.cfg.Zone, Keeps: k.env.cfg.dataDir() != "", Directory: describe(k.directory), Holds: make(map[int]holdReport)}
+	r.Stopping = k.stopping.Load()
 	if plan := k.routes.Load().plan; plan != nil {
 		r.Epoch, r.Migration = plan.Epoch, k.migration.report()
 	}
@@ -68,8 +80,9 @@ func (k *keeper) report() report {
 		switch {
 		case h.lost:
 			held.State = placement.Lost
+		case h.seat == placement.Seat{}:
+			continue // only its files are here
 		case h.sh == nil:
-			continue
 		case h.served && (k.checked || h.sh.gossips()) && h.sh.engine.Health() == nil:
 			held.State = placement.Serving
 		case h.served:

@@ -46,7 +46,7 @@ func (k *keeper) sweep() {
 	for pause := sweepEvery; sleep(k.ctx, pause); {
 		pause = sweepEvery
 		plan := k.routes.Load().plan
-		if plan == nil || k.Health() != nil || plan.Moving() || k.sweeper.done.Swap(true) {
+		if plan == nil || k.Health() != nil || k.moving(plan) || k.sweeper.done.Swap(true) {
 			continue
 		}
 		var err error
@@ -59,6 +59,13 @@ func (k *keeper) sweep() {
 			pause = sweepRetry
 		}
 	}
+}
+
+// moving reports whether a live controller has a replica that was given up.
+func (k *keeper) moving(plan *placement.Map) bool {
+	return slices.ContainsFunc(plan.Shards, func(sh placement.Shard) bool {
+		return slices.ContainsFunc(sh.Before, func(s placement.Seat) bool { return k.c.Responds(s.ID) })
+	})
 }
 
 func (k *keeper) sweepOnce(plan *placement.Map, backend string) error {
@@ -101,7 +108,7 @@ func (k *keeper) sharesServers(plan *placement.Map, backend string) (bool, error
 	}
 	var peers []cluster.Member
 	for _, s := range plan.Controllers() {
-		if s.ID != k.id {
+		if s.ID != k.id && plan.Held(s.Name) > 0 {
 			peers = append(peers, cluster.Member{Name: s.Name, ID: s.ID})
 		}
 	}

@@ -73,9 +73,9 @@ func (s *session) place(rt *router, end int) bool {
 		several = several || number != 0 && number != to
 		number = to
 	}
-	if sh := routes.local[number]; sh != nil && !several && !(sh.gossips() && usedAnother(s.position(number), rt.id)) {
+	if sh, at := routes.local[number], s.position(number); sh != nil && !several && !at.usedAnother(rt.id) {
 		s.only, s.barriers = sh, barriers{}
-		s.call.Session = s.position(number)
+		s.call.Session = at.Session
 		s.now = s.clock()
 		return true
 	}
@@ -91,10 +91,7 @@ func (s *session) place(rt *router, end int) bool {
 // unplace saves the connection's position and clears the routing state that place set.
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
-		if s.only.gossips() {
-			s.call.Session = attune.Session{Seen: s.shards.keeper.Load().id}
-		}
-		s.setPosition(s.only.number, s.call.Session)
+		s.setPosition(s.only.number, s.positionHere(s.shards.keeper.Load().id))
 		s.only = nil
 	}
 	if s.split != nil {
@@ -105,14 +102,34 @@ func (s *session) unplace() {
 }
 
 // position is what a connection has seen of a shard.
-type position = attune.Session
+type position struct {
+	// Session is that of the engine at linearizable and sequential.
+	attune.Session
+	// At causal and eventual, holder is the controller whose replica the connection has used last, and until
+	// is a time of that replica's clock after which it has not, in unix milliseconds.
+	holder uint64
+	until  int64
+}
+
+// usedAnother reports whether the connection has last used another replica than that of a controller. That
+// controller must first catch up, or the connection would miss its own writes.
+func (p *position) usedAnother(than uint64) bool { return p.holder != 0 && p.holder != than }
 
 // position returns this connection's position in a shard.
-func (s *session) position(shard int) attune.Session {
+func (s *session) position(shard int) position {
 	if shard < len(s.seen) {
 		return s.seen[shard]
 	}
-	return attune.Session{}
+	return position{}
+}
+
+// positionHere returns the position in the local shard that the session has just used. id is that of this
+// controller.
+func (s *session) positionHere(id uint64) position {
+	if s.only.gossips() {
+		return position{holder: id, until: s.only.engine.Now()}
+	}
+	return position{Session: s.call.Session}
 }
 
 // prefetchPosition prefetches the memory of position.
@@ -123,12 +140,12 @@ func (s *session) prefetchPosition(shard int) {
 }
 
 // setPosition records this connection's position in a shard.
-func (s *session) setPosition(shard int, to attune.Session) {
-	if to == (attune.Session{}) {
+func (s *session) setPosition(shard int, to position) {
+	if to == (position{}) {
 		return
 	}
 	if shard >= len(s.seen) {
-		s.seen = append(s.seen, make([]attune.Session, shard+1-len(s.seen))...)
+		s.seen = append(s.seen, make([]position, shard+1-len(s.seen))...)
 	}
 	s.seen[shard] = to
 }
@@ -156,7 +173,10 @@ func (s *session) await() bool {
 	}
 	s.split.running, s.placed = false, s.split.end
 	for _, p := range s.split.parts {
-		s.setPosition(p.number, p.call.Session)
+		if p.only != nil {
+			p.at = p.positionHere(s.shards.keeper.Load().id)
+		}
+		s.setPosition(p.number, p.at)
 		s.closing = s.closing || p.moved
 		s.tally.add(getExpired, int(p.tally.n[getExpired]))
 	}
@@ -279,29 +299,32 @@ func (sp *split) release() {
 // results.
 type part struct {
 	session
-	number    int
-	gossips   bool // see shard.gossips
-	ops       []attune.Op
-	rules     []readRule // of ops
-	results   []attune.Result
-	memory    []byte    // backs the values in results
-	time      int64     // of the shard, in unix milliseconds, for the responses
-	latest    time.Time // deadline of the forwarding controller; zero: none
-	ended     bool
-	moved     bool        // the connection must end: see errMoved
-	forwarded atomic.Bool // a peer executes it; ended is set before this is cleared
+	number     int
+	gossips    bool     // see shard.gossips
+	at         position // of the connection: before the part, or after it if a peer has executed it
+	switchesTo uint64   // a holder that is known to have all that the connection has seen
+	ops        []attune.Op
+	rules      []readRule // of ops
+	results    []attune.Result
+	memory     []byte    // backs the values in results
+	time       int64     // of the shard, in unix milliseconds, for the responses
+	latest     time.Time // deadline of the forwarding controller; zero: none
+	ended      bool
+	moved      bool        // the connection must end: see errMoved
+	forwarded  atomic.Bool // a peer executes it; ended is set before this is cleared
 }
 
 var parts = sync.Pool{New: func() any { return &part{session: session{work: new(workspace)}} }}
 
-func (rt *router) newPart(shard int, seen attune.Session, done func()) *part {
+func (rt *router) newPart(shard int, at position, done func()) *part {
 	p := parts.Get().(*part)
 	p.number, p.env, p.conf = shard, rt.env, rt.env.inUse()
 	if s := rt.routes.Load().plan.Space(shard); s != nil {
 		p.gossips = s.Gossips()
 	}
 	p.session.part = p
-	p.call = attune.Call{Ctx: rt.ctx, Done: done, Session: seen}
+	p.at = at
+	p.call = attune.Call{Ctx: rt.ctx, Done: done, Session: at.Session}
 	return p
 }
 

@@ -99,6 +99,19 @@ func (s *Sender[R]) DeleteFunc(drop func(R) bool) {
 	}
 }
 
+// All yields the requests that have no answer, in no order.
+func (s *Sender[R]) All() iter.Seq[R] {
+	return func(yield func(R) bool) {
+		for _, open := range s.open {
+			for _, r := range open {
+				if !yield(r.req) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // Len is how many requests to a receiver have no answer.
 func (s *Sender[R]) Len(to uint64) int { return len(s.open[to]) }
 

@@ -262,7 +262,7 @@ func (e *Engine) Close() error {
 			e.cancel(core.ErrClosed)
 			return
 		}
-		e.owners.Close()
+		e.Resign()
 		if !e.cluster.Obsolete() {
 			e.leave()
 		}

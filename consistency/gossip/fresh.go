@@ -46,20 +46,14 @@ type freshRead struct {
 // turnout counts the members of a round, including this one.
 type turnout struct {
 	members, alive, responded int
-	// strangers are the names of live ones that rejected the request, and have never sent a digest. While a
+	// strangers are the live ones that rejected the request, and have never sent a digest. While a
 	// shard moves, its members include replicas that are not open yet, or were closed before this one opened.
-	strangers []string
+	strangers int
+	peers     map[string]bool // by name: whether it has responded
 }
 
-// NewFreshness has e answer the rounds of its peers, and returns its own.
-func NewFreshness(e *Engine) *Freshness {
-	if !e.alone() {
-		e.cluster.HandleCall(callVector, func(context.Context, uint64, []byte) ([]byte, error) {
-			return (&wire.Needs{Deps: e.core.Vector()}).Append(nil), nil
-		})
-	}
-	return &Freshness{e: e}
-}
+// NewFreshness returns the barriers of e.
+func NewFreshness(e *Engine) *Freshness { return &Freshness{e: e} }
 
 // Latest waits for the changes that any member had at the call.
 func (f *Freshness) Latest(c *attune.Call) bool {
@@ -71,14 +65,22 @@ func (f *Freshness) Recent(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.members/2 + 1 }})
 }
 
-// CatchUp waits for the changes that any running member had at the call: for a client that used the
-// controller with the name before.
+// Sync waits for the changes that any running member had at the call.
+func (f *Freshness) Sync(c *attune.Call) bool {
+	return f.await(freshRead{c, func(t turnout) int { return t.alive - t.strangers }})
+}
+
+// CatchUp waits for the changes that the replica of the controller with the name before had at the call. If
+// that has closed its replica, any member may be the one that has taken them over.
 func (f *Freshness) CatchUp(c *attune.Call, before string) bool {
 	return f.await(freshRead{c, func(t turnout) int {
-		if slices.Contains(t.strangers, before) {
-			return t.alive
+		switch responded, member := t.peers[before]; {
+		case responded:
+			return 0
+		case member:
+			return t.members
 		}
-		return t.alive - len(t.strangers)
+		return t.members - t.strangers
 	}})
 }
 
@@ -131,34 +133,38 @@ func (f *Freshness) round() (t turnout, err error) {
 	ctx, cancel := context.WithTimeout(f.e.ctx, vectorTimeout)
 	defer cancel()
 	type response struct {
+		name     string
 		vector   []byte // empty after an error
-		stranger string
+		stranger bool
 	}
 	others, responses := f.e.core.Status().Peers, make(chan response)
-	t = turnout{members: len(others) + 1, alive: 1, responded: 1}
+	t = turnout{members: len(others) + 1, alive: 1, responded: 1, peers: make(map[string]bool)}
+	asked := 0
 	for _, p := range others {
+		t.peers[p.Name] = false
 		if !p.Alive {
 			continue
 		}
 		t.alive++
-		name, known := p.Name, p.Heard >= 0
+		if !f.e.cluster.Responds(p.ID) {
+			continue // it would delay the round for all reads
+		}
+		asked++
 		go func() {
 			b, err := f.e.cluster.Call(ctx, p.ID, callVector, nil)
-			if known || !errors.Is(err, cluster.ErrNotSent) {
-				name = ""
-			}
-			responses <- response{b, name}
+			responses <- response{p.Name, b, p.Heard < 0 && errors.Is(err, cluster.ErrNotSent)}
 		}()
 	}
 	var deps []wire.Dependency
-	for range t.alive - 1 {
+	for range asked {
 		got := <-responses
 		r := wire.Reader{Rest: got.vector}
 		if n := r.Needs(); !r.Bad {
 			t.responded++
+			t.peers[got.name] = true
 			deps = append(deps, n.Deps...)
-		} else if got.stranger != "" {
-			t.strangers = append(t.strangers, got.stranger)
+		} else if got.stranger {
+			t.strangers++
 		}
 	}
 	if !f.e.owners.AwaitUpdates(deps, vectorTimeout) {

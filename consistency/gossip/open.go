@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -60,8 +61,11 @@ type members struct {
 	forGood    atomic.Bool // Close leaves the cluster permanently
 	belongs    atomic.Bool // ident is final
 	// returned: this member restarted with its identity and data.
-	returned bool
-	changed  chan struct{} // capacity 1: the membership changed
+	returned   bool
+	orphaned   atomic.Bool // see Orphaned
+	incomplete atomic.Bool // see SetIncomplete
+	resigning  sync.Once
+	changed    chan struct{} // capacity 1: the membership changed
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
@@ -122,7 +126,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.clock.Fault = e.cluster.Cluster().ClockOffset
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
-		Options: self, Network: e.cluster, Synced: founded, RingBytes: state.RingBytes / max(e.o.Shares, 1),
+		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil, RingBytes: state.RingBytes / max(e.o.Shares, 1),
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
@@ -151,6 +155,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
 	e.cluster.HandleCall(callOwners, e.serveOwners)
+	e.cluster.HandleCall(callVector, e.serveVector)
 	e.cluster.OnDown(e.owners.Down)
 	e.cluster.OnChange(func() { wake(e.changed) })
 	e.belongs.Store(true)
@@ -353,7 +358,7 @@ func (e *Engine) LeaveForGood() error {
 	return nil
 }
 
-// leave hands the keys over, waits until a peer has all local writes, and leaves the cluster.
+// leave waits until a peer has all local writes, and leaves the cluster.
 func (e *Engine) leave() {
 	timeout := leaveTimeout
 	if e.forGood.Load() {
@@ -361,10 +366,6 @@ func (e *Engine) leave() {
 	}
 	end := time.Now().Add(timeout)
 	if !e.died.Load() {
-		e.owners.HandOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
-			owners, _, ok := e.ownersAt(ctx, id)
-			return owners, ok
-		})
 		if left := awaitReplicated(end, e.core.Unreplicated); left > 0 {
 			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Uint64("writes", left), zap.Duration("waited", timeout+time.Since(end)))
 		}

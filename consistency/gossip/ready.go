@@ -39,7 +39,7 @@ func (e *Engine) initialSync() {
 					if err == nil {
 						e.backfill()
 						e.fetchAwaited()
-						e.core.EndSync()
+						e.endSync()
 						continue
 					}
 					e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
@@ -49,7 +49,8 @@ func (e *Engine) initialSync() {
 				began = time.Now()
 			} else if e.core.Orphaned(time.Since(began)) {
 				e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
-				e.core.EndSync()
+				e.orphaned.Store(true)
+				e.endSync()
 				continue
 			}
 		}
@@ -61,6 +62,13 @@ func (e *Engine) initialSync() {
 			return
 		}
 	}
+}
+
+// endSync makes this member an owner of keys.
+func (e *Engine) endSync() {
+	e.owners.Hold(true)
+	e.core.EndSync()
+	e.takeOver()
 }
 
 // untilKnown returns when all live members agree with this one on which members own keys, or
@@ -108,13 +116,14 @@ type ownersView struct {
 func (e *Engine) ownersView(id uint64, live []uint64) ownersView {
 	ctx, cancel := context.WithTimeout(e.ctx, enterEvery)
 	defer cancel()
-	owners, serves, ok := e.ownersAt(ctx, id)
+	owners, serves, ok := e.askOwners(ctx, id, nil)
 	return ownersView{ok && slices.Equal(owners, live), serves}
 }
 
-// ownersAt asks a member which members own keys, and whether it serves clients.
-func (e *Engine) ownersAt(ctx context.Context, id uint64) (owners []uint64, serves, ok bool) {
-	answer, err := e.cluster.Call(ctx, id, callOwners, nil)
+// askOwners asks a member which members own keys, and whether it serves clients. If the request is thorough,
+// the member responds only when it has no more ops under way to the former owners of this member's keys.
+func (e *Engine) askOwners(ctx context.Context, id uint64, request []byte) (owners []uint64, serves, ok bool) {
+	answer, err := e.cluster.Call(ctx, id, callOwners, request)
 	if err != nil {
 		return nil, false, false
 	}
@@ -123,15 +132,19 @@ func (e *Engine) ownersAt(ctx context.Context, id uint64) (owners []uint64, serv
 	return owners, serves, r.End()
 }
 
-// serveOwners answers ownersAt.
-func (e *Engine) serveOwners(context.Context, uint64, []byte) ([]byte, error) {
+// serveOwners answers askOwners.
+func (e *Engine) serveOwners(ctx context.Context, from uint64, request []byte) ([]byte, error) {
+	live := e.owners.Live()
+	if len(request) > 0 && slices.Contains(live, from) {
+		e.owners.AwaitOthers(ctx, from)
+	}
 	serves := false
 	select {
 	case <-e.ready:
 		serves = true
 	default:
 	}
-	return wire.AppendIDs([]byte{wire.Flag(serves)}, e.owners.Live()), nil
+	return wire.AppendIDs([]byte{wire.Flag(serves)}, live), nil
 }
 
 // Health returns why this controller does not serve its level; nil if it does.

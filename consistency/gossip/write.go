@@ -157,7 +157,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		var c attune.Change
 		c, *res = op.Decide(&cur, now, built)
 		bury := op.Verb == attune.Delete && res.Status == attune.NotFound && !e.alone() &&
-			(op.Mode.Has(attune.Vivify) || e.owners.After(op.Key.Hash) != 0)
+			(op.Mode.Has(attune.Vivify) || e.incomplete.Load() || e.owners.After(op.Key.Hash) != 0)
 		if bury {
 			c = attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}}
 			if !cur.Deleted {

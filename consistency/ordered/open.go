@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -133,7 +134,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 // config connects a core to the parts of the engine.
 func (e *Engine) config(complete bool) group.Config {
 	return group.Config{
-		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil,
+		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsDirectory(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
@@ -263,6 +264,7 @@ func (e *Engine) join() {
 	for {
 		if wanted, _ := ask(e.ctx, e, (*group.Core).WantsToJoin); wanted {
 			_, _ = e.cluster.Ask(e.ctx, callJoin, e.joinRequest()) // retried by the loop
+			_ = e.do(e.ctx, e.resumeBootstrap)                     // an error stops the controller
 		}
 		select {
 		case <-time.After(joinEvery):
@@ -270,6 +272,20 @@ func (e *Engine) join() {
 			return
 		}
 	}
+}
+
+// resumeBootstrap continues a bootstrap whose other voter has restarted without its state.
+func (e *Engine) resumeBootstrap(c *group.Core) error {
+	other := c.StrandedBy()
+	name := e.machine.State.Members[other]
+	restarted := other != 0 && slices.ContainsFunc(e.cluster.Members(), func(m cluster.Member) bool {
+		return m.Name == name && m.ID != other && m.Alive
+	})
+	if !restarted {
+		return nil
+	}
+	e.log.Warn("the other voter has restarted without its data during the bootstrap: continuing it here", zap.String("peer", name))
+	return e.stopIfFailed(c.Force())
 }
 
 // handle registers the handlers for peers early: messages queue until the core runs.

@@ -133,7 +133,7 @@ func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64
 	slices.Sort(next.Migration.Members)
 	p := founder(next, cs, now)
 	for i := len(m.Shards); i < len(next.Shards); i++ {
-		p.found(i)
+		p.found(i, nil)
 	}
 	p.spreadLeads()
 	return next, nil

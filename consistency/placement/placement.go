@@ -5,6 +5,9 @@
 // The bounds, the first the most important: no shard has two replicas on one controller; each has
 // as many as are wanted, or one per controller if there are fewer; they are in as many zones as
 // possible; no controller holds over one more than another.
+//
+// A controller that does not respond may be serving clients elsewhere. So its seats are replaced, but they stay
+// in the Map until there is evidence that their data is gone, or was handed over.
 package placement
 
 import (
@@ -35,10 +38,13 @@ type Shard struct {
 	Seats    []Seat `json:"seats,omitempty"`    // the first one should lead
 	Founders []Seat `json:"founders,omitempty"` // the first members of its group
 	Founded  int64  `json:"founded,omitempty"`  // when that began, in unix milliseconds
-	Before   []Seat `json:"before,omitempty"`   // seats that were given up: they serve until the others do
+	Before   []Seat `json:"before,omitempty"`   // seats that were given up, and may still have data
 	Lives    uint16 `json:"lives,omitempty"`    // the newest Life
 	// Survivor is the Life of the seat that continues without a quorum, by [Map.Recover]; else 0.
 	Survivor uint16 `json:"survivor,omitempty"`
+	// Source is the Life of a seat in Before that was given up by a move, and has not failed since; else 0. It
+	// still counts as a member: the other one of two does not continue without it.
+	Source uint16 `json:"source,omitempty"`
 }
 
 // Seat is a replica.
@@ -60,6 +66,10 @@ type Controller struct {
 	// Away means that it does not respond. Where the replicas of a shard need a quorum, the other
 	// one of two cannot continue alone, and does not wait until this controller is Gone.
 	Away bool
+	// Exited means that its process has announced its end. Silence does not show that.
+	Exited bool
+	// Stopping means that it is about to exit, and to lose its replicas.
+	Stopping bool
 	// Takes means that it may get more replicas.
 	Takes bool
 	// Keeps means that its replicas are on disk.
@@ -71,15 +81,21 @@ type State uint8
 
 // The states of a replica.
 const (
-	Absent  State = iota // it does not run
-	Filling              // it does not have everything yet
-	Serving              // it answers clients
-	Stalled              // it has the data, and does not answer clients: mostly it lacks a quorum
-	Lost                 // its controller runs, and has lost its files
+	Absent   State = iota // it does not run
+	Filling               // it does not have everything yet
+	Serving               // it answers clients
+	Stalled               // it has the data, and does not answer clients: mostly it lacks a quorum
+	Lost                  // its controller runs, and has lost its files
+	Released              // it was given up, and its controller has seen that and has deleted it
 )
 
-// concurrent is how many replicas a controller copies at a time.
-const concurrent = 4
+const (
+	// concurrent is how many replicas a controller copies at a time.
+	concurrent = 4
+	// maxBefore bounds the seats of a shard that were given up. Those of controllers that never return stay
+	// until an operator declares them lost; beyond the bound the oldest counts as lost.
+	maxBefore = 16
+)
 
 // New returns the Map of a new cluster with a complete table, over the controllers that take replicas.
 // It has no seats if there are none. now is in unix milliseconds.
@@ -87,7 +103,7 @@ func New(t keyspace.Table, replicas int, cs []Controller, now int64) *Map {
 	p := founder(&Map{Epoch: 1, Replicas: replicas}, cs, now)
 	p.m.adopt(p.m.allot(t))
 	for i := range p.m.Shards {
-		p.found(i)
+		p.found(i, nil)
 	}
 	p.spreadLeads()
 	return p.m
@@ -100,13 +116,14 @@ func (m *Map) Next(cs []Controller, stateOf func(shard int, s Seat) State, now i
 	next := m.clone()
 	p := planner{m: next, stateOf: stateOf, now: now}
 	p.look(cs)
+	p.forget()
 	p.restore()
 	p.spreadZones()
 	p.balance()
 	p.spreadLeads()
 	for i := range next.Shards {
-		if sh := &next.Shards[i]; (len(sh.Before) > 0 || sh.Survivor != 0) && p.settled(i) && p.serves(i, sh.Seats) {
-			sh.Before, sh.Survivor, p.changed = nil, 0, true
+		if sh := &next.Shards[i]; sh.Survivor != 0 && p.settled(i) && p.serves(i, sh.Seats) {
+			sh.Survivor, p.changed = 0, true
 		}
 	}
 	next.Leaving = slices.DeleteFunc(next.Leaving, func(name string) bool {
@@ -132,17 +149,18 @@ func (m *Map) clone() *Map {
 	return &next
 }
 
-// Recover returns the Map after an operator has declared the unreachable replicas of some shards lost.
-// survivors has, by the number of each such shard, the seat to continue with alone, or the zero Seat
-// if the shard is to begin empty. now is in unix milliseconds.
+// Recover returns the Map after an operator has declared the controllers lost that are not alive. Their seats
+// that were given up are forgotten. survivors has, by the number of each shard without a quorum, the seat to
+// continue with alone, or the zero Seat if the shard is to begin empty. now is in unix milliseconds.
 func (m *Map) Recover(survivors map[int]Seat, cs []Controller, now int64) *Map {
 	p := founder(m.clone(), cs, now)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
+		sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return !p.runs(s) })
 		if s, lost := survivors[i+1]; lost && s == (Seat{}) {
-			p.found(i)
+			p.found(i, nil)
 		} else if lost {
-			sh.Seats, sh.Before, sh.Survivor = []Seat{s}, nil, s.Life
+			sh.Seats, sh.Before, sh.Survivor, sh.Source = []Seat{s}, nil, s.Life, 0
 		}
 	}
 	p.m.Epoch++
@@ -151,6 +169,17 @@ func (m *Map) Recover(survivors map[int]Seat, cs []Controller, now int64) *Map {
 
 // All returns the seats of a shard, and behind them those that were given up.
 func (sh *Shard) All() []Seat { return slices.Concat(sh.Seats, sh.Before) }
+
+// Members returns the seats that a group must not continue without: Seats, and the Source.
+func (sh *Shard) Members() []Seat {
+	return slices.DeleteFunc(sh.All(), func(s Seat) bool { return s.Life != sh.Source && slices.Contains(sh.Before, s) })
+}
+
+// Refounded reports whether the shard was founded anew while an earlier replica, which is still listed, was
+// unreachable.
+func (sh *Shard) Refounded() bool {
+	return len(sh.Founders) > 0 && slices.ContainsFunc(sh.Before, func(s Seat) bool { return s.Life < sh.Founders[0].Life })
+}
 
 // Moving reports whether a replica that was given up may still run.
 func (m *Map) Moving() bool {

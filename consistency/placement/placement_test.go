@@ -11,6 +11,7 @@ import (
 type fleet struct {
 	cs     []Controller
 	filled map[replica]bool // those that have the data
+	given  map[replica]bool // those that were given up, and deleted if their controller runs
 	ids    uint64
 }
 
@@ -26,8 +27,13 @@ func (f *fleet) join(name, zone string) {
 
 func (f *fleet) stateOf(shard int, s Seat) State {
 	i := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == s.Name })
-	if i >= 0 && f.cs[i].Alive && f.cs[i].ID == s.ID && f.filled[replica{shard, s}] {
+	switch {
+	case i < 0 || !f.cs[i].Alive || f.cs[i].ID != s.ID:
+		return Absent
+	case f.filled[replica{shard, s}]:
 		return Serving
+	case f.given[replica{shard, s}]:
+		return Released
 	}
 	return Absent
 }
@@ -35,7 +41,11 @@ func (f *fleet) stateOf(shard int, s Seat) State {
 // fill completes all possible copies of replicas, and ends those that were given up.
 func (f *fleet) fill(m *Map) {
 	clear(f.filled)
+	f.given = make(map[replica]bool)
 	for i := range m.Shards {
+		for _, s := range m.Shards[i].Before {
+			f.given[replica{i + 1, s}] = true
+		}
 		for _, s := range m.Shards[i].Seats {
 			f.filled[replica{i + 1, s}] = true
 		}
@@ -136,16 +146,18 @@ func TestSimBounds(t *testing.T) {
 				f.join(fmt.Sprintf("m%d", step), zone())
 				what = "a newcomer"
 			case 1:
-				f.ids++
-				c.ID, what = f.ids, c.Name+" has lost its data"
+				if c.Alive {
+					f.ids++
+					c.ID, what = f.ids, c.Name+" has lost its data"
+				}
 			case 2:
 				if alive := slices.ContainsFunc(f.cs, func(o Controller) bool { return o.Name != c.Name && !o.Gone }); alive && !c.Gone {
-					c.Alive, c.Gone, c.Takes, what = false, true, false, c.Name+" is gone"
+					c.Alive, c.Gone, c.Takes, c.Exited, what = false, true, false, true, c.Name+" has exited"
 				}
 			case 3:
 				if c.Gone {
 					f.ids++
-					c.ID, c.Alive, c.Gone, c.Takes, what = f.ids, true, false, true, c.Name+" is back"
+					c.ID, c.Alive, c.Gone, c.Takes, c.Exited, what = f.ids, true, false, true, false, c.Name+" is back"
 				}
 			case 4:
 				m.Replicas = 1 + r.IntN(4)
@@ -240,9 +252,14 @@ func TestLostShards(t *testing.T) {
 		lose := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == m.Shards[0].Seats[0].Name })
 		f.cs[lose].Alive, f.cs[lose].Gone, f.cs[lose].Takes = false, true, false
 		next := m.Next(f.cs, f.stateOf, 2)
-		if anew := next.Shards[0].Founded == 2; anew == kept {
-			t.Errorf("kept on disk %v: the shard begins anew: %v", kept, anew)
+		if next.Shards[0].Founded == 2 {
+			t.Errorf("kept on disk %v: the shard begins anew, and its controller is only silent", kept)
 		}
+		f.cs[lose].Exited = true
+		if anew := m.Next(f.cs, f.stateOf, 2).Shards[0].Founded == 2; anew == kept {
+			t.Errorf("kept on disk %v: after an exit the shard begins anew: %v", kept, anew)
+		}
+		f.cs[lose].Exited = false
 		f.cs[lose].Alive, f.cs[lose].Gone, f.cs[lose].Takes, f.cs[lose].ID = true, false, true, 99
 		next = m.Next(f.cs, f.stateOf, 3)
 		sh := next.Shards[0]
@@ -268,5 +285,26 @@ func TestPairs(t *testing.T) {
 		if changed := m.Next(f.cs, f.stateOf, 0).Held("n0") != m.Held("n0"); changed != (replicas == 2) {
 			t.Errorf("with %d replicas, those of a controller that is away are replaced: %v", replicas, changed)
 		}
+	}
+}
+
+// A seat that was given up stays in the map while its controller is silent, up to a bound.
+func TestSilentSeatsStayListed(t *testing.T) {
+	f := &fleet{filled: make(map[replica]bool)}
+	for i := range 3 {
+		f.join(fmt.Sprint("n", i), "")
+	}
+	m := New(table("", 1), 3, f.cs, 0)
+	f.fill(m)
+	for silent := 1; silent <= maxBefore+2; silent++ {
+		last := &f.cs[len(f.cs)-1]
+		last.Alive, last.Gone, last.Away, last.Takes = false, true, true, false
+		f.join(fmt.Sprint("m", silent), "")
+		if m, _ = f.settle(t, m); len(m.Shards[0].Before) != min(silent, maxBefore) {
+			t.Fatalf("%d controllers are silent: %+v", silent, m.Shards[0])
+		}
+	}
+	if m = m.Recover(nil, f.cs, 0); m.Moving() {
+		t.Errorf("an operator has declared them lost: %+v", m.Shards[0])
 	}
 }

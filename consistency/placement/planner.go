@@ -45,13 +45,13 @@ func (p *planner) controller(name string) *Controller {
 	return nil
 }
 
-// found gives a shard its first replicas, which have no data yet.
-func (p *planner) found(i int) {
+// found gives a shard its first replicas, which have no data yet. before are the seats that stay listed.
+func (p *planner) found(i int, before []Seat) {
 	sh := &p.m.Shards[i]
 	for _, s := range sh.Seats {
 		p.held[s.Name]--
 	}
-	sh.Seats, sh.Before, sh.Founders, sh.Survivor = nil, nil, nil, 0
+	sh.Seats, sh.Before, sh.Founders, sh.Survivor, sh.Source = nil, before, nil, 0, 0
 	for len(sh.Seats) < p.m.Wanted(i+1) {
 		c := p.best(sh, -1)
 		if c == nil {
@@ -65,29 +65,104 @@ func (p *planner) found(i int) {
 	p.changed = true
 }
 
-// lost reports whether no replica of a shard has its data any more: their controllers came back
-// without it, are gone and had it in memory only, or were still copying it into memory.
-func (p *planner) lost(i int) bool {
+// runs reports whether the process or data directory that got a seat responds.
+func (p *planner) runs(s Seat) bool {
+	c := p.controller(s.Name)
+	return c != nil && c.Alive && c.ID == s.ID
+}
+
+// destroyed reports whether there is evidence that the data of a replica is gone: its controller has
+// reported that, is back without it, or had it in memory and has announced its exit.
+func (p *planner) destroyed(i int, s Seat) bool {
+	c := p.controller(s.Name)
+	switch {
+	case c == nil:
+		return false
+	case c.ID != s.ID:
+		return c.Alive // else this may be news of an earlier process
+	}
+	state := p.stateOf(i+1, s)
+	return state == Lost || state == Released || c.Exited && !s.Kept
+}
+
+// forget drops the seats that were given up and have no data any more.
+func (p *planner) forget() {
+	for i := range p.m.Shards {
+		sh := &p.m.Shards[i]
+		had := len(sh.Before)
+		sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return p.destroyed(i, s) })
+		if len(sh.Before) > maxBefore {
+			sh.Before = sh.Before[1:]
+		}
+		p.changed = p.changed || len(sh.Before) != had
+		if _, ok := p.source(sh); sh.Source != 0 && !ok {
+			sh.Source, p.changed = 0, true
+		}
+	}
+}
+
+// source returns the seat that Source names, unless that is gone or its controller is away.
+func (p *planner) source(sh *Shard) (Seat, bool) {
+	for _, s := range sh.Before {
+		if c := p.controller(s.Name); s.Life == sh.Source && c != nil && !c.Away {
+			return s, true
+		}
+	}
+	return Seat{}, false
+}
+
+// revert gives the source of a move its seat back if it has lost its quorum, and no seat has the data. Then it
+// may continue alone: the member that it lacks has not, as it was the Source all the time.
+func (p *planner) revert(i int) {
 	sh := &p.m.Shards[i]
-	return !slices.ContainsFunc(sh.All(), func(s Seat) bool {
-		if state := p.stateOf(i+1, s); state == Lost || state == Filling && !s.Kept && !slices.Contains(sh.Founders, s) {
+	source, moving := p.source(sh)
+	mayHaveData := func(s Seat) bool {
+		state := p.stateOf(i+1, s)
+		return !p.destroyed(i, s) && (!p.runs(s) || state == Serving || state == Stalled)
+	}
+	if !moving || p.stateOf(i+1, source) != Stalled || slices.ContainsFunc(sh.Seats, mayHaveData) {
+		return
+	}
+	p.drop(sh, len(sh.Seats)-1)
+	sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return s == source })
+	sh.Seats, sh.Source = slices.Insert(sh.Seats, 0, source), 0
+	p.held[source.Name]++
+}
+
+// refound founds a shard anew if none of its replicas can be the source of others, and reports whether
+// it did. With a quorum that needs evidence, as two groups would both serve. Replicas that gossip are also
+// given up after a long silence: they stay listed, and merge with the new ones if they return.
+func (p *planner) refound(i int, gossips bool) bool {
+	sh := &p.m.Shards[i]
+	var before []Seat
+	for _, s := range sh.All() {
+		c := p.controller(s.Name)
+		copying := p.stateOf(i+1, s) == Filling && !s.Kept && !slices.Contains(sh.Founders, s)
+		longSilent := c != nil && c.Gone && !c.Alive
+		switch {
+		case p.destroyed(i, s):
+		case gossips && (copying || longSilent):
+			before = append(before, s)
+		case !copying:
 			return false
 		}
-		c := p.controller(s.Name)
-		return c == nil || c.ID == s.ID && (!c.Gone || c.Alive || s.Kept)
-	})
+	}
+	if p.best(&Shard{Before: before}, -1) == nil {
+		return false
+	}
+	p.found(i, before)
+	return true
 }
 
 // restore replaces the replicas that are lost, and adds those that lack.
 func (p *planner) restore() {
 	for i := range p.m.Shards {
 		sh, space := &p.m.Shards[i], p.m.Space(i+1)
-		if space == nil {
+		if space == nil || p.refound(i, space.Gossips()) {
 			continue
 		}
-		if p.lost(i) && p.best(&Shard{}, -1) != nil {
-			p.found(i)
-			continue
+		if !space.Gossips() {
+			p.revert(i)
 		}
 		if len(sh.Seats) > 2 && !p.serves(i, sh.All()) {
 			continue // no new replica could join, and the absent ones may still return
@@ -98,7 +173,7 @@ func (p *planner) restore() {
 			switch c := p.controller(s.Name); {
 			case c != nil && c.Alive && (c.ID != s.ID || p.stateOf(i+1, s) == Lost):
 				// It has returned without its data.
-				if p.filling[s.Name] < concurrent {
+				if p.filling[s.Name] < concurrent && !c.Stopping {
 					p.put(sh, n, c)
 				}
 			case c == nil || c.Gone || c.Away && !space.Gossips() && len(sh.Seats) == 2:
@@ -107,7 +182,7 @@ func (p *planner) restore() {
 				case leaving && !settled:
 				case leaving && to != nil: // it can be the source itself
 					p.put(sh, n, to)
-				case !p.survives(sh, n):
+				case !p.survives(i, n):
 				case to != nil:
 					p.put(sh, n, to)
 				case settled && len(sh.Seats) > p.most(i):
@@ -116,11 +191,32 @@ func (p *planner) restore() {
 				}
 			}
 		}
+		p.rescue(i)
+		settled = settled && p.settled(i)
 		if len(sh.Seats) > p.m.Wanted(i+1) && settled {
 			p.drop(sh, p.spare(sh))
 		}
 		for settled && len(sh.Seats) < p.m.Wanted(i+1) && p.add(sh) {
 		}
+	}
+}
+
+// rescue gives a replica to a controller that stays, even to a new one, if only controllers that stop have one.
+func (p *planner) rescue(i int) {
+	sh := &p.m.Shards[i]
+	stops := func(s Seat) bool { return p.runs(s) && p.controller(s.Name).Stopping }
+	stays := func(s Seat) bool { return p.runs(s) && !stops(s) }
+	n := slices.IndexFunc(sh.Seats, stops)
+	if n < 0 || slices.ContainsFunc(sh.Seats, stays) {
+		return
+	}
+	if absent := slices.IndexFunc(sh.Seats, func(s Seat) bool { return !p.runs(s) }); absent >= 0 {
+		n = absent // the group may have to continue without that one
+	} else if sh.Source != 0 {
+		return // one move at a time
+	}
+	if to := p.bestOf(sh, n, func(c *Controller) bool { return c.Alive }); to != nil {
+		p.put(sh, n, to)
 	}
 }
 
@@ -150,11 +246,12 @@ func (p *planner) fresh(sh *Shard, n int, c *Controller) bool {
 	})
 }
 
-// survives reports whether another replica than seat n has the data of a shard.
-func (p *planner) survives(sh *Shard, n int) bool {
+// survives reports whether another replica than seat n has the data of a shard, and responds.
+func (p *planner) survives(i, n int) bool {
+	sh := &p.m.Shards[i]
 	return slices.ContainsFunc(sh.All(), func(s Seat) bool {
-		c := p.controller(s.Name)
-		return s != sh.Seats[n] && c != nil && c.Alive && c.ID == s.ID
+		state := p.stateOf(i+1, s)
+		return s != sh.Seats[n] && p.runs(s) && (state == Serving || state == Stalled)
 	})
 }
 
@@ -168,25 +265,29 @@ func (p *planner) most(i int) (n int) {
 	return max(min(n, p.m.Wanted(i+1)), 1)
 }
 
-// settled reports whether all replicas of a shard serve whose controllers are alive, and those that
-// were given up are gone.
+// settled reports whether all replicas of a shard serve whose controllers are alive, and none that was given
+// up runs.
 func (p *planner) settled(i int) bool {
-	is := func(s Seat, states ...State) bool {
-		c := p.controller(s.Name)
-		return c == nil || !c.Alive || slices.Contains(states, p.stateOf(i+1, s))
-	}
 	sh := &p.m.Shards[i]
-	return !slices.ContainsFunc(sh.Seats, func(s Seat) bool { return !is(s, Serving) }) &&
-		!slices.ContainsFunc(sh.Before, func(s Seat) bool { return !is(s, Absent, Lost) })
+	unready := func(s Seat) bool {
+		c := p.controller(s.Name)
+		return c != nil && c.Alive && p.stateOf(i+1, s) != Serving
+	}
+	return !slices.ContainsFunc(sh.Seats, unready) && !slices.ContainsFunc(sh.Before, p.runs)
 }
 
 // best returns the controller for a replica of sh, in place of seat n or, with -1, in addition. It
 // is nil if there is none.
-func (p *planner) best(sh *Shard, n int) (best *Controller) {
+func (p *planner) best(sh *Shard, n int) *Controller {
+	return p.bestOf(sh, n, func(c *Controller) bool { return c.Takes })
+}
+
+// bestOf is best among some controllers.
+func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *Controller) {
 	fresh := func(c *Controller) bool { return p.fresh(sh, n, c) }
 	for i := range p.cs {
 		c := &p.cs[i]
-		if !c.Takes || c.Gone || p.filling[c.Name] >= concurrent || sh.has(c) {
+		if !among(c) || c.Gone || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
 			continue
 		}
 		if best == nil || fresh(c) && !fresh(best) || fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name] {
@@ -243,11 +344,17 @@ func (p *planner) release(sh *Shard, s Seat) {
 	}
 	p.held[s.Name]--
 	sh.Before = append(sh.Before, s)
+	if sh.Source == 0 && p.runs(s) {
+		sh.Source = s.Life
+	}
 }
 
-// spare returns the seat that a shard with too many replicas needs least: on the fullest controller,
-// and not the first.
+// spare returns the seat that a shard with too many replicas needs least: one that does not run, or else
+// that on the fullest controller, and not the first.
 func (p *planner) spare(sh *Shard) (n int) {
+	if absent := slices.IndexFunc(sh.Seats, func(s Seat) bool { return !p.runs(s) }); absent >= 0 {
+		return absent
+	}
 	n = len(sh.Seats) - 1
 	for i := n - 1; i > 0; i-- {
 		if p.held[sh.Seats[i].Name] > p.held[sh.Seats[n].Name] {

@@ -63,6 +63,8 @@ type Controller interface {
 	Reshard(ctx context.Context, shards, replicas int) error
 	// Resharding is the last change from one shard to several that was begun here, or nil.
 	Resharding() *Resharding
+	// AbandonResharding ends a resharding that waits for lost controllers, and reports whether there was one.
+	AbandonResharding() bool
 	// Room monitors free disk space; nil if no disk is written to.
 	Room() *room.Watch
 	// Counts returns the counters of client commands.

@@ -90,10 +90,14 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	g, ok := a.group()
+	forced := r.PostFormValue("force-new-cluster") == "yes"
+	abandoned := forced && a.c.AbandonResharding()
 	switch shards := a.c.Sharding(); {
+	case abandoned && (!ok || g.Status().Leader != ""):
+		answerJSON(w, map[string]string{"status": "the resharding is abandoned, and the cluster keeps its one shard"})
 	case !ok:
 		http.Error(w, fmt.Sprintf("level %v has no quorum to lose", a.o.Level), http.StatusConflict)
-	case r.PostFormValue("force-new-cluster") != "yes":
+	case !forced:
 		http.Error(w, "missing force-new-cluster=yes: writes that only the lost controllers have will be lost", http.StatusBadRequest)
 	case shards != nil:
 		ctx, cancel := context.WithTimeout(a.ctx, recoverTimeout)

@@ -46,6 +46,7 @@ func (f *fake) Leave()                    { f.left = true }
 
 func (f *fake) Sharding() Sharding      { return nil }
 func (f *fake) Resharding() *Resharding { return nil }
+func (f *fake) AbandonResharding() bool { return false }
 
 func (f *fake) Reshard(context.Context, int, int) error { return errors.New("not here") }
 

@@ -33,6 +33,9 @@
 // An absent member prevents further agreements until it is expelled. When it returns it must
 // reconcile in the same way.
 //
+// The replicas of a shard may all be cut off, and others be founded in their place. Their horizon would then
+// make the new ones drop items. So it never passes the time when the map of shards was last confirmed.
+//
 // collect.go has what every member does, coordinate.go the coordinator, frame.go the frames. A
 // Collector has no lock.
 package collect
@@ -82,6 +85,8 @@ const (
 	// minorityLag is how much older the horizon of a minority is: if both parts of a
 	// partitioned cluster expelled each other, the newer horizon wins.
 	minorityLag = time.Minute
+	// confirmedFor is how long after a confirmation of the map a member counts as on the side of the majority.
+	confirmedFor = 10 * time.Second
 	// passTicks is how many ticks a pass over the index takes, if it drops fewer than
 	// passDrops entries in each, and minPassEntries the least number of entries to visit in one.
 	passTicks      = 128
@@ -95,6 +100,10 @@ const (
 type Collector struct {
 	Options
 	MaxAge time.Duration // how long tombstones are kept for an absent member
+	// Sharded means that members are assigned by a map, which may change without this member. Confirmed is then
+	// the time, in unix milliseconds of this member's clock, up to which it knows of all members.
+	Sharded   bool
+	Confirmed int64
 
 	state  *state.State
 	peers  *peers.Table

@@ -84,6 +84,16 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 	}
 	n, here := len(c.peers.Order), len(c.peers.Order)-len(f.expelled)
 	majority := 2*here > n || 2*here == n && !slices.Contains(f.expelled, c.peers.Order[0])
+	upTo := c.state.Clock.Now()
+	if c.Sharded {
+		// Former replicas are members, too, so the members that are here may be few on the larger side.
+		majority = upTo-c.Confirmed < confirmedFor.Milliseconds()
+		if majority {
+			upTo = min(upTo, c.Confirmed)
+		} else if tombstones <= c.MaxTombstones {
+			return f, "the map of shards is not confirmed by a quorum"
+		}
+	}
 	for _, id := range f.expelled {
 		p := c.peers.ByID[id]
 		if p == nil {
@@ -105,7 +115,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 	}
 	f.step, f.base, f.participants = StepPrepare, c.state.Replica.Collected(), party
 	// With the node's bits in it, no two coordinators propose the same horizon.
-	f.horizon = hlc.VersionAt(c.state.Clock.Now()-age.Milliseconds()) | attune.Version(c.state.Clock.Node)
+	f.horizon = hlc.VersionAt(upTo-age.Milliseconds()) | attune.Version(c.state.Clock.Node)
 	if f.horizon <= f.base {
 		return f, "nothing is old enough"
 	}

@@ -22,6 +22,7 @@
 //	persist.go  the journal in the data-dir
 //	member.go   from the initial sync to serving, and leaving
 //	absence.go  a member that was suspended or unreachable catches up first
+//	coverage.go up to which time this replica has all that another one had
 //	forward.go  what package owner must know to forward ops
 //	status.go   metrics and status
 package core
@@ -64,6 +65,7 @@ type Options struct {
 	Synced    bool            // it bootstraps the cluster, and needs no initial sync
 	RingBytes int             // 0: state.RingBytes
 	Rate      *repair.Limiter // of the initial sync; nil: no limit
+	Sharded   bool            // see Coverage and ConfirmMembers
 	Collect   collect.Options
 }
 
@@ -89,15 +91,16 @@ type Core struct {
 
 	backpressure atomic.Bool // a neighbour's backend is slow
 
-	mu     sync.Mutex // guards the rest
-	state  *state.State
-	peers  *peers.Table
-	spread *spread.Spreader
-	rec    *reconcile.Reconciler
-	gc     *collect.Collector
-	acks   acks
-	away   absence
-	disk   storage
+	mu      sync.Mutex // guards the rest
+	state   *state.State
+	peers   *peers.Table
+	spread  *spread.Spreader
+	rec     *reconcile.Reconciler
+	gc      *collect.Collector
+	acks    acks
+	away    absence
+	disk    storage
+	covered *coverage
 
 	digested      time.Duration // when the last digest went out
 	reportedFlags byte          // in that one
@@ -118,7 +121,10 @@ func New(o Options) *Core {
 		away:   absence{state: st, peers: table, net: o.Network},
 	}
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
-	k.rec.Collector = k.gc
+	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
+	if o.Sharded {
+		k.covered = newCoverage(st)
+	}
 	k.Tune(o.Tuning)
 	return k
 }
@@ -138,7 +144,20 @@ func (k *Core) Tune(t Tuning) {
 func (k *Core) SetMembers(members []peers.Member, all []uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	were := k.peers.Near
 	k.peers.Set(members, all)
+	for _, p := range were {
+		if k.peers.ByID[p.ID] == nil {
+			k.covered.close(p)
+		}
+	}
+}
+
+// ConfirmMembers records that, some time ago, the shard had no other members than those of SetMembers.
+func (k *Core) ConfirmMembers(ago time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.gc.Confirmed = k.clock.Now() - ago.Milliseconds()
 }
 
 // Step receives a frame of another member. The Core may keep the body, which must not be

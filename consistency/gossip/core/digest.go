@@ -50,6 +50,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	}
 	k.spread.OnDigest(p, grown)
 	k.acks.complete()
+	k.covered.update(p)
 	k.rec.OnDigest(p, now)
 	k.gc.OnDigest(p, now)
 }

@@ -57,3 +57,25 @@ func (r *Router) handOverTo(ctx context.Context, id uint64, ask AskOwners) {
 		}
 	}
 }
+
+// AwaitOthers returns when the ops have ended that are under way now to members other than one, or when ctx
+// does.
+func (r *Router) AwaitOthers(ctx context.Context, except uint64) {
+	var open []*hop
+	r.mu.Lock()
+	for _, queue := range r.queues {
+		open = append(open, queue...)
+	}
+	for hops := range r.sender.All() {
+		open = append(open, hops...)
+	}
+	r.mu.Unlock()
+	for ; ctx.Err() == nil; time.Sleep(HandoverPoll) {
+		r.mu.Lock()
+		open = slices.DeleteFunc(open, func(p *hop) bool { return p.done || p.to == except })
+		r.mu.Unlock()
+		if len(open) == 0 {
+			return
+		}
+	}
+}

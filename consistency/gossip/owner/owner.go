@@ -96,6 +96,7 @@ type Router struct {
 	Options
 	live   atomic.Pointer[[]uint64] // see Live
 	doubts doubts
+	onHold atomic.Bool // see Hold
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelCauseFunc
@@ -220,11 +221,17 @@ func (r *Router) AllLocal(ops []attune.Op) bool {
 func (r *Router) holds(ops []attune.Op) bool {
 	for i := range ops {
 		if needsOwner(&ops[i]) {
-			return r.Core.Absent()
+			return r.paused()
 		}
 	}
 	return false
 }
+
+// Hold sets whether ops that need an owner wait instead of being executed here, for a change of owners.
+func (r *Router) Hold(on bool) { r.onHold.Store(on) }
+
+// paused reports whether such ops must wait.
+func (r *Router) paused() bool { return r.onHold.Load() || r.Core.Absent() }
 
 // Write executes c's ops in order, each on this member or on the owner of its key. It
 // returns true if c is complete, and otherwise calls c.Done when it is.
@@ -369,7 +376,7 @@ func (r *Router) executeLocal(p *hop) {
 // present waits until ops may be decided here, and reports false if that is not before the
 // deadline, if there is one.
 func (r *Router) present(deadline time.Time) bool {
-	for r.Core.Absent() {
+	for r.paused() {
 		if r.ctx.Err() != nil || overdue(deadline) {
 			return false
 		}

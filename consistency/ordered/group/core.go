@@ -40,6 +40,9 @@ type Config struct {
 	Expect int // members that complete the bootstrap
 	// Sharded means that the controller has further groups, which share connections and ticks.
 	Sharded bool
+	// Rejoins means that the group removes members which are merely absent: such a one requests admission
+	// again, instead of stopping.
+	Rejoins bool
 
 	Machine  *machine.Machine
 	Complete bool // the Machine has a state with all values: it was founded here, or read from disk
@@ -229,7 +232,7 @@ func (c *Core) Ready() Ready {
 	switch {
 	case c.outdated && rd.Ticked:
 		rd.Err = c.cfg.Store.Outdated()
-	case c.self.removed && !c.self.leaving && c.now-c.self.removedAt > lostAfter:
+	case c.self.removed && !c.self.leaving && !c.cfg.Rejoins && c.now-c.self.removedAt > lostAfter:
 		rd.Err = errRemoved
 	}
 	return rd

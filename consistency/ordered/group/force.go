@@ -16,10 +16,26 @@ func (c *Core) MayForce() error {
 	if c.soft.Lead != raft.None {
 		return fmt.Errorf("%s leads a quorum of this cluster, so nothing is lost: no new one is needed", c.nameOf(c.soft.Lead))
 	}
-	if !c.serving() {
+	if !c.snaps.complete || c.self.removed {
 		return errors.New("this controller does not have all of the data: force another one, or restart all without their data")
 	}
 	return nil
+}
+
+// StrandedBy returns the other voter if a bootstrap has stopped at two, and this member has no leader; else
+// 0. Neither commits anything without the other, and no client was served. So if the other one has lost its
+// state, this member may Force.
+func (c *Core) StrandedBy() uint64 {
+	voters := c.conf.GetVoters()
+	pair := len(voters) == 2 && c.conf.voter(c.cfg.ID) && !c.conf.joint()
+	// An entry that is not applied here may have added a third voter.
+	if c.st.Formed || !pair || c.lastIndex() != c.st.Applied || c.MayForce() != nil {
+		return 0
+	}
+	if voters[0] == c.cfg.ID {
+		return voters[1]
+	}
+	return voters[0]
 }
 
 // Force makes this member the only one, after an operator declared the quorum lost for good. Writes

@@ -43,7 +43,11 @@ type departure struct {
 // or has known no leader for a while, and may have been removed while it was down. Its log is complete,
 // so its id is still valid.
 func (c *Core) WantsToJoin() bool {
-	return !c.self.removed && !c.self.leaving && (!c.conf.member(c.cfg.ID) || c.soft.Lead == raft.None && c.now-c.since > lostAfter)
+	if c.self.leaving || c.self.removed && !c.cfg.Rejoins {
+		return false
+	}
+	longLeaderless := c.soft.Lead == raft.None && c.now-c.since > lostAfter
+	return !c.conf.member(c.cfg.ID) || longLeaderless
 }
 
 // Admit takes the request of a controller to become a learner, which it or a member has sent. If this

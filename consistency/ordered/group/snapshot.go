@@ -113,6 +113,7 @@ func (c *Core) install(snap *pb.Snapshot) {
 	mustLog(c.cfg.Store.Install(c.st.Applied, c.st.Term, meta.GetConfState()))
 	rep.Swap(c.snaps.prepared)
 	c.conf = config{meta.GetConfState()}
+	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again
 	c.pace = logClock{}
 	c.pace.observe(c.st.Time, c.mono())
 	c.failProposals(ErrUnknown) // the snapshot may include them

@@ -1,0 +1,145 @@
+package gossip
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+// When a member joins or leaves, some keys get another owner. An increment is lost if both owners execute
+// one at the same time, or if the new owner lacks the last result of the old one. So:
+//
+//   - A member that joins holds read-modify-write commands until its peers send them to it, have the
+//     responses to those that they sent elsewhere, and it has their changes.
+//   - A member that leaves holds them until its peers have its changes, and only then rejects them.
+//
+// Neither waits for longer than holdTimeout: a peer may be unreachable, and these levels serve regardless.
+const holdTimeout = 500 * time.Millisecond
+
+// thorough is the body of callOwners and callVector for a change of owners. A peer of an earlier release
+// ignores it.
+var thorough = []byte{1}
+
+// takeOver is called when digests begin to report this member as serving, with its ops on hold.
+func (e *Engine) takeOver() {
+	defer e.owners.Hold(false)
+	ctx, cancel := context.WithTimeout(e.ctx, holdTimeout)
+	defer cancel()
+	e.eachResponding(func(id uint64) {
+		for {
+			owners, _, ok := e.askOwners(ctx, id, thorough)
+			if !ok || slices.Contains(owners, e.ident.ID) || !sleep(ctx, owner.HandoverPoll) {
+				return
+			}
+		}
+	})
+	e.learnFromPeers(ctx)
+}
+
+// eachResponding calls fn concurrently for the peers that respond.
+func (e *Engine) eachResponding(fn func(id uint64)) {
+	var all sync.WaitGroup
+	for _, m := range e.others() {
+		if e.cluster.Responds(m.ID) {
+			all.Go(func() { fn(m.ID) })
+		}
+	}
+	all.Wait()
+}
+
+// learnFromPeers waits until this replica has the changes of the peers that respond, or until the
+// deadline of ctx. With their changes it gets their coverage.
+func (e *Engine) learnFromPeers(ctx context.Context) {
+	deadline, _ := ctx.Deadline()
+	e.eachResponding(func(id uint64) {
+		answer, err := e.cluster.Call(ctx, id, callVector, thorough)
+		r := wire.Reader{Rest: answer}
+		vector := r.Needs().Deps
+		if err != nil || r.Bad || !e.owners.AwaitUpdates(vector, max(time.Until(deadline), 1)) {
+			return
+		}
+		if times := r.Deps(nil); !r.Bad {
+			e.core.AdoptCoverage(times)
+		}
+	})
+}
+
+// serveVector answers callVector.
+func (e *Engine) serveVector(_ context.Context, _ uint64, body []byte) ([]byte, error) {
+	if len(body) == 0 {
+		return (&wire.Needs{Deps: e.core.Vector()}).Append(nil), nil
+	}
+	vector, times := e.core.Coverage()
+	return wire.AppendDeps((&wire.Needs{Deps: vector}).Append(nil), times), nil
+}
+
+// Covers reports whether this replica is known to have all that the replica of another controller had at
+// a time, in unix milliseconds of its clock. It does not wait.
+func (e *Engine) Covers(controller uint64, at int64) bool {
+	return e.core.CoveredUntil(controller) > at
+}
+
+// AwaitCover is Covers, after this replica has caught up with the peers that respond.
+func (e *Engine) AwaitCover(ctx context.Context, controller uint64, at int64) bool {
+	ctx, cancel := context.WithTimeout(ctx, vectorTimeout)
+	defer cancel()
+	e.learnFromPeers(ctx)
+	return e.Covers(controller, at)
+}
+
+// Resign hands the keys that this member owns to its peers. It takes no more read-modify-write commands, and
+// goes on replicating. Close does it, too.
+func (e *Engine) Resign() {
+	e.resigning.Do(func() {
+		orderly := !e.cluster.Obsolete() && !e.died.Load()
+		if orderly {
+			e.owners.Hold(true)
+			e.awaitNextOwners()
+		}
+		e.owners.Close()
+		if orderly {
+			e.owners.HandOver(func(ctx context.Context, id uint64) ([]uint64, bool) {
+				owners, _, ok := e.askOwners(ctx, id, nil)
+				return owners, ok
+			})
+		}
+	})
+}
+
+// awaitNextOwners waits until the other owners have the changes of this member.
+func (e *Engine) awaitNextOwners() {
+	next := slices.DeleteFunc(slices.Clone(e.owners.Live()), func(id uint64) bool { return id == e.ident.ID || !e.cluster.Responds(id) })
+	ctx, cancel := context.WithTimeout(e.ctx, holdTimeout)
+	defer cancel()
+	_ = e.awaitHeld(ctx, next, []wire.Dependency{{Origin: e.ident.ID, Seq: e.core.Written()}}) // it leaves in any case
+}
+
+// AwaitHeldBy returns when each of some members has acknowledged all changes that this replica has now,
+// whichever member made them. An error is the cause of ctx.
+func (e *Engine) AwaitHeldBy(ctx context.Context, members []uint64) error {
+	return e.awaitHeld(ctx, members, e.core.Vector())
+}
+
+func (e *Engine) awaitHeld(ctx context.Context, members []uint64, vector []wire.Dependency) error {
+	for pause := owner.HandoverPoll; !e.core.HeldBy(members, vector); pause = min(pause+pause/2, holdTimeout) {
+		if !sleep(ctx, pause) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// Orphaned reports whether this replica began to serve without the data of a peer, as none responded.
+func (e *Engine) Orphaned() bool { return e.orphaned.Load() }
+
+// SetIncomplete sets whether an absent member may have older items that this replica lacks. Then a
+// delete leaves a tombstone even if it finds no item, or the item would return with that member.
+func (e *Engine) SetIncomplete(incomplete bool) { e.incomplete.Store(incomplete) }
+
+// ConfirmMembers records that the map of shards from which the port has its replicas was the newest at a time.
+// Tombstones are collected only up to then.
+func (e *Engine) ConfirmMembers(at time.Time) { e.core.ConfirmMembers(time.Since(at)) }

@@ -1,0 +1,147 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+)
+
+// This file decides whether a controller with several shards is ready.
+
+// announce advertises whether this controller serves clients.
+func (k *keeper) announce() {
+	err := k.health()
+	if err == nil {
+		select {
+		case <-k.ready:
+		default:
+			close(k.ready)
+		}
+	}
+	if k.live.Load() {
+		k.c.SetReady(err == nil && !k.env.draining.Load())
+	}
+}
+
+// health is Health with k.mu held.
+func (k *keeper) health() error {
+	plan := k.routes.Load().plan
+	if plan == nil || k.refused != nil || !k.checked && !slices.ContainsFunc(plan.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
+		return errNoMap
+	}
+	select {
+	case <-k.ready:
+	default:
+		if err := k.starting(plan); err != nil {
+			return err
+		}
+	}
+	return k.reach(plan)
+}
+
+// reach returns an error if commands fail here for more than half of the shards. With fewer the controller
+// stays ready: all others would be unready for the same shards, and clients would lose the rest, too.
+func (k *keeper) reach(plan *placement.Map) error {
+	members := make(map[uint64]cluster.Member)
+	for _, m := range k.c.Members() {
+		members[m.ID] = m
+	}
+	numbers, bad := plan.Spaces.Numbers(), 0
+	var why error
+	for _, number := range numbers {
+		if err := k.reachShard(plan, number, members); err != nil {
+			bad++
+			why = fmt.Errorf("shard %d: %w", number, err)
+		}
+	}
+	if 2*bad <= len(numbers) {
+		return nil
+	}
+	return fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
+}
+
+// reachShard returns why the commands for a shard fail here, as far as that is known without asking a peer.
+func (k *keeper) reachShard(plan *placement.Map, number int, members map[uint64]cluster.Member) error {
+	if sh := k.routes.Load().here(number); sh != nil {
+		return sh.engine.Health()
+	}
+	sh := &plan.Shards[number-1]
+	alive, voters := 0, 0
+	for n, s := range sh.All() {
+		m := members[s.ID]
+		exited := m.Left && !s.Kept // it has left its Raft group, too
+		if n < len(sh.Seats) && !exited {
+			voters++
+		}
+		if m.Alive && !m.Self {
+			alive++
+		}
+	}
+	if alive == 0 || !plan.Space(number).Gossips() && 2*alive <= voters {
+		return errors.New("too few of its holders can be reached")
+	}
+	return nil
+}
+
+// starting returns an error until the replicas of a controller that starts serve; after startTimeout, half
+// of them.
+func (k *keeper) starting(plan *placement.Map) error {
+	if err := k.refilling(plan); err != nil {
+		return err
+	}
+	all, bad := 0, 0
+	var why error
+	for i := range plan.Shards {
+		if plan.Spaces.Holding(i+1) == nil || !slices.ContainsFunc(plan.Shards[i].Seats, func(s placement.Seat) bool { return s.ID == k.id }) {
+			continue
+		}
+		all++
+		err := errors.New("not open yet")
+		if h := k.held[i+1]; h != nil && h.sh != nil && (k.checked || h.sh.gossips()) {
+			err = h.sh.Health()
+			if !h.served && h.joins {
+				continue // it is being filled, and its commands are forwarded meanwhile
+			}
+		}
+		if err != nil {
+			bad++
+			why = fmt.Errorf("shard %d: %w", i+1, err)
+		}
+	}
+	if bad == 0 || 2*bad <= all && time.Since(k.env.started) > startTimeout {
+		return nil
+	}
+	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
+}
+
+// refilling returns an error during the state transfer to a controller that restarted without its
+// data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
+// lost must not block startup, so it waits only while there is progress.
+func (k *keeper) refilling(plan *placement.Map) error {
+	lacks, progress := plan.Held(k.env.cfg.Name), int64(0)
+	for _, h := range k.held {
+		if h.served && !h.reassigned {
+			lacks--
+		} else if h.sh != nil {
+			progress += h.sh.replica.Usage()
+		}
+	}
+	if progress += int64(lacks); progress != k.refilled {
+		k.refilled, k.refilledAt = progress, time.Now()
+	}
+	if lacks > 0 && time.Since(k.refilledAt) < startTimeout {
+		return fmt.Errorf("waiting for %d of its shards", lacks)
+	}
+	return nil
+}
+
+// Health returns why this controller is not ready, or nil. It takes k.mu.
+func (k *keeper) Health() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.health()
+}

@@ -1,0 +1,170 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+)
+
+// This file closes and deletes the replicas that the map has given to other controllers.
+
+const (
+	// retireAfter is how long a replica stays open for requests in flight after clients stop using
+	// it.
+	retireAfter = 500 * time.Millisecond
+	// leaveTimeout bounds how long a reassigned replica waits to be removed from its group.
+	leaveTimeout = 10 * time.Second
+	// handoverRound is how long a replica waits for its successors before it looks which they are now.
+	handoverRound = 2 * time.Second
+)
+
+// retire closes a reassigned replica once its successors have all of its data, and deletes it. One that the
+// map does not list any more is closed at once, and its files are left to cleanUp.
+func (k *keeper) retire(h *holding) {
+	complete := k.await(h, k.handedOver)
+	if complete {
+		k.mu.Lock()
+		h.retired = true
+		k.mu.Unlock()
+	}
+	if !sleep(k.ctx, retireAfter) {
+		return
+	}
+	if complete {
+		complete = k.await(h, k.leftGroup)
+	}
+	if k.kept(h) || k.ctx.Err() != nil {
+		return
+	}
+	err := h.sh.close()
+	if complete {
+		err = errors.Join(err, k.storage.removeShard(h.number))
+	}
+	k.env.log.Info("closed a replica whose keys have moved", zap.Int("shard", h.number), zap.Error(err))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.held, h.number)
+	k.past.Add(h.sh.replica.Stats().Counters())
+	k.changed, k.cleaned[h.number] = true, complete
+	k.sweeper.done.Store(false)
+}
+
+// handedOver reports whether the successors of a reassigned replica serve. At causal and eventual they must
+// also have all of its changes: it may have acknowledged writes while it was cut off from them.
+func (k *keeper) handedOver(h *holding) bool {
+	successors, complete := k.successors(h.number)
+	g, gossips := h.sh.gossiping()
+	if !complete || !gossips {
+		return complete
+	}
+	ctx, cancel := context.WithTimeout(k.ctx, handoverRound)
+	defer cancel()
+	return g.AwaitHeldBy(ctx, successors) == nil
+}
+
+// leftGroup makes the group independent of a replica that clients do not use any more, and reports whether it
+// may be deleted.
+func (k *keeper) leftGroup(h *holding) bool {
+	if g, ok := h.sh.gossiping(); ok {
+		g.Resign()
+		return k.handedOver(h) // with its last writes
+	}
+	for end := time.Now().Add(leaveTimeout); time.Now().Before(end) && k.outgoing(h); {
+		if h.sh.leaver.LeaveForGood() == nil {
+			return true
+		}
+		if !sleep(k.ctx, reconcileEvery) {
+			return false
+		}
+	}
+	return k.handedOver(h) // if its peers removed it while it was down, none of them responds
+}
+
+// await waits until a condition of an outgoing replica holds. It returns false if the replica is not outgoing
+// any more, or the keeper is closed.
+func (k *keeper) await(h *holding, holds func(*holding) bool) bool {
+	for k.outgoing(h) {
+		if holds(h) {
+			return true
+		}
+		if !sleep(k.ctx, decideEvery) {
+			break
+		}
+	}
+	return false
+}
+
+// outgoing reports whether the map lists a replica as given up.
+func (k *keeper) outgoing(h *holding) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return h.listed && h.reassigned
+}
+
+// kept reports whether a reassigned replica has its seat again, as the survivor of its shard. Then clients use
+// it again.
+func (k *keeper) kept(h *holding) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	h.closing, h.retired = h.reassigned, h.reassigned
+	return !h.reassigned
+}
+
+// cleanUp removes the files of a shard that was reassigned while this controller was down, once the
+// successor has caught up.
+func (k *keeper) cleanUp(number int) {
+	if _, err := os.Stat(k.storage.layout.shardDir(number)); err != nil {
+		return
+	}
+	for {
+		if _, complete := k.successors(number); complete {
+			break
+		}
+		if !sleep(k.ctx, decideEvery) {
+			return
+		}
+	}
+	k.mu.Lock()
+	free := k.held[number] == nil
+	if free {
+		k.held[number] = &holding{number: number} // so that it is not opened meanwhile
+	}
+	k.mu.Unlock()
+	if !free {
+		return
+	}
+	err := k.storage.removeShard(number)
+	k.env.log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.held, number)
+}
+
+// successors returns the ids of the assigned replicas of a shard that serve. complete means that all on live
+// controllers do, and that there is one.
+func (k *keeper) successors(number int) (serving []uint64, complete bool) {
+	k.mu.Lock() // the reconcile that started the caller publishes its map first
+	seats := k.routes.Load().plan.Shards[number-1].Seats
+	k.mu.Unlock()
+	members := slices.DeleteFunc(liveMembers(k.c), func(m cluster.Member) bool {
+		return !slices.ContainsFunc(seats, func(s placement.Seat) bool { return s.ID == m.ID })
+	})
+	reports := k.planner.reports(k.ctx, members)
+	for _, s := range seats {
+		r, answers := reports[s.ID]
+		switch m, ok := k.c.Member(s.ID); {
+		case answers && r.of(number, s).State == placement.Serving:
+			serving = append(serving, cluster.ReplicaID(s.ID, s.Life))
+		case ok && m.Alive:
+			return nil, false
+		}
+	}
+	return serving, len(serving) > 0 || len(seats) == 0 // retired
+}
