@@ -1,0 +1,94 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+)
+
+// journal has what a test did to its cluster, and counts the messages of the controllers. With
+// ATTUNE_SIM_LOG set, it prints both.
+type journal struct {
+	t     *testing.T
+	began time.Time
+	out   io.Writer
+
+	mu       sync.Mutex
+	notes    []string
+	messages map[string]int
+	authors  map[string]*machine // of the newest message with a text
+}
+
+func newJournal(t *testing.T) *journal {
+	j := &journal{t: t, began: time.Now(), out: io.Discard, messages: make(map[string]int), authors: make(map[string]*machine)}
+	if os.Getenv("ATTUNE_SIM_LOG") != "" {
+		j.out = os.Stdout
+	}
+	return j
+}
+
+func (j *journal) stamp(at time.Time) string { return fmt.Sprintf("%8.3f", at.Sub(j.began).Seconds()) }
+
+func (j *journal) note(format string, args ...any) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	line := j.stamp(time.Now()) + " " + fmt.Sprintf(format, args...)
+	j.notes = append(j.notes, line)
+	fmt.Fprintln(j.out, line, "====")
+}
+
+func (j *journal) story() string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return strings.Join(j.notes, "\n")
+}
+
+// count returns how many messages of controllers have contained a text.
+func (j *journal) count(text string) (n int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for message, times := range j.messages {
+		if strings.Contains(message, text) {
+			n += times
+		}
+	}
+	return n
+}
+
+// author returns the controller that has last logged a message, or nil.
+func (j *journal) author(message string) *machine {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.authors[message]
+}
+
+// logger returns the log of a controller, which ends when that is killed.
+func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
+	format := zap.NewDevelopmentEncoderConfig()
+	format.EncodeTime = func(at time.Time, e zapcore.PrimitiveArrayEncoder) { e.AppendString(j.stamp(at)) }
+	enabled := zap.LevelEnablerFunc(func(l zapcore.Level) bool { return l >= zap.InfoLevel && !killed.Load() })
+	core := zapcore.NewCore(zapcore.NewConsoleEncoder(format), zapcore.AddSync(j.out), enabled)
+	return zap.New(core, zap.Hooks(func(e zapcore.Entry) error {
+		j.observe(m, e)
+		return nil
+	}))
+}
+
+func (j *journal) observe(m *machine, e zapcore.Entry) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.messages[e.Message]++
+	j.authors[e.Message] = m
+	if strings.Contains(e.Message, "set aside") {
+		// No fault damages a file. A test that passed this way would never have restarted from disk.
+		j.t.Errorf("a controller does not use its data-dir: %s", e.Message)
+	}
+}

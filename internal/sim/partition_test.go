@@ -1,0 +1,183 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/history"
+)
+
+// The map must not take silent controllers for dead ones: they may be serving on the other side.
+func TestSimOneGroupOfAShardServes(t *testing.T) {
+	for name, s := range map[string]shape{
+		"one replica":    {controllers: 3, shards: 6, replicas: 1},
+		"two replicas":   {controllers: 5, shards: 10, replicas: 2},
+		"three replicas": {controllers: 7, shards: 7, replicas: 3},
+	} {
+		s.replaceAfter = 3 * time.Second
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, orderedLevels, s, func(w *world) {
+				old := w.fill(w.n(1), "old", 60, "old")
+				minority := w.holders(w.firstShard())
+				w.partition(minority...)
+				time.Sleep(15 * time.Second)
+				if twice := w.grantedTwice(keys("lock", 60), minority[0], w.except(minority...)[0]); len(twice) > 0 {
+					w.t.Errorf("granted on both sides: %v", twice)
+				}
+				granted := having(history.Stored, w.doAll(minority[0], history.Add, keys("held", 60), "held"))
+				if len(granted) == 0 {
+					w.t.Error("the shard whose replicas are all on one side does not serve there")
+				}
+				w.heal()
+				w.awaitHealthy()
+				w.must(w.have(old, "old"))
+				w.must(w.have(granted, "held"))
+			})
+		})
+	}
+}
+
+// The only replica of a shard is paused for longer than replace-after.
+func TestSimResumedReplicaServesNoOverwrittenValue(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, shards: 6, replicas: 1, replaceAfter: 3 * time.Second}, func(w *world) {
+		all := w.fill(w.n(1), "k", 60, "old")
+		w.freeze(w.n(3))
+		time.Sleep(10 * time.Second)
+		outcomes := w.doAll(w.n(1), history.Set, all, "new")
+		w.heal()
+		for key, out := range w.doAll(w.n(3), history.Get, all, "") {
+			overwritten := outcomes[key].Status == history.Stored
+			if out.Status == history.Miss || overwritten && out.Value == "old" {
+				w.t.Errorf("%s is %v after a set with %v", key, out, outcomes[key])
+			}
+		}
+		w.awaitHealthy()
+	})
+}
+
+// A keyspace gets another level only if no controller can serve it at the old one.
+func TestSimKeyspaceChangeWaitsForSilentController(t *testing.T) {
+	s := shape{level: eventual, controllers: 5, shards: 4, replaceAfter: 3 * time.Second}
+	refused := func(w *world) {
+		w.partition(w.n(5))
+		time.Sleep(15 * time.Second)
+		err := w.setKeyspace(w.n(1), "lock:", "level=linearizable")
+		if err == nil {
+			w.t.Fatalf("the change succeeds; granted twice: %v", w.grantedTwice(keys("lock:", 60), w.n(1), w.n(5)))
+		}
+		if !strings.Contains(err.Error(), "n5") || !strings.Contains(err.Error(), "attune recover") {
+			w.t.Errorf("the refusal names neither the controller nor the remedy: %v", err)
+		}
+	}
+	succeeds := func(w *world) {
+		w.await("the keyspace is changed", func() error { return w.setKeyspace(w.n(1), "lock:", "level=linearizable") })
+		if twice := w.grantedTwice(keys("lock:", 60), w.running()...); len(twice) > 0 {
+			w.t.Errorf("granted twice: %v", twice)
+		}
+	}
+	t.Run("until it is back", func(t *testing.T) {
+		simulate(t, s, func(w *world) {
+			refused(w)
+			w.heal()
+			w.awaitHealthy()
+			succeeds(w)
+		})
+	})
+	t.Run("until an operator declares it lost", func(t *testing.T) {
+		simulate(t, s, func(w *world) {
+			refused(w)
+			w.kill(w.n(5))
+			_, err := w.recover(w.n(1))
+			w.must(err)
+			succeeds(w)
+		})
+	})
+}
+
+// The map takes replicas from a controller that is cut off, and that goes on acknowledging writes.
+func TestSimMoveDuringPartitionKeepsWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		shape
+		move func(w *world)
+	}{
+		"replaced":       {shape{controllers: 4, shards: 4, replicas: 3, replaceAfter: 3 * time.Second}, func(*world) {}},
+		"all replaced":   {shape{controllers: 3, shards: 3, replicas: 1, replaceAfter: 3 * time.Second}, func(*world) {}},
+		"fewer replicas": {shape{controllers: 3, shards: 4, replicas: 3}, func(w *world) { w.must(w.setReplicas(w.n(1), 1)) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bothStorages(t, gossipLevels, c.shape, func(w *world) {
+				old, doomed := w.fill(w.n(1), "old", 40, "old"), w.fill(w.n(1), "doomed", 40, "doomed")
+				apart := w.n(3)
+				w.partition(apart)
+				time.Sleep(5 * time.Second)
+				c.move(w)
+				time.Sleep(25 * time.Second) // long enough to collect tombstones
+				minority := having(history.Stored, w.doAll(apart, history.Set, keys("minority", 60), "m"))
+				deleted := having(history.Deleted, w.doAll(apart, history.Delete, doomed[:20], ""))
+				if len(minority) == 0 || len(deleted) == 0 {
+					w.t.Fatal("the controller that is cut off does not serve")
+				}
+				majority := w.fill(w.n(1), "majority", 60, "M")
+				w.doAll(w.n(1), history.Delete, doomed[20:], "") // they stay deleted, found or not
+				time.Sleep(20 * time.Second)
+				w.heal()
+				time.Sleep(time.Second) // it has not seen the new map yet
+				minority = append(minority, having(history.Stored, w.doAll(apart, history.Set, keys("late", 60), "m"))...)
+				w.awaitHealthy()
+				w.awaitValues(old, "old")
+				w.awaitValues(minority, "m")
+				w.awaitValues(majority, "M")
+				w.awaitValues(append(deleted, doomed[20:]...), "")
+			})
+		})
+	}
+}
+
+// After tombstone-max-age the cut-off controller loses its own writes, and brings nothing back.
+func TestSimPartitionOutlastsTombstones(t *testing.T) {
+	s := shape{controllers: 4, shards: 4, replaceAfter: 3 * time.Second, tombstoneMaxAge: time.Minute}
+	everyLevel(t, gossipLevels, s, func(w *world) {
+		old, doomed := w.fill(w.n(1), "old", 40, "old"), w.fill(w.n(1), "doomed", 40, "doomed")
+		w.partition(w.n(4))
+		time.Sleep(5 * time.Second)
+		w.doAll(w.n(1), history.Delete, doomed, "")
+		time.Sleep(90 * time.Second)
+		if w.journal.count("expelled a controller") == 0 {
+			w.t.Fatal("no tombstone was collected without the controller")
+		}
+		w.heal()
+		w.awaitHealthy()
+		time.Sleep(10 * time.Second)
+		w.must(w.have(old, "old"))
+		w.must(w.have(doomed, ""))
+	})
+}
+
+// A controller that was paused for longer than replace-after gets replicas again, like one that was killed.
+func TestSimReplacedControllerResumes(t *testing.T) {
+	bothStorages(t, outerLevels, shape{controllers: 4, shards: 4, replaceAfter: 3 * time.Second}, func(w *world) {
+		old := w.fill(w.n(1), "old", 40, "old")
+		w.freeze(w.n(4))
+		time.Sleep(15 * time.Second)
+		w.heal()
+		time.Sleep(15 * time.Second)
+		w.awaitHealthy()
+		w.awaitShare(w.n(4))
+		w.must(w.have(old, "old"))
+	})
+}
+
+// A controller that reaches few shards is not ready, so that load balancers avoid it.
+func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 1}, func(w *world) {
+		w.partition(w.n(4))
+		time.Sleep(10 * time.Second)
+		if failed, _ := w.probe(w.n(4)); w.ready(w.n(4)) == nil {
+			w.t.Errorf("n4 is ready, and %d of %d commands fail", failed, len(probeKeys))
+		}
+		w.must(w.ready(w.n(1)))
+		w.heal()
+		w.awaitHealthy()
+	})
+}
