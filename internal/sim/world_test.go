@@ -40,7 +40,8 @@ type shape struct {
 	durable         bool // with data-dir
 	replaceAfter    time.Duration
 	tombstoneMaxAge time.Duration
-	seed            uint64 // of the network, and of world.rand
+	tune            func(*controller.Config) // changes further settings; may be nil
+	seed            uint64                   // of the network, and of world.rand
 }
 
 func (s shape) gossips() bool { return s.level >= causal }
@@ -207,6 +208,9 @@ func (w *world) config(m *machine) controller.Config {
 	var err error
 	if c.Keyspaces, err = keyspace.ParseTable(w.keyspaces); err != nil {
 		w.t.Fatal(err)
+	}
+	if w.tune != nil {
+		w.tune(&c)
 	}
 	return c
 }
