@@ -24,13 +24,13 @@ var allowed = map[string][]string{
 	"internal/trace": {},
 
 	"protocol":            {""},
-	"kvadapter":           {"", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
+	"kvadapter":           {"", "internal/limits", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch"},
 	"replica/writebehind": {"", "kvadapter"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 
 	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 
@@ -77,6 +77,7 @@ var allowed = map[string][]string{
 	"internal/users":          {"internal/reread", "internal/typed"},
 	"internal/otlp":           {""},
 	"internal/room":           {},
+	"internal/limits":         {},
 	"internal/oldfleet":       {"kvadapter"},
 	"internal/rawio":          {},
 	"internal/history":        {},
@@ -89,7 +90,7 @@ var allowed = map[string][]string{
 	"internal/attunetest":     {"internal/testbed"}, // for tests only
 	"internal/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/bench", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/bench", "internal/limits", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -37,7 +38,7 @@ func (n *Node) newAdmin() *admin.Server {
 		Hosts: append([]string{c.Name, c.PeerAdvertise, machine}, c.AdminHosts...),
 		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
 		Log: n.log, LogLevel: c.LogLevel, Events: &n.events,
-		RequireTLS: !c.AdminTLS.plain(), MaxTrace: inSize, Internal: isReserved,
+		RequireTLS: !c.AdminTLS.plain(), MaxConns: adminConns(limits.OpenFiles()), MaxTrace: inSize, Internal: isReserved,
 	}
 	if c.AdminTLS.Files.Or(c.TLS).CA != "" {
 		o.PeerTLS = func(name, host string) (*tls.Config, error) {
@@ -74,6 +75,7 @@ func (n operated) Settings() admin.Settings {
 	return admin.Settings{
 		TokenFile: c.AdminTokenFile, ReadTokenFile: c.AdminReadTokenFile, Backend: c.Backend,
 		MemoryLimit: c.MemoryLimit, MaxSkew: c.MaxSkew, OpTimeout: c.OpTimeout, Unprotected: n.unprotected(), All: c.Settings,
+		MemoryWarning: c.MemoryWarning(limits.Memory()),
 	}
 }
 

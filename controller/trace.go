@@ -3,6 +3,7 @@ package controller
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -28,7 +29,7 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 		s.parser.LoggedIn()
 	}
 	s.received(copy(s.space(), commands))
-	c := new(captured)
+	c := &captured{limit: s.conf.MaxItemSize + highWater}
 	begun := n.tracing.newTrace("trace", n.tracing.keep())
 	s.call.Trace, s.callerTrace = begun, true
 	defer func() {
@@ -50,6 +51,9 @@ func (n *Node) runTraced(commands []byte) (reply string, t *attune.Trace, err er
 		}
 		begun.Note("a read here sees it")
 	}
+	if c.dropped > 0 {
+		fmt.Fprintf(&c.Buffer, "\r\n(%d more bytes are left out)\r\n", c.dropped)
+	}
 	return c.String(), begun, nil
 }
 
@@ -64,8 +68,19 @@ func (n *Node) socketless(stripe *counters) (*session, <-chan struct{}) {
 type captured struct {
 	net.Conn // nil: pump calls only the methods below
 	bytes.Buffer
+	limit   int // of the bytes that are kept; 0 is none
+	dropped int
 }
 
 func (c *captured) Read([]byte) (int, error)         { return 0, io.EOF }
-func (c *captured) Write(b []byte) (int, error)      { return c.Buffer.Write(b) }
 func (c *captured) SetWriteDeadline(time.Time) error { return nil }
+
+func (c *captured) Write(b []byte) (int, error) {
+	kept := b
+	if c.limit > 0 {
+		kept = b[:min(len(b), c.limit-c.Len())]
+	}
+	c.Buffer.Write(kept)
+	c.dropped += len(b) - len(kept)
+	return len(b), nil
+}

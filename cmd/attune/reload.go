@@ -33,6 +33,7 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 		err = inUse.missing(&next, whole)
 	}
 	if err == nil {
+		next = fitted(next)
 		merged, err = applySettings(node, merged, &next)
 	}
 	if node.Reloaded(err); err != nil {
@@ -112,9 +113,13 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	if merged.logLevel != inUse.logLevel { // otherwise the level set by /loglevel stays
 		merged.LogLevel.SetLevel(merged.logLevel)
 	}
-	if merged.MemoryLimit != inUse.MemoryLimit {
-		limitHeap(merged.MemoryLimit, !merged.Alone())
+	merged.limitHeap()
+	for _, warning := range next.warnings {
+		if !slices.Contains(inUse.warnings, warning) {
+			node.Log().Warn(warning)
+		}
 	}
+	merged.warnings = next.warnings
 	if len(changed) > 0 {
 		node.Log().Info("settings reloaded", zap.Strings("changed", changed))
 	} else {

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"sync"
 	"syscall"
 	"time"
@@ -51,7 +49,7 @@ name, also while the controller runs. Run it as the user of the controller.`,
 				return err
 			}
 			if checkOnly {
-				return checkSettings(cmd, s)
+				return checkSettings(cmd, fitted(s))
 			}
 			return serve(s, read)
 		},
@@ -88,6 +86,7 @@ func serve(s settings, read func() (settings, error)) error {
 	if err := s.checkKeyspaces(); err != nil {
 		return err
 	}
+	s = fitted(s)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	hangups := make(chan os.Signal, 1) // capacity 1: further ones are redundant
@@ -115,7 +114,7 @@ func serve(s settings, read func() (settings, error)) error {
 	s.Version = release()
 	s.Settings = s.shown(&s)
 
-	limitHeap(s.MemoryLimit, !s.Alone())
+	s.limitHeap()
 
 	if s.Threads > 0 {
 		runtime.GOMAXPROCS(s.Threads)
@@ -228,25 +227,6 @@ func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, erro
 		}
 		return nil, nil
 	}
-}
-
-// limitHeap makes the garbage collector run often enough that replaced and evicted values do
-// not exceed the memory limit by much. The limit of the heap has room for the live values, a
-// tenth for their metadata, and connections; with peers also for data that is kept for them.
-// GOMEMLIMIT overrides it.
-func limitHeap(limit int64, peers bool) {
-	if os.Getenv("GOMEMLIMIT") != "" {
-		return
-	}
-	if limit == 0 {
-		debug.SetMemoryLimit(math.MaxInt64)
-		return
-	}
-	room := int64(64 << 20)
-	if peers {
-		room += 192 << 20
-	}
-	debug.SetMemoryLimit(limit + limit/10 + room)
 }
 
 func newLogger(format string, level zap.AtomicLevel) *zap.Logger {

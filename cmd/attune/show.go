@@ -227,6 +227,9 @@ func (s *shown) text(out *strings.Builder) {
 	if why := stats["writes_refused"]; why != "" {
 		fmt.Fprintln(out, "WRITES ARE REJECTED at", stats["name"]+":", why)
 	}
+	if why := stats["memory_warning"]; why != "" {
+		fmt.Fprintln(out, "TOO LITTLE MEMORY at", stats["name"]+":", why)
+	}
 	if ports := stats["unprotected"]; ports != "" {
 		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
 	}

@@ -90,7 +90,7 @@ func (s *shown) diagnoseReplicas(failed []string) {
 		d.Data = append(d.Data, up+", which is no quorum: nothing can be written.")
 		d.Next = append(d.Next, `If they cannot return with their data, see "Quorum lost" in docs/failures.md.`)
 	case spare == 0:
-		s.reassure("All keys are served, and no acknowledged write is lost. "+up+": one more failure costs the quorum.")
+		s.reassure("All keys are served, and no acknowledged write is lost. " + up + ": one more failure costs the quorum.")
 	default:
 		s.reassure(fmt.Sprintf("All keys are served, and no acknowledged write is lost. %s: %d more may fail.", up, spare))
 	}

@@ -36,6 +36,8 @@ type Options struct {
 	PeerTLS func(name, host string) (*tls.Config, error)
 	// RequireTLS forbids to ask peers in plain text.
 	RequireTLS bool
+	// MaxConns bounds the connections to the admin address; 0 is no limit.
+	MaxConns int
 	// MaxTrace bounds the commands of a request to /trace, in bytes.
 	MaxTrace int64
 	// Internal reports whether an item is internal to the controllers; snapshots omit it.
@@ -149,6 +151,7 @@ type Settings struct {
 	ReadTokenFile string // or that of TokenFile, for everything else
 	Backend       string
 	MemoryLimit   int64
+	MemoryWarning string // why the settings cannot fit the container; empty if they can
 	MaxSkew       time.Duration
 	OpTimeout     time.Duration
 	Unprotected   string // ports that accept plain text from other machines

@@ -56,8 +56,9 @@ func (a *Server) Serve(ln net.Listener) {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	a.peers, a.serving = newPeerViews(a), make(chan struct{})
 	a.http = &http.Server{
-		Handler: a.guard(a.routes(registry), ln.Addr()), ConnContext: withConn,
-		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 10 * time.Minute, ErrorLog: zap.NewStdLog(a.o.Log),
+		Handler: a.guard(boundBody(a.routes(registry)), ln.Addr()), ConnContext: withConn,
+		ConnState: newConnLimit(a.o.MaxConns).track, MaxHeaderBytes: maxHeader,
+		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: transferTimeout, IdleTimeout: 10 * time.Minute, ErrorLog: zap.NewStdLog(a.o.Log),
 	}
 	go func() {
 		defer close(a.serving)

@@ -28,6 +28,9 @@ func (a *Server) Stats(emit func(string, any)) {
 	for _, server := range backendServers(shards) {
 		emit("fleet_"+server.Addr, serverLine(&server))
 	}
+	if warning := a.c.Settings().MemoryWarning; warning != "" {
+		emit("memory_warning", warning)
+	}
 	a.clusterStats(emit)
 }
 

@@ -102,15 +102,16 @@ type View struct {
 	Ordered     *orderedView `json:"ordered,omitempty"`
 	Gossip      *gossipView  `json:"gossip,omitempty"`
 
-	Items        int64       `json:"items"`
-	MemoryUsed   int64       `json:"memory_used"`  // bytes
-	MemoryLimit  int64       `json:"memory_limit"` // bytes; 0 is none
-	Evicted      uint64      `json:"evicted"`
-	Backend      string      `json:"backend"`
-	BackendStats []statView  `json:"backend_stats"`
-	Stores       []storeView `json:"stores"` // servers of the backend
-	Repairs      *repairView `json:"repairs,omitempty"`
-	Disks        []diskView  `json:"disks"`
+	Items         int64       `json:"items"`
+	MemoryUsed    int64       `json:"memory_used"` // bytes
+	MemoryWarning string      `json:"memory_warning,omitempty"`
+	MemoryLimit   int64       `json:"memory_limit"` // bytes; 0 is none
+	Evicted       uint64      `json:"evicted"`
+	Backend       string      `json:"backend"`
+	BackendStats  []statView  `json:"backend_stats"`
+	Stores        []storeView `json:"stores"` // servers of the backend
+	Repairs       *repairView `json:"repairs,omitempty"`
+	Disks         []diskView  `json:"disks"`
 
 	SampledAt []int64             `json:"sampled_at"` // unix milliseconds, oldest first
 	Samples   map[string][]figure `json:"samples"`    // see figureNames; null is none
@@ -180,6 +181,7 @@ func (a *Server) view() View {
 		Now: now.UnixMilli(), Uptime: int64(now.Sub(a.started) / time.Second),
 		Listen: a.o.Listen, Connections: a.c.Counts().Connections,
 		MemoryLimit: settings.MemoryLimit, Backend: settings.Backend, Events: a.o.Events.List(), Unprotected: settings.Unprotected,
+		MemoryWarning: settings.MemoryWarning,
 	}
 	if c := a.c.Cluster(); c != nil {
 		v.Listen = nil

@@ -153,6 +153,9 @@ function drawControllers(nodes, best, seenBy, placed) {
     notes.push(`Clock skew: the median is ${gossip.skew} ms ahead. Tombstones: ${gossip.tombstones}` +
       `${gossip.waits ? ` (${gossip.waits})` : ""}. Reconciliations: ${gossip.reconciles}; keys that differed in the last one: ${gossip.differing}.`);
   }
+  for (const n of nodes) {
+    if (n.view?.memory_warning) notes.push(`Too little memory at ${n.name}: ${n.view.memory_warning}.`);
+  }
   const open = nodes.filter((n) => n.view?.unprotected);
   if (open.length) notes.push(`Not encrypted, and reachable from other machines: ${open.map((n) => `${n.name} (${n.view.unprotected})`).join("; ")}.`);
   text("notes", notes.join(" "));

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"runtime/debug"
+	"strconv"
+
+	"github.com/attunekv/attune/internal/limits"
+)
+
+// fitted returns s, adapted to the limits of this process.
+func fitted(s settings) settings {
+	s.fitMemory(limits.Memory())
+	s.fitConns(limits.OpenFiles())
+	return s
+}
+
+// fitMemory lowers the defaults of memory-limit and hot-cache for a container of so many bytes, 0 for none.
+// Values that the user has chosen stay, with a warning if they cannot fit.
+func (s *settings) fitMemory(container int64) {
+	tooLarge := container > 0 && s.MemoryLimit > s.MemoryThatFits(container)
+	if tooLarge && s.from["memory-limit"] == "default" {
+		s.fitHotCache(container)
+		usual := s.MemoryLimit
+		s.MemoryLimit = min(max(s.MemoryThatFits(container)>>20, minMemory)<<20, usual)
+		for s.MemoryLimit < usual && s.Validate() != nil { // large items and many shards need more
+			s.MemoryLimit = min(2*s.MemoryLimit, usual)
+		}
+		s.values["memory-limit"] = mebibytes(s.MemoryLimit)
+		s.warn("memory-limit", "using %s, as the container has %s", s.values["memory-limit"], mebibytes(container))
+	}
+	if warning := s.MemoryWarning(container); warning != "" {
+		s.warnings = append(s.warnings, warning)
+	}
+}
+
+// fitHotCache lowers the default of hot-cache to an eighth of the container, if a backend uses it.
+func (s *settings) fitHotCache(container int64) {
+	smaller := s.Config
+	smaller.HotCache = max(container/8>>20, 1) << 20
+	if s.from["hot-cache"] == "default" && smaller.MemoryThatFits(container) > s.MemoryThatFits(container) {
+		s.HotCache = smaller.HotCache
+		s.values["hot-cache"] = mebibytes(s.HotCache)
+		s.warn("hot-cache", "using %s, as the container has %s", s.values["hot-cache"], mebibytes(container))
+	}
+}
+
+func mebibytes(bytes int64) string { return fmt.Sprint(bytes>>20, "MiB") }
+
+// fitConns lowers max-conns for a process that may have so many descriptors.
+func (s *settings) fitConns(descriptors int) {
+	most := s.ConnsThatFit(descriptors)
+	if s.MaxConns <= most {
+		return
+	}
+	s.warn("max-conns", "using %d instead of %d, as the limit of open files is %d; raise it with ulimit -n or LimitNOFILE", most, s.MaxConns, descriptors)
+	s.MaxConns = most
+	s.values["max-conns"] = strconv.Itoa(most)
+}
+
+// limitHeap tells the garbage collector how much memory the process may use, unless GOMEMLIMIT does.
+func (s *settings) limitHeap() {
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(s.HeapLimit(limits.Memory()))
+	}
+}

@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"bytes"
+	"container/list"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+)
+
+const (
+	// maxHeader bounds the line and the headers of a request, in bytes.
+	maxHeader = 64 << 10
+	// maxBody bounds the body of all requests but those for keys, in bytes.
+	maxBody = 64 << 10
+)
+
+// connLimit bounds the connections of an HTTP server. A new connection displaces the one that has had no
+// request for the longest time, so that idle clients cannot lock out health checks.
+type connLimit struct {
+	most int // 0: no limit
+
+	mu   sync.Mutex
+	open map[net.Conn]*list.Element // the element is in idle, unless a request is in progress
+	idle list.List                  // of net.Conn, the oldest first
+}
+
+func newConnLimit(most int) *connLimit {
+	return &connLimit{most: most, open: make(map[net.Conn]*list.Element)}
+}
+
+// track is the ConnState of the server.
+func (l *connLimit) track(c net.Conn, state http.ConnState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	element, known := l.open[c]
+	if known {
+		l.idle.Remove(element)
+	} else if state != http.StateNew {
+		return // it was displaced
+	}
+	switch state {
+	case http.StateNew, http.StateIdle:
+		l.open[c] = l.idle.PushBack(c)
+	case http.StateClosed, http.StateHijacked:
+		delete(l.open, c)
+	}
+	if l.most == 0 || len(l.open) <= l.most {
+		return
+	}
+	oldest := l.idle.Remove(l.idle.Front()).(net.Conn) // c itself, if all others have requests
+	delete(l.open, oldest)
+	if secure, ok := oldest.(*tls.Conn); ok {
+		oldest = secure.NetConn() // closing TLS writes, which may wait for the client
+	}
+	oldest.Close()
+}
+
+// boundBody passes to next the requests whose body is complete and within maxBody. A handler would take a
+// form that it cannot read for an empty one.
+func boundBody(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+		if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+			http.Error(w, fmt.Sprintf("not executed: the request is too long: the limit is %d bytes", maxBody), http.StatusRequestEntityTooLarge)
+			return
+		}
+		if err != nil {
+			http.Error(w, "not executed: the request is incomplete", http.StatusBadRequest)
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		next.ServeHTTP(w, r)
+	})
+}

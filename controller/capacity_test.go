@@ -1,0 +1,53 @@
+package controller
+
+import (
+	"math"
+	"strings"
+	"testing"
+)
+
+func TestHeapLimitHasRoomForCaches(t *testing.T) {
+	for backend, caches := range map[string]int64{
+		"embedded":                    0,
+		"memcached://127.0.0.1:1":     256 << 20,
+		"pebble:///data?cache=512MiB": 768 << 20,
+	} {
+		c := Default()
+		c.Backend, c.MemoryLimit, c.HotCache = backend, 16<<20, 256<<20
+		live := c.MemoryLimit + caches
+		if got := c.HeapLimit(0); got < live+baseMemory || got > live+live/10+baseMemory+peerMemory {
+			t.Errorf("%s: a heap of %d MiB for %d MiB", backend, got>>20, live>>20)
+		}
+	}
+}
+
+func TestHeapLimitIsBelowThatOfTheContainer(t *testing.T) {
+	c := Default()
+	c.Expect = 3
+	for _, c.MemoryLimit = range []int64{0, 256 << 20} {
+		if got := c.HeapLimit(400 << 20); got > 400<<20-codeMemory || got < 300<<20 {
+			t.Errorf("memory-limit %d: a heap of %d MiB", c.MemoryLimit, got>>20)
+		}
+	}
+	if c.MemoryLimit = 0; c.HeapLimit(0) != math.MaxInt64 {
+		t.Error("a heap limit without any limit")
+	}
+}
+
+func TestTracedReplyIsBounded(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig()
+	cfg.Admin = "127.0.0.1:0"
+	n := start(t, cfg)
+	dial(t, n).set("big", pattern(cfg.MaxItemSize, 1))
+	for command, truncated := range map[string]bool{"get big\r\n": false, "get" + strings.Repeat(" big", 100) + "\r\n": true} {
+		reply, trace, err := n.runTraced([]byte(command))
+		if err != nil {
+			t.Fatal(err)
+		}
+		trace.End("")
+		if len(reply) > cfg.MaxItemSize+2*highWater || strings.HasSuffix(reply, "more bytes are left out)\r\n") != truncated {
+			t.Errorf("%.20q: %d bytes that end in %q", command, len(reply), reply[len(reply)-30:])
+		}
+	}
+}
