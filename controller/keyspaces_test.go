@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"errors"
 	"fmt"
 	"net/url"
 	"path/filepath"
@@ -9,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -222,68 +220,6 @@ func TestMigrationNeedsMemory(t *testing.T) {
 	}
 	change(t, n, "", "level=sequential")
 	intact()
-}
-
-// A migration that stops loses nothing, and holds only the commands for its own keys.
-func TestMigrationInterrupted(t *testing.T) {
-	t.Parallel()
-	var hook atomic.Pointer[func(step int)]
-	at := func(step int, fn func()) {
-		hook.Store(new(func(is int) {
-			if is == step {
-				fn()
-			}
-		}))
-	}
-	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
-		if cfg.DataDir, cfg.Keyspaces = t.TempDir(), tableOf(t, "n level=sequential"); i == 2 {
-			cfg.migrated = func(step int) { (*hook.Load())(step) }
-		}
-	})
-	dial(t, nodes[0]).set("n", []byte("0"))
-	count := 0
-	works := func() {
-		t.Helper()
-		for _, n := range nodes {
-			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool {
-				return n.Ready() == nil && n.shards.plan().Migration == nil && n.shards.gate.state.Load() == gateOpen
-			})
-			count++
-			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))
-		}
-	}
-
-	t.Log("an operator cancels while commands are held")
-	c := dial(t, nodes[2])
-	at(migrateCopyRest, func() {
-		c.ask("ms other 1\r\n1\r\n", "HD\r\n")
-		_ = sharding{nodes[1].shards.keeper.Load()}.CancelMigration(t.Context()) // or it has timed out
-	})
-	if tryChange(t, nodes[0], "n", "level=linearizable") == "" {
-		t.Fatal("it was not cancelled")
-	}
-	works()
-
-	t.Log("a controller stops while commands are held")
-	var stopping sync.WaitGroup
-	at(migrateHold, func() {
-		n := nodes[2]
-		n.cancel(errors.New("stopped by the test"))
-		stopping.Go(func() { n.Close(t.Context()) })
-	})
-	if tryChange(t, nodes[0], "n", "level=linearizable") == "" {
-		t.Fatal("changed without n3")
-	}
-	stopping.Wait()
-	nodes[2].Close(t.Context())
-	if why := tryChange(t, nodes[0], "n", "level=linearizable"); why == "" {
-		t.Fatal("begun without n3")
-	}
-	at(-1, nil)
-	nodes[2] = start(t, nodes[2].cfg)
-	works()
-	change(t, nodes[0], "n", "level=linearizable")
-	works()
 }
 
 func TestAnotherTableIsRefused(t *testing.T) {

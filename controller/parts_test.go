@@ -13,7 +13,7 @@ import (
 // Only the files that doc.go lists under the node name it. The others are parts, which are given what
 // they use.
 func TestPartsDoNotReferToTheNode(t *testing.T) {
-	node := []string{"controller.go", "reload.go", "cluster.go", "left.go", "stats.go", "metrics.go", "admin.go", "gateway.go", "trace.go"}
+	node := []string{"controller.go", "reload.go", "cluster.go", "left.go", "stats.go", "stats_shards.go", "metrics.go", "admin.go", "gateway.go", "trace.go"}
 	names, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)

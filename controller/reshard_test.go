@@ -7,14 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -22,7 +19,6 @@ import (
 const (
 	afterCopy = 2
 	afterHold = 3
-	afterSync = 7
 )
 
 // reshard has n coordinate an attempt, and returns why it failed, or "".
@@ -116,74 +112,6 @@ func reshardKeepsItems(t *testing.T, level consistency.Level) string {
 		}
 	}
 	return ""
-}
-
-// An attempt that stops at any step loses nothing: the cluster goes on with one shard, or all of it with
-// several.
-func TestReshardInterrupted(t *testing.T) {
-	t.Parallel()
-	var after atomic.Pointer[func(step int)]
-	at := func(step int, fn func()) {
-		after.Store(new(func(is int) {
-			if is == step {
-				fn()
-			}
-		}))
-	}
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
-		cfg.DataDir, cfg.resharded = t.TempDir(), func(step int) { (*after.Load())(step) }
-	})
-	dial(t, nodes[0]).set("n", []byte("0"))
-	count := 0
-	works := func(shards int) {
-		t.Helper()
-		for _, n := range nodes {
-			attunetest.Eventually(t, n.cfg.Name+" knows the outcome", func() bool {
-				return n.shards.count() == shards && n.Ready() == nil && (shards > 1 || n.resharder.current.Load() == nil)
-			})
-			count++
-			dial(t, n).ask("incr n 1\r\n", fmt.Sprint(count, "\r\n"))
-		}
-	}
-
-	t.Log("a controller stops during the copy")
-	at(afterCopy, func() { nodes[2].Close(t.Context()) })
-	if reshard(t, nodes[0], 3, 3) == "" {
-		t.Fatal("resharded without n3")
-	}
-	nodes[2] = start(t, nodes[2].cfg)
-	works(1)
-
-	t.Log("the coordinator hangs while commands are held")
-	at(afterSync, func() {
-		for end := time.Now().Add(patience); nodes[1].resharder.current.Load() != nil && time.Now().Before(end); {
-			time.Sleep(10 * time.Millisecond)
-		}
-	})
-	if reshard(t, nodes[0], 3, 3) == "" {
-		t.Fatal("resharded after the others had given up")
-	}
-	works(1)
-
-	t.Log("a controller stops without knowing the outcome")
-	var stopping sync.WaitGroup
-	at(afterSync, func() {
-		nodes[2].cancel(errors.New("stopped by the test"))
-		stopping.Go(func() { nodes[2].Close(t.Context()) })
-	})
-	why := reshard(t, nodes[0], 3, 3)
-	stopping.Wait()
-	nodes[2].Close(t.Context())
-	nodes[2] = start(t, nodes[2].cfg)
-	if why != "" { // on a busy machine
-		t.Log(why)
-		works(1)
-		return
-	}
-	works(3)
-	if dir := nodes[2].cfg.DataDir; disk.Used(dir) {
-		t.Errorf("%s still has the files of the one shard", dir)
-	}
 }
 
 // What would cost items is refused, and a flush during the copy holds for the copies, too.

@@ -392,7 +392,7 @@ func (c *client) wantKeys(n int) {
 func TestListingsHaveAllShards(t *testing.T) {
 	t.Parallel()
 	const keys = 90
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
+	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.DataDir = 6, 1, t.TempDir() })
 	next, c := watch(t, nodes[0], "k"), dial(t, nodes[0])
 	c.fillKeys(keys)
 	watched, shards := make(map[string]bool), make(map[int]bool)

@@ -35,7 +35,7 @@ func TestRow26ClientsHop(t *testing.T) {
 
 // Many connections on all controllers increment one key.
 func TestRow27OneHotCounter(t *testing.T) {
-	onlyLong(t) // TestRow12ForwardArrivesAfterTheNextLeader shows it in the short one
+	onlyLong(t)
 	const key = "hot"
 	levels(t, func(t *testing.T, level string) {
 		lasts := pick(time.Second, 10*time.Second)

@@ -10,44 +10,6 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// The leader, or a follower, is cut off from all others. The majority goes on. The
-// minority answers no command at the linearizable level, and at the sequential
-// level reads alone.
-func TestRow08MinorityPartitioned(t *testing.T) {
-	onlyLong(t)
-	levels(t, func(t *testing.T, level string) {
-		for name, nodes := range map[string]int{"2 of 3": 3, "3 of 5": 5} {
-			t.Run(name, func(t *testing.T) {
-				run(t, scenario{
-					ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: nodes},
-					workload:       history.Mixed,
-					outage:         outage,
-					faults: func(s *stage) {
-						for range 3 {
-							leader := s.WaitLeader()
-							if leader == nil {
-								return
-							}
-							minority := append([]*attunetest.Controller{leader}, s.Others(leader)[:(nodes-1)/2-1]...)
-							part(s, level, minority)
-							s.Net.HealAll()
-							s.progress("when the cut is healed")
-						}
-					},
-				})
-			})
-		}
-	}, linearizable, sequential)
-}
-
-// part cuts minority off through the Network and checks how both sides behave.
-func part(s *stage, level string, minority []*attunetest.Controller) {
-	s.t.Helper()
-	majority := s.Others(minority...)
-	s.Net.Partition(names(minority), names(majority))
-	parted(s, level, minority, majority)
-}
-
 // parted checks how both sides of a cut behave once they noticed it.
 func parted(s *stage, level string, minority, majority []*attunetest.Controller) {
 	s.t.Helper()
@@ -72,13 +34,6 @@ func parted(s *stage, level string, minority, majority []*attunetest.Controller)
 			s.t.Errorf("%s reads, cut off from the majority: %v", n.Name, out)
 		}
 	}
-}
-
-func names(nodes []*attunetest.Controller) (s []string) {
-	for _, n := range nodes {
-		s = append(s, n.Name)
-	}
-	return s
 }
 
 // Frames between controllers are lost, late, come twice and out of order.

@@ -79,7 +79,7 @@ func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 
 func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
 	beside(t)
-	released := attunetest.Released(t)
+	released := attunetest.ReleasedWithoutShards(t)
 	for _, level := range []string{"linearizable", "eventual"} {
 		t.Run(level, func(t *testing.T) {
 			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})

@@ -13,65 +13,6 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// Something was deleted, and one controller is away for so long that the others
-// forget that. It comes back with what it had, and that is gone on it, too.
-func TestRow21BackWithTheDeleted(t *testing.T) {
-	onlyLong(t)
-	eachReplica(t, func(t *testing.T, level string) {
-		for _, killed := range []bool{false, true} {
-			t.Run(map[bool]string{false: "paused", true: "killed"}[killed], func(t *testing.T) {
-				s := start(t, attunetest.ClusterOptions{Level: level, Durable: killed, Args: []string{"--tombstone-max-age", "1m"}})
-				away := s.Nodes[2]
-				old, kept := s.fill(s.Nodes[0], "old", 100), s.fill(s.Nodes[1], "kept", 100)
-				for _, n := range s.Nodes {
-					s.spread(n, old)
-					s.spread(n, kept)
-				}
-				if killed {
-					away.Kill()
-				} else {
-					away.Pause()
-				}
-				for key := range old {
-					s.do(s.Nodes[0], history.Op{Kind: history.Delete, Key: key})
-				}
-				s.spread(s.Nodes[1], gone(old))
-				forgotten := time.Now().Add(4 * time.Minute)
-				for s.number(s.Nodes[0], "tombstones") > 0 {
-					if time.Now().After(forgotten) {
-						t.Error("what was deleted is not forgotten within 4 minutes")
-						s.describe()
-						break
-					}
-					pause(t, time.Second)
-				}
-				first := s.surveyOf(s.Nodes[:2], append(keysOf(old), keysOf(kept)...))
-				if killed {
-					away.Start()
-				} else {
-					away.Resume()
-				}
-				if !s.WaitReady(away) {
-					return
-				}
-				s.spread(away, gone(old))
-				second := append(written(old), written(kept)...)
-				for range 20 {
-					sv := s.agree(append(keysOf(old), keysOf(kept)...))
-					second = second.With(sv)
-					pause(t, 100*time.Millisecond)
-				}
-				if err := history.Settled(second, first, history.Rules{}); err != nil {
-					t.Error(err)
-				}
-				for _, n := range s.Nodes {
-					s.reads(n, kept)
-				}
-			})
-		}
-	})
-}
-
 // written are the sets of values as events, before all others.
 func written(values map[string]string) (h history.History) {
 	for key, value := range values {

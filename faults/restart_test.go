@@ -5,85 +5,10 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/history"
 )
-
-// A follower without a disk is killed and comes back, empty, with a new id. It takes part again
-// when it has everything: then the other follower is killed, and the majority needs it.
-func TestRow02VolatileFollowerKilled(t *testing.T) {
-	beside(t)
-	levels(t, func(t *testing.T, level string) {
-		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Mixed,
-			outage:         outage / 2, // the leader stays, so nothing stops
-			faults: func(s *stage) {
-				leader := s.WaitLeader()
-				if leader == nil {
-					return
-				}
-				followers := s.Others(leader)
-				for i := range pick(1, 10) {
-					if !followers[1-i%2].Restart() {
-						return
-					}
-				}
-				followers[0].Kill()
-				s.progress("by a majority that needs the restarted follower")
-				followers[0].Start()
-				s.WaitReady(followers...)
-			},
-		})
-	}, linearizable, sequential)
-}
-
-// Two of three controllers without disks are lost, and acknowledged writes may be lost with them.
-// So neither the survivor alone nor the two restarted ones together may serve.
-func TestRow03VolatileMajorityLost(t *testing.T) {
-	onlyLong(t)
-	levels(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level})
-		leader := s.WaitLeader()
-		if leader == nil {
-			return
-		}
-		survivor := s.Others(leader)[0]
-		values := s.fill(leader, "kept", 20)
-		s.reads(survivor, values) // it has them all
-		lost := s.Others(survivor)
-		for _, n := range lost {
-			n.Kill()
-		}
-		for _, n := range lost {
-			n.Start()
-		}
-		for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-			for _, n := range s.Nodes {
-				if out := ask(n, set("new", "new.1;")); out.Status != history.Unknown {
-					t.Fatalf("%s answers a write without a majority: %v", n.Name, out)
-				}
-				out := ask(n, get("kept-3"))
-				switch {
-				case out.Status == history.Unknown:
-				case level == sequential && n == survivor && out.Value == values["kept-3"]:
-				default:
-					t.Fatalf("%s answers a read without a majority: %v", n.Name, out)
-				}
-			}
-		}
-		if level == sequential {
-			s.reads(survivor, values) // it still may, alone
-		}
-		for _, n := range lost {
-			if n.Ready() == nil {
-				t.Errorf("%s is ready, though a majority has lost its memory", n.Name)
-			}
-		}
-	}, linearizable, sequential)
-}
 
 // All are killed, and had everything only in memory: what starts is a new cluster,
 // and it is empty, whatever the backends still hold of the old one.
@@ -162,34 +87,6 @@ func TestRow06PowerFailure(t *testing.T) {
 			for _, n := range s.Nodes {
 				s.reads(n, values)
 			}
-		})
-	}
-}
-
-// One after the other is stopped in order and started, the next when the one
-// before is ready.
-func TestRow07RollingRestart(t *testing.T) {
-	onlyLong(t) // TestUpgrade shows it in the short one
-	for _, durable := range []bool{false, true}[:pick(1, 2)] {
-		t.Run(map[bool]string{false: "volatile", true: "durable"}[durable], func(t *testing.T) {
-			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Durable: durable},
-				workload:       history.Registers,
-				outage:         outage,
-				faults: func(s *stage) {
-					for range pick(1, 5) {
-						for _, n := range s.Nodes {
-							if took := n.Stop(); took > 5*time.Second*slack {
-								slow(s.t, "%s took %v to stop", n.Name, took)
-							}
-							n.Start()
-							if !s.WaitReady(n) {
-								return
-							}
-						}
-					}
-				},
-			})
 		})
 	}
 }

@@ -1,13 +1,11 @@
 package faults
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -106,11 +104,11 @@ func (s *stage) reshard(n *attunetest.Controller, shards, replicas int) {
 	})
 }
 
-// A cluster of the newest release is upgraded and resharded. That release then neither opens its data
+// A cluster of a release without shards is upgraded and resharded. That release then neither opens its data
 // directories nor joins it.
 func TestShardsRejectTheRelease(t *testing.T) {
 	beside(t)
-	released := attunetest.Released(t)
+	released := attunetest.ReleasedWithoutShards(t)
 	levels(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
 		values := s.fill(s.Nodes[0], "old", 50)
@@ -154,214 +152,6 @@ func TestShardsRejectTheRelease(t *testing.T) {
 			s.reads(n, values)
 		}
 	}, linearizable, eventual)
-}
-
-// A controller leaves for good, and its replicas move, also one that leads its shard; then it gets them
-// back. Clients of the other controllers see no failure, and no write takes a second.
-func TestShardsMoveUnderLoad(t *testing.T) {
-	onlyLong(t) // TestShardsMove of package controller shows it in the short one, without the limit of time
-	levels(t, func(t *testing.T, level string) {
-		_, h := run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: 4, Args: sharded(4, 3, "--replace-after", "4s", "--after-leave", "wait")},
-			workload:       tagged(history.Registers), idle: 1, keeps: 100, unfailing: true,
-			faults: func(s *stage) {
-				n, leaver := s.Nodes[0], s.Nodes[3]
-				attunetest.Eventually(t, leaver.Name+" leads a shard, if shards have leaders", func() bool {
-					leads := func(sh admin.ShardPlacement) bool { return sh.Leader == leaver.Name }
-					return slices.ContainsFunc(s.replicated(n, 3).Shards, leads) || history.Leaderless(level)
-				})
-				if out, err := s.attune(leaver, "leave"); err != nil {
-					t.Fatalf("%v: %s", err, out)
-				}
-				s.hasReplicas(n, leaver, 0)
-				leaver.Stop()
-				leaver.Start()
-				s.hasReplicas(n, leaver, 3)
-			},
-		})
-		var longest time.Duration
-		for _, e := range h {
-			if e.Op.Kind == history.Set && e.Return != history.Forever {
-				longest = max(longest, time.Duration(e.Return-e.Call))
-			}
-		}
-		if t.Log("the longest write took ", longest); longest > time.Second*slack {
-			slow(t, "that is more than %v", time.Second*slack)
-		}
-	}, linearizable, sequential, causal, eventual)
-}
-
-// hasReplicas waits until n reports that each shard has three replicas, and a controller so many of them.
-func (s *stage) hasReplicas(n, holder *attunetest.Controller, want int) {
-	s.t.Helper()
-	attunetest.Eventually(s.t, fmt.Sprint(holder.Name, " has ", want, " replicas"), func() bool {
-		has := 0
-		for _, c := range s.replicated(n, 3).Controllers {
-			if c.Controller == holder.Name {
-				has = c.Replicas
-			}
-		}
-		return has == want
-	})
-}
-
-// While replicas are added and dropped, a controller that gets one, gives one up or leads is killed,
-// paused or cut off.
-func TestFaultsDuringMoves(t *testing.T) {
-	beside(t)
-	faults := []func(s *stage, n *attunetest.Controller){
-		func(s *stage, n *attunetest.Controller) { s.kill(n); n.Start() },
-		func(_ *stage, n *attunetest.Controller) { n.Pause(); time.Sleep(3 * time.Second); n.Resume() },
-		func(s *stage, n *attunetest.Controller) {
-			s.Net.Partition([]string{n.Name}, s.Names(n.Name))
-			time.Sleep(3 * time.Second)
-			s.Net.HealAll()
-		},
-	}
-	levels(t, func(t *testing.T, level string) {
-		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: 4, Durable: true, Args: sharded(4, 3, "--repair-rate", "100KiB")},
-			workload:       tagged(history.Registers), keeps: 100,
-			faults: func(s *stage) {
-				for round := range pick(2, 4*len(faults)) {
-					replicas, phase := 4-round%2, []string{admin.Filling, admin.Leaving}[round%2]
-					attunetest.Eventually(t, "the number of replicas is set", func() bool {
-						resp, err := http.PostForm("http://"+s.Nodes[0].Admin+"/shards", url.Values{"replicas": {fmt.Sprint(replicas)}})
-						return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
-					})
-					victim := s.moving(phase, round/2%2 == 1)
-					t.Logf("round %d: fault %d at %s, while a replica is %s", round, round/4, victim.Name, phase)
-					faults[round/4](s, victim)
-					s.WaitReady(s.Nodes...)
-					s.replicated(victim, replicas)
-				}
-			},
-		})
-	}, linearizable, sequential, causal, eventual)
-}
-
-// A controller is killed and replaced, also in the directory, and then one is added.
-func TestControllerReplacedAndAdded(t *testing.T) {
-	beside(t)
-	levels(t, func(t *testing.T, level string) {
-		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: 4, Args: sharded(4, 3, "--replace-after", "4s")},
-			workload:       tagged(history.Registers), keeps: 100, outage: outage,
-			faults: func(s *stage) {
-				n, victim := s.Nodes[0], s.Nodes[3]
-				s.lose(victim)
-				s.reads(n, s.values)
-				s.replicated(n, 3)
-				attunetest.Eventually(t, "the directory has three voters", func() bool {
-					stats, _ := n.Stats("attune")
-					return stats["voters"] == "3"
-				})
-				victim.Start()
-				s.hasReplicas(n, victim, 3)
-			},
-		})
-	}, causal, linearizable, sequential, eventual)
-}
-
-// moving waits for a replica in a phase of a move, and returns its controller, or the source of its data.
-func (s *stage) moving(phase string, source bool) *attunetest.Controller {
-	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		for _, sh := range placementAt(s.Nodes[0]).Shards {
-			if i := slices.IndexFunc(sh.Replicas, func(r admin.Replica) bool { return r.State == phase }); i >= 0 && source {
-				return s.Node(cmp.Or(sh.Leader, sh.Replicas[0].Controller))
-			} else if i >= 0 {
-				return s.Node(sh.Replicas[i].Controller)
-			}
-		}
-	}
-	slow(s.t, "no replica was seen %s", phase)
-	return s.Nodes[0]
-}
-
-// Of five controllers, two are lost: shards that have a quorum go on, and recover concerns the others.
-// Then a third one is, and with it the quorum of the directory: items of the other shards still expire.
-func TestShardsWithoutAQuorum(t *testing.T) {
-	beside(t)
-	s := start(t, attunetest.ClusterOptions{Level: linearizable, Nodes: 5, Args: sharded(5, 3)})
-	n := s.Nodes[3]
-	values := s.fill(n, "before", 60)
-	var out string
-	var err error
-	attunetest.Eventually(t, "recover reaches the directory", func() bool { // a busy machine may delay that
-		out, err = s.attune(n, "recover", "--force-new-cluster")
-		return !strings.Contains(out, "retry in")
-	})
-	if err == nil || !strings.Contains(out, "every shard has a quorum") {
-		t.Errorf("with all controllers: %v: %s", err, out)
-	}
-	stalled := make(map[int]bool)
-	for _, sh := range s.replicated(n, 3).Shards {
-		stalled[sh.Shard] = len(slices.DeleteFunc(sh.Replicas, func(r admin.Replica) bool { return r.Controller <= "n2" })) < 2
-	}
-	s.Nodes[0].Kill()
-	s.Nodes[1].Kill()
-	s.placed(n, "exactly the shards with a quorum have a leader", func(sh *admin.ShardPlacement) bool { return stalled[sh.Shard] == (sh.Leader == "") })
-	s.WaitReady(n)
-	var hits atomic.Int64
-	var reading sync.WaitGroup
-	for key, value := range values {
-		reading.Go(func() {
-			if out := ask(n, get(key)); out.Status == history.Hit && out.Value == value {
-				hits.Add(1)
-			} else if out.Status != history.Unknown {
-				t.Errorf("%s: %v", key, out)
-			}
-		})
-	}
-	if reading.Wait(); hits.Load() == 0 || hits.Load() == int64(len(values)) {
-		t.Errorf("%d of %d keys are served, and the shards without a quorum are %v", hits.Load(), len(values), stalled)
-	}
-	said := s.recovered(n)
-	for shard, was := range stalled {
-		if strings.Contains(said, fmt.Sprintf("shard %d continues", shard)) != was || strings.Contains(said, "new cluster") {
-			t.Errorf("shard %d had no quorum: %v; recover says %s", shard, was, said)
-		}
-	}
-	s.reads(n, values)
-
-	s.Nodes[2].Kill()
-	s.expires(n)
-	if said := s.recovered(n); !strings.Contains(said, "new cluster") {
-		t.Errorf("with two of five, recover says %s", said)
-	}
-	for _, lost := range s.Nodes[:3] {
-		lost.Start()
-	}
-	s.WaitReady(s.Nodes...)
-	s.replicated(n, 3)
-	s.reads(s.Nodes[0], values)
-}
-
-// expires stores an item for a second, in any shard that has a quorum, and waits until it has expired.
-func (s *stage) expires(n *attunetest.Controller) {
-	s.t.Helper()
-	op := history.Op{Kind: history.Set, Value: "short.1;", TTL: 1}
-	attunetest.Eventually(s.t, "a shard stores an item", func() bool {
-		op.Key += "k" // until it is in such a shard
-		return ask(n, op).Status == history.Stored
-	})
-	attunetest.Eventually(s.t, "it expires by the clock of its shard", func() bool { return ask(n, get(op.Key)).Status == history.Miss })
-}
-
-// recovered runs recover until each shard has a leader, and returns what it has printed.
-func (s *stage) recovered(n *attunetest.Controller) (said string) {
-	s.t.Helper()
-	s.placed(n, "each shard has a leader", func(sh *admin.ShardPlacement) bool {
-		if sh.Leader == "" || said == "" {
-			if out, err := s.attune(n, "recover", "--force-new-cluster"); err == nil {
-				said += out
-			}
-			time.Sleep(time.Second)
-			return false
-		}
-		return !slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State == admin.Filling }) && len(sh.Replicas) > 1
-	})
-	return said
 }
 
 // Six controllers of 64 MiB with two replicas hold more than 150 MiB, and then evict evenly.

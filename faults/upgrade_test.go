@@ -58,3 +58,36 @@ func TestUpgrade(t *testing.T) {
 		})
 	}
 }
+
+// The same with shards and a keyspace, so that commands are forwarded between the releases. While both run,
+// the number of replicas changes, whichever of them decides where shards move.
+func TestUpgradeWithShards(t *testing.T) {
+	beside(t)
+	released := attunetest.Released(t)
+	for _, level := range []string{eventual, linearizable, causal, sequential}[:pick(2, 4)] {
+		t.Run(level, func(t *testing.T) {
+			args := sharded(4, 2, "--op-timeout", "20s", "--keyspaces", "before level=linearizable")
+			run(t, scenario{
+				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true, Args: args},
+				workload:       tagged(history.Registers),
+				keeps:          50,
+				faults: func(s *stage) {
+					for i, n := range s.Nodes {
+						n.Stop()
+						n.Binary = attunetest.Binary(t)
+						n.Start()
+						if !s.WaitReady(s.Nodes...) {
+							return
+						}
+						replicas := 3 - i%2
+						if out, err := s.attune(n, "shards", "--replicas", fmt.Sprint(replicas)); err != nil {
+							t.Fatalf("%v: %s", err, out)
+						}
+						s.replicated(n, replicas)
+						s.progress("with " + n.Name + " upgraded")
+					}
+				},
+			})
+		})
+	}
+}

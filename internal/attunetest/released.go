@@ -6,13 +6,20 @@ import (
 	"testing"
 )
 
-// release is the commit of the newest release, whose controllers must work in one cluster with
-// those of this tree.
-const release = "2b70598"
-
-// Released returns the path of attune of the newest release, built from the history of the
-// repository. Without that history the test is skipped.
+// Released returns the path of attune of the newest release, whose controllers must work in one cluster with
+// those of this tree. It is built from the history of the repository; without that the test is skipped.
 func Released(t testing.TB) string {
+	t.Helper()
+	return buildRelease(t, &released, "b7e24e6")
+}
+
+// ReleasedWithoutShards is Released for the release that has neither shards nor flush_prefix.
+func ReleasedWithoutShards(t testing.TB) string {
+	t.Helper()
+	return buildRelease(t, &releasedWithoutShards, "2b70598")
+}
+
+func buildRelease(t testing.TB, p *program, release string) string {
 	t.Helper()
 	tree, err := root()
 	if err != nil {
@@ -21,7 +28,7 @@ func Released(t testing.TB) string {
 	if err := exec.Command("git", "-C", tree, "cat-file", "-e", release+"^{commit}").Run(); err != nil {
 		t.Skipf("the release %s is not in the local history: %v", release, err)
 	}
-	return released.path(t, func(dir string) error {
+	return p.path(t, func(dir string) error {
 		if out, err := exec.Command("sh", "-c", `git -C "$1" archive "$2" | tar -x -C "$3"`, "sh", tree, release, dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("unpack the release %s: %w\n%s", release, err, out)
 		}

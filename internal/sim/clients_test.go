@@ -157,6 +157,8 @@ type load struct {
 	rules history.Rules
 	// stableOwners demands exact read-modify-write at these levels, too.
 	stableOwners bool
+
+	agreedAfter time.Duration // how long finish has waited for the controllers to agree
 }
 
 // startLoad gives each of some controllers a client for each workload, which pauses between commands, and
@@ -166,7 +168,9 @@ func (w *world) startLoad(at []*machine, pause time.Duration, workloads ...histo
 	var ctx context.Context
 	ctx, l.cancel = context.WithCancel(w.t.Context())
 	for i, workload := range workloads {
-		workload.Tags = 4
+		if w.sharded() {
+			workload.Tags = 4
+		}
 		r := &history.Recorder{
 			Targets: w.targets(at), Clients: len(at), Stay: true, Workload: workload,
 			Pause: pause, Timeout: clientTimeout, Seed: w.seed<<8 + uint64(i),
@@ -188,6 +192,7 @@ func (l *load) finish() (all history.History) {
 	w.t.Helper()
 	l.cancel()
 	l.working.Wait()
+	time.Sleep(history.ReplicationDelay)
 	for _, r := range l.recorders {
 		h := r.History()
 		all = append(all, h...)
@@ -195,13 +200,17 @@ func (l *load) finish() (all history.History) {
 			w.t.Errorf("%s: no command was executed", r.Workload.Name)
 		}
 		var final history.Survey
+		began := time.Now()
 		w.await("the controllers agree on "+r.Workload.Name, func() (err error) {
+			l.agreedAfter = max(l.agreedAfter, time.Since(began))
 			final, err = r.Survey(w.targets(w.running()), h.Keys())
 			return cmp.Or(err, final.Agree())
 		})
+		// The search would not find the first value of a counter, and finds nothing in unique sets.
+		unsearched := r.Workload.Name == history.UniqueSets.Name || r.Workload.Name == history.Increments("").Name
 		trial := history.Trial{
-			Level: w.level.String(), Sharded: true, Workload: r.Workload, History: withoutRejected(h), Final: &final,
-			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: r.Workload.Name == history.UniqueSets.Name,
+			Level: w.level.String(), Sharded: w.sharded(), Workload: r.Workload, History: w.withBuried(withoutRejected(h)), Final: &final,
+			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: unsearched,
 		}
 		for _, f := range trial.Judge() {
 			if f.Err != nil {
@@ -220,9 +229,44 @@ func withoutRejected(h history.History) history.History {
 	})
 }
 
+// withBuried adds a delete of unknown outcome for each that found nothing, if a replica has begun without the
+// items of an unreachable one: such a replica leaves a tombstone in any case.
+func (w *world) withBuried(h history.History) history.History {
+	if w.journal.count("no replica of a shard responds")+w.journal.count("continuing with local data") == 0 || !w.sharded() {
+		return h
+	}
+	for i, e := range h {
+		if e.Op.Kind == history.Delete && e.Out.Status == history.NotFound {
+			e.Client, e.Session = 1<<20+i, 1<<20+i
+			e.Out, e.Return = history.Outcome{}, history.Forever
+			h = append(h, e)
+		}
+	}
+	return h
+}
+
+// noGap checks that a history has no longer time than most without a completed write.
+func (w *world) noGap(h history.History, most time.Duration) {
+	w.t.Helper()
+	end := int64(0)
+	for _, e := range h {
+		end = max(end, e.Call)
+	}
+	if gap, at := h.Gap(0, end, func(e history.Event) bool { return e.Op.Kind != history.Get }); gap > most {
+		w.t.Errorf("no write for %v, from %v after the load began; at most %v is allowed", gap, time.Duration(at), most)
+	}
+}
+
 // failures returns the commands that got an error, or no response.
 func failures(h history.History) history.History {
 	return slices.DeleteFunc(slices.Clone(h), func(e history.Event) bool { return e.Out.Status != history.Unknown })
+}
+
+func (w *world) noFailures(h history.History) {
+	w.t.Helper()
+	if failed := failures(h); len(failed) > 0 {
+		w.t.Errorf("%d commands failed, such as %v", len(failed), failed[0])
+	}
 }
 
 // writer is one client that sets keys of all shards in turn, and connects again after an error.

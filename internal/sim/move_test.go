@@ -1,9 +1,14 @@
 package sim
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -22,9 +27,7 @@ func TestSimIncrementsSurviveMoves(t *testing.T) {
 			time.Sleep(time.Second)
 			w.awaitHealthy()
 		}
-		if failed := failures(l.finish()); len(failed) > 0 {
-			w.t.Errorf("%d commands failed: %v", len(failed), failed[0])
-		}
+		w.noFailures(l.finish())
 	})
 }
 
@@ -41,4 +44,98 @@ func TestSimAllKilledJustAfterAMove(t *testing.T) {
 		w.awaitHealthy()
 		w.must(w.have(old, "old"))
 	})
+}
+
+// A controller leaves for good and its replicas move; then it joins and gets some back. Clients of the others
+// see no failure.
+func TestSimLeaveAndJoin(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 4, shards: 4, replaceAfter: 4 * time.Second}, func(w *world) {
+		kept, leaver := w.fill(w.n(1), "kept", 100, "v"), w.n(4)
+		l := w.startLoad(w.except(leaver), 2*briskly, history.Registers, history.UniqueSets)
+		_, err := w.command(leaver, "/leave", "for-good", "yes")
+		w.must(err)
+		<-leaver.process.exited
+		w.must(w.stop(leaver))
+		w.awaitHealthy()
+		w.start(leaver)
+		w.awaitShare(leaver)
+		w.must(w.have(kept, "v"))
+		h := l.finish()
+		w.noFailures(h)
+		if i := slices.IndexFunc(h, func(e history.Event) bool { return time.Duration(e.Return-e.Call) > noOutage }); i >= 0 {
+			w.t.Errorf("too slow: %v", h[i])
+		}
+	})
+}
+
+// A controller is killed and replaced, also as a voter of the directory, and then it joins again.
+func TestSimControllerReplacedAndAdded(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 4, shards: 4, replaceAfter: 4 * time.Second}, func(w *world) {
+		kept, victim := w.fill(w.n(1), "kept", 100, "v"), w.n(4)
+		l := w.startLoad(w.except(victim), 2*briskly, history.Registers)
+		time.Sleep(time.Second)
+		killed := l.now()
+		l.rules.MayLose = func(e history.Event) bool { return e.Call <= killed }
+		w.kill(victim)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
+		w.await("the directory has three voters", func() error {
+			if voters := w.stat(w.n(1), "voters"); voters != 3 {
+				return fmt.Errorf("it has %d", voters)
+			}
+			return nil
+		})
+		w.start(victim)
+		w.awaitShare(victim)
+		w.noGap(l.finish(), time.Second)
+	})
+}
+
+// While a replica is copied, its source, its target or a third holder fails for a while.
+func TestSimFaultDuringAMove(t *testing.T) {
+	faults := map[string]func(w *world, m *machine){
+		"killed":  func(w *world, m *machine) { w.kill(m) },
+		"cut off": func(w *world, m *machine) { w.partition(m) },
+	}
+	slowly := func(c *controller.Config) { c.RepairRate = 64 << 10 }
+	for name, fault := range faults {
+		for _, role := range []string{admin.Leaving, admin.Filling, admin.Serving} {
+			t.Run(name+"/"+role, func(t *testing.T) {
+				s := shape{controllers: 3, shards: 2, replicas: 2, replaceAfter: 4 * time.Second, tune: slowly}
+				bothStorages(t, outerLevels, s, func(w *world) {
+					value := strings.Repeat("v", 4<<10)
+					kept := w.fill(w.n(1), "kept", 150, value)
+					w.start(w.addMachine())
+					victim := w.awaitMoving(role)
+					fault(w, victim)
+					time.Sleep(8 * time.Second)
+					if w.heal(); victim.process == nil {
+						w.start(victim)
+					}
+					w.awaitHealthy()
+					w.awaitValues(kept, value)
+				})
+			})
+		}
+	}
+}
+
+// awaitMoving waits until a shard is being copied, and returns the controller whose replica of it has a state.
+func (w *world) awaitMoving(state string) (m *machine) {
+	w.t.Helper()
+	w.await("a replica is being copied", func() error {
+		p, err := w.placement(w.n(1))
+		for _, sh := range p.Shards {
+			by := make(map[string]string)
+			for _, r := range sh.Replicas {
+				by[r.State] = r.Controller
+			}
+			if len(by) == 3 && by[admin.Filling] != "" && by[state] != "" {
+				m = w.named(by[state])
+				return nil
+			}
+		}
+		return fmt.Errorf("none is (%v)", err)
+	})
+	return m
 }

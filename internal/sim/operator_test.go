@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -208,4 +210,29 @@ func (w *world) replication(running []*machine) error {
 		return errors.New("a keyspace is being changed")
 	}
 	return nil
+}
+
+// stats returns the response to stats attune; it is empty if there is none.
+func (w *world) stats(m *machine) map[string]string {
+	all := make(map[string]string)
+	c, err := w.target(m).Connect(clientTimeout)
+	if err != nil {
+		return all
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(clientTimeout))
+	fmt.Fprint(c, "stats attune\r\n")
+	for lines := bufio.NewScanner(c); lines.Scan() && strings.HasPrefix(lines.Text(), "STAT "); {
+		name, value, _ := strings.Cut(strings.TrimPrefix(lines.Text(), "STAT "), " ")
+		all[name] = value
+	}
+	return all
+}
+
+// stat returns a number of stats attune.
+func (w *world) stat(m *machine, name string) int {
+	w.t.Helper()
+	n, err := strconv.Atoi(w.stats(m)[name])
+	w.must(err)
+	return n
 }

@@ -150,17 +150,23 @@ func TestSimConnectionNeverMissesItsOwnWrite(t *testing.T) {
 
 // Clients of the other controllers notice nothing of a rolling restart.
 func TestSimRollingRestart(t *testing.T) {
-	bothStorages(t, allLevels, shape{controllers: 4, shards: 4}, func(w *world) {
-		l := w.startLoad(w.machines[:1], 20*time.Millisecond, history.Registers, history.Counters)
-		for _, m := range w.machines[1:] {
-			time.Sleep(time.Second)
-			w.restart(m)
-			w.awaitHealthy()
-		}
-		if failed := failures(l.finish()); len(failed) > 0 {
-			w.t.Errorf("%d commands failed: %v", len(failed), failed[0])
-		}
-	})
+	for name, s := range map[string]shape{"one shard": {controllers: 3}, "shards": {controllers: 4, shards: 4}} {
+		t.Run(name, func(t *testing.T) {
+			bothStorages(t, allLevels, s, func(w *world) {
+				l := w.startLoad(w.machines[:1], briskly, history.Registers, history.Counters, history.UniqueSets)
+				for _, m := range w.machines[1:] {
+					time.Sleep(time.Second)
+					began := time.Now()
+					w.restart(m)
+					if took := time.Since(began); took > 2*time.Second {
+						w.t.Errorf("%v takes %v to stop", m, took)
+					}
+					w.awaitHealthy()
+				}
+				w.noFailures(l.finish())
+			})
+		})
+	}
 }
 
 // Controllers without data-dir are stopped, among them all holders of a shard.

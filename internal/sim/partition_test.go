@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -159,7 +161,7 @@ func TestSimReplacedControllerResumes(t *testing.T) {
 	bothStorages(t, outerLevels, shape{controllers: 4, shards: 4, replaceAfter: 3 * time.Second}, func(w *world) {
 		old := w.fill(w.n(1), "old", 40, "old")
 		w.freeze(w.n(4))
-		time.Sleep(15 * time.Second)
+		time.Sleep(7 * time.Second)
 		w.heal()
 		time.Sleep(15 * time.Second)
 		w.awaitHealthy()
@@ -180,4 +182,89 @@ func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
 		w.heal()
 		w.awaitHealthy()
 	})
+}
+
+// Of five controllers two are lost: shards that have a quorum go on, and recover concerns the others. Then a
+// third one is lost, and with it the quorum of the directory.
+func TestSimShardsWithoutAQuorum(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 5, shards: 5}, func(w *world) {
+		at, kept := w.n(4), w.fill(w.n(4), "kept", 60, "v")
+		if _, err := w.recover(at); err == nil || !strings.Contains(err.Error(), "every shard has a quorum") {
+			w.t.Errorf("recover with all controllers: %v", err)
+		}
+		before, err := w.placement(at)
+		w.must(err)
+		w.kill(w.n(1), w.n(2))
+		time.Sleep(5 * time.Second)
+		w.must(w.ready(at))
+		outcomes := w.doAll(at, history.Get, kept, "")
+		hits, failed := len(having(history.Hit, outcomes)), len(having(history.Unknown, outcomes))
+		if hits == 0 || failed == 0 || hits+failed != len(kept) {
+			w.t.Errorf("of %d reads %d hit and %d fail", len(kept), hits, failed)
+		}
+		said, err := w.recover(at)
+		w.must(err)
+		for _, sh := range before.Shards {
+			stalled := slices.Contains(w.holders(sh), w.n(1)) && slices.Contains(w.holders(sh), w.n(2))
+			if strings.Contains(said, fmt.Sprintf("shard %d continues", sh.Shard)) != stalled || strings.Contains(said, "new cluster") {
+				w.t.Errorf("shard %d had no quorum: %v; recover says %s", sh.Shard, stalled, said)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		w.must(w.have(kept, "v"))
+
+		w.kill(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.expiresSomewhere(at)
+		said, err = w.recover(at)
+		if err != nil || !strings.Contains(said, "new cluster") {
+			w.t.Errorf("with two of five, recover says %s, %v", said, err)
+		}
+		w.start(w.machines[:3]...)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
+	})
+}
+
+// expiresSomewhere checks that the shards which have a quorum store an item for a second, and no longer.
+func (w *world) expiresSomewhere(at *machine) {
+	w.t.Helper()
+	for _, key := range keys("short", 40) {
+		if w.do(at, history.Op{Kind: history.Set, Key: key, Value: "v", TTL: 1}).Status != history.Stored {
+			continue
+		}
+		time.Sleep(2 * time.Second)
+		if out := w.do(at, history.Op{Kind: history.Get, Key: key}); out.Status != history.Miss {
+			w.t.Errorf("an item has not expired: %v", out)
+		}
+		return
+	}
+	w.t.Error("no shard stores an item")
+}
+
+// A shard with a quorum whose only holder is silent waits, for however long. It begins anew on evidence.
+func TestSimShardBeginsAnewOnEvidence(t *testing.T) {
+	for name, evidence := range map[string]func(w *world){
+		"back without its data": func(w *world) {
+			w.wipe(w.n(3))
+			w.start(w.n(3))
+		},
+		"declared lost": func(w *world) {
+			_, err := w.recover(w.n(1))
+			w.must(err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := shape{controllers: 3, shards: 3, replicas: 1, replaceAfter: 3 * time.Second}
+			bothStorages(t, orderedLevels[:1], s, func(w *world) {
+				w.kill(w.n(3))
+				time.Sleep(30 * time.Second)
+				if failed, _ := w.probe(w.n(1)); failed == 0 {
+					w.t.Error("the shard of n3 is served without it")
+				}
+				evidence(w)
+				w.awaitHealthy()
+			})
+		})
+	}
 }

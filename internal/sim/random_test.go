@@ -107,7 +107,7 @@ type story struct {
 	load  *load
 	delay time.Duration // of the healthy network
 
-	sharded     bool // or a resharding was begun
+	divided     bool // it has several shards, or a resharding was begun
 	leastCopies int  // of a shard, since the cluster was last healthy
 	operating   sync.WaitGroup
 
@@ -125,7 +125,7 @@ type window struct {
 }
 
 func play(w *world) {
-	s := &story{world: w, delay: simnet.LocalDelay, sharded: w.shards > 1, leastCopies: w.replicas}
+	s := &story{world: w, delay: simnet.LocalDelay, divided: w.shards > 1, leastCopies: w.replicas}
 	if w.rand.IntN(3) == 0 {
 		s.delay = w.between(time.Millisecond, 10*time.Millisecond)
 	}
@@ -148,7 +148,7 @@ func play(w *world) {
 	time.Sleep(time.Second)
 	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
 	s.load.finish()
-	if !w.gossips() && w.journal.count("it begins anew") > 0 {
+	if w.journal.count("all replicas of a shard are lost") > 0 {
 		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
 	}
 }
@@ -214,7 +214,7 @@ func (s *story) operate() (aim *machine) {
 	choice := s.rand.IntN(6)
 	if _, err := s.placement(at); err != nil && choice < 4 {
 		replicas := 2 + s.rand.IntN(2)
-		s.sharded, s.leastCopies = true, min(s.leastCopies, replicas)
+		s.divided, s.leastCopies = true, min(s.leastCopies, replicas)
 		return s.change(controller.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
 	} else if err != nil {
 		return nil
@@ -332,7 +332,7 @@ func (s *story) mayEnd() bool {
 		s.risks = append(s.risks, window{from: now - int64(history.ReplicationDelay), to: now, onlyReads: true})
 		return true
 	}
-	if s.memoryLost || s.sharded && s.leastCopies < 2 {
+	if s.memoryLost || s.divided && s.leastCopies < 2 {
 		return false
 	}
 	s.memoryLost = true

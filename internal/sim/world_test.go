@@ -34,7 +34,7 @@ const (
 type shape struct {
 	level           consistency.Level
 	controllers     int
-	shards          int
+	shards          int // 1 if it is to be resharded
 	replicas        int
 	keyspaces       string
 	durable         bool // with data-dir
@@ -43,6 +43,9 @@ type shape struct {
 	tune            func(*controller.Config) // changes further settings; may be nil
 	seed            uint64                   // of the network, and of world.rand
 }
+
+// sharded reports whether the cluster has several shards, or may get them.
+func (s shape) sharded() bool { return s.shards > 0 || s.keyspaces != "" }
 
 func (s shape) gossips() bool { return s.level >= causal }
 

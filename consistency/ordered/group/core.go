@@ -365,7 +365,7 @@ func (c *Core) softState(s raft.SoftState) {
 		c.cfg.Log.Info("raft state changed",
 			zap.Stringer("role", s.RaftState), zap.String("leader", c.nameOf(s.Lead)),
 			zap.Uint64("term", c.term), zap.Uint64("applied", c.st.Applied))
-		if s.Lead == 0 {
+		if s.Lead == raft.None && was.Lead != raft.None {
 			c.since = c.now
 		}
 		c.reads.restart()
