@@ -161,7 +161,7 @@ func TestSimReplacedControllerResumes(t *testing.T) {
 	bothStorages(t, outerLevels, shape{controllers: 4, shards: 4, replaceAfter: 3 * time.Second}, func(w *world) {
 		old := w.fill(w.n(1), "old", 40, "old")
 		w.freeze(w.n(4))
-		time.Sleep(7 * time.Second)
+		time.Sleep(5500 * time.Millisecond) // its removal waits in its sockets, and its own timers have not acted yet
 		w.heal()
 		time.Sleep(15 * time.Second)
 		w.awaitHealthy()
