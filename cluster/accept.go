@@ -181,6 +181,9 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 		c.members.noteUnlisted(h.from, endpoint{h.peer, conn.tls != nil})
 		c.links.resetBackoff(h.from)
 	}
+	if h.to != 0 && h.class == Control {
+		c.noteConnected(h.from)
+	}
 	return h, nil
 }
 

@@ -166,6 +166,18 @@ func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, er
 	return nil, nil
 }
 
+// noteConnected takes back the announcements of a controller's replicas that they leave, as it has opened a
+// new connection: gossip may have missed its restart.
+func (c *Cluster) noteConnected(controller uint64) {
+	for _, p := range c.ports.all() {
+		if lives := p.replicas.Load(); lives != nil {
+			if _, had := p.left.LoadAndDelete(ReplicaID(controller, (*lives)[controller])); had {
+				c.members.changed()
+			}
+		}
+	}
+}
+
 // Close stops calling handlers, and waits for running ones. The caller must unblock handlers that
 // wait for it. In a cluster with one shard it is [Cluster.Close].
 func (p *Port) Close() error {
@@ -244,7 +256,9 @@ func (p *Port) Members() []Member {
 			delete(unknown, m.ID)
 			since := p.cluster.members.aliveSince(m.ID)
 			m.ID = ReplicaID(m.ID, life)
-			// A replica that keeps its data rejoins when its controller restarts.
+			// That its controller has left does not mean that a peer has the data of the replica: only the replica's
+			// own announcement does. One that keeps its data rejoins when its controller restarts.
+			m.Left = false
 			if at, left := p.left.Load(m.ID); left && at.(time.Time).After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
 			}

@@ -119,6 +119,8 @@ type Group interface {
 	Status() Status
 	// SetHolders sets the replicas that one of several shards should have, by id; nil admits any.
 	SetHolders(ids []uint64)
+	// Withdraw has the group remove this replica, and returns when it has. After an error it stays a member.
+	Withdraw(ctx context.Context) error
 	// ForceNewCluster goes on with this replica alone: see attune recover.
 	ForceNewCluster() error
 	// Force and Rename are its two parts, for clusters with several shards.

@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/replica"
 )
 
 const (
@@ -53,6 +54,9 @@ type founding struct{ Shards, Replicas, Controllers int }
 func (pl *planner) plan() (m *placement.Map, it attune.Item, err error) {
 	key := pl.directory.key(mapKey)
 	it, err = pl.directory.replica.Get(pl.env.ctx, key, nil, false)
+	if errors.Is(err, replica.ErrGone) {
+		return nil, attune.Item{}, nil // this controller is still copying the directory
+	}
 	if err != nil || it.Version == 0 || it.Deleted {
 		return nil, it, err
 	}

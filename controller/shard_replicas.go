@@ -157,9 +157,8 @@ func (k *keeper) transferLeader(h *holding, to string) {
 // names the survivor.
 func (k *keeper) survivor(h *holding, sh *placement.Shard) bool {
 	st := h.sh.group.Status()
-	// An entry that is not applied here may have made a learner the third voter.
-	pair := st.Voters == 2 && (len(st.Members) == 2 || st.Last == st.Applied)
-	if st.Leader != "" || st.Leaderless < survivorAfter || !pair && sh.Survivor != h.seat.Life || time.Since(h.forced) < survivorAfter {
+	entitled := st.Paired || sh.Survivor == h.seat.Life
+	if !entitled || st.Leaderless < survivorAfter || time.Since(h.forced) < survivorAfter {
 		return false
 	}
 	wanted := replicaIDs(sh.Members())

@@ -32,6 +32,7 @@ type holdReport struct {
 	Leads      bool          `json:"leads,omitempty"`
 	Leaderless time.Duration `json:"leaderless,omitempty"`
 	Log        [2]uint64     `json:"log,omitzero"`
+	Members    []uint64      `json:"members,omitempty"` // of its group, by id
 }
 
 // of returns the reported status of a replica; zero if it is not running.
@@ -56,6 +57,9 @@ func describe(sh *shard) holdReport {
 	if sh.group != nil {
 		st := sh.group.Status()
 		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
+		for _, m := range st.Members {
+			h.Members = append(h.Members, m.ID)
+		}
 		if st.Serving && st.Leader == "" {
 			h.State = placement.Stalled
 		}

@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -19,8 +20,6 @@ const (
 	// retireAfter is how long a replica stays open for requests in flight after clients stop using
 	// it.
 	retireAfter = 500 * time.Millisecond
-	// leaveTimeout bounds how long a reassigned replica waits to be removed from its group.
-	leaveTimeout = 10 * time.Second
 	// handoverRound is how long a replica waits for its successors before it looks which they are now.
 	handoverRound = 2 * time.Second
 )
@@ -40,7 +39,7 @@ func (k *keeper) retire(h *holding) {
 	if complete {
 		complete = k.await(h, k.leftGroup)
 	}
-	if k.kept(h) || k.ctx.Err() != nil {
+	if k.ctx.Err() != nil || !complete && k.kept(h) {
 		return
 	}
 	err := h.sh.close()
@@ -66,7 +65,7 @@ func (k *keeper) handedOver(h *holding) bool {
 	}
 	ctx, cancel := context.WithTimeout(k.ctx, handoverRound)
 	defer cancel()
-	return g.AwaitHeldBy(ctx, successors) == nil
+	return g.AwaitHeldBy(ctx, slices.Collect(maps.Keys(successors))) == nil
 }
 
 // leftGroup makes the group independent of a replica that clients do not use any more, and reports whether it
@@ -76,15 +75,18 @@ func (k *keeper) leftGroup(h *holding) bool {
 		g.Resign()
 		return k.handedOver(h) // with its last writes
 	}
-	for end := time.Now().Add(leaveTimeout); time.Now().Before(end) && k.outgoing(h); {
-		if h.sh.leaver.LeaveForGood() == nil {
-			return true
-		}
-		if !sleep(k.ctx, reconcileEvery) {
-			return false
-		}
+	ctx, cancel := context.WithTimeout(k.ctx, handoverRound)
+	defer cancel()
+	if h.sh.group.Withdraw(ctx) == nil {
+		return true
 	}
-	return k.handedOver(h) // if its peers removed it while it was down, none of them responds
+	// If its peers have removed it while it was down, they do not tell it so.
+	successors, complete := k.successors(h.number)
+	id := cluster.ReplicaID(h.seat.ID, h.seat.Life)
+	for _, r := range successors {
+		complete = complete && !slices.Contains(r.Members, id)
+	}
+	return complete
 }
 
 // await waits until a condition of an outgoing replica holds. It returns false if the replica is not outgoing
@@ -147,9 +149,9 @@ func (k *keeper) cleanUp(number int) {
 	delete(k.held, number)
 }
 
-// successors returns the ids of the assigned replicas of a shard that serve. complete means that all on live
+// successors returns the reports of the assigned replicas of a shard that serve, by id. complete means that all on live
 // controllers do, and that there is one.
-func (k *keeper) successors(number int) (serving []uint64, complete bool) {
+func (k *keeper) successors(number int) (serving map[uint64]holdReport, complete bool) {
 	k.mu.Lock() // the reconcile that started the caller publishes its map first
 	seats := k.routes.Load().plan.Shards[number-1].Seats
 	k.mu.Unlock()
@@ -157,11 +159,12 @@ func (k *keeper) successors(number int) (serving []uint64, complete bool) {
 		return !slices.ContainsFunc(seats, func(s placement.Seat) bool { return s.ID == m.ID })
 	})
 	reports := k.planner.reports(k.ctx, members)
+	serving = make(map[uint64]holdReport)
 	for _, s := range seats {
 		r, answers := reports[s.ID]
 		switch m, ok := k.c.Member(s.ID); {
 		case answers && r.of(number, s).State == placement.Serving:
-			serving = append(serving, cluster.ReplicaID(s.ID, s.Life))
+			serving[cluster.ReplicaID(s.ID, s.Life)] = r.of(number, s)
 		case ok && m.Alive:
 			return nil, false
 		}

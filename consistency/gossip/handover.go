@@ -143,3 +143,21 @@ func (e *Engine) SetIncomplete(incomplete bool) { e.incomplete.Store(incomplete)
 // ConfirmMembers records that the map of shards from which the port has its replicas was the newest at a time.
 // Tombstones are collected only up to then.
 func (e *Engine) ConfirmMembers(at time.Time) { e.core.ConfirmMembers(time.Since(at)) }
+
+// dispensable reports whether the peers may go on as if this member had never existed, and collect tombstones
+// without it. Not so if it keeps data on disk that no serving peer has: that would be dropped when it returns.
+func (e *Engine) dispensable() bool {
+	if e.journal == nil || e.forGood.Load() || e.o.Shard == nil && len(e.others()) == 0 {
+		return true
+	}
+	vector := e.core.Vector()
+	for end := time.Now().Add(holdTimeout); ; time.Sleep(owner.HandoverPoll) {
+		serving := slices.DeleteFunc(e.core.Status().Peers, func(p PeerStatus) bool { return !p.Ready })
+		if slices.ContainsFunc(serving, func(p PeerStatus) bool { return e.core.HeldBy([]uint64{p.ID}, vector) }) {
+			return true
+		}
+		if len(serving) == 0 || time.Now().After(end) {
+			return false
+		}
+	}
+}

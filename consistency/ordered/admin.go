@@ -57,6 +57,26 @@ func (e *Engine) LeaveForGood() error {
 	return err
 }
 
+// Withdraw has the group remove this member, and returns when it has. Close then deletes its data. After an error,
+// which is why the group needs this member or the cause of ctx, it goes on as a member.
+func (e *Engine) Withdraw(ctx context.Context) error {
+	err := e.do(ctx, func(c *group.Core) error { return c.MayLeave(e.cluster.Responds) })
+	for err == nil {
+		var removed bool
+		removed, err = ask(ctx, e, func(c *group.Core) bool {
+			_, removed := c.Leave(true)
+			return removed
+		})
+		if removed {
+			e.forGood.Store(true)
+			return nil
+		}
+		time.Sleep(transferPoll)
+	}
+	e.loop.post((*group.Core).Stay)
+	return err
+}
+
 // ForceNewCluster makes this controller the only member of a new cluster with the data it has, for
 // an operator who knows that the quorum is lost for good. Writes that only the lost members had are
 // lost. These belong to another cluster from now on, and can join as new members without their data.

@@ -15,8 +15,14 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// copyRetry is the delay after a failed copy of the values.
-const copyRetry = 300 * time.Millisecond
+const (
+	// callApplied asks a member for the index of the newest entry that it has applied.
+	callApplied = streamRelay + 1
+	// checkTimeout bounds that call.
+	checkTimeout = 5 * time.Second
+	// copyRetry is the delay after a failed copy of the values.
+	copyRetry = 300 * time.Millisecond
+)
 
 // serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
 // would take partial data for complete.
@@ -32,6 +38,26 @@ func (e *Engine) serve() {
 		return e.replica.Export(ctx, w)
 	})
 	e.cluster.HandleStream(streamRelay, e.relayStream)
+	e.cluster.HandleCall(callApplied, func(context.Context, uint64, []byte) ([]byte, error) {
+		return binary.LittleEndian.AppendUint64(nil, e.machine.Applied()), nil
+	})
+}
+
+// checkSource returns an error unless a peer has applied the log up to an index. One that lags, or that the
+// group has removed, lacks the newest values of a snapshot, and its transfer would succeed all the same.
+func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	answer, err := e.cluster.Call(ctx, peer.ID, callApplied, nil)
+	switch {
+	case errors.Is(err, cluster.ErrNoHandler):
+		return nil // an earlier release does not tell
+	case err != nil:
+		return err
+	case len(answer) != 8 || binary.LittleEndian.Uint64(answer) < index:
+		return errors.New("it is behind the snapshot")
+	}
+	return nil
 }
 
 // fetchIndex fetches the index of a peer's snapshot for the core.
@@ -86,7 +112,13 @@ func (e *Engine) copyValues(index uint64) {
 	case sharded:
 		transfer = e.backfiller.All(streamData, e.o.RepairRate)
 	}
-	for e.backfiller.Once(e.ctx, sources(), transfer) != nil {
+	checked := func(ctx context.Context, peer cluster.Member) error {
+		if err := e.checkSource(ctx, peer, index); err != nil {
+			return err
+		}
+		return transfer(ctx, peer)
+	}
+	for e.backfiller.Once(e.ctx, sources(), checked) != nil {
 		if e.replica.Forgets() && !sharded {
 			e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
 			break

@@ -164,7 +164,8 @@ func (p *planner) restore() {
 		if !space.Gossips() {
 			p.revert(i)
 		}
-		if len(sh.Seats) > 2 && !p.serves(i, sh.All()) {
+		pair := !space.Gossips() && p.voters(i) <= 2 && len(sh.Seats) > 1
+		if len(sh.Seats) > 2 && !pair && !p.serves(i, sh.All()) {
 			continue // no new replica could join, and the absent ones may still return
 		}
 		settled := p.settled(i)
@@ -176,7 +177,7 @@ func (p *planner) restore() {
 				if p.filling[s.Name] < concurrent && !c.Stopping {
 					p.put(sh, n, c)
 				}
-			case c == nil || c.Gone || c.Away && !space.Gossips() && len(sh.Seats) == 2:
+			case c == nil || c.Gone || c.Away && pair:
 				to, leaving := p.best(sh, n), c != nil && c.Alive
 				switch {
 				case leaving && !settled:
@@ -199,6 +200,16 @@ func (p *planner) restore() {
 		for settled && len(sh.Seats) < p.m.Wanted(i+1) && p.add(sh) {
 		}
 	}
+}
+
+// voters returns how many seats of a shard may be voters of its group: all but those that have not joined it yet.
+func (p *planner) voters(i int) (n int) {
+	for _, s := range p.m.Shards[i].Seats {
+		if !p.runs(s) || p.stateOf(i+1, s) > Filling {
+			n++
+		}
+	}
+	return n
 }
 
 // rescue gives a replica to a controller that stays, even to a new one, if only controllers that stop have one.

@@ -126,7 +126,13 @@ func TestSimReplicasKilledInTurn(t *testing.T) {
 				var losses []history.Loss
 				for i, m := range w.machines {
 					time.Sleep(time.Second)
+					if name == "write-acks" { // what it acknowledges from now on, no peer would have
+						w.partition(m)
+						time.Sleep(300 * time.Millisecond)
+						w.resetConnections(m)
+					}
 					w.kill(m)
+					w.heal()
 					losses = append(losses, history.Loss{Node: m.name, At: l.now() + int64(time.Millisecond), Kept: name != "memory"})
 					time.Sleep(time.Duration(i) * 2 * time.Second)
 					w.start(m)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -75,7 +76,7 @@ func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
 	format := zap.NewDevelopmentEncoderConfig()
 	format.EncodeTime = func(at time.Time, e zapcore.PrimitiveArrayEncoder) { e.AppendString(j.stamp(at)) }
 	enabled := zap.LevelEnablerFunc(func(l zapcore.Level) bool { return l >= zap.InfoLevel && !killed.Load() })
-	core := zapcore.NewCore(zapcore.NewConsoleEncoder(format), zapcore.AddSync(j.out), enabled)
+	core := zapcore.NewCore(zapcore.NewConsoleEncoder(format), zapcore.AddSync(j), enabled)
 	return zap.New(core, zap.Hooks(func(e zapcore.Entry) error {
 		j.observe(m, e)
 		return nil
@@ -87,8 +88,14 @@ func (j *journal) observe(m *machine, e zapcore.Entry) {
 	defer j.mu.Unlock()
 	j.messages[e.Message]++
 	j.authors[e.Message] = m
-	if strings.Contains(e.Message, "set aside") {
-		// No fault damages a file. A test that passed this way would never have restarted from disk.
-		j.t.Errorf("a controller does not use its data-dir: %s", e.Message)
+}
+
+// Write takes a line of a log.
+func (j *journal) Write(line []byte) (int, error) {
+	// No fault damages a file, and a test that passed this way would never have restarted from disk. Only a
+	// replica that is killed while it joins has nothing to restart from.
+	if bytes.Contains(line, []byte("its files were set aside")) && !bytes.Contains(line, []byte("was not on disk yet")) {
+		j.t.Errorf("a controller does not use its data-dir: %s", line)
 	}
+	return j.out.Write(line)
 }

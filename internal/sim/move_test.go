@@ -139,3 +139,23 @@ func (w *world) awaitMoving(state string) (m *machine) {
 	})
 	return m
 }
+
+// One of two replicas is killed while a third one joins them.
+func TestSimOneOfTwoKilledWhileAThirdJoins(t *testing.T) {
+	for _, delay := range []time.Duration{0, 300 * time.Millisecond, 400 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3, shards: 3, replicas: 2}, func(w *world) {
+				kept := w.fill(w.n(1), "kept", 40, "v")
+				l := w.startLoad(w.machines[:2], briskly, history.UniqueSets)
+				w.must(w.setReplicas(w.n(1), 3))
+				time.Sleep(delay)
+				w.kill(w.n(3))
+				time.Sleep(3 * time.Second)
+				w.start(w.n(3))
+				w.awaitHealthy()
+				w.must(w.have(kept, "v"))
+				l.finish()
+			})
+		})
+	}
+}

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,23 +127,25 @@ func TestSimConnectionNeverMissesItsOwnWrite(t *testing.T) {
 		w.partition(holders[1])
 		for i, key := range all {
 			conns[i] = w.connect(at)
-			w.tasks.Go(func() { conns[i].Do(history.Op{Kind: history.Set, Key: key, Value: "v"}, 0) })
+			if out := conns[i].Do(history.Op{Kind: history.Set, Key: key, Value: "v"}, 0); out.Status != history.Stored {
+				conns[i] = nil
+			}
 		}
-		time.Sleep(100 * time.Millisecond)
-		w.net.Reset(holders[0].ip, holders[1].ip) // or its kernel would still deliver the writes
+		w.resetConnections(holders[0]) // or its kernel would still deliver the writes
 		w.kill(holders[0])
 		w.heal()
 		time.Sleep(10 * time.Second)
-		closed := 0
+		lost := 0
 		for i, key := range all {
-			switch out := conns[i].Do(history.Op{Kind: history.Get, Key: key}, 0); out.Status {
-			case history.Miss:
-				w.t.Errorf("the connection that has set %s misses it", key)
-			case history.Unknown:
-				closed++
+			if conns[i] == nil || w.do(at, history.Op{Kind: history.Get, Key: key}).Status != history.Miss {
+				continue
+			}
+			lost++
+			if out := conns[i].Do(history.Op{Kind: history.Get, Key: key}, 0); !strings.Contains(out.Value, "connect again") {
+				w.t.Errorf("the connection that has set %s gets %v", key, out)
 			}
 		}
-		if closed == 0 {
+		if lost == 0 {
 			w.t.Error("no write was lost, so nothing was tested")
 		}
 	})

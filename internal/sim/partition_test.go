@@ -268,3 +268,41 @@ func TestSimShardBeginsAnewOnEvidence(t *testing.T) {
 		})
 	}
 }
+
+// A replica learns that it was replaced, and is cut off again before it has handed its writes over.
+func TestSimPartitionReturnsDuringTheHandover(t *testing.T) {
+	bothStorages(t, gossipLevels, shape{controllers: 3, shards: 3, replicas: 1, replaceAfter: 3 * time.Second}, func(w *world) {
+		old, apart := w.fill(w.n(1), "old", 40, "old"), w.n(3)
+		before, err := w.placement(apart)
+		w.must(err)
+		w.partition(apart)
+		time.Sleep(8 * time.Second)
+		w.heal()
+		for now := before; now.Epoch == before.Epoch; now, _ = w.placement(apart) {
+			time.Sleep(5 * time.Millisecond)
+		}
+		time.Sleep(100 * time.Millisecond)
+		w.partition(apart)
+		w.resetConnections(apart)
+		time.Sleep(45 * time.Second)
+		w.heal()
+		w.awaitHealthy()
+		w.awaitValues(old, "old")
+	})
+}
+
+// The only replica of a shard is stopped in order for longer than replace-after. The shard begins anew, collects
+// its tombstones, and still gets the items on that disk.
+func TestSimStoppedReplicaMergesWithItsSuccessor(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 3, replicas: 1, durable: true, replaceAfter: 3 * time.Second}, func(w *world) {
+		old := w.fill(w.n(1), "old", 40, "old")
+		w.must(w.stop(w.n(3)))
+		w.awaitHealthy()
+		doomed := w.fill(w.n(1), "doomed", 40, "doomed")
+		w.doAll(w.n(1), history.Delete, doomed, "")
+		time.Sleep(30 * time.Second)
+		w.start(w.n(3))
+		w.awaitHealthy()
+		w.awaitValues(old, "old")
+	})
+}

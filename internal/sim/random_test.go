@@ -302,10 +302,7 @@ func (s *story) fault(m *machine) {
 	case 9:
 		s.freeze(m)
 	case 10:
-		s.journal.note("reset the connections of %v", m)
-		for _, other := range others {
-			s.net.Reset(m.ip, other.ip)
-		}
+		s.resetConnections(m)
 	case 11:
 		delay, loss := s.between(time.Millisecond, 50*time.Millisecond), s.rand.Float64()/10
 		s.journal.note("delay %v, loss %.2f", delay, loss)

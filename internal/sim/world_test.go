@@ -367,6 +367,14 @@ func (w *world) breakLink(a, b *machine) {
 	w.cut(b, a)
 }
 
+// resetConnections breaks those between a machine and all others. What is in transit is lost.
+func (w *world) resetConnections(m *machine) {
+	w.journal.note("reset the connections of %v", m)
+	for _, other := range w.except(m) {
+		w.net.Reset(m.ip, other.ip)
+	}
+}
+
 // freeze is as close as a simulation gets to SIGSTOP: see [simnet.Host.Freeze].
 func (w *world) freeze(m *machine) {
 	w.journal.note("freeze %v", m)

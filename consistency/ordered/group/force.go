@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -22,16 +23,30 @@ func (c *Core) MayForce() error {
 	return nil
 }
 
+// paired reports whether this member is one of exactly two voters, whatever the other one may have committed:
+// it would have needed this member for any change of the voters, and the log here has none that is not applied.
+func (c *Core) paired() bool {
+	if len(c.conf.GetVoters()) != 2 || !c.conf.voter(c.cfg.ID) || c.conf.joint() {
+		return false
+	}
+	if len(c.conf.GetLearners()) == 0 || c.lastIndex() == c.st.Applied {
+		return true // a third member must first become a learner, which the next entry here would have shown
+	}
+	if c.self.led == c.term {
+		return true // only this member could have committed one
+	}
+	unapplied, err := c.cfg.Store.Entries(c.st.Applied+1, c.lastIndex()+1, math.MaxUint64)
+	return err == nil && !slices.ContainsFunc(unapplied, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
+}
+
 // StrandedBy returns the other voter if a bootstrap has stopped at two, and this member has no leader; else
 // 0. Neither commits anything without the other, and no client was served. So if the other one has lost its
 // state, this member may Force.
 func (c *Core) StrandedBy() uint64 {
-	voters := c.conf.GetVoters()
-	pair := len(voters) == 2 && c.conf.voter(c.cfg.ID) && !c.conf.joint()
-	// An entry that is not applied here may have added a third voter.
-	if c.st.Formed || !pair || c.lastIndex() != c.st.Applied || c.MayForce() != nil {
+	if c.st.Formed || c.MayForce() != nil || !c.paired() {
 		return 0
 	}
+	voters := c.conf.GetVoters()
 	if voters[0] == c.cfg.ID {
 		return voters[1]
 	}

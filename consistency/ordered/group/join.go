@@ -35,6 +35,7 @@ type departure struct {
 	leaving   bool          // it wants to step down
 	forGood   bool          // and to be removed, as it never comes back under this id
 	elected   time.Duration // when it last became the leader while it was leaving; 0: never
+	led uint64 // the newest term in which this process was the leader
 	removed   bool          // it no longer serves
 	removedAt time.Duration
 }
@@ -47,7 +48,9 @@ func (c *Core) WantsToJoin() bool {
 		return false
 	}
 	longLeaderless := c.soft.Lead == raft.None && c.now-c.since > lostAfter
-	return !c.conf.member(c.cfg.ID) || longLeaderless
+	// A learner has no election timeout, and would wait for ever for a leader that has removed it.
+	unled := c.soft.Lead != raft.None && !c.conf.voter(c.cfg.ID) && c.router.Silent(c.soft.Lead) > idleTicks
+	return !c.conf.member(c.cfg.ID) || longLeaderless || unled
 }
 
 // Admit takes the request of a controller to become a learner, which it or a member has sent. If this
@@ -81,6 +84,7 @@ func (c *Core) SetHolders(ids []uint64) { c.members.holders = ids }
 
 // manage makes the leader's membership changes, ten times a second.
 func (c *Core) manage() {
+	c.self.led = c.term
 	if c.conf.joint() || c.now < c.members.until {
 		return // one change at a time
 	}
@@ -167,6 +171,9 @@ func (c *Core) Leave(forGood bool) (done, removed bool) {
 	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)
 	return alone || !c.isLeader() && (!forGood || c.self.removed), c.self.removed
 }
+
+// Stay takes Leave back. A request that has reached the leader may still take effect.
+func (c *Core) Stay() { c.self.leaving, c.self.forGood, c.self.elected = false, false, 0 }
 
 func (c *Core) onlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
 

@@ -26,6 +26,8 @@ type Status struct {
 
 	Pending    int           // requests not answered yet
 	Leaderless time.Duration // how long no leader has been known; 0 if one is
+	// Paired means that there is no leader, and this member is certainly one of two voters.
+	Paired bool
 
 	Counts
 }
@@ -86,7 +88,7 @@ func (c *Core) Status() *Status {
 		st.Role = "candidate"
 	}
 	if c.soft.Lead == raft.None {
-		st.Leaderless = c.now - c.since
+		st.Leaderless, st.Paired = c.now-c.since, c.paired()
 	}
 	progress := make(map[uint64]tracker.Progress)
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[id] = pr })

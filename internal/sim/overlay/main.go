@@ -44,6 +44,10 @@ var changes = []change{
 	{"select.go", "cheaprandn(uint32(norder + 1))", "randn(uint32(norder + 1))"},
 	{"time.go", "t.rand = cheaprand()", "t.rand = uint32(simNext())"},
 
+	// The order of a map does not depend on addresses, such as that of the children of a context.
+	{"alg.go", "		return trimHash(c1 * typehash(t, unsafe.Pointer(&a.data), h^c0))\n	} else {\n		return trimHash(c1 * typehash(t, a.data, h^c0))\n	}\n}\n\n// nilinterhash",
+		"		return trimHash(h)\n	} else {\n		return trimHash(c1 * typehash(t, a.data, h^c0))\n	}\n}\n\n// nilinterhash"},
+
 	// The scheduler does not depend on real time, nor on what has run before the bubble.
 	{"proc.go", "if pp.schedtick%61 == 0 &&", "if simState == 0 && pp.schedtick%61 == 0 &&"},
 	after("proc.go", "func retake(now int64) uint32 {\n", "\tif simState != 0 {\n\t\treturn 0\n\t}\n"),
