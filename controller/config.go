@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"go.uber.org/zap"
 
@@ -393,7 +392,7 @@ func (c *Config) validateShards(bad func(key, format string, args ...any) error)
 	case len(c.Zone) > 64:
 		return bad("zone", "want at most 64 characters, have %d", len(c.Zone))
 	case !visible(c.Zone):
-		return bad("zone", "want UTF-8 without control characters, have %q", c.Zone)
+		return bad("zone", "want no control characters, have %q", c.Zone)
 	case !c.sharded():
 		return nil
 	case c.WarmFrom != "":
@@ -407,7 +406,8 @@ func visible(text string) bool {
 	hidden := func(r rune) bool {
 		return !unicode.IsGraphic(r) && !unicode.Is(unicode.Join_Control, r) // some scripts need joiners
 	}
-	return utf8.ValidString(text) && !strings.ContainsFunc(text, hidden)
+	// A byte that is not UTF-8, as in a Latin-1 name, is shown as a replacement character.
+	return !strings.ContainsFunc(text, hidden)
 }
 
 // splitAddr returns the arguments of net.Listen for a.
