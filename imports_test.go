@@ -36,20 +36,21 @@ var allowed = map[string][]string{
 
 	"consistency/codec":         {""},
 	"consistency/forward":       {""},
+	"consistency/usage":         {"cluster", "replica"},
 	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
 	"consistency/keyspace":      {"internal/typed"},
 	"consistency/placement":     {"consistency/keyspace"},
 	"consistency/disk":          {},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
-	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "replica"},
+	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica"},
 	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
 	"consistency/ordered/relay":   {"cluster"},
 	"consistency/ordered/rounds":  {"", "cluster"},
 
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "replica/writebehind"},
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
 	"consistency/gossip/hlc":       {""},

@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 // wireVersion is the response to `version`: three bare numbers, which libmemcached and node
@@ -122,6 +123,8 @@ type Config struct {
 	// MemoryLimit bounds index and in-process values together, in bytes;
 	// 0 is no limit.
 	MemoryLimit int64
+	// Eviction is the policy at MemoryLimit, for keyspaces without their own.
+	Eviction Eviction
 	// HotCache is the memory for frequently read values of an external backend, in bytes, in
 	// addition to MemoryLimit; 0 is none.
 	HotCache int64
@@ -225,6 +228,12 @@ func (c *Config) threads() int {
 	}
 	return runtime.GOMAXPROCS(0)
 }
+
+// Eviction is a policy for a full cache. The zero value is the default.
+type Eviction = replica.Eviction
+
+// ParseEviction reads the name of a policy: adaptive, lru or none.
+func ParseEviction(name string) (Eviction, error) { return replica.ParseEviction(name) }
 
 // Validate returns an error for the first invalid setting, with the name of its flag.
 func (c *Config) Validate() error {

@@ -9,6 +9,7 @@ import (
 // adopt copies the reloadable settings from next.
 func (c *Config) adopt(next *Config) {
 	c.Backend, c.RepairRate, c.MemoryLimit, c.HotCache = next.Backend, next.RepairRate, next.MemoryLimit, next.HotCache
+	c.Eviction = next.Eviction
 	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
 	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
 	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge

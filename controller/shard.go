@@ -170,6 +170,11 @@ func (sh *shard) sync(ctx context.Context) error {
 // tune applies the settings of c and of its keyspace to a shard, with its part of the memory.
 func (sh *shard) tune(c *Config, k *keyspace.Keyspace, memory, hot int64) {
 	sh.fresh.configure(k.Reads.Or(c.Reads))
+	eviction := c.Eviction
+	if own, err := ParseEviction(k.Eviction); err == nil {
+		eviction = own
+	}
+	sh.replica.SetEviction(eviction)
 	sh.replica.Resize(memory, hot)
 	consistency.Tune(sh.engine, consistency.Tuning{
 		MaxItem: cmp.Or(k.MaxItemSize, c.MaxItemSize), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,

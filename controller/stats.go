@@ -244,7 +244,12 @@ func (n *Node) settingStats(emit func(string, any)) {
 		}
 	}
 	emit("verbosity", 0)
-	emit("evictions", "on")
+	if n.inUse().Eviction == replica.None {
+		emit("evictions", "off")
+	} else {
+		emit("evictions", "on")
+	}
+	emit("eviction", n.inUse().Eviction)
 	emit("num_threads", n.cfg.threads())
 	emit("cas_enabled", "yes")
 	emit("binding_protocol", "auto-negotiate")

@@ -61,6 +61,7 @@ func (st *storage) engineOptions(sh *shard, dir string) consistency.Options {
 	o := consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
 			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.backend, c.MemoryLimit, c.HotCache, sh.shares
+			o.Eviction = c.Eviction
 			sh.replica = replica.Open(o)
 			return sh.replica, nil
 		},

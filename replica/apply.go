@@ -47,7 +47,9 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	now := r.now()
 	keyLen := len(c.Key.Text)
 	var kept uint64
+	var footprint int64 // before the change
 	if e != nil {
+		footprint = r.footprint(e)
 		s.beforeChange(i)
 		r.countExpiring(e, -1)
 	}
@@ -68,7 +70,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		kept = e.keptUntil()
 	}
 	e.set(&c.Item, keyLen)
-	e.use(now)
+	r.noteWrite(s, e, footprint, now)
 	r.countExpiring(e, 1)
 	s.bytes += e.bytes()
 	if !moves {
@@ -115,7 +117,10 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	}
 	until := r.renewer.orphanExpiry(e)
 	// Only eviction and expiry lack the text.
-	s.end(e, r.dead(e, r.now()) || r.rules.hides(e, c.Key.Text), c.Key.Text == nil)
+	now := r.now()
+	dead := r.dead(e, now) || r.rules.hides(e, c.Key.Text)
+	s.end(e, dead, c.Key.Text == nil)
+	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
 	r.remove(s, i)
 	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
 		r.cleaner.orphan(c.Key.Hash, until)

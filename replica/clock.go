@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 )
@@ -34,13 +35,11 @@ func (c *clock) after(d time.Duration) uint64 { return since(c.began + d.Millise
 // machine's. Without it an expired item would count as evicted.
 func (c *clock) SetTime(now int64) { c.expiryTime.Store(since(now)) }
 
-// expired reports whether e has expired, for statistics: at the time of SetTime, or else at now.
-func (c *clock) expired(e *entry, now uint64) bool {
-	if set := c.expiryTime.Load(); set != 0 {
-		now = set
-	}
-	return e.expired(now)
-}
+// expiryClock is the time of SetTime, or else now.
+func (c *clock) expiryClock(now uint64) uint64 { return cmp.Or(c.expiryTime.Load(), now) }
+
+// expired reports whether e has expired, for statistics and eviction.
+func (c *clock) expired(e *entry, now uint64) bool { return e.expired(c.expiryClock(now)) }
 
 // reached is the latest known time of the clock that items expire by.
 func (c *clock) reached() uint64 {

@@ -72,6 +72,7 @@ func (r *Replica) free(s *segment, e *entry, i uint32) {
 		r.notifyRemoval(e)
 	}
 	s.expire(e)
+	r.noteRemoval(s, e, false, r.now())
 	r.count(s, e, -1)
 	e.meta |= metaBare
 	r.count(s, e, 1)

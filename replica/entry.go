@@ -16,7 +16,7 @@ type entry struct {
 	// the key's length (8), state (4).
 	meta   uint64
 	flags  uint32
-	size   uint32
+	sized  uint32           // from the top: uses (3 bits), the size of the value (29)
 	used   uint32           // the high 32 of 42 bits
 	record kvadapter.Handle // with a backend in this process; see segment.handle
 }
@@ -40,6 +40,10 @@ const (
 	usedBits  = 10
 	usedMask  = 1<<usedBits - 1
 	timeShift = 22
+
+	usesShift = 29
+	sizeMask  = 1<<usesShift - 1
+	maxUses   = 1<<(32-usesShift) - 1
 )
 
 // since converts unix milliseconds to an entry's time, which is at least 1.
@@ -58,6 +62,15 @@ func (e *entry) use(at uint64) {
 	e.meta = e.meta&^(usedMask<<usedShift) | at&usedMask<<usedShift
 }
 
+// size is the length of the value.
+func (e *entry) size() int { return int(e.sized & sizeMask) }
+
+// uses is the number of rounds in which the key was used, up to maxUses. Like the time of the last
+// use, it is not replicated.
+func (e *entry) uses() int { return int(e.sized >> usesShift) }
+
+func (e *entry) setUses(n int) { e.sized = e.sized&sizeMask | uint32(min(n, maxUses))<<usesShift }
+
 func (e *entry) keyLen() int { return int(e.meta >> keyShift & 0xff) }
 
 // expired reports whether the entry has expired at a time in the format of since.
@@ -70,7 +83,7 @@ const claimTime = 10_000
 
 // claims reports whether e is a claim, see [attune.Op.Claims], that may still be needed.
 func (e *entry) claims(at uint64) bool {
-	return e.expires() == 1 && e.size == 0 && e.meta&metaLeased != 0 && at < uint64(e.version)>>timeShift+claimTime
+	return e.expires() == 1 && e.size() == 0 && e.meta&metaLeased != 0 && at < uint64(e.version)>>timeShift+claimTime
 }
 
 // bytes is the size of the item as a client sees it: key and value.
@@ -78,7 +91,7 @@ func (e *entry) bytes() int64 {
 	if e.bare() {
 		return 0
 	}
-	return int64(e.keyLen()) + int64(e.size)
+	return int64(e.keyLen()) + int64(e.size())
 }
 
 func (e *entry) bare() bool { return e.meta&metaBare != 0 }
@@ -118,7 +131,7 @@ func (e *entry) full() (it attune.Item) {
 // fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
 // processor.
 func (e *entry) fill(it *attune.Item) {
-	it.Size, it.Flags = int(e.size), e.flags
+	it.Size, it.Flags = e.size(), e.flags
 	it.Version, it.Stored, it.CAS = e.version, e.stored, e.cas
 	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0
 	it.Accessed = (int64(e.usedAt()) + epoch) / 1000
@@ -127,10 +140,10 @@ func (e *entry) fill(it *attune.Item) {
 	}
 }
 
-// set copies all fields that a Change determines. Recency, Fetched and the handle stay.
+// set copies all fields that a Change determines. Recency, uses, Fetched and the handle stay.
 func (e *entry) set(it *attune.Item, keyLen int) {
 	e.version, e.stored, e.cas = it.Version, it.Stored, it.CAS
-	e.flags, e.size = it.Flags, uint32(it.Size)
+	e.flags, e.sized = it.Flags, e.sized&^sizeMask|uint32(it.Size)
 	e.meta = e.meta&(usedMask<<usedShift|metaFetched) | uint64(keyLen&0xff)<<keyShift
 	if it.Expires != 0 {
 		e.meta |= since(it.Expires) << timeShift

@@ -1,24 +1,48 @@
 package replica
 
 import (
-	"math/rand/v2"
+	"fmt"
+	"slices"
+	"strings"
 	"unsafe"
 
 	"github.com/attunekv/attune"
 )
 
+// Eviction is a policy for a replica that is full.
+type Eviction uint8
+
+// The policies. All of them remove expired and flushed items first.
 const (
-	// samples is how many entries Victim compares. On zipf reads the hit rate then
-	// is 0.1 points below exact LRU, without a list that every read must relink.
-	samples = 8
-	// sampleReach is how many entries Victim tries per sample, to skip tombstones and rules.
-	sampleReach = 32
+	Adaptive Eviction = iota // evicts the items that promise the fewest hits for their memory
+	LRU                      // evicts the least recently used items
+	None                     // evicts nothing: the engine rejects writes, see [Replica.HasRoom]
 )
+
+var evictionNames = []string{"adaptive", "lru", "none"}
+
+func (e Eviction) String() string { return evictionNames[e] }
+
+// ParseEviction reads the name of a policy.
+func ParseEviction(name string) (Eviction, error) {
+	i := slices.Index(evictionNames, strings.ToLower(name))
+	if i < 0 {
+		return 0, fmt.Errorf("want one of %s, have %q", strings.Join(evictionNames, ", "), name)
+	}
+	return Eviction(i), nil
+}
+
+// SetEviction changes Options.Eviction.
+func (r *Replica) SetEviction(e Eviction) { r.eviction.Store(uint32(e)) }
+
+// Eviction is the current policy.
+func (r *Replica) Eviction() Eviction { return Eviction(r.eviction.Load()) }
 
 // Resize changes Options.MemoryLimit and HotCache. Above a smaller limit the engine evicts as
 // usual; the cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
 	r.limit.Store(memoryLimit)
+	r.checkFull()
 	switch h := r.hot.Load(); {
 	case r.memory != nil: // needs no cache
 	case h == nil || hotCache <= 0:
@@ -48,6 +72,45 @@ func (r *Replica) Usage() int64 {
 	return n
 }
 
+// The approximate memory of an item besides its key and value, in bytes.
+const (
+	indexOverhead  = int64(unsafe.Sizeof(entry{})) + 8 // with its part of the table
+	recordOverhead = 16
+)
+
+// Footprint estimates what an item counts against the memory limit, by the lengths of its key and value.
+func (r *Replica) Footprint(key, value int) int64 {
+	if r.memory == nil {
+		return indexOverhead
+	}
+	return indexOverhead + recordOverhead + int64(key) + int64(value)
+}
+
+func (r *Replica) footprint(e *entry) int64 { return r.Footprint(e.keyLen(), e.size()) }
+
+// Growth estimates by how much Usage grows if c replaces old, which may be the zero Item.
+func (r *Replica) Growth(c *attune.Change, old *attune.Item) (bytes int64) {
+	if old.Version != 0 && !old.Deleted {
+		bytes -= r.Footprint(len(c.Key.Text), old.Size)
+	}
+	if !c.Item.Deleted {
+		bytes += r.Footprint(len(c.Key.Text), c.Item.Size)
+	}
+	return bytes
+}
+
+// HasRoom reports whether the change that op has made of old stays within the limit, after other changes
+// that grow Usage by pending bytes. Engines ask if the policy is None. A value that is no longer than the
+// old one always has room, and so has another digit of a counter.
+func (r *Replica) HasRoom(op *attune.Op, c *attune.Change, old *attune.Item, pending int64) bool {
+	growth := r.Growth(c, old)
+	counts := op.Verb == attune.Incr || op.Verb == attune.Decr
+	if r.limit.Load() == 0 || growth <= 0 || (counts && growth < indexOverhead) {
+		return true
+	}
+	return r.Excess()+pending+growth <= 0
+}
+
 // Fits reports whether an item of n bytes, key and value, could be kept if
 // everything else were evicted. Engines ask before they evict everything else.
 func (r *Replica) Fits(n int) bool {
@@ -65,70 +128,6 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 		return nil
 	}
 	return r.keeper.Takes(key, size)
-}
-
-// Victim proposes the removal of one item: an expired or flushed one if found, else the least
-// recently used of a random few, or of all if there are few; but not spare, for which space is
-// being freed. ok is false when there is none. The change names the version it saw, so an item that
-// was written meanwhile stays. With tombstones it is an eviction as in [Replica.Merge], not to be
-// stamped, and the bytes of such items are freed on the way.
-func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
-	now := r.now()
-	var hash attune.KeyHash
-	var version attune.Version
-	best := ^uint64(0)
-	compare := func(s *segment, e *entry, i uint32) (live bool) {
-		if e.bare() || e.hash == spare {
-			return false
-		}
-		if r.tombs && (e.version <= r.Floor() || e.expired(r.freed.Load())) {
-			r.free(s, e, i) // no change is needed
-			return false
-		}
-		used := e.usedAt()
-		if r.dead(e, now) {
-			used = 0
-		}
-		if used < best {
-			best, hash, version, ok = used, e.hash, e.version, true
-		}
-		return true
-	}
-	live := r.items.Load()
-	few := live < segments && live+r.bare.Load() < segments*sampleReach
-	// One sample per segment: within one, the same entries are compared again and again, so a
-	// segment with few old items would lose recently used ones.
-	for n := 0; n < samples && !few; n++ {
-		s := &r.segs[rand.Uint32N(segments)]
-		s.mu.Lock()
-		if s.n > 0 {
-			for i, left := rand.Uint32N(s.n), min(s.n, sampleReach); left > 0 && !compare(s, s.at(i), i); left-- {
-				i = (i + 1) % s.n
-			}
-		}
-		s.mu.Unlock()
-	}
-	if !ok {
-		// If live items are sparse, resume the last search, so that finding all of them costs one
-		// round; if entries are few, search all.
-		p := &r.victimScan
-		p.Lock()
-		for passed := 0; (few || !ok) && passed <= segments && r.items.Load() > 0; {
-			r.walk(p, walkChunk, func(s *segment, e *entry, i uint32) { compare(s, e, i) })
-			if p.pos == 0 {
-				p.segment %= segments
-				passed++
-			}
-		}
-		p.Unlock()
-	}
-	if !ok {
-		return c, false
-	}
-	if c = removal(hash, version); r.tombs {
-		c.Item.Version = version
-	}
-	return c, true
 }
 
 // removal is the change that removes exactly one version of a key.

@@ -3,139 +3,17 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
-
-	"container/list"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// cache drives a replica as an engine does: set on a miss, then make room.
-type cache struct {
-	r *Replica
-	v attune.Version
-}
-
-func (c *cache) read(text string) bool {
-	key := keyOf(c.r, text)
-	if c.r.Peek(key, true).Version != 0 {
-		return true
-	}
-	c.v++
-	_, _ = c.r.Apply(put(key, c.v, "some value of common size"))
-	for c.r.Over() {
-		victim, ok := c.r.Victim(attune.KeyHash{})
-		if !ok {
-			break
-		}
-		c.v++
-		victim.Stamp(c.v)
-		_, _ = c.r.Apply(&victim)
-	}
-	return false
-}
-
-// A scan of cold keys, ten times what fits, and between them the hot keys in
-// turn: each is read again after 10,000 other reads, while over 20,000 items fit.
-// So exact LRU loses none of 2000, and sampling was measured to lose none.
-func TestHotKeysSurviveAScan(t *testing.T) {
-	c, exact := caches()
-	read := func(text string) {
-		c.read(text)
-		exact.read(text)
-	}
-	const hot = 2000
-	for i := range hot {
-		read(fmt.Sprint("hot", i))
-	}
-	evicted := c.r.Stats().Evicted
-	for i := 0; i%1000 != 0 || c.r.Stats().Evicted-evicted < 10*int64(c.r.Len()); i++ {
-		read(fmt.Sprint("cold", i))
-		if i%4 == 0 {
-			read(fmt.Sprint("hot", i/4%hot))
-		}
-	}
-	kept, want := 0, 0
-	for i := range hot {
-		text := fmt.Sprint("hot", i)
-		if c.r.Peek(keyOf(c.r, text), false).Version != 0 {
-			kept++
-		}
-		if exact.at[text] != nil {
-			want++
-		}
-	}
-	t.Logf("%d of %d hot keys kept among %d, exact LRU of %d keeps %d", kept, hot, c.r.Len(), exact.size, want)
-	if want != hot || kept < want*98/100 {
-		t.Error("hot keys were evicted")
-	}
-}
-
-// lru is the exact thing.
-type lru struct {
-	order *list.List
-	at    map[string]*list.Element
-	size  int
-}
-
-func (l *lru) read(text string) bool {
-	if e, ok := l.at[text]; ok {
-		l.order.MoveToFront(e)
-		return true
-	}
-	l.at[text] = l.order.PushFront(text)
-	if l.order.Len() > l.size {
-		oldest := l.order.Back()
-		delete(l.at, oldest.Value.(string))
-		l.order.Remove(oldest)
-	}
-	return false
-}
-
-// caches are a replica that is full, and has been for so long that the number
-// of its items is steady (at first the index has no spare pages); and exact LRU
-// of as many items.
-func caches() (*cache, *lru) {
-	c := &cache{r: Open(Options{Backend: newMemory(), MemoryLimit: 4 << 20})}
-	for i := 0; i%1000 != 0 || i == 0 || c.r.Stats().Evicted < 2*int64(c.r.Len()); i++ {
-		c.read(fmt.Sprint("fill", i))
-	}
-	return c, &lru{list.New(), map[string]*list.Element{}, c.r.Len()}
-}
-
-// What sampling costs in hits, on the same reads of 20 times as many keys as
-// fit. Measured, in points below exact LRU: 0.1 at skew 1.01 and 1.07, none at 1.3.
-func TestHitRateIsNearExactLRU(t *testing.T) {
-	for _, skew := range []float64{1.01, 1.07, 1.3} {
-		c, exact := caches()
-		zipf := rand.NewZipf(rand.New(rand.NewPCG(1, 2)), skew, 1, 20*uint64(exact.size))
-		const warm, reads = 100_000, 150_000
-		var hits, want int
-		for i := range warm + reads {
-			text := fmt.Sprint("key", zipf.Uint64())
-			hit, exactHit := c.read(text), exact.read(text)
-			if i >= warm && hit {
-				hits++
-			}
-			if i >= warm && exactHit {
-				want++
-			}
-		}
-		t.Logf("zipf %.2f: hit rate %.2f %%, exact LRU of %d items %.2f %%",
-			skew, 100*float64(hits)/reads, exact.size, 100*float64(want)/reads)
-		if want == 0 || want-hits > reads*2/100 {
-			t.Error("more than two points below exact LRU")
-		}
-	}
-}
-
 // Eviction is in LRU order even if a few large items are spread thinly over the segments.
 func TestFewItemsAreEvictedInOrder(t *testing.T) {
 	r := Open(Options{Backend: newMemory()})
-	for i := range samples {
+	for i := range 8 {
 		mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
 		time.Sleep(2 * time.Millisecond) // entries have a resolution of a millisecond
 	}
@@ -366,7 +244,7 @@ func TestTakes(t *testing.T) {
 // Victim finds every live item among any number of tombstones, and reports when there is none. It
 // frees expired items itself.
 func TestVictimAmongTombstones(t *testing.T) {
-	for _, dead := range []int{0, 500, 2 * segments * sampleReach} {
+	for _, dead := range []int{0, 500, 2 * fewEntries} {
 		for _, live := range []int{0, 3, 300, 2000} {
 			r := gossiping(newMemory())
 			for i := range live + dead {

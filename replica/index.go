@@ -22,6 +22,7 @@ type index struct {
 	items    atomic.Int64  // entries that have bytes
 	bare     atomic.Int64  // entries that have none
 	expiring atomic.Int64  // items with an expiry
+	soonest  atomic.Uint64 // no item expires earlier, but those that a deadSearch has yet to visit
 
 	rules rules // of flushed prefixes
 
@@ -31,6 +32,7 @@ type index struct {
 func (x *index) init(seed uint64, gen uint32, tombs bool) {
 	x.seed, x.gen, x.tombs = seed, gen, tombs
 	x.rules.init(seed)
+	x.soonest.Store(maxTime)
 	for i := range x.segs {
 		x.segs[i].table = newTable(0)
 		x.account(&x.segs[i])
@@ -96,7 +98,7 @@ func (x *index) visible(s *segment, key *attune.Key) *entry {
 // names reports whether the index names stored, of size bytes, for key.
 func (x *index) names(s *segment, key attune.Key, stored attune.Version, size int) bool {
 	e := x.lookup(s, key.Hash)
-	return e != nil && !e.bare() && e.stored == stored && int(e.size) == size
+	return e != nil && !e.bare() && e.stored == stored && e.size() == size
 }
 
 func (x *index) stamp(it *attune.Item) kvadapter.Stamp {
@@ -157,8 +159,12 @@ func (x *index) countSize(s *segment, e *entry, by int64) {
 
 // countExpiring adds by to expiring if e has an expiry.
 func (x *index) countExpiring(e *entry, by int64) {
-	if e.expires() != 0 {
-		x.expiring.Add(by)
+	if e.expires() == 0 {
+		return
+	}
+	x.expiring.Add(by)
+	if by > 0 && !e.bare() {
+		lower(&x.soonest, e.expires())
 	}
 }
 

@@ -42,7 +42,7 @@ func (e *entry) encode(b *[entryLen]byte) {
 	}
 	le.PutUint64(b[40:], meta)
 	le.PutUint32(b[48:], e.flags)
-	le.PutUint32(b[52:], e.size)
+	le.PutUint32(b[52:], uint32(e.size()))
 	le.PutUint32(b[56:], e.used)
 }
 
@@ -55,7 +55,7 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 		cas:     le.Uint64(b[32:]),
 		meta:    le.Uint64(b[40:]),
 		flags:   le.Uint32(b[48:]),
-		size:    le.Uint32(b[52:]),
+		sized:   le.Uint32(b[52:]),
 		used:    le.Uint32(b[56:]),
 	}
 	if tombs && e.bare() {
@@ -74,8 +74,8 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 		return fmt.Errorf("%w: an entry without a version", ErrCorrupt)
 	case e.meta&metaState&^(metaStale|metaLeased) != 0:
 		return fmt.Errorf("%w: entry of unknown state %#x", ErrCorrupt, e.meta&metaState)
-	case e.keyLen() > maxKey || e.size > maxValue:
-		return fmt.Errorf("%w: entry with a key of %d and a value of %d bytes", ErrCorrupt, e.keyLen(), e.size)
+	case e.keyLen() > maxKey || e.sized > maxValue:
+		return fmt.Errorf("%w: entry with a key of %d and a value of %d bytes", ErrCorrupt, e.keyLen(), e.sized)
 	}
 	return nil
 }
@@ -210,6 +210,8 @@ func (r *Replica) Swap(in *Prepared) {
 	r.compactAll()
 	r.watchers.lose()
 	r.cleaner.indexReplaced()
+	r.use.nearlyFull.Store(false) // the new entries have no uses, so they are requested again
+	r.checkFull()
 }
 
 // swap takes the entries of in, and leaves it the former ones. All segments are locked.
@@ -231,4 +233,5 @@ func (x *index) swap(in *index) {
 	x.items.Store(in.items.Load())
 	x.bare.Store(in.bare.Load())
 	x.expiring.Store(in.expiring.Load())
+	x.soonest.Store(in.soonest.Load())
 }

@@ -84,7 +84,7 @@ func summed(b []byte) []byte {
 }
 
 func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
-	good := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: maxKey << keyShift, size: maxValue}
+	good := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: maxKey << keyShift, sized: maxValue}
 	with := func(change func(e *entry)) []byte {
 		e := good
 		change(&e)
@@ -99,7 +99,7 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 		"state":             with(func(e *entry) { e.meta |= 1 << 3 }),
 		"fetched":           with(func(e *entry) { e.meta |= metaFetched }),
 		"key length":        with(func(e *entry) { e.meta = (maxKey + 1) << keyShift }),
-		"size":              with(func(e *entry) { e.size++ }),
+		"size":              with(func(e *entry) { e.sized++ }),
 		"twice the same":    indexOf(5, good, entry{hash: attune.KeyHash{1, 3}, version: 1}, good),
 		"a future format":   summed(future),
 		"an endless block":  summed(block),
@@ -123,7 +123,7 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 }
 
 func FuzzInstall(f *testing.F) {
-	e := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, size: 10}
+	e := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, sized: 10}
 	f.Add(indexOf(0))
 	f.Add(indexOf(8, e))
 	f.Add(indexOf(8, e, entry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
@@ -439,7 +439,7 @@ func TestInstallOfTombstones(t *testing.T) {
 		"stored":     func(e *entry) { e.stored = 9 },
 		"cas":        func(e *entry) { e.cas = 1 },
 		"flags":      func(e *entry) { e.flags = 2 },
-		"size":       func(e *entry) { e.size = 1 },
+		"size":       func(e *entry) { e.sized = 1 },
 		"expires":    func(e *entry) { e.meta |= 5 << timeShift },
 		"key length": func(e *entry) { e.meta |= 5 << keyShift },
 		"fetched":    func(e *entry) { e.meta |= metaFetched },

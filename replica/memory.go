@@ -71,7 +71,7 @@ func (x *index) textOf(e *entry) (text []byte, current bool) {
 		return nil, false
 	}
 	text, stamp, size := x.memory.Head(h)
-	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: e.stored} && size == int(e.size)
+	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: e.stored} && size == e.size()
 }
 
 // hasRecord reports whether a key has the record that its entry names.
@@ -93,8 +93,8 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 		return nil, nil
 	}
 	n := len(text)
-	if e.size < kvadapter.Large {
-		n += int(e.size)
+	if e.size() < kvadapter.Large {
+		n += e.size()
 	}
 	*buf = slices.Grow((*buf)[:0], n)
 	text = append(*buf, text...)

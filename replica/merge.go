@@ -128,10 +128,11 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 
 	carries := !c.Item.Deleted && r.carries(&c.Item)
 	had := e != nil && !e.bare() // bytes
-	keeps := had && !c.Item.Deleted && !carries && e.stored == c.Item.Stored && int(e.size) == c.Item.Size
+	keeps := had && !c.Item.Deleted && !carries && e.stored == c.Item.Stored && e.size() == c.Item.Size
 	keyLen := len(c.Key.Text)
 	added, bare := e == nil, false
 	var kept uint64
+	var footprint int64 // before the change
 	switch {
 	case added:
 		e = s.insert(c.Key.Hash)
@@ -142,6 +143,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		r.countSize(s, e, -1)
 		if had && !keeps {
 			s.end(e, r.dead(e, now) || ruled && r.rules.hides(e, c.Key.Text), is.Evicted())
+		}
+		if had {
+			footprint = r.footprint(e)
+		}
+		if had && c.Item.Deleted {
+			r.noteRemoval(s, e, is.Evicted() && !r.dead(e, now), now)
 		}
 		if c.Key.Text == nil {
 			keyLen = e.keyLen()
@@ -156,7 +163,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			e.meta &^= metaFetched
 		}
 		e.set(&c.Item, keyLen)
-		e.use(now)
+		r.noteWrite(s, e, footprint, now)
 	}
 	if keeps && r.renewer.orphanExpiry(e) > kept {
 		r.renewer.renew(c.Key)

@@ -18,7 +18,7 @@ func TestIndexAlone(t *testing.T) {
 	var x, read index
 	x.init(1, 1, true)
 	read.init(1, 1, true)
-	item := entry{hash: x.Hash([]byte("item")), version: 9, stored: 9, size: 6, meta: 4<<keyShift | 77<<timeShift}
+	item := entry{hash: x.Hash([]byte("item")), version: 9, stored: 9, sized: 6, meta: 4<<keyShift | 77<<timeShift}
 	tombstone := entry{hash: x.Hash([]byte("deleted"))}
 	tombstone.setTombstone(MarkOf(8, false))
 	if err := read.read(bytes.NewReader(indexOf(5, item, tombstone)), func() uint64 { return 1 }); err != nil {

@@ -48,6 +48,8 @@ type Options struct {
 	// MemoryLimit is the threshold of Over, in bytes, for the index plus the memory used by a
 	// [kvadapter.Memory]; 0 is no limit.
 	MemoryLimit int64
+	// Eviction is the policy of Victim.
+	Eviction Eviction
 	// Gen is the generation of the cluster's data, part of every stamp. Bytes of
 	// another generation count as lost.
 	Gen uint32
@@ -89,9 +91,13 @@ type Replica struct {
 	save         atomic.Pointer[Save] // the open one, or nil
 	swapping     sync.Mutex           // held by Swap
 
-	sweep      pass // of Dead and Free
-	victimScan pass // of Victim, where live items are rare
-	collect    struct {
+	eviction atomic.Uint32 // an Eviction
+	use      use
+	reads    readLog
+	victims  victims
+
+	sweep   pass // of Dead and Free
+	collect struct {
 		pass
 		horizon attune.Version // of this pass
 	}
@@ -111,17 +117,14 @@ func Open(o Options) *Replica {
 	if m, ok := o.Backend.(kvadapter.Memory); ok {
 		r.memory = m.Attach(&r.index, o.Gen)
 	}
+	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
 	r.awaited.limit = maxAwaited
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
 	return r
-}
-
-func (r *Replica) bump(e *entry) {
-	e.use(r.now())
-	e.meta |= metaFetched
 }
 
 // Peek returns the indexed metadata of a key, without its Value, or the zero Item if it is absent.
@@ -137,7 +140,7 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	}
 	it := e.item()
 	if bump {
-		r.bump(e)
+		r.noteRead(e, r.now())
 	}
 	return it
 }
@@ -187,8 +190,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	}
 	e.fill(it)
 	if !used.IsZero() {
-		e.use(r.after(used.Sub(r.start)))
-		e.meta |= metaFetched
+		r.noteRead(e, r.after(used.Sub(r.start)))
 	}
 	h := *s.handle(e)
 	if h == 0 {
@@ -249,7 +251,7 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 		err = ErrGone
 	}
 	if bump {
-		r.bump(e)
+		r.noteRead(e, r.now())
 	}
 	return it, true, err
 }
@@ -302,6 +304,16 @@ func raise(a *atomic.Uint64, v uint64) {
 	for {
 		old := a.Load()
 		if v <= old || a.CompareAndSwap(old, v) {
+			return
+		}
+	}
+}
+
+// lower makes a at most v.
+func lower(a *atomic.Uint64, v uint64) {
+	for {
+		old := a.Load()
+		if v >= old || a.CompareAndSwap(old, v) {
 			return
 		}
 	}

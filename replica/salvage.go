@@ -165,5 +165,5 @@ func (x *index) recordAt(b []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, _ := s.find(h)
-	return e != nil && !e.bare() && e.stored == stored && int(e.size) == size
+	return e != nil && !e.bare() && e.stored == stored && e.size() == size
 }

@@ -34,6 +34,8 @@ type segment struct {
 	pages []*page
 	n     uint32
 
+	ghosts ghosts // nil until the replica is nearly full
+
 	// former is the segment that Swap has replaced, until its records are taken over or freed.
 	former *segment
 	// views are those of an open IndexSnapshot and an open Save.
@@ -61,7 +63,7 @@ func (s *segment) prefetch(i uint32) {
 
 // memory is the size of the segment in bytes.
 func (s *segment) memory() int64 {
-	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4
+	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
 }
 
 // find returns the hash's entry and position, or nil.
@@ -100,6 +102,9 @@ func (s *segment) remove(i uint32) {
 	}
 	if s.n--; s.table.sparse(s.n) {
 		s.rehash()
+	}
+	if s.ghosts.oversized(int(s.n)) {
+		s.ghosts = nil
 	}
 	// A quarter of a page of slack keeps a size that goes up and down from allocating.
 	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {

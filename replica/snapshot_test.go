@@ -27,6 +27,7 @@ func dump(r *Replica) map[attune.KeyHash]entry {
 			e := *s.at(j)
 			e.used, e.record = 0, 0
 			e.meta &^= usedMask<<usedShift | metaFetched
+			e.setUses(0)
 			m[e.hash] = e
 		}
 		s.mu.Unlock()

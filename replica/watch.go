@@ -173,7 +173,7 @@ func (r *Replica) notifyRemoval(e *entry) {
 	text, _ := r.textOf(e)
 	ev := Event{
 		Verb: VerbEvict, Key: string(text), Hash: e.hash, Version: e.version,
-		Size: int(e.size),
+		Size: e.size(),
 	}
 	if x := e.expires(); x != 0 {
 		ev.Expires = int64(x) + epoch

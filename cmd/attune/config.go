@@ -181,6 +181,8 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.RepairRate, err = typed.Size(v); return }},
 	{"memory-limit", "1GiB", "memory for the index and embedded values; 0 is no limit",
 		func(s *settings, v string) (err error) { s.MemoryLimit, err = typed.Size(v); return }},
+	{"eviction", "adaptive", "what a full cache evicts: adaptive (by frequency, recency and size), lru, or none, which rejects writes",
+		func(s *settings, v string) (err error) { s.Eviction, err = controller.ParseEviction(v); return }},
 	{"hot-cache", "64MiB", "memory for frequently read values of an external backend, in addition to memory-limit; 0 disables it",
 		func(s *settings, v string) (err error) { s.HotCache, err = typed.Size(v); return }},
 	{"max-item-size", "1MiB", "largest value that a client may store, up to 128MiB",

@@ -43,6 +43,7 @@ var memcachedFlags = []memcachedFlag{
 	{short: "u", long: "user", usage: "user to run as, when started as root"},
 	{short: "P", long: "pidfile", usage: "file to write the process id to"},
 	{short: "m", long: "memory-limit", value: "64", number: true, usage: "memory for index and values, in megabytes", key: "memory-limit", translate: megabytes},
+	{short: "M", long: "disable-evictions", value: "false", usage: "reject writes when memory is full, instead of evicting items"},
 	{short: "c", long: "conn-limit", value: "1024", number: true, usage: "maximum number of client connections", key: "max-conns"},
 	{short: "t", long: "threads", value: "0", number: true, usage: "number of event loops; 0 means one for each core", key: "threads"},
 	{short: "I", long: "max-item-size", value: "1m", usage: "largest value that a client may store", key: "max-item-size"},
@@ -71,7 +72,6 @@ var memcachedFlags = []memcachedFlag{
 	{short: "N", long: "napi-ids", ignored: noMeaning},
 
 	{short: "d", long: "daemon", value: "false", refused: "attune stays in the foreground: use systemd, or an & and nohup"},
-	{short: "M", long: "disable-evictions", value: "false", refused: "attune always evicts when memory-limit is reached"},
 	{short: "X", long: "disable-dumping", value: "false", refused: "clients can always list keys"},
 	{short: "e", long: "memory-file", refused: "use --data-dir DIR, which keeps items across restarts"},
 }
@@ -266,6 +266,9 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 	}
 	if arguments["U"] != "0" {
 		return nil, nil, errors.New("-U: UDP is not supported: leave it out, or use 0")
+	}
+	if arguments["M"] == "true" {
+		run["eviction"] = "none"
 	}
 	if fs.Changed("enable-sasl") && run["auth-file"] == "" {
 		if run["auth-file"] = os.Getenv("MEMCACHED_SASL_PWDB"); run["auth-file"] == "" {

@@ -31,7 +31,7 @@ func TestMemcachedCommandLine(t *testing.T) {
 		"--consistency causal --admin 127.0.0.1:9090":                 "consistency=causal admin=127.0.0.1:9090",
 		"-l 10.0.0.1 --join 10.0.0.1,10.0.0.2:1 --data-dir /d":        "listen=10.0.0.1:11211 join=10.0.0.1:7946,10.0.0.2:1 data-dir=/d name=10.0.0.1-11211 expect=2 peer=10.0.0.1:7400 gossip=10.0.0.1:7946",
 		"-Y /users -Z -o ssl_chain_cert=/c,ssl_key=/k,ssl_ca_cert=/ca,ssl_verify_mode=2 -o ssl_session_cache,ssl_min_version=2 -o relaxed_privileges -l 10.0.0.1,notls:127.0.0.1:1": "auth-file=/users listen=tls:10.0.0.1:11211,127.0.0.1:1 tls-cert=/c tls-key=/k tls-ca=/ca tls-auth-clients=yes tls-min-version=1.2 disable-tls-resumption=false",
-		"-d": "!foreground", "-M": "!evicts", "-U 11211": "!UDP", "-S": "!-Y FILE", "-l mtls:10.0.0.1": "!needs -Z", "-p 0": "!-s PATH",
+		"-d": "!foreground", "-M": "eviction=none", "-U 11211": "!UDP", "-S": "!-Y FILE", "-l mtls:10.0.0.1": "!needs -Z", "-p 0": "!-s PATH",
 		"-Z -l mtls:10.0.0.1,btls:[::1]:2": "listen=mtls:10.0.0.1:11211,btls:[::1]:2 disable-tls-resumption=true",
 		"-S -Y /users":                     "auth-file=/users", "-p -1": "listen=0.0.0.0:0", "-p 0 -s /s": "listen=unix:/s unix-socket-mode=700", "-m 3": "memory-limit=8MiB", "-o ext_path=/x:1G": "!pebble",
 		"-o idle_timout=3": "!idle_timeout", "-l proto[proxy]:127.0.0.1:1": "!--backend",

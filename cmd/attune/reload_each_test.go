@@ -103,6 +103,8 @@ func TestReloadOfEach(t *testing.T) {
 				t.Errorf("with the token: %d %s", code, errs)
 			}
 		}},
+		{"eviction", "adaptive", "none", stat("settings", "evictions", "off")},
+		{"eviction", "none", "adaptive", stat("settings", "eviction", "adaptive")},
 		{"hot-cache", "64MiB", "1MiB", nil}, // see TestResize of replica
 		{"repair-rate", "64MiB", "1MiB", nil},
 		{"max-skew", "5s", "20s", func(t *testing.T) {

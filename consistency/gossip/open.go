@@ -22,6 +22,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/consistency/usage"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -64,6 +65,7 @@ type members struct {
 	returned   bool
 	orphaned   atomic.Bool // see Orphaned
 	incomplete atomic.Bool // see SetIncomplete
+	uninformed atomic.Bool // the use of the initial data is not known yet
 	resigning  sync.Once
 	changed    chan struct{} // capacity 1: the membership changed
 }
@@ -137,6 +139,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	queue.Log(e.log)
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.livePeers, keyProgress{e.replica})
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
+	exchange := usage.New(e.cluster, e.replica, e.log)
+	e.uninformed.Store(true)
 	if e.journal != nil {
 		if err = e.core.Load(e.ctx, e.journal, queue, rest); err != nil {
 			queue.Close()
@@ -166,6 +170,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.running.Go(e.tickLoop)
 	e.running.Go(e.sendLoop)
 	e.running.Go(e.initialSync)
+	e.running.Go(func() { exchange.Run(e.ctx, e.ready, func() { e.uninformed.Store(false) }) })
 	if e.replica.Immediate() {
 		e.every(awaitEvery, e.fetchAwaited)
 	} else {

@@ -1,14 +1,37 @@
 package gossip
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica"
+)
+
+// hasRoom reports whether the change of op may be stored. Only the policy None rejects one, after the
+// expired and flushed items are removed.
+func (e *Engine) hasRoom(op *attune.Op, c *attune.Change, now int64) bool {
+	if e.replica.Eviction() != replica.None {
+		return true
+	}
+	fits := func() bool {
+		old := e.replica.Peek(c.Key, false)
+		return e.replica.HasRoom(op, c, &old, 0)
+	}
+	for !fits() {
+		victim, ok := e.replica.Victim(c.Key.Hash)
+		if !ok {
+			return fits() // the search may have freed items itself
+		}
+		e.remove(&victim, now)
+	}
+	return true
+}
 
 // makeRoom evicts until the replica is within its limit, but not the item
-// named, which was just written. It reports false if only that is left.
+// named, which was just written. It reports false if only that is left to evict.
 func (e *Engine) makeRoom(keep attune.KeyHash, now int64) bool {
 	for e.replica.Over() {
 		victim, ok := e.replica.Victim(keep)
 		if !ok {
-			return false
+			return !e.replica.Over() || e.replica.Eviction() == replica.None
 		}
 		e.remove(&victim, now)
 	}
@@ -21,9 +44,10 @@ const minTrim = 64 << 10
 // trim evicts items after writes of other controllers. The controller that executed the write
 // evicts, too, mostly at once; so this is for what exceeds the limit a tick later. As all
 // controllers may do that at the same time, and select different items, each evicts its share
-// only, and checks again in the next tick.
+// only, and checks again in the next tick. A new member leaves it to its peers until it knows
+// which items are in use.
 func (e *Engine) trim() {
-	over := e.replica.Over()
+	over := e.replica.Over() && !e.uninformed.Load()
 	if over && e.over {
 		excess := e.replica.Excess()
 		rest := excess - max(excess/int64(max(len(e.owners.Live()), 1)), minTrim)

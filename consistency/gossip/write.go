@@ -278,7 +278,8 @@ func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
 func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res *attune.Result, now int64) bool {
 	h := c.Key.Hash
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
-	if stores && !e.replica.Fits(len(c.Key.Text)+c.Item.Size) {
+	lacksRoom := stores && (!e.replica.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasRoom(op, c, now))
+	if lacksRoom {
 		if op.Verb == attune.Set {
 			// As in memcached, a failed set removes the old value.
 			e.evict(h, attune.AnyVersion, now)

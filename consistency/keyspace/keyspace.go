@@ -27,6 +27,7 @@ type Keyspace struct {
 	Shards   int    `json:"shards,omitempty"`  // see [Table.Complete]
 	Replicas int    `json:"replicas,omitempty"`
 	Memory   int    `json:"memory,omitempty"` // see [Table.Share]
+	Eviction string `json:"eviction,omitempty"`
 	// TTL is that of items that are stored without one, and MaxTTL the longest; 0 is none.
 	TTL         time.Duration `json:"ttl,omitempty"`
 	MaxTTL      time.Duration `json:"max_ttl,omitempty"`
@@ -175,6 +176,7 @@ func (k *Keyspace) options() []option {
 		number("shards", &k.Shards, MaxShards, ""),
 		number("replicas", &k.Replicas, 7, ""),
 		number("memory", &k.Memory, 99, "%"),
+		word("eviction", &k.Eviction, "adaptive", "lru", "none"),
 		ttl("ttl", &k.TTL),
 		ttl("max-ttl", &k.MaxTTL),
 		field("max-item-size", &k.MaxItemSize, strconv.Itoa, size),

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/consistency/usage"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -120,6 +121,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.tasks.Go(func() { e.loop.run(e.core, e.start, e.turned) })
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
+	exchange := usage.New(e.cluster, e.replica, e.log)
+	e.tasks.Go(func() { exchange.Run(e.ctx, e.ready, func() {}) })
 	if !e.replica.Immediate() {
 		e.tasks.Go(func() { e.backfiller.Run(e.ctx) })
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })

@@ -35,7 +35,7 @@ type departure struct {
 	leaving   bool          // it wants to step down
 	forGood   bool          // and to be removed, as it never comes back under this id
 	elected   time.Duration // when it last became the leader while it was leaving; 0: never
-	led uint64 // the newest term in which this process was the leader
+	led       uint64        // the newest term in which this process was the leader
 	removed   bool          // it no longer serves
 	removedAt time.Duration
 }

@@ -175,7 +175,8 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 		return
 	}
 	stores := !ch.Item.Deleted && ch.Item.Stored == 0
-	if stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size) {
+	tooLarge := stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size)
+	if tooLarge || !d.reserve(op, &ch) {
 		if op.Verb == attune.Set {
 			// As in memcached, the old value must not be served any more.
 			d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)

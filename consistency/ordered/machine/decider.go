@@ -44,6 +44,7 @@ type Decider struct {
 	number   uint64         // of the newest entry
 	proposed int64          // the log clock when that was made
 	evicting int64          // bytes of evictions proposed and not applied
+	growing  int64          // bytes that such writes add; only counted if nothing is evicted
 
 	batch batch
 	rec   codec.Record // scratch of Applied
@@ -84,6 +85,7 @@ type batch struct {
 	arena   []byte // built values
 	read    []byte // the value an op is decided on
 	evicted int64
+	grown   int64
 	builder codec.Builder
 	entries []Entry
 
@@ -102,6 +104,7 @@ type Entry struct {
 	Number  uint64 // in the header of Data; ascending
 	Data    []byte
 	evicted int64
+	grown   int64
 }
 
 // NewDecider returns a Decider without pending changes.
@@ -115,12 +118,15 @@ func NewDecider(m *Machine, r Rules) *Decider {
 // Reset drops all pending decisions, as they may never be committed once leadership is lost.
 func (d *Decider) Reset() {
 	clear(d.overlay)
-	d.pendingMarks, d.evicting = pendingMarks{}, 0
+	d.pendingMarks, d.evicting, d.growing = pendingMarks{}, 0, 0
 }
 
 // Due reports whether an entry is needed at a time of the log clock even without writes.
 func (d *Decider) Due(now int64) bool {
-	if at := d.flushTime(); at != 0 && at <= now || d.replica.Over() && d.evicting == 0 {
+	if at := d.flushTime(); at != 0 && at <= now {
+		return true
+	}
+	if d.replica.Over() && d.evicting == 0 && d.replica.Eviction() != replica.None {
 		return true
 	}
 	// Replicas expire items by the clock of the log, so it must go on; and only entries free flushed items.
@@ -142,7 +148,7 @@ func (d *Decider) Begin(now int64) {
 	b := &d.batch
 	b.now, b.base = now, d.nextVersion(now)
 	b.changes, b.bytes, b.marks = b.changes[:0], b.bytes[:0], b.marks[:0]
-	b.arena, b.size, b.evicted = b.arena[:0], 0, 0
+	b.arena, b.size, b.evicted, b.grown = b.arena[:0], 0, 0, 0
 	clear(b.at)
 	b.before = d.pendingMarks
 	if at := d.flushTime(); at != 0 && at <= now {
@@ -182,13 +188,15 @@ func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 	}
 	where := d.encode()
 	defer clear(b.entries)
-	b.entries[len(b.entries)-1].evicted = b.evicted
+	last := &b.entries[len(b.entries)-1]
+	last.evicted, last.grown = b.evicted, b.grown
 	if !log(b.entries) {
 		d.pendingMarks = b.before
 		return 0
 	}
 	d.proposed = b.now
 	d.evicting += b.evicted
+	d.growing += b.grown
 	for i := range b.changes {
 		ch := &b.changes[i]
 		ch.Item.Value = nil // it may be large
@@ -237,6 +245,7 @@ func (d *Decider) encode() []place {
 // Applied drops the pending decisions of an entry that the Machine has applied.
 func (d *Decider) Applied(e Entry) {
 	d.evicting = max(d.evicting-e.evicted, 0)
+	d.growing -= e.grown
 	d.forgetPrefixes()
 	if d.floor <= d.replica.Floor() {
 		d.floor = 0
@@ -245,6 +254,7 @@ func (d *Decider) Applied(e Entry) {
 		d.hasFlushAt = false
 	}
 	if len(d.overlay) == 0 {
+		d.growing = 0 // e may have been proposed before a Reset
 		return
 	}
 	rd, err := codec.Open(e.Data)

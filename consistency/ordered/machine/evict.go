@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica"
+)
 
 // Evict removes exactly one version of a key, if it is still the newest. If the key has its text, so
 // has the change, and backends delete the bytes.
@@ -46,25 +49,49 @@ const maxEvictions = 256
 // makeRoom decides evictions until memory use, less pending evictions, is within the limit. All
 // replicas hold the same items, so this limits them too.
 func (d *Decider) makeRoom() {
-	b := &d.batch
-	if !d.replica.Over() {
-		return
+	if d.replica.Over() {
+		excess := d.replica.Excess() - d.evicting
+		d.evictUntil(attune.KeyHash{}, func() bool { return d.batch.evicted >= excess })
 	}
-	excess := d.replica.Excess() - d.evicting
-	for tries := 0; excess > 0 && tries < maxEvictions; tries++ {
-		victim, ok := d.replica.Victim(attune.KeyHash{})
+}
+
+// evictUntil decides the removal of victims other than spare until enough reports true, or there are
+// none. It returns the last result of enough.
+func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
+	for tries := 0; !enough(); tries++ {
+		if tries == maxEvictions {
+			return false
+		}
+		victim, ok := d.replica.Victim(spare)
 		if !ok {
-			return
+			return false
 		}
-		if !d.untouched(victim.Key.Hash) {
-			continue
+		if d.untouched(victim.Key.Hash) {
+			it := d.replica.Peek(victim.Key, false)
+			d.add(victim, -1)
+			d.batch.evicted += int64(it.Size) + entryCost
 		}
-		it := d.replica.Peek(victim.Key, false)
-		freed := int64(it.Size) + entryCost
-		d.add(victim, -1)
-		b.evicted += freed
-		excess -= freed
 	}
+	return true
+}
+
+// reserve reports whether there is room for the change of op, and counts it as pending if so. Only the
+// policy None rejects one, after the expired and flushed items are removed.
+func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
+	if d.replica.Eviction() != replica.None {
+		return true
+	}
+	b := &d.batch
+	old, _ := d.current(op.Key, false)
+	hasRoom := func() bool {
+		flushing := d.floor != 0 // the replica does not offer these items yet
+		return flushing || d.replica.HasRoom(op, ch, &old, d.growing+b.grown-d.evicting-b.evicted)
+	}
+	if !d.evictUntil(op.Key.Hash, hasRoom) {
+		return false
+	}
+	b.grown += d.replica.Growth(ch, &old)
+	return true
 }
 
 // entryCost is the approximate overhead of an item, in bytes.

@@ -1,0 +1,133 @@
+// Package usage carries the reads of each replica of a shard to the others, so that eviction, wherever
+// it is decided, knows which items are in use.
+//
+// Nothing is sent while the replicas have plenty of room. One that becomes nearly full requests the use
+// of all items from its peers, once; that also serves a replica that has restarted or moved. From then
+// on each sends the reads that it counts. Nothing is acknowledged: a lost read is made up for by the
+// next one of that item. Controllers of a release without this package drop the frames.
+package usage
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	frameReads byte = 6 * cluster.MinKind // see [replica.Replica.TakeReads]
+	streamUse  byte = 6 * cluster.MinKind // see [replica.Replica.WriteUse]
+
+	// sendEvery is the shortest time between two frames to a peer.
+	sendEvery = 10 * time.Millisecond
+	// maxBacklog is the bytes queued for a peer above which it gets no reads, as these would delay calls.
+	maxBacklog = 1 << 20
+	// A failed request for the use of all items is repeated after retryAfter, up to attempts in all.
+	retryAfter = time.Second
+	attempts   = 3
+)
+
+// Exchange shares the use of a replica's items with its peers.
+type Exchange struct {
+	port    *cluster.Port
+	replica *replica.Replica
+	log     *zap.Logger
+}
+
+// New registers the handlers of an Exchange.
+func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
+	port.Handle(frameReads, func(_ uint64, reads []byte) { rep.MergeReads(reads) })
+	port.HandleStream(streamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
+		return rep.WriteUse(w)
+	})
+	return &Exchange{port: port, replica: rep, log: log}
+}
+
+// Run sends and requests use until ctx ends. ready is closed when the replica has its initial data.
+// Run then calls informed, after it has requested the use of that data if the replica is nearly full.
+func (x *Exchange) Run(ctx context.Context, ready <-chan struct{}, informed func()) {
+	if !await(ctx, ready) {
+		return
+	}
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() { x.sendReads(ctx) })
+	select {
+	case <-x.replica.Filled():
+		x.catchUp(ctx)
+	default:
+	}
+	informed()
+	for await(ctx, x.replica.Filled()) {
+		x.catchUp(ctx)
+	}
+}
+
+// peers returns the other live replicas.
+func (x *Exchange) peers() (peers []cluster.Member) {
+	for _, m := range x.port.Members() {
+		if m.Alive && !m.Self {
+			peers = append(peers, m)
+		}
+	}
+	return peers
+}
+
+func (x *Exchange) sendReads(ctx context.Context) {
+	logged := x.replica.LogReads()
+	for await(ctx, logged) {
+		reads := x.replica.TakeReads()
+		for _, peer := range x.peers() {
+			if x.port.Backlog(peer.ID, cluster.Calls) < maxBacklog {
+				x.port.Send(peer.ID, cluster.Calls, frameReads, reads)
+			}
+		}
+		await(ctx, time.After(sendEvery))
+	}
+}
+
+// catchUp merges the use of all items at all peers.
+func (x *Exchange) catchUp(ctx context.Context) {
+	var fetching sync.WaitGroup
+	for _, peer := range x.peers() {
+		fetching.Go(func() { x.catchUpWith(ctx, peer) })
+	}
+	fetching.Wait()
+}
+
+func (x *Exchange) catchUpWith(ctx context.Context, peer cluster.Member) {
+	for range attempts {
+		err := x.fetchUse(ctx, peer.ID)
+		if err == nil {
+			return
+		}
+		x.log.Debug("cannot get the use of items from a peer", zap.String("peer", peer.Name), zap.Error(err))
+		if !await(ctx, time.After(retryAfter)) {
+			return
+		}
+	}
+}
+
+func (x *Exchange) fetchUse(ctx context.Context, peer uint64) error {
+	stream, err := x.port.Stream(ctx, peer, streamUse, nil)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	return x.replica.MergeUse(stream)
+}
+
+// await reports false if ctx ends before c delivers.
+func await[T any](ctx context.Context, c <-chan T) bool {
+	select {
+	case <-c:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/attunekv/attune"
+)
+
+// Any replica may evict for all, so each needs the reads of its peers. Two formats carry them, in
+// little endian. A key is that of key64.
+//
+//	reads, as they happen:   8 key
+//	the use of all items:    8 key  4 idle milliseconds  1 uses
+const (
+	readLen = 8
+	useLen  = 8 + 4 + 1
+
+	// maxReadLog bounds the reads that wait to be taken, in bytes. Further ones are dropped, and
+	// reported if the item is read in a later round.
+	maxReadLog = 512 << 10
+)
+
+// readLog is the counted reads that peers do not have yet. Its lock is taken after that of a segment.
+type readLog struct {
+	enabled atomic.Bool
+	added   chan struct{} // signals that keys is not empty
+
+	mu   sync.Mutex
+	keys []byte
+}
+
+func (l *readLog) add(h attune.KeyHash) {
+	if !l.enabled.Load() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.keys) == 0 {
+		wake(l.added)
+	}
+	if len(l.keys) < maxReadLog {
+		l.keys = le.AppendUint64(l.keys, key64(h))
+	}
+}
+
+// LogReads has the replica collect reads for its peers while it is nearly full. The result signals
+// that TakeReads has some.
+func (r *Replica) LogReads() <-chan struct{} {
+	r.reads.enabled.Store(true)
+	return r.reads.added
+}
+
+// TakeReads returns the reads since the last call, for the MergeReads of peers. The caller may keep them.
+func (r *Replica) TakeReads() []byte {
+	l := &r.reads
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	taken := append([]byte(nil), l.keys...)
+	l.keys = l.keys[:0]
+	return taken
+}
+
+// MergeReads counts the reads of a peer as uses. It ignores unknown keys.
+func (r *Replica) MergeReads(reads []byte) {
+	now := r.now()
+	for ; len(reads) >= readLen; reads = reads[readLen:] {
+		r.withItem(le.Uint64(reads), func(e *entry) { r.use.note(e, now) })
+	}
+}
+
+// withItem calls fn with the entry of a key64, if that has bytes.
+func (x *index) withItem(key uint64, fn func(e *entry)) {
+	s := &x.segs[key>>56]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.table.candidates(key) {
+		if e := s.at(i); key64(e.hash) == key && !e.bare() {
+			fn(e)
+		}
+	}
+}
+
+// Filled signals that the replica has become nearly full, or has installed such an index. It has
+// missed the earlier reads of its peers, and needs their WriteUse.
+func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
+
+// WriteUse writes how often and how recently the items were used. Errors: w's.
+func (r *Replica) WriteUse(w io.Writer) error {
+	var b []byte
+	for p := new(pass); p.segment < segments; {
+		now := r.now()
+		b = b[:0]
+		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
+			if e.bare() {
+				return
+			}
+			b = le.AppendUint64(b, key64(e.hash))
+			b = le.AppendUint32(b, uint32(min(e.idle(now), math.MaxUint32)))
+			b = append(b, byte(e.uses()))
+		})
+		if _, err := w.Write(b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// MergeUse reads the WriteUse of a peer. Each item keeps the later use, and the higher count. Errors:
+// rd's; [io.ErrUnexpectedEOF] if it ends within a record.
+func (r *Replica) MergeUse(rd io.Reader) error {
+	src := bufio.NewReader(rd)
+	var b [useLen]byte
+	for {
+		_, err := io.ReadFull(src, b[:])
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("use of items: %w", err)
+		}
+		now := r.now()
+		used := now - min(uint64(le.Uint32(b[8:])), now)
+		r.withItem(le.Uint64(b[:]), func(e *entry) {
+			// Without a use, the time here may be merely that of a state transfer.
+			if e.uses() == 0 || (b[12] > 0 && used > e.usedAt()) {
+				e.use(used)
+			}
+			e.setUses(max(e.uses(), int(b[12])))
+		})
+	}
+}

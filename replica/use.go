@@ -1,0 +1,108 @@
+package replica
+
+import "sync/atomic"
+
+// roundsPerLimit is the number of rounds in which as many bytes are added as the memory limit allows.
+const roundsPerLimit = 32
+
+// use is what a replica records about the use of its items, besides their entries.
+//
+// Time is divided into rounds, by the bytes that are added. Only the first use of an item in a round
+// is counted, and reported to peers. So a burst of reads does not make an item look popular, and the
+// work follows the rate of evictions, however often items are read.
+type use struct {
+	began atomic.Uint64 // of the current round; every read loads it
+	_     [64]byte      // so it does not share a cache line with the counters
+
+	added    atomic.Int64 // bytes, in this round
+	rounds   atomic.Uint64
+	forecast atomic.Pointer[forecast] // nil before the first round ends
+
+	nearlyFull atomic.Bool
+	filled     chan struct{} // signals that nearlyFull has become true
+	// evicts is set by an eviction, and evicted is its value for the previous round. A peer with a
+	// smaller limit evicts while this replica has room.
+	evicts, evicted atomic.Bool
+}
+
+// pressed reports whether items are evicted, or soon will be.
+func (u *use) pressed() bool { return u.nearlyFull.Load() || u.evicted.Load() }
+
+// note records a use of an item that existed before, and reports whether it was counted.
+func (u *use) note(e *entry, now uint64) (counted bool) {
+	counted = e.uses() == 0 || e.usedAt() < u.began.Load()
+	if counted {
+		if f := u.forecast.Load(); f != nil {
+			f.cell(e, now).hits.Add(1)
+		}
+		e.setUses(e.uses() + 1)
+	}
+	e.use(now)
+	return counted
+}
+
+// noteRead records a read by a client of this controller.
+func (r *Replica) noteRead(e *entry, now uint64) {
+	e.meta |= metaFetched
+	if r.use.note(e, now) && r.use.pressed() {
+		r.reads.add(e.hash)
+	}
+}
+
+// noteWrite records that e was written. before is its former footprint, 0 if it is a new item. All
+// replicas apply writes, so these are not reported.
+func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
+	if before == 0 {
+		e.setUses(s.ghosts.take(e.hash))
+		e.use(now)
+	} else {
+		r.use.note(e, now)
+	}
+	limit, growth := r.limit.Load(), r.footprint(e)-before
+	if limit == 0 || growth <= 0 {
+		return
+	}
+	added := r.use.added.Add(growth)
+	if added >= limit/roundsPerLimit && r.use.added.CompareAndSwap(added, 0) {
+		r.beginRound(now)
+	}
+}
+
+// noteRemoval records the end of an item.
+func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
+	u := &r.use
+	if f := u.forecast.Load(); f != nil {
+		f.cell(e, now).removals.Add(1)
+	}
+	if evicted && !u.evicts.Load() {
+		u.evicts.Store(true)
+	}
+	if u.pressed() && r.Eviction() == Adaptive {
+		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
+		s.ghosts.put(e.hash, e.uses())
+		r.account(s)
+	}
+}
+
+func (r *Replica) beginRound(now uint64) {
+	u := &r.use
+	if u.forecast.Load() == nil {
+		u.forecast.CompareAndSwap(nil, new(forecast))
+	}
+	u.began.Store(now)
+	u.rounds.Add(1)
+	u.evicted.Store(u.evicts.Swap(false))
+	r.checkFull()
+}
+
+// checkFull updates nearlyFull. It is set at three quarters of the limit, which leaves time to get the
+// reads of peers before the first eviction, and cleared at half.
+func (r *Replica) checkFull() {
+	u := &r.use
+	switch limit, usage := r.limit.Load(), r.Usage(); {
+	case limit == 0 || usage < limit/2 || r.Eviction() == None:
+		u.nearlyFull.Store(false)
+	case usage >= limit/4*3 && u.nearlyFull.CompareAndSwap(false, true):
+		wake(u.filled)
+	}
+}

@@ -1,0 +1,283 @@
+package replica
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// samples is how many live items are compared for each victim. A list in the exact order would
+	// have to be relinked by every read.
+	samples = 12
+	// batch is how many victims are selected together. The worst 8 of 96 items are much more surely bad
+	// ones than the worst of 12.
+	batch = 8
+	// sampleReach is how many segments are sampled at most, where tombstones outnumber items.
+	sampleReach = 64
+	// fewEntries is the size up to which an index with hardly any items is searched whole.
+	fewEntries = 32 * segments
+
+	// recencyWeight scales the part of an item's worth that is not learned. It decides where the
+	// forecast promises no hits.
+	recencyWeight = 0.005
+	// sizeRange bounds the effect of size: an item counts as at most this many times larger or smaller
+	// than the mean, so that large items do not starve.
+	sizeRange = 8
+
+	// deadReach is how many entries one call of Victim searches for expired and flushed items.
+	deadReach = 16 << 10
+	// deadPace limits these searches, on average, to so many entries per millisecond.
+	deadPace = 500
+)
+
+// candidate is an item as it was when it was selected.
+type candidate struct {
+	hash    attune.KeyHash
+	version attune.Version
+	used    uint64
+	worth   float32
+}
+
+func candidateOf(e *entry, worth float32) candidate {
+	return candidate{e.hash, e.version, e.usedAt(), worth}
+}
+
+// victims is the state of Victim. Its lock is taken before that of a segment.
+type victims struct {
+	sync.Mutex
+	live   []candidate // the next victim is last
+	dead   deadSearch
+	next   uint32 // the segment to sample next
+	sparse pass   // where sampling finds no live item
+}
+
+// deadSearch is a pass over the index for expired and flushed items, which runs only if there may be some.
+type deadSearch struct {
+	pass
+	running bool
+	floor   attune.Version // when the last search began
+	resume  uint64         // no search for expired items begins earlier
+	found   []candidate
+}
+
+// Victim proposes the removal of one item: an expired or flushed one if there is any, else one that
+// the policy selects; but not spare, for which space is being freed. ok is false when there is none.
+// The change names the version it saw, so an item that was written meanwhile stays.
+//
+// With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and
+// flushed items are then freed without a change, and ok is false as well if that was enough.
+func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
+	v := &r.victims
+	v.Lock()
+	defer v.Unlock()
+	now, wasOver := r.now(), r.Over()
+	satisfied := func() bool { return wasOver && !r.Over() }
+	evicts := r.Eviction() != None
+	if r.few() && evicts {
+		v.live = v.live[:0] // all items are compared anew, the expired ones included
+	} else {
+		if c, ok = r.takeCandidate(&v.dead.found, spare); ok {
+			return c, true
+		}
+		r.searchDead(now, satisfied)
+		if c, ok = r.takeCandidate(&v.dead.found, spare); ok || !evicts {
+			return c, ok
+		}
+	}
+	if satisfied() {
+		return c, false
+	}
+	if c, ok = r.takeCandidate(&v.live, spare); ok {
+		return c, true
+	}
+	r.selectLive(spare, now)
+	if len(v.live) == 0 || satisfied() {
+		return c, false
+	}
+	return r.evictionOf(pop(&v.live)), true
+}
+
+// few reports whether there are too few items to sample, and few enough entries to compare all.
+func (x *index) few() bool {
+	items := x.items.Load()
+	return items < segments && items+x.bare.Load() < fewEntries
+}
+
+func pop(list *[]candidate) candidate {
+	last := len(*list) - 1
+	c := (*list)[last]
+	*list = (*list)[:last]
+	return c
+}
+
+func (r *Replica) evictionOf(victim candidate) attune.Change {
+	c := removal(victim.hash, victim.version)
+	if r.tombs {
+		c.Item.Version = victim.version
+	}
+	return c
+}
+
+// takeCandidate removes candidates from the end of a list, up to one that was neither used nor written
+// since it was selected.
+func (r *Replica) takeCandidate(list *[]candidate, spare attune.KeyHash) (attune.Change, bool) {
+	for len(*list) > 0 {
+		victim := pop(list)
+		if victim.hash != spare && r.unchanged(victim) {
+			return r.evictionOf(victim), true
+		}
+	}
+	return attune.Change{}, false
+}
+
+func (r *Replica) unchanged(c candidate) bool {
+	s := r.segment(c.hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(c.hash)
+	return e != nil && !e.bare() && !r.freeable(e) && e.version == c.version && e.usedAt() == c.used
+}
+
+// freeable reports whether the bytes of e can be freed without a change.
+func (r *Replica) freeable(e *entry) bool {
+	return r.tombs && (e.version <= r.Floor() || e.expired(r.freed.Load()))
+}
+
+// searchDead begins or continues a deadSearch, until it has found candidates or satisfied reports true.
+func (r *Replica) searchDead(now uint64, satisfied func() bool) {
+	d := &r.victims.dead
+	at := r.expiryClock(now)
+	if !d.running {
+		mayHaveExpired := r.soonest.Load() <= max(at, r.freed.Load()) && now >= d.resume
+		if !mayHaveExpired && r.Floor() == d.floor {
+			return
+		}
+		d.running, d.floor, d.segment, d.pos = true, r.Floor(), 0, 0
+		d.resume = now + uint64(r.items.Load()+r.bare.Load())/deadPace
+		r.soonest.Store(maxTime)
+	}
+	visit := func(s *segment, e *entry, i uint32) {
+		switch {
+		case e.bare():
+			return
+		case r.freeable(e):
+			r.free(s, e, i)
+			return
+		case r.dead(e, now) && !e.claims(at):
+			d.found = append(d.found, candidateOf(e, 0))
+		}
+		if e.expires() != 0 {
+			lower(&r.soonest, e.expires()) // also of a candidate, which the engine may pass over
+		}
+	}
+	for left := deadReach; left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
+		left -= r.walk(&d.pass, walkChunk, visit)
+		d.running = d.segment < segments
+	}
+}
+
+// selection collects the items of least worth among those that it is offered.
+type selection struct {
+	r        *Replica
+	spare    attune.KeyHash
+	now      uint64
+	offered  int
+	worst    []candidate // at most batch, by descending worth
+	adaptive bool
+
+	forecast *forecast // nil if there is none yet
+	meanSize float32
+}
+
+// selectLive fills victims.live, which is empty. It stays so only if there is no live item but spare.
+func (r *Replica) selectLive(spare attune.KeyHash, now uint64) {
+	v, items := &r.victims, r.items.Load()
+	sel := selection{
+		r: r, spare: spare, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
+		forecast: r.use.forecast.Load(), meanSize: float32(r.Usage()) / float32(max(items, 1)),
+	}
+	if sel.adaptive && sel.forecast != nil {
+		sel.forecast.update(r.use.rounds.Load())
+	}
+	few := r.few()
+	for n := 0; !few && n < sampleReach && sel.offered < batch*samples; n++ {
+		v.next = (v.next + 1) % segments
+		sel.sample(&r.segs[v.next])
+	}
+	// If live items are sparse, resume the last search, so that finding all of them costs one round.
+	for passed := 0; (few || sel.offered == 0) && passed <= segments && r.items.Load() > 0; {
+		r.walk(&v.sparse, walkChunk, sel.offer)
+		if v.sparse.pos == 0 {
+			v.sparse.segment %= segments
+			passed++
+		}
+	}
+	deserved := max(sel.offered/samples, 1)
+	v.live = slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0))
+}
+
+// sample offers entries from all parts of a segment: neighbours are often of the same age.
+func (sel *selection) sample(s *segment) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := min(s.n, samples)
+	if n == 0 {
+		return
+	}
+	var positions [samples]uint32
+	first := rand.Uint32N(s.n)
+	for i := range n {
+		positions[i] = (first + i*s.n/n) % s.n
+		s.prefetch(positions[i])
+	}
+	for _, i := range positions[:n] {
+		sel.offer(s, s.at(i), i)
+	}
+}
+
+func (sel *selection) offer(s *segment, e *entry, i uint32) {
+	if e.bare() || e.hash == sel.spare {
+		return
+	}
+	if sel.r.freeable(e) {
+		sel.r.free(s, e, i)
+		return
+	}
+	sel.offered++
+	worth := sel.worth(e)
+	if len(sel.worst) == batch {
+		if worth >= sel.worst[0].worth {
+			return
+		}
+		sel.worst = slices.Delete(sel.worst, 0, 1)
+	}
+	at := 0
+	for at < len(sel.worst) && sel.worst[at].worth > worth {
+		at++
+	}
+	sel.worst = slices.Insert(sel.worst, at, candidateOf(e, worth))
+}
+
+// worth ranks an item: the least is evicted first.
+func (sel *selection) worth(e *entry) float32 {
+	if sel.r.dead(e, sel.now) {
+		return 0
+	}
+	idle := e.idle(sel.now)
+	recency := 1 / float32(idle+1)
+	if !sel.adaptive {
+		return recency
+	}
+	worth := recencyWeight * recency * float32(1+e.uses())
+	f := sel.forecast
+	if f == nil {
+		return worth
+	}
+	// Dividing by the size itself would give slightly more hits, and miss more bytes than LRU.
+	size := min(max(float32(sel.r.footprint(e))/sel.meanSize, 1.0/sizeRange), sizeRange)
+	return worth + f.density[e.uses()][ageOf(idle)]/float32(math.Sqrt(float64(size)))
+}
