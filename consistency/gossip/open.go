@@ -375,6 +375,9 @@ func (e *Engine) leave() {
 			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Uint64("writes", left), zap.Duration("waited", timeout+time.Since(end)))
 		}
 	}
+	if !e.dispensable() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
