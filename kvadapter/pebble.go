@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/room"
 )
 
@@ -29,6 +30,8 @@ const (
 	pebbleMemTables = 4
 	// pebbleLeast is the smallest cache and memtable of a shard.
 	pebbleLeast = 1 << 20
+	// pebbleMostFiles is how many files a store keeps open at most. Pebble does not go below 64.
+	pebbleMostFiles = 1000
 	// pebbleBits is the bits per record of the Bloom filters.
 	pebbleBits = 10
 	// pebbleScan is how many records Scan reads per iterator, as an open one keeps files from being
@@ -156,6 +159,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
 		CacheSize:          max(o.cache/max(o.shares, 1), pebbleLeast),
+		MaxOpenFiles:       min(PebbleOpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMostFiles),
 		// A missing or truncated file loses only its own records, like any damaged file.
 		DisableConsistencyCheck: true,
 		Logger:                  pebbleLogger{s},
