@@ -16,6 +16,7 @@ const firstRead = 2 << 10
 func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 	s := srv.newSession(stripe)
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
+	s.budget = &srv.budget
 	s.port, s.ruled = info.rule, info.rule.demands()
 	_, s.secure = c.(*secured)
 	answered := make(chan struct{}, 1) // room for a response after the connection was closed
@@ -41,7 +42,8 @@ func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		}
 		var got int
 		var err error
-		if s.work == nil {
+		waited := s.work == nil
+		if waited {
 			if got, err = c.Read(first[:]); got > 0 {
 				copy(s.space(), first[:got])
 			}
@@ -52,6 +54,7 @@ func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 		start := time.Now()
 		if got > 0 {
 			s.received(got)
+			s.unread = s.unread || waited && got == firstRead
 			info.active.Store(start.Unix())
 			s.tally.add(bytesRead, got)
 			if !s.pump(c, answered) {
@@ -87,6 +90,10 @@ func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 	for {
 		w := s.step(time.Now())
+		if w == wantMore {
+			s.readMore(c)
+			continue
+		}
 		if s.out.size > 0 && w != wantAnswer {
 			if d := s.env.inUse().IdleTimeout; d > 0 {
 				c.SetWriteDeadline(time.Now().Add(d))
@@ -115,6 +122,16 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 			}
 		}
 	}
+}
+
+// readMore reads what has arrived. Package net cannot do that without waiting for a moment. An error is left
+// to the next read.
+func (s *session) readMore(c net.Conn) {
+	c.SetReadDeadline(time.Now().Add(time.Millisecond))
+	got, _ := c.Read(s.space())
+	c.SetReadDeadline(time.Time{})
+	s.received(got)
+	s.tally.add(bytesRead, got)
 }
 
 func writeAll(c net.Conn, segs [][]byte) (int64, error) {
@@ -176,6 +193,7 @@ func (s *session) abandon() {
 	}
 	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
 	s.release()
+	s.repay(s.borrowed)
 }
 
 var errLongCommand = errors.New("command longer than the input buffer")

@@ -210,13 +210,14 @@ func (s *session) readRepair(sh *shard, op *attune.Op, lost attune.Item) (attune
 // of later reads in the batch. The replica's queue owns them while the fetch is in flight.
 type ahead struct {
 	writebehind.Read
-	slot   [batchSize]uint8 // batch[i] has Got[slot[i]-1], if not 0
-	rounds int              // for the current read
+	from   int
+	slot   []uint16 // batch[from+i] has Got[slot[i]-1], if not 0
+	rounds int      // for the current read
 }
 
 // reset drops the fetched values and releases their memory.
 func (a *ahead) reset() {
-	clear(a.slot[:])
+	a.slot = a.slot[:0]
 	clear(a.Got)
 	a.Keys, a.Got, a.rounds, a.Done = a.Keys[:0], a.Got[:0], 0, nil
 }
@@ -228,8 +229,8 @@ func (s *session) loadFetched(sh *shard, op *attune.Op, bump bool) (item attune.
 	a := &s.work.ahead
 	var none replica.Got
 	got := &none
-	if i := a.slot[s.next]; i > 0 {
-		got = &a.Got[i-1]
+	if i := s.next - a.from; i >= 0 && i < len(a.slot) && a.slot[i] > 0 {
+		got = &a.Got[a.slot[i]-1]
 	}
 	item, ok, err = sh.replica.TryGet(op.Key, got, bump)
 	if !ok && a.rounds == fetchRounds {
@@ -244,15 +245,16 @@ func (s *session) loadFetched(sh *shard, op *attune.Op, bump bool) (item attune.
 // fetchRounds limits the fetches for one read whose key is overwritten during each fetch.
 const fetchRounds = 64
 
-// fetchAhead requests the values of this read and later ones, up to the next write or highWater
-// bytes. It returns false if this read no longer needs a fetch.
+// fetchAhead requests the values of this read and later ones, up to the next write, highWater
+// bytes or keepPart keys. It returns false if this read no longer needs a fetch.
 func (s *session) fetchAhead(sh *shard) bool {
 	a := &s.work.ahead
 	rounds := a.rounds
 	a.reset()
-	a.rounds = rounds + 1
+	a.from, a.rounds = s.next, rounds+1
 	size := 0 // bytes that a client that does not read would pin
-	for i := s.next; i < s.groupEnd() && size < highWater; i++ {
+	for i := s.next; i < s.groupEnd() && size < highWater && len(a.Keys) < keepPart; i++ {
+		a.slot = append(a.slot, 0)
 		r := &s.work.batch[i]
 		if r.Kind != protocol.Op {
 			continue
@@ -264,7 +266,7 @@ func (s *session) fetchAhead(sh *shard) bool {
 		if r.Op.NeedsValue() && s.route(&r.Op.Key) == sh && sh.replica.Lacks(r.Op.Key, &got) {
 			size += got.Size
 			a.Keys, a.Got = append(a.Keys, r.Op.Key), append(a.Got, got)
-			a.slot[i] = uint8(len(a.Keys))
+			a.slot[i-a.from] = uint16(len(a.Keys))
 		} else if i == s.next {
 			return false // the value became available meanwhile
 		}
@@ -279,6 +281,7 @@ func (s *session) fetchAhead(sh *shard) bool {
 // them; a read may not, and a flush is executed alone.
 func (s *session) write() {
 	var sh *shard
+	var bound writeBound
 	s.work.ops = s.work.ops[:0]
 	for i := s.next; i < s.groupEnd(); i++ {
 		r := &s.work.batch[i]
@@ -299,6 +302,9 @@ func (s *session) write() {
 			if sh = s.only; sh == nil {
 				sh = s.shards.root.Load()
 			}
+			break
+		}
+		if !bound.admits(s, &r.Op) {
 			break
 		}
 		sh = s.route(&r.Op.Key)

@@ -31,9 +31,13 @@ import (
 // time is the shard's clock, in unix milliseconds. A shard that executed nothing has three zeros, or
 // 1 and two zeros if this replica may lack writes of the one that the connection used before.
 // [holderState] explains the first line of both messages.
+//
+// A request whose parts have more than batchSize ops, or an [allowance] that matters, is a bounded one. It
+// has a 0 before the first shard, and the allowance after the rules of each. In its response, the number of
+// results precedes their length. The first releases reject it as malformed, and execute nothing.
 
 const (
-	// executeLimit bounds a request. At most one command of a batch exceeds the input buffer.
+	// executeLimit bounds a request. A command that exceeds the input buffer is a batch of its own.
 	executeLimit = MaxMaxItemSize + 1<<20
 	// retryInterval is the delay before resending commands that no controller executed because their
 	// shard is moving or starting.
@@ -147,18 +151,13 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 	if len(parts) == 0 {
 		return left
 	}
+	bounded := needBounds(parts) && !rt.unbounded.has(to)
 	request := rt.peers.appendDeadline(ctx, nil, to)
+	if bounded {
+		request = append(request, 0)
+	}
 	for _, p := range parts {
-		request = binary.AppendUvarint(request, uint64(p.number))
-		seen := p.at.Session
-		if p.at.usedAnother(to) && p.switchesTo != to {
-			seen.Seen = p.at.holder
-		}
-		request = appendSession(request, &seen)
-		request = appendSized(request, codec.AppendOps(nil, p.ops))
-		for i := range p.rules {
-			request = appendRule(request, &p.rules[i])
-		}
+		request = p.appendRequest(request, to, bounded)
 	}
 	var answer []byte
 	var err error
@@ -170,6 +169,10 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 	}
 	if errors.Is(err, cluster.ErrNotSent) {
 		return append(left, parts...)
+	}
+	if remote, ok := errors.AsType[*cluster.RemoteError](err); ok && bounded && remote.Text == errBadRequest.Error() {
+		rt.unbounded.add(to)
+		return append(left, rt.execute(ctx, to, parts)...)
 	}
 	d := decoder{b: answer}
 	if err == nil {
@@ -197,8 +200,7 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 			if p.gossips {
 				p.at = position{holder: to, until: p.time + time.Since(sent).Milliseconds() + 1}
 			}
-			p.results = slices.Grow(p.results[:0], len(p.ops))[:len(p.ops)]
-			if results := d.sized(); d.bad || codec.DecodeResults(results, p.results) != nil {
+			if !p.decodeResults(&d, bounded) {
 				err, p.results = errBadResponse, p.results[:0]
 			}
 		}
@@ -218,6 +220,58 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 		p.fail(err)
 	}
 	return left
+}
+
+// needBounds reports whether parts need a bounded request.
+func needBounds(parts []*part) bool {
+	return slices.ContainsFunc(parts, func(p *part) bool {
+		counted := p.ops
+		if p.allowance.first {
+			counted = p.ops[1:]
+		}
+		return len(p.ops) > batchSize || p.allowance.bounded && slices.ContainsFunc(counted, func(op attune.Op) bool { return returnsValue(&op) })
+	})
+}
+
+// sendable returns how many ops of the part a request has. The session splits the others again.
+func (p *part) sendable(bounded bool) int {
+	if bounded {
+		return len(p.ops)
+	}
+	return min(len(p.ops), batchSize)
+}
+
+// appendRequest appends the part to a request for a controller.
+func (p *part) appendRequest(request []byte, to uint64, bounded bool) []byte {
+	request = binary.AppendUvarint(request, uint64(p.number))
+	seen := p.at.Session
+	if p.at.usedAnother(to) && p.switchesTo != to {
+		seen.Seen = p.at.holder
+	}
+	request = appendSession(request, &seen)
+	n := p.sendable(bounded)
+	request = appendSized(request, codec.AppendOps(nil, p.ops[:n]))
+	for i := range n {
+		request = appendRule(request, &p.rules[i])
+	}
+	if bounded {
+		request = appendAllowance(request, p.allowance)
+	}
+	return request
+}
+
+// decodeResults reads the results of the part from a response, and reports whether they are well-formed.
+func (p *part) decodeResults(d *decoder, bounded bool) bool {
+	n := uint64(p.sendable(bounded))
+	if bounded {
+		n = d.uvarint()
+	}
+	if n > uint64(len(p.ops)) || n == 0 && p.allowance.first {
+		return false
+	}
+	p.results = slices.Grow(p.results[:0], int(n))[:n]
+	results := d.sized()
+	return !d.bad && codec.DecodeResults(results, p.results) == nil
 }
 
 // call sends a request for parts to a peer, and waits for the response. It stops waiting for a peer that has
@@ -261,14 +315,23 @@ func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (a
 	again := make(chan struct{}, 1)
 	sp := newSplit(func() { again <- struct{}{} })
 	var all []*part // nil: its shard is not local
+	bounded, most := len(d.b) > 0 && d.b[0] == 0, batchSize
+	if bounded {
+		d.b, most = d.b[1:], longBatch
+	}
+	rules := make([]readRule, 0, batchSize)
 	for len(d.b) > 0 {
 		number, seen := d.uvarint(), d.session()
 		ops, err := codec.DecodeOps(d.sized(), nil)
-		var rules [batchSize]readRule
-		for i := range min(len(ops), batchSize) {
-			rules[i] = d.rule()
+		rules = rules[:0]
+		for range min(len(ops), most) {
+			rules = append(rules, d.rule())
 		}
-		if d.bad || err != nil || number == 0 || len(ops) == 0 || len(ops) > batchSize {
+		var allowed allowance
+		if bounded {
+			allowed = d.allowance()
+		}
+		if d.bad || err != nil || number == 0 || len(ops) == 0 || len(ops) > most {
 			return nil, errBadRequest
 		}
 		sh := routes.here(int(number))
@@ -284,7 +347,7 @@ func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (a
 		for i := range ops {
 			p.add(&ops[i], rules[i])
 		}
-		p.latest = deadline
+		p.latest, p.allowance = deadline, allowed
 		p.begin(sh)
 		sp.parts, all = append(sp.parts, p), append(all, p)
 	}
@@ -307,6 +370,9 @@ func (rt *router) serveExecute(ctx context.Context, _ uint64, request []byte) (a
 		}
 		answer = binary.AppendUvarint(answer, uint64(p.time)+2)
 		answer = appendSession(answer, &p.call.Session)
+		if bounded {
+			answer = binary.AppendUvarint(answer, uint64(len(p.results)))
+		}
 		answer = appendSized(answer, codec.AppendResults(nil, p.results))
 		rt.env.stripes[0].n[getExpired].Add(uint64(p.tally.n[getExpired]))
 	}
@@ -320,6 +386,14 @@ var notCaughtUp = new(part)
 func appendSession(b []byte, s *attune.Session) []byte {
 	b = binary.AppendUvarint(b, s.Seen)
 	if s.Anchored {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+func appendAllowance(b []byte, a allowance) []byte {
+	b = binary.AppendUvarint(b, uint64(a.bytes))
+	if a.first {
 		return append(b, 1)
 	}
 	return append(b, 0)
@@ -358,4 +432,8 @@ func (d *decoder) sized() []byte {
 
 func (d *decoder) session() attune.Session {
 	return attune.Session{Seen: d.uvarint(), Anchored: d.uvarint() == 1}
+}
+
+func (d *decoder) allowance() allowance {
+	return allowance{bounded: true, bytes: int(min(d.uvarint(), 2*maxResults)), first: d.uvarint() == 1}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
@@ -23,8 +24,24 @@ type router struct {
 	routes atomic.Pointer[routes]
 
 	peers      holderStates
+	unbounded  olderPeers     // that reject bounded requests
 	forwarding sync.WaitGroup // requests to peers
 	executing  atomic.Int64   // requests of peers
+}
+
+// olderPeers are the peers that have recently turned out to run an earlier release. The zero value has none.
+type olderPeers struct {
+	found sync.Map // time.Time, by id
+}
+
+// upgradeCheck is the time after which such a peer may have been upgraded.
+const upgradeCheck = time.Minute
+
+func (o *olderPeers) add(id uint64) { o.found.Store(id, time.Now()) }
+
+func (o *olderPeers) has(id uint64) bool {
+	found, ok := o.found.Load(id)
+	return ok && time.Since(found.(time.Time)) < upgradeCheck
 }
 
 // numbers returns the numbers of the shards that have keys.

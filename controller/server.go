@@ -31,6 +31,7 @@ type server struct {
 	lingering  atomic.Bool  // no longer ready, but commands are executed
 	drainUntil atomic.Int64 // unix nanoseconds, set before env.draining
 
+	budget     budget
 	counts     connCounts
 	handshakes handshakeCounts
 

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// batchSize is how many commands of a pipeline go to the engine at once.
+	// batchSize is how many commands of a pipeline go to the engine at once, unless the session borrows
+	// memory for more: see budget.
 	batchSize = 32
 	// inSize is the size of a connection's input buffer. It holds any command of usual length whose
 	// value is not Large; other values are read into their own memory.
@@ -25,14 +26,14 @@ const (
 // workspace is what a session needs while it processes input. An idle one has none, as there may be
 // ten thousand idle connections.
 type workspace struct {
-	in    *[inSize]byte // nil in a part
-	batch [batchSize]protocol.Request
+	in []byte // nil in a part
+	commands
 	reply []byte // becomes out.buf
 	value []byte // scratch buffer for reads of the local replica
 
-	// The writes of the batch that are executed together, and their results.
-	ops []attune.Op
-	res []attune.Result
+	// The workspace's own buffers, while borrowed ones take their places.
+	short   *commands
+	shortIn []byte
 
 	// Reads of the batch whose values are fetched together, as each fetch costs a round trip.
 	ahead ahead
@@ -42,7 +43,20 @@ type workspace struct {
 	old oldReads // only with an old fleet
 }
 
-var workspaces = sync.Pool{New: func() any { return &workspace{in: new([inSize]byte)} }}
+// commands is the memory that grows with the length of a batch.
+type commands struct {
+	batch []protocol.Request
+
+	// The writes of the batch that are executed together, and their results.
+	ops []attune.Op
+	res []attune.Result
+
+	slots []slot // where the split has results, by index in the batch
+}
+
+var workspaces = sync.Pool{New: func() any {
+	return &workspace{in: make([]byte, inSize), commands: commands{batch: make([]protocol.Request, batchSize)}}
+}}
 
 // want is what a session needs next from the goroutine that does its I/O.
 type want uint8
@@ -52,6 +66,7 @@ const (
 	wantOutput             // highWater is reached: write what is gathered, then step again
 	wantAnswer             // do not touch the session until call.Done is called, then step again
 	wantDetach             // a long response follows: write what is gathered, call stream, then step again
+	wantMore               // read what has arrived, without waiting for any, then step again
 	wantClose              // write what is gathered, then close
 )
 
@@ -91,6 +106,14 @@ type session struct {
 	work       *workspace // nil while idle
 	start, end int        // the unparsed part of work.in
 	skip       int64      // bytes to drop before the next command
+
+	unread    bool // the last read has filled its buffer, so the socket may have more
+	gathering bool // the batch is not complete yet: see wantMore
+
+	budget     *budget // nil: the session borrows nothing
+	borrowed   int     // bytes
+	forResults int     // of these
+	valueSize  int     // that is expected of the next values of a split
 
 	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
 	// command's line stays in the input buffer, because work.batch[0] points into it.
@@ -192,7 +215,7 @@ func (s *session) space() []byte {
 	}
 	if s.start > 0 && s.n == 0 {
 		// Nothing points into the buffer between steps, so it may move.
-		s.end = copy(s.work.in[:], s.work.in[s.start:s.end])
+		s.end = copy(s.work.in, s.work.in[s.start:s.end])
 		s.start = 0
 	}
 	return s.work.in[s.end:]
@@ -209,6 +232,7 @@ func (s *session) received(n int) {
 		return
 	}
 	s.end += n
+	s.unread = s.end == len(s.work.in)
 }
 
 // idle reports whether no command is partly received, and no response is unsent.
@@ -224,6 +248,8 @@ func (s *session) release() {
 	if s.work != nil && s.start == s.end && s.big == nil && s.n == 0 && s.out.size == 0 {
 		s.work.reply, s.out.buf = s.out.buf, nil
 		s.call.Ops, s.call.Res = nil, nil // they point into it
+		s.work.shrink()
+		s.repay(s.borrowed)
 		workspaces.Put(s.work)
 		s.work, s.start, s.end = nil, 0, 0
 	}
@@ -251,13 +277,19 @@ func (s *session) advance(now time.Time) want {
 		s.answered()
 	}
 	for {
-		if w := s.run(); w != wantInput {
-			return w
-		}
-		if s.closing {
-			return wantClose
+		if !s.gathering {
+			if w := s.run(); w != wantInput {
+				return w
+			}
+			if s.closing {
+				return wantClose
+			}
 		}
 		more, err := s.parse()
+		s.gathering = !more && err == nil && s.extendInput()
+		if s.gathering {
+			return wantMore
+		}
 		if err != nil {
 			s.closing = true
 			if errors.Is(err, protocol.ErrTLS) {
@@ -293,7 +325,7 @@ func (s *session) parse() (more bool, err error) {
 		s.n = 1
 		return true, nil
 	}
-	for s.n < s.maxBatch {
+	for s.n < s.maxBatch || s.extendBatch() {
 		if s.skip > 0 {
 			drop := min(s.skip, int64(s.end-s.start))
 			s.start += int(drop)
@@ -307,14 +339,14 @@ func (s *session) parse() (more bool, err error) {
 		r := &s.work.batch[s.n]
 		r.Kind = protocol.Quit
 		buf := s.work.in[s.start:s.end]
-		used, err := s.parser.Next(buf, r)
+		used, err := s.parser.Next(buf[:min(len(buf), inSize)], r)
 		if err != nil {
 			s.start = s.end
 			s.n++ // a Reply to write first, or Quit
 			return false, err
 		}
 		if used == 0 {
-			if len(buf) == inSize || s.end < inSize && s.parser.Endless(buf) {
+			if len(buf) >= inSize || s.end < len(s.work.in) && s.parser.Endless(buf) {
 				return false, errLongCommand
 			}
 			return false, nil
@@ -355,14 +387,17 @@ func (s *session) run() want {
 	if s.n > 0 {
 		s.now = s.clock() // also after an asynchronous barrier
 	}
-	if s.next == 0 && (s.n > 2 || s.n == 2 && s.work.batch[1].Kind == protocol.Op) { // a get is two requests
-		s.prefetch()
-	}
 	for s.next < s.n {
 		if s.out.size >= highWater {
 			return wantOutput
 		}
+		if left := s.n - s.next; s.next%batchSize == 0 && (left > 2 || left == 2 && s.work.batch[s.next+1].Kind == protocol.Op) { // a get is two requests
+			s.prefetch()
+		}
 		r := &s.work.batch[s.next]
+		if s.part != nil && s.part.exceedsAllowance(&r.Op) {
+			break
+		}
 		if r.First {
 			s.reply = s.out.mark()
 		}
@@ -377,10 +412,10 @@ func (s *session) run() want {
 		case r.Kind == protocol.Op && s.leaving:
 			s.refused = true
 			s.respond(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
-		case r.Kind == protocol.Op && s.rejected:
+		case r.Kind == protocol.Op && s.rejected && !s.hasResult(s.next):
 			s.respond(r, &attune.Result{Status: attune.Failed, Err: errResharding})
 		case r.Kind == protocol.Op && s.split != nil:
-			s.respond(r, s.split.result(s.next, &s.now))
+			s.respond(r, s.splitResult())
 		case r.Kind == protocol.Op && isRead(&r.Op):
 			if s.tracer != nil {
 				s.sample(&r.Op, 1)
@@ -409,20 +444,20 @@ func (s *session) run() want {
 		s.next++
 	}
 	if s.n > 0 {
-		s.n, s.next, s.sampled = 0, 0, 0
 		s.unplace()
+		s.n, s.next, s.sampled = 0, 0, 0
 		s.work.ahead.reset()
 		s.work.old, s.work.held = oldReads{}, time.Time{}
 	}
 	return wantInput
 }
 
-// prefetch prefetches the memory that the commands of the batch will touch, so that they do not
+// prefetch prefetches the memory that the next commands of the batch will touch, so that they do not
 // wait for it one after the other.
 func (s *session) prefetch() {
 	var all [batchSize]lookup
 	lookups := all[:0]
-	for i := range s.n {
+	for i := s.next; i < min(s.next+batchSize, s.n); i++ {
 		if r := &s.work.batch[i]; r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
 			if sh := s.route(&r.Op.Key); sh != nil {
 				lookups = append(lookups, lookup{sh.replica, r.Op.Key.Hash})

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,7 +49,7 @@ func (s *session) groupEnd() int {
 // has to wait for them.
 func (s *session) place(rt *router, end int) bool {
 	routes := rt.routes.Load()
-	number, several := 0, false
+	number, several, values := 0, s.split != nil, 0 // a split that is left has results of later commands
 	for s.placed = s.next; s.placed < end; s.placed++ {
 		r := &s.work.batch[s.placed]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
@@ -63,11 +64,17 @@ func (s *session) place(rt *router, end int) bool {
 				s.placed++
 				s.split = newSplit(s.call.Done)
 				for _, number := range routes.plan.Spaces.Under(r.Op.Key.Text).Numbers() {
-					s.split.add(s, number, s.next)
+					s.partFor(number).add(&r.Op, s.rule(s.next))
 				}
 				return s.launch()
 			}
 			break
+		}
+		if s.hasResult(s.placed) {
+			continue
+		}
+		if returnsValue(&r.Op) {
+			values++
 		}
 		to := routes.number(&r.Op.Key)
 		several = several || number != 0 && number != to
@@ -79,24 +86,53 @@ func (s *session) place(rt *router, end int) bool {
 		s.now = s.clock()
 		return true
 	}
-	s.split = newSplit(s.call.Done)
-	for i := s.next; i < s.placed; i++ {
-		if r := &s.work.batch[i]; r.Kind == protocol.Op {
-			s.split.add(s, routes.number(&r.Op.Key), i)
-		}
+	if s.split == nil {
+		s.split = newSplit(s.call.Done)
 	}
+	s.divide(routes, values)
 	return s.launch()
 }
 
-// unplace saves the connection's position and clears the routing state that place set.
+// divide makes the parts of the placed commands that have no result. values of them return a value; it
+// lowers s.placed if there is no room for all of these.
+func (s *session) divide(routes *routes, values int) {
+	admitted, each := s.planResults(values)
+	for len(s.work.slots) < s.placed {
+		s.work.slots = append(s.work.slots, slot{})
+	}
+	for i := s.next; i < s.placed; i++ {
+		r := &s.work.batch[i]
+		if r.Kind != protocol.Op || s.hasResult(i) {
+			continue
+		}
+		bytes := 0
+		if returnsValue(&r.Op) {
+			if admitted == 0 {
+				s.placed = i
+				break
+			}
+			admitted, bytes = admitted-1, each
+		}
+		p := s.partFor(routes.number(&r.Op.Key))
+		p.allowance = allowance{bounded: true, first: p == s.split.parts[0], bytes: p.allowance.bytes + bytes}
+		s.work.slots[i] = slot{p, len(p.ops)}
+		p.add(&r.Op, s.rule(i))
+	}
+}
+
+// unplace saves the connection's position and clears the routing state that place set. The split stays if it
+// has results of commands that are not answered.
 func (s *session) unplace() {
 	if s.only != nil && s.part == nil {
 		s.setPosition(s.only.number, s.positionHere(s.shards.keeper.Load().id))
 		s.only = nil
 	}
 	if s.split != nil {
-		s.split.release()
-		s.split = nil
+		if !s.split.releaseBefore(s.next) {
+			clear(s.work.slots)
+			s.split, s.work.slots = nil, s.work.slots[:0]
+		}
+		s.repayResults()
 	}
 	s.placed = 0
 }
@@ -172,6 +208,16 @@ func (s *session) await() bool {
 		return false
 	}
 	s.split.running, s.placed = false, s.split.end
+	for i := s.next; i < min(s.split.end, len(s.work.slots)); i++ {
+		if at := &s.work.slots[i]; at.part != nil && at.index >= len(at.part.results) {
+			*at = slot{} // its part has stopped before it
+			s.placed = min(s.placed, i)
+		} else if at.part != nil {
+			at.part.last = max(at.part.last, i)
+		}
+	}
+	s.measureResults()
+	s.repayResults()
 	for _, p := range s.split.parts {
 		if p.only != nil {
 			p.at = p.positionHere(s.shards.keeper.Load().id)
@@ -186,9 +232,8 @@ func (s *session) await() bool {
 // split is a batch whose commands are for several shards, or for a remote one.
 type split struct {
 	parts   []*part
-	of      [batchSize]*part // by index in the batch; nil: all parts, as for a flush
-	at      [batchSize]uint8 // index into that part's results
-	end     int              // index of the first command after the split
+	earlier []*part // that have ended before parts began, and have results of later commands
+	end     int     // index of the first command after the split
 	running bool
 	trace   *attune.Trace // of all parts; mostly nil
 	// waiting counts the parts that must respond before step is called again, plus 1 for the session
@@ -203,23 +248,23 @@ func newSplit(done func()) *split {
 	return sp
 }
 
-// add adds command i of the batch of s to the part of a shard.
-func (sp *split) add(s *session, shard, i int) {
-	var to *part
+// slot is the place of a command's result in a split.
+type slot struct {
+	part  *part
+	index int
+}
+
+// partFor returns the part of s.split for a shard, which it adds if there is none.
+func (s *session) partFor(shard int) *part {
+	sp := s.split
 	for _, p := range sp.parts {
 		if p.number == shard {
-			to = p
+			return p
 		}
 	}
-	if to == nil {
-		to = s.shards.keeper.Load().newPart(shard, s.position(shard), sp.answered)
-		sp.parts = append(sp.parts, to)
-	}
-	op := &s.work.batch[i].Op
-	if op.Verb != attune.Flush {
-		sp.of[i], sp.at[i] = to, uint8(len(to.ops))
-	}
-	to.add(op, s.rule(i))
+	p := s.shards.keeper.Load().newPart(shard, s.position(shard), sp.answered)
+	sp.parts = append(sp.parts, p)
+	return p
 }
 
 // answered is the Done of all parts.
@@ -271,12 +316,17 @@ func (sp *split) wait(ctx context.Context, again <-chan struct{}) error {
 	return nil
 }
 
-// result returns the result of command i of the batch, and the time that belongs to it.
-func (sp *split) result(i int, now *int64) *attune.Result {
-	if p := sp.of[i]; p != nil {
-		*now = p.time
-		return &p.results[sp.at[i]]
+// hasResult reports whether a part has executed command i of the batch, which is not answered yet.
+func (s *session) hasResult(i int) bool { return i < len(s.work.slots) && s.work.slots[i].part != nil }
+
+// splitResult returns the result of the current command, and sets the time that belongs to it.
+func (s *session) splitResult() *attune.Result {
+	if s.hasResult(s.next) {
+		at := s.work.slots[s.next]
+		s.now = at.part.time
+		return &at.part.results[at.index]
 	}
+	sp := s.split
 	for _, p := range sp.parts { // a flush fails if a part does
 		if p.results[0].Status == attune.Failed {
 			return &p.results[0]
@@ -285,14 +335,27 @@ func (sp *split) result(i int, now *int64) *attune.Result {
 	return &sp.parts[0].results[0]
 }
 
-// release returns the memory of the parts, unless an engine may still use it.
+// release returns the memory of the parts, which have ended.
 func (sp *split) release() {
-	if sp.running {
-		return
-	}
 	for _, p := range sp.parts {
 		p.release()
 	}
+}
+
+// releaseBefore releases the parts whose results are all for commands before index next. It reports whether
+// others are left; then the split is ready for new parts.
+func (sp *split) releaseBefore(next int) (left bool) {
+	answered := func(p *part) bool {
+		if p.last >= next {
+			return false
+		}
+		p.release()
+		return true
+	}
+	sp.earlier = append(slices.DeleteFunc(sp.earlier, answered), slices.DeleteFunc(sp.parts, answered)...)
+	sp.parts = sp.parts[:0]
+	sp.waiting.Store(1)
+	return len(sp.earlier) > 0
 }
 
 // part executes those commands of a batch that are for one shard, in their order, and keeps the
@@ -306,6 +369,9 @@ type part struct {
 	ops        []attune.Op
 	rules      []readRule // of ops
 	results    []attune.Result
+	allowance  allowance
+	bytes      int       // of the values in results, once the part has ended
+	last       int       // index in the batch of the last command with a result
 	memory     []byte    // backs the values in results
 	time       int64     // of the shard, in unix milliseconds, for the responses
 	latest     time.Time // deadline of the forwarding controller; zero: none
@@ -342,7 +408,7 @@ func (p *part) step(now time.Time) bool {
 	if p.run() != wantInput {
 		return false
 	}
-	p.ended = true
+	p.ended, p.time = true, max(p.time, p.now) // it may have no result
 	return true
 }
 
@@ -350,6 +416,7 @@ func (p *part) step(now time.Time) bool {
 func (p *part) begin(sh *shard) {
 	p.only = sh
 	p.n = len(p.ops)
+	p.work.batch = slices.Grow(p.work.batch[:0], p.n)[:p.n]
 	for i := range p.ops {
 		p.work.batch[i] = protocol.Request{Kind: protocol.Op, Op: p.ops[i]}
 	}
@@ -364,6 +431,9 @@ func (p *part) keep(res *attune.Result) {
 		p.memory = append(p.memory, v...)
 		kept.Item.Value = p.memory[from:len(p.memory):len(p.memory)]
 	}
+	if !p.allowance.first || len(p.results) > 1 {
+		p.allowance.bytes -= len(res.Item.Value)
+	}
 	p.time = p.now
 }
 
@@ -375,7 +445,13 @@ func (p *part) fail(err error) {
 	p.ended = true
 }
 
+// keepPart is the most commands of a part whose memory is reused.
+const keepPart = 8 * batchSize
+
 func (p *part) release() {
+	if len(p.ops) > keepPart {
+		return
+	}
 	work := p.work
 	clear(p.ops)
 	clear(p.results)
