@@ -14,9 +14,8 @@ const firstRead = 2 << 10
 // serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
 // loop.
 func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
-	s := srv.newSession(stripe)
+	s := srv.connSession(stripe)
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
-	s.budget = &srv.budget
 	s.port, s.ruled = info.rule, info.rule.demands()
 	_, s.secure = c.(*secured)
 	answered := make(chan struct{}, 1) // room for a response after the connection was closed
@@ -184,6 +183,7 @@ func (w deadlineWriter) Write(b []byte) (int, error) {
 // memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
 	s.exit()
+	s.leaveAdmission()
 	s.tally.flush(s.counts, 0)
 	if t := s.call.Trace; t != nil && !s.callerTrace {
 		t.End("the connection was closed")

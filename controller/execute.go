@@ -18,16 +18,18 @@ import (
 type waitKind uint8
 
 const (
-	waitNothing  waitKind = iota
-	waitBarrier           // for the reads received so far
-	waitFetch             // of the values of the current read and later ones
-	waitRepair            // read repair for the current read
-	waitLease             // the write that the current read requires
-	waitWrites            // consecutive writes of the batch
-	waitGate              // to open
-	waitParts             // commands for several shards, or for a remote one
-	waitOldRead           // of the current miss and later ones, from the old fleet
-	waitOldWrite          // that prepares the old fleet for consecutive writes
+	waitNothing   waitKind = iota
+	waitBarrier            // for the reads received so far
+	waitFetch              // of the values of the current read and later ones
+	waitRepair             // read repair for the current read
+	waitLease              // the write that the current read requires
+	waitWrites             // consecutive writes of the batch
+	waitGate               // to open
+	waitParts              // commands for several shards, or for a remote one
+	waitOldRead            // of the current miss and later ones, from the old fleet
+	waitAdmission          // of the batch
+	waitResume             // of a connection that the admission has paused
+	waitOldWrite           // that prepares the old fleet for consecutive writes
 )
 
 // isRead reports whether op is served by the local replica after a barrier. A lease may require a
@@ -59,6 +61,8 @@ func (s *session) answered() {
 	case waitWrites:
 		s.wrote()
 		s.unanswered = len(s.work.ops)
+	case waitAdmission:
+		s.busy = s.admission.refused(&s.ticket)
 	case waitOldRead:
 		// The key may have been written meanwhile; a miss in the old fleet counts only if it was not.
 		s.barriers = barriers{}

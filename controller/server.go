@@ -32,6 +32,7 @@ type server struct {
 	drainUntil atomic.Int64 // unix nanoseconds, set before env.draining
 
 	budget     budget
+	admission  admission
 	counts     connCounts
 	handshakes handshakeCounts
 
@@ -64,7 +65,17 @@ type connInfo struct {
 }
 
 func newServer(e *env, certs *certificates, newSession func(*counters) *session) *server {
-	return &server{env: e, certificates: certs, newSession: newSession, conns: make(map[uint64]*connInfo), hosts: make(map[string]int)}
+	return &server{
+		env: e, certificates: certs, newSession: newSession, admission: admission{env: e, window: firstWindow},
+		conns: make(map[uint64]*connInfo), hosts: make(map[string]int),
+	}
+}
+
+// connSession returns the session of a connection, which shares the budget and the admission with the others.
+func (srv *server) connSession(c *counters) *session {
+	s := srv.newSession(c)
+	s.budget, s.admission = &srv.budget, &srv.admission
+	return s
 }
 
 // openLoops starts the event loops. alone is that of the shard: see loop.pollTimeout.

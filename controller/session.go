@@ -115,6 +115,12 @@ type session struct {
 	forResults int     // of these
 	valueSize  int     // that is expected of the next values of a split
 
+	admission *admission // nil: all batches are admitted
+	ticket    ticket
+	trips     int  // that the writes of the batch take; 0 outside the admission
+	busy      bool // the admission has refused the batch
+	pauses    bool // before the next read
+
 	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
 	// command's line stays in the input buffer, because work.batch[0] points into it.
 	big       []byte
@@ -261,12 +267,14 @@ func (s *session) step(now time.Time) want {
 	w := s.advance(now)
 	if w != wantAnswer {
 		s.exit()
+		s.leaveAdmission() // a client that does not read must not keep others waiting
 	}
 	return w
 }
 
 func (s *session) advance(now time.Time) want {
 	if s.work == nil {
+		s.pending = waitNothing // it may have paused
 		return wantInput
 	}
 	s.turn = now
@@ -281,6 +289,7 @@ func (s *session) advance(now time.Time) want {
 			if w := s.run(); w != wantInput {
 				return w
 			}
+			s.leaveAdmission()
 			if s.closing {
 				return wantClose
 			}
@@ -306,7 +315,13 @@ func (s *session) advance(now time.Time) want {
 			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
 				return wantClose
 			}
+			if s.pauses && s.big == nil {
+				return s.pause()
+			}
 			return wantInput
+		}
+		if !s.enterAdmission() {
+			return wantAnswer
 		}
 	}
 }
@@ -401,7 +416,7 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
-		if r.Kind == protocol.Op && s.routed && s.unanswered == 0 && !s.admitted() && !s.leaving && !s.admit() {
+		if r.Kind == protocol.Op && s.routed && s.unanswered == 0 && !s.admitted() && !s.leaving && !s.busy && !s.admit() {
 			return wantAnswer
 		}
 		switch {
@@ -412,6 +427,8 @@ func (s *session) run() want {
 		case r.Kind == protocol.Op && s.leaving:
 			s.refused = true
 			s.respond(r, &attune.Result{Status: attune.Failed, Err: errLeaving})
+		case r.Kind == protocol.Op && s.busy:
+			s.respond(r, &attune.Result{Status: attune.Failed, Err: errOverloaded})
 		case r.Kind == protocol.Op && s.rejected && !s.hasResult(s.next):
 			s.respond(r, &attune.Result{Status: attune.Failed, Err: errResharding})
 		case r.Kind == protocol.Op && s.split != nil:
@@ -445,7 +462,7 @@ func (s *session) run() want {
 	}
 	if s.n > 0 {
 		s.unplace()
-		s.n, s.next, s.sampled = 0, 0, 0
+		s.n, s.next, s.sampled, s.busy = 0, 0, 0, false
 		s.work.ahead.reset()
 		s.work.old, s.work.held = oldReads{}, time.Time{}
 	}
