@@ -127,9 +127,9 @@ func (a *admission) resize(t *ticket, took time.Duration, now time.Time) {
 		a.progress = now
 	}
 	switch {
-	case took > timeout/3 && t.since.After(a.shrunk): // older batches ran in a larger window
+	case took > timeout*2/5 && t.since.After(a.shrunk): // older batches ran in a larger window
 		a.window, a.shrunk = max(a.window/2, leastWindow), now
-	case took < timeout/6 && len(a.waiting) > 0:
+	case took < timeout/4 && len(a.waiting) > 0:
 		a.window = min(a.window+t.cost/4, int(a.env.inUse().batchBudget()/2))
 	}
 }

@@ -30,13 +30,13 @@ func TestSimOverload(t *testing.T) {
 		sets            []string
 		size            int
 	}{
-		"large values": {1, 45, keys("key", 1), 500 << 10},
-		"pipelines":    {1, 600, keys("key", 32), 1000},
-		"shards":       {3, 600, keys("key", 32), 1000},
+		"large values": {1, 90, keys("key", 1), 500 << 10},
+		"pipelines":    {1, 1500, keys("key", 32), 1000},
+		"shards":       {3, 1500, keys("key", 32), 1000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3, shards: c.shards, tune: small}, func(w *world) {
-				w.net.SetQuality(10*time.Millisecond, 0)
+				w.net.SetQuality(30*time.Millisecond, 0)
 				light := w.startWriter(w.n(2))
 				sets, stored := setsOf(c.sets, c.size), strings.Repeat("STORED\r\n", len(c.sets))
 				var clients sync.WaitGroup
@@ -45,7 +45,7 @@ func TestSimOverload(t *testing.T) {
 					p := w.pipeline(w.machines[i%3])
 					clients.Go(func() {
 						defer p.Close()
-						for range 3 {
+						for range 2 {
 							if err := p.ask(sets, stored); err != nil {
 								report.Do(func() { w.t.Error(err) })
 								return

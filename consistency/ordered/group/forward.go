@@ -19,6 +19,8 @@ import (
 const (
 	// maxForward bounds a frame of requests, unless one request alone is larger.
 	maxForward = 1 << 20
+	// largeForward is the size from which such a frame takes noticeably longer than a small one.
+	largeForward = 16 << 10
 	// lateEvery is the retry interval for answers that wait for space in a connection's send queue.
 	lateEvery = 10 * time.Millisecond
 )
@@ -76,6 +78,9 @@ func (c *Core) forward() {
 				left = r.Deadline - c.now
 			}
 			body, r.id = c.sender.Append(body, clock, byte(r.Kind), left, r.spanOf(), r.encode)
+		}
+		if len(body) >= largeForward {
+			c.separate(slowFor) // else a small frame overtakes it on another connection, and the leader rejects its requests
 		}
 		sent := len(body) == 0 || c.router.Send(leader, cluster.Calls, frameForward, body)
 		if !sent {
