@@ -47,7 +47,8 @@ usersSecret: ""
 # A Secret with token, the admin token.
 tokenSecret: ""
 
-# Empty: a tenth of a core is requested, and 1.25 times memory plus 256Mi is request and limit.
+# Empty: a tenth of a core is requested, and 1.25 times memory and caches, plus 256Mi, is request and
+# limit. The caches are hot-cache, with any backend but embedded, and that of pebble.
 resources: {}
 # Whether a node for each pod, and equal numbers in all zones, are preferred or required.
 spreadNodes: preferred

@@ -8,6 +8,27 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{ mul (regexFind "[0-9]+" . | atoi) (hasSuffix "Gi" . | ternary 1024 1) }}
 {{- end }}
 
+{{/* A size as the settings of attune take it, as a number of MiB. It is rounded up, and MB count as MiB. */}}
+{{- define "attune.settingMebibytes" -}}
+{{- $text := kindIs "string" . | ternary . (toJson .) | lower | replace "," "" }}
+{{- $bytes := dict "" 1 "k" 1024 "m" 1048576 "g" 1073741824 "t" 1099511627776 }}
+{{- divf (mulf (regexFind "[0-9.]+" $text) (get $bytes (regexFind "[kmgt]" $text))) 1048576 | ceil | int }}
+{{- end }}
+
+{{/* The MiB of the caches that memory-limit does not include. */}}
+{{- define "attune.caches" -}}
+{{- $backends := cat .Values.backend (get .Values.settings "keyspace-backends") }}
+{{- $caches := 0 }}
+{{- if ne (trim $backends) "embedded" }}
+{{- $caches = include "attune.settingMebibytes" (dig "hot-cache" "64MiB" .Values.settings) }}
+{{- end }}
+{{- range regexFindAll "(^pebble|pebble://)[^ ,]*" $backends -1 }}
+{{- $cache := regexFind "[?&]cache=[^&]+" . | trimPrefix "?" | trimPrefix "&" | trimPrefix "cache=" | default "64MiB" }}
+{{- $caches = add $caches (max 64 (include "attune.settingMebibytes" $cache)) }}
+{{- end }}
+{{- $caches }}
+{{- end }}
+
 {{- define "attune.image" -}}
 image: {{ printf "%s:%s" .Values.image .Values.version | quote }}
 imagePullPolicy: IfNotPresent

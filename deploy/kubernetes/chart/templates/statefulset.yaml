@@ -148,7 +148,8 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- else }}
             requests: {cpu: 100m}
-            limits: {memory: {{ add $memory (div $memory 4) 256 }}Mi}
+            {{- $used := add $memory (include "attune.caches" $) }}
+            limits: {memory: {{ add $used (div $used 4) 256 }}Mi}
             {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           {{- include "attune.unprivileged" . | nindent 10 }}
