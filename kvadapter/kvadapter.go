@@ -195,6 +195,17 @@ type Syncer interface {
 	Sync(ctx context.Context) error
 }
 
+// Compactor is a Backend whose files keep the space of deleted records for a time. One goroutine calls its
+// methods.
+type Compactor interface {
+	// Wasteful reports whether Compact would free enough to be worth its cost, if only so many records,
+	// with size bytes of keys and values, are needed. It is called regularly.
+	Wasteful(records, size int64) bool
+	// Compact returns the space of deleted records to the file system. Errors: ErrUnavailable, the
+	// cause of ctx.
+	Compact(ctx context.Context) error
+}
+
 // SelfRepairer is a Backend that drops damaged parts and continues.
 type SelfRepairer interface {
 	// Damages counts the times that it dropped records, since it was opened.

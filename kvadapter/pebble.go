@@ -61,7 +61,13 @@ type pebbleStore struct {
 	lock *pebble.Lock // nil if Pebble made the directory
 	db   *pebble.DB
 	log  *zap.Logger
-	room *room.Watch
+
+	// Below the reserve the controller rejects the writes of clients. room allows a quarter less, so that
+	// the values which were acknowledged by then are stored.
+	reserve   int64
+	room      *room.Watch
+	unflushed atomic.Bool // there were writes since Wasteful has flushed
+	peak      int64       // the most bytes that the records have needed since the last Compact
 
 	sealing sync.Mutex // guards sealed and its file
 	sealed  seal
@@ -86,6 +92,7 @@ type pebbleStore struct {
 
 var (
 	_ Backend      = (*pebbleStore)(nil)
+	_ Compactor    = (*pebbleStore)(nil)
 	_ Loader       = (*pebbleStore)(nil)
 	_ SelfRepairer = (*pebbleStore)(nil)
 	_ Scanner      = (*pebbleStore)(nil)
@@ -151,7 +158,8 @@ func setAside(o pebbleOptions) (to string, err error) {
 
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
-		dir: o.dir, log: log.Named("pebble"), room: room.New(func(error) {}, room.Reserved{Dir: o.dir, Reserve: uint64(o.reserve)}),
+		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve,
+		room:    room.New(func(error) {}, room.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
 		closing: make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
 	opts := &pebble.Options{
@@ -185,6 +193,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		s.room.Close()
 		return nil, errors.Join(err, s.unlock())
 	}
+	s.peak = int64(s.db.Metrics().Total().TablesSize)
 	go s.repair()
 	if err := s.sealFiles(); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -284,6 +293,9 @@ func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error
 		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
 	}
 	if err := s.room.Err(); err != nil {
+		if _, has, missing := s.read(key, nil, false); missing == nil && has.Stamp == rec.Stamp {
+			return nil // after a restart, the engine's log repeats records
+		}
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	b := s.db.NewBatchWithSize(pebbleHead + len(key.Text) + len(rec.Value) + 64)
@@ -318,6 +330,7 @@ func (s *pebbleStore) apply(b *pebble.Batch) error {
 	if err := b.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("%w: %s cannot be written: %w", ErrUnavailable, s.dir, err)
 	}
+	s.unflushed.Store(true)
 	return nil
 }
 

@@ -17,7 +17,8 @@
 //	          scans while it changes (pass.go); copy-on-write (view.go); the records of a backend
 //	          in this process (memory.go)
 //	renewer   the expiry of records on cache servers (renew.go)
-//	cleaner   deletes records that the index does not name (orphans.go)
+//	cleaner   deletes records that the index does not name (orphans.go), and frees their
+//	          disk space (shrink.go)
 //
 // A [Replica] has one of each, and the [writebehind.Queue] of its backend. Its operations:
 //

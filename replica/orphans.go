@@ -57,8 +57,9 @@ type cleaner struct {
 	saving  func() bool // a Save is open
 
 	// For a durable backend.
-	dropped chan attune.KeyHash // nil for any other
-	missed  atomic.Bool         // orphans may exist that are not in dropped
+	dropped  chan attune.KeyHash // nil for any other
+	missed   atomic.Bool         // orphans may exist that are not in dropped
+	lastSize int64               // of keys and values, at the last call of shrink
 
 	// For a Keeper.
 	orphaned chan struct{} // capacity 1: triggers a sweep
@@ -122,15 +123,15 @@ func (c *cleaner) indexReplaced() {
 func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
 	again := time.NewTimer(0)
 	defer again.Stop()
+	shrink := time.NewTicker(shrinkEvery)
+	defer shrink.Stop()
 	for {
 		var err error
 		select {
 		case h := <-c.dropped:
-			keys := append(make([]attune.Key, 0, sweepChunk), attune.Key{Hash: h})
-			for len(c.dropped) > 0 && len(keys) < sweepChunk {
-				keys = append(keys, attune.Key{Hash: <-c.dropped})
-			}
-			_, err = c.delete(ctx, keys, persisted)
+			_, err = c.delete(ctx, c.takeDropped([]attune.Key{{Hash: h}}), persisted)
+		case <-shrink.C:
+			err = c.shrink(ctx, persisted)
 		case <-again.C:
 			if c.missed.Swap(false) {
 				_, err = c.sweep(ctx, anyStamp, persisted)

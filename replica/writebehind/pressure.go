@@ -129,6 +129,14 @@ func (q *Queue) AwaitRoom() {
 	}
 }
 
+// AwaitReplayRoom is AwaitRoom for the replay of a log at the start. It does not wait for a backend that
+// rejects records, or a controller with a full disk would never serve; the log bounds the queue then.
+func (q *Queue) AwaitReplayRoom() {
+	for q.durable && q.Behind() && q.refuses() == nil && q.ctx.Err() == nil {
+		time.Sleep(poll)
+	}
+}
+
 // Rejects returns why a write of a key must not begin: too much was rejected by its server.
 func (q *Queue) Rejects(key attune.Key) error {
 	if !q.Overloaded() {

@@ -180,7 +180,7 @@ func (s *State) arrived(c *attune.Change) {
 	if s.holdsBytes {
 		s.follow(c)
 	} else {
-		s.Replica.Queue().AwaitRoom()
+		s.Replica.Queue().AwaitReplayRoom()
 	}
 	if s.Applied != nil {
 		s.Applied(c)

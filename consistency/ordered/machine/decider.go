@@ -45,6 +45,7 @@ type Decider struct {
 	proposed int64          // the log clock when that was made
 	evicting int64          // bytes of evictions proposed and not applied
 	growing  int64          // bytes that such writes add; only counted if nothing is evicted
+	dense    bool           // the last sweep found most entries expired or flushed
 
 	batch batch
 	rec   codec.Record // scratch of Applied

@@ -15,10 +15,12 @@ func (d *Decider) Evict(key attune.Key, version attune.Version) {
 }
 
 // A sweep scans this share of the index, within these bounds on the entries. At ten sweeps a
-// second, a full pass takes ten seconds.
+// second, a full pass takes ten seconds. While most entries are found dead, as after a flush, it scans
+// sweepDense at least.
 const (
 	sweepShare = 100
 	sweepMin   = 64
+	sweepDense = 4 << 10
 	sweepMax   = 16 << 10
 )
 
@@ -26,7 +28,11 @@ const (
 func (d *Decider) Sweep() {
 	b := &d.batch
 	n := min(max(d.replica.Len()/sweepShare, sweepMin), sweepMax)
+	if d.dense {
+		n = max(n, sweepDense)
+	}
 	dead := d.replica.Dead(b.now, n, nil)
+	d.dense = len(dead) > n/2
 	d.machine.sweeping = len(dead) > 0
 	for _, ch := range dead {
 		if d.untouched(ch.Key.Hash) {

@@ -164,6 +164,6 @@ func (m *Machine) applyChange(ch *attune.Change, entrySize int) {
 		// replicas.
 		m.log.Warn("a value could not be stored", zap.Error(err))
 	case !m.started:
-		m.Replica.Queue().AwaitRoom()
+		m.Replica.Queue().AwaitReplayRoom()
 	}
 }
