@@ -22,6 +22,8 @@ type proposal struct {
 	index, term uint64     // 0 until Raft has appended it
 	waiters     []*request // answered when it is applied
 	noted       bool       // their traces record the local append
+	last        *proposal  // of its batch, which has the waiters; nil in that one
+	partly      bool       // an earlier entry of its batch was applied
 }
 
 // Fetch names the values that the ops of a request depend on, and that are not in this process.
@@ -141,10 +143,11 @@ func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
 		c.writes = append(waiters, c.writes...)
 		return false
 	}
-	for _, e := range entries {
-		c.inflight = append(c.inflight, &proposal{Entry: e})
+	last := &proposal{Entry: entries[len(entries)-1], waiters: waiters}
+	for _, e := range entries[:len(entries)-1] {
+		c.inflight = append(c.inflight, &proposal{Entry: e, last: last})
 	}
-	c.inflight[len(c.inflight)-1].waiters = waiters
+	c.inflight = append(c.inflight, last)
 	for _, r := range waiters {
 		r.begun = true
 	}
@@ -183,9 +186,16 @@ func (c *Core) completeProposals(e *pb.Entry) {
 		c.inflight = slices.Delete(c.inflight, 0, 1)
 		if p.index != e.GetIndex() || p.term != e.GetTerm() {
 			for _, r := range p.waiters {
-				c.again(r) // it is not in the log, so it was not executed
+				if p.partly {
+					c.fail(r, ErrUnknown) // its changes may be in the earlier entry
+				} else {
+					c.again(r) // it is not in the log, so it was not executed
+				}
 			}
 			continue
+		}
+		if p.last != nil {
+			p.last.partly = true
 		}
 		c.decider.Applied(p.Entry)
 		for _, r := range p.waiters {

@@ -1,0 +1,41 @@
+package group_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/machine"
+)
+
+// A large batch takes several entries, and the next leader may have only the first.
+func TestSimPartlyCommittedBatchIsNotRepeated(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	old, other := s.roles(t)
+	s.ask(old, simInput{verb: attune.Set, key: "k", value: "0"})
+	s.run(s.now + time.Second)
+	appends := s.capture(has(pb.MsgApp))
+	large := old.op(attune.Set, "large", strings.Repeat("v", machine.MaxEntryBytes))
+	call := old.submit(group.Write, 0, old.op(attune.Incr, "k", ""), large, old.op(attune.Set, "last", "v"))
+	old.turn()
+	s.tap = nil
+	s.isolate(old)
+	for _, f := range *appends {
+		if m := f.messages()[0]; f.to == other && len(m.Entries) > 1 {
+			m.Entries = m.Entries[:1]
+			other.receive(m)
+		}
+	}
+	s.run(s.now + 5*time.Second)
+	s.want(other, "k", "1")
+	clear(s.cut)
+	s.run(s.now + 5*time.Second)
+	if s.want(other, "k", "1"); !errors.Is(call.Err, group.ErrUnknown) {
+		t.Errorf("answered with %v", call.Err)
+	}
+}
