@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -187,5 +188,41 @@ func TestSimKeyspaceWithoutEviction(t *testing.T) {
 		w.must(w.setKeyspace(w.n(1), "lock:", "eviction=lru"))
 		time.Sleep(5 * time.Second)
 		w.fill(w.n(1), "lock:more", 50, fillerValue)
+	})
+}
+
+// Both sides of a partition evict, and a controller is killed while it does.
+func TestSimFullReplicasStayEqual(t *testing.T) {
+	bothStorages(t, outerLevels, shape{controllers: 3, tune: smallCache(replica.Adaptive)}, func(w *world) {
+		var all []string
+		write := func(m *machine, batches int) {
+			for range batches {
+				batch := keys(fmt.Sprint("filler-", len(all), "-"), 100)
+				w.doAll(m, history.Set, batch, fillerValue) // some fail during the faults
+				all = append(all, batch...)
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		write(w.n(1), 20)
+		w.partition(w.n(1))
+		write(w.n(1), 3)
+		write(w.n(2), 6)
+		w.heal()
+		w.awaitHealthy()
+		w.kill(w.n(2))
+		write(w.n(3), 6)
+		w.start(w.n(2))
+		w.awaitHealthy()
+		w.await("all controllers have the same items", func() error {
+			outcomes, err := history.ReadAll(w.target(w.n(1)), all)
+			if err != nil {
+				return err
+			}
+			kept := having(history.Hit, outcomes)
+			if len(kept) < 1000 || len(kept) > 2100 {
+				return fmt.Errorf("%d items of 4,000 bytes are kept in 8 MiB", len(kept))
+			}
+			return errors.Join(w.have(kept, fillerValue), w.have(having(history.Miss, outcomes), ""))
+		})
 	})
 }
