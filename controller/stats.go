@@ -331,13 +331,20 @@ func (n *Node) itemStats(emit func(string, any)) {
 	if r.Items == 0 {
 		return
 	}
+	var age, evictedAge time.Duration
+	for sh := range n.shards.serving() {
+		oldest, evicted := sh.replica.Ages()
+		age, evictedAge = max(age, oldest), max(evictedAge, evicted)
+	}
 	for _, st := range []struct {
 		name  string
 		value any
 	}{
 		{"number", r.Items},
+		{"age", int64(age.Seconds())},
 		{"mem_requested", r.UsedBytes},
 		{"evicted", r.Evicted},
+		{"evicted_time", int64(evictedAge.Seconds())},
 		{"evicted_unfetched", r.EvictedUnfetched},
 		{"expired_unfetched", r.ExpiredUnfetched},
 		{"outofmemory", f.n[storeNoMemory]},

@@ -22,7 +22,7 @@
 //
 // A [Replica] has one of each, and the [writebehind.Queue] of its backend. Its operations:
 //
-//	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go
+//	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go, ages.go
 //	writing         Apply (apply.go), Merge (merge.go); queueing the bytes (backend.go)
 //	eviction        the limit (evict.go); the use of items (use.go, ghosts.go), also on peers
 //	                (reads.go); what follows from it (forecast.go); Victim (victim.go)

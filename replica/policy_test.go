@@ -294,3 +294,16 @@ func FuzzMergeUse(f *testing.F) {
 		}
 	})
 }
+
+func TestAges(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCache(LRU)
+		for i := range 17 { // 15 fit
+			c.set(fmt.Sprint(i), len(filler))
+			time.Sleep(time.Second)
+		}
+		if oldest, evicted := c.r.Ages(); oldest != 15*time.Second || evicted != 15*time.Second {
+			t.Errorf("the oldest item: %v, the last evicted one: %v", oldest, evicted)
+		}
+	})
+}

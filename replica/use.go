@@ -23,6 +23,7 @@ type use struct {
 	// evicts is set by an eviction, and evicted is its value for the previous round. A peer with a
 	// smaller limit evicts while this replica has room.
 	evicts, evicted atomic.Bool
+	evictedIdle     atomic.Uint64 // of the last evicted item, in milliseconds
 }
 
 // pressed reports whether items are evicted, or soon will be.
@@ -74,8 +75,9 @@ func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
 	if f := u.forecast.Load(); f != nil {
 		f.cell(e, now).removals.Add(1)
 	}
-	if evicted && !u.evicts.Load() {
+	if evicted {
 		u.evicts.Store(true)
+		u.evictedIdle.Store(e.idle(now))
 	}
 	if u.pressed() && r.Eviction() == Adaptive {
 		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))

@@ -111,6 +111,7 @@ is not 0 if any request failed.`,
 	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
 	addTLS(f, new(admin.TLS)) // see clientAccess
 	f.StringVar(&output, "output", output, "output format: "+strings.Join(bench.Formats, ", "))
+	cmd.AddCommand(newMissesCommand())
 	return cmd
 }
 

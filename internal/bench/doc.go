@@ -14,6 +14,9 @@
 // responses. A dialect formats and parses one protocol. - [Report] has the results, written as
 // text, JSON or CSV.
 //
+// A [Player] is separate from these: it counts the misses of full caches under a look-aside load or a
+// [Trace].
+//
 // # Example
 //
 // When a connection is readable, the driver passes its bytes to the stream. The stream has the

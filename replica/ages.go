@@ -1,0 +1,24 @@
+package replica
+
+import "time"
+
+// agesReach is how many entries of each segment Ages compares.
+const agesReach = 16
+
+// Ages returns about the longest time that an item has been idle, by a sample, and for how long the last
+// evicted item had been idle.
+func (r *Replica) Ages() (oldest, evicted time.Duration) {
+	now := r.now()
+	var longest uint64
+	for i := range r.segs {
+		s := &r.segs[i]
+		s.mu.Lock()
+		for at := uint32(0); at < s.n; at += s.n/agesReach + 1 {
+			if e := s.at(at); !e.bare() {
+				longest = max(longest, e.idle(now))
+			}
+		}
+		s.mu.Unlock()
+	}
+	return time.Duration(longest) * time.Millisecond, time.Duration(r.use.evictedIdle.Load()) * time.Millisecond
+}
