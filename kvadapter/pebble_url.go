@@ -48,8 +48,8 @@ func PebbleDir(spec string) (dir string, reserve uint64) {
 //
 //	pebble:///dir[?cache=64MiB&reserve=128MiB]
 //
-// cache is the size of the block cache; reserve the disk space to leave free: with less, Put fails
-// (at least 16MiB).
+// cache is the size of the block cache; reserve the disk space to leave free (at least 16MiB): with less
+// than three quarters of it, Put fails.
 func parsePebble(rest string) (o pebbleURL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
 	o = pebbleURL{cache: pebbleCache, reserve: room.Reserve}

@@ -111,8 +111,8 @@ func (r *Replica) WriteUse(w io.Writer) error {
 	return nil
 }
 
-// MergeUse reads the WriteUse of a peer. Each item keeps the later use, and the higher count. Errors:
-// rd's; [io.ErrUnexpectedEOF] if it ends within a record.
+// MergeUse reads the WriteUse of a peer. Each item keeps the higher count, and the later of two uses.
+// Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
 func (r *Replica) MergeUse(rd io.Reader) error {
 	src := bufio.NewReader(rd)
 	var b [useLen]byte

@@ -46,6 +46,7 @@ type Decider struct {
 	evicting int64          // bytes of evictions proposed and not applied
 	growing  int64          // bytes that such writes add; only counted if nothing is evicted
 	dense    bool           // the last sweep found most entries expired or flushed
+	clean    int            // entries that sweeps have scanned since they last found one
 
 	batch batch
 	rec   codec.Record // scratch of Applied
@@ -110,6 +111,7 @@ type Entry struct {
 
 // NewDecider returns a Decider without pending changes.
 func NewDecider(m *Machine, r Rules) *Decider {
+	m.sweeping = m.sweeping || m.Replica.Floor() != 0 // the previous run may have left flushed items
 	return &Decider{
 		Rules: r, machine: m, replica: m.Replica, overlay: make(map[attune.KeyHash]pending),
 		batch: batch{at: make(map[attune.KeyHash]int), read: make([]byte, 0, 4<<10)},

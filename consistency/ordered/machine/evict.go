@@ -33,7 +33,16 @@ func (d *Decider) Sweep() {
 	}
 	dead := d.replica.Dead(b.now, n, nil)
 	d.dense = len(dead) > n/2
-	d.machine.sweeping = len(dead) > 0
+	if len(dead) > 0 {
+		d.machine.sweeping, d.clean = true, 0
+	} else {
+		// A former leader may have swept this part of the index, and not the rest.
+		d.clean += n
+		d.machine.sweeping = d.machine.sweeping && d.clean < d.replica.Len()
+	}
+	if !d.machine.sweeping {
+		d.clean = 0
+	}
 	for _, ch := range dead {
 		if d.untouched(ch.Key.Hash) {
 			d.add(ch, -1)

@@ -28,7 +28,7 @@ type Machine struct {
 
 	log      *zap.Logger
 	started  bool
-	sweeping bool // since a flush, every sweep has found items to remove
+	sweeping bool // flushed items may be left, so sweeps go on without writes
 	ahead    [Lookahead]codec.Record
 	terms    terms
 
