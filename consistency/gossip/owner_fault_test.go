@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -231,7 +230,8 @@ func TestLostFrames(t *testing.T) {
 	})
 }
 
-// Ops in flight do not delay closing.
+// Ops in flight do not delay closing, and their clients get a response: a replica that has moved is closed while
+// its controller goes on.
 func TestCloseWithCallsUnderWay(t *testing.T) {
 	ownerCluster(t, 3, true, func(t *testing.T, s *ownerNet) {
 		a := s.nodes[0]
@@ -242,11 +242,24 @@ func TestCloseWithCallsUnderWay(t *testing.T) {
 			return nil
 		})
 		a.set("never sent", "1") // so one owner waits for changes that never arrive, and one gets no op
+		var failed atomic.Int32
+		write := func(owner int) {
+			for _, res := range a.submit(0, a.incr(s.keyOf(owner), 1), a.op(attune.Set, "next", "v"), a.incr(s.keyOf(owner), 1)) {
+				if res.Status == attune.Failed {
+					failed.Add(1)
+				}
+			}
+		}
 		for i := range 10 {
-			c := &attune.Call{Ctx: context.Background(), Ops: []attune.Op{a.incr(s.keyOf(1+i%2), 1)}, Res: make([]attune.Result, 1), Done: func() {}}
-			a.Write(c)
+			go write(1 + i%2)
 		}
 		time.Sleep(time.Millisecond)
+		a.owners.Close()
+		go write(1)
+		time.Sleep(time.Millisecond)
+		if got := failed.Load(); got != 3*11 {
+			t.Errorf("%d of %d ops have failed", got, 3*11)
+		}
 	})
 }
 

@@ -255,9 +255,9 @@ func (r *Router) local(ops []attune.Op) (n int) {
 func (r *Router) proceed(t *routedCall) bool {
 	c := t.call
 	for t.next < len(c.Ops) {
-		if overdue(t.deadline) {
+		if err := r.refusal(t); err != nil {
 			for i := t.next; i < len(c.Ops); i++ {
-				c.Res[i] = attune.Result{Status: attune.Failed, Err: ErrNotDone}
+				c.Res[i] = attune.Result{Status: attune.Failed, Err: err}
 			}
 			return true
 		}
@@ -286,6 +286,14 @@ func (r *Router) proceed(t *routedCall) bool {
 		return false
 	}
 	return true
+}
+
+// refusal returns why no more ops of a Call are begun, or nil.
+func (r *Router) refusal(t *routedCall) error {
+	if overdue(t.deadline) {
+		return ErrNotDone
+	}
+	return context.Cause(r.ctx)
 }
 
 // postpone continues a Call after wait, extending its time left to least.
@@ -344,12 +352,15 @@ func (r *Router) dispatch(t *routedCall, ops []int, tried []uint64) {
 	}
 	t.open += len(hops)
 	for _, p := range hops {
-		if p.to == r.ID {
+		switch {
+		case r.closed:
+			r.fail(p, core.ErrClosed)
+		case p.to == r.ID:
 			r.spawn(func() { r.executeLocal(p) })
-			continue
+		default:
+			r.queues[p.to] = append(r.queues[p.to], p)
+			r.launch(p.to)
 		}
-		r.queues[p.to] = append(r.queues[p.to], p)
-		r.launch(p.to)
 	}
 }
 
@@ -486,9 +497,12 @@ func (r *Router) unlock() {
 	}
 }
 
-// spawn runs fn on a goroutine, unless r is closed. Called with r.mu.
+// spawn runs fn on a goroutine. Called with r.mu. Once r is closed, fn only fails its Call, and nothing waits
+// for that.
 func (r *Router) spawn(fn func()) {
-	if !r.closed {
+	if r.closed {
+		go fn()
+	} else {
 		r.running.Go(fn)
 	}
 }
@@ -554,17 +568,38 @@ func (r *Router) Tick() {
 }
 
 // Close rejects ops of other members from now on, and waits for those that are being
-// executed. Ops in flight for this member's clients get no response. It must be called before
+// executed. Ops of this member's clients that have no response by then fail. It must be called before
 // this member leaves the cluster, so that the senders receive the results.
 func (r *Router) Close() {
 	r.mu.Lock()
 	r.closed = true
-	r.mu.Unlock()
 	r.cancel(core.ErrClosed)
+	r.mu.Unlock()
 	timeout := time.AfterFunc(closeTimeout, func() { r.abort(core.ErrClosed) })
 	r.running.Wait()
 	timeout.Stop()
 	r.abort(core.ErrClosed)
+	r.failOpenHops()
+}
+
+// failOpenHops fails the hops that are queued or in flight.
+func (r *Router) failOpenHops() {
+	r.mu.Lock()
+	defer r.unlock()
+	r.sender.DeleteFunc(func(hops []*hop) bool {
+		for _, p := range hops {
+			r.lost(p)
+		}
+		return true
+	})
+	for _, queue := range r.queues {
+		for _, p := range queue {
+			if !p.done {
+				r.fail(p, core.ErrClosed)
+			}
+		}
+	}
+	clear(r.queues)
 }
 
 // Stats returns the metrics.
