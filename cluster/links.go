@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 )
@@ -126,6 +127,32 @@ func (ls *links) respond(to, id uint64, status byte, body []byte) {
 		putResponse(&f, id, status)
 		l.send(f)
 	}
+}
+
+// respondWhenRoom is respond for the result of an executed call, which must not be dropped because the queue
+// is full. The call counts as running meanwhile, so further ones are rejected before they are executed.
+func (ls *links) respondWhenRoom(ctx context.Context, to, id uint64, status byte, body []byte) {
+	l := ls.to(to, Calls)
+	if l == nil {
+		return
+	}
+	f := frame{kind: kindResponse, body: body}
+	putResponse(&f, id, status)
+	for l.full(f) || !l.send(f) && l.full(f) { // another response may have taken the room
+		select {
+		case <-time.After(5 * time.Millisecond):
+		case <-ctx.Done():
+			l.send(f) // which counts it as dropped
+			return
+		}
+	}
+}
+
+// full reports whether the queue of an open link has no room for a frame.
+func (l *link) full(f frame) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.closed && l.bytes > 0 && l.bytes+f.size() > queueLimit[l.class]
 }
 
 // dial connects to a peer by its present route, and completes the handshake. It also returns the controller
