@@ -18,6 +18,7 @@ const (
 	FrameForward = frameForward
 	FrameAnswer  = frameAnswer
 	FrameAsk     = frameAsk
+	FrameLeft    = frameLeft
 )
 
 // Kept is the length of all lists of requests.

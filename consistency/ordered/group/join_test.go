@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/relay"
 )
 
 // A member may request its removal from one leader, be removed by another, and rejoin. The first
@@ -32,6 +33,19 @@ func TestSimFormerLeaderDropsMembershipRequests(t *testing.T) {
 	transfer(second, first)
 	if members := first.m.State.Members; len(members) != 3 || members[second.id] == "" {
 		t.Errorf("members %v", members)
+	}
+}
+
+// The confirmation of a removal may reach the next process of a member. That one asks to be admitted, as it does if
+// the confirmation is lost.
+func TestSimMemberWithoutALeaderIgnoresAnOldConfirmation(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, other := s.roles(t)
+	s.isolate(other) // until it knows no leader, as after a restart
+	s.run(s.now + 3*time.Second)
+	other.core.Step(relay.Frame{From: leader.id, Kind: group.FrameLeft})
+	if s.run(s.now + time.Second); !other.core.Serving() {
+		t.Error("it takes itself for removed: " + s.describe())
 	}
 }
 

@@ -51,7 +51,10 @@ func (c *Core) Step(f relay.Frame) {
 	case frameLeave:
 		c.Remove(f.From)
 	case frameLeft:
-		c.self.removed, c.self.removedAt = true, c.now
+		// A process that neither leaves nor has a leader gets what was meant for its predecessor.
+		if c.self.leaving || c.soft.Lead != raft.None {
+			c.self.removed, c.self.removedAt = true, c.now
+		}
 	case frameSnapFailed:
 		c.offer.failed(f.From)
 		c.raft.ReportSnapshot(f.From, raft.SnapshotFailure)
