@@ -36,8 +36,8 @@ var (
 	windowsPath = regexp.MustCompile(`^@?([A-Za-z]:|\.\.?)\\([^\\x]|x[0-9A-Fa-f]?[^0-9A-Fa-f]|$)`)
 	// escapedPath matches a path of which the first backslash would be decoded without an error.
 	escapedPath = regexp.MustCompile(`^[A-Z]:\\[nrt][a-z]`)
-	// doubtfulEscape matches an escape that may also be a backslash and a name: CORP\tom.
-	doubtfulEscape = regexp.MustCompile(`^\\[nrt0][\pL\pN]`)
+	// domainUser matches a Windows account whose name begins like an escape: CORP\tom.
+	domainUser = regexp.MustCompile(`^[A-Z][A-Z0-9-]+(\\[nrt])[a-z][^\\]*$`)
 )
 
 // split splits a line into words. Blanks separate them, except in quotes and in JSON:
@@ -126,8 +126,10 @@ func bareWord(line string) (w word, rest string, err error) {
 	if windowsPath.MatchString(asTyped.text) {
 		return asTyped, line[end:], nil
 	}
+	if m := domainUser.FindStringSubmatch(asTyped.text); m != nil {
+		return w, "", fmt.Errorf(`%s may be an escape or not: put the word in "double quotes" if it is, and in 'single quotes' if not`, m[1])
+	}
 	var text []byte
-	var doubt error
 	for rest = line; !endsWord(rest); {
 		ch, n := rest[0], 1
 		switch ch {
@@ -137,9 +139,6 @@ func bareWord(line string) (w word, rest string, err error) {
 			if ch, n, err = unescape(rest); err != nil {
 				return asTyped, line[end:], nil
 			}
-			if doubtfulEscape.MatchString(rest) {
-				doubt = fmt.Errorf(`%s may be an escape or not: put the word in "double quotes" if it is, and in 'single quotes' if not`, rest[:n])
-			}
 			if !w.quoted {
 				w.quoted, w.plain = true, len(text)
 			}
@@ -148,7 +147,7 @@ func bareWord(line string) (w word, rest string, err error) {
 		rest = rest[n:]
 	}
 	w.text = string(text)
-	return w, rest, doubt
+	return w, rest, nil
 }
 
 // unescape decodes the escape at the beginning of s, and returns its length with the backslash.

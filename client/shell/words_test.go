@@ -29,6 +29,7 @@ func TestSplit(t *testing.T) {
 		`C:\temp\new @d:\ .\t C:\xampp\t`:    {bare(`C:\temp\new`), bare(`@d:\`), bare(`.\t`), bare(`C:\xampp\t`)},
 		`App\Models\tag \\host\share \d+\`:   {bare(`App\Models\tag`), bare(`\\host\share`), bare(`\d+\`)},
 		`C:\\temp k:\x41 a\n {\"a\":1}`:      {after(2, `C:\temp`), after(2, "k:A"), after(1, "a\n"), after(1, `{"a":1}`)},
+		`hello\nworld a\tb`:                  {after(5, "hello\nworld"), after(1, "a\tb")},
 		"ключ\tзначение":                     {bare("ключ"), bare("значение")},
 	} {
 		got, err := split(line)
