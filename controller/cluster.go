@@ -92,7 +92,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 		Sharded: n.cfg.sharded(),
 		Name:    n.cfg.Name, ID: id, Kind: kind, Expect: n.cfg.Expect,
 		Peer: n.cfg.Peer, PeerAdvertise: n.cfg.PeerAdvertise, Gossip: n.cfg.Gossip, Join: n.cfg.Join,
-		Listen: announced(n.cfg.Listen[0]), ListenAlso: announced(n.cfg.listenAlso()), Admin: n.cfg.Admin, Release: n.cfg.Version, Log: n.log, Net: n.sim.Net,
+		Listen: announced(n.cfg.Listen[0]), ListenAlso: announced(n.cfg.listenAlso()), Admin: n.cfg.Admin, Release: n.cfg.Version, Log: n.log, Net: n.cfg.sim.Net,
 	}
 	if err := n.certificates.secureCluster(&o); err != nil {
 		return nil, err

@@ -179,10 +179,8 @@ type Config struct {
 	calls int
 	// wrap, if set, replaces the engine; set by tests.
 	wrap func(consistency.Engine) consistency.Engine
-	// resharded is called after each step of the coordinator, from 0, for tests.
-	resharded func(step int)
-	// migrated is called after each step of a migration, for tests.
-	migrated func(step int)
+	// sim is zero in a real controller.
+	sim Simulation
 }
 
 // Default is the configuration of `attune serve` without flags.

@@ -72,10 +72,7 @@ func (n *Node) newSession(c *counters) *session {
 
 // Open starts a node. The node serves when Open returns: in a cluster that is when it is a full
 // member, for which it waits until ctx ends. On error nothing is left running.
-func Open(ctx context.Context, cfg Config) (*Node, error) { return Simulation{}.Open(ctx, cfg) }
-
-// Open is [Open] within a simulation.
-func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
+func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -83,17 +80,17 @@ func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return open(ctx, cfg, l, sim)
+	return open(ctx, cfg, l)
 }
 
-func open(outer context.Context, cfg Config, l *layout, sim Simulation) (*Node, error) {
+func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err
 	}
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
 	n := newNode(cfg, l)
-	n.abortOpen, n.sim = giveUp, sim
+	n.abortOpen = giveUp
 	n.tracing.configure(&n.cfg)
 	for _, part := range []struct {
 		name string
@@ -120,7 +117,7 @@ func open(outer context.Context, cfg Config, l *layout, sim Simulation) (*Node, 
 				}
 				n.log.Info("the cluster has several shards; joining it again with them")
 				cfg.foundShards = true
-				return open(outer, cfg, l, sim)
+				return open(outer, cfg, l)
 			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)
 		}

@@ -9,13 +9,16 @@
 //
 //	controller.go    opens the parts in order, and closes them in reverse; env.go: what they share
 //	config*.go       its configuration; reload.go: what can change while it runs
+//	check.go         the settings, without a start; capacity.go: against the limits of the process
+//	simulation.go    what a simulation replaces
 //	cluster.go       the peer port; left.go: a controller that was removed from its cluster
 //	stats.go         commands about the controller as a whole; metrics.go: its metrics; rusage_*.go: its CPU time
+//	stats_shards.go  the same about shards
 //	admin.go         the node as package admin sees it; gateway.go, trace.go: commands over HTTP
 //
 // The server has the connections of clients:
 //
-//	server.go        their counters, and the drain; accept.go: listeners and limits
+//	server.go        their counters, and the drain; accept.go: limits; listen.go: addresses
 //	loop_*.go        the I/O of many sessions on one goroutine (epoll); turn_linux.go: its system calls
 //	conn.go          the I/O of one session on a goroutine of its own
 //	tls.go           clients with TLS; tls_linux.go: on an event loop
@@ -26,6 +29,7 @@
 //	execute.go       requests to the engine, and their results; counters.go: what is counted
 //	read_rule.go     what a port or request demands of a read; read_barrier.go: how that is met
 //	split.go         a batch, divided by shard; keyspace_limits.go: the limits of keyspaces
+//	budget.go        memory for long batches; allowance.go: for their results; admission.go: overload
 //
 // The shard set finds the shard of a key:
 //
@@ -37,6 +41,8 @@
 //
 //	keeper.go        the keeper opens and closes replicas as the map of shards says; shard_replicas.go:
 //	                 each of them; shard_sweep.go: what they leave in a backend
+//	shard_retire.go  replicas that have moved; shard_stop.go: last copies at a stop
+//	shard_health.go  whether the controller is ready
 //	shard_report.go  what a keeper reports of its replicas; keyspace_report.go: by keyspace
 //	router.go        the router sends commands to their shard; routes.go: its table; remote*.go: to peers
 //	placement.go     the planner changes the map; keyspaces.go: its keyspaces; shard_recover.go: without
@@ -47,7 +53,7 @@
 // Small parts:
 //
 //	certificates.go  TLS files and gossip keys; secure.go: TLS at the peer and admin ports
-//	login.go         users, and which commands they may execute
+//	login*.go        users, and which commands they may execute
 //	oldfleet*.go     memcached servers that this cluster takes over from
 //	discovery.go     the list of controllers for clients
 //	tracer.go        sampled commands, for an OpenTelemetry collector

@@ -18,7 +18,6 @@ type env struct {
 	conf    atomic.Pointer[Config] // see inUse
 	log     *zap.Logger
 	started time.Time
-	sim     Simulation // zero in a real controller
 	// cluster is set while the engine still joins or bootstraps it, and later.
 	cluster atomic.Pointer[cluster.Cluster]
 

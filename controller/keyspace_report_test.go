@@ -14,7 +14,7 @@ func TestMigrationReportsItsTotal(t *testing.T) {
 	nodes, reported := make(chan *Node, 1), make(chan admin.KeyspaceChange, 1)
 	cfg := clusterConfig(t, consistency.Eventual)
 	cfg.Shards, cfg.Admin = 2, "127.0.0.1:0"
-	cfg.migrated = func(step int) {
+	cfg.sim.AfterStep = func(_ Change, step int) {
 		if step != migrateCopy {
 			return
 		}

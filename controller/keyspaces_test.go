@@ -107,7 +107,7 @@ func TestMigrationKeepsItems(t *testing.T) {
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Shards, cfg.DataDir, cfg.Admin = 2, t.TempDir(), "127.0.0.1:0"
 	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + patient, "disk": "pebble://" + values}
-	cfg.migrated = func(step int) {
+	cfg.sim.AfterStep = func(_ Change, step int) {
 		if step == migrateCopy {
 			once.Do(func() { c.ask("flush_prefix a:f\r\nms a:f2 1\r\n2\r\n", "OK\r\nHD\r\n") })
 		}

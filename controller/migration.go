@@ -141,10 +141,7 @@ func (m *migration) run(previous *migration) {
 			err = m.take(step)
 		}
 		if err == nil {
-			m.router.env.sim.stepped(Migration, step)
-		}
-		if hook := m.router.env.cfg.migrated; hook != nil && err == nil {
-			hook(step)
+			m.router.env.cfg.sim.stepped(Migration, step)
 		}
 		m.locked(func() { m.done, m.err = step+1, cmp.Or(m.err, err) })
 	}

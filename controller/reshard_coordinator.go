@@ -105,10 +105,7 @@ func (r *resharder) coordinate(p *participation, old *shard, copied *atomic.Int6
 		if err := next(); err != nil {
 			return err
 		}
-		r.env.sim.stepped(Resharding, i)
-		if r.env.cfg.resharded != nil {
-			r.env.cfg.resharded(i)
-		}
+		r.env.cfg.sim.stepped(Resharding, i)
 	}
 	p.propose(committed)
 	return nil

@@ -73,7 +73,7 @@ func reshardKeepsItems(t *testing.T, level consistency.Level) string {
 		return all
 	}
 	nodes := startThree(t, level, func(_ int, cfg *Config) {
-		cfg.resharded = func(step int) {
+		cfg.sim.AfterStep = func(_ Change, step int) {
 			switch step {
 			case afterCopy:
 				c.ask("incr changed 1\r\ndelete deleted\r\nadd added 0 0 1\r\na\r\ntouch plain 500\r\n", "2\r\nDELETED\r\nSTORED\r\nTOUCHED\r\n")
@@ -120,7 +120,7 @@ func TestReshardRefusesAndFlushes(t *testing.T) {
 	var c *client
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.MemoryLimit = 8 << 20
-	cfg.resharded = func(step int) {
+	cfg.sim.AfterStep = func(_ Change, step int) {
 		if step == afterCopy {
 			c.ask("flush_all\r\nset after 0 0 1\r\na\r\n", "OK\r\nSTORED\r\n")
 		}

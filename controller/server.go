@@ -80,7 +80,7 @@ func (srv *server) connSession(c *counters) *session {
 
 // openLoops starts the event loops. alone is that of the shard: see loop.pollTimeout.
 func (srv *server) openLoops(alone bool) (err error) {
-	if !srv.env.cfg.goroutines && srv.env.sim.Net == nil { // epoll needs real sockets
+	if !srv.env.cfg.goroutines && srv.env.cfg.sim.Net == nil { // epoll needs real sockets
 		srv.loops, err = newLoops(srv, alone)
 	}
 	return err

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"context"
 	"net"
 
 	"github.com/attunekv/attune/cluster"
@@ -14,6 +15,12 @@ type Simulation struct {
 	// AfterStep is called after each step, counted from 0, that this controller takes as the
 	// coordinator of a resharding or as a part of a migration. The change waits until it returns.
 	AfterStep func(change Change, step int)
+}
+
+// Open is [Open] within a simulation.
+func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
+	cfg.sim = sim
+	return Open(ctx, cfg)
 }
 
 // Change is a procedure in several steps that moves keys to other shards.
@@ -33,8 +40,8 @@ func (sim *Simulation) stepped(change Change, step int) {
 
 // listen opens the address of a setting, on the network that the controller uses.
 func (e *env) listen(addr, setting string) (net.Listener, error) {
-	if e.sim.Net != nil {
-		return e.sim.Net.Listen(addr)
+	if e.cfg.sim.Net != nil {
+		return e.cfg.sim.Net.Listen(addr)
 	}
 	return listen(addr, setting)
 }
