@@ -23,7 +23,7 @@ NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For commands that only compile: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 
-.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults verify screenshots release bench deps clean
+.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults replay verify screenshots release bench deps clean
 MAKEFLAGS += --no-print-directory
 
 build:
@@ -122,15 +122,29 @@ kubernetes: build
 	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
 	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
 
-# A thousand simulated clusters, the whole matrices of controller and faults, and attune verify, without
+# Thousands of simulated groups and clusters, the whole matrices of controller and faults, and attune verify, without
 # disks and with them; make race runs short ones.
 faults:
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/sim
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 180m -v ./faults/
 	$(MAKE) verify
 	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
+
+# Seeds of the simulation of whole clusters, on a runtime that repeats them exactly: see docs/simulation.md.
+SEED ?= 0
+SEEDS ?= 1
+replay:
+	$(STATIC) go run ./internal/sim/overlay bin/overlay
+	$(STATIC) go test -c -overlay bin/overlay/overlay.json -o bin/replay ./internal/sim
+	@for seed in $$(seq $(SEED) $$(($(SEED) + $(SEEDS) - 1))); do \
+		ATTUNE_SIM_REPLAY=1 ATTUNE_SIM_LOG=1 ATTUNE_SIM_FIRST=$$seed ATTUNE_SIM_SEEDS=1 GOMAXPROCS=1 GOGC=off \
+			bin/replay -test.v -test.run '$(or $(RUN),TestSimSeeds)' >bin/replay.log 2>&1 || \
+			{ echo "seed $$seed fails: see bin/replay.log"; exit 1; }; \
+		echo "seed $$seed passes:$$(grep -o ' digest .*' bin/replay.log | tr -d '\n'); see bin/replay.log"; \
+	done
 
 # attune verify at every level over every store, a line each and all of it where it
 # fails: about 45 minutes.

@@ -16,6 +16,8 @@
 // because of others; and what a killed controller without a disk acknowledged within
 // its last second may be lost.
 //
+// Faults that need only kills, cuts and delays are tested in simulated time instead: see internal/sim.
+//
 // TestContainers is apart from the matrix: the cluster of docker-compose.yml, upgraded
 // under load and broken, with clients that know all controllers. It needs a Docker
 // Engine, docker-compose and memcached, and no registry.

@@ -30,8 +30,9 @@ with the highest last index (attune_raft_index of /metrics).
 The new cluster rejects controllers of the old one that are still alive. Restart them without their
 data directories: they join the new cluster and receive its data.
 
-With several shards, ask any controller. Each shard without a quorum continues with its most
-complete replica, or empty if none is left; the other shards keep their data.`,
+With several shards, ask any controller. It declares the controllers lost that do not respond: make
+sure that they do not run. Each shard without a quorum continues with its most complete replica, or
+empty if none is left; the other shards keep their data. It also ends a resharding that waits for them.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {
