@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -155,7 +156,13 @@ func (w *world) end() {
 		w.kill(m)
 	}
 	w.client.Kill()
+	// Tickers would keep the bubble running for ever.
+	stuck := time.AfterFunc(time.Minute, func() {
+		debug.SetTraceback("all")
+		panic(w.t.Name() + ": a controller does not end; a command may never have got its response")
+	})
 	w.tasks.Wait()
+	stuck.Stop()
 	time.Sleep(time.Minute) // for the timers of memberlist
 }
 
