@@ -114,9 +114,10 @@ func TestAuditLogIsComplete(t *testing.T) {
 	h.want(401, "GET", "explain?key=secret", "", "Authorization: Bearer wrong")
 	h.want(403, "POST", "leave", "", "Origin: http://site.example")
 	h.want(421, "GET", "config?controller=n9", "")
-	long := strings.Repeat("x", 100_000)
+	long := strings.Repeat("x", 30_000) // twice that is within the limit of headers
 	h.want(404, "POST", long+"?"+long, "", token)
 	h.want(400, "POST", "flush", "prefix="+long, form, token)
+	h.want(413, "POST", "flush", "prefix="+long+long+long, form, token)
 
 	got := make(map[string]int)
 	for _, line := range logs.All() {
@@ -133,7 +134,7 @@ func TestAuditLogIsComplete(t *testing.T) {
 	want := map[string]int{
 		"PUT /loglevel 200 token": 1, "POST /flush 200 token": 5, "flush_all all": 5, "flush_all refused reader": 5,
 		"GET /keys/ 401 anonymous": 1, "GET /explain 401 wrong credentials": 1, "POST /leave 403 anonymous": 1,
-		"GET /config 421 anonymous": 1, "POST /xxxxxxx 404 token": 1, "POST /flush 400 token": 1,
+		"GET /config 421 anonymous": 1, "POST /xxxxxxx 404 token": 1, "POST /flush 400 token": 1, "POST /flush 413 token": 1,
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("the log has\n%v, want\n%v", got, want)

@@ -83,6 +83,12 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return open(ctx, cfg, l)
 }
 
+// Open is [Open] within a simulation.
+func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
+	cfg.sim = sim
+	return Open(ctx, cfg)
+}
+
 func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err

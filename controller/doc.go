@@ -10,7 +10,6 @@
 //	controller.go    opens the parts in order, and closes them in reverse; env.go: what they share
 //	config*.go       its configuration; reload.go: what can change while it runs
 //	check.go         the settings, without a start; capacity.go: against the limits of the process
-//	simulation.go    what a simulation replaces
 //	cluster.go       the peer port; left.go: a controller that was removed from its cluster
 //	stats.go         commands about the controller as a whole; metrics.go: its metrics; rusage_*.go: its CPU time
 //	stats_shards.go  the same about shards
@@ -57,6 +56,7 @@
 //	oldfleet*.go     memcached servers that this cluster takes over from
 //	discovery.go     the list of controllers for clients
 //	tracer.go        sampled commands, for an OpenTelemetry collector
+//	simulation.go    what a simulation replaces
 //	logsample.go     repeated lines of the log
 //	salvage.go       the items of a damaged data directory
 //

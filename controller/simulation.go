@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"context"
 	"net"
 
 	"github.com/attunekv/attune/cluster"
@@ -15,12 +14,6 @@ type Simulation struct {
 	// AfterStep is called after each step, counted from 0, that this controller takes as the
 	// coordinator of a resharding or as a part of a migration. The change waits until it returns.
 	AfterStep func(change Change, step int)
-}
-
-// Open is [Open] within a simulation.
-func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
-	cfg.sim = sim
-	return Open(ctx, cfg)
 }
 
 // Change is a procedure in several steps that moves keys to other shards.
