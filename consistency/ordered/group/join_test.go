@@ -49,6 +49,21 @@ func TestSimMemberWithoutALeaderIgnoresAnOldConfirmation(t *testing.T) {
 	}
 }
 
+// Raft forgets which followers are active whenever it checks its quorum. A transfer of leadership
+// needs an active one, and must be possible then, too.
+func TestSimFollowersStayActiveAtAQuorumCheck(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, _ := s.roles(t)
+	for end := s.now + 3*time.Second; s.now < end; {
+		s.run(s.now + 50*time.Microsecond)
+		for _, m := range leader.core.Status().Members {
+			if !m.Active {
+				t.Fatalf("%s counts as inactive at %v", m.Name, s.now)
+			}
+		}
+	}
+}
+
 // A new cluster may be forced during a membership change, even one that removes the survivor.
 func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 	for name, change := range map[string]*pb.ConfChangeV2{

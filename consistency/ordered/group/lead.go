@@ -85,7 +85,7 @@ func (c *Core) successor(to string) (uint64, error) {
 			return
 		}
 		known = true
-		if c.conf.voter(id) && (pr.RecentActive || id == c.cfg.ID) {
+		if c.conf.voter(id) && c.active(id, pr) {
 			found = id
 		}
 	})
@@ -98,11 +98,18 @@ func (c *Core) successor(to string) (uint64, error) {
 	return found, nil
 }
 
+// active reports whether a member answers this leader. Raft clears RecentActive at each check of its quorum,
+// until the next response.
+func (c *Core) active(id uint64, pr tracker.Progress) bool {
+	justHeard := pr.Match > 0 && c.router.Silent(id) < electionTicks/2
+	return id == c.cfg.ID || pr.RecentActive || justHeard
+}
+
 // best is the other voter that has most of the log, 0 if none answers.
 func (c *Core) best() (best uint64) {
 	var match uint64
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
-		if id != c.cfg.ID && typ == raft.ProgressTypePeer && pr.RecentActive && pr.Match >= match && c.conf.voter(id) && !c.members.leaves[id] {
+		if id != c.cfg.ID && typ == raft.ProgressTypePeer && c.active(id, pr) && pr.Match >= match && c.conf.voter(id) && !c.members.leaves[id] {
 			best, match = id, pr.Match
 		}
 	})

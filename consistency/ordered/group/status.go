@@ -95,7 +95,7 @@ func (c *Core) Status() *Status {
 	for id, name := range c.st.Members {
 		m := MemberStatus{Name: name, ID: id, Voter: c.conf.voter(id)}
 		if pr, ok := progress[id]; ok {
-			m.Match, m.Active = pr.Match, pr.RecentActive || id == c.cfg.ID
+			m.Match, m.Active = pr.Match, c.active(id, pr)
 		}
 		st.Members = append(st.Members, m)
 	}
