@@ -31,6 +31,9 @@ var notRun = []struct{ command, why string }{
 	{"SHARE=35 RATIOS=0:1 internal/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "runs this test"},
+	{"go test ./internal/sim", "part of make test"},
+	{"ATTUNE_SIM_FIRST=", "part of make test, with other seeds"},
+	{"make replay ", "compiles the Go runtime and all libraries again"},
 	{"go test -v ./docs/examples", "part of make test"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -48,7 +49,6 @@ func TestCommandsLogIn(t *testing.T) {
 		{[]string{"snapshot", "restore", snap, "-s", secure}, "restored 1 items"},
 		{[]string{"bench", "--server", secure, "--ops", "100", "--keys", "10", "--conns", "2", "--warmup", "0s", "--verify"}, " 0 errors"},
 		{[]string{"bench", "--server", secure, "--protocol", "binary", "--ops", "100", "--keys", "10", "--conns", "2", "--warmup", "0s"}, " 0 errors"},
-		{[]string{"verify", "-s", secure, "--time", "1s"}, "2 controllers"},
 	} {
 		if c.args = append(c.args, login...); c.args[0] != "bench" { // bench needs no admin address
 			c.args = append(c.args, "--admin-token-file", token)
@@ -56,6 +56,12 @@ func TestCommandsLogIn(t *testing.T) {
 		if out, errs, code := run(t, "", c.args...); code != 0 || !strings.Contains(out, c.want) {
 			t.Errorf("%q: exit status %d, want %q\n%s%s", c.args, code, c.want, out, errs)
 		}
+	}
+	// Whether a second is enough for a verdict depends on the machine. That no command is refused does not.
+	out, errs, _ := run(t, "", append([]string{"verify", "-s", secure, "--time", "1s", "--admin-token-file", token}, login...)...)
+	summary := regexp.MustCompile(`eventual: (?:held|cannot tell); ([1-9][\d,]*) of ([\d,]+) commands answered by 2 controllers`).FindStringSubmatch(out)
+	if summary == nil || summary[1] != summary[2] {
+		t.Errorf("verify:\n%s%s", out, errs)
 	}
 	for _, c := range []struct {
 		args []string

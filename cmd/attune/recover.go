@@ -32,7 +32,8 @@ data directories: they join the new cluster and receive its data.
 
 With several shards, ask any controller. It declares the controllers lost that do not respond: make
 sure that they do not run. Each shard without a quorum continues with its most complete replica, or
-empty if none is left; the other shards keep their data. It also ends a resharding that waits for them.`,
+empty if none is left; the other shards keep their data. It also ends a resharding that waits for
+the lost controllers.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {
