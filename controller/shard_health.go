@@ -130,7 +130,8 @@ func (k *keeper) refilling(plan *placement.Map) error {
 			progress += h.sh.replica.Usage()
 		}
 	}
-	if progress += int64(lacks); progress != k.refilled {
+	progress += int64(lacks)
+	if progress != k.refilled {
 		k.refilled, k.refilledAt = progress, time.Now()
 	}
 	if lacks > 0 && time.Since(k.refilledAt) < startTimeout {

@@ -192,7 +192,8 @@ func (s *valkeySite) reach(ctx context.Context, addr string, d *net.Dialer) (net
 	host, _, _ := net.SplitHostPort(addr) // which was dialled
 	conn := tls.Client(nc, s.tls(host))
 	var plain tls.RecordHeaderError
-	if err = conn.HandshakeContext(ctx); err == nil {
+	err = conn.HandshakeContext(ctx)
+	if err == nil {
 		return &tlsConn{conn}, nil
 	}
 	nc.Close()

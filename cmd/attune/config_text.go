@@ -117,7 +117,8 @@ func (b *boolFlag) Set(text string) error {
 func list(v string) []string {
 	var out []string
 	for part := range strings.SplitSeq(v, ",") {
-		if part = unquote(part); part != "" {
+		part = unquote(part)
+		if part != "" {
 			out = append(out, part)
 		}
 	}

@@ -63,7 +63,8 @@ func resolveListeners(addrs []string, lookup func(name string) ([]string, error)
 		if net.ParseIP(name) == nil && name != "unix" {
 			hosts, _ = lookup(name) // listening reports the error
 		}
-		if hosts = slices.DeleteFunc(hosts, unavailable); len(hosts) == 0 {
+		hosts = slices.DeleteFunc(hosts, unavailable)
+		if len(hosts) == 0 {
 			hosts = []string{name}
 		}
 		// The first address is announced to clients, and more of them have IPv4.
