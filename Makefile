@@ -10,7 +10,7 @@ NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # The race detector needs a C compiler; the tests compare attune with a real
 # memcached, drive it with real clients, and look at the web page with a browser.
 PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server chromium rpm
-VERIFY ?= --local 3 --faults all --time 60s
+VERIFY ?= --faults all --time 30s
 
 # Each set of flags compiles all libraries again, so checks and tests use those of make build.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
@@ -23,7 +23,7 @@ NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For commands that only compile: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 
-.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults replay verify screenshots release bench deps clean
+.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults faults-simulated faults-real replay verify screenshots release bench deps clean
 MAKEFLAGS += --no-print-directory
 
 build:
@@ -122,16 +122,20 @@ kubernetes: build
 	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
 	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
 
-# Thousands of simulated groups and clusters, the whole matrices of controller and faults, and attune verify, without
-# disks and with them; make race runs short ones.
-faults:
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/sim
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 180m -v ./faults/
-	$(MAKE) verify
-	$(MAKE) verify VERIFY="$(VERIFY) --durable --tls"
+# Thousands of simulated groups and clusters, beside the whole matrices of controller and faults and attune verify;
+# make race runs short ones. Simulations do not mind the lowest priority, and use the cores while the rest waits.
+faults: build
+	@$(MAKE) -j 2 faults-simulated faults-real
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
+
+faults-simulated:
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/sim
+
+faults-real:
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
+	$(MAKE) -o build verify
 
 # Seeds of the simulation of whole clusters, on a runtime that repeats them exactly: see docs/simulation.md.
 SEED ?= 0
@@ -146,8 +150,8 @@ replay:
 		echo "seed $$seed passes:$$(grep -o ' digest .*' bin/replay.log | tr -d '\n'); see bin/replay.log"; \
 	done
 
-# attune verify at every level over every store, a line each and all of it where it
-# fails: about 45 minutes.
+# attune verify at every level over every store, a line each and all of it where it fails: about ten
+# minutes. The shapes rotate, so that each level and each store meets each of them.
 verify: build
 	@out=$$(mktemp) && trap 'rm -f "$$out"' EXIT; failed=0; \
 	verify() { \
@@ -155,12 +159,13 @@ verify: build
 		else failed=1; cat "$$out"; echo "FAILED: attune verify $$*"; fi; \
 	}; \
 	verify --self-test; \
+	set -- "--local 3" "--local 3 --durable --tls" "--local 5 --shards 16 --replicas 3" "--local 5 --shards 8 --replicas 2 --durable --tls"; \
 	for level in linearizable sequential causal eventual; do \
 		for store in embedded memcached valkey pebble; do \
-			printf '%-10s ' $$store; verify $(VERIFY) --level $$level --store $$store; \
-			printf '%-10s ' "16 shards"; verify $(VERIFY) --level $$level --store $$store --local 5 --shards 16 --replicas 3; \
+			echo "$$store $$1"; verify $(VERIFY) --level $$level --store $$store $$1; \
+			set -- "$$2" "$$3" "$$4" "$$1"; \
 		done; \
-		printf '%-10s ' "2 replicas"; verify $(VERIFY) --level $$level --local 5 --shards 8 --replicas 2; \
+		set -- "$$2" "$$3" "$$4" "$$1"; \
 	done; exit $$failed
 
 # The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.

@@ -145,7 +145,10 @@ func (l *link) abort() {
 	if c, ok := streamOf(l.conn).(interface{ SetLinger(seconds int) error }); ok {
 		c.SetLinger(0)
 	}
-	l.conn.Close() // its reader marks it as broken
+	l.conn.Close()
+	// The reader of the connection would mark it too late: after a reconnect, which reports no loss.
+	l.broken = true
+	l.wake()
 }
 
 func (l *link) run() {

@@ -23,6 +23,7 @@ import (
 //	after 0.35 s   it tries to connect through other controllers (tunnel.go); if one such connection works
 //	               and the peer stays silent, both use that detour until the direct link works again
 //	after 0.45 s   the peer counts as not responding
+//	after 4 s      it counts as unreachable
 //
 // Any frame from the peer ends the check. Nothing here is evidence that a peer is dead.
 const (
@@ -30,6 +31,7 @@ const (
 	pathTick          = 50 * time.Millisecond
 	pingTicks         = 4
 	unresponsiveTicks = 9
+	unreachableTicks  = 80
 	// searchAfter is how long a ping is awaited before a detour is searched.
 	searchAfter = 150 * time.Millisecond
 	// confirmFor is how long the peer must stay silent after a detour has reached it. One that was only
@@ -81,12 +83,16 @@ func (p *path) received() {
 }
 
 // refused records that no connection could be made, which is known sooner than silence.
-func (p *path) refused() { p.silence.Store(unresponsiveTicks) }
+func (p *path) refused() {
+	if p.silence.Load() < unresponsiveTicks {
+		p.silence.Store(unresponsiveTicks)
+	}
+}
 
 // tick counts silence, and returns it.
 func (p *path) tick() int32 {
 	ticks := p.silence.Load()
-	if ticks > 0 && ticks < unresponsiveTicks {
+	if ticks > 0 && ticks < unreachableTicks {
 		p.silence.CompareAndSwap(ticks, ticks+1)
 	}
 	return p.silence.Load()
@@ -131,11 +137,17 @@ func (ps *paths) remove(id uint64) {
 
 // Responds reports whether a controller is alive according to gossip and, in a cluster with several shards,
 // has not been silent for half a second after something was sent to it. It is a hint for choosing a peer.
-func (c *Cluster) Responds(id uint64) bool {
+func (c *Cluster) Responds(id uint64) bool { return c.heardWithin(id, unresponsiveTicks) }
+
+// Reachable is Responds with a silence of 4 s, which a peer that is only busy does not reach. Gossip alone is not
+// enough: on a controller that is cut off, it slows its probes down.
+func (c *Cluster) Reachable(id uint64) bool { return c.heardWithin(id, unreachableTicks) }
+
+func (c *Cluster) heardWithin(id uint64, ticks int32) bool {
 	if m, _ := c.Member(id); !m.Alive || m.Self || !c.Sharded() {
 		return m.Alive
 	}
-	return c.links.paths.to(id).silence.Load() < unresponsiveTicks
+	return c.links.paths.to(id).silence.Load() < ticks
 }
 
 // Responds is [Cluster.Responds] for the controller of a replica.

@@ -3,9 +3,6 @@ package controller
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/url"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -247,102 +244,4 @@ func TestClusterIsShown(t *testing.T) {
 	if leading != 1 {
 		t.Errorf("%d say that they lead", leading)
 	}
-}
-
-// Without a quorum the linearizable level answers no read, the sequential one
-// those of what it has; neither takes a write. All within the deadline.
-func TestNoQuorum(t *testing.T) {
-	t.Parallel()
-	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.DataDir = fmt.Sprintf("%s/%d", dir, i) // else a stopped controller is removed from the voters
-			})
-			c := dial(t, nodes[0])
-			c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
-			for _, n := range nodes[1:] {
-				if err := n.Close(context.Background()); err != nil {
-					t.Fatal(err)
-				}
-			}
-			attunetest.Eventually(t, "the quorum is lost", func() bool { return nodes[0].Ready() != nil })
-			setOpTimeout(t, nodes[0], time.Second)
-			began := time.Now()
-			c.send("set k 0 0 1\r\nw\r\n")
-			if line := c.line(); !strings.HasPrefix(line, "SERVER_ERROR ") || !strings.Contains(line, "quorum") {
-				t.Errorf("set: %q", line)
-			}
-			if level == consistency.Sequential {
-				c.ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
-				dial(t, nodes[0]).ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
-			} else {
-				c.send("get k\r\n")
-				if line := c.line(); !strings.HasPrefix(line, "SERVER_ERROR ") {
-					t.Errorf("get: %q", line)
-				}
-			}
-			if took := time.Since(began); took > stuck {
-				t.Errorf("took %v", took)
-			}
-		})
-	}
-}
-
-// A controller that comes back to a lost quorum serves no clients, but shows how far
-// it is and can be told to go on alone.
-func TestRecoverAfterARestart(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
-		cfg.DataDir, cfg.Admin = fmt.Sprintf("%s/%d", dir, i), attunetest.FreeAddr(t)
-	})
-	dial(t, nodes[0]).ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
-	attunetest.Eventually(t, "all have it applied", func() bool {
-		for _, n := range nodes {
-			if n.replicaStats().Items != 1 {
-				return false
-			}
-		}
-		return true
-	})
-	closeAll(nodes...)
-
-	opened := make(chan *Node, 1)
-	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-		n, err := Open(ctx, nodes[0].cfg)
-		if err != nil {
-			t.Error(err)
-		}
-		opened <- n
-	}()
-	admin := "http://" + nodes[0].cfg.Admin
-	attunetest.Eventually(t, "it shows what it has applied", func() bool {
-		resp, err := oneShot.Get(admin + "/metrics")
-		if err != nil {
-			return false // not there yet
-		}
-		defer resp.Body.Close()
-		raw, _ := io.ReadAll(resp.Body)
-		body := string(raw)
-		return strings.Contains(body, "\nattune_ready 0\n") && strings.Contains(body, "\nattune_items 1\n") &&
-			regexp.MustCompile(`\nattune_raft_index\{of="applied"\} [1-9]`).MatchString(body)
-	})
-	resp, err := oneShot.PostForm(admin+"/recover", url.Values{"force-new-cluster": {"yes"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if body, _ := io.ReadAll(resp.Body); resp.StatusCode != 200 {
-		t.Fatalf("/recover: %d %s", resp.StatusCode, body)
-	}
-	n := <-opened
-	if n == nil {
-		t.FailNow()
-	}
-	t.Cleanup(func() { closeAll(n) })
-	dial(t, n).ask("get k\r\nset k 0 0 1\r\nw\r\n", "VALUE k 0 1\r\nv\r\nEND\r\nSTORED\r\n")
 }

@@ -18,9 +18,26 @@ import (
 
 // This file applies an operator's changes to the keyspace table, and advances migrations.
 
+// settleTimeout is how long a change waits for shards that move. Such a move often follows a migration, to even
+// out the copies, and a short one must not fail a script that makes two changes in a row.
+const settleTimeout = 3 * time.Second
+
+var errShardsMoving = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+
 // changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
 // returns the id of the change, which may be a migration that has only begun.
 func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+	for began := time.Now(); ; {
+		id, err = pl.tryChange(ctx, prefix, edit)
+		settling := errors.Is(err, errShardsMoving) && time.Since(began) < settleTimeout
+		if !settling || !sleep(ctx, decideEvery) {
+			return id, err
+		}
+	}
+}
+
+// tryChange is one attempt of changeKeyspace.
+func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
 	err = pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration != nil {
 			return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
@@ -52,7 +69,7 @@ func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs
 			!slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
 	}
 	if !complete {
-		err = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+		err = errShardsMoving
 	}
 	for id, name := range pl.members(m) {
 		r, answers := reports[id]

@@ -73,30 +73,6 @@ func (c *client) dumped() (keys []string) {
 	return keys
 }
 
-// Counters go through every kind of change while clients of all controllers count, and check each reply.
-func TestKeyspacesChangeUnderLoad(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
-		cfg.Replicas, cfg.Keyspaces = 2, tableOf(t, "c1-0 level=sequential")
-	})
-	load := startCounting(t, nodes...)
-	defer load.end()
-	change(t, nodes[0], "c", "level=eventual", "shards=2")
-	change(t, nodes[1], "c", "level=sequential", "shards=1")
-	change(t, nodes[2], "c")
-	change(t, nodes[0], "", "shards=3", "level=causal")
-	for key, want := range map[string]string{"c1-0-1": "c1-0 sequential", "c1-1-1": " causal"} {
-		if x := explain(t, nodes[1], key); x.Keyspace+" "+x.Level != want {
-			t.Errorf("%s is in %q at %s", key, x.Keyspace, x.Level)
-		}
-	}
-	attunetest.Eventually(t, "the former shards are closed", func() bool {
-		return !slices.ContainsFunc(nodes, func(n *Node) bool {
-			return len(n.shards.keeper.Load().report().Holds) != n.shards.plan().Held(n.cfg.Name)
-		})
-	})
-}
-
 // Items keep flags and cas from backend to backend, leave nothing behind, and what was deleted or flushed
 // on the way stays so.
 func TestMigrationKeepsItems(t *testing.T) {

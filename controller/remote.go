@@ -207,17 +207,17 @@ func (rt *router) execute(ctx context.Context, to uint64, parts []*part) (left [
 		if err == nil {
 			continue
 		}
-		if errors.Is(err, cluster.ErrLost) && p.repeatable() {
+		switch lost := errors.Is(err, cluster.ErrLost); {
+		case lost && p.repeatable():
+			p.forgoLeases()
 			left = append(left, p)
-			continue
-		}
-		switch {
-		case errors.Is(err, cluster.ErrLost):
-			err = errHolderLost
+		case lost:
+			p.fail(errHolderLost)
 		case ctx.Err() != nil:
-			err = errLate
+			p.fail(errLate)
+		default:
+			p.fail(err)
 		}
-		p.fail(err)
 	}
 	return left
 }
@@ -290,11 +290,17 @@ func (rt *router) call(ctx context.Context, to uint64, request []byte, parts []*
 	return rt.c.CallWhileResponding(ctx, to, callExecute, request, notBefore)
 }
 
-// repeatable reports whether a part has only reads that change nothing.
+// repeatable reports whether a part has only reads, and none that creates an item.
 func (p *part) repeatable() bool {
-	return !slices.ContainsFunc(p.ops, func(op attune.Op) bool {
-		return !isRead(&op) || op.Mode.Has(attune.Lease) || op.Mode.Has(attune.Vivify)
-	})
+	return !slices.ContainsFunc(p.ops, func(op attune.Op) bool { return !isRead(&op) || op.Mode.Has(attune.Vivify) })
+}
+
+// forgoLeases prepares reads that may have been executed for a second attempt, which must change nothing.
+// Every mg may win a lease; if the first attempt has not, a later command does.
+func (p *part) forgoLeases() {
+	for i := range p.ops {
+		p.ops[i].Mode &^= attune.Lease | attune.Recache
+	}
 }
 
 // serveExecute executes commands that a peer forwarded for local shards.

@@ -77,7 +77,7 @@ func (k *keeper) reachShard(plan *placement.Map, number int, members map[uint64]
 		if n < len(sh.Seats) && !exited {
 			voters++
 		}
-		if m.Alive && !m.Self {
+		if !m.Self && k.c.Reachable(s.ID) {
 			alive++
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,131 +83,6 @@ func TestAnyControllerTakesAnyKey(t *testing.T) {
 			if level == consistency.Linearizable { // at sequential, others see it a moment later
 				clients[0].ask("get"+get.String()+"\r\n", "END\r\n")
 			}
-		})
-	}
-}
-
-// counting are clients that increment counters and read them, at some controllers, until they are
-// stopped. Every reply has to be right.
-type counting struct {
-	t       *testing.T
-	stop    chan struct{}
-	running sync.WaitGroup
-	count   atomic.Int64
-	longest atomic.Int64
-}
-
-func startCounting(t *testing.T, nodes ...*Node) *counting {
-	c := &counting{t: t, stop: make(chan struct{})}
-	for i, n := range nodes {
-		for j := range 3 {
-			conn := dial(t, n)
-			c.running.Go(func() { c.run(conn, fmt.Sprintf("c%d-%d-", i, j)) })
-		}
-	}
-	return c
-}
-
-func (c *counting) run(conn *client, name string) {
-	const keys = 20
-	for i := range keys {
-		if got := c.do(conn, fmt.Sprintf("set %s%d 0 0 1\r\n0", name, i)); got != "STORED" {
-			c.t.Errorf("set %s%d: %q", name, i, got)
-		}
-	}
-	for n := 1; !c.t.Failed(); n++ {
-		for i := range keys {
-			if got := c.do(conn, fmt.Sprintf("incr %s%d 1", name, i)); got != strconv.Itoa(n) {
-				c.t.Errorf("increment %d of %s%d: %q", n, name, i, got)
-				return
-			}
-			c.count.Add(1)
-			time.Sleep(shortOr(10*time.Millisecond, time.Millisecond)) // the machine has other things to do
-			key := fmt.Sprint(name, (i+7)%keys)
-			value := strconv.Itoa(n - 1)
-			if (i+7)%keys <= i {
-				value = strconv.Itoa(n)
-			}
-			if got := c.do(conn, "get "+key); got != fmt.Sprintf("VALUE %s 0 %d", key, len(value)) {
-				c.t.Errorf("get %s: %q, want %s", key, got, value)
-				return
-			}
-			conn.want(value + "\r\nEND\r\n")
-		}
-		select {
-		case <-c.stop:
-			return
-		default:
-		}
-	}
-}
-
-// do sends a command, and returns the first line of its reply. A busy machine may hold commands for so
-// long that a cutover rejects them, as it should: only then is the command repeated.
-func (c *counting) do(conn *client, command string) string {
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		conn.send(command + "\r\n")
-		got, took := conn.line(), time.Since(began)
-		c.longest.Store(max(c.longest.Load(), int64(took)))
-		if got != "SERVER_ERROR "+errResharding.Error() || time.Duration(c.longest.Load()) < holdTimeout/2 || took > patience {
-			return got
-		}
-	}
-}
-
-func (c *counting) end() {
-	c.t.Helper()
-	close(c.stop)
-	c.running.Wait()
-	c.t.Logf("%d increments, the longest took %v", c.count.Load(), time.Duration(c.longest.Load()))
-}
-
-// TestShardsMove: a controller joins, gets its share, leaves for good, and another one is stopped for
-// long, while clients of the others notice nothing. It runs before the parallel tests, whose load would
-// make controllers count as gone.
-func TestShardsMove(t *testing.T) {
-	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			change := func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.ReplaceAfter = 8, 2, awayAfter }
-			nodes := startThree(t, level, change)
-			load := startCounting(t, nodes[0], nodes[1])
-			cfg := nodes[0].cfg
-			cfg.Name, cfg.Listen, cfg.Gossip, cfg.Peer = "n4", []string{"127.0.0.1:0"}, attunetest.FreeAddr(t), attunetest.FreeAddr(t)
-			fourth := start(t, cfg)
-			holds := func(n *Node, want int) func() bool {
-				return func() bool {
-					serving := 0
-					for _, sh := range n.shards.keeper.Load().routes.Load().local {
-						if sh != nil {
-							serving++
-						}
-					}
-					return serving == want
-				}
-			}
-			for _, n := range append(nodes, fourth) {
-				attunetest.Eventually(t, n.cfg.Name+" has its share", holds(n, 4))
-			}
-			operated{fourth}.Leave()
-			attunetest.Eventually(t, "n4 holds nothing", func() bool {
-				select {
-				case <-fourth.ShutdownAsked():
-					return len(operated{fourth}.Shards()) == 1
-				default:
-					return false
-				}
-			})
-			if err := fourth.Close(t.Context()); err != nil {
-				t.Error(err)
-			}
-			if err := nodes[2].Close(t.Context()); err != nil {
-				t.Error(err)
-			}
-			for _, n := range nodes[:2] {
-				attunetest.Eventually(t, n.cfg.Name+" has everything", holds(n, 8))
-			}
-			load.end()
 		})
 	}
 }
@@ -291,39 +165,6 @@ func TestTags(t *testing.T) {
 		if got := used[i+1]; got < 800 || got > 1200 {
 			t.Errorf("%d keys of 64000 are in shard %d", got, i+1)
 		}
-	}
-}
-
-// TestShardsReturnFromDisk: a controller that is stopped and started again has its shards, and what was
-// written meanwhile, at every level.
-func TestShardsReturnFromDisk(t *testing.T) {
-	t.Parallel()
-	for _, level := range levels(consistency.Sequential, consistency.Causal) {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			nodes := startThree(t, level, func(_ int, cfg *Config) {
-				cfg.Shards, cfg.Replicas, cfg.DataDir = 4, 3, t.TempDir()
-			})
-			first := dial(t, nodes[0])
-			for i := range 40 {
-				first.ask(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i), "STORED\r\n")
-			}
-			cfg := nodes[2].cfg
-			if err := nodes[2].Close(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			for i := range 20 {
-				first.ask(fmt.Sprintf("set k%d 0 0 1\r\n2\r\n", i), "STORED\r\n")
-			}
-			again := dial(t, start(t, cfg))
-			for i := range 40 {
-				want := "1"
-				if i < 20 {
-					want = "2"
-				}
-				attunetest.Eventually(t, "it has everything", func() bool { return string(again.get(fmt.Sprint("k", i))) == want })
-			}
-		})
 	}
 }
 

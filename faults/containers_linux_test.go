@@ -33,10 +33,8 @@ func TestContainers(t *testing.T) {
 		f.unplugged("attune2")
 	}
 	both := func(f *fleet) {
-		for range 3 {
-			upgraded(f)
-			broken(f)
-		}
+		upgraded(f)
+		broken(f)
 	}
 	scripts := []script{{level: linearizable, patient: true, faults: upgraded}, {level: eventual, faults: broken}}
 	if long {

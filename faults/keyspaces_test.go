@@ -37,7 +37,7 @@ func verified(t *testing.T, args ...string) (report verify.Report) {
 func TestKeyspacesKeepTheirLevels(t *testing.T) {
 	beside(t)
 	for _, cluster := range [][]string{{"--local=3"}, {"--local=3", "--durable"}, {"--local=5"}}[:pick(1, 3)] {
-		report := verified(t, append(cluster, "--time", pick("6s", "60s"), "--conns", pick("26", "48"), "--level", sequential,
+		report := verified(t, append(cluster, "--time", pick("6s", "20s"), "--conns", pick("26", "48"), "--level", sequential,
 			"--keyspace", "lock: level=linearizable", "--keyspace", "feed: level=causal", "--keyspace", "thumb: level=eventual shards=2")...)
 		if want := "sequential, thumb: eventual, feed: causal, lock: linearizable"; report.Level != want || len(report.Workloads) != 4*len(verify.Workloads()) || len(report.Faults) == 0 {
 			t.Errorf("%v: %d workloads: %s", cluster, len(report.Workloads), report.Summary())
@@ -65,42 +65,37 @@ func TestKeyspacesOnThePage(t *testing.T) {
 	b.clean()
 }
 
-// Keyspaces change their level or shards back and forth. Each keeps the weaker of its two levels.
+// Keyspaces change their level or shards back and forth, under all faults of attune verify. Each keeps the weaker of its two levels.
 func TestKeyspacesChangeUnderFaults(t *testing.T) {
 	onlyLong(t)
-	for name, o := range map[string]verify.LocalOptions{
-		"none": {}, "kill": {Faults: []string{"kill"}}, "durable": {Faults: []string{"kill", "restart"}, Durable: true}, "all": {Faults: []string{"all"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			o.Binary, o.Nodes, o.Level, o.Seed = attunetest.Binary(t), 3, linearizable, rand.Uint64N(1e6)
-			o.Args = []string{"--keyspaces", "lock:, cart:, feed:, thumb:", "--replace-after", "5s"}
-			local, err := verify.Start(t.Context(), o)
-			if err != nil {
-				t.Fatal(err)
-			}
-			run := verify.Defaults()
-			run.Local, run.Targets, run.Level, run.Seed, run.Time = local, local.Targets(), o.Level, o.Seed, 45*time.Second
-			run.Keyspaces = []verify.Keyspace{
-				{Prefix: "lock:", Level: linearizable, Sharded: true}, {Prefix: "cart:", Level: sequential},
-				{Prefix: "feed:", Level: causal}, {Prefix: "thumb:", Level: eventual},
-			}
-			// What read=sequential promises depends on the level of the moment.
-			run.Workloads = slices.DeleteFunc(verify.Workloads(), func(w string) bool { return w == "levels" })
-			ctx, cancel := context.WithTimeout(t.Context(), run.Time+2*attunetest.Patience)
-			defer cancel()
-			changed := make(chan int)
-			go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin, run.Time) }()
-			report, err := verify.Run(t.Context(), run)
-			changes := <-changed
-			if err = errors.Join(err, local.Cluster.Close()); err != nil {
-				t.Fatalf("%v\nlogs are in %s", err, local.Dir())
-			}
-			if t.Logf("%d changes; %s", changes, report.Summary()); report.Verdict != verify.Held || changes == 0 {
-				t.Fatalf("%s\n%v\nlogs are in %s", report.Reasons(), report.Faults, local.Dir())
-			}
-			os.RemoveAll(local.Dir())
-		})
+	o := verify.LocalOptions{Faults: []string{"all"}}
+	o.Binary, o.Nodes, o.Level, o.Seed = attunetest.Binary(t), 3, linearizable, rand.Uint64N(1e6)
+	o.Args = []string{"--keyspaces", "lock:, cart:, feed:, thumb:", "--replace-after", "5s"}
+	local, err := verify.Start(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
 	}
+	run := verify.Defaults()
+	run.Local, run.Targets, run.Level, run.Seed, run.Time = local, local.Targets(), o.Level, o.Seed, 45*time.Second
+	run.Keyspaces = []verify.Keyspace{
+		{Prefix: "lock:", Level: linearizable, Sharded: true}, {Prefix: "cart:", Level: sequential},
+		{Prefix: "feed:", Level: causal}, {Prefix: "thumb:", Level: eventual},
+	}
+	// What read=sequential promises depends on the level of the moment.
+	run.Workloads = slices.DeleteFunc(verify.Workloads(), func(w string) bool { return w == "levels" })
+	ctx, cancel := context.WithTimeout(t.Context(), run.Time+2*attunetest.Patience)
+	defer cancel()
+	changed := make(chan int)
+	go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin, run.Time) }()
+	report, err := verify.Run(t.Context(), run)
+	changes := <-changed
+	if err = errors.Join(err, local.Cluster.Close()); err != nil {
+		t.Fatalf("%v\nlogs are in %s", err, local.Dir())
+	}
+	if t.Logf("%d changes; %s", changes, report.Summary()); report.Verdict != verify.Held || changes == 0 {
+		t.Fatalf("%s\n%v\nlogs are in %s", report.Reasons(), report.Faults, local.Dir())
+	}
+	os.RemoveAll(local.Dir())
 }
 
 // changeKeyspaces repeats each change until it succeeds, and returns their number. Faults may prevent

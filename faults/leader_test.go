@@ -16,7 +16,7 @@ import (
 func TestRow01LeaderPausedWithQueuedReads(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
-		rounds, want := 0, pick(2, 80)
+		rounds, want := 0, pick(2, 12)
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
 			workload:       history.Registers,

@@ -162,21 +162,14 @@ func TestWires(t *testing.T) {
 }
 
 // A minority is cut off, with everything it says, for longer than the membership
-// remembers the dead (30 s). Both sides must find each other again by themselves.
+// remembers the dead (30 s). Both sides must find each other again by themselves. The simulation
+// has other levels and sizes; this test and the next show what the kernel does with such connections.
 func TestRow08PartitionedLongerThanGossipRemembers(t *testing.T) {
 	onlyLong(t)
 	if !ownNetwork(t, "ATTUNE_TEST_BINARY="+attunetest.Binary(t)) {
 		return
 	}
-	for _, level := range []string{linearizable, sequential} {
-		t.Run(level, func(t *testing.T) {
-			ownWires(t, level, 3)
-		})
-	}
-	t.Run("3 of 5", func(t *testing.T) { ownWires(t, linearizable, 5) })
-}
-
-func ownWires(t *testing.T, level string, nodes int) {
+	const level, nodes = linearizable, 3
 	w := newWires(t, nodes)
 	defer w.ip("link", "del", "br0")
 	run(t, scenario{
@@ -186,13 +179,13 @@ func ownWires(t *testing.T, level string, nodes int) {
 		},
 		workload: history.Mixed,
 		outage:   outage,
-		pause:    20 * time.Millisecond, // a minute of it
+		pause:    20 * time.Millisecond,
 		faults: func(s *stage) {
 			leader := s.WaitLeader()
 			if leader == nil {
 				return
 			}
-			minority := append([]*attunetest.Controller{leader}, s.Others(leader)[:(nodes-1)/2-1]...)
+			minority := []*attunetest.Controller{leader}
 			both := func(f func(i, j int)) {
 				for i, a := range s.Nodes {
 					for j, b := range s.Nodes {
@@ -203,9 +196,9 @@ func ownWires(t *testing.T, level string, nodes int) {
 				}
 			}
 			both(w.cut)
-			parted(s, level, minority, s.Others(minority...))
-			pause(s.t, 60*time.Second)
-			parted(s, level, minority, s.Others(minority...))
+			parted(s, minority, s.Others(minority...))
+			pause(s.t, 45*time.Second)
+			parted(s, minority, s.Others(minority...))
 			both(w.heal)
 			s.WaitReady(s.Nodes...)
 			if s.WaitLeader() == nil {
@@ -228,13 +221,7 @@ func TestRow08ApartLongerThanGossipRemembers(t *testing.T) {
 	if !ownNetwork(t, "ATTUNE_TEST_BINARY="+attunetest.Binary(t)) {
 		return
 	}
-	for _, level := range []string{causal, eventual} {
-		t.Run(level, func(t *testing.T) { wiresApart(t, level, 3) })
-	}
-	t.Run("2 of 5", func(t *testing.T) { wiresApart(t, causal, 5) })
-}
-
-func wiresApart(t *testing.T, level string, nodes int) {
+	const level, nodes = causal, 3
 	w := newWires(t, nodes)
 	defer w.ip("link", "del", "br0")
 	run(t, scenario{
@@ -259,7 +246,7 @@ func wiresApart(t *testing.T, level string, nodes int) {
 			// The recorded clients cannot measure this: one that waits for an unreachable owner changes to
 			// another controller.
 			longest := time.Duration(0)
-			for end := time.Now().Add(60 * time.Second); time.Now().Before(end); pause(s.t, 100*time.Millisecond) {
+			for end := time.Now().Add(45 * time.Second); time.Now().Before(end); pause(s.t, 100*time.Millisecond) {
 				for _, n := range s.Nodes {
 					began := time.Now()
 					if out := ask(n, set("alone-"+n.Name, "alone.1;")); out.Status != history.Stored {

@@ -42,14 +42,13 @@ func awaitKeys(t *testing.T, c *attunetest.Cluster, want ...string) {
 	}
 }
 
+// The simulation has the same over the embedded backend.
 func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 	beside(t)
 	for _, o := range []attunetest.ClusterOptions{
 		{Level: "linearizable", Durable: true, Memcached: true},
 		{Level: "causal", Pebble: true},
-		{Level: "sequential", Durable: true},
-		{Level: "eventual", Durable: true},
-	}[:pick(2, 4)] {
+	} {
 		t.Run(o.Level, func(t *testing.T) {
 			c := attunetest.StartCluster(t, o)
 			mc, away := plainClient(t, c.Nodes[0]), c.Nodes[2].Name

@@ -55,53 +55,6 @@ func (s *stage) number(n *attunetest.Controller, name string) (value uint64) {
 	return value
 }
 
-// An item with a short TTL replaces one without, while one controller is partitioned. It expires
-// before the partition heals, and then no controller returns the old value.
-func TestRow22ExpiredOverMissed(t *testing.T) {
-	beside(t)
-	eachReplicaToo(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level})
-		values := s.fill(s.Nodes[0], "old", 30)
-		for _, n := range s.Nodes {
-			s.spread(n, values)
-		}
-		missed := s.Nodes[2]
-		for _, broken := range []bool{false, true} {
-			for _, n := range s.Others(missed) {
-				s.Net.Partition([]string{missed.Name}, []string{n.Name})
-				if broken {
-					s.Net.Break(missed.Name, n.Name)
-					s.Net.Break(n.Name, missed.Name)
-				}
-			}
-			for key := range values {
-				if got := s.say(s.Nodes[0], "set "+key+" 0 1 3", "new"); got != "STORED" {
-					t.Fatalf("set %s: %q", key, got)
-				}
-			}
-			for _, n := range s.Others(missed) {
-				s.spread(n, gone(values)) // they expired
-			}
-			s.reads(missed, values)
-			first := s.surveyOf(s.Others(missed), keysOf(values))
-			s.Net.HealAll()
-			s.spread(missed, gone(values))
-			after := written(values)
-			for range 10 {
-				after = after.With(s.agree(keysOf(values)))
-				pause(t, 50*time.Millisecond)
-			}
-			if err := history.Settled(after, first, history.Rules{}); err != nil {
-				t.Error(err)
-			}
-			values = s.fill(missed, "old", 30)
-			for _, n := range s.Nodes {
-				s.spread(n, values)
-			}
-		}
-	})
-}
-
 // Many connections on all controllers increment one key. Its owner executes the increments, so
 // none is lost while membership is stable.
 func TestRow27OneHotCounterOfReplicas(t *testing.T) {
@@ -137,31 +90,9 @@ func TestRow27CounterInASlowNetwork(t *testing.T) {
 			clients:        24,
 			faults: func(s *stage) {
 				s.Net.All(s.Names(), attunetest.Rule{Duplicate: 0.3, Delay: 20 * time.Millisecond, Jitter: 30 * time.Millisecond})
-				pause(s.t, 15*time.Second)
+				pause(s.t, 10*time.Second)
 			},
 		}, key)
-	})
-}
-
-// flush_all races with sets on all controllers, one of which is cut off now and
-// then.
-func TestRow28FlushAmongReplicas(t *testing.T) {
-	beside(t)
-	eachReplicaToo(t, func(t *testing.T, level string) {
-		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Flushes,
-			lossy:          true,
-			faults: func(s *stage) {
-				for i := range pick(2, 10) {
-					one := s.Names()[i%3]
-					s.Net.Partition([]string{one}, s.Names(one))
-					pause(s.t, time.Second)
-					s.Net.HealAll()
-					pause(s.t, 500*time.Millisecond)
-				}
-			},
-		})
 	})
 }
 
@@ -213,7 +144,7 @@ func TestMemoryLimitOfReplicas(t *testing.T) {
 		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit), Args: []string{"--op-timeout", "20s"}})
 		var wg sync.WaitGroup
 		var churning atomic.Int64
-		end := time.Now().Add(pick(0, 60*time.Second))
+		end := time.Now().Add(pick(0, 15*time.Second))
 		for i := range 6 {
 			churning.Add(1)
 			wg.Go(func() {

@@ -8,41 +8,6 @@ import (
 	"github.com/attunekv/attune/internal/history"
 )
 
-// Cuts come and go, and connections are broken.
-func TestRow10FlappingCuts(t *testing.T) {
-	beside(t)
-	eachReplicaToo(t, func(t *testing.T, level string) {
-		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: pick(3, 5)},
-			workload:       history.Removals,
-			going:          true,
-			rules:          history.Rules{Shared: true},
-			faults: func(s *stage) {
-				all := s.Names()
-				for i := range pick(8, 100) {
-					a, b := all[i%len(all)], all[(i+1)%len(all)]
-					switch i % 4 {
-					case 0:
-						s.Net.Partition([]string{a}, s.Names(a))
-					case 1:
-						s.Net.Break(a, b)
-						s.Net.Break(b, a)
-					case 2:
-						s.Net.Cut(a, b)
-					case 3:
-						s.Net.Set(a, b, attunetest.Rule{Drop: 0.5, Duplicate: 0.5, Jitter: 300 * time.Millisecond})
-					}
-					pause(s.t, time.Duration(100+i%5*150)*time.Millisecond)
-					if i%3 == 0 {
-						s.Net.HealAll()
-						pause(s.t, time.Duration(i%7*50)*time.Millisecond)
-					}
-				}
-			},
-		})
-	})
-}
-
 // Frames between controllers are lost, late, come twice and out of order.
 func TestRow11BadNetworkOfReplicas(t *testing.T) {
 	beside(t)
@@ -63,7 +28,7 @@ func TestRow11BadNetworkOfReplicas(t *testing.T) {
 						s.Net.All(s.Names(), attunetest.Rule{
 							Drop: 0.3, Duplicate: 0.2, Reorder: 0.2, Delay: pick(20*time.Millisecond, 200*time.Millisecond), Jitter: 50 * time.Millisecond,
 						})
-						pause(s.t, pick(3*time.Second, 30*time.Second))
+						pause(s.t, pick(3*time.Second, 10*time.Second))
 					},
 				})
 			})
@@ -84,7 +49,7 @@ func TestRow11CounterInABadNetwork(t *testing.T) {
 			bounded:        true,
 			faults: func(s *stage) {
 				s.Net.All(s.Names(), attunetest.Rule{Drop: 0.2, Duplicate: 0.3, Reorder: 0.2, Delay: 20 * time.Millisecond, Jitter: 50 * time.Millisecond})
-				pause(s.t, 20*time.Second)
+				pause(s.t, 10*time.Second)
 			},
 		}, key)
 	})

@@ -26,31 +26,27 @@ func TestRow04AllReplicasKilled(t *testing.T) {
 	})
 }
 
-// All are killed, and have their journals: nothing that was acknowledged is gone.
+// All are killed, and have their journals and their memcached servers: nothing that was acknowledged is gone.
 func TestRow05AllDurableReplicasKilled(t *testing.T) {
 	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
 	eachReplica(t, func(t *testing.T, level string) {
-		for _, memcached := range []bool{false, true}[:pick(1, 2)] {
-			t.Run(map[bool]string{false: "embedded", true: "memcached"}[memcached], func(t *testing.T) {
-				run(t, scenario{
-					ClusterOptions: attunetest.ClusterOptions{Level: level, Durable: true, Memcached: memcached},
-					workload:       history.Removals,
-					faults: func(s *stage) {
-						for range pick(1, 8) {
-							for _, n := range s.Nodes {
-								s.kill(n)
-							}
-							for _, n := range s.Nodes {
-								n.Start()
-							}
-							if !s.WaitReady(s.Nodes...) {
-								return
-							}
-							s.progress("by the restarted controllers")
-						}
-					},
-				})
-			})
-		}
+		run(t, scenario{
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Durable: true, Memcached: true},
+			workload:       history.Removals,
+			faults: func(s *stage) {
+				for range 5 {
+					for _, n := range s.Nodes {
+						s.kill(n)
+					}
+					for _, n := range s.Nodes {
+						n.Start()
+					}
+					if !s.WaitReady(s.Nodes...) {
+						return
+					}
+					s.progress("by the restarted controllers")
+				}
+			},
+		})
 	})
 }

@@ -36,24 +36,20 @@ func (s *stage) restartAll() {
 	s.WaitReady(s.Nodes...)
 }
 
-// All controllers are killed and restart from their logs, with the same ids and all acknowledged
+// All controllers are killed and restart from their logs and their memcached servers, with the same ids and all acknowledged
 // writes.
 func TestRow05AllDurableKilled(t *testing.T) {
 	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
-	for _, memcached := range []bool{false, true}[:pick(1, 2)] {
-		t.Run(map[bool]string{false: "embedded", true: "memcached"}[memcached], func(t *testing.T) {
-			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Durable: true, Memcached: memcached},
-				workload:       history.Mixed,
-				faults: func(s *stage) {
-					for range pick(1, 5) {
-						s.restartAll()
-						s.progress("by the restarted controllers")
-					}
-				},
-			})
-		})
-	}
+	run(t, scenario{
+		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Durable: true, Memcached: true},
+		workload:       history.Mixed,
+		faults: func(s *stage) {
+			for range 5 {
+				s.restartAll()
+				s.progress("by the restarted controllers")
+			}
+		},
+	})
 }
 
 // After a power failure the kernel has another boot id. What was not forced to the

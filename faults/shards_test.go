@@ -71,13 +71,13 @@ func (s *stage) replicated(n *attunetest.Controller, replicas int) admin.Placeme
 	})
 }
 
-// A running cluster gets shards, and its clients notice nothing. Then a controller returns with the
+// A running cluster over an external backend gets shards, and its clients notice nothing. Then a controller returns with the
 // command line that it had.
 func TestReshardUnderLoad(t *testing.T) {
 	beside(t)
-	backends := []string{"memcached", "pebble", "embedded", "valkey"}
+	backends := []string{"memcached", "pebble", "valkey"}
 	for i, level := range []string{linearizable, eventual, sequential, causal}[:pick(2, 4)] {
-		for _, backend := range pick(backends[i:i+1], backends) {
+		for _, backend := range pick(backends[i%3:][:1], backends) {
 			t.Run(level+"/"+backend, func(t *testing.T) {
 				s, _ := run(t, scenario{
 					ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: backend == "memcached", Pebble: backend == "pebble", Valkey: backend == "valkey"},

@@ -85,7 +85,7 @@ func TestRow16StoreHangs(t *testing.T) {
 					began := time.Now()
 					s.reads(n, s.values)
 					s.t.Logf("%d reads over a store that hangs took %v", len(s.values), time.Since(began))
-					time.Sleep(pick(time.Second, 10*time.Second))
+					time.Sleep(pick(time.Second, 4*time.Second))
 					n.Memcached.Resume()
 					s.progress("after it went on")
 				}

@@ -14,6 +14,7 @@ import (
 // The steps of the coordinator of a resharding, and of each controller in a migration.
 const (
 	reshardSteps   = 8
+	reshardCopied  = 2 // after this step, all items have been copied once
 	reshardHolds   = 3 // after this step, commands are held
 	migrationSteps = 7
 )
@@ -158,20 +159,5 @@ func TestSimMigrationCancelled(t *testing.T) {
 		w.awaitHealthy()
 		w.must(w.setKeyspace(w.n(1), "k:", "shards=2"))
 		w.must(w.have(kept, "v"))
-	})
-}
-
-// Without a fault, a change under a dense load loses no write, and fails no command.
-func TestSimChangesUnderLoad(t *testing.T) {
-	everyLevel(t, allLevels, shape{controllers: 3, shards: 1}, func(w *world) {
-		w.net.SetQuality(5*time.Millisecond, 0)
-		sets := history.UniqueSets
-		sets.Prefix = "k:"
-		l := w.startLoad(w.machines, 5*time.Millisecond, sets, history.Increments(w.fill(w.n(1), "k:counter", 1, "0")[0]))
-		w.must(w.reshard(w.n(1), 2, 2))
-		w.await("the cluster has shards", func() error { return w.get(w.n(1), "/shards", nil) })
-		w.awaitHealthy()
-		w.must(w.setKeyspace(w.n(2), "k:", "shards=3"))
-		w.noFailures(l.finish())
 	})
 }

@@ -152,6 +152,7 @@ type load struct {
 	recorders []*history.Recorder
 	cancel    context.CancelFunc
 	working   sync.WaitGroup
+	hops      bool
 
 	// rules relax the checkers at causal and eventual. Their times are those of now.
 	rules history.Rules
@@ -164,7 +165,16 @@ type load struct {
 // startLoad gives each of some controllers a client for each workload, which pauses between commands, and
 // stays there whatever happens.
 func (w *world) startLoad(at []*machine, pause time.Duration, workloads ...history.Workload) *load {
-	l := &load{w: w}
+	return (&load{w: w}).start(at, pause, workloads)
+}
+
+// startHopping is startLoad with clients that send each command to a random controller.
+func (w *world) startHopping(at []*machine, pause time.Duration, workloads ...history.Workload) *load {
+	return (&load{w: w, hops: true}).start(at, pause, workloads)
+}
+
+func (l *load) start(at []*machine, pause time.Duration, workloads []history.Workload) *load {
+	w := l.w
 	var ctx context.Context
 	ctx, l.cancel = context.WithCancel(w.t.Context())
 	for i, workload := range workloads {
@@ -172,7 +182,7 @@ func (w *world) startLoad(at []*machine, pause time.Duration, workloads ...histo
 			workload.Tags = 4
 		}
 		r := &history.Recorder{
-			Targets: w.targets(at), Clients: len(at), Stay: true, Workload: workload,
+			Targets: w.targets(at), Clients: len(at), Stay: !l.hops, Hop: l.hops, Workload: workload,
 			Pause: pause, Timeout: clientTimeout, Seed: w.seed<<8 + uint64(i),
 		}
 		r.Begin()
@@ -211,6 +221,9 @@ func (l *load) finish() (all history.History) {
 		trial := history.Trial{
 			Level: w.level.String(), Sharded: w.sharded(), Workload: r.Workload, History: w.withBuried(withoutRejected(h)), Final: &final,
 			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: unsearched,
+		}
+		if l.hops {
+			trial.Process = history.ByClient
 		}
 		for _, f := range trial.Judge() {
 			if f.Err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/simnet"
 )
 
 // Clusters with one shard at causal and eventual.
@@ -227,5 +228,76 @@ func TestSimDeleteAfterAnUnknownOutcome(t *testing.T) {
 		if history.Causal(certain, history.Rules{}) == nil {
 			w.t.Error("the checker accepts the miss even without an unknown outcome")
 		}
+	})
+}
+
+// Cuts come and go, connections break, and segments are lost. No controller stops writing.
+func TestSimFlappingCuts(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 5}, func(w *world) {
+		l := w.startLoad(w.machines, 2*briskly, history.Removals, history.UniqueSets)
+		for i := range 40 {
+			a, b := w.machines[i%5], w.machines[(i+1)%5]
+			switch i % 4 {
+			case 0:
+				w.partition(a)
+			case 1:
+				w.resetConnections(a)
+			case 2:
+				w.cut(a, b)
+			case 3:
+				w.net.SetQuality(w.between(time.Millisecond, 100*time.Millisecond), 0.1)
+			}
+			time.Sleep(w.between(100*time.Millisecond, 700*time.Millisecond))
+			if i%3 == 0 {
+				w.heal()
+				w.net.SetQuality(simnet.LocalDelay, 0)
+				time.Sleep(w.between(0, 300*time.Millisecond))
+			}
+		}
+		w.settle(l)
+	})
+}
+
+// One controller of three is enough to read and write. It does not wait for peers that have left, and a controller
+// that joins, under any name, has all items before it serves.
+func TestSimLastControllerGoesOn(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+		w.say(w.n(3), "set early 0 0 1\r\n1\r\ndelete early\r\nset kept 0 0 1\r\n1\r\n", "STORED\r\nDELETED\r\nSTORED\r\n")
+		w.must(errors.Join(w.stop(w.n(3)), w.stop(w.n(2))))
+		w.say(w.n(1), "get early kept\r\nincr kept 1\r\nset late 0 0 1\r\n1\r\n", "VALUE kept 0 1\r\n1\r\nEND\r\n2\r\nSTORED\r\n")
+		w.must(w.ready(w.n(1)))
+		time.Sleep(time.Second)
+		if stats := w.stats(w.n(1)); stats["peers_alive"] != "0" || !strings.HasPrefix(stats["member_n2"], "left outside ") {
+			w.t.Errorf("their absence is not noticed: %v", stats)
+		}
+		for _, m := range []*machine{w.n(2), w.addMachine()} {
+			w.start(m)
+			w.await("it is ready", func() error { return w.ready(m) })
+			w.say(m, "get early kept late\r\n", "VALUE kept 0 1\r\n2\r\nVALUE late 0 1\r\n1\r\nEND\r\n")
+			w.must(w.have(w.fill(m, m.name, 1, "v"), "v"))
+			w.must(w.stop(m))
+		}
+	})
+}
+
+// A write that fewer controllers than write-acks have takes effect all the same. Its client is told, after
+// op-timeout, that it may not last.
+func TestSimWriteAcks(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 3, tune: func(c *controller.Config) { c.WriteAcks = 2 }}, func(w *world) {
+		w.must(w.stop(w.n(2)))
+		key := w.fill(w.n(1), "k", 1, "old")[0]
+		w.must(w.stop(w.n(3)))
+		time.Sleep(time.Second)
+		began, timeout := time.Now(), controller.Default().OpTimeout
+		out := w.do(w.n(1), history.Op{Kind: history.Set, Key: key, Value: "new"})
+		if took := time.Since(began); !strings.Contains(out.Value, "write-acks") || took < timeout || took > timeout+noOutage {
+			w.t.Errorf("the set is %v after %v", out, took)
+		}
+		w.must(w.have([]string{key}, "new"))
+		w.say(w.n(1), "delete k0 noreply\r\nget k0\r\n", "END\r\n")
+		if waits := w.stats(w.n(1))["collection_waits"]; strings.Contains(waits, "away") {
+			w.t.Errorf("tombstones are kept for controllers that have left: %q", waits)
+		}
+		w.must(w.ready(w.n(1)))
 	})
 }

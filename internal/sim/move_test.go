@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,10 +53,7 @@ func TestSimLeaveAndJoin(t *testing.T) {
 	everyLevel(t, allLevels, shape{controllers: 4, shards: 4, replaceAfter: 4 * time.Second}, func(w *world) {
 		kept, leaver := w.fill(w.n(1), "kept", 100, "v"), w.n(4)
 		l := w.startLoad(w.except(leaver), 2*briskly, history.Registers, history.UniqueSets)
-		_, err := w.command(leaver, "/leave", "for-good", "yes")
-		w.must(err)
-		<-leaver.process.exited
-		w.must(w.stop(leaver))
+		w.leave(leaver)
 		w.awaitHealthy()
 		w.start(leaver)
 		w.awaitShare(leaver)
@@ -158,4 +156,19 @@ func TestSimOneOfTwoKilledWhileAThirdJoins(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A controller that restarts has its shards from its disk, and gets what was written meanwhile.
+func TestSimShardsReturnFromDisk(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 3, shards: 4, durable: true}, func(w *world) {
+		all := w.fill(w.n(1), "k", 40, "old")
+		w.must(w.stop(w.n(3)))
+		changed := w.fill(w.n(1), "k", 20, "new")
+		w.start(w.n(3))
+		w.awaitHealthy()
+		w.must(errors.Join(w.have(changed, "new"), w.have(all[20:], "old")))
+		if w.journal.count("loaded the state from disk") < w.shards {
+			w.t.Error("some shard was not loaded from disk")
+		}
+	})
 }

@@ -76,6 +76,29 @@ func (w *world) command(m *machine, path string, form ...string) (response strin
 // ready is attune ready.
 func (w *world) ready(m *machine) error { return w.get(m, "/readyz", nil) }
 
+// allReady returns an error unless all running controllers are ready. Unlike health, it writes nothing.
+func (w *world) allReady() error {
+	for _, m := range w.running() {
+		if err := w.ready(m); err != nil {
+			return fmt.Errorf("%v: %w", m, err)
+		}
+	}
+	return nil
+}
+
+// leave is attune leave. It waits until the controller has exited.
+func (w *world) leave(m *machine) {
+	w.t.Helper()
+	_, err := w.command(m, "/leave", "for-good", "yes")
+	w.must(err)
+	select {
+	case <-m.process.exited:
+	case <-time.After(patience):
+		w.t.Fatalf("%v does not leave", m)
+	}
+	w.must(w.stop(m))
+}
+
 // placement is attune show shards.
 func (w *world) placement(m *machine) (p admin.Placement, err error) {
 	err = w.get(m, "/shards", &p)
@@ -119,8 +142,17 @@ func (w *world) recover(m *machine) (string, error) {
 var errUnknown = errors.New("the outcome of the change is unknown")
 
 // setKeyspace is attune keyspace set, which waits for the outcome.
-func (w *world) setKeyspace(m *machine, prefix, option string) error {
-	response, err := w.command(m, "/keyspaces", "action", "set", "prefix", prefix, "option", option)
+func (w *world) setKeyspace(m *machine, prefix string, options ...string) error {
+	form := []string{"action", "set", "prefix", prefix}
+	for _, option := range options {
+		form = append(form, "option", option)
+	}
+	return w.changeKeyspace(m, form...)
+}
+
+// changeKeyspace begins the change that a form describes, and waits for the outcome.
+func (w *world) changeKeyspace(m *machine, form ...string) error {
+	response, err := w.command(m, "/keyspaces", form...)
 	if err != nil {
 		return err
 	}
@@ -213,7 +245,10 @@ func (w *world) replication(running []*machine) error {
 }
 
 // stats returns the response to stats attune; it is empty if there is none.
-func (w *world) stats(m *machine) map[string]string {
+func (w *world) stats(m *machine) map[string]string { return w.statsOf(m, "stats attune") }
+
+// statsOf is stats for any command that is answered with STAT lines.
+func (w *world) statsOf(m *machine, command string) map[string]string {
 	all := make(map[string]string)
 	c, err := w.target(m).Connect(clientTimeout)
 	if err != nil {
@@ -221,7 +256,7 @@ func (w *world) stats(m *machine) map[string]string {
 	}
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(clientTimeout))
-	fmt.Fprint(c, "stats attune\r\n")
+	fmt.Fprint(c, command, "\r\n")
 	for lines := bufio.NewScanner(c); lines.Scan() && strings.HasPrefix(lines.Text(), "STAT "); {
 		name, value, _ := strings.Cut(strings.TrimPrefix(lines.Text(), "STAT "), " ")
 		all[name] = value

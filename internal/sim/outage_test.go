@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -240,5 +241,30 @@ func (w *world) awaitShare(m *machine) {
 			return fmt.Errorf("it has %d of %d replicas", held, all)
 		}
 		return w.health()
+	})
+}
+
+// A read that is in transit when its holder dies is repeated at another one.
+func TestSimReadInTransitIsRepeated(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 4, shards: 8}, func(w *world) {
+		w.net.SetQuality(20*time.Millisecond, 0)
+		all, readers := w.fill(w.n(1), "k", 32, "v"), w.except(w.n(1))
+		for _, m := range readers {
+			w.doAll(m, history.Get, all, "") // so that it knows the clocks of the holders
+		}
+		var reading sync.WaitGroup
+		for _, m := range readers {
+			for _, key := range all {
+				c := w.pipeline(m)
+				reading.Go(func() {
+					if err := c.ask("mg "+key+" v\r\n", "VA 1\r\nv\r\n"); err != nil {
+						w.t.Errorf("%s at %v: %v", key, m, err)
+					}
+				})
+			}
+		}
+		time.Sleep(5 * time.Millisecond)
+		w.kill(w.n(1))
+		reading.Wait()
 	})
 }

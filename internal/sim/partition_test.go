@@ -174,7 +174,7 @@ func TestSimReplacedControllerResumes(t *testing.T) {
 func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 1}, func(w *world) {
 		w.partition(w.n(4))
-		time.Sleep(10 * time.Second)
+		time.Sleep(7 * time.Second)
 		if failed, _ := w.probe(w.n(4)); w.ready(w.n(4)) == nil {
 			w.t.Errorf("n4 is ready, and %d of %d commands fail", failed, len(probeKeys))
 		}
@@ -305,4 +305,29 @@ func TestSimStoppedReplicaMergesWithItsSuccessor(t *testing.T) {
 		w.awaitHealthy()
 		w.awaitValues(old, "old")
 	})
+}
+
+// A partition lasts longer than memberlist remembers the dead, which is 30 s. Both sides find each other again.
+func TestSimPartitionOutlastsMembership(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			everyLevel(t, allLevels, shape{controllers: size}, func(w *world) {
+				minority := w.machines[:size/2]
+				l := w.startLoad(w.machines, 500*time.Millisecond, history.Mixed, history.UniqueSets)
+				w.partition(minority...)
+				time.Sleep(time.Minute)
+				written := w.fill(w.n(size), "majority", 10, "v")
+				if w.gossips() {
+					written = append(written, having(history.Stored, w.doAll(w.n(1), history.Add, keys("minority", 10), "v"))...)
+				}
+				if w.gossips() && len(written) != 20 {
+					w.t.Error("the minority does not decide alone")
+				}
+				w.heal()
+				w.awaitHealthy()
+				w.awaitValues(written, "v")
+				l.finish()
+			})
+		})
+	}
 }

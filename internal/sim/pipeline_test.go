@@ -36,6 +36,14 @@ func (p *pipeline) ask(commands, reply string) error {
 	return nil
 }
 
+// say sends commands on a connection of their own, and fails unless it receives the reply.
+func (w *world) say(m *machine, commands, reply string) {
+	w.t.Helper()
+	c := w.pipeline(m)
+	defer c.Close()
+	w.must(c.ask(commands, reply))
+}
+
 // A thousand keys take the round trips that one key takes: to the holder, to the leader, and to its quorum.
 func TestSimLongPipeline(t *testing.T) {
 	const delay = 25 * time.Millisecond

@@ -3,10 +3,13 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -187,5 +190,59 @@ func TestSimForwardArrivesAfterTheNextLeader(t *testing.T) {
 		if len(failures(l.finish())) == 0 {
 			w.t.Error("no forwarded command was held")
 		}
+	})
+}
+
+// Every command of a client goes to another controller, some of which lag. The client never goes back in what it sees.
+func TestSimClientsHop(t *testing.T) {
+	everyLevel(t, orderedLevels, shape{controllers: 3}, func(w *world) {
+		w.net.SetQuality(10*time.Millisecond, 0.02)
+		l := w.startHopping(slices.Repeat(w.machines, 2), briskly, history.Mixed)
+		time.Sleep(10 * time.Second)
+		w.noFailures(l.finish())
+	})
+}
+
+// Without a quorum no write succeeds, and reads only at sequential. Each error comes within op-timeout.
+func TestSimNoQuorum(t *testing.T) {
+	everyLevel(t, orderedLevels, shape{controllers: 3, durable: true}, func(w *world) {
+		key := w.fill(w.n(1), "k", 1, "v")[0]
+		w.must(errors.Join(w.stop(w.n(2)), w.stop(w.n(3))))
+		time.Sleep(electionOutage)
+		if w.ready(w.n(1)) == nil {
+			w.t.Error("n1 is ready")
+		}
+		for _, op := range []history.Op{{Kind: history.Set, Key: key, Value: "w"}, {Kind: history.Get, Key: key}} {
+			began, want := time.Now(), "quorum"
+			if op.Kind == history.Get && w.level == sequential {
+				want = "v"
+			}
+			out := w.do(w.n(1), op)
+			if took := time.Since(began); !strings.Contains(out.Value, want) || took > controller.Default().OpTimeout+noOutage {
+				w.t.Errorf("%v is %v after %v", op, out, took)
+			}
+		}
+	})
+}
+
+// A controller that restarts without a quorum serves no clients, but shows how far it is, and can be told to go
+// on alone.
+func TestSimRecoverAfterARestart(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, durable: true}, func(w *world) {
+		kept := w.fill(w.n(1), "k", 1, "v")
+		w.must(w.stop(w.machines...))
+		w.start(w.n(1))
+		time.Sleep(electionOutage)
+		metrics, err := w.request(w.n(1), "/metrics", nil, time.Second)
+		w.must(err)
+		for _, line := range []string{`attune_ready 0`, fmt.Sprint(`attune_items `, len(probeKeys)+1), `attune_raft_index\{of="applied"\} [1-9]\d*`} {
+			if !regexp.MustCompile("(?m)^" + line + "$").Match(metrics) {
+				w.t.Errorf("the metrics lack %s", line)
+			}
+		}
+		_, err = w.recover(w.n(1))
+		w.must(err)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
 	})
 }
