@@ -23,7 +23,6 @@ import (
 //	after 0.35 s   it tries to connect through other controllers (tunnel.go); if one such connection works
 //	               and the peer stays silent, both use that detour until the direct link works again
 //	after 0.45 s   the peer counts as not responding
-//	after 4 s      it counts as unreachable
 //
 // Any frame from the peer ends the check. Nothing here is evidence that a peer is dead.
 const (
@@ -31,7 +30,6 @@ const (
 	pathTick          = 50 * time.Millisecond
 	pingTicks         = 4
 	unresponsiveTicks = 9
-	unreachableTicks  = 80
 	// searchAfter is how long a ping is awaited before a detour is searched.
 	searchAfter = 150 * time.Millisecond
 	// confirmFor is how long the peer must stay silent after a detour has reached it. One that was only
@@ -44,6 +42,9 @@ const (
 	// relaysTried is the number of controllers that one search tries.
 	relaysTried = 3
 )
+
+// LongSilence is the longest silence that is measured. A peer that is only busy does not reach it.
+const LongSilence = 4 * time.Second
 
 // path is the state of the connections to one peer.
 type path struct {
@@ -92,7 +93,7 @@ func (p *path) refused() {
 // tick counts silence, and returns it.
 func (p *path) tick() int32 {
 	ticks := p.silence.Load()
-	if ticks > 0 && ticks < unreachableTicks {
+	if ticks > 0 && ticks < int32(LongSilence/pathTick) {
 		p.silence.CompareAndSwap(ticks, ticks+1)
 	}
 	return p.silence.Load()
@@ -137,18 +138,22 @@ func (ps *paths) remove(id uint64) {
 
 // Responds reports whether a controller is alive according to gossip and, in a cluster with several shards,
 // has not been silent for half a second after something was sent to it. It is a hint for choosing a peer.
-func (c *Cluster) Responds(id uint64) bool { return c.heardWithin(id, unresponsiveTicks) }
-
-// Reachable is Responds with a silence of 4 s, which a peer that is only busy does not reach. Gossip alone is not
-// enough: on a controller that is cut off, it slows its probes down.
-func (c *Cluster) Reachable(id uint64) bool { return c.heardWithin(id, unreachableTicks) }
-
-func (c *Cluster) heardWithin(id uint64, ticks int32) bool {
-	if m, _ := c.Member(id); !m.Alive || m.Self || !c.Sharded() {
-		return m.Alive
-	}
-	return c.links.paths.to(id).silence.Load() < ticks
+func (c *Cluster) Responds(id uint64) bool {
+	m, _ := c.Member(id)
+	return m.Alive && c.Silence(id) < unresponsiveTicks*pathTick
 }
+
+// Silence returns how long a live peer has sent nothing although something was sent to it, up to [LongSilence].
+// A refused connection counts as half a second. In a cluster with one shard it is always 0.
+func (c *Cluster) Silence(id uint64) time.Duration {
+	if m, _ := c.Member(id); !m.Alive || m.Self || !c.Sharded() {
+		return 0
+	}
+	return time.Duration(c.links.paths.to(id).silence.Load()) * pathTick
+}
+
+// Silence is [Cluster.Silence] for the controller of a replica.
+func (p *Port) Silence(id uint64) time.Duration { return p.cluster.Silence(p.controller(id)) }
 
 // Responds is [Cluster.Responds] for the controller of a replica.
 func (p *Port) Responds(id uint64) bool { return p.cluster.Responds(p.controller(id)) }

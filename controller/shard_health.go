@@ -77,7 +77,8 @@ func (k *keeper) reachShard(plan *placement.Map, number int, members map[uint64]
 		if n < len(sh.Seats) && !exited {
 			voters++
 		}
-		if !m.Self && k.c.Reachable(s.ID) {
+		// Gossip alone is not enough: on a controller that is cut off, it slows its probes down.
+		if m.Alive && !m.Self && k.c.Silence(s.ID) < cluster.LongSilence {
 			alive++
 		}
 	}

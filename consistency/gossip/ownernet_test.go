@@ -123,6 +123,7 @@ func openOwners(t testing.TB, n int, causal bool, setups ...setup) *ownerNet {
 		x.writeAcks(1)
 		e.owners = owner.New(owner.Options{
 			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: e.execute, Room: x.room, Disconnect: func(uint64) {},
+			Silence: func(uint64) time.Duration { return 0 },
 		})
 		s.nodes = append(s.nodes, x)
 	}

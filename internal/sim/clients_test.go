@@ -282,7 +282,7 @@ func (w *world) noFailures(h history.History) {
 	}
 }
 
-// writer is one client that sets keys of all shards in turn, and connects again after an error.
+// writer is one client that writes keys of all shards in turn, and connects again after an error.
 type writer struct {
 	stop chan struct{}
 	done chan struct{}
@@ -292,7 +292,16 @@ type writer struct {
 	lost     time.Duration // in all waits above 100 ms
 }
 
-func (w *world) startWriter(m *machine) *writer {
+// startWriters gives each of some controllers a writer that sets, and one that adds. At causal and eventual, an
+// add needs the owner of its key.
+func (w *world) startWriters(at ...*machine) (all []*writer) {
+	for _, m := range at {
+		all = append(all, w.startWriter(m, history.Set), w.startWriter(m, history.Add))
+	}
+	return all
+}
+
+func (w *world) startWriter(m *machine, kind history.Kind) *writer {
 	wr := &writer{stop: make(chan struct{}), done: make(chan struct{})}
 	c := w.connect(m)
 	w.tasks.Go(func() {
@@ -315,12 +324,12 @@ func (w *world) startWriter(m *machine) *writer {
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			out := c.Do(history.Op{Kind: history.Set, Key: fmt.Sprint("writer-", i%64), Value: "w"}, 0)
-			if out.Status == history.Stored {
+			out := c.Do(history.Op{Kind: kind, Key: fmt.Sprint("writer-", i%64), Value: "w"}, 0)
+			if out.Status == history.Stored || out.Status == history.NotStored {
 				waited()
 				continue
 			}
-			wr.failures = append(wr.failures, w.journal.stamp(time.Now())+" "+out.Value)
+			wr.failures = append(wr.failures, fmt.Sprintf("%s %v at %v: %s", w.journal.stamp(time.Now()), kind, m, out.Value))
 			c.Close()
 			if again, err := history.Dial(w.target(m), false, clientTimeout); err == nil {
 				c = again

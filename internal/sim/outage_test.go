@@ -28,7 +28,7 @@ func TestSimBrokenLink(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/one way %v", name, oneWay), func(t *testing.T) {
 				everyLevel(t, outerLevels, shape{controllers: 5, shards: 5, replicas: c.replicas}, func(w *world) {
 					a, b := c.ends(w, w.holders(w.firstShard()))
-					writers := []*writer{w.startWriter(a), w.startWriter(b), w.startWriter(w.bystander(a, b))}
+					writers := w.startWriters(a, b, w.bystander(a, b))
 					time.Sleep(time.Second)
 					if w.cut(a, b); !oneWay {
 						w.cut(b, a)
@@ -66,10 +66,7 @@ func TestSimOutageOfAHolder(t *testing.T) {
 					limit = time.Second
 				}
 				victim := w.n(2)
-				var writers []*writer
-				for _, m := range w.except(victim) {
-					writers = append(writers, w.startWriter(m))
-				}
+				writers := w.startWriters(w.except(victim)...)
 				time.Sleep(time.Second)
 				c.fault(w, victim)
 				time.Sleep(10 * time.Second)
@@ -244,9 +241,10 @@ func (w *world) awaitShare(m *machine) {
 	})
 }
 
-// A read that is in transit when its holder dies is repeated at another one.
+// A read that is in transit when its holder dies is repeated at another one. (At linearizable it would wait
+// for an election there.)
 func TestSimReadInTransitIsRepeated(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 4, shards: 8}, func(w *world) {
+	everyLevel(t, gossipLevels, shape{controllers: 4, shards: 8}, func(w *world) {
 		w.net.SetQuality(20*time.Millisecond, 0)
 		all, readers := w.fill(w.n(1), "k", 32, "v"), w.except(w.n(1))
 		for _, m := range readers {

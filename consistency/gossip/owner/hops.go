@@ -75,6 +75,7 @@ func (r *Router) present(deadline time.Time) bool {
 
 // launch sends queued hops, up to maxFlights frames.
 func (r *Router) launch(to uint64) {
+	r.passOver(to)
 	for len(r.queues[to]) > 0 && r.sender.Len(to) < maxFlights {
 		var hops []*hop
 		queue, n, size := r.queues[to], 0, 0
@@ -104,6 +105,28 @@ func (r *Router) launch(to uint64) {
 			r.stats.Forwarded += uint64(len(p.ops))
 		}
 	}
+}
+
+// outlasts reports whether the owner of a hop has been silent for most of the time that the hop was given. The
+// hop would fail there, and so would all others until the failure is detected, which takes seconds.
+func (r *Router) outlasts(p *hop) bool {
+	return p.routed.patience > 0 && r.Silence(p.to) >= p.routed.patience
+}
+
+// passOver sends the queued hops that a silent owner outlasts to the next owners.
+func (r *Router) passOver(owner uint64) {
+	if r.Silence(owner) < leastPatience {
+		return
+	}
+	var waiting []*hop
+	for _, p := range r.queues[owner] {
+		if r.outlasts(p) {
+			r.reroute(p)
+		} else {
+			waiting = append(waiting, p)
+		}
+	}
+	r.queues[owner] = waiting
 }
 
 // reroute sends a hop, which certainly was not executed, to the next owners.

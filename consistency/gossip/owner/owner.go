@@ -59,6 +59,8 @@ const (
 	// arriving is no member: the sender keeps under it the hops that have an answer, and wait for
 	// changes that it depends on, so that they time out as those without one do.
 	arriving = 0
+	// leastPatience is the shortest silence after which an owner is passed over. A broken link has its detour by then.
+	leastPatience = 700 * time.Millisecond
 	// closeTimeout is how long Close waits for the ops that are being executed.
 	closeTimeout = 2 * time.Second
 )
@@ -86,6 +88,8 @@ type Options struct {
 	Room func(c *attune.Call) bool
 	// Disconnect closes the connections to a member and drops the frames in transit on them.
 	Disconnect func(id uint64)
+	// Silence returns how long a member has not responded, as far as that is measured.
+	Silence func(id uint64) time.Duration
 	// Trace traces ops of other members; nil: they are not traced.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 }
@@ -132,9 +136,10 @@ type Stats struct {
 type routedCall struct {
 	call     *attune.Call
 	deadline time.Time
-	local    bool // some ops were executed here
-	next     int  // the ops before it are done or in flight
-	open     int  // hops that are not done
+	patience time.Duration // with a silent owner; 0 is unlimited
+	local    bool          // some ops were executed here
+	next     int           // the ops before it are done or in flight
+	open     int           // hops that are not done
 }
 
 // hop is the ops of a Call that are sent to one owner together.
@@ -237,6 +242,9 @@ func (r *Router) paused() bool { return r.onHold.Load() || r.Core.Absent() }
 // returns true if c is complete, and otherwise calls c.Done when it is.
 func (r *Router) Write(c *attune.Call) bool {
 	t := &routedCall{call: c, deadline: c.Deadline}
+	if !c.Deadline.IsZero() {
+		t.patience = max(time.Until(c.Deadline)*4/5, leastPatience)
+	}
 	return r.proceed(t) && r.complete(t)
 }
 
@@ -407,7 +415,7 @@ func (r *Router) Tick() {
 	defer r.unlock()
 	r.sender.DeleteFunc(func(hops []*hop) bool {
 		for _, p := range hops {
-			if overdue(p.routed.deadline) {
+			if overdue(p.routed.deadline) || r.outlasts(p) {
 				r.lost(p)
 			}
 		}

@@ -131,6 +131,7 @@ func newMember(t testing.TB) *member {
 		Execute:    func(_ *attune.Call, from, to int) { m.executed.Add(int32(to - from)) },
 		Room:       func(*attune.Call) bool { return true },
 		Disconnect: func(id uint64) { m.disconnected.Add(id) },
+		Silence:    func(uint64) time.Duration { return 0 },
 	})
 	t.Cleanup(func() {
 		m.Close()
