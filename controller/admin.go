@@ -126,6 +126,15 @@ type sharding struct{ *keeper }
 
 func (k sharding) Numbers() []int { return k.numbers() }
 
+func (k sharding) Unserved() error {
+	plan := k.routes.Load().plan
+	if plan == nil {
+		return errNoMap
+	}
+	_, err := k.unserved(plan)
+	return err
+}
+
 func (k sharding) Number(key []byte) int { return k.routes.Load().number(&attune.Key{Text: key}) }
 
 func (k sharding) Keyspace(key []byte) *keyspace.Keyspace {

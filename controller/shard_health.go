@@ -43,14 +43,28 @@ func (k *keeper) health() error {
 	return k.reach(plan)
 }
 
-// reach returns an error if commands fail here for more than half of the shards. With fewer the controller
-// stays ready: all others would be unready for the same shards, and clients would lose the rest, too.
+// reach returns an error if commands fail here for more than half of the shards, or for any while this controller
+// is apart from the majority. Within the majority all would be unready for the same few shards, and the clients
+// of a load balancer would lose the rest, too.
 func (k *keeper) reach(plan *placement.Map) error {
+	bad, err := k.unserved(plan)
+	if err == nil {
+		return nil
+	}
+	apart := k.directory.group.Status().Leaderless > awayAfter
+	if apart || 2*bad > len(plan.Spaces.Numbers()) {
+		return err
+	}
+	return nil
+}
+
+// unserved returns the number of shards whose commands fail here and, if there are any, an error that says so.
+func (k *keeper) unserved(plan *placement.Map) (bad int, err error) {
 	members := make(map[uint64]cluster.Member)
 	for _, m := range k.c.Members() {
 		members[m.ID] = m
 	}
-	numbers, bad := plan.Spaces.Numbers(), 0
+	numbers := plan.Spaces.Numbers()
 	var why error
 	for _, number := range numbers {
 		if err := k.reachShard(plan, number, members); err != nil {
@@ -58,10 +72,10 @@ func (k *keeper) reach(plan *placement.Map) error {
 			why = fmt.Errorf("shard %d: %w", number, err)
 		}
 	}
-	if 2*bad <= len(numbers) {
-		return nil
+	if bad == 0 {
+		return 0, nil
 	}
-	return fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
+	return bad, fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
 }
 
 // reachShard returns why the commands for a shard fail here, as far as that is known without asking a peer.

@@ -101,6 +101,8 @@ type Directory struct {
 type Sharding interface {
 	// Numbers returns the numbers of the shards that have keys, in ascending order.
 	Numbers() []int
+	// Unserved returns an error if the commands for some shards fail here. It asks no peer.
+	Unserved() error
 	// Number returns the shard number of a key.
 	Number(key []byte) int
 	// Keyspace returns the keyspace of a key; nil until the shard map is loaded.

@@ -85,6 +85,12 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
 			return
 		}
+		if shards := a.c.Sharding(); shards != nil {
+			if err := shards.Unserved(); err != nil {
+				fmt.Fprintf(w, "ready, but %v\n", err)
+				return
+			}
+		}
 		fmt.Fprintln(w, "ready")
 	})
 	// An engine may be there long before the controller is ready: after a restart without a

@@ -170,18 +170,29 @@ func TestSimReplacedControllerResumes(t *testing.T) {
 	})
 }
 
-// A controller that reaches few shards is not ready, so that load balancers avoid it.
+// A controller that is cut off, and so fails some commands, is not ready: load balancers avoid it. The others
+// stay ready, and say so if they lack a shard.
 func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 1}, func(w *world) {
-		w.partition(w.n(4))
-		time.Sleep(7 * time.Second)
-		if failed, _ := w.probe(w.n(4)); w.ready(w.n(4)) == nil {
-			w.t.Errorf("n4 is ready, and %d of %d commands fail", failed, len(probeKeys))
-		}
-		w.must(w.ready(w.n(1)))
-		w.heal()
-		w.awaitHealthy()
-	})
+	for _, replicas := range []int{1, 3} {
+		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: replicas}, func(w *world) {
+				w.partition(w.n(4))
+				time.Sleep(10 * time.Second)
+				if failed, _ := w.probe(w.n(4)); w.ready(w.n(4)) == nil {
+					w.t.Errorf("n4 is ready, and %d of %d commands fail", failed, len(probeKeys))
+				}
+				want := "ready\n"
+				if replicas == 1 {
+					want = "ready, but 1 of the 4 shards are not served"
+				}
+				if said, err := w.request(w.n(1), "/readyz", nil, time.Second); err != nil || !strings.HasPrefix(string(said), want) {
+					w.t.Errorf("n1 says %q, %v", said, err)
+				}
+				w.heal()
+				w.awaitHealthy()
+			})
+		})
+	}
 }
 
 // Of five controllers two are lost: shards that have a quorum go on, and recover concerns the others. Then a
