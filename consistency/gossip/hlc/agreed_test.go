@@ -100,3 +100,16 @@ func TestWallClockIsSetBack(t *testing.T) {
 		}
 	}
 }
+
+// A clock that was made to lag, and was corrected, is not set back when it is made to lead: the fault stands for
+// a wall clock that is wrong.
+func TestFaultBehindThenAhead(t *testing.T) {
+	r := newRig(0, 2)
+	for _, fault := range []time.Duration{-time.Hour, 0, time.Hour} {
+		r.fault = fault
+		r.run(t, 20*time.Second)
+		if r.Skewed() != (fault > 0) || r.Corrected() != 0 {
+			t.Errorf("off by %v: skewed is %v, and %d ms are corrected", fault, r.Skewed(), r.Corrected())
+		}
+	}
+}

@@ -57,6 +57,7 @@ type Correction struct {
 // It is for one goroutine at a time.
 func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction) {
 	median, most := c.median(offsets, maxSkew), maxSkew.Milliseconds()
+	before := c.offset.Load()
 	if c.Fault() == 0 {
 		c.ignored.Store(0)
 	}
@@ -74,8 +75,8 @@ func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction)
 		did.Stepped = median
 		c.offset.Add(did.Stepped)
 	}
-	if abs(did.Stepped) > most {
-		c.forward = max(c.forward+did.Stepped, 0)
+	if moved := c.offset.Load() - before; abs(moved) > most { // a fault that is ignored leaves nothing to take back
+		c.forward = max(c.forward+moved, 0)
 	}
 	did.Skew = median - did.Stepped
 	c.skewed.Store(abs(did.Skew) > most)
