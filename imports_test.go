@@ -20,42 +20,43 @@ const module = "github.com/attunekv/attune"
 // docs/design.md: imports go down only, and the two engines never import each other. A new line here
 // is a design decision.
 var allowed = map[string][]string{
-	"":               {"internal/trace"}, // the central types: every package may import them
-	"internal/trace": {},
+	"":                 {"internal/trace"}, // the central types: every package may import them
+	"internal/trace":   {},
+	"internal/failure": {},
 
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch"},
-	"replica/writebehind": {"", "kvadapter"},
+	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure"},
+	"replica/writebehind": {"", "kvadapter", "internal/failure"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
-	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure"},
 
 	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
 
 	"consistency/codec":         {""},
 	"consistency/forward":       {""},
 	"consistency/usage":         {"cluster", "replica"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster"},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure"},
 	"consistency/keyspace":      {"internal/typed"},
 	"consistency/placement":     {"consistency/keyspace"},
 	"consistency/disk":          {},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
 	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica"},
-	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica"},
+	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
 	"consistency/ordered/relay":   {"cluster"},
 	"consistency/ordered/rounds":  {"", "cluster"},
 
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind"},
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
-	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
+	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk"},
-	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
+	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure"},
 	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
 	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
@@ -64,8 +65,8 @@ var allowed = map[string][]string{
 	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica"},
 
-	// Clients share no code with the server.
-	"client":                  {},
+	// Clients share no code with the server, but for the catalogue of its errors.
+	"client":                  {"internal/failure"},
 	"client/internal/memtest": {},
 	"client/admin":            {"internal/typed", "internal/tlsfiles"},
 	"client/shell":            {"client", "client/admin", "internal/typed"},
@@ -77,7 +78,7 @@ var allowed = map[string][]string{
 	"internal/tlsfiles":       {"internal/reread", "internal/typed"},
 	"internal/users":          {"internal/reread", "internal/typed"},
 	"internal/otlp":           {""},
-	"internal/room":           {},
+	"internal/room":           {"internal/failure"},
 	"internal/limits":         {},
 	"internal/oldfleet":       {"kvadapter"},
 	"internal/rawio":          {},
@@ -101,7 +102,7 @@ var allowed = map[string][]string{
 
 // standardOnly are the packages that import only the standard library and packages of this
 // module.
-var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/testbed", "internal/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/release"}
+var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/testbed", "internal/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/failure", "internal/release"}
 
 // TestImportsGoDownOnly checks every file that is not a test, for all platforms.
 func TestImportsGoDownOnly(t *testing.T) {

@@ -128,7 +128,11 @@ func TestLostWriteIsNotRepeated(t *testing.T) {
 // A controller that rejects an operation has not executed it, so any operation is sent to the
 // other controllers, once to each.
 func TestRejectedIsSentElsewhere(t *testing.T) {
-	for _, line := range refusals {
+	for _, line := range []string{
+		"SERVER_ERROR not ready", "SERVER_ERROR no quorum", "SERVER_ERROR clock skew", "SERVER_ERROR disk is full",
+		"SERVER_ERROR not executed: the key is changing over to another shard; retry",
+		"SERVER_ERROR timed out before it could be carried out; see op-timeout",
+	} {
 		a, b := memtest.Serve(t, ""), memtest.Serve(t, "")
 		a.Answer(func(string) string { return line + ": why" })
 		c := open(t, a.Addr, b.Addr)

@@ -46,10 +46,10 @@
 //   - [LostError]: the connection broke, or Timeout passed, after the request was started. The
 //     outcome of a write is unknown, and it is never repeated: a second incr would count twice.
 //     Get and GetMulti are repeated, at most once per controller.
-//   - a line for which [ErrorLine] reports SERVER_ERROR not ready, no quorum or clock skew: not
+//   - a line for which [ErrorLine] reports a SERVER_ERROR such as not ready or no quorum: not
 //     executed. So any operation, except Raw, was sent to each of the other controllers once,
-//     and this is the response of the last.
-//   - a line for which ErrorLine reports another SERVER_ERROR: as with LostError, the outcome of
+//     and this is the response of the last. docs/levels.md lists these errors.
+//   - a line for which ErrorLine reports another SERVER_ERROR: unless that list says otherwise, the outcome of
 //     a write is unknown, and a read was sent to the other controllers. After a write the
 //     controller stays the current one, as it is alive and responds with a reason.
 //

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // Get returns the item of a key, or memcache.ErrCacheMiss. If the connection is lost, or the
@@ -130,21 +132,13 @@ func (c *Client) try(again func(error) bool, op func() error) error {
 	}
 }
 
-// notExecuted reports whether a controller did not execute an operation because it cannot serve
-// now: it is stopping or starting, has no quorum, or a wrong clock. Then any operation may be
-// sent to another one. This does not hold for every SERVER_ERROR: after most the outcome is
-// unknown, and repetition does not help an overloaded controller.
+// notExecuted reports whether a controller did not execute an operation that another one may. After other
+// errors the outcome is unknown, or repetition does not help, as with an overloaded controller.
 func notExecuted(err error) bool {
 	line, _ := ErrorLine(err)
-	for _, why := range refusals {
-		if strings.HasPrefix(line, why) {
-			return true
-		}
-	}
-	return false
+	text, failed := strings.CutPrefix(line, "SERVER_ERROR ")
+	return failed && failure.OutcomeOf(text) == failure.NotExecuted
 }
-
-var refusals = []string{"SERVER_ERROR not ready", "SERVER_ERROR no quorum", "SERVER_ERROR clock skew"}
 
 // readAgain reports whether a read that failed with err may be repeated: the connection was
 // lost, or the controller could not serve it, for example because its memcached is down. For a

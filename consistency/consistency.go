@@ -2,12 +2,12 @@ package consistency
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // Level is what a cluster promises its clients.
@@ -40,7 +40,7 @@ func ParseLevel(s string) (Level, error) {
 
 // ErrTimeout is why a request failed that waited for a backend until its
 // deadline: the backend is slow or hung, or op-timeout too short for it.
-var ErrTimeout = errors.New("timed out waiting for the backend; see op-timeout")
+var ErrTimeout = failure.BackendTimeout
 
 // Engine implements a level for one shard.
 //

@@ -2,11 +2,11 @@ package controller
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -31,7 +31,7 @@ const (
 	admissionTick = 2 * time.Millisecond
 )
 
-var errOverloaded = errors.New("busy: too many writes are waiting, try again")
+var errOverloaded = failure.Busy
 
 // admission admits the batches of all connections.
 type admission struct {

@@ -38,6 +38,9 @@ func isRead(op *attune.Op) bool {
 	return op.Verb == attune.Get && !op.Mode.Has(attune.Retime)
 }
 
+// onlyReads reports whether op is a read that creates no item.
+func onlyReads(op *attune.Op) bool { return isRead(op) && !op.Mode.Has(attune.Vivify) }
+
 // answered handles an asynchronous response. A read consumes its own response when run calls it
 // again.
 func (s *session) answered() {

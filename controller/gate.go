@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -32,7 +33,7 @@ const (
 )
 
 var (
-	errResharding = errors.New("not executed: the key is changing over to another shard; retry")
+	errResharding = failure.Cutover
 	errUndecided  = errors.New("commands are rejected until it is known whether keys have changed over to other shards: bring the missing controllers back, or run attune recover --force-new-cluster")
 )
 

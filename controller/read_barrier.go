@@ -2,13 +2,13 @@ package controller
 
 import (
 	"cmp"
-	"errors"
 	"strconv"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -81,7 +81,7 @@ func (sh *shard) barrierFor(level consistency.Level) barrier {
 	return monotonicBarrier
 }
 
-var errStale = errors.New("not ready: this replica is older than max-staleness")
+var errStale = failure.TooStale
 
 // basis describes the staleness of the replica that serves a read.
 type basis struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // A controller forwards commands for shards that it does not hold to a peer that does. All commands
@@ -45,10 +46,10 @@ const (
 )
 
 var (
-	errNoHolder    = errors.New("no controller that holds this part of the keys can be reached; try again")
-	errHolderLost  = errors.New("outcome unknown: the controller that was to execute it is unreachable")
-	errLate        = errors.New("timed out; the outcome is unknown")
-	errMoved       = errors.New("the controller that this connection used for these keys is out of reach: connect again")
+	errNoHolder    = failure.NoHolder
+	errHolderLost  = failure.ExecutorLost
+	errLate        = failure.Timeout
+	errMoved       = failure.HolderChanged
 	errBadRequest  = errors.New("malformed request for commands")
 	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
 )
@@ -94,7 +95,7 @@ func (rt *router) forward(to uint64, parts []*part, trace *attune.Trace) {
 	}
 	ctx, cancel := rt.ctx, context.CancelFunc(func() {})
 	if d := parts[0].conf.OpTimeout; d > 0 {
-		ctx, cancel = context.WithTimeoutCause(ctx, d, errNoHolder)
+		ctx, cancel = context.WithTimeout(ctx, d)
 	}
 	defer cancel()
 	for _, p := range rt.execute(ctx, to, parts) {
@@ -115,7 +116,7 @@ func (rt *router) retry(ctx context.Context, failed uint64, p *part) {
 		select {
 		case <-time.After(retryInterval):
 		case <-ctx.Done():
-			p.fail(fmt.Errorf("not executed: %w", context.Cause(ctx)))
+			p.fail(errNoHolder)
 			return
 		}
 	}
@@ -292,7 +293,7 @@ func (rt *router) call(ctx context.Context, to uint64, request []byte, parts []*
 
 // repeatable reports whether a part has only reads, and none that creates an item.
 func (p *part) repeatable() bool {
-	return !slices.ContainsFunc(p.ops, func(op attune.Op) bool { return !isRead(&op) || op.Mode.Has(attune.Vivify) })
+	return !slices.ContainsFunc(p.ops, func(op attune.Op) bool { return !onlyReads(&op) })
 }
 
 // forgoLeases prepares reads that may have been executed for a second attempt, which must change nothing.

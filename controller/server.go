@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // server accepts the connections of clients, up to the limits, does the I/O of their sessions, and
@@ -133,7 +135,7 @@ const (
 )
 
 // errLeaving: the command was not executed.
-var errLeaving = errors.New("not ready: this controller is stopping")
+var errLeaving = failure.Draining
 
 // drain returns when all connections have ended, within DrainTimeout and until ctx ends. Then it calls
 // finish, with the time at which it began to reject commands. At the deadline it cancels the context

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
@@ -505,6 +506,9 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if s.part != nil {
 		s.part.keep(res)
 		return
+	}
+	if res.Err != nil && onlyReads(&r.Op) {
+		res.Err = failure.OfRead(res.Err)
 	}
 	s.tally.op(r, res)
 	if s.call.Trace != nil && !s.callerTrace {

@@ -9,6 +9,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -21,7 +22,7 @@ var (
 	ErrGone = errors.New("bytes lost by the backend")
 	// ErrBusy is returned by Get when the key was overwritten faster than its
 	// bytes could be fetched, several times in a row. The item is intact.
-	ErrBusy = errors.New("key is being overwritten too fast to be read")
+	ErrBusy = failure.Contended
 )
 
 // Sentinel errors of state transfer.

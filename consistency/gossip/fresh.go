@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // A read that needs more than the level gives asks the other members for their version vectors, and
@@ -25,8 +26,8 @@ const (
 )
 
 var (
-	errUnreachable = errors.New("no quorum: too few replicas respond for a read that is as new as required")
-	errCatchingUp  = errors.New("not ready: this replica is catching up with the others")
+	errUnreachable = failure.TooFewReplicas
+	errCatchingUp  = failure.CatchingUp
 )
 
 // Freshness has the barriers of such reads. They are used like [Engine.Barrier].

@@ -305,7 +305,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		}
 	}
 	if !applied && err != nil {
-		*res = failure(err)
+		*res = failedWrite(err)
 		return true
 	}
 	if !applied {
@@ -319,7 +319,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		// Removal from the index suffices, whatever the backend keeps.
 	case err != nil:
 		e.evict(h, c.Item.Version, now)
-		*res = failure(err)
+		*res = failedWrite(err)
 		return true
 	case stores && !e.makeRoom(h, now):
 		e.evict(h, c.Item.Version, now)
@@ -330,8 +330,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 	return true
 }
 
-// failure is the result of a write whose bytes the backend does not have.
-func failure(err error) attune.Result {
+// failedWrite is the result of a write whose bytes the backend does not have.
+func failedWrite(err error) attune.Result {
 	switch {
 	case errors.Is(err, kvadapter.ErrTooLarge):
 		return attune.Result{Status: attune.TooLarge}

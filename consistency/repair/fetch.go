@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -31,7 +32,7 @@ const (
 )
 
 // ErrSilent: a value is lost here, and the item can be neither served nor evicted.
-var ErrSilent = errors.New("the value is lost here, and a controller that may have it does not answer; try again")
+var ErrSilent = failure.ValueLost
 
 var errRequest = errors.New("malformed request for values")
 

@@ -4,13 +4,14 @@
 package room
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/attunekv/attune/internal/failure"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 )
 
 // ErrFull is wrapped by [Watch.Err] if there is too little space.
-var ErrFull = errors.New("disk is full")
+var ErrFull = failure.DiskFull
 
 // Watch monitors some directories; nil monitors none. Its methods may be called concurrently.
 type Watch struct {

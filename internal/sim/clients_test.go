@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -206,6 +207,7 @@ func (l *load) finish() (all history.History) {
 	for _, r := range l.recorders {
 		h := r.History()
 		all = append(all, h...)
+		w.onlyKnownErrors(h)
 		if r.Answered() == 0 {
 			w.t.Errorf("%s: no command was executed", r.Workload.Name)
 		}
@@ -238,8 +240,20 @@ func (l *load) finish() (all history.History) {
 // then object if one has had an effect.
 func withoutRejected(h history.History) history.History {
 	return slices.DeleteFunc(slices.Clone(h), func(e history.Event) bool {
-		return e.Out.Status == history.Unknown && strings.HasPrefix(e.Out.Value, "SERVER_ERROR not executed")
+		text, failed := strings.CutPrefix(e.Out.Value, "SERVER_ERROR ")
+		return e.Out.Status == history.Unknown && failed && failure.OutcomeOf(text) != failure.Unknown
 	})
+}
+
+// onlyKnownErrors checks that every error of a controller in a history is in the catalogue.
+func (w *world) onlyKnownErrors(h history.History) {
+	for _, e := range failures(h) {
+		text, failed := strings.CutPrefix(e.Out.Value, "SERVER_ERROR ")
+		if failed && failure.Find(text) == nil {
+			w.t.Errorf("an error is not in the catalogue: %v", e)
+			return
+		}
+	}
 }
 
 // withBuried adds a delete of unknown outcome for each that found nothing, if a replica has begun without the

@@ -266,3 +266,21 @@ func TestSimReadInTransitIsRepeated(t *testing.T) {
 		reading.Wait()
 	})
 }
+
+// All other owners fall silent while many commands wait for them. These go from owner to owner, and end here.
+func TestSimAllOwnersFallSilent(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 2}, func(w *world) {
+		time.Sleep(time.Second)
+		w.partition(w.n(1))
+		began := time.Now()
+		waiting := w.doAll(w.n(1), history.Add, keys("waiting", 100), "v")
+		later := w.doAll(w.n(1), history.Add, keys("later", 100), "v")
+		const inTransit = 2 * 2 * 2 // two frames for each owner in each shard
+		if failed := having(history.Unknown, waiting); len(failed) > inTransit {
+			w.t.Errorf("%d commands fail, one with %v", len(failed), waiting[failed[0]])
+		}
+		if stored, took := len(having(history.Stored, later)), time.Since(began); stored != len(later) || took >= time.Second {
+			w.t.Errorf("after %v, %d later ones are stored", took, stored)
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 const (
@@ -38,14 +39,14 @@ const (
 // Errors of writes that were not executed.
 var (
 	// ErrBehind: the write had to wait until the backend had stored earlier ones.
-	ErrBehind = errors.New("backend overloaded: write rejected, retry later")
+	ErrBehind = failure.BackendBusy
 	// ErrRejected: the backend stores nothing, and no more can be kept for it.
-	ErrRejected = errors.New("not executed: the backend has not taken earlier writes; retry when it does")
+	ErrRejected = failure.BackendStalled
 )
 
 var (
 	errOverrun = errors.New("backend overloaded")
-	errClosed  = errors.New("this controller is shutting down")
+	errClosed  = failure.ShuttingDown
 	errStuck   = errors.New("backend rejects writes; replication is stalled")
 )
 

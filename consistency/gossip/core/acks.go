@@ -1,7 +1,6 @@
 package core
 
 import (
-	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -10,14 +9,15 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // All is a WriteAcks of every member that is alive.
 const All = math.MaxInt
 
-var errAcks = errors.New("the change took effect here, and not enough other controllers confirmed it in time; see write-acks")
+var errAcks = failure.TooFewAcks
 
-var errSlowDisk = errors.New("the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
+var errSlowDisk = failure.SlowDisk
 
 // acks are the Calls that wait for write acknowledgements.
 type acks struct {

@@ -29,7 +29,6 @@ package core
 
 import (
 	"cmp"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +43,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -52,9 +52,9 @@ const correctEvery = 500 * time.Millisecond
 
 var (
 	// ErrSkewed is why a member whose clock is [hlc.Clock.Skewed] does not write.
-	ErrSkewed = errors.New("clock skew: this controller's clock is too far ahead of the others'; set it (NTP), then restart, or raise max-skew")
+	ErrSkewed = failure.ClockSkew
 	// ErrClosed is why a Call fails after Close.
-	ErrClosed = errors.New("this controller is shutting down")
+	ErrClosed = failure.ShuttingDown
 )
 
 // Options configure a Core.

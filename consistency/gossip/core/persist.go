@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // With a data directory, a member is the same origin after a restart, with all of its data. So
@@ -28,7 +29,7 @@ const (
 )
 
 // ErrBound: the clock has passed the journal's bound; call [Core.Renew] and retry.
-var ErrBound = errors.New("this controller was stopped for some seconds; try again")
+var ErrBound = failure.Suspended
 
 // Queue is the write-behind queue of the replica.
 type Queue interface {

@@ -118,15 +118,18 @@ func (r *Router) passOver(owner uint64) {
 	if r.Silence(owner) < leastPatience {
 		return
 	}
-	var waiting []*hop
+	var waiting, outlasted []*hop
 	for _, p := range r.queues[owner] {
 		if r.outlasts(p) {
-			r.reroute(p)
+			outlasted = append(outlasted, p)
 		} else {
 			waiting = append(waiting, p)
 		}
 	}
-	r.queues[owner] = waiting
+	r.queues[owner] = waiting // first: another silent owner may pass hops on to this queue
+	for _, p := range outlasted {
+		r.reroute(p)
+	}
 }
 
 // reroute sends a hop, which certainly was not executed, to the next owners.

@@ -28,7 +28,6 @@ package owner
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -41,6 +40,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 const (
@@ -67,11 +67,11 @@ const (
 
 var (
 	// ErrUnknown: the op was sent to its owner, which did not respond.
-	ErrUnknown = errors.New("outcome unknown: the owner of the key does not respond")
+	ErrUnknown = failure.OwnerLost
 	// ErrUnseen: it was executed, and must not be visible before its dependencies.
-	ErrUnseen = errors.New("executed, but changes that it depends on did not arrive here in time")
+	ErrUnseen = failure.Unseen
 	// ErrNotDone: it was not executed.
-	ErrNotDone = errors.New("timed out before it could be carried out; see op-timeout")
+	ErrNotDone = failure.NotBegun
 )
 
 // Options configure a Router.

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,26 +9,27 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // Errors that end a request. Clients receive them as SERVER_ERROR.
 var (
 	// ErrUnknown means that the request was sent or proposed, and may have taken effect.
-	ErrUnknown = errors.New("outcome unknown: the controller that was to execute it is unreachable")
+	ErrUnknown = failure.ExecutorLost
 	// ErrTimeout means the same, at the op deadline.
-	ErrTimeout = errors.New("timed out; the outcome is unknown")
+	ErrTimeout = failure.Timeout
 	// ErrClosed means that this controller stops; the request may have taken effect.
-	ErrClosed = errors.New("controller is stopping")
+	ErrClosed = failure.Stopping
 
 	// A request that ends with one of these was not executed.
 
-	ErrFetching = errors.New("timed out while the value was fetched from the store or another controller; see op-timeout")
-	ErrNoQuorum = errors.New("no quorum: too few controllers can reach each other")
-	ErrBusy     = errors.New("busy: too many writes are waiting, try again")
-	ErrFull     = errors.New("a disk is full: see the log of the controller that leads")
-	ErrNoValue  = errors.New("nothing was done: the current value is unavailable; try again")
-	ErrLate     = errors.New("nothing was done: the deadline passed before its execution; see op-timeout")
-	ErrNotReady = errors.New("not ready: this controller is not a full member of its cluster yet")
+	ErrFetching = failure.FetchTimeout
+	ErrNoQuorum = failure.NoQuorum
+	ErrBusy     = failure.Busy
+	ErrFull     = failure.LeaderDiskFull
+	ErrNoValue  = failure.NoValue
+	ErrLate     = failure.Expired
+	ErrNotReady = failure.NotMember
 )
 
 const (

@@ -1,0 +1,117 @@
+// Package failure is the catalogue of the errors that clients get as SERVER_ERROR. Each says whether the command
+// may have been executed. The Go client retries by it, the simulation holds the server to it, and the list in
+// docs/levels.md is generated from it.
+//
+// Errors travel between controllers, and to clients, as text. So an entry is recognized by the beginning of a
+// text, and a released beginning never changes.
+package failure
+
+import "strings"
+
+// Outcome is what a failure says about its command.
+type Outcome int
+
+const (
+	// Unknown means that a write may have taken effect, or may still do so within its op-timeout.
+	Unknown Outcome = iota
+	// NotExecuted means that the command had no effect, and that another controller may well execute it.
+	NotExecuted
+	// Refused is NotExecuted where sending the command to another controller at once does not help.
+	Refused
+)
+
+// Failure is an entry of the catalogue, and an error. The text that a client gets may have details after Text.
+type Failure struct {
+	Text    string
+	Outcome Outcome
+}
+
+func (f *Failure) Error() string { return f.Text }
+
+var catalogue []*Failure
+
+func define(outcome Outcome, text string) error {
+	f := &Failure{Text: text, Outcome: outcome}
+	catalogue = append(catalogue, f)
+	return f
+}
+
+// Failures after which the command was not executed.
+var (
+	NoQuorum       = define(NotExecuted, "no quorum: too few controllers can reach each other")
+	TooFewReplicas = define(NotExecuted, "no quorum: too few replicas respond for a read that is as new as required")
+	NotMember      = define(NotExecuted, "not ready: this controller is not a full member of its cluster yet")
+	Draining       = define(NotExecuted, "not ready: this controller is stopping")
+	TooStale       = define(NotExecuted, "not ready: this replica is older than max-staleness")
+	CatchingUp     = define(NotExecuted, "not ready: this replica is catching up with the others")
+	ClockSkew      = define(NotExecuted, "clock skew: this controller's clock is too far ahead of the others'; set it (NTP), then restart, or raise max-skew")
+	Suspended      = define(NotExecuted, "this controller was stopped for some seconds; try again")
+	NoHolder       = define(NotExecuted, "not executed: no controller that holds this part of the keys can be reached; try again")
+	Cutover        = define(NotExecuted, "not executed: the key is changing over to another shard; retry")
+	HolderChanged  = define(NotExecuted, "the controller that this connection used for these keys is out of reach: connect again")
+	BackendStalled = define(NotExecuted, "not executed: the backend has not taken earlier writes; retry when it does")
+	NoValue        = define(NotExecuted, "nothing was done: the current value is unavailable; try again")
+	ValueLost      = define(NotExecuted, "the value is lost here, and a controller that may have it does not answer; try again")
+	Expired        = define(NotExecuted, "nothing was done: the deadline passed before its execution; see op-timeout")
+	NotBegun       = define(NotExecuted, "timed out before it could be carried out; see op-timeout")
+	FetchTimeout   = define(NotExecuted, "timed out while the value was fetched from the store or another controller; see op-timeout")
+	ReadTimeout    = define(NotExecuted, "timed out; the item could not be read")
+	DiskFull       = define(NotExecuted, "disk is full")
+
+	LeaderDiskFull = define(Refused, "a disk is full: see the log of the controller that leads")
+	Busy           = define(Refused, "busy: too many writes are waiting, try again")
+	BackendBusy    = define(Refused, "backend overloaded: write rejected, retry later")
+	Contended      = define(Refused, "key is being overwritten too fast to be read")
+	// Rare refusals name their cause after this text and a colon.
+	_ = define(Refused, "not executed")
+)
+
+// Failures after which a write may have taken effect.
+var (
+	Timeout        = define(Unknown, "timed out; the outcome is unknown")
+	ExecutorLost   = define(Unknown, "outcome unknown: the controller that was to execute it is unreachable")
+	OwnerLost      = define(Unknown, "outcome unknown: the owner of the key does not respond")
+	BackendTimeout = define(Unknown, "timed out waiting for the backend; see op-timeout")
+	Stopping       = define(Unknown, "controller is stopping")
+	ShuttingDown   = define(Unknown, "this controller is shutting down")
+	Unseen         = define(Unknown, "executed, but changes that it depends on did not arrive here in time")
+	TooFewAcks     = define(Unknown, "the change took effect here, and not enough other controllers confirmed it in time; see write-acks")
+	SlowDisk       = define(Unknown, "the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
+)
+
+// Find returns the entry with the longest text that begins text, which is without "SERVER_ERROR ". The result is
+// nil for a text that is not in the catalogue, such as an error of a backend.
+func Find(text string) *Failure {
+	var found *Failure
+	for _, f := range catalogue {
+		longer := found == nil || len(f.Text) > len(found.Text)
+		if longer && strings.HasPrefix(text, f.Text) {
+			found = f
+		}
+	}
+	return found
+}
+
+// OfRead returns the error for a read that has failed with err. It has changed no value, so no outcome is unknown.
+func OfRead(err error) error {
+	if text := err.Error(); text == Timeout.Error() || strings.HasPrefix(text, "outcome unknown") {
+		return ReadTimeout
+	}
+	return err
+}
+
+// classes are the beginnings with which any release, also a later one, promises NotExecuted.
+var classes = []string{"no quorum", "not ready", "clock skew"}
+
+// OutcomeOf returns what the text of an error, without "SERVER_ERROR ", says about its command.
+func OutcomeOf(text string) Outcome {
+	if f := Find(text); f != nil {
+		return f.Outcome
+	}
+	for _, class := range classes {
+		if strings.HasPrefix(text, class) {
+			return NotExecuted
+		}
+	}
+	return Unknown
+}
