@@ -103,13 +103,20 @@ func newRing(addrs []string, hash, prefix string) (*ring, error) {
 	case "ketama":
 		r.circle(addrs, 100, func(name []byte, add func(uint32)) { add(r.digest(name)) })
 	case "ketama_weighted":
-		r.circle(addrs, 40, func(name []byte, add func(uint32)) {
+		r.circle(addrs, weightedNames(len(addrs)), func(name []byte, add func(uint32)) {
 			for part := range 4 {
 				add(md5Part(name, part))
 			}
 		})
 	}
 	return r, nil
+}
+
+// weightedNames returns how many names each of some servers of equal weight has on the circle. That should be
+// 40, but libmemcached computes it from the server's share in 32-bit floats, and gets 39 for 25 servers, for example.
+func weightedNames(servers int) int {
+	share := 1 / float32(servers)
+	return int(float32(share*40) * float32(servers))
 }
 
 // circle gives each server points that depend on its name, in which the default port is omitted.

@@ -134,6 +134,50 @@ echo json_encode([
 	}
 }
 
+// The number of points of a server depends on how many servers there are.
+func TestRingIsThatOfPHPWithAnyNumberOfServers(t *testing.T) {
+	if err := exec.Command("php", "-r", "new Memcached();").Run(); err != nil {
+		t.Skip("install php-cli and php-memcached")
+	}
+	const script = `
+$all = [];
+foreach ([
+	"modula" => [],
+	"ketama" => [Memcached::OPT_DISTRIBUTION => Memcached::DISTRIBUTION_CONSISTENT],
+	"ketama_weighted" => [Memcached::OPT_LIBKETAMA_COMPATIBLE => true],
+] as $hash => $options) for ($n = 1; $n <= 100; $n++) {
+	$m = new Memcached();
+	$m->setOptions($options);
+	$m->addServers(array_map(fn($i) => ["10.0.0.1", 20000 + $i], range(0, $n - 1)));
+	$all[$hash][] = array_map(fn($k) => $m->getServerByKey("key:$k")["port"] - 20000, range(0, 499));
+}
+echo json_encode($all);`
+	out, err := exec.Command("php", "-r", script).Output()
+	if err != nil {
+		t.Fatal(err, string(out))
+	}
+	var want map[string][][]int // by hash, number of servers, and key
+	if err := json.Unmarshal(out, &want); err != nil || len(want) != 3 {
+		t.Fatal(err, string(out))
+	}
+	for hash, fleets := range want {
+		var addrs []string
+		for _, servers := range fleets {
+			addrs = append(addrs, fmt.Sprint("10.0.0.1:", 20000+len(addrs)))
+			r, err := newRing(addrs, hash, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for key, server := range servers {
+				if got := r.pick(fmt.Append(nil, "key:", key)); got != server {
+					t.Errorf("%s with %d servers: key:%d is on %d, want %d", hash, len(addrs), key, got, server)
+					break
+				}
+			}
+		}
+	}
+}
+
 func TestOpenRefusesWhatMakesNoSense(t *testing.T) {
 	for spec, want := range map[string]string{
 		"old:11211":                                        "want memcached://",
