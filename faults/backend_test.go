@@ -10,7 +10,7 @@ import (
 
 // One controller's backend restarts empty: the bytes are at its peers, so nothing
 // is missed, and they are brought back.
-func TestRow14OneBackendEmpty(t *testing.T) {
+func TestOneBackendEmpty(t *testing.T) {
 	onlyLong(t) // TestKillAnyOneMemcached shows it in the short one
 	oneBackend(t, linearizable, func(m *attunetest.Memcached) {
 		m.Kill()
@@ -42,7 +42,7 @@ func oneBackend(t *testing.T, level string, lose func(m *attunetest.Memcached)) 
 
 // All backends restart empty. Items that no backend has are removed, in order: after a miss there
 // is no hit without a write.
-func TestRow15AllBackendsEmpty(t *testing.T) {
+func TestAllBackendsEmpty(t *testing.T) {
 	onlyLong(t)
 	allBackends(t, func(m *attunetest.Memcached) {
 		m.Kill()
@@ -86,7 +86,7 @@ func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 }
 
 // Bytes are evicted by a backend: at one controller, then at all.
-func TestRow18BackendEvicts(t *testing.T) {
+func TestBackendEvicts(t *testing.T) {
 	onlyLong(t)
 	flush := func(m *attunetest.Memcached) {
 		c := m.Dial()

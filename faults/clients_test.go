@@ -9,7 +9,7 @@ import (
 )
 
 // Many connections on all controllers increment one key.
-func TestRow27OneHotCounter(t *testing.T) {
+func TestOneHotCounter(t *testing.T) {
 	onlyLong(t)
 	const key = "hot"
 	levels(t, func(t *testing.T, level string) {

@@ -23,7 +23,7 @@ func (s *stage) withClock(n *attunetest.Controller, off time.Duration, what func
 }
 
 // The leader's clock is off. Where a log has the time nothing expires early or late.
-func TestRow13ClockOfTheLeader(t *testing.T) {
+func TestClockOfTheLeader(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
@@ -45,7 +45,7 @@ func TestRow13ClockOfTheLeader(t *testing.T) {
 // The clock of one that needs no leader is off. If it is ahead, it says so, and writes no
 // more, but it answers reads; the others go on. When the clock is right again it is one of
 // them. If it is behind, it is set.
-func TestRow13ClockOfAReplica(t *testing.T) {
+func TestClockOfAReplica(t *testing.T) {
 	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{

@@ -14,7 +14,7 @@ import (
 // All are killed at once in mid-write, with their bytes in files: what was
 // acknowledged is there, and what was deleted is not, at every level, for one
 // controller as for three.
-func TestRow05AllKilledOverPebble(t *testing.T) {
+func TestAllKilledOverPebble(t *testing.T) {
 	beside(t)
 	for i, level := range []string{linearizable, sequential, causal, eventual} {
 		for j, nodes := range []int{1, 3} {
@@ -55,7 +55,7 @@ func TestRow05AllKilledOverPebble(t *testing.T) {
 
 // One after the other is killed in mid-write, with its bytes in files, and comes back
 // with them.
-func TestRow05OneKilledOverPebble(t *testing.T) {
+func TestOneKilledOverPebble(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		workload := history.Mixed
@@ -112,7 +112,7 @@ func (s *stage) forget(n *attunetest.Controller) {
 }
 
 // What the store took over from the log, which forgot it, outlives all of them, too.
-func TestRow05PebbleHasWhatTheLogForgot(t *testing.T) {
+func TestPebbleHasWhatTheLogForgot(t *testing.T) {
 	beside(t)
 	for i, level := range []string{linearizable, causal} {
 		t.Run(level, func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestRow05PebbleHasWhatTheLogForgot(t *testing.T) {
 }
 
 // A disk that fills up costs writes, and only as long as it is full.
-func TestRow20DiskWithoutRoom(t *testing.T) {
+func TestDiskWithoutRoom(t *testing.T) {
 	beside(t)
 	for _, level := range []string{eventual, sequential} {
 		t.Run(level, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestRow20DiskWithoutRoom(t *testing.T) {
 // Files of a stopped controller are damaged: what was in them it has from the others,
 // and alone it answers misses. If it is the list of the files, it finds all of it again in the
 // other files, without its peers.
-func TestRow17DamagedFiles(t *testing.T) {
+func TestDamagedFiles(t *testing.T) {
 	beside(t)
 	for _, test := range []struct {
 		level string

@@ -13,7 +13,7 @@ import (
 // The leader is stopped. The others elect another and acknowledge a write. Then
 // reads are sent to the old one, where they queue in its sockets. When it goes on,
 // it still takes itself for the leader, and must not answer them by what it has.
-func TestRow01LeaderPausedWithQueuedReads(t *testing.T) {
+func TestLeaderPausedWithQueuedReads(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		rounds, want := 0, pick(2, 12)
@@ -97,7 +97,7 @@ func counting(t *testing.T, sc scenario, key string) *stage {
 
 // Large values fill the connections between the controllers. The leader must not
 // lose its place by that, and when it is killed the next one comes as fast as ever.
-func TestRow23LargeValuesDuringElection(t *testing.T) {
+func TestLargeValuesDuringElection(t *testing.T) {
 	onlyLong(t)
 	run(t, scenario{
 		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, MemoryLimit: "1GiB"},

@@ -164,7 +164,7 @@ func TestWires(t *testing.T) {
 // A minority is cut off, with everything it says, for longer than the membership
 // remembers the dead (30 s). Both sides must find each other again by themselves. The simulation
 // has other levels and sizes; this test and the next show what the kernel does with such connections.
-func TestRow08PartitionedLongerThanGossipRemembers(t *testing.T) {
+func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 	onlyLong(t)
 	if !ownNetwork(t, "ATTUNE_TEST_BINARY="+attunetest.Binary(t)) {
 		return
@@ -216,7 +216,7 @@ func TestRow08PartitionedLongerThanGossipRemembers(t *testing.T) {
 // A minority is cut off, with everything it says, for longer than the membership
 // remembers the dead (30 s). Both sides take each other for dead and go on, and
 // find each other again by themselves.
-func TestRow08ApartLongerThanGossipRemembers(t *testing.T) {
+func TestApartLongerThanGossipRemembers(t *testing.T) {
 	onlyLong(t)
 	if !ownNetwork(t, "ATTUNE_TEST_BINARY="+attunetest.Binary(t)) {
 		return

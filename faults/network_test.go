@@ -30,7 +30,7 @@ func parted(s *stage, minority, majority []*attunetest.Controller) {
 }
 
 // Frames between controllers are lost, late, come twice and out of order.
-func TestRow11BadNetwork(t *testing.T) {
+func TestBadNetwork(t *testing.T) {
 	beside(t)
 	for _, w := range []history.Workload{history.Counters, history.Mixed, history.CASRegisters, history.Locks, history.Appends}[:pick(1, 5)] {
 		t.Run(w.Name, func(t *testing.T) {

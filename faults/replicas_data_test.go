@@ -57,7 +57,7 @@ func (s *stage) number(n *attunetest.Controller, name string) (value uint64) {
 
 // Many connections on all controllers increment one key. Its owner executes the increments, so
 // none is lost while membership is stable.
-func TestRow27OneHotCounterOfReplicas(t *testing.T) {
+func TestOneHotCounterOfReplicas(t *testing.T) {
 	onlyLong(t) // on a busy machine members lose each other; gossip has TestIncrIsExactAmongMembers
 	const key = "hot"
 	eachReplica(t, func(t *testing.T, level string) {
@@ -79,7 +79,7 @@ func TestRow27OneHotCounterOfReplicas(t *testing.T) {
 
 // Frames come late, twice, and out of order, and yet while membership is stable no increment is
 // lost.
-func TestRow27CounterInASlowNetwork(t *testing.T) {
+func TestCounterInASlowNetwork(t *testing.T) {
 	beside(t)
 	const key = "slow"
 	onlyLong(t)
@@ -97,7 +97,7 @@ func TestRow27CounterInASlowNetwork(t *testing.T) {
 }
 
 // One controller's backend restarts empty: the bytes are at its peers.
-func TestRow14OneReplicasBackendEmpty(t *testing.T) {
+func TestOneReplicasBackendEmpty(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		oneBackend(t, level, func(m *attunetest.Memcached) {
@@ -109,7 +109,7 @@ func TestRow14OneReplicasBackendEmpty(t *testing.T) {
 
 // All backends restart empty. An item that no backend has is a miss at all controllers, and stays
 // one until it is written again.
-func TestRow15AllReplicasBackendsEmpty(t *testing.T) {
+func TestAllReplicasBackendsEmpty(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true})

@@ -9,7 +9,7 @@ import (
 )
 
 // Frames between controllers are lost, late, come twice and out of order.
-func TestRow11BadNetworkOfReplicas(t *testing.T) {
+func TestBadNetworkOfReplicas(t *testing.T) {
 	beside(t)
 	workloads := map[string][]history.Workload{
 		// What others decide need not be here in time at the eventual level, so there a
@@ -37,7 +37,7 @@ func TestRow11BadNetworkOfReplicas(t *testing.T) {
 }
 
 // The same for a counter: what came twice is not done twice.
-func TestRow11CounterInABadNetwork(t *testing.T) {
+func TestCounterInABadNetwork(t *testing.T) {
 	beside(t)
 	const key = "counter"
 	onlyLong(t)

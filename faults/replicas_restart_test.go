@@ -9,7 +9,7 @@ import (
 
 // All are killed, and had everything only in memory: a new cluster, and an empty
 // one, whatever the backends still hold of the old one.
-func TestRow04AllReplicasKilled(t *testing.T) {
+func TestAllReplicasKilled(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true})
@@ -27,8 +27,8 @@ func TestRow04AllReplicasKilled(t *testing.T) {
 }
 
 // All are killed, and have their journals and their memcached servers: nothing that was acknowledged is gone.
-func TestRow05AllDurableReplicasKilled(t *testing.T) {
-	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
+func TestAllDurableReplicasKilled(t *testing.T) {
+	onlyLong(t) // TestAllKilledOverPebble shows it in the short one
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level, Durable: true, Memcached: true},

@@ -12,7 +12,7 @@ import (
 
 // All are killed, and had everything only in memory: what starts is a new cluster,
 // and it is empty, whatever the backends still hold of the old one.
-func TestRow04AllVolatileKilled(t *testing.T) {
+func TestAllVolatileKilled(t *testing.T) {
 	onlyLong(t)
 	s := start(t, attunetest.ClusterOptions{Level: linearizable, Memcached: true})
 	values := s.fill(s.Nodes[0], "old", 200)
@@ -38,8 +38,8 @@ func (s *stage) restartAll() {
 
 // All controllers are killed and restart from their logs and their memcached servers, with the same ids and all acknowledged
 // writes.
-func TestRow05AllDurableKilled(t *testing.T) {
-	onlyLong(t) // TestRow05AllKilledOverPebble shows it in the short one
+func TestAllDurableKilled(t *testing.T) {
+	onlyLong(t) // TestAllKilledOverPebble shows it in the short one
 	run(t, scenario{
 		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Durable: true, Memcached: true},
 		workload:       history.Mixed,
@@ -54,7 +54,7 @@ func TestRow05AllDurableKilled(t *testing.T) {
 
 // After a power failure the kernel has another boot id. What was not forced to the
 // disk may be gone, so that it counts for nothing; what was, is there.
-func TestRow06PowerFailure(t *testing.T) {
+func TestPowerFailure(t *testing.T) {
 	onlyLong(t)
 	if runtime.GOOS != "linux" || os.Getuid() != 0 {
 		t.Skip("only root of a Linux can show a process another boot id")

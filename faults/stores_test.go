@@ -68,10 +68,10 @@ func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 	}, eventual)
 }
 
-// TestRow16StoreHangs: a memcached that takes connections and says nothing. Its
+// TestStoreHangs: a memcached that takes connections and says nothing. Its
 // controller answers, from its peers, and neither it nor the cluster slows down to
 // the pace of timeouts.
-func TestRow16StoreHangs(t *testing.T) {
+func TestStoreHangs(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
@@ -96,7 +96,7 @@ func TestRow16StoreHangs(t *testing.T) {
 
 // One memcached is restored from an old image, and another program writes to one. The wrong values
 // are never returned, and are repaired.
-func TestRow17And19StoreWithOtherBytes(t *testing.T) {
+func TestStoreWithOtherBytes(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})

@@ -230,7 +230,7 @@ func TestSitesLoseBytes(t *testing.T) {
 
 // Old bytes in a backend, from an image or the other side of a partition, have another stamp and
 // are not used. Read repair fetches the current ones from a peer, and stores them in that backend.
-func TestRow17OldBytes(t *testing.T) {
+func TestOldBytes(t *testing.T) {
 	t.Parallel()
 	store := func() kvadapter.Backend { return newRemote() }
 	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
@@ -259,10 +259,10 @@ func TestRow17OldBytes(t *testing.T) {
 	})
 }
 
-// TestRow13SkewedClock: a controller whose clock is an hour ahead reports that, serves no clients,
+// TestSkewedClock: a controller whose clock is an hour ahead reports that, serves no clients,
 // and changes nothing; its peers continue. A clock that is an hour behind is corrected, and its
 // controller serves.
-func TestRow13SkewedClock(t *testing.T) {
+func TestSkewedClock(t *testing.T) {
 	t.Parallel()
 	together(map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour}, func(name string, skew time.Duration) {
 		t.Run(name, func(t *testing.T) {
