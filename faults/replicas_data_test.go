@@ -112,13 +112,15 @@ func TestOneReplicasBackendEmpty(t *testing.T) {
 func TestAllReplicasBackendsEmpty(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true})
+		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})
 		values := s.fill(s.Nodes[0], "before", 100)
 		for _, n := range s.Nodes {
-			s.spread(n, values)
+			s.holds(n.Memcached, values)
 		}
 		for _, n := range s.Nodes {
 			n.Memcached.Kill()
+		}
+		for _, n := range s.Nodes { // only now, or it would be backfilled from the others
 			n.Memcached.Start()
 		}
 		first := s.agree(keysOf(values))

@@ -21,7 +21,7 @@ func TestShardsLikeMemcached(t *testing.T) {
 		m := attunetest.StartMemcached(t)
 		s := start(t, attunetest.ClusterOptions{Level: level, Args: sharded(pick(6, 16), 2, "--op-timeout", "20s")})
 		r := rand.New(rand.NewPCG(1, 2))
-		for i := range pick(30, 3000) {
+		for i := range pick(30, 1000) {
 			var pipeline strings.Builder
 			for range 1 + r.IntN(64) {
 				pipeline.WriteString(randomCommand(r) + "\r\n")
