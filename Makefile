@@ -23,7 +23,7 @@ NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For commands that only compile: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 
-.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults faults-simulated faults-real replay verify screenshots release bench deps clean
+.PHONY: build operator test test-timed test-untimed test-kubernetes lint-kubernetes kubernetes-tools kubernetes manifests told lint race fuzz faults faults-simulated faults-matrix faults-verify replay verify screenshots release bench deps clean
 MAKEFLAGS += --no-print-directory
 
 build:
@@ -125,16 +125,18 @@ kubernetes: build
 # Thousands of simulated groups and clusters, beside the whole matrices of controller and faults and attune verify;
 # make race runs short ones. Simulations do not mind the lowest priority, and use the cores while the rest waits.
 faults: build
-	@$(MAKE) -j 2 faults-simulated faults-real
+	@$(MAKE) -j 3 faults-simulated faults-matrix faults-verify
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
 faults-simulated:
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/sim
 
-faults-real:
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
+faults-matrix:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
+
+faults-verify:
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
 	$(MAKE) -o build verify
 
 # Seeds of the simulation of whole clusters, on a runtime that repeats them exactly: see docs/simulation.md.

@@ -43,7 +43,7 @@ func pick[T any](short, whole T) T {
 }
 
 // beside lets a row run while others do, as rows mostly wait. In the long matrix, which has limits
-// of time, and for pictures, each has the machine for itself.
+// of time, and for pictures, they run one at a time.
 func beside(t *testing.T) {
 	if !long && screenshots == "" {
 		t.Parallel()
