@@ -23,6 +23,7 @@ const (
 	callProbe
 	callReshard
 	callSwitch
+	callOffers
 )
 
 // handleJSON registers the handler of calls whose request and response are JSON.

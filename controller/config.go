@@ -95,6 +95,9 @@ type Config struct {
 	Shards, Replicas int
 	Zone             string
 	ReplaceAfter     time.Duration
+	// NoHashTags lets the whole key select its shard, even if it has braces. All controllers have the same,
+	// and it cannot change once the cluster has shards.
+	NoHashTags bool
 	// Keyspaces is the keyspace table of a new cluster. For an existing cluster it must match the
 	// current or an earlier table; an empty one matches any. KeyspaceBackends are the kvadapter URLs
 	// that keyspaces may refer to.

@@ -24,6 +24,17 @@ func (c *Config) backends() map[string]string {
 	return all
 }
 
+// evictionOf returns the policy of a keyspace.
+func (c *Config) evictionOf(k *keyspace.Keyspace) Eviction {
+	if own, err := ParseEviction(k.Eviction); err == nil {
+		return own
+	}
+	return c.Eviction
+}
+
+// maxItemOf returns the largest value of a keyspace, in bytes.
+func (c *Config) maxItemOf(k *keyspace.Keyspace) int { return cmp.Or(k.MaxItemSize, c.MaxItemSize) }
+
 func (c *Config) validateBackends() error {
 	for name, spec := range c.KeyspaceBackends {
 		if name == "" || name == "embedded" {

@@ -41,6 +41,7 @@
 //	keeper.go        the keeper opens and closes replicas as the map of shards says; shard_replicas.go:
 //	                 each of them; shard_sweep.go: what they leave in a backend
 //	shard_retire.go  replicas that have moved; shard_stop.go: last copies at a stop
+//	shard_memory.go  how the replicas share the memory limit
 //	shard_health.go  whether the controller is ready
 //	shard_report.go  what a keeper reports of its replicas; keyspace_report.go: by keyspace
 //	router.go        the router sends commands to their shard; routes.go: its table; remote*.go: to peers

@@ -65,8 +65,10 @@ type keeper struct {
 	migration  *migration       // the newest; nil before the first
 	refilled   int64            // see refilling
 	refilledAt time.Time
-	past       replica.Stats // counters of retired replicas
+	past       replica.Stats         // counters of retired replicas
+	pools      map[int]*replica.Pool // by the first shard of the keyspace
 
+	offers  peerOffers
 	sweeper sweeper
 	leaving sync.Once
 	opening chan struct{}      // semaphore of capacity maxOpening
@@ -101,12 +103,19 @@ func openKeeper(ctx context.Context, st *storage, g *gate, f founding, as *clust
 	k.ctx, k.cancel = context.WithCancel(st.env.ctx)
 	k.planner = planner{env: st.env, ctx: k.ctx, c: c, id: k.id, directory: sh, ownReport: k.serveReport}
 	k.routes.Store(&routes{hasher: sh.replica, local: []*shard{nil}})
+	k.offers.of = make(map[uint64]*peerOffer)
 	k.publishShards()
 	c.HandleCall(callExecute, k.serveExecute, cluster.Limit(executeLimit))
 	handleJSON(c, callReport, k.serveReport)
 	handleJSON(c, callRename, k.planner.serveRename)
 	handleJSON(c, callProbe, k.serveProbe)
 	handleJSON(c, callSwitch, k.serveSwitch)
+	handleJSON(c, callOffers, k.serveOffers)
+	k.loops.Go(func() {
+		for sleep(k.ctx, offersEvery) {
+			k.requestOffers()
+		}
+	})
 	k.loops.Go(func() {
 		for sleep(k.ctx, k.pace(reconcileEvery)) {
 			k.reconcile()
@@ -188,6 +197,7 @@ func (k *keeper) reconcile() {
 		k.follow(next.plan)
 		k.publishShards()
 	}
+	k.divideMemory(next.plan)
 }
 
 // accept reports whether this controller may act on a map. Until the directory is current, the map
@@ -201,7 +211,7 @@ func (k *keeper) accept(m *placement.Map, current bool) bool {
 		return returns && m.Epoch >= last
 	}
 	c := k.env.inUse()
-	k.checked, k.refused = true, cmp.Or(m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.checkKeyspaces(m.Spaces.Table(), m.Replicas))
+	k.checked, k.refused = true, cmp.Or(m.AdmitsTags(c.NoHashTags), m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.checkKeyspaces(m.Spaces.Table(), m.Replicas))
 	if k.refused != nil {
 		if !returns {
 			_ = k.directory.leaver.LeaveForGood() // else it counts as missing until it is replaced
@@ -211,25 +221,6 @@ func (k *keeper) accept(m *placement.Map, current bool) bool {
 		k.env.log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
 	}
 	return k.refused == nil
-}
-
-// tune applies the settings, and divides the memory limit among the keyspaces. All replicas of a
-// shard evict the same items, so each gets the limit that its fullest controller can afford.
-func (k *keeper) tune(m *placement.Map) {
-	for number, h := range k.held {
-		space := m.Space(number)
-		if h.sh == nil || space == nil {
-			continue
-		}
-		most, share := 1, m.Spaces.Table().Share(&space.Keyspace)
-		for _, s := range m.Shards[number-1].Seats {
-			most = max(most, m.HeldOf(space, s.Name))
-		}
-		if mig := m.Migration; mig != nil { // "" makes room for a new keyspace, or gets that of a former one
-			share = mig.Spaces.Table().Share(&space.Keyspace)
-		}
-		h.sh.tune(k.conf, &space.Keyspace, k.conf.MemoryLimit/100*int64(share)/int64(most), k.conf.HotCache/int64(len(k.held)))
-	}
 }
 
 // follow stops and starts migrations to match the map in the routes. k.mu is held.

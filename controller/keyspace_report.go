@@ -64,6 +64,9 @@ func (set *shardSet) keyspaceStats(emit func(string, any)) {
 			emit(fmt.Sprint("keyspace_", i+1), k)
 		}
 	}
+	if plan := set.plan(); plan != nil && plan.NoTags {
+		emit("hash_tags", false)
+	}
 	if reads := set.env.fallbackReads.Load(); reads > 0 {
 		emit("fallback_reads", reads)
 	}

@@ -48,7 +48,10 @@ type planner struct {
 }
 
 // founding describes the first map of a cluster.
-type founding struct{ Shards, Replicas, Controllers int }
+type founding struct {
+	Shards, Replicas, Controllers int
+	NoTags                        bool `json:",omitempty"`
+}
 
 // plan reads the map of shards from the directory; nil: there is none yet.
 func (pl *planner) plan() (m *placement.Map, it attune.Item, err error) {
@@ -100,7 +103,7 @@ func (pl *planner) rebalance(f founding, seen presences, live bool) error {
 		if pl.directory.engine.Health() != nil || len(reports) < f.Controllers {
 			return nil
 		}
-		return pl.store(pl.ctx, placement.New(pl.env.cfg.Keyspaces.Complete(pl.env.cfg.Level.String(), f.Shards), f.Replicas, cs, pl.c.WallClock().UnixMilli()), it)
+		return pl.store(pl.ctx, placement.New(pl.env.cfg.Keyspaces.Complete(pl.env.cfg.Level.String(), f.Shards), f.Replicas, f.NoTags, cs, pl.c.WallClock().UnixMilli()), it)
 	}
 	if !live {
 		return nil // a shard that restarted empty now would lose the items copied into it

@@ -43,7 +43,8 @@ func (n *Node) Reconfigure(next Config) error {
 	}
 	n.storage.repairRate.SetRate(c.RepairRate)
 	if sh := n.shards.root.Load(); n.shards.keeper.Load() == nil { // a keeper notices the change itself
-		sh.tune(&c, new(keyspace.Keyspace), c.MemoryLimit, c.HotCache)
+		sh.tune(&c, new(keyspace.Keyspace))
+		sh.replica.Resize(c.MemoryLimit, c.HotCache)
 	}
 	n.logSample.set(c.LogSample)
 	n.tracing.configure(&c)

@@ -74,6 +74,7 @@ type reshardStatus struct {
 	Attempt uint64 // that the controller takes part in; 0: none
 	Ready   bool   // its new shards are ready
 	Sharded bool   // in its view, the cluster is sharded
+	NoTags  bool   `json:",omitempty"` // its setting, in response to stepCheck
 }
 
 // resharder runs this controller's side of resharding.
@@ -142,6 +143,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	case q.Attempt == nil:
 		err = errors.New("malformed request")
 	case q.Step == stepCheck:
+		st.NoTags = r.env.cfg.NoHashTags
 		err = r.check(q.Attempt)
 	case q.Step == stepOpen:
 		err = r.open(q.Attempt, false)
@@ -174,6 +176,9 @@ func (r *resharder) check(a *attempt) error {
 	c.Shards, c.Replicas, c.foundShards = a.Shards, a.Replicas, true
 	if c.Level != a.Level {
 		return fmt.Errorf("its level is %v, not %v: with shards all controllers have the same", c.Level, a.Level)
+	}
+	if c.NoHashTags != a.NoTags {
+		return fmt.Errorf("it has hash-tags = %t: with shards all controllers have the same", !c.NoHashTags)
 	}
 	if err := cmp.Or(c.Validate(), r.ready(), r.sameMembers(a)); err != nil {
 		return err

@@ -38,10 +38,8 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	for _, m := range liveMembers(r.c) {
 		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
 	}
-	a.founding = founding{shards, replicas, len(a.Members)}
-	if _, err := r.callStep(ctx, a.Members, stepCheck, a); errors.Is(err, cluster.ErrNotSent) {
-		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
-	} else if err != nil {
+	a.founding = founding{shards, replicas, len(a.Members), r.env.cfg.NoHashTags}
+	if err := r.checkAll(ctx, a); err != nil {
 		return err
 	}
 	_, err := r.callStep(ctx, a.Members, stepOpen, a)
@@ -66,6 +64,23 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		}
 		c.err = context.Cause(p.ctx)
 	})
+	return nil
+}
+
+// checkAll returns why a controller cannot take part in an attempt.
+func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
+	all, err := r.callStep(ctx, a.Members, stepCheck, a)
+	if errors.Is(err, cluster.ErrNotSent) {
+		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+	for _, m := range a.Members {
+		if all[m.ID].NoTags != a.NoTags { // it has not objected, so it does not know the setting
+			return fmt.Errorf("%s: its release lacks the setting hash-tags: upgrade it first", m.Name)
+		}
+	}
 	return nil
 }
 

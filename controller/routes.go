@@ -65,13 +65,14 @@ func (r *routes) number(key *attune.Key) int {
 	return r.numberIn(r.plan.Spaces.Of(key.Text), key)
 }
 
-// numberIn is number within a keyspace. Keys with the same text in braces are in the same shard.
+// numberIn is number within a keyspace. Keys with the same text in braces are in the same shard,
+// unless the cluster has no tags.
 func (r *routes) numberIn(s *placement.Space, key *attune.Key) int {
 	if key.Hash == (attune.KeyHash{}) {
 		key.Hash = r.hasher.Hash(key.Text)
 	}
 	h := key.Hash
-	if tag := tagOf(key.Text); tag != nil {
+	if tag := tagOf(key.Text); tag != nil && !r.plan.NoTags {
 		h = r.hasher.Hash(tag)
 	}
 	// The highest bits choose a part of the replica.

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -167,16 +166,11 @@ func (sh *shard) sync(ctx context.Context) error {
 	return err
 }
 
-// tune applies the settings of c and of its keyspace to a shard, with its part of the memory.
-func (sh *shard) tune(c *Config, k *keyspace.Keyspace, memory, hot int64) {
+// tune applies the settings of c and of its keyspace to a shard, but for the memory.
+func (sh *shard) tune(c *Config, k *keyspace.Keyspace) {
 	sh.fresh.configure(k.Reads.Or(c.Reads))
-	eviction := c.Eviction
-	if own, err := ParseEviction(k.Eviction); err == nil {
-		eviction = own
-	}
-	sh.replica.SetEviction(eviction)
-	sh.replica.Resize(memory, hot)
+	sh.replica.SetEviction(c.evictionOf(k))
 	consistency.Tune(sh.engine, consistency.Tuning{
-		MaxItem: cmp.Or(k.MaxItemSize, c.MaxItemSize), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+		MaxItem: c.maxItemOf(k), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 	})
 }

@@ -33,6 +33,7 @@ type holding struct {
 	port       *cluster.Port
 	sh         *shard           // nil until it is open
 	plan       *placement.Shard // as last passed to port and engine
+	share      int64            // of the memory, if the fullest holder divided it equally
 	joins      bool             // it began without data, in a group that has some
 	lost       bool             // its files are lost, so the map must give it a new incarnation
 	served     bool             // it was ready once

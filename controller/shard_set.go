@@ -61,7 +61,7 @@ func (set *shardSet) openSeveral(ctx context.Context, openCluster portOpener) er
 	if err := errors.Join(st.monitorDisk(), st.removeUnfinished()); err != nil {
 		return err
 	}
-	k, err := openKeeper(ctx, st, &set.gate, founding{cfg.Shards, cfg.Replicas, cfg.Expect}, nil, openCluster)
+	k, err := openKeeper(ctx, st, &set.gate, founding{cfg.Shards, cfg.Replicas, cfg.Expect, cfg.NoHashTags}, nil, openCluster)
 	if err != nil {
 		return err
 	}

@@ -24,8 +24,8 @@
 //
 //	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go, ages.go
 //	writing         Apply (apply.go), Merge (merge.go); queueing the bytes (backend.go)
-//	eviction        the limit (evict.go); the use of items (use.go, ghosts.go), also on peers
-//	                (reads.go); what follows from it (forecast.go); Victim (victim.go)
+//	eviction        the limit (evict.go), also shared ([Pool]); the use of items (use.go, ghosts.go),
+//	                also on peers (reads.go); what follows from it (forecast.go); Victim (victim.go)
 //	removing        Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
 //	read repair     Restore, Lacking (restore.go)
 //	state transfer  the index (snapshot.go, install.go); the values (export.go, import.go, stream.go);

@@ -41,8 +41,21 @@ func (r *Replica) Eviction() Eviction { return Eviction(r.eviction.Load()) }
 // Resize changes Options.MemoryLimit and HotCache. Above a smaller limit the engine evicts as
 // usual; the cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
-	r.limit.Store(memoryLimit)
+	r.setLimit(memoryLimit, memoryLimit, memoryLimit)
+	r.ResizeHot(hotCache)
+}
+
+// setLimit sets the limit, the largest one that the replica can expect, and its likely size when it is full.
+// They differ in a [Pool].
+func (r *Replica) setLimit(limit, most, full int64) {
+	r.limit.Store(limit)
+	r.most.Store(most)
+	r.use.round.Store(min(limit, full) / roundsPerLimit)
 	r.checkFull()
+}
+
+// ResizeHot is Resize for a member of a [Pool], which sets the limit.
+func (r *Replica) ResizeHot(hotCache int64) {
 	switch h := r.hot.Load(); {
 	case r.memory != nil: // needs no cache
 	case h == nil || hotCache <= 0:
@@ -114,8 +127,8 @@ func (r *Replica) HasRoom(op *attune.Op, c *attune.Change, old *attune.Item, pen
 // Fits reports whether an item of n bytes, key and value, could be kept if
 // everything else were evicted. Engines ask before they evict everything else.
 func (r *Replica) Fits(n int) bool {
-	limit := r.limit.Load()
-	return limit == 0 || r.memory == nil || int64(n) <= limit
+	most := r.most.Load()
+	return most == 0 || r.memory == nil || int64(n) <= most
 }
 
 // Takes checks that the backend would accept a value of size bytes, before the write is decided.

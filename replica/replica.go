@@ -85,8 +85,11 @@ type Replica struct {
 	awaited keySet
 
 	watchers  watchers
-	limit     atomic.Int64  // of memory
-	collected atomic.Uint64 // GC horizon: a version up to it that has no entry was deleted
+	limit     atomic.Int64         // of memory
+	most      atomic.Int64         // that limit can become; see setLimit
+	offer     atomic.Int64         // see Offer
+	pool      atomic.Pointer[Pool] // nil if the limit is its own
+	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open one, or nil

@@ -15,6 +15,7 @@ type use struct {
 	_     [64]byte      // so it does not share a cache line with the counters
 
 	added    atomic.Int64 // bytes, in this round
+	round    atomic.Int64 // the bytes of a whole one
 	rounds   atomic.Uint64
 	forecast atomic.Pointer[forecast] // nil before the first round ends
 
@@ -59,12 +60,15 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	} else {
 		r.use.note(e, now)
 	}
-	limit, growth := r.limit.Load(), r.footprint(e)-before
-	if limit == 0 || growth <= 0 {
+	growth := r.footprint(e) - before
+	if growth <= 0 || r.limit.Load() == 0 {
 		return
 	}
+	if p := r.pool.Load(); p != nil {
+		p.grow(growth)
+	}
 	added := r.use.added.Add(growth)
-	if added >= limit/roundsPerLimit && r.use.added.CompareAndSwap(added, 0) {
+	if added >= r.use.round.Load() && r.use.added.CompareAndSwap(added, 0) {
 		r.beginRound(now)
 	}
 }
@@ -97,14 +101,26 @@ func (r *Replica) beginRound(now uint64) {
 	r.checkFull()
 }
 
-// checkFull updates nearlyFull. It is set at three quarters of the limit, which leaves time to get the
-// reads of peers before the first eviction, and cleared at half.
+// checkFull updates nearlyFull. It is set at three quarters of the limit, or of that of the pool, which leaves
+// time to get the reads of peers before the first eviction, and cleared at half.
 func (r *Replica) checkFull() {
 	u := &r.use
-	switch limit, usage := r.limit.Load(), r.Usage(); {
-	case limit == 0 || usage < limit/2 || r.Eviction() == None:
+	switch percent := r.percentFull(); {
+	case percent < 50 || r.Eviction() == None:
 		u.nearlyFull.Store(false)
-	case usage >= limit/4*3 && u.nearlyFull.CompareAndSwap(false, true):
+	case percent >= 75 && u.nearlyFull.CompareAndSwap(false, true):
 		wake(u.filled)
 	}
+}
+
+func (r *Replica) percentFull() int64 {
+	limit := r.limit.Load()
+	if limit == 0 {
+		return 0
+	}
+	percent := r.Usage() * 100 / limit
+	if p := r.pool.Load(); p != nil {
+		return max(percent, p.percent.Load())
+	}
+	return percent
 }

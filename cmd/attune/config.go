@@ -138,6 +138,12 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.Shards, err = strconv.Atoi(v); return plain(err) }},
 	{"replicas", "3", "with several shards: controllers that have a copy of each in a new cluster; attune shards changes it",
 		func(s *settings, v string) (err error) { s.Replicas, err = strconv.Atoi(v); return plain(err) }},
+	{"hash-tags", "true", "with several shards: keys with the same text in braces are in one shard; the same on all controllers, and fixed once there are shards",
+		func(s *settings, v string) error {
+			tags, err := boolean(v)
+			s.NoHashTags = !tags
+			return err
+		}},
 	{"zone", "", "with several shards: what fails together with this controller, such as a rack; copies are spread over zones",
 		func(s *settings, v string) error { s.Zone = v; return nil }},
 	{"replace-after", "10m", "with several shards: how long a controller is absent before its copies are made anew on others",

@@ -21,8 +21,12 @@ func (o *verifyOptions) localKeyspaces() error {
 	return o.choose(named, named.Complete(o.local.Level, o.shards))
 }
 
-// runningKeyspaces looks up the keyspaces of --keyspace in a running cluster.
-func (o *verifyOptions) runningKeyspaces() error {
+// runningKeyspaces looks up the keyspaces of --keyspace in a running cluster, and whether it has hash tags.
+func (o *verifyOptions) runningKeyspaces() (err error) {
+	o.NoTags, err = verify.LacksTags(o.Targets[0])
+	if err != nil {
+		return err
+	}
 	specs, err := verify.KeyspacesOf(o.Targets[0])
 	if err != nil || len(specs)+len(o.keyspaces) == 0 {
 		return err

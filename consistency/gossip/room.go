@@ -26,12 +26,13 @@ func (e *Engine) hasRoom(op *attune.Op, c *attune.Change, now int64) bool {
 }
 
 // makeRoom evicts until the replica is within its limit, but not the item
-// named, which was just written. It reports false if only that is left to evict.
+// named, which was just written. It reports false if only that is left to evict, and is too large.
 func (e *Engine) makeRoom(keep attune.KeyHash, now int64) bool {
 	for e.replica.Over() {
 		victim, ok := e.replica.Victim(keep)
 		if !ok {
-			return !e.replica.Over() || e.replica.Eviction() == replica.None
+			// In a pool the limit may be low only until other replicas have evicted.
+			return e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
 		}
 		e.remove(&victim, now)
 	}

@@ -178,7 +178,7 @@ func (m *Map) adopt(all Spaces) {
 	m.Version++
 	for _, setting := range []any{all.Table(), all.Of(nil).Level, all.Of(nil).Shards} {
 		if !m.had(setting) {
-			m.History = append(slices.Clip(m.History), checksum(setting))
+			m.History = append(slices.Clip(m.History), m.checksum(setting))
 		}
 	}
 	if over := len(m.History) - maxHistory; over > 0 { // the first are likely to be in files still
@@ -186,9 +186,25 @@ func (m *Map) adopt(all Spaces) {
 	}
 }
 
-func checksum(setting any) uint32 { return crc32.ChecksumIEEE(fmt.Append(nil, setting)) }
+// checksum identifies a setting in History. Releases that do not know NoTags would send keys to the wrong
+// shards. With it the checksums are different, so that the map admits no setting of theirs, and they stop.
+func (m *Map) checksum(setting any) uint32 {
+	text := fmt.Append(nil, setting)
+	if m.NoTags {
+		text = append(text, " without tags"...)
+	}
+	return crc32.ChecksumIEEE(text)
+}
 
-func (m *Map) had(setting any) bool { return slices.Contains(m.History, checksum(setting)) }
+func (m *Map) had(setting any) bool { return slices.Contains(m.History, m.checksum(setting)) }
+
+// AdmitsTags returns an error unless a controller agrees with the cluster on NoTags.
+func (m *Map) AdmitsTags(noTags bool) error {
+	if noTags != m.NoTags {
+		return fmt.Errorf("the shards of the cluster were created with hash-tags = %t, which cannot change: set it to that", !m.NoTags)
+	}
+	return nil
+}
 
 // Admits returns why a controller with these settings was meant for another cluster, or nil. What the
 // cluster had earlier will do: else a change would keep controllers from restarting.

@@ -27,7 +27,7 @@ func fleetOf(n int) *fleet {
 
 func TestChangesOfKeyspaces(t *testing.T) {
 	f := fleetOf(3)
-	m := New(table("ab", 2), 3, f.cs, 0)
+	m := New(table("ab", 2), 3, false, f.cs, 0)
 	for _, c := range []struct {
 		table   string
 		failed  error
@@ -69,7 +69,7 @@ func TestChangesOfKeyspaces(t *testing.T) {
 
 func TestNewcomerGetsItsPartOfEachKeyspace(t *testing.T) {
 	f := fleetOf(3)
-	m := New(table("a shards=12", 12), 2, f.cs, 0)
+	m := New(table("a shards=12", 12), 2, false, f.cs, 0)
 	f.fill(m)
 	f.join("new", "")
 	m, _ = f.settle(t, m)
@@ -77,5 +77,17 @@ func TestNewcomerGetsItsPartOfEachKeyspace(t *testing.T) {
 		if n := m.HeldOf(&s, "new"); n != 6 {
 			t.Errorf("%d replicas of %s, want 6", n, s.Name())
 		}
+	}
+}
+
+// Releases without NoTags decode a map without that field, and must then stop.
+func TestMapWithoutTagsAdmitsNoEarlierRelease(t *testing.T) {
+	m := New(table("a", 2), 3, true, nil, 0)
+	if err := errors.Join(m.AdmitsTags(true), m.Admits(nil, "linearizable", 2)); err != nil || m.AdmitsTags(false) == nil {
+		t.Errorf("this release: %v; with tags: %v", err, m.AdmitsTags(false))
+	}
+	m.NoTags = false
+	if m.Admits(nil, "linearizable", 1) == nil || m.Admits(table("a", 2), "linearizable", 2) == nil {
+		t.Error("an earlier release is admitted")
 	}
 }

@@ -26,6 +26,9 @@ type Map struct {
 	// Leaving are the names of controllers that are to hold nothing any more.
 	Leaving []string `json:"leaving,omitempty"`
 
+	// NoTags is set if braces in a key do not select its shard. It never changes.
+	NoTags bool `json:"no_tags,omitempty"`
+
 	Spaces    Spaces     `json:"keyspaces"`
 	Version   uint64     `json:"version"` // of Spaces, from 1
 	History   []uint32   `json:"history"` // checksums of all settings that Spaces have matched
@@ -99,8 +102,8 @@ const (
 
 // New returns the Map of a new cluster with a complete table, over the controllers that take replicas.
 // It has no seats if there are none. now is in unix milliseconds.
-func New(t keyspace.Table, replicas int, cs []Controller, now int64) *Map {
-	p := founder(&Map{Epoch: 1, Replicas: replicas}, cs, now)
+func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64) *Map {
+	p := founder(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
 	p.m.adopt(p.m.allot(t))
 	for i := range p.m.Shards {
 		p.found(i, nil)

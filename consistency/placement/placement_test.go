@@ -133,7 +133,7 @@ func TestSimBounds(t *testing.T) {
 		for i := range 1 + r.IntN(6) {
 			f.join(fmt.Sprint("n", i), zone())
 		}
-		m := New(table("", 1+r.IntN(40)), 1+r.IntN(4), f.cs, 0)
+		m := New(table("", 1+r.IntN(40)), 1+r.IntN(4), false, f.cs, 0)
 		if err := f.check(m); err != nil && zones == 1 {
 			t.Fatalf("seed %d, founded: %v", seed, err)
 		}
@@ -193,7 +193,7 @@ func TestNoMoreMovesThanTheExcess(t *testing.T) {
 	for i := range 5 {
 		f.join(fmt.Sprint("n", i), "")
 	}
-	m := New(table("", 64), 3, f.cs, 0)
+	m := New(table("", 64), 3, false, f.cs, 0)
 	f.fill(m)
 	f.join("n5", "")
 	m, moves := f.settle(t, m)
@@ -213,7 +213,7 @@ func TestOneThingAtATime(t *testing.T) {
 	for i := range 3 {
 		f.join(fmt.Sprint("n", i), "")
 	}
-	m := New(table("", 32), 2, f.cs, 0)
+	m := New(table("", 32), 2, false, f.cs, 0)
 	f.fill(m)
 	f.join("n3", "")
 	next := m.Next(f.cs, f.stateOf, 0)
@@ -247,7 +247,7 @@ func TestLostShards(t *testing.T) {
 			f.join(fmt.Sprint("n", i), "")
 			f.cs[i].Keeps = kept
 		}
-		m := New(table("", 4), 1, f.cs, 1)
+		m := New(table("", 4), 1, false, f.cs, 1)
 		f.fill(m)
 		lose := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == m.Shards[0].Seats[0].Name })
 		f.cs[lose].Alive, f.cs[lose].Gone, f.cs[lose].Takes = false, true, false
@@ -279,7 +279,7 @@ func TestPairs(t *testing.T) {
 		for i := range 5 {
 			f.join(fmt.Sprint("n", i), "")
 		}
-		m := New(table("", 8), replicas, f.cs, 0)
+		m := New(table("", 8), replicas, false, f.cs, 0)
 		f.fill(m)
 		f.cs[0].Alive, f.cs[0].Takes, f.cs[0].Away = false, false, true
 		if changed := m.Next(f.cs, f.stateOf, 0).Held("n0") != m.Held("n0"); changed != (replicas == 2) {
@@ -294,7 +294,7 @@ func TestSilentSeatsStayListed(t *testing.T) {
 	for i := range 3 {
 		f.join(fmt.Sprint("n", i), "")
 	}
-	m := New(table("", 1), 3, f.cs, 0)
+	m := New(table("", 1), 3, false, f.cs, 0)
 	f.fill(m)
 	for silent := 1; silent <= maxBefore+2; silent++ {
 		last := &f.cs[len(f.cs)-1]

@@ -23,6 +23,8 @@ type Options struct {
 	Keyspace
 	// Keyspaces are checked at the same time as the keys outside them, each by its own level.
 	Keyspaces []Keyspace
+	// NoTags is set if the cluster has no hash tags. With shards, each key is then judged by itself.
+	NoTags bool
 	// Time is how long clients run. The end of Run's context shortens it.
 	Time time.Duration
 	// Workloads run concurrently; if empty, all of [Workloads], but levels only with Keyspaces: older
@@ -73,6 +75,12 @@ func KeyspacesOf(t history.Target) (specs []string, err error) {
 		}
 	}
 	return specs, err
+}
+
+// LacksTags reports whether the cluster of a controller has shards without hash tags.
+func LacksTags(t history.Target) (bool, error) {
+	all, err := stats(t, "attune")
+	return all["hash_tags"] == "false", err
 }
 
 // Levels lists the levels that are checked, each with the prefix of its keyspace.
@@ -246,7 +254,7 @@ func (r *run) addJobs(space Keyspace) {
 		return w.Name == history.MixedLevelsName && len(r.Keyspaces) == 0
 	})
 	for i, w := range workloads {
-		if space.Sharded {
+		if space.Sharded && !r.NoTags {
 			w.Tags = 4
 		}
 		rec := &history.Recorder{

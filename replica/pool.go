@@ -1,0 +1,175 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// poolSteps is how often a pool is divided anew while as many bytes are added as its limit allows.
+	poolSteps = 256
+	// poolReserve is the part of a pool that is not lent. A replica that begins to grow uses it while the
+	// large ones evict.
+	poolReserve = 16
+)
+
+// Pool divides one memory limit among replicas by need. While there is room, any of them may use it. When
+// there is none, the largest evict down to a common level, which is at least an equal share. No replica
+// grows while the pool is over its limit, as a large one may lack the quorum to evict.
+//
+// The zero value has no members. Its methods may be called concurrently.
+type Pool struct {
+	grown   atomic.Int64 // bytes, since the last division
+	step    atomic.Int64 // of grown, after which the next one is due
+	percent atomic.Int64 // of the limit that was in use at the last one
+
+	mu      sync.Mutex // guards the rest; it may be taken under the lock of a segment
+	options PoolOptions
+	claims  []claim
+}
+
+// PoolOptions configure a [Pool].
+type PoolOptions struct {
+	Limit    int64 // bytes; 0 is none
+	MaxItem  int64 // bytes
+	Eviction Eviction
+}
+
+// Member is a replica in a [Pool].
+type Member struct {
+	Replica *Replica
+	// Filling is set while it receives its items from a peer: its size is less than its need.
+	Filling bool
+	// Granted is the least [Replica.Offer] of the other replicas of its shard, and Fixed the share of one
+	// that has no pool. Both bound its limit, unless they are 0.
+	Granted, Fixed int64
+}
+
+// claim is a member during a division.
+type claim struct {
+	Member
+	usage, items int64
+	offer        int64
+}
+
+// Set replaces the options and the members, and divides the limit. Call it regularly: the pool notices
+// by itself only that members grow.
+func (p *Pool) Set(o PoolOptions, members []Member) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.options = o
+	p.step.Store(o.Limit / poolSteps)
+	clear(p.claims)
+	p.claims = p.claims[:0]
+	for _, m := range members {
+		m.Replica.pool.Store(p)
+		p.claims = append(p.claims, claim{Member: m})
+	}
+	p.divideLocked()
+}
+
+// grow records that a member has grown.
+func (p *Pool) grow(bytes int64) {
+	if p.grown.Add(bytes) >= p.step.Load() && p.mu.TryLock() {
+		defer p.mu.Unlock()
+		p.divideLocked()
+	}
+}
+
+// divideLocked sets the limits of all members.
+func (p *Pool) divideLocked() {
+	p.grown.Store(0)
+	limit := p.options.Limit
+	if limit == 0 || len(p.claims) == 0 {
+		for i := range p.claims {
+			p.claims[i].Replica.offer.Store(0)
+			p.claims[i].Replica.setLimit(0, 0, 0)
+		}
+		return
+	}
+	room := limit
+	for i := range p.claims {
+		c := &p.claims[i]
+		c.usage, c.items = c.Replica.Usage(), int64(c.Replica.Len())
+		room -= c.usage
+	}
+	p.percent.Store((limit - room) * 100 / limit)
+	share := limit / int64(len(p.claims))
+	level := p.offerLevel(share)
+	for i := range p.claims {
+		c := &p.claims[i]
+		r := c.Replica
+		switch {
+		case c.Filling:
+		case room >= 0:
+			c.offer = min(c.offer, c.usage+room)
+		default: // the usage alone would rise with every write that has not evicted yet
+			c.offer = min(c.offer, lesser(c.usage, r.offer.Load()))
+		}
+		r.offer.Store(c.offer)
+		r.setLimit(lesser(lesser(c.offer, c.Granted), c.Fixed), lesser(level, c.Fixed), max(share, c.usage))
+	}
+}
+
+// lesser returns the lesser of two limits, of which the second may be 0 for none.
+func lesser(limit, other int64) int64 { return min(limit, cmp.Or(other, limit)) }
+
+// offerLevel sets the offer of each claim to the size that it is entitled to, and returns the largest.
+func (p *Pool) offerLevel(share int64) (level int64) {
+	o := &p.options
+	lent := o.Limit - o.Limit/poolReserve
+	least := min(2*o.MaxItem, o.Limit) // for the largest item, besides others
+	tooSmall := false
+	if o.Eviction == None || len(p.claims) == 1 {
+		level = o.Limit
+	} else {
+		level = max(commonLevel(p.claims, lent), share)
+		tooSmall = level < least
+		level = max(level, least)
+	}
+	for i := range p.claims {
+		p.claims[i].offer = level
+	}
+	if tooSmall {
+		cutFullest(p.claims, lent)
+	}
+	return level
+}
+
+// commonLevel returns the size at which claims that are cut to it take total bytes. If they take less, it is
+// the size to which the largest can grow.
+func commonLevel(claims []claim, total int64) int64 {
+	slices.SortFunc(claims, func(a, b claim) int { return cmp.Compare(a.usage, b.usage) })
+	for i := range len(claims) - 1 {
+		level := total / int64(len(claims)-i)
+		if claims[i].usage >= level {
+			return level
+		}
+		total -= claims[i].usage
+	}
+	return total
+}
+
+// cutFullest lowers some offers until the claims take total bytes. It is for a pool in which single items
+// may be larger than a share: a common level would evict all of these at once. Keys are spread evenly,
+// so the replicas with the most items have the oldest.
+func cutFullest(claims []claim, total int64) {
+	excess := -total
+	for i := range claims {
+		excess += min(claims[i].usage, claims[i].offer)
+	}
+	slices.SortStableFunc(claims, func(a, b claim) int { return cmp.Compare(b.items, a.items) })
+	for i := 0; i < len(claims) && excess > 0 && claims[i].items > 0; i++ {
+		c := &claims[i]
+		size := min(c.usage, c.offer)
+		cut := min(excess, size/4)
+		c.offer = size - cut
+		excess -= max(cut, size/c.items) // it evicts an item at least
+	}
+}
+
+// Offer is the limit that its [Pool] would give the replica by the memory of this controller alone; 0 is
+// none. The other replicas of the shard need it, as they decide evictions, too.
+func (r *Replica) Offer() int64 { return r.offer.Load() }

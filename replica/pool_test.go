@@ -1,0 +1,163 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// shards drives the members of a pool as their engines do.
+type shards struct {
+	pool    Pool
+	options PoolOptions
+	members []Member
+	stuck   *Replica // cannot evict
+	v       attune.Version
+}
+
+func newShards(t *testing.T, n int, o PoolOptions) *shards {
+	s := &shards{options: o}
+	for range n {
+		s.members = append(s.members, Member{Replica: Open(Options{Backend: embedded(t), Eviction: o.Eviction})})
+	}
+	s.tick()
+	return s
+}
+
+func (s *shards) at(i int) *Replica { return s.members[i].Replica }
+
+func (s *shards) evict(r *Replica, spare attune.KeyHash) {
+	for r.Over() && r != s.stuck {
+		victim, ok := r.Victim(spare)
+		if !ok {
+			return
+		}
+		s.v++
+		victim.Item.Version = s.v
+		_, _ = r.Apply(&victim)
+	}
+}
+
+// tick lets the replicas evict that take no writes.
+func (s *shards) tick() {
+	time.Sleep(time.Millisecond)
+	s.pool.Set(s.options, s.members)
+	for _, m := range s.members {
+		s.evict(m.Replica, attune.KeyHash{})
+	}
+}
+
+// write stores n new items in the replicas from first to last, in turn, and returns the highest usage.
+func (s *shards) write(t *testing.T, first, last, n, size int) (peak int64) {
+	t.Helper()
+	for i := range n {
+		r := s.at(first + i%(last-first+1))
+		if !r.Fits(size) {
+			t.Fatalf("item %d of %d bytes is refused", i, size)
+		}
+		s.v++
+		c := put(keyOf(r, fmt.Sprint(s.v)), s.v, filler[:size])
+		mustApply(t, r, c)
+		s.evict(r, c.Key.Hash)
+		peak = max(peak, s.usage())
+		if i%16 == 0 {
+			s.tick()
+		}
+	}
+	s.tick()
+	return peak
+}
+
+func (s *shards) usage() (bytes int64) {
+	for _, m := range s.members {
+		bytes += m.Replica.Usage()
+	}
+	return bytes
+}
+
+func within(t *testing.T, what string, have, limit, fromPercent, toPercent int64) {
+	t.Helper()
+	if have < limit*fromPercent/100 || have > limit*toPercent/100 {
+		t.Errorf("%s: %d bytes, want %d to %d %% of %d", what, have, fromPercent, toPercent, limit)
+	}
+}
+
+const poolLimit = 16 << 20
+
+func TestPoolLendsAndTakesBack(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s := newShards(t, 4, PoolOptions{Limit: poolLimit, MaxItem: 64 << 10})
+		within(t, "peak", s.write(t, 0, 0, 2500, 8000), poolLimit, 90, 101)
+		within(t, "the only one in use", s.at(0).Usage(), poolLimit, 90, 94)
+
+		within(t, "peak", s.write(t, 1, 1, 500, 8000), poolLimit, 90, 101)
+		if n := s.at(1).Len(); n != 500 {
+			t.Errorf("the small replica keeps %d of 500 items", n)
+		}
+
+		within(t, "peak", s.write(t, 0, 3, 4000, 8000), poolLimit, 99, 101)
+		for i := range 4 {
+			within(t, "one of four", s.at(i).Usage(), poolLimit, 24, 25)
+		}
+	})
+}
+
+func TestPoolHoldsIfABorrowerCannotEvict(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const limit = 64 << 20 // its reserve has room for the pages of three indexes
+		s := newShards(t, 4, PoolOptions{Limit: limit, MaxItem: 64 << 10})
+		s.write(t, 0, 0, 2500, 30_000)
+		s.stuck = s.at(0)
+		within(t, "peak", s.write(t, 1, 3, 3000, 30_000), limit, 99, 101)
+	})
+}
+
+func TestPoolWithItemsLargerThanAShare(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const size = 256 << 10
+		s := newShards(t, 64, PoolOptions{Limit: poolLimit, MaxItem: size})
+		s.write(t, 0, 63, 3000, 8000)
+		within(t, "small items", s.usage(), poolLimit, 90, 100)
+		s.write(t, 7, 7, 1, size)
+		within(t, "a replica with a large item", s.at(7).Usage(), size, 100, 200)
+		for i := range 200 {
+			s.write(t, i*37%64, i*37%64, 1, size)
+		}
+		within(t, "large items", s.usage(), poolLimit, 85, 100)
+	})
+}
+
+func TestPoolWithoutEvictionLendsAll(t *testing.T) {
+	s := newShards(t, 4, PoolOptions{Limit: poolLimit, MaxItem: 64 << 10, Eviction: None})
+	for _, r := range []*Replica{s.at(0), s.at(1)} {
+		for {
+			s.v++
+			c := put(keyOf(r, fmt.Sprint(s.v)), s.v, filler[:8000])
+			if !r.HasRoom(&attune.Op{Verb: attune.Set}, c, new(attune.Item), 0) {
+				break
+			}
+			mustApply(t, r, c)
+		}
+		within(t, "all", s.usage(), poolLimit, 99, 101)
+	}
+}
+
+func TestPoolHeedsOtherReplicas(t *testing.T) {
+	s := newShards(t, 3, PoolOptions{Limit: poolLimit, MaxItem: 1 << 20})
+	s.members[0].Granted, s.members[1].Fixed = 1<<20, 1<<20
+	s.tick()
+	for i, fits := range []bool{true, false} {
+		r := s.at(i)
+		if limit := r.Stats().Limit; limit != 1<<20 || r.Fits(2<<20) != fits {
+			t.Errorf("replica %d has the limit %d, and 2 MiB fit: %v", i, limit, !fits)
+		}
+		within(t, "its own offer", r.Offer(), poolLimit, 90, 94)
+	}
+	s.options.Limit = 0
+	s.tick()
+	if r := s.at(2); r.Stats().Limit != 0 || r.Offer() != 0 {
+		t.Errorf("without a limit: %d, and the offer %d", r.Stats().Limit, r.Offer())
+	}
+}
