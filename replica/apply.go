@@ -17,7 +17,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	e, i := s.find(c.Key.Hash)
 	guarded := c
 	if r.HasPrefixes() {
-		under, ok := r.rules.guard(c, e)
+		under, ok := r.rules.guard(s, c, e)
 		if !ok {
 			return false, nil
 		}
@@ -31,7 +31,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		return true, nil
 	}
 	if r.watchers.active() {
-		r.notifyChange(c, e)
+		r.notifyChange(s, c, e)
 	}
 	if c.Item.Deleted {
 		if e != nil {
@@ -57,7 +57,6 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	case e == nil:
 		e = s.insert(c.Key.Hash)
 		r.items.Add(1)
-		r.account(s)
 	case moves:
 		if r.dead(e, now) {
 			s.expire(e)
@@ -69,7 +68,8 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
 	}
-	e.set(&c.Item, keyLen)
+	s.set(e, &c.Item, keyLen)
+	r.account(s)
 	r.noteWrite(s, e, footprint, now)
 	r.countExpiring(e, 1)
 	s.bytes += e.bytes()
@@ -118,7 +118,7 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	until := r.renewer.orphanExpiry(e)
 	// Only eviction and expiry lack the text.
 	now := r.now()
-	dead := r.dead(e, now) || r.rules.hides(e, c.Key.Text)
+	dead := r.dead(e, now) || r.rules.hides(s, e, c.Key.Text)
 	s.end(e, dead, c.Key.Text == nil)
 	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
 	r.remove(s, i)

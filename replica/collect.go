@@ -73,14 +73,15 @@ func (r *Replica) free(s *segment, e *entry, i uint32) {
 	}
 	s.expire(e)
 	r.noteRemoval(s, e, false, r.now())
+	until := r.renewer.orphanExpiry(e)
 	r.count(s, e, -1)
-	e.meta |= metaBare
+	e.makeFreed()
 	r.count(s, e, 1)
 	if r.memory != nil {
 		r.release(&e.record)
 		return
 	}
-	r.cleaner.orphan(e.hash, r.renewer.orphanExpiry(e))
+	r.cleaner.orphan(e.hash, until)
 }
 
 // discard removes the entry at position i, and its bytes if there are any.

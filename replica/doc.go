@@ -1,6 +1,6 @@
 // Package replica is one controller's copy of a shard: the versions, with the bytes in a backend.
 //
-// For every key it keeps an index entry of one cache line (hash, versions, cas unique, flags,
+// For every key it keeps an index entry of 48 bytes (hash, versions, cas unique, flags,
 // expiry, size, recency), and leaves the bytes to a [kvadapter.Backend], stamped with the version
 // that wrote them. If a backend restarted, evicted, hung or returned with old data, the stamps do
 // not match, and the bytes are not used.
@@ -13,7 +13,8 @@
 //	watchers  subscriptions to events (watch.go)
 //	hot       a cache of frequently read values of an external backend (hot.go)
 //	rules     the flushed prefixes (prefix.go)
-//	index     256 segments of entries, and their totals (index.go, entry.go, segment.go, table.go);
+//	index     256 segments of entries, and their totals (index.go, entry.go, origin.go, segment.go,
+//	          table.go);
 //	          scans while it changes (pass.go); copy-on-write (view.go); the records of a backend
 //	          in this process (memory.go)
 //	renewer   the expiry of records on cache servers (renew.go)
@@ -78,7 +79,7 @@
 // Tombstones are dropped up to a horizon: a version up to which all replicas have all changes, by
 // agreement of the engines. [Replica.Collect] drops them without reading a clock. A change with
 // such a version that arrives later, for a key without an entry, is rejected, as its item was
-// deleted. Until then a tombstone costs a cache line, so evicting items frees their bytes only.
+// deleted. Until then a tombstone costs an entry, so evicting items frees their bytes only.
 //
 // The index may name items without bytes here: it received only their hash, or a touch of a version
 // that has not arrived. Reading them is ErrGone, and Restore adds the bytes.

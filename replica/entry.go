@@ -1,25 +1,27 @@
 package replica
 
 import (
+	"unsafe"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// entry is the metadata of a key: one cache line and no pointer, so the
-// garbage collector never scans a page.
+// entry is the metadata of a key: 48 bytes and no pointer, so the garbage collector never scans a page.
 type entry struct {
 	hash    attune.KeyHash
 	version attune.Version
-	stored  attune.Version
-	cas     uint64
 	// meta is, from the top: expires (42 bits), the low 10 bits of used,
 	// the key's length (8), state (4).
-	meta   uint64
-	flags  uint32
-	sized  uint32           // from the top: uses (3 bits), the size of the value (29)
-	used   uint32           // the high 32 of 42 bits
-	record kvadapter.Handle // with a backend in this process; see segment.handle
+	meta uint64
+	// flagsOrOrigin is the flags; with sizedOrigin, the position of the origin, which has them.
+	flagsOrOrigin uint32
+	sized         uint32           // from the top: uses (3 bits), sizedOrigin, the size of the value (28)
+	used          uint32           // the high 32 of 42 bits
+	record        kvadapter.Handle // with a backend in this process; see segment.handle
 }
+
+const entrySize = int64(unsafe.Sizeof(entry{}))
 
 // The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which
 // end in 2159. Expiry 0 is never.
@@ -30,9 +32,8 @@ const (
 	metaFetched = 1 << 0
 	metaStale   = 1 << 1
 	metaLeased  = 1 << 2
-	// metaBare marks an entry without bytes, in an index with tombstones. With a stored version it
-	// is an expired item whose bytes were freed on this replica only; otherwise it is a tombstone,
-	// and flags holds the cause.
+	// metaBare marks an entry without bytes. With an expiry it is an item whose bytes were freed on this
+	// replica only. Without one it is a rule if it has an origin; else a tombstone, with the cause as flags.
 	metaBare  = 1 << 3
 	metaState = 1<<4 - 1
 	keyShift  = 4
@@ -41,9 +42,10 @@ const (
 	usedMask  = 1<<usedBits - 1
 	timeShift = 22
 
-	usesShift = 29
-	sizeMask  = 1<<usesShift - 1
-	maxUses   = 1<<(32-usesShift) - 1
+	usesShift   = 29
+	sizedOrigin = 1 << 28
+	sizeMask    = sizedOrigin - 1
+	maxUses     = 1<<(32-usesShift) - 1
 )
 
 // since converts unix milliseconds to an entry's time, which is at least 1.
@@ -69,7 +71,9 @@ func (e *entry) size() int { return int(e.sized & sizeMask) }
 // use, it is not replicated.
 func (e *entry) uses() int { return int(e.sized >> usesShift) }
 
-func (e *entry) setUses(n int) { e.sized = e.sized&sizeMask | uint32(min(n, maxUses))<<usesShift }
+func (e *entry) setUses(n int) {
+	e.sized = e.sized&(1<<usesShift-1) | uint32(min(n, maxUses))<<usesShift
+}
 
 func (e *entry) keyLen() int { return int(e.meta >> keyShift & 0xff) }
 
@@ -96,62 +100,27 @@ func (e *entry) bytes() int64 {
 
 func (e *entry) bare() bool { return e.meta&metaBare != 0 }
 
+func (e *entry) hasOrigin() bool { return e.sized&sizedOrigin != 0 }
+
 // isTombstone reports whether the item was deleted or evicted.
-func (e *entry) isTombstone() bool { return e.meta&metaBare != 0 && e.stored == 0 }
+func (e *entry) isTombstone() bool { return e.bare() && e.expires() == 0 && !e.hasOrigin() }
+
+// rule reports whether e is that of a flushed prefix.
+func (e *entry) rule() bool { return e.bare() && e.expires() == 0 && e.hasOrigin() }
+
+// makeRule marks an entry that has the item of a rule. An older release keeps the length of its key.
+func (e *entry) makeRule() { e.meta = e.meta&(1<<timeShift-1)&^(0xff<<keyShift) | metaBare }
+
+// makeFreed marks an item whose bytes are gone. A flushed one may have no expiry, and gets the earliest.
+func (e *entry) makeFreed() {
+	if e.expires() == 0 {
+		e.meta |= 1 << timeShift
+	}
+	e.meta |= metaBare
+}
 
 // The flags of a tombstone.
 const (
 	deleted = 0
 	evicted = 1
 )
-
-// setTombstone makes e a tombstone, and sets all of its replicated fields.
-func (e *entry) setTombstone(m Mark) {
-	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, record: e.record, flags: deleted}
-	if m.Evicted() {
-		e.flags = evicted
-	}
-}
-
-// item returns the item of a live entry. If its bytes were freed it gets the earliest possible
-// expiry, as the reader's clock may be behind the clock that freed them.
-func (e *entry) item() attune.Item {
-	it := e.full()
-	if e.bare() {
-		it.Expires, it.Size = 1, 0
-	}
-	return it
-}
-
-func (e *entry) full() (it attune.Item) {
-	e.fill(&it)
-	return it
-}
-
-// fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
-// processor.
-func (e *entry) fill(it *attune.Item) {
-	it.Size, it.Flags = e.size(), e.flags
-	it.Version, it.Stored, it.CAS = e.version, e.stored, e.cas
-	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0
-	it.Accessed = (int64(e.usedAt()) + epoch) / 1000
-	if x := e.expires(); x != 0 {
-		it.Expires = int64(x) + epoch
-	}
-}
-
-// set copies all fields that a Change determines. Recency, uses, Fetched and the handle stay.
-func (e *entry) set(it *attune.Item, keyLen int) {
-	e.version, e.stored, e.cas = it.Version, it.Stored, it.CAS
-	e.flags, e.sized = it.Flags, e.sized&^sizeMask|uint32(it.Size)
-	e.meta = e.meta&(usedMask<<usedShift|metaFetched) | uint64(keyLen&0xff)<<keyShift
-	if it.Expires != 0 {
-		e.meta |= since(it.Expires) << timeShift
-	}
-	if it.Stale {
-		e.meta |= metaStale
-	}
-	if it.Leased {
-		e.meta |= metaLeased
-	}
-}

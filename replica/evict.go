@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unsafe"
 
 	"github.com/attunekv/attune"
 )
@@ -78,7 +77,7 @@ func (r *Replica) Excess() int64 { return r.Usage() - r.limit.Load() }
 
 // Usage is the bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
-	n := r.size.Load() - r.bare.Load()*int64(unsafe.Sizeof(entry{}))
+	n := r.size.Load() - r.bare.Load()*entrySize
 	if r.memory != nil {
 		n += r.memory.Used()
 	}
@@ -87,7 +86,7 @@ func (r *Replica) Usage() int64 {
 
 // The approximate memory of an item besides its key and value, in bytes.
 const (
-	indexOverhead  = int64(unsafe.Sizeof(entry{})) + 8 // with its part of the table
+	indexOverhead  = entrySize + 8 // with its part of the table
 	recordOverhead = 16
 )
 

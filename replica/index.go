@@ -88,7 +88,7 @@ func (x *index) visible(s *segment, key *attune.Key) *entry {
 	switch {
 	case e == nil || e.isTombstone():
 		return nil
-	case uint64(e.version) <= x.floor.Load() || x.rules.hides(e, key.Text):
+	case uint64(e.version) <= x.floor.Load() || x.rules.hides(s, e, key.Text):
 		s.flushed++
 		return nil
 	}
@@ -98,7 +98,7 @@ func (x *index) visible(s *segment, key *attune.Key) *entry {
 // names reports whether the index names stored, of size bytes, for key.
 func (x *index) names(s *segment, key attune.Key, stored attune.Version, size int) bool {
 	e := x.lookup(s, key.Hash)
-	return e != nil && !e.bare() && e.stored == stored && e.size() == size
+	return e != nil && !e.bare() && s.storedOf(e) == stored && e.size() == size
 }
 
 func (x *index) stamp(it *attune.Item) kvadapter.Stamp {
@@ -193,8 +193,8 @@ func (x *index) Digest() uint64 {
 	floor := x.floor.Load()
 	le.PutUint64(b[:], floor)
 	sum := xxh3.Hash(b[:8])
-	x.walkAll(func(_ *segment, at *entry, _ uint32) {
-		e := *at
+	x.walkAll(func(s *segment, at *entry, _ uint32) {
+		e := s.flatten(at)
 		if uint64(e.version) <= floor {
 			return
 		}

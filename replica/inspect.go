@@ -74,18 +74,18 @@ func (r *Replica) inspectIndex(key attune.Key) KeyInfo {
 	switch {
 	case e == nil:
 		return KeyInfo{State: Absent}
-	case e.version <= r.Floor() || r.rules.hides(e, key.Text):
+	case e.version <= r.Floor() || r.rules.hides(s, e, key.Text):
 		return KeyInfo{State: Flushed, Item: attune.Item{Version: e.version}}
 	case e.isTombstone():
 		l := KeyInfo{State: Deleted, Item: attune.Item{Version: e.version}}
-		if e.flags == evicted {
+		if e.flagsOrOrigin == evicted {
 			l.State = Evicted
 		}
 		return l
 	case e.bare():
-		return KeyInfo{State: Freed, Item: e.full()}
+		return KeyInfo{State: Freed, Item: s.full(e)}
 	}
-	l := KeyInfo{State: Present, Item: e.full()}
+	l := KeyInfo{State: Present, Item: s.full(e)}
 	switch {
 	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
 		l.Bytes = Queued

@@ -22,46 +22,73 @@ import (
 // length. Nothing depends on how the index is divided.
 const (
 	indexFormat = 1
-	entryLen    = 64 - 4 // without the link
-	blockLen    = 1024   // encoded under one hold of a segment's lock: ten microseconds' work
+	entryLen    = 60
+	blockLen    = 1024 // encoded under one hold of a segment's lock: ten microseconds' work
 
 	// The limits that Decide and the protocols enforce.
 	maxKey   = 250
 	maxValue = 128 << 20
 )
 
-func (e *entry) encode(b *[entryLen]byte) {
+// flatEntry is an entry as a snapshot has it.
+type flatEntry struct {
+	hash              attune.KeyHash
+	version, stored   attune.Version
+	cas, meta         uint64
+	flags, size, used uint32
+}
+
+func (s *segment) flatten(e *entry) flatEntry {
+	o := s.originOf(e)
+	meta := e.meta &^ metaFetched
+	if !e.isTombstone() {
+		meta &^= metaBare // freeing is not replicated
+	}
+	return flatEntry{e.hash, e.version, o.stored, o.cas, meta, o.flags, uint32(e.size()), e.used}
+}
+
+// insertFlat adds the entry of a hash that has none.
+func (s *segment) insertFlat(flat *flatEntry) *entry {
+	e := s.insert(flat.hash)
+	e.version, e.meta, e.sized, e.used = flat.version, flat.meta, flat.size, flat.used
+	if e.bare() {
+		e.flagsOrOrigin = flat.flags
+	} else {
+		s.setOrigin(e, origin{stored: flat.stored, cas: flat.cas, flags: flat.flags})
+	}
+	return e
+}
+
+func (e *flatEntry) encode(b *[entryLen]byte) {
 	le.PutUint64(b[0:], e.hash[0])
 	le.PutUint64(b[8:], e.hash[1])
 	le.PutUint64(b[16:], uint64(e.version))
 	le.PutUint64(b[24:], uint64(e.stored))
 	le.PutUint64(b[32:], e.cas)
-	meta := e.meta &^ metaFetched
-	if !e.isTombstone() {
-		meta &^= metaBare // freeing is not replicated
-	}
-	le.PutUint64(b[40:], meta)
+	le.PutUint64(b[40:], e.meta)
 	le.PutUint32(b[48:], e.flags)
-	le.PutUint32(b[52:], uint32(e.size()))
+	le.PutUint32(b[52:], e.size)
 	le.PutUint32(b[56:], e.used)
 }
 
 // decode accepts tombstones only if tombs is set.
-func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
-	*e = entry{
+func (e *flatEntry) decode(b *[entryLen]byte, tombs bool) error {
+	*e = flatEntry{
 		hash:    attune.KeyHash{le.Uint64(b[0:]), le.Uint64(b[8:])},
 		version: attune.Version(le.Uint64(b[16:])),
 		stored:  attune.Version(le.Uint64(b[24:])),
 		cas:     le.Uint64(b[32:]),
 		meta:    le.Uint64(b[40:]),
 		flags:   le.Uint32(b[48:]),
-		sized:   le.Uint32(b[52:]),
+		size:    le.Uint32(b[52:]),
 		used:    le.Uint32(b[56:]),
 	}
-	if tombs && e.bare() {
-		buried := *e
-		buried.setTombstone(e.mark(0))
-		if buried.use(e.usedAt()); *e != buried {
+	if tombs && e.meta&metaBare != 0 {
+		empty := flatEntry{
+			hash: e.hash, version: Mark(e.version).Version(), meta: e.meta&(usedMask<<usedShift) | metaBare,
+			flags: min(e.flags, evicted), used: e.used,
+		}
+		if *e != empty {
 			return fmt.Errorf("%w: a tombstone that is not empty", ErrCorrupt)
 		}
 		if e.version == 0 {
@@ -69,13 +96,13 @@ func (e *entry) decode(b *[entryLen]byte, tombs bool) error {
 		}
 		return nil
 	}
-	switch {
+	switch keyLen := e.meta >> keyShift & 0xff; {
 	case e.version == 0:
 		return fmt.Errorf("%w: an entry without a version", ErrCorrupt)
 	case e.meta&metaState&^(metaStale|metaLeased) != 0:
 		return fmt.Errorf("%w: entry of unknown state %#x", ErrCorrupt, e.meta&metaState)
-	case e.keyLen() > maxKey || e.sized > maxValue:
-		return fmt.Errorf("%w: entry with a key of %d and a value of %d bytes", ErrCorrupt, e.keyLen(), e.sized)
+	case keyLen > maxKey || e.size > maxValue:
+		return fmt.Errorf("%w: entry with a key of %d and a value of %d bytes", ErrCorrupt, keyLen, e.size)
 	}
 	return nil
 }
@@ -174,22 +201,22 @@ func (x *index) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err e
 }
 
 func (x *index) add(b *[entryLen]byte, now uint64) error {
-	var e entry
-	if err := e.decode(b, x.tombs); err != nil {
+	var flat flatEntry
+	if err := flat.decode(b, x.tombs); err != nil {
 		return err
 	}
-	s := x.segment(e.hash)
-	if old, _ := s.find(e.hash); old != nil {
-		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, e.hash)
+	s := x.segment(flat.hash)
+	if old, _ := s.find(flat.hash); old != nil {
+		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, flat.hash)
 	}
+	e := s.insertFlat(&flat)
 	// If a peer's clock is ahead, its items would always be evicted last.
 	e.use(min(e.usedAt(), now))
-	if e.rule() {
-		e.meta = e.meta&^(0xff<<keyShift) | metaBare // an older release keeps the length of its key
-		x.rules.put(&e)
+	if isRule(&attune.Item{Stored: flat.stored, CAS: flat.cas, Flags: flat.flags}) {
+		e.makeRule()
+		x.rules.put(e, flat.flags)
 	}
-	*s.insert(e.hash) = e
-	x.count(s, &e, 1)
+	x.count(s, e, 1)
 	return nil
 }
 
@@ -224,6 +251,7 @@ func (x *index) swap(in *index) {
 		s.views, s.former = nil, t
 		s.table, t.table = t.table, s.table
 		s.pages, t.pages = t.pages, s.pages
+		s.origins, t.origins = t.origins, s.origins
 		s.n, t.n = t.n, s.n
 		s.bytes, t.bytes = t.bytes, s.bytes
 		x.account(s)

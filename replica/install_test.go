@@ -65,12 +65,11 @@ func TestSimInstallTakesAllOrNothing(t *testing.T) {
 }
 
 // indexOf is a stream of entries as they come, whose sums are right.
-func indexOf(floor uint64, entries ...entry) []byte {
+func indexOf(floor uint64, entries ...flatEntry) []byte {
 	b := le.AppendUint64([]byte{indexFormat}, floor)
 	for _, e := range entries {
 		var enc [entryLen]byte
 		e.encode(&enc)
-		le.PutUint64(enc[40:], e.meta)
 		b = append(le.AppendUint32(b, 1), enc[:]...)
 	}
 	b = le.AppendUint64(le.AppendUint32(b, 0), uint64(len(entries)))
@@ -84,8 +83,8 @@ func summed(b []byte) []byte {
 }
 
 func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
-	good := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: maxKey << keyShift, sized: maxValue}
-	with := func(change func(e *entry)) []byte {
+	good := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: maxKey << keyShift, size: maxValue}
+	with := func(change func(e *flatEntry)) []byte {
 		e := good
 		change(&e)
 		return indexOf(5, e)
@@ -95,12 +94,12 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 	le.PutUint32(block[9:], 1<<31)
 	le.PutUint64(count[len(count)-12:], 2)
 	for name, stream := range map[string][]byte{
-		"no version":        with(func(e *entry) { e.version = 0 }),
-		"state":             with(func(e *entry) { e.meta |= 1 << 3 }),
-		"fetched":           with(func(e *entry) { e.meta |= metaFetched }),
-		"key length":        with(func(e *entry) { e.meta = (maxKey + 1) << keyShift }),
-		"size":              with(func(e *entry) { e.sized++ }),
-		"twice the same":    indexOf(5, good, entry{hash: attune.KeyHash{1, 3}, version: 1}, good),
+		"no version":        with(func(e *flatEntry) { e.version = 0 }),
+		"state":             with(func(e *flatEntry) { e.meta |= 1 << 3 }),
+		"fetched":           with(func(e *flatEntry) { e.meta |= metaFetched }),
+		"key length":        with(func(e *flatEntry) { e.meta = (maxKey + 1) << keyShift }),
+		"size":              with(func(e *flatEntry) { e.size++ }),
+		"twice the same":    indexOf(5, good, flatEntry{hash: attune.KeyHash{1, 3}, version: 1}, good),
 		"a future format":   summed(future),
 		"an endless block":  summed(block),
 		"another count":     summed(count),
@@ -115,7 +114,7 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 		}
 	}
 	r := Open(Options{Backend: newMemory()})
-	good.use(maxTime) // a clock far ahead
+	good.used = 1<<32 - 1 // a clock far ahead
 	mustInstall(t, r, indexOf(5, good))
 	if s := r.segment(good.hash); s.at(0).usedAt() > r.now() {
 		t.Error("an item was used in the future")
@@ -123,10 +122,10 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 }
 
 func FuzzInstall(f *testing.F) {
-	e := entry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, sized: 10}
+	e := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, size: 10}
 	f.Add(indexOf(0))
 	f.Add(indexOf(8, e))
-	f.Add(indexOf(8, e, entry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
+	f.Add(indexOf(8, e, flatEntry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
 	f.Add(snapshot(f, small().r))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		if len(stream) < 4 {
@@ -431,19 +430,18 @@ func TestInstallOfTombstones(t *testing.T) {
 	if err := plain.Install(bytes.NewReader(before)); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("a replica without tombstones took them: %v", err)
 	}
-	grave := entry{hash: attune.KeyHash{1, 2}}
-	grave.setTombstone(MarkOf(9, true))
+	grave := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, meta: metaBare, flags: evicted}
 	mustInstall(t, peer, indexOf(5, grave))
-	for name, change := range map[string]func(e *entry){
-		"version":    func(e *entry) { e.version = 0 },
-		"stored":     func(e *entry) { e.stored = 9 },
-		"cas":        func(e *entry) { e.cas = 1 },
-		"flags":      func(e *entry) { e.flags = 2 },
-		"size":       func(e *entry) { e.sized = 1 },
-		"expires":    func(e *entry) { e.meta |= 5 << timeShift },
-		"key length": func(e *entry) { e.meta |= 5 << keyShift },
-		"fetched":    func(e *entry) { e.meta |= metaFetched },
-		"stale":      func(e *entry) { e.meta |= metaStale },
+	for name, change := range map[string]func(e *flatEntry){
+		"version":    func(e *flatEntry) { e.version = 0 },
+		"stored":     func(e *flatEntry) { e.stored = 9 },
+		"cas":        func(e *flatEntry) { e.cas = 1 },
+		"flags":      func(e *flatEntry) { e.flags = 2 },
+		"size":       func(e *flatEntry) { e.size = 1 },
+		"expires":    func(e *flatEntry) { e.meta |= 5 << timeShift },
+		"key length": func(e *flatEntry) { e.meta |= 5 << keyShift },
+		"fetched":    func(e *flatEntry) { e.meta |= metaFetched },
+		"stale":      func(e *flatEntry) { e.meta |= metaStale },
 	} {
 		e := grave
 		change(&e)

@@ -43,7 +43,7 @@ func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle)) {
 
 // store stores the value that e names.
 func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error {
-	return x.memory.Write(s.handle(e), key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: e.stored}, Value: value})
+	return x.memory.Write(s.handle(e), key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
 }
 
 // release frees a record, if there is one.
@@ -66,12 +66,13 @@ func (x *index) compactAll() {
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no
 // record. current reports whether the record is the one that it names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
-	h := *x.segment(e.hash).handle(e)
+	s := x.segment(e.hash)
+	h := *s.handle(e)
 	if h == 0 {
 		return nil, false
 	}
 	text, stamp, size := x.memory.Head(h)
-	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: e.stored} && size == e.size()
+	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)} && size == e.size()
 }
 
 // hasRecord reports whether a key has the record that its entry names.
@@ -118,7 +119,7 @@ func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.It
 			s.mu.Lock()
 			if e, _ := s.find(h); e != nil && e.version > x.Floor() {
 				if text, current := x.textOf(e); current {
-					buf, it = append(buf[:0], text...), e.full()
+					buf, it = append(buf[:0], text...), s.full(e)
 				}
 			}
 			s.mu.Unlock()
@@ -144,7 +145,7 @@ func (x *index) Prefetch(key attune.KeyHash, step int) {
 	} else {
 		for i := range s.table.candidates(key[1]) {
 			if e := s.at(i); step == 1 {
-				prefetch.Line(unsafe.Pointer(e))
+				e.prefetch()
 			} else if e.record != 0 {
 				x.memory.Prefetch(e.record)
 			}

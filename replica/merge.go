@@ -38,7 +38,7 @@ func (e *entry) mark(floor attune.Version) Mark {
 	if e == nil || e.version <= floor {
 		return 0
 	}
-	return MarkOf(e.version, e.isTombstone() && e.flags == evicted)
+	return MarkOf(e.version, e.isTombstone() && e.flagsOrOrigin == evicted)
 }
 
 // key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the
@@ -98,7 +98,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	is = MarkOf(c.Item.Version, evicts(c))
 	guarded, ruled := c, r.HasPrefixes()
 	if ruled && guard {
-		under, ok := r.rules.guard(c, e)
+		under, ok := r.rules.guard(s, c, e)
 		if !ok {
 			return was, was, false, nil
 		}
@@ -123,12 +123,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		r.rules.arrived(c)
 	}
 	if r.watchers.active() {
-		r.notifyChange(c, e)
+		r.notifyChange(s, c, e)
 	}
 
 	carries := !c.Item.Deleted && r.carries(&c.Item)
 	had := e != nil && !e.bare() // bytes
-	keeps := had && !c.Item.Deleted && !carries && e.stored == c.Item.Stored && e.size() == c.Item.Size
+	keeps := had && !c.Item.Deleted && !carries && s.storedOf(e) == c.Item.Stored && e.size() == c.Item.Size
 	keyLen := len(c.Key.Text)
 	added, bare := e == nil, false
 	var kept uint64
@@ -136,13 +136,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	switch {
 	case added:
 		e = s.insert(c.Key.Hash)
-		r.account(s)
 	default:
 		s.beforeChange(i)
 		bare = e.bare()
 		r.countSize(s, e, -1)
 		if had && !keeps {
-			s.end(e, r.dead(e, now) || ruled && r.rules.hides(e, c.Key.Text), is.Evicted())
+			s.end(e, r.dead(e, now) || ruled && r.rules.hides(s, e, c.Key.Text), is.Evicted())
 		}
 		if had {
 			footprint = r.footprint(e)
@@ -157,14 +156,15 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	}
 
 	if c.Item.Deleted {
-		e.setTombstone(is)
+		s.setTombstone(e, is)
 	} else {
 		if !keeps {
 			e.meta &^= metaFetched
 		}
-		e.set(&c.Item, keyLen)
+		s.set(e, &c.Item, keyLen)
 		r.noteWrite(s, e, footprint, now)
 	}
+	r.account(s)
 	if keeps && r.renewer.orphanExpiry(e) > kept {
 		r.renewer.renew(c.Key)
 	}
@@ -267,7 +267,7 @@ func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 			fn(held)
 			continue
 		}
-		held.Item = e.full()
+		held.Item = s.full(e)
 		held.Item.Fetched, held.Item.Accessed = false, 0
 		held.Key.Text, held.Item.Value = r.copyOut(e, &buf)
 		fn(held)

@@ -18,9 +18,8 @@ func TestIndexAlone(t *testing.T) {
 	var x, read index
 	x.init(1, 1, true)
 	read.init(1, 1, true)
-	item := entry{hash: x.Hash([]byte("item")), version: 9, stored: 9, sized: 6, meta: 4<<keyShift | 77<<timeShift}
-	tombstone := entry{hash: x.Hash([]byte("deleted"))}
-	tombstone.setTombstone(MarkOf(8, false))
+	item := flatEntry{hash: x.Hash([]byte("item")), version: 9, stored: 9, size: 6, meta: 4<<keyShift | 77<<timeShift}
+	tombstone := flatEntry{hash: x.Hash([]byte("deleted")), version: 8, meta: metaBare}
 	if err := read.read(bytes.NewReader(indexOf(5, item, tombstone)), func() uint64 { return 1 }); err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +44,7 @@ func TestRulesAlone(t *testing.T) {
 	rs.init(1)
 	add := func(prefix string, v attune.Version) attune.KeyHash {
 		h := hashOf(append(le.AppendUint64(nil, rs.secret), prefix...), 1)
-		rs.add(&entry{hash: h, version: v, flags: uint32(len(prefix))})
+		rs.add(&entry{hash: h, version: v}, uint32(len(prefix)))
 		return h
 	}
 	floors := func(want string) {
@@ -57,7 +56,7 @@ func TestRulesAlone(t *testing.T) {
 	add("a", 10)
 	ab := add("ab", 20)
 	floors("10 20 0")
-	if !rs.hides(&entry{stored: 20}, []byte("abc")) || rs.hides(&entry{stored: 21}, []byte("abc")) || rs.hides(&entry{stored: 20}, nil) {
+	if !rs.hides(nil, &entry{version: 20}, []byte("abc")) || rs.hides(nil, &entry{version: 21}, []byte("abc")) || rs.hides(nil, &entry{version: 20}, nil) {
 		t.Error("a rule hides exactly the items up to its version, by their text")
 	}
 	rs.drop(ab)

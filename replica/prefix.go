@@ -40,10 +40,6 @@ func isRule(it *attune.Item) bool {
 	return it.Stored == ruleStored && it.CAS == ruleCAS && it.Flags-1 < attune.MaxPrefix
 }
 
-func (e *entry) rule() bool {
-	return e.stored == ruleStored && e.cas == ruleCAS && e.flags-1 < attune.MaxPrefix
-}
-
 // ruleSet is rules by their hashes.
 type ruleSet struct {
 	seed, secret uint64 // of the hash; before each prefix
@@ -58,12 +54,12 @@ type rule struct {
 	length  uint8
 }
 
-func (t *ruleSet) put(e *entry) {
+func (t *ruleSet) put(e *entry, length uint32) {
 	t.remove(e.hash)
 	if t.all == nil {
 		t.all = make(map[attune.KeyHash]rule)
 	}
-	n := uint8(e.flags)
+	n := uint8(length)
 	t.all[e.hash] = rule{e.version, n}
 	t.counts[n]++
 	if i, found := slices.BinarySearch(t.lengths, n); !found {
@@ -119,10 +115,10 @@ func (t *rules) init(seed uint64) {
 	t.added, t.unlisted.limit = make(chan struct{}, 1), maxAwaited
 }
 
-func (t *rules) add(e *entry) {
+func (t *rules) add(e *entry, length uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.put(e)
+	t.put(e, length)
 	t.intact = min(t.intact, e.version-1)
 	raise(&t.newest, uint64(e.version))
 	wake(t.added)
@@ -185,23 +181,25 @@ func (t *rules) floorOf(text []byte) attune.Version {
 }
 
 // hides reports whether a rule has flushed the item of e, whose key is text.
-func (t *rules) hides(e *entry, text []byte) bool {
-	return uint64(e.stored) <= t.newest.Load() && t.matches(e, text)
+func (t *rules) hides(s *segment, e *entry, text []byte) bool {
+	return t.newest.Load() != 0 && t.matches(s, e, text)
 }
 
-func (t *rules) matches(e *entry, text []byte) bool {
-	return text != nil && e.stored != 0 && !e.rule() && e.stored <= t.floorOf(text)
+func (t *rules) matches(s *segment, e *entry, text []byte) bool {
+	stored := s.originOf(e).stored
+	mayHide := text != nil && stored != 0 && uint64(stored) <= t.newest.Load() && !e.rule()
+	return mayHide && stored <= t.floorOf(text)
 }
 
 // guard returns c as it is to be compared with e, which may be nil: a decision on an absent
 // item holds for a flushed one. ok is false if c was decided or stamped before a rule for its key.
-func (t *rules) guard(c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
+func (t *rules) guard(s *segment, c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
 	guarded = *c
 	if isRule(&c.Item) {
 		return guarded, true
 	}
 	floor := t.floorOf(c.Key.Text)
-	if e != nil && !e.isTombstone() && e.stored <= floor {
+	if e != nil && !e.isTombstone() && s.storedOf(e) <= floor {
 		if c.Prior == e.version && !c.Item.Deleted {
 			return guarded, false
 		}
@@ -294,16 +292,16 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 	e, i := s.find(c.Key.Hash)
 	if e == nil {
 		e = s.insert(c.Key.Hash)
-		r.account(s)
 	} else {
 		s.beforeChange(i)
 		r.count(s, e, -1)
 		r.release(&e.record)
 	}
-	e.set(&c.Item, 0)
-	e.meta |= metaBare
+	s.set(e, &c.Item, 0)
+	e.makeRule()
+	r.account(s)
 	r.count(s, e, 1)
-	r.rules.add(e)
+	r.rules.add(e, c.Item.Flags)
 	if r.watchers.active() {
 		r.notifyRule(c)
 	}

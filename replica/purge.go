@@ -121,7 +121,7 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 		h := r.Hash(text)
 		s := r.segment(h)
 		s.mu.Lock()
-		if e := r.lookup(s, h); e != nil && r.rules.hides(e, text) {
+		if e := r.lookup(s, h); e != nil && r.rules.hides(s, e, text) {
 			c := removal(e.hash, e.version)
 			c.Key.Text = bytes.Clone(text)
 			batch = append(batch, c)
@@ -160,8 +160,8 @@ func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Versi
 	clean, now := newest, since(p.Now())
 	for round := new(pass); round.segment < segments; {
 		var lost []attune.Change
-		r.walk(round, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if e.bare() || e.stored > newest || e.version <= r.Floor() || e.expired(now) {
+		r.walk(round, walkChunk, func(s *segment, e *entry, _ uint32) {
+			if e.bare() || s.storedOf(e) > newest || e.version <= r.Floor() || e.expired(now) {
 				return
 			}
 			if _, ok := slices.BinarySearch(listed, e.hash[1]); !ok {

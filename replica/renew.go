@@ -96,7 +96,7 @@ func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 		return 0
 	}
 	e := k.index.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
-	if e == nil || e.bare() || e.stored != w.Record.Stamp.Version {
+	if e == nil || e.bare() || s.storedOf(e) != w.Record.Stamp.Version {
 		return orphanKeep
 	}
 	return k.keep(e)

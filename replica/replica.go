@@ -142,7 +142,7 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	if e == nil {
 		return attune.Item{}
 	}
-	it := e.item()
+	it := s.item(e)
 	if bump {
 		r.noteRead(e, r.now())
 	}
@@ -188,11 +188,11 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 		return nil
 	}
 	if e.bare() {
-		*it = e.item()
+		*it = s.item(e)
 		it.Value = []byte{}
 		return nil
 	}
-	e.fill(it)
+	s.fill(e, it)
 	if !used.IsZero() {
 		r.noteRead(e, r.after(used.Sub(r.start)))
 	}
@@ -230,10 +230,10 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	if e == nil {
 		return attune.Item{}, true, nil
 	}
-	it = e.item()
+	it = s.item(e)
 	switch it.Value = r.queue.Value(key.Hash, it.Stored); {
 	case e.bare(), r.renewer.forgotten(e):
-		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see entry.item
+		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see segment.item
 	case it.Value != nil:
 	case r.isHot(&it, key.Hash):
 		s.hotHits++
@@ -279,7 +279,7 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	if e == nil || e.bare() || r.renewer.forgotten(e) {
 		return false
 	}
-	it := e.item()
+	it := s.item(e)
 	if r.queue.Value(key.Hash, it.Stored) != nil || r.isHot(&it, key.Hash) {
 		return false
 	}

@@ -61,8 +61,8 @@ func mustMiss(t testing.TB, r *Replica, key attune.Key) {
 	}
 }
 
-func TestEntryIsOneCacheLine(t *testing.T) {
-	if n := unsafe.Sizeof(entry{}); n != 64 {
+func TestSizeOfAnEntry(t *testing.T) {
+	if n := unsafe.Sizeof(entry{}); n != 48 {
 		t.Fatalf("an entry takes %d bytes", n)
 	}
 }
@@ -74,29 +74,31 @@ func TestEntryKeepsEveryField(t *testing.T) {
 		{Version: ^attune.Version(0) - 1, Stored: 1, CAS: ^uint64(0), Stale: true},
 		{Version: 1, Stored: 1, CAS: 1, Leased: true, Expires: epoch + maxTime},
 	} {
-		var e entry
-		e.set(&it, 250)
+		s := segment{table: newTable(0)}
+		e := s.insert(attune.KeyHash{1, 2})
+		s.set(e, &it, 250)
 		e.use(since(now))
 		e.meta |= metaFetched
 		it.Fetched, it.Accessed = true, now/1000
-		if got := e.item(); fmt.Sprint(got) != fmt.Sprint(it) {
+		if got := s.item(e); fmt.Sprint(got) != fmt.Sprint(it) {
 			t.Errorf("got  %+v\nwant %+v", got, it)
 		}
 		if e.keyLen() != 250 {
 			t.Errorf("key length %d", e.keyLen())
 		}
-		e.set(&attune.Item{Version: 10}, 3)
+		s.set(e, &attune.Item{Version: 10}, 3)
 		if e.usedAt() != since(now) || e.meta&metaFetched == 0 || e.keyLen() != 3 || e.expires() != 0 {
 			t.Errorf("after set: %+v", e)
 		}
 	}
 	// Times out of range are expired, or practically never expire.
-	var e entry
-	e.set(&attune.Item{Expires: 1}, 0)
+	s := segment{table: newTable(0)}
+	e := s.insert(attune.KeyHash{1, 2})
+	s.set(e, &attune.Item{Expires: 1}, 0)
 	if !e.expired(since(now)) {
 		t.Error("an exptime before 2020 is not expired")
 	}
-	e.set(&attune.Item{Expires: 1 << 62}, 0)
+	s.set(e, &attune.Item{Expires: 1 << 62}, 0)
 	if e.expired(since(now)) {
 		t.Error("a distant exptime is expired")
 	}

@@ -44,7 +44,7 @@ func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []att
 		s := r.segment(key.Hash)
 		s.mu.Lock()
 		if e := r.lookup(s, key.Hash); e != nil && !e.bare() && r.queue.Version(key.Hash) == 0 && !r.renewer.forgotten(e) {
-			named = append(named, content{key: key, stored: e.stored, size: e.size()})
+			named = append(named, content{key: key, stored: s.storedOf(e), size: e.size()})
 		}
 		s.mu.Unlock()
 	}
@@ -66,10 +66,10 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 		s := r.segment(key.Hash)
 		s.mu.Lock()
 		switch e := r.lookup(s, key.Hash); {
-		case e == nil || e.bare() || e.stored != stored[i]:
+		case e == nil || e.bare() || s.storedOf(e) != stored[i]:
 			in[i] = true
 		case r.queue.Version(key.Hash) == 0:
-			recs, of = append(recs, content{key: key, stored: e.stored, size: e.size()}), append(of, i)
+			recs, of = append(recs, content{key: key, stored: s.storedOf(e), size: e.size()}), append(of, i)
 		}
 		s.mu.Unlock()
 	}

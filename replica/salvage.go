@@ -77,12 +77,12 @@ func (x *index) valuesFollow(buf *bufio.Reader) bool {
 func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 	buf := make([]byte, 0, kvadapter.Large)
 	r.walkAll(func(s *segment, e *entry, i uint32) {
-		if failed != nil || e.bare() || r.queue.Value(e.hash, e.stored) != nil {
+		if failed != nil || e.bare() || r.queue.Value(e.hash, s.storedOf(e)) != nil {
 			return
 		}
 		_, has := r.textOf(e)
 		if r.memory == nil {
-			it := e.full()
+			it := s.full(e)
 			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
 			if has = err == nil && r.wrote(&it, &found); !errors.Is(err, kvadapter.ErrNotFound) {
 				failed = err
@@ -141,7 +141,7 @@ func (x *index) blockAt(b []byte) bool {
 			return blocks > 0
 		}
 		for i := range n {
-			var e entry
+			var e flatEntry
 			err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), x.tombs)
 			if err != nil || e.hash[0]>>56 != uint64(b[4+7]) || e.stored > e.version {
 				return false
@@ -165,5 +165,5 @@ func (x *index) recordAt(b []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, _ := s.find(h)
-	return e != nil && !e.bare() && e.stored == stored && e.size() == size
+	return e != nil && !e.bare() && s.storedOf(e) == stored && e.size() == size
 }

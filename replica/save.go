@@ -98,7 +98,7 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 		// A scan may miss queued records that reach the backend meanwhile.
 		var queued []uint32
 		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
-			if e, at := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == e.stored {
+			if e, at := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == s.storedOf(e) {
 				queued = append(queued, at)
 			}
 		})
@@ -152,7 +152,7 @@ func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
 	it, ok = sv.changed[key.Hash[0]>>56][key.Hash]
 	v, dead := &sv.views[key.Hash[0]>>56], false
 	if e, i := v.of.find(key.Hash); e != nil && v.pending(i) && !e.bare() {
-		it, ok, dead = e.full(), true, sv.dead(e)
+		it, ok, dead = v.of.full(e), true, sv.dead(e)
 	}
 	if ok && (dead || sv.flushed(key.Text, &it)) {
 		sv.takeLocked(key.Hash)
@@ -287,7 +287,7 @@ func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
 		case sv.dead(e):
 			v.take(at)
 			sv.unread.Add(-1)
-		case sv.load(e, &batch[n]):
+		case sv.load(v.of, e, &batch[n]):
 			v.take(at)
 			size += int(e.bytes())
 			n++
@@ -297,19 +297,19 @@ func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
 }
 
 // load copies an item, and reports whether its bytes are in this process: in the backend or its queue.
-func (sv *Save) load(e *entry, to *saved) bool {
+func (sv *Save) load(s *segment, e *entry, to *saved) bool {
 	r := sv.replica
-	to.text, to.item = nil, e.full()
+	to.text, to.item = nil, s.full(e)
 	if r.memory != nil {
 		to.text, to.item.Value = r.copyOut(e, &to.buf)
-	} else if q, ok := r.queue.Find(e.hash); ok && !q.Delete && q.Record.Stamp.Version == e.stored {
+	} else if q, ok := r.queue.Find(e.hash); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
 		to.text, to.item.Value = q.Key.Text, notNil(q.Record.Value)
 	}
 	return to.text != nil
 }
 
 // preserve moves an item that is about to change to copies, or else to changed.
-func (sv *Save) preserve(e *entry) {
+func (sv *Save) preserve(s *segment, e *entry) {
 	var c saved
 	switch {
 	case e.bare():
@@ -318,12 +318,12 @@ func (sv *Save) preserve(e *entry) {
 	case sv.failed.Load():
 	case sv.held.Load() > sv.limit:
 		sv.fail(ErrSaveBehind)
-	case !sv.load(e, &c) || !sv.addCopy(c):
+	case !sv.load(s, e, &c) || !sv.addCopy(c):
 		i := e.hash[0] >> 56
 		if sv.changed[i] == nil {
 			sv.changed[i] = make(map[attune.KeyHash]attune.Item)
 		}
-		sv.changed[i][e.hash] = e.full()
+		sv.changed[i][e.hash] = s.full(e)
 		sv.held.Add(itemCost)
 	}
 }

@@ -13,13 +13,14 @@ import (
 const Segments = 256
 
 // Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
-const Slack = segments * (pageLen + pageLen/4) * int64(unsafe.Sizeof(entry{}))
+const Slack int64 = segments * (pageSize + pageSize/4)
 
 const (
 	segments = Segments
-	// pageLen is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
-	// have just allocated or are about to release.
-	pageLen = 32
+	// pageSize is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
+	// have just allocated or are about to release. The heap has no waste at this size.
+	pageSize = 2048
+	pageLen = 42 // entries
 )
 
 type page [pageLen]entry
@@ -29,10 +30,11 @@ type page [pageLen]entry
 // list, a random position is always an entry, and pages that are not needed any
 // more are released.
 type segment struct {
-	mu    sync.Mutex // guards everything below; no blocking call is made under it
-	table table
-	pages []*page
-	n     uint32
+	mu      sync.Mutex // guards everything below; no blocking call is made under it
+	table   table
+	pages   []*page
+	n       uint32
+	origins []origin
 
 	ghosts ghosts // nil until the replica is nearly full
 
@@ -57,13 +59,20 @@ func (s *segment) at(i uint32) *entry {
 // ahead, as pages are scattered and the processor cannot predict the next one.
 func (s *segment) prefetch(i uint32) {
 	if i < s.n {
-		prefetch.Line(unsafe.Pointer(s.at(i)))
+		s.at(i).prefetch()
 	}
+}
+
+// prefetch loads both cache lines that an entry may lie in.
+func (e *entry) prefetch() {
+	prefetch.Line(unsafe.Pointer(e))
+	prefetch.Line(unsafe.Pointer(&e.record))
 }
 
 // memory is the size of the segment in bytes.
 func (s *segment) memory() int64 {
-	return int64(len(s.pages))*int64(unsafe.Sizeof(page{})) + int64(cap(s.pages))*8 + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
+	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(cap(s.origins))*originSize
+	return entries + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
 }
 
 // find returns the hash's entry and position, or nil.
@@ -94,11 +103,16 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 // remove removes the entry at position i.
 func (s *segment) remove(i uint32) {
 	s.beforeRemove(i)
+	s.dropOrigin(s.at(i))
 	s.table.remove(i, s.hashAt)
 	last := s.n - 1
 	if i != last {
 		s.table.move(s.hashAt(last), last, i)
-		*s.at(i) = *s.at(last)
+		moved := s.at(i)
+		*moved = *s.at(last)
+		if moved.hasOrigin() {
+			s.origins[moved.flagsOrOrigin].owner = i
+		}
 	}
 	if s.n--; s.table.sparse(s.n) {
 		s.rehash()

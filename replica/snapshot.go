@@ -21,20 +21,20 @@ type IndexSnapshot struct {
 
 // entryStack grows by pages: to grow one slice would copy megabytes while a client waits.
 type entryStack struct {
-	pages []*page
+	pages []*[pageLen]flatEntry
 	n     int
 }
 
-func (st *entryStack) push(e *entry) {
+func (st *entryStack) push(s *segment, e *entry) {
 	if st.n == len(st.pages)*pageLen {
-		st.pages = append(st.pages, new(page))
+		st.pages = append(st.pages, new([pageLen]flatEntry))
 	}
-	st.pages[st.n/pageLen][st.n%pageLen] = *e
+	st.pages[st.n/pageLen][st.n%pageLen] = s.flatten(e)
 	st.n++
 }
 
 // pop returns nil if the stack is empty, and then releases its memory.
-func (st *entryStack) pop() *entry {
+func (st *entryStack) pop() *flatEntry {
 	if st.n == 0 {
 		st.pages = nil
 		return nil
@@ -105,13 +105,16 @@ func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 	}
 	n := 0
 	for ; n < blockLen; n++ {
-		e, at := v.next()
-		if e != nil {
+		to := (*[entryLen]byte)(b[4+n*entryLen:])
+		if e, at := v.next(); e != nil {
 			v.take(at)
-		} else if e = c.copies[i].pop(); e == nil {
+			flat := v.of.flatten(e)
+			flat.encode(to)
+		} else if copied := c.copies[i].pop(); copied != nil {
+			copied.encode(to)
+		} else {
 			break
 		}
-		e.encode((*[entryLen]byte)(b[4+n*entryLen:]))
 	}
 	le.PutUint32(b, uint32(n))
 	return n, nil

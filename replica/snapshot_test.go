@@ -18,16 +18,15 @@ import (
 )
 
 // dump is the index as far as it is replicated.
-func dump(r *Replica) map[attune.KeyHash]entry {
-	m := map[attune.KeyHash]entry{}
+func dump(r *Replica) map[attune.KeyHash]flatEntry {
+	m := map[attune.KeyHash]flatEntry{}
 	for i := range r.segs {
 		s := &r.segs[i]
 		s.mu.Lock()
 		for j := range s.n {
-			e := *s.at(j)
-			e.used, e.record = 0, 0
-			e.meta &^= usedMask<<usedShift | metaFetched
-			e.setUses(0)
+			e := s.flatten(s.at(j))
+			e.used = 0
+			e.meta = s.at(j).meta &^ (usedMask<<usedShift | metaFetched)
 			m[e.hash] = e
 		}
 		s.mu.Unlock()
@@ -44,7 +43,7 @@ func audit(t rapid.TB, r *Replica) {
 		s := &r.segs[i]
 		s.mu.Lock()
 		var bytes int64
-		linked := 0
+		linked, origins := 0, 0
 		for _, slot := range s.table {
 			if slot != 0 {
 				linked++
@@ -62,12 +61,21 @@ func audit(t rapid.TB, r *Replica) {
 					t.Errorf("segment %d: bare entry %d has a record", i, j)
 				}
 			}
+			if e.hasOrigin() {
+				origins++
+				if o := s.originOf(e); o.owner != j {
+					t.Errorf("segment %d: entry %d has the origin of %d", i, j, o.owner)
+				}
+			}
 			if e.expires() != 0 {
 				expiring++
 			}
 			if found, at := s.find(e.hash); found != e || at != j || r.segment(e.hash) != s {
 				t.Errorf("segment %d: entry %d is not found", i, j)
 			}
+		}
+		if origins != len(s.origins) {
+			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, len(s.origins))
 		}
 		if bytes != s.counters.bytes {
 			t.Errorf("segment %d: %d bytes, want %d", i, s.counters.bytes, bytes)

@@ -6,8 +6,8 @@ import "slices"
 // until it is taken, which happens once: by the reader of the view, or by preserve before the entry
 // changes. The segment's lock guards the view.
 type view struct {
-	of       *segment     // has the pending entries; after a Swap, the replaced segment
-	preserve func(*entry) // copies what the reader needs of an entry
+	of       *segment               // has the pending entries; after a Swap, the replaced segment
+	preserve func(*segment, *entry) // copies what the reader needs of an entry
 
 	n     uint32   // no position from n on is pending
 	taken []uint64 // a bit per position; nil until the first one is set
@@ -15,7 +15,7 @@ type view struct {
 }
 
 // open makes v a view of the segment as it is now.
-func (s *segment) open(v *view, preserve func(*entry)) {
+func (s *segment) open(v *view, preserve func(*segment, *entry)) {
 	*v = view{of: s, preserve: preserve, n: s.n, pos: s.n}
 	s.views = append(s.views, v)
 }
@@ -55,7 +55,7 @@ func (s *segment) beforeChange(i uint32) {
 	for _, v := range s.views {
 		if v.pending(i) {
 			v.take(i)
-			v.preserve(s.at(i))
+			v.preserve(s, s.at(i))
 		}
 	}
 }

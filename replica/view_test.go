@@ -35,7 +35,7 @@ func TestViewYieldsEachEntryOnce(t *testing.T) {
 			for i := range s.n {
 				want[k][*s.at(i)] = 1
 			}
-			s.open(&views[k], func(e *entry) { got[k][*e]++ })
+			s.open(&views[k], func(_ *segment, e *entry) { got[k][*e]++ })
 		}
 		for k := range views {
 			v, skipped := &views[k], map[entry]bool{}

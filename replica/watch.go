@@ -129,9 +129,9 @@ func (r *Replica) notify(ev Event) {
 }
 
 // notifyChange reports c, which is about to take effect over e, nil for none.
-func (r *Replica) notifyChange(c *attune.Change, e *entry) {
+func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
-	if there && c.Item.Deleted && r.rules.hides(e, c.Key.Text) {
+	if there && c.Item.Deleted && r.rules.hides(s, e, c.Key.Text) {
 		return // the flush has had its event
 	}
 	ev := Event{
@@ -146,7 +146,7 @@ func (r *Replica) notifyChange(c *attune.Change, e *entry) {
 		return
 	case c.Item.Deleted:
 		ev.Verb = VerbDelete
-	case !there || e.stored != c.Item.Stored:
+	case !there || s.storedOf(e) != c.Item.Stored:
 		ev.Verb = VerbSet
 	}
 	if ev.Key == "" && e != nil {

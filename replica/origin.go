@@ -1,0 +1,145 @@
+package replica
+
+import (
+	"slices"
+	"unsafe"
+
+	"github.com/attunekv/attune"
+)
+
+// For nearly all items the stored version and the cas equal the version, and the entry has only that. For
+// the others, such as after a touch, the segment has an origin. Its list is dense, as that of the entries.
+
+// origin has the fields of an item that its entry may have no room for.
+type origin struct {
+	stored attune.Version
+	cas    uint64
+	flags  uint32
+	owner  uint32 // the position of the entry
+}
+
+const originSize = int64(unsafe.Sizeof(origin{}))
+
+// originOf returns the stored version, the cas and the flags of an entry. A tombstone has only flags.
+func (s *segment) originOf(e *entry) origin {
+	switch {
+	case e.hasOrigin():
+		return s.origins[e.flagsOrOrigin]
+	case e.isTombstone():
+		return origin{flags: e.flagsOrOrigin}
+	}
+	return origin{stored: e.version, cas: uint64(e.version), flags: e.flagsOrOrigin}
+}
+
+// storedOf returns the version that wrote the bytes of an entry which is no tombstone.
+func (s *segment) storedOf(e *entry) attune.Version {
+	if e.hasOrigin() {
+		return s.origins[e.flagsOrOrigin].stored
+	}
+	return e.version
+}
+
+// setOrigin sets the fields of an entry of s that has its version.
+func (s *segment) setOrigin(e *entry, o origin) {
+	switch {
+	case o.stored == e.version && o.cas == uint64(e.version):
+		s.dropOrigin(e)
+		e.flagsOrOrigin = o.flags
+	case e.hasOrigin():
+		o.owner = s.origins[e.flagsOrOrigin].owner
+		s.origins[e.flagsOrOrigin] = o
+	default:
+		_, o.owner = s.find(e.hash)
+		e.sized |= sizedOrigin
+		e.flagsOrOrigin = uint32(len(s.origins))
+		if len(s.origins) == cap(s.origins) {
+			s.origins = resized(s.origins)
+		}
+		s.origins = append(s.origins, o)
+	}
+}
+
+// dropOrigin removes the origin of an entry, if it has one. Its flags are then undefined.
+func (s *segment) dropOrigin(e *entry) {
+	if e.hasOrigin() {
+		s.removeOrigin(e)
+	}
+}
+
+func (s *segment) removeOrigin(e *entry) {
+	at, last := e.flagsOrOrigin, len(s.origins)-1
+	moved := s.origins[last]
+	s.origins[at] = moved
+	s.at(moved.owner).flagsOrOrigin = at
+	e.sized &^= sizedOrigin
+	s.origins = s.origins[:last]
+	if cap(s.origins) > 2*last+spareOrigins {
+		s.origins = resized(s.origins)
+	}
+}
+
+// spareOrigins keeps a short list from being replaced as it grows and shrinks.
+const spareOrigins = 4
+
+// resized returns a copy of a list, with room for a quarter more.
+func resized(origins []origin) []origin {
+	n := len(origins)
+	return append(slices.Grow([]origin(nil), n+n/4+1), origins...)
+}
+
+// item returns the item of a live entry. If its bytes were freed it gets the earliest possible
+// expiry, as the reader's clock may be behind the clock that freed them.
+func (s *segment) item(e *entry) attune.Item {
+	it := s.full(e)
+	if e.bare() {
+		it.Expires, it.Size = 1, 0
+	}
+	return it
+}
+
+func (s *segment) full(e *entry) (it attune.Item) {
+	s.fill(e, &it)
+	return it
+}
+
+// fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
+// processor.
+func (s *segment) fill(e *entry, it *attune.Item) {
+	it.Size, it.Flags = e.size(), e.flagsOrOrigin
+	it.Version, it.Stored, it.CAS = e.version, e.version, uint64(e.version)
+	if e.hasOrigin() {
+		o := &s.origins[e.flagsOrOrigin]
+		it.Stored, it.CAS, it.Flags = o.stored, o.cas, o.flags
+	}
+	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0
+	it.Accessed = (int64(e.usedAt()) + epoch) / 1000
+	if x := e.expires(); x != 0 {
+		it.Expires = int64(x) + epoch
+	}
+}
+
+// set copies all fields that a Change determines. Recency, uses, Fetched and the handle stay.
+func (s *segment) set(e *entry, it *attune.Item, keyLen int) {
+	e.version = it.Version
+	s.setOrigin(e, origin{stored: it.Stored, cas: it.CAS, flags: it.Flags})
+	e.sized = e.sized&^sizeMask | uint32(it.Size)&sizeMask
+	e.meta = e.meta&(usedMask<<usedShift|metaFetched) | uint64(keyLen&0xff)<<keyShift
+	if it.Expires != 0 {
+		e.meta |= since(it.Expires) << timeShift
+	}
+	if it.Stale {
+		e.meta |= metaStale
+	}
+	if it.Leased {
+		e.meta |= metaLeased
+	}
+}
+
+// setTombstone makes e a tombstone, and sets all of its replicated fields.
+func (s *segment) setTombstone(e *entry, m Mark) {
+	s.dropOrigin(e)
+	*e = entry{hash: e.hash, version: m.Version(), meta: metaBare, used: e.used, record: e.record, flagsOrOrigin: deleted}
+	if m.Evicted() {
+		e.flagsOrOrigin = evicted
+	}
+}
