@@ -42,7 +42,7 @@
 // record is one chunk, or several if it is long; a value of [Large] or more is
 // kept as the slice it came in (embedded_record.go). Chunks are named by 32-bit
 // handles. The garbage collector sees a few thousand pages without pointers, however many
-// records there are. A record takes 11 bytes besides key and value, rounded up to a chunk.
+// records there are. A record takes 3 bytes besides key and value, rounded up to a chunk.
 //
 // Chunks of one size are of no use to another, and deleted records leave holes.
 // When holes cost more than [Records] allows, the sparsest pages are emptied:

@@ -19,18 +19,18 @@ var (
 )
 
 // Attach implements Memory.
-func (e *embedded) Attach(index Index, gen uint32) Records {
-	a := &arena{index: index, gen: gen, larges: make(map[Handle][]byte)}
+func (e *embedded) Attach(index Index) Records {
+	a := &arena{index: index, larges: make(map[Handle][]byte)}
 	a.pool.init()
 	e.arena.Store(a)
 	return a
 }
 
 // with calls fn with the handle of a key, if the index has one.
-func (e *embedded) with(ctx context.Context, key attune.Key, fn func(*arena, *Handle) error) error {
+func (e *embedded) with(ctx context.Context, key attune.Key, fn func(*arena, *Handle, Stamp) error) error {
 	err := context.Cause(ctx)
 	if a := e.arena.Load(); a != nil && err == nil {
-		a.index.WithHandle(key.Hash, func(h *Handle) { err = fn(a, h) })
+		a.index.WithHandle(key.Hash, func(h *Handle, named Stamp) { err = fn(a, h, named) })
 		a.Compact()
 	}
 	return err
@@ -38,9 +38,9 @@ func (e *embedded) with(ctx context.Context, key attune.Key, fn func(*arena, *Ha
 
 // Get implements Backend.
 func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Record, err error) {
-	err = e.with(ctx, key, func(a *arena, h *Handle) error {
+	err = e.with(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if *h != 0 {
-			rec = a.Read(*h, buf)
+			rec = Record{named, a.Read(*h, buf)}
 		}
 		return nil
 	})
@@ -52,18 +52,29 @@ func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Rec
 
 // Put implements Backend.
 func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return e.with(ctx, key, func(a *arena, h *Handle) error { return a.Write(h, key, rec) })
+	return e.with(ctx, key, func(a *arena, h *Handle, named Stamp) error {
+		if rec.Stamp != named {
+			a.forget(h)
+			return nil
+		}
+		return a.Write(h, key, rec)
+	})
 }
 
 // Delete implements Backend. It needs only the key's hash.
 func (e *embedded) Delete(ctx context.Context, key attune.Key) error {
-	return e.with(ctx, key, func(a *arena, h *Handle) error {
-		if *h != 0 {
-			a.Free(*h)
-			*h = 0
-		}
+	return e.with(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+		a.forget(h)
 		return nil
 	})
+}
+
+// forget frees a record, if there is one.
+func (a *arena) forget(h *Handle) {
+	if *h != 0 {
+		a.Free(*h)
+		*h = 0
+	}
 }
 
 // Stats implements Statter.

@@ -1,6 +1,7 @@
 package kvadapter
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"sync"
@@ -15,27 +16,40 @@ type Indexed struct {
 	segments [4]struct {
 		sync.Mutex
 		handles map[attune.KeyHash]Handle
+		stamps  map[attune.KeyHash]Stamp
 	}
 }
 
-func NewIndexed(gen uint32) *Indexed {
+func NewIndexed() *Indexed {
 	s := new(Indexed)
-	s.arena = s.Attach(s, gen).(*arena)
+	s.arena = s.Attach(s).(*arena)
 	for i := range s.segments {
 		s.segments[i].handles = map[attune.KeyHash]Handle{}
+		s.segments[i].stamps = map[attune.KeyHash]Stamp{}
 	}
 	return s
 }
 
 func (s *Indexed) Hash(text []byte) attune.KeyHash { return testKey(text).Hash }
 
-func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle)) {
+func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle, Stamp)) {
 	seg := &s.segments[key[0]%4]
 	seg.Lock()
 	defer seg.Unlock()
 	h := seg.handles[key]
-	fn(&h)
+	fn(&h, seg.stamps[key])
 	seg.handles[key] = h
+}
+
+// Put changes index and record together, as a replica does.
+func (s *Indexed) Put(ctx context.Context, key attune.Key, rec Record) error {
+	return s.with(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+		err := a.Write(h, key, rec)
+		if err == nil {
+			s.segments[key.Hash[0]%4].stamps[key.Hash] = rec.Stamp
+		}
+		return err
+	})
 }
 
 // bound is what Records.Used promises of the memory taken.
@@ -62,7 +76,7 @@ func (s *Indexed) audit() error {
 				}
 				held[c] = true
 			}
-			text, _, size, _ := fields(s.chunk(h))
+			text, size, _ := fields(s.chunk(h))
 			sp := s.shape(len(text), size)
 			if len(chunks) != 1+int(sp.parts) || sp.large != (len(s.larges[h]) >= Large) {
 				return fmt.Errorf("record %#x has %d chunks and %d bytes outside, want %+v", h, len(chunks), len(s.larges[h]), sp)

@@ -90,7 +90,7 @@ func (a *arena) claim(c uint8) (n uint32, ok bool) {
 // empty moves the chunks that claim found, and reports whether the page could be freed.
 func (a *arena) empty(c uint8, n uint32) bool {
 	var r resident
-	move := func(h *Handle) { a.move(c, r.h, h) }
+	move := func(h *Handle, _ Stamp) { a.move(c, r.h, h) }
 	for _, r = range a.drain.found {
 		a.index.WithHandle(r.key, move)
 	}
@@ -125,7 +125,7 @@ func (a *arena) move(c uint8, chunk Handle, h *Handle) {
 	switch *h {
 	case 0:
 	case chunk:
-		_, _, size, _ := fields(a.chunk(chunk))
+		_, size, _ := fields(a.chunk(chunk))
 		if *h = a.relocate(c, chunk); size == Large {
 			a.swapLarge(*h, a.swapLarge(chunk, nil))
 		}

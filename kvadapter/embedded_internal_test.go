@@ -28,7 +28,7 @@ func numbered(i int) attune.Key { return testKey(fmt.Appendf(nil, "key%08d", i))
 func TestEmbeddedAgainstMap(t *testing.T) {
 	ctx := context.Background()
 	rapid.Check(t, func(t *rapid.T) {
-		s := NewIndexed(1)
+		s := NewIndexed()
 		model := map[int]Record{}
 		keyOf := func(i int) attune.Key {
 			return testKey(append([]byte(fmt.Sprint(i)), bytes.Repeat([]byte{byte(i)}, i*7%240)...))
@@ -133,13 +133,15 @@ func heap() int64 {
 func TestEmbeddedGivesMemoryBack(t *testing.T) {
 	ctx := context.Background()
 	before := heap()
-	s := NewIndexed(1)
+	s := NewIndexed()
 	if empty := heap() - before; empty > 512<<10 {
 		t.Errorf("an empty store takes %d bytes", empty)
 	}
 	const small = 64 << 20 / 128
 	for i := range small + 56<<20/2100 {
-		s.WithHandle(numbered(i).Hash, func(*Handle) {})
+		h := numbered(i).Hash
+		s.WithHandle(h, func(*Handle, Stamp) {})
+		s.segments[h[0]%4].stamps[h] = Stamp{}
 	}
 	before = heap() // with the index
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -213,7 +215,7 @@ func TestEmbeddedGivesMemoryBack(t *testing.T) {
 // being moved from under them.
 func TestEmbeddedWhileDraining(t *testing.T) {
 	ctx := context.Background()
-	s := NewIndexed(1)
+	s := NewIndexed()
 	const workers, each = 4, 3000
 	sizes := []int{20, 100, 700, 1500, 5000, 9000}
 	var group sync.WaitGroup
@@ -298,7 +300,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 // records, those of many parts, and those whose value is elsewhere.
 func TestEmbeddedMovesEveryKind(t *testing.T) {
 	ctx := context.Background()
-	s := NewIndexed(1)
+	s := NewIndexed()
 	bank := make([]byte, 2*Large) // of which each value is some stretch
 	rng := rand.NewChaCha8([32]byte{})
 	_, _ = rng.Read(bank) // cannot fail
@@ -366,9 +368,9 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 // was to be emptied is used again.
 func TestEmbeddedOutOfHandles(t *testing.T) {
 	ctx := context.Background()
-	s := NewIndexed(1)
+	s := NewIndexed()
 	put := func(i, n int) error { return s.Put(ctx, numbered(i), Record{Stamp{1, 1}, make([]byte, n)}) }
-	const page = pageSize / 128 // records of 100 bytes and such a key
+	const page = pageSize / 120 // records of 100 bytes and such a key
 	for i := range 2 * page {
 		if err := put(i, 100); err != nil {
 			t.Fatal(err)
@@ -430,7 +432,7 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 }
 
 func TestEmbeddedRefusesKeys(t *testing.T) {
-	s := NewIndexed(1)
+	s := NewIndexed()
 	for _, n := range []int{0, maxKey + 1, 255, 256} {
 		if err := s.Put(context.Background(), testKey(make([]byte, n)), Record{}); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("a key of %d bytes: %v, want ErrTooLarge", n, err)

@@ -18,10 +18,10 @@ const maxKey = 250
 // A record is a chunk with the key and as much of the value as fits. The rest follows in parts, all but
 // the last of the largest size. A Large value is outside, in arena.larges. In bytes:
 //
-//	record: 1 key length, key,         8 version, 2 value length, [4 first part], value
+//	record: 1 key length, key,         2 value length, [4 first part], value
 //	part:   1 kindPart,   16 key hash, 4 next part, value
 const (
-	headLen = 1 + 8 + 2
+	headLen = 1 + 2
 	linkLen = 4
 	offLink = offName + 16
 	offPart = offLink + linkLen
@@ -33,7 +33,6 @@ const (
 // Locks are taken in this order: drainer, index, class, pool.
 type arena struct {
 	index Index
-	gen   uint32
 	pool
 	larges  map[Handle][]byte // guarded by pool.mu
 	records atomic.Int64
@@ -41,15 +40,15 @@ type arena struct {
 }
 
 // fields splits the chunk of a record. size is that of the value, or Large if it is at least that.
-func fields(b []byte) (text []byte, version attune.Version, size int, body []byte) {
+func fields(b []byte) (text []byte, size int, body []byte) {
 	end := offName + int(b[offKind])
 	text, b = b[offName:end], b[end:]
-	return text, attune.Version(binary.LittleEndian.Uint64(b)), int(binary.LittleEndian.Uint16(b[8:])), b[10:]
+	return text, int(binary.LittleEndian.Uint16(b)), b[2:]
 }
 
 // firstLink returns where a record has the handle of its first part; nil if it has no parts.
 func firstLink(b []byte) []byte {
-	if _, _, size, body := fields(b); len(body) < size && size < Large {
+	if _, size, body := fields(b); len(body) < size && size < Large {
 		return body
 	}
 	return nil
@@ -80,17 +79,17 @@ func (p *pool) shape(key, value int) shape {
 }
 
 // Head implements Records.
-func (a *arena) Head(h Handle) ([]byte, Stamp, int) {
-	text, version, size, _ := fields(a.chunk(h))
+func (a *arena) Head(h Handle) ([]byte, int) {
+	text, size, _ := fields(a.chunk(h))
 	if size == Large {
-		size = len(a.Read(h, nil).Value)
+		size = len(a.Read(h, nil))
 	}
-	return text, Stamp{a.gen, version}, size
+	return text, size
 }
 
 // Read implements Records. It allocates only if buf is too short.
-func (a *arena) Read(h Handle, buf []byte) Record {
-	_, version, size, body := fields(a.chunk(h))
+func (a *arena) Read(h Handle, buf []byte) []byte {
+	_, size, body := fields(a.chunk(h))
 	switch {
 	case size <= len(body):
 		if buf = append(buf[:0], body[:size]...); buf == nil {
@@ -107,7 +106,7 @@ func (a *arena) Read(h Handle, buf []byte) Record {
 			buf = append(buf, body[linkLen:min(len(body), linkLen+size-len(buf))]...)
 		}
 	}
-	return Record{Stamp{a.gen, version}, buf}
+	return buf
 }
 
 // Write implements Records.
@@ -128,9 +127,8 @@ func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 		*h = fresh
 	}
 	b := a.chunk(*h)[offName+n:]
-	binary.LittleEndian.PutUint64(b, uint64(rec.Stamp.Version))
-	binary.LittleEndian.PutUint16(b[8:], uint16(min(len(rec.Value), Large)))
-	switch body := b[10:]; {
+	binary.LittleEndian.PutUint16(b, uint16(min(len(rec.Value), Large)))
+	switch body := b[2:]; {
 	case sp.large:
 		a.swapLarge(*h, rec.Value)
 	case sp.parts == 0:
@@ -146,7 +144,7 @@ func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 
 // fits reports whether a record has this key and shape.
 func (a *arena) fits(h Handle, key []byte, sp shape) bool {
-	text, _, size, _ := fields(a.chunk(h))
+	text, size, _ := fields(a.chunk(h))
 	return bytes.Equal(text, key) && a.shape(len(text), size) == sp
 }
 
@@ -195,7 +193,7 @@ func (a *arena) owner(b []byte) attune.KeyHash {
 
 // Free implements Records.
 func (a *arena) Free(h Handle) {
-	if _, _, size, body := fields(a.chunk(h)); size == Large {
+	if _, size, body := fields(a.chunk(h)); size == Large {
 		a.swapLarge(h, nil)
 	} else if size > len(body) {
 		a.freeParts(linked(body))

@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
 
-func openEmbedded(*testing.T) kvadapter.Backend { return kvadapter.NewIndexed(storetest.Gen) }
+func openEmbedded(*testing.T) kvadapter.Backend { return kvadapter.NewIndexed() }
 
 func TestEmbeddedConforms(t *testing.T) {
 	storetest.Run(t, openEmbedded, storetest.Options{})
@@ -15,7 +15,7 @@ func TestEmbeddedConforms(t *testing.T) {
 
 // TestEmbeddedDoesNotAllocate: common operations produce no garbage if the buffer is large enough.
 func TestEmbeddedDoesNotAllocate(t *testing.T) {
-	s := kvadapter.NewIndexed(1)
+	s := kvadapter.NewIndexed()
 	key, value := storetest.Key("k"), storetest.Value(5000, 1)
 	buf := make([]byte, 0, len(value))
 	var h kvadapter.Handle

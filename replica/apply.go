@@ -67,6 +67,9 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		s.bytes -= e.bytes()
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
+		if s.storedOf(e) != c.Item.Stored { // it keeps bytes that this replica has never had
+			r.release(&e.record)
+		}
 	}
 	s.set(e, &c.Item, keyLen)
 	r.account(s)

@@ -87,7 +87,7 @@ func (r *Replica) Usage() int64 {
 // The approximate memory of an item besides its key and value, in bytes.
 const (
 	indexOverhead  = entrySize + 8 // with its part of the table
-	recordOverhead = 16
+	recordOverhead = 8
 )
 
 // Footprint estimates what an item counts against the memory limit, by the lengths of its key and value.

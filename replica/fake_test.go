@@ -121,7 +121,7 @@ func (m *memory) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) 
 	return m.store.Put(ctx, key, rec)
 }
 
-func (m *memory) Attach(kvadapter.Index, uint32) kvadapter.Records { return m }
+func (m *memory) Attach(kvadapter.Index) kvadapter.Records { return m }
 
 func (m *memory) key(h kvadapter.Handle) attune.KeyHash {
 	m.mu.Lock()
@@ -132,17 +132,17 @@ func (m *memory) key(h kvadapter.Handle) attune.KeyHash {
 	return m.keys[h-1]
 }
 
-// Read returns a zero Record if a test has deleted it.
-func (m *memory) Read(h kvadapter.Handle, buf []byte) kvadapter.Record {
+// Read returns nil if a test has deleted it.
+func (m *memory) Read(h kvadapter.Handle, buf []byte) []byte {
 	rec, _ := m.Get(context.Background(), attune.Key{Hash: m.key(h)}, buf)
-	return rec
+	return rec.Value
 }
 
-func (m *memory) Head(h kvadapter.Handle) ([]byte, kvadapter.Stamp, int) {
+func (m *memory) Head(h kvadapter.Handle) ([]byte, int) {
 	key := m.key(h)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return []byte(m.texts[key]), m.recs[key].Stamp, len(m.recs[key].Value)
+	return []byte(m.texts[key]), len(m.recs[key].Value)
 }
 
 func (m *memory) Write(h *kvadapter.Handle, key attune.Key, rec kvadapter.Record) error {

@@ -113,8 +113,8 @@ func (e *flatEntry) decode(b *[entryLen]byte, tombs bool) error {
 //
 // The index must be newer than every change applied here: a log's snapshot is. Bytes stay, in the
 // backend and its queue, and are served where the new index names their version; AwaitStored ends as it
-// would have. A [kvadapter.Memory] loses those of keys that are no longer indexed, which nothing
-// would ever remove. An open IndexSnapshot is not affected.
+// would have. A [kvadapter.Memory] loses all others, which nothing would ever
+// remove. An open IndexSnapshot is not affected.
 //
 // Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's;
 // [io.ErrUnexpectedEOF] if it ended early.

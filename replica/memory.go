@@ -11,7 +11,8 @@ import (
 )
 
 // With a backend in this process, an entry has the handle of its record, and the lock of the segment
-// guards both. A bare entry has none. A record may be stale, as in any backend.
+// guards both. A bare entry has none. A record has no stamp, and is never stale: it is freed when its
+// entry names other bytes.
 
 // inheritAll takes over or frees the records of the segment that s has replaced, a page at a time.
 func (x *index) inheritAll(s, former *segment) {
@@ -32,18 +33,23 @@ func (x *index) inheritAll(s, former *segment) {
 }
 
 // WithHandle implements [kvadapter.Index].
-func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle)) {
+func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvadapter.Stamp)) {
 	s := x.segment(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _ := s.find(key); e != nil && !e.bare() {
-		fn(s.handle(e))
+		fn(s.handle(e), kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)})
 	}
 }
 
-// store stores the value that e names.
+// store stores the value that e names. After an error e has no record.
 func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error {
-	return x.memory.Write(s.handle(e), key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
+	h := s.handle(e)
+	err := x.memory.Write(h, key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
+	if err != nil {
+		x.release(h)
+	}
+	return err
 }
 
 // release frees a record, if there is one.
@@ -64,15 +70,14 @@ func (x *index) compactAll() {
 }
 
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no
-// record. current reports whether the record is the one that it names.
+// record. current reports whether there is one, of the size that it names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
-	s := x.segment(e.hash)
-	h := *s.handle(e)
+	h := *x.segment(e.hash).handle(e)
 	if h == 0 {
 		return nil, false
 	}
-	text, stamp, size := x.memory.Head(h)
-	return text, stamp == kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)} && size == e.size()
+	text, size := x.memory.Head(h)
+	return text, size == e.size()
 }
 
 // hasRecord reports whether a key has the record that its entry names.
@@ -87,7 +92,7 @@ func (x *index) hasRecord(key attune.KeyHash) (current bool) {
 }
 
 // copyOut copies the key and the value of an entry into *buf, which grows if it must; a value of
-// [kvadapter.Large] or more is shared. Both are nil if its record is missing or stale.
+// [kvadapter.Large] or more is shared. Both are nil if its record is missing.
 func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	text, current := x.textOf(e)
 	if !current {
@@ -99,7 +104,7 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	}
 	*buf = slices.Grow((*buf)[:0], n)
 	text = append(*buf, text...)
-	return text, x.memory.Read(e.record, text[len(text):]).Value
+	return text, x.memory.Read(e.record, text[len(text):])
 }
 
 // scanMemory is scan by the index. It copies the hashes of a segment first, as removals move entries,

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -132,4 +133,70 @@ func TestScanListsOnceWhileEntriesMove(t *testing.T) {
 	if err != nil || len(seen) != n || calls != n {
 		t.Errorf("%d keys in %d calls, want %d; %v", len(seen), calls, n, err)
 	}
+}
+
+// A record has no stamp: only the index keeps its bytes from being served for another version of the same size.
+func TestRecordsOfOtherVersionsAreFreed(t *testing.T) {
+	touch := func(r *Replica) *attune.Change {
+		return &attune.Change{Key: keyOf(r, "k"), Item: attune.Item{Version: 3, Stored: 2, CAS: 2, Size: 3}, Prior: attune.AnyVersion}
+	}
+	for name, supersede := range map[string]func(r *Replica){
+		"install": func(r *Replica) {
+			peer := openEmbedded(t)
+			mustApply(t, peer, put(keyOf(peer, "k"), 2, "new"))
+			mustInstall(t, r, snapshot(t, peer))
+		},
+		"touch": func(r *Replica) { mustApply(t, r, touch(r)) },
+		"merged touch": func(r *Replica) {
+			r.tombs = true
+			mustMerge(t, r, *touch(r))
+		},
+		"failed write": func(r *Replica) {
+			if _, err := r.Apply(put(attune.Key{Hash: keyOf(r, "k").Hash}, 2, "new")); err == nil {
+				t.Error("a record without a key was stored")
+			}
+		},
+	} {
+		r := openEmbedded(t)
+		mustApply(t, r, put(keyOf(r, "k"), 1, "old"))
+		supersede(r)
+		if it, err := r.Get(t.Context(), keyOf(r, "k"), nil, false); !errors.Is(err, ErrGone) || backendStat(r, "records") != 0 {
+			t.Errorf("%s: %q, %v, %d records", name, it.Value, err, backendStat(r, "records"))
+		}
+	}
+}
+
+func TestMemoryOfAnItem(t *testing.T) {
+	const n = 100_000
+	r := openEmbedded(t)
+	empty := r.Usage()
+	requireOverhead := func(what string, most int64) {
+		t.Helper()
+		audit(t, r)
+		if each := (r.Usage()-empty)/n - 12 - 100; each > most {
+			t.Errorf("%s: %d bytes besides key and value, want at most %d", what, each, most)
+		}
+	}
+	key := func(i int) attune.Key { return keyOf(r, fmt.Sprintf("%012d", i)) }
+	setAll := func(v attune.Version) {
+		for i := range n {
+			mustApply(t, r, put(key(i), v, filler[:100]))
+		}
+	}
+	setAll(1)
+	requireOverhead("set", 70)
+	for i := range n {
+		item := attune.Item{Version: 2, Stored: 1, CAS: uint64(i), Flags: uint32(i), Size: 100}
+		mustApply(t, r, &attune.Change{Key: key(i), Item: item, Prior: 1})
+	}
+	requireOverhead("touched", 70+30)
+	for i := range n { // entries and origins move
+		if i%2 == 0 {
+			mustApply(t, r, deleteOf(key(i), 3))
+		} else if it := mustGet(t, r, key(i), filler[:100]); it.Stored != 1 || it.CAS != uint64(i) || it.Flags != uint32(i) {
+			t.Fatalf("key %d: %+v", i, it)
+		}
+	}
+	setAll(4)
+	requireOverhead("set again", 70)
 }

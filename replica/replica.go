@@ -119,7 +119,7 @@ func Open(o Options) *Replica {
 	r.index.init(o.Seed, o.Gen, o.Tombstones)
 	r.size.Add(int64(unsafe.Sizeof(*r)))
 	if m, ok := o.Backend.(kvadapter.Memory); ok {
-		r.memory = m.Attach(&r.index, o.Gen)
+		r.memory = m.Attach(&r.index)
 	}
 	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)
@@ -201,12 +201,12 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 		s.lost(false)
 		return ErrGone
 	}
-	rec := r.memory.Read(h, buf)
-	if !r.wrote(it, &rec) {
+	value := r.memory.Read(h, buf)
+	if len(value) != it.Size {
 		s.lost(true)
 		return ErrGone
 	}
-	it.Value = notNil(rec.Value)
+	it.Value = notNil(value)
 	return nil
 }
 

@@ -224,27 +224,18 @@ func TestValuesAppendToTheBuffer(t *testing.T) {
 }
 
 func TestLostBytesAreGone(t *testing.T) {
-	for _, backend := range []kvadapter.Backend{newMemory(), &remote{store: newStore()}} {
+	for _, backend := range []kvadapter.Backend{embedded(t), &remote{store: newStore()}} {
 		r := Open(Options{Backend: backend, Gen: 1})
 		key := keyOf(r, "k")
 		mustApply(t, r, put(key, 10, "v"))
-		if r.memory != nil {
-			r.WithHandle(key.Hash, r.release)
-		} else {
-			backend.(*remote).forget(key.Hash)
-		}
+		_ = backend.Delete(context.Background(), key)
 		it, err := r.Get(context.Background(), key, nil, false)
 		if !errors.Is(err, ErrGone) || it.Version != 10 || it.Value != nil {
 			t.Fatalf("%+v, %v", it, err)
 		}
 		// A record of another version, or of another generation, is no better.
 		for _, stamp := range []kvadapter.Stamp{{Gen: 1, Version: 9}, {Gen: 2, Version: 10}} {
-			stale := kvadapter.Record{Stamp: stamp, Value: []byte("stale")}
-			if r.memory != nil {
-				r.WithHandle(key.Hash, func(h *kvadapter.Handle) { _ = r.memory.Write(h, key, stale) })
-			} else {
-				_ = backend.Put(context.Background(), key, stale)
-			}
+			_ = backend.Put(context.Background(), key, kvadapter.Record{Stamp: stamp, Value: []byte("s")})
 			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
 				t.Fatalf("bytes stamped %v: %v", stamp, err)
 			}
@@ -260,7 +251,11 @@ func TestLostBytesAreGone(t *testing.T) {
 		gone.Stamp(11)
 		mustApply(t, r, &gone)
 		mustMiss(t, r, key)
-		if st := r.Stats(); st.Gone != 7 || st.Mismatched != 6 {
+		mismatched := int64(6)
+		if r.memory != nil { // it keeps no stale record
+			mismatched = 0
+		}
+		if st := r.Stats(); st.Gone != 7 || st.Mismatched != mismatched {
 			t.Errorf("%d reads counted as gone, %d because of other bytes", st.Gone, st.Mismatched)
 		}
 	}

@@ -20,7 +20,7 @@ const (
 	// pageSize is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
 	// have just allocated or are about to release. The heap has no waste at this size.
 	pageSize = 2048
-	pageLen = 42 // entries
+	pageLen  = 42 // entries
 )
 
 type page [pageLen]entry
@@ -139,7 +139,8 @@ func (s *segment) rehash() {
 	}
 }
 
-// handle returns the handle of an entry. After a Swap it may still be in the former index.
+// handle returns the handle of an entry. After a Swap it may still be in the former index, if that named
+// the same bytes.
 func (s *segment) handle(e *entry) *kvadapter.Handle {
 	if e.record == 0 {
 		s.inherit(e)
@@ -151,7 +152,8 @@ func (s *segment) inherit(e *entry) {
 	if s.former == nil || e.bare() {
 		return
 	}
-	if old, _ := s.former.find(e.hash); old != nil {
+	old, _ := s.former.find(e.hash)
+	if old != nil && old.record != 0 && s.former.storedOf(old) == s.storedOf(e) {
 		e.record, old.record = old.record, 0
 	}
 }

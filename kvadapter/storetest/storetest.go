@@ -34,7 +34,8 @@ func Key(text string) attune.Key {
 	return attune.Key{Text: []byte(text), Hash: attune.KeyHash{h.Hi, h.Lo}}
 }
 
-// Gen is the generation with which a [kvadapter.Memory] must be attached, to an index that accepts any key.
+// Gen is the generation of most records of the suite. A [kvadapter.Memory] must be attached to an index that
+// accepts any key and stamp.
 const Gen = 7
 
 // Value is n bytes that no other seed makes. From the second page on only the first word of
@@ -280,11 +281,6 @@ func (s *suite) stamps() {
 	stamps := []kvadapter.Stamp{
 		{}, {Gen: math.MaxUint32, Version: math.MaxUint64}, {Version: 1}, {Gen: 1},
 		{Gen: 2, Version: 1 << 63}, {Gen: 1, Version: 5}, {Gen: 1, Version: 4},
-	}
-	if _, ok := s.b.(kvadapter.Memory); ok {
-		for i := range stamps {
-			stamps[i].Gen = Gen
-		}
 	}
 	for _, n := range []int{0, 30, 5000, kvadapter.Large + 5} {
 		for i, stamp := range stamps {

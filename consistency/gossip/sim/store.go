@@ -18,32 +18,29 @@ type store struct {
 }
 
 type record struct {
-	text []byte
-	rec  kvadapter.Record
+	text, value []byte
 }
 
 var _ kvadapter.Memory = (*store)(nil)
 
-func (s *store) Attach(kvadapter.Index, uint32) kvadapter.Records {
+func (s *store) Attach(kvadapter.Index) kvadapter.Records {
 	s.recs = make(map[kvadapter.Handle]record)
 	return s
 }
 
-func (s *store) Read(h kvadapter.Handle, buf []byte) kvadapter.Record {
-	rec := s.recs[h].rec
-	rec.Value = append(buf[:0], rec.Value...)
-	return rec
+func (s *store) Read(h kvadapter.Handle, buf []byte) []byte {
+	return append(buf[:0], s.recs[h].value...)
 }
 
-func (s *store) Head(h kvadapter.Handle) ([]byte, kvadapter.Stamp, int) {
+func (s *store) Head(h kvadapter.Handle) ([]byte, int) {
 	r := s.recs[h]
-	return r.text, r.rec.Stamp, len(r.rec.Value)
+	return r.text, len(r.value)
 }
 
 func (s *store) Write(h *kvadapter.Handle, key attune.Key, rec kvadapter.Record) error {
-	r := record{key.Text, rec}
+	r := record{key.Text, rec.Value}
 	if len(s.node.net.Nodes) <= direct {
-		r = record{slices.Clone(r.text), kvadapter.Record{Stamp: rec.Stamp, Value: slices.Clone(rec.Value)}}
+		r = record{slices.Clone(r.text), slices.Clone(r.value)}
 	}
 	if *h == 0 {
 		s.last++
