@@ -57,6 +57,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	case e == nil:
 		e = s.insert(c.Key.Hash)
 		r.items.Add(1)
+		r.account(s)
 	case moves:
 		if r.dead(e, now) {
 			s.expire(e)
@@ -71,8 +72,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 			r.release(&e.record)
 		}
 	}
-	s.set(e, &c.Item, keyLen)
-	r.account(s)
+	r.set(s, e, &c.Item, keyLen)
 	r.noteWrite(s, e, footprint, now)
 	r.countExpiring(e, 1)
 	s.bytes += e.bytes()

@@ -145,6 +145,15 @@ func (x *index) remove(s *segment, i uint32) {
 	x.account(s)
 }
 
+// set is segment.set, and accounts for an origin that it adds or removes.
+func (x *index) set(s *segment, e *entry, it *attune.Item, keyLen int) {
+	had := e.hasOrigin()
+	s.set(e, it, keyLen)
+	if e.hasOrigin() != had {
+		x.account(s)
+	}
+}
+
 // count adds (1) or subtracts (-1) e in the totals.
 func (x *index) count(s *segment, e *entry, by int64) {
 	x.countSize(s, e, by)

@@ -150,7 +150,8 @@ func (x *index) Prefetch(key attune.KeyHash, step int) {
 	} else {
 		for i := range s.table.candidates(key[1]) {
 			if e := s.at(i); step == 1 {
-				e.prefetch()
+				prefetch.Line(unsafe.Pointer(e))
+				prefetch.Line(unsafe.Pointer(&e.record)) // half of the entries lie in two cache lines
 			} else if e.record != 0 {
 				x.memory.Prefetch(e.record)
 			}

@@ -136,6 +136,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	switch {
 	case added:
 		e = s.insert(c.Key.Hash)
+		r.account(s)
 	default:
 		s.beforeChange(i)
 		bare = e.bare()
@@ -157,14 +158,14 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 
 	if c.Item.Deleted {
 		s.setTombstone(e, is)
+		r.account(s)
 	} else {
 		if !keeps {
 			e.meta &^= metaFetched
 		}
-		s.set(e, &c.Item, keyLen)
+		r.set(s, e, &c.Item, keyLen)
 		r.noteWrite(s, e, footprint, now)
 	}
-	r.account(s)
 	if keeps && r.renewer.orphanExpiry(e) > kept {
 		r.renewer.renew(c.Key)
 	}

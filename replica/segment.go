@@ -20,7 +20,7 @@ const (
 	// pageSize is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
 	// have just allocated or are about to release. The heap has no waste at this size.
 	pageSize = 2048
-	pageLen  = 42 // entries
+	pageLen  = 42 // entries; an even number
 )
 
 type page [pageLen]entry
@@ -55,18 +55,18 @@ func (s *segment) at(i uint32) *entry {
 	return &p[i%pageLen]
 }
 
-// prefetch loads the entry at position i, if there is one, into the CPU cache. Scans call it a page
-// ahead, as pages are scattered and the processor cannot predict the next one.
+// prefetch loads the cache line in which the entry at position i begins, if there is one. Scans call it a
+// page ahead, as pages are scattered and the processor cannot predict the next one.
 func (s *segment) prefetch(i uint32) {
 	if i < s.n {
-		s.at(i).prefetch()
+		prefetch.Line(unsafe.Pointer(s.at(i)))
 	}
 }
 
-// prefetch loads both cache lines that an entry may lie in.
-func (e *entry) prefetch() {
+// prefetchPair loads an entry at an even position, and the next one.
+func prefetchPair(e *entry) {
 	prefetch.Line(unsafe.Pointer(e))
-	prefetch.Line(unsafe.Pointer(&e.record))
+	prefetch.Line(unsafe.Add(unsafe.Pointer(e), 2*entrySize-1))
 }
 
 // memory is the size of the segment in bytes.

@@ -220,22 +220,26 @@ func (r *Replica) selectLive(spare attune.KeyHash, now uint64) {
 	v.live = slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0))
 }
 
-// sample offers entries from all parts of a segment: neighbours are often of the same age.
+// sample offers entries from all parts of a segment: neighbours are often of the same age. It takes them in
+// pairs, which lie in two cache lines; single ones would take three.
 func (sel *selection) sample(s *segment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := min(s.n, samples)
+	pairs := (s.n + 1) / 2
+	n := min(pairs, samples/2)
 	if n == 0 {
 		return
 	}
-	var positions [samples]uint32
-	first := rand.Uint32N(s.n)
+	var positions [samples / 2]uint32
+	first := rand.Uint32N(pairs)
 	for i := range n {
-		positions[i] = (first + i*s.n/n) % s.n
-		s.prefetch(positions[i])
+		positions[i] = (first + i*pairs/n) % pairs * 2
+		prefetchPair(s.at(positions[i]))
 	}
-	for _, i := range positions[:n] {
-		sel.offer(s, s.at(i), i)
+	for _, at := range positions[:n] {
+		for i := at; i < min(at+2, s.n); i++ {
+			sel.offer(s, s.at(i), i)
+		}
 	}
 }
 

@@ -110,4 +110,4 @@ func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 }
 
 // entryCost is the approximate overhead of an item, in bytes.
-const entryCost = 100
+const entryCost = 76
