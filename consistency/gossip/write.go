@@ -321,7 +321,9 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		e.evict(h, c.Item.Version, now)
 		*res = failedWrite(err)
 		return true
-	case stores && !e.makeRoom(h, now):
+	case !stores:
+		e.makeRoom(h, now) // the entry of a touched item takes more memory
+	case !e.makeRoom(h, now):
 		e.evict(h, c.Item.Version, now)
 		*res = attune.Result{Status: attune.OutOfMemory}
 		return true

@@ -328,6 +328,23 @@ func TestMemoryLimitHolds(t *testing.T) {
 	}
 }
 
+// The entry of a touched item takes more memory.
+func TestMemoryLimitHoldsUnderTouches(t *testing.T) {
+	const limit, items = 2 << 20, 20_000
+	n := open(t, embedded(t), limit)
+	for i := range items {
+		n.set(fmt.Sprint(i), strings.Repeat("v", 100))
+	}
+	for i := range items {
+		touch := n.op(attune.Touch, fmt.Sprint(i), "")
+		touch.Exptime = 1000
+		n.do(touch)
+	}
+	if used := n.replica.Usage(); used > limit {
+		t.Errorf("%d bytes used of %d", used, limit)
+	}
+}
+
 func TestItemThatCannotFit(t *testing.T) {
 	const limit = 4 << 20
 	n := open(t, embedded(t), limit)
