@@ -135,16 +135,6 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 	}
 }
 
-// setOpTimeout changes the op-timeout of a node, for the part of a test in which commands time out.
-func setOpTimeout(t testing.TB, n *Node, d time.Duration) {
-	t.Helper()
-	cfg := *n.inUse()
-	cfg.OpTimeout = d
-	if err := n.Reconfigure(cfg); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // clusterConfig is that of a cluster of one.
 func clusterConfig(t testing.TB, level consistency.Level) Config {
 	cfg := testConfig()
