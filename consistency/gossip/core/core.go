@@ -220,10 +220,18 @@ func (k *Core) Flush() int {
 // correctClock moves the clock towards those of the peers that serve.
 func (k *Core) correctClock(now time.Duration) {
 	var offsets []int64
+	cutOff := true
 	for _, p := range k.peers.ByID {
-		if p.Reporting() && p.Ready && now-p.LastDigest < 5*peers.IdleEvery {
+		if !p.Reporting() || now-p.LastDigest >= 5*peers.IdleEvery {
+			continue
+		}
+		cutOff = false
+		if p.Ready {
 			offsets = append(offsets, p.Offset.Most)
 		}
+	}
+	if cutOff {
+		offsets = k.clock.LastOffsets(k.state.MaxSkew)
 	}
 	maxSkew, wasSkewed := k.state.MaxSkew, k.clock.Skewed()
 	did := k.clock.Correct(offsets, maxSkew)

@@ -41,6 +41,9 @@ func (r *rig) run(t *testing.T, d time.Duration) {
 			r.peers[i].See(r.truth()-r.Now(), r.mono)
 			offsets = append(offsets, r.peers[i].Most)
 		}
+		if len(r.peers) == 0 {
+			offsets = r.LastOffsets(maxSkew)
+		}
 		did := r.Correct(offsets, maxSkew)
 		for i := range r.peers {
 			r.peers[i].Shift(did.Stepped + did.Slewed)
@@ -110,6 +113,26 @@ func TestFaultBehindThenAhead(t *testing.T) {
 		r.run(t, 20*time.Second)
 		if r.Skewed() != (fault > 0) || r.Corrected() != 0 {
 			t.Errorf("off by %v: skewed is %v, and %d ms are corrected", fault, r.Skewed(), r.Corrected())
+		}
+	}
+}
+
+// A clock that its peers have contradicted stays in doubt while it is cut off, and follows its wall clock back.
+func TestClockAheadAndCutOff(t *testing.T) {
+	for peers := 1; peers <= 3; peers++ {
+		r := newRig(hour, peers)
+		r.run(t, time.Minute)
+		skewed := r.Skewed()
+		r.peers = nil
+		r.run(t, time.Minute)
+		r.wantAgreed(t)
+		if r.Skewed() != skewed {
+			t.Errorf("%d peers: skewed was %v before it was cut off", peers, skewed)
+		}
+		r.Wall = r.truth
+		r.run(t, time.Second)
+		if r.Now() != r.truth() || r.Skewed() {
+			t.Errorf("%d peers: %d ms ahead, skewed: %v", peers, r.Now()-r.truth(), r.Skewed())
 		}
 	}
 }

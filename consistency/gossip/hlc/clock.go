@@ -55,6 +55,7 @@ type Clock struct {
 	skewed  atomic.Bool
 	forward int64 // milliseconds that Correct has set it forward at once
 	agreed  agreement
+	leads   []int64 // of the peers' clocks over the steady one, when they were last compared
 }
 
 // New makes a clock for a node that shows unix milliseconds wall when mono is zero.

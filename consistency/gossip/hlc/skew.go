@@ -56,6 +56,7 @@ type Correction struct {
 //
 // It is for one goroutine at a time.
 func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction) {
+	c.remember(offsets)
 	median, most := c.median(offsets, maxSkew), maxSkew.Milliseconds()
 	before := c.offset.Load()
 	if c.Fault() == 0 {
@@ -88,6 +89,28 @@ func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction)
 	}
 	c.agree(offsets, did.Stepped+did.Slewed, maxSkew)
 	return did
+}
+
+// remember keeps the offsets for LastOffsets.
+func (c *Clock) remember(offsets []int64) {
+	own := c.Now() - c.Steady()
+	c.leads = c.leads[:0]
+	for _, offset := range offsets {
+		c.leads = append(c.leads, own+offset)
+	}
+}
+
+// LastOffsets returns the offsets of the last call of Correct as they are now, if this clock is ahead of one
+// by more than maxSkew: being cut off does not make it right. It is for the goroutine of Correct.
+func (c *Clock) LastOffsets(maxSkew time.Duration) (offsets []int64) {
+	own := c.Now() - c.Steady()
+	if len(c.leads) == 0 || slices.Min(c.leads)-own >= -maxSkew.Milliseconds() {
+		return nil
+	}
+	for _, lead := range c.leads {
+		offsets = append(offsets, lead-own)
+	}
+	return offsets
 }
 
 // wallWasSetBack reports whether a clock at that offset is more than maxSkew behind this one, and the
