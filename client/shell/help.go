@@ -9,8 +9,8 @@ const helpRest = `
 Arguments:
   Separate them by blanks. Text in 'single quotes' is taken literally; "double quotes" and
   unquoted text may contain \n \r \t \0 \\ \" \' \xHH and backslash blank. JSON, Windows paths
-  and unquoted words with quotes or other backslashes stay as typed. A word such as CORP\tom can
-  be read in two ways, and needs quotes. On the command line the quotes and escapes are those of
+  and unquoted words with quotes or other backslashes stay as typed. CORP\tom has a tab, and gets
+  a warning: put it in single quotes. On the command line the quotes and escapes are those of
   your own shell.
   VALUE @PATH is the content of that file, also @"a path with blanks"; write @@x or '@x' for
   the value @x. For a single command on the command line, VALUE - is standard input.

@@ -207,17 +207,28 @@ func (sh *shell) runLine(line string) error {
 		if !found {
 			return sh.runMeta(cmd, head, nil)
 		}
-		value, err := split(tail)
+		value, err := sh.split(tail)
 		if err != nil {
 			return usageError(err.Error())
 		}
 		return sh.runMeta(cmd, head, value)
 	}
-	words, err := split(line)
+	words, err := sh.split(line)
 	if err != nil {
 		return usageError(err.Error())
 	}
 	return sh.run(words)
+}
+
+// split splits a line into words, and prints their doubts.
+func (sh *shell) split(line string) ([]word, error) {
+	words, err := split(line)
+	for _, w := range words {
+		if w.doubt != "" {
+			fmt.Fprintln(sh.err, "warning:", w.doubt)
+		}
+	}
+	return words, err
 }
 
 // runArgs runs a command that is already split into words. They have no quotes, and backslashes

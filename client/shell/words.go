@@ -13,8 +13,9 @@ import (
 // name.
 type word struct {
 	text   string
-	quoted bool // any part of the word is
-	plain  int  // then, the number of bytes before that part
+	quoted bool   // any part of the word is
+	plain  int    // then, the number of bytes before that part
+	doubt  string // a warning, if the word may have been meant otherwise
 }
 
 // bare reports whether the first n bytes, or all if there are fewer, are not quoted.
@@ -45,8 +46,8 @@ var (
 //	'...'    literal
 //	"..."    with escapes: \n \r \t \0 \\ \" \' \xHH and backslash blank
 //
-// See bareWord for words without quotes. What could be read in two ways is an error, as a wrong
-// guess would end up in the data.
+// See bareWord for words without quotes. What could be read in two ways is an error or has a doubt, as a
+// wrong guess would end up in the data.
 func split(line string) (words []word, err error) {
 	for {
 		line = strings.TrimLeft(line, blanks)
@@ -127,7 +128,7 @@ func bareWord(line string) (w word, rest string, err error) {
 		return asTyped, line[end:], nil
 	}
 	if m := domainUser.FindStringSubmatch(asTyped.text); m != nil {
-		return w, "", fmt.Errorf(`%s may be an escape or not: put the word in "double quotes" if it is, and in 'single quotes' if not`, m[1])
+		w.doubt = fmt.Sprintf(`%s in %s is taken for an escape: put the word in 'single quotes' if it is none, and in "double quotes" if it is`, m[1], m[0])
 	}
 	var text []byte
 	for rest = line; !endsWord(rest); {

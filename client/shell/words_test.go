@@ -10,7 +10,7 @@ import (
 func TestSplit(t *testing.T) {
 	bare := func(s string) word { return word{text: s} }
 	quoted := func(s string) word { return word{text: s, quoted: true} }
-	after := func(n int, s string) word { return word{s, true, n} }
+	after := func(n int, s string) word { return word{text: s, quoted: true, plain: n} }
 	for line, want := range map[string][]word{
 		"":                                   nil,
 		"  \t ":                              nil,
@@ -39,11 +39,24 @@ func TestSplit(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		`"a`: "quote", `'a"`: "quote", `"a\`: "backslash", `"\x1"`: "hexadecimal", `"\xg1"`: "hexadecimal", `"\é"`: `\é`,
-		`"a":"b"`: "closing quote", `'it''s'`: "closing quote", `CORP\tom`: `\t may be an escape`, `"C:\temp"`: "Windows path",
+		`"a":"b"`: "closing quote", `'it''s'`: "closing quote", `"C:\temp"`: "Windows path",
 	} {
 		if got, err := split(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("split(%q) = %v, %v; want an error about %s", line, got, err, want)
 		}
+	}
+}
+
+// Scripts may rely on the escape, so it is decoded.
+func TestAccountThatLooksLikeAnEscape(t *testing.T) {
+	var warnings strings.Builder
+	sh := &shell{err: &warnings}
+	words, err := sh.split(`ID\tname "CORP\tom" 'CORP\tom'`)
+	if err != nil || words[0].text != "ID\tname" || words[1].text != "CORP\tom" || words[2].text != `CORP\tom` {
+		t.Errorf("%v, %v", words, err)
+	}
+	if got := warnings.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, `\t in ID\tname is taken for an escape`) {
+		t.Errorf("warnings: %q", got)
 	}
 }
 
