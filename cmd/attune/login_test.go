@@ -57,9 +57,8 @@ func TestCommandsLogIn(t *testing.T) {
 			t.Errorf("%q: exit status %d, want %q\n%s%s", c.args, code, c.want, out, errs)
 		}
 	}
-	// Whether a second is enough for a verdict depends on the machine. That no command is refused does not.
 	out, errs, _ := run(t, "", append([]string{"verify", "-s", secure, "--time", "1s", "--admin-token-file", token}, login...)...)
-	summary := regexp.MustCompile(`eventual: (?:held|cannot tell); ([1-9][\d,]*) of ([\d,]+) commands answered by 2 controllers`).FindStringSubmatch(out)
+	summary := regexp.MustCompile(`eventual: held; ([1-9][\d,]*) of ([\d,]+) commands answered by 2 controllers`).FindStringSubmatch(out)
 	if summary == nil || summary[1] != summary[2] {
 		t.Errorf("verify:\n%s%s", out, errs)
 	}

@@ -309,7 +309,7 @@ func (r *run) prepare(ctx context.Context) error {
 const hot = "incr"
 
 // work runs the clients, and injects faults meanwhile, until the time is over; then it
-// continues until the cluster has recovered and responds again.
+// continues until the cluster has recovered, and has answered enough commands.
 func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 	clients, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var working sync.WaitGroup
@@ -343,9 +343,23 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
+	// On a busy machine the time may be over before there is enough for a verdict.
+	for end := time.Now().Add(r.Settle); r.lacksAnswers() && time.Now().Before(end) && ctx.Err() == nil; {
+		time.Sleep(20 * time.Millisecond)
+	}
 	stop()
 	working.Wait()
 	return faults, problems
+}
+
+// lacksAnswers reports whether a workload has too few answers for a verdict.
+func (r *run) lacksAnswers() bool {
+	for _, j := range r.jobs {
+		if j.rec.Answered() < few {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *run) answered() (n int64) {
