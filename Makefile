@@ -9,7 +9,7 @@ STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # The race detector needs a C compiler; the tests compare attune with a real
 # memcached, drive it with real clients, and look at the web page with a browser.
-PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server chromium rpm
+PACKAGES = gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached php-cli php-memcached ruby ruby-dalli redis-server haproxy chromium rpm
 VERIFY ?= --faults all --time 30s
 
 # Each set of flags compiles all libraries again, so checks and tests use those of make build.
@@ -185,7 +185,7 @@ bench:
 # Where this cannot install something, the tests that need it skip and say so;
 # only the race detector does not do without a compiler.
 deps:
-	@for p in cc memcached memccapable php ruby rpm; do command -v $$p >/dev/null || missing="$$missing $$p"; done; \
+	@for p in cc memcached memccapable haproxy php ruby rpm; do command -v $$p >/dev/null || missing="$$missing $$p"; done; \
 	command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || missing="$$missing chromium"; \
 	command -v valkey-server >/dev/null || command -v redis-server >/dev/null || missing="$$missing redis-server"; \
 	/usr/bin/python3 -c 'import pymemcache, pylibmc' 2>/dev/null || missing="$$missing pymemcache pylibmc"; \

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -31,6 +32,9 @@ const opTimeout = "20s"
 
 func TestMain(m *testing.M) {
 	os.Exit(func() int {
+		if onlyFuzzes() {
+			return m.Run()
+		}
 		for _, kv := range os.Environ() { // settings in the environment of the tests
 			if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "ATTUNE_") {
 				os.Unsetenv(name)
@@ -56,6 +60,14 @@ func TestMain(m *testing.M) {
 		attunetest.SetParallel(3)
 		return m.Run()
 	}())
+}
+
+// onlyFuzzes reports whether this process needs no binary. The fuzzer's workers run TestMain, too, and a build
+// there would take all of their time.
+func onlyFuzzes() bool {
+	flag.Parse()
+	value := func(name string) string { return flag.Lookup(name).Value.String() }
+	return value("test.fuzzworker") == "true" || value("test.fuzz") != "" && value("test.run") == "^$"
 }
 
 // run runs attune to its end.
