@@ -280,8 +280,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
 	lacksRoom := stores && (!e.replica.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasRoom(op, c, now))
 	if lacksRoom {
-		if op.Verb == attune.Set {
-			// As in memcached, a failed set removes the old value.
+		if op.Verb == attune.Set && !op.Mode.Has(attune.IfCAS) {
+			// As in memcached, a failed set removes the old value, and a cas leaves it.
 			e.evict(h, attune.AnyVersion, now)
 		}
 		*res = attune.Result{Status: attune.OutOfMemory}

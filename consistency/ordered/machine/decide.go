@@ -177,8 +177,8 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	stores := !ch.Item.Deleted && ch.Item.Stored == 0
 	tooLarge := stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size)
 	if tooLarge || !d.reserve(op, &ch) {
-		if op.Verb == attune.Set {
-			// As in memcached, the old value must not be served any more.
+		if op.Verb == attune.Set && !op.Mode.Has(attune.IfCAS) {
+			// As in memcached, the old value must not be served any more. A cas leaves it.
 			d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
 		}
 		*res = attune.Result{Status: attune.OutOfMemory}
