@@ -41,6 +41,8 @@ type Options struct {
 	// DataDir stores the log and the state; Sync is os or always. Empty: a restarted
 	// controller is a new member, and copies the data of its peers.
 	DataDir, Sync string
+	// LogSegment is the size of a file of the log in bytes; 0 is 64 MiB.
+	LogSegment int64
 	// Shares is how many engines of this process share the memory for log entries or changes
 	// that peers may still need; 0 is 1.
 	Shares int
@@ -167,7 +169,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
-			DataDir: o.DataDir, Sync: sync, Full: o.Full, Shard: o.Shard, Shares: o.Shares, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
+			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Shard: o.Shard, Shares: o.Shares, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
 		if err != nil {
@@ -178,7 +180,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		g := gossip.Options{
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
-			DataDir: o.DataDir, Full: o.Full, Shard: o.Shard, Shares: o.Shares, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
+			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Shard: o.Shard, Shares: o.Shares, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {
 			var err error

@@ -53,6 +53,8 @@ func (c *Config) checkKeyspaces(t keyspace.Table, replicas int) error {
 		return fmt.Errorf("keyspaces: %w", err)
 	}
 	for _, k := range t {
+		size := kvadapter.PebbleSize(c.backends()[k.Backend])
+		sizeNeeded := int64(float64(k.Shards*kvadapter.LeastShardSize) / diskShare(t, &k))
 		switch replicas, need := cmp.Or(k.Replicas, replicas), (k.Shards*100-1)/t.Share(&k)+1; {
 		case c.backends()[k.Backend] == "":
 			return fmt.Errorf("keyspace-backends: it has no backend called %q, which keyspace %s uses", k.Backend, k.Name())
@@ -60,6 +62,8 @@ func (c *Config) checkKeyspaces(t keyspace.Table, replicas int) error {
 			return fmt.Errorf("write-acks: want at most the %d replicas of a shard, or all, have %d", replicas, c.WriteAcks)
 		case c.MemoryLimit != 0 && c.MemoryLimit < int64(need)<<20:
 			return fmt.Errorf("memory-limit: %d shards with %d%% of it need at least %d MiB, have %d bytes", k.Shards, t.Share(&k), need, c.MemoryLimit)
+		case size != 0 && size < sizeNeeded:
+			return fmt.Errorf("backend: %d shards of keyspace %s need a size of at least %d MiB, have %d MiB", k.Shards, k.Name(), (sizeNeeded-1)>>20+1, size>>20)
 		case k.MaxItemSize > c.MaxItemSize:
 			return fmt.Errorf("max-item-size: want at least that of keyspace %s, %d bytes", k.Name(), k.MaxItemSize)
 		}

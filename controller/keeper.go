@@ -192,6 +192,7 @@ func (k *keeper) reconcile() {
 	}
 	if conf := k.env.inUse(); k.changed || conf != k.conf || next.plan != was.plan || !slices.Equal(next.local, was.local) {
 		k.changed, k.conf = false, conf
+		k.divideDisks(next.plan)
 		k.tune(next.plan)
 		k.routes.Store(&next)
 		k.follow(next.plan)

@@ -75,6 +75,9 @@ func (st *storage) engineOptions(sh *shard, dir string) consistency.Options {
 		},
 		Log: st.env.log,
 	}
+	if disk := kvadapter.BoundOf(sh.backend); disk != nil {
+		o.LogSegment = disk.LogSegment()
+	}
 	if st.room != nil {
 		o.Full = st.room.Err
 	}

@@ -12,7 +12,7 @@
 //	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels: valkey*.go
 //	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
 //	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged
-//	            list of files
+//	            list of files; pebble_bound.go for the option size
 //
 // [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have what
 // memcached and valkey share.

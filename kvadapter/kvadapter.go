@@ -39,6 +39,8 @@ var (
 	// ErrFull is returned by Put when the backend is out of space. The previous record
 	// of the key may be lost.
 	ErrFull = errors.New("backend is full")
+	// ErrNoStats is returned by Items, together with ErrUnavailable, for a proxy that has no statistics.
+	ErrNoStats = errors.New("the server has no statistics")
 )
 
 // Backend stores the bytes of one controller. A record that it returns may be stale: the
@@ -139,7 +141,7 @@ type Lister interface {
 }
 
 // Counter is a Backend that counts its items. Foreign ones may be among them. Errors:
-// ErrUnavailable if a server did not respond, the cause of ctx.
+// ErrUnavailable if a server did not respond, ErrNoStats, the cause of ctx.
 type Counter interface {
 	Items(ctx context.Context) (int64, error)
 }
@@ -201,9 +203,29 @@ type Compactor interface {
 	// Wasteful reports whether Compact would free enough to be worth its cost, if only so many records,
 	// with size bytes of keys and values, are needed. It is called regularly.
 	Wasteful(records, size int64) bool
-	// Compact returns the space of deleted records to the file system. Errors: ErrUnavailable, the
-	// cause of ctx.
+	// Compact returns the space of deleted records to the file system; a [Bounded] one in the background.
+	// Errors: ErrUnavailable, the cause of ctx.
 	Compact(ctx context.Context) error
+}
+
+// Bounded is a Backend that keeps its files within a size, together with those of its engine. Its owner
+// removes items at Capacity. Put may wait until the space of deleted records is free, so no Delete may wait
+// behind a Put. See [BoundOf].
+type Bounded interface {
+	// Capacity is the bytes for items, each of which takes its key, its value and [DiskOverhead].
+	Capacity() int64
+	// LogSegment is the size in bytes at which the engine must begin another segment of its log.
+	LogSegment() int64
+	// SetShare sets the fraction of the size that this shard has, at first 1.
+	SetShare(share float64)
+}
+
+// BoundOf returns b if it has a size, else nil.
+func BoundOf(b Backend) Bounded {
+	if bounded, ok := b.(Bounded); ok && bounded.Capacity() > 0 {
+		return bounded
+	}
+	return nil
 }
 
 // SelfRepairer is a Backend that drops damaged parts and continues.

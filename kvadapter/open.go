@@ -34,7 +34,7 @@ func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
 //	memcached://host:port[,host:port...][?timeout=..&max_idle=..]
 //	memcacheds://[user@]host:port[,...][?password_file=..&ca=..&cert=..&key=..]  by TLS
 //	valkey://host:port[,host:port...][/db][?master=..]  Valkey or Redis: one, a Cluster, or Sentinels; valkeys:// by TLS
-//	pebble:///dir[?cache=..&reserve=..]                 files on this machine
+//	pebble:///dir[?size=..&cache=..&reserve=..]         files on this machine
 //
 // It contacts no server, so it fails only on an invalid spec, or a directory that cannot be used: a
 // server that is down now may be up when it is first needed.

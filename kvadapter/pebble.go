@@ -69,6 +69,8 @@ type pebbleStore struct {
 	unflushed atomic.Bool // there were writes since Wasteful has flushed
 	peak      int64       // the most bytes that the records have needed since the last Compact
 
+	bound pebbleBound
+
 	sealing sync.Mutex // guards sealed and its file
 	sealed  seal
 
@@ -92,6 +94,7 @@ type pebbleStore struct {
 
 var (
 	_ Backend      = (*pebbleStore)(nil)
+	_ Bounded      = (*pebbleStore)(nil)
 	_ Compactor    = (*pebbleStore)(nil)
 	_ Loader       = (*pebbleStore)(nil)
 	_ SelfRepairer = (*pebbleStore)(nil)
@@ -183,6 +186,12 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	for i := range opts.Levels {
 		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(pebbleBits)
 	}
+	if o.size > 0 {
+		expected := o.size / max(o.shares, 1)
+		scaleOptions(opts, expected)
+		s.bound.whole, s.bound.segment, s.bound.wake = o.size, segmentFor(expected), make(chan struct{}, 1)
+		s.SetShare(1)
+	}
 	s.fs = opts.FS
 	var err error
 	if s.lock, err = checkSeal(o.fs, o.dir); err == nil {
@@ -195,6 +204,9 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	}
 	s.peak = int64(s.db.Metrics().Total().TablesSize)
 	go s.repair()
+	if o.size > 0 {
+		s.bound.running.Go(s.keepSize)
+	}
 	if err := s.sealFiles(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -297,6 +309,9 @@ func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error
 			return nil // after a restart, the engine's log repeats records
 		}
 		return fmt.Errorf("%w: %w", ErrFull, err)
+	}
+	if err := s.awaitSize(ctx, int64(pebbleOverhead+len(key.Text)+len(rec.Value))); err != nil {
+		return err
 	}
 	b := s.db.NewBatchWithSize(pebbleHead + len(key.Text) + len(rec.Value) + 64)
 	defer b.Close()
@@ -437,6 +452,7 @@ func (s *pebbleStore) Damages() int64 { return s.dropped.Load() + s.aside.Load()
 func (s *pebbleStore) Close() error {
 	close(s.closing)
 	<-s.repairDone
+	s.bound.running.Wait()
 	err := s.room.Err()
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), pebbleClose)

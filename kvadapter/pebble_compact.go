@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 )
 
 // Pebble frees the space of a deleted record when a compaction meets both it and its deletion, and only
@@ -26,6 +27,7 @@ const (
 
 // Wasteful implements Compactor.
 func (s *pebbleStore) Wasteful(records, size int64) bool {
+	s.bound.records.Store(records)
 	needed := size + records*pebbleOverhead
 	s.peak = max(s.peak, needed)
 	waste := s.peak - needed
@@ -49,18 +51,42 @@ func (s *pebbleStore) Compact(ctx context.Context) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
 	}
-	// Keys are hashes, so equal ranges have about equal sizes.
-	steps := s.db.Metrics().DiskSpaceUsage()/compactStep + 1
-	for step := range steps {
-		from := binary.BigEndian.AppendUint64(nil, math.MaxUint64/steps*step)
-		to := binary.BigEndian.AppendUint64(nil, math.MaxUint64/steps*(step+1))
-		if step == steps-1 {
-			to = bytes.Repeat([]byte{0xff}, 17) // above every key
-		}
-		if err := s.db.Compact(ctx, from, to, false); err != nil {
-			return fmt.Errorf("%w: %s cannot be compacted: %w", ErrUnavailable, s.dir, err)
+	if s.bound.whole > 0 { // the caller must go on deleting what is evicted meanwhile
+		s.peak = 0
+		s.bound.wanted.Store(true)
+		s.bound.wakeUp()
+		return nil
+	}
+	for _, span := range hashRanges(0, int64(s.db.Metrics().DiskSpaceUsage())/compactStep+1) {
+		if err := s.compactRange(ctx, span); err != nil {
+			return err
 		}
 	}
 	s.peak = 0
 	return s.Sync(ctx)
+}
+
+// hashRange is the keys whose first word is in [from, last].
+type hashRange struct{ from, last uint64 }
+
+// hashRanges divides all keys into n equal ranges, and returns them from the one that has start on. Keys are
+// hashes, so the ranges have about equal sizes.
+func hashRanges(start uint64, n int64) []hashRange {
+	width := math.MaxUint64 / uint64(n)
+	all := make([]hashRange, n)
+	for i := range all {
+		all[i] = hashRange{width * uint64(i), width*uint64(i+1) - 1}
+	}
+	all[n-1].last = math.MaxUint64
+	first := min(start/width, uint64(n-1))
+	return slices.Concat(all[first:], all[:first])
+}
+
+func (s *pebbleStore) compactRange(ctx context.Context, span hashRange) error {
+	from := binary.BigEndian.AppendUint64(nil, span.from)
+	to := append(binary.BigEndian.AppendUint64(nil, span.last), bytes.Repeat([]byte{0xff}, 9)...)
+	if err := s.db.Compact(ctx, from, to, false); err != nil {
+		return fmt.Errorf("%w: %s cannot be compacted: %w", ErrUnavailable, s.dir, err)
+	}
+	return nil
 }

@@ -5,15 +5,27 @@ import "strings"
 // PebbleMemory returns the bytes that a backend takes for its cache and memtables, which Pebble counts against
 // the cache. It is 0 if the URL is not of that kind, or is invalid.
 func PebbleMemory(spec string) int64 {
-	rest, ok := strings.CutPrefix(spec, "pebble://")
+	o, ok := asPebble(spec)
 	if !ok {
 		return 0
 	}
-	o, err := parsePebble(rest)
-	if err != nil {
-		return 0
-	}
 	return max(o.cache, pebbleMemTables*pebbleMemTable)
+}
+
+// PebbleSize returns the option size of a backend's URL in bytes, or 0 if it has none.
+func PebbleSize(spec string) int64 {
+	o, _ := asPebble(spec)
+	return o.size
+}
+
+// asPebble parses the URL of a backend. ok is false if it is not of that kind, or is invalid.
+func asPebble(spec string) (o pebbleURL, ok bool) {
+	rest, ok := strings.CutPrefix(spec, "pebble://")
+	o, err := parsePebble(rest)
+	if !ok || err != nil {
+		return pebbleURL{}, false
+	}
+	return o, true
 }
 
 // PebbleOpenFiles returns how many files the stores of one backend keep open together, in a process that

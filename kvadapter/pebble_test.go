@@ -110,6 +110,7 @@ func TestPebbleReadsItsURLStrictly(t *testing.T) {
 		{"pebble://" + dir + "?cache=1KiB", "at least 1MiB"},
 		{"pebble://" + dir + "?cache=1MiB&cache=2MiB", "2 times"},
 		{"pebble://" + dir + "?reserve=-1", "reserve: want a size"},
+		{"pebble://" + dir + "?size=500", "size: want at least 64MiB"},
 		{"pebble://" + dir + "?reserve=0", "reserve: want at least 16MiB"},
 		{"pebble://" + dir + "?%zz", "invalid URL escape"},
 	} {

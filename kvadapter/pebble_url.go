@@ -20,25 +20,25 @@ const (
 	// pebbleReserve is the minimum reserve: a blocked write resumes with that much free space, and
 	// must make progress.
 	pebbleReserve = 16 << 20
+	// LeastSize is the smallest option size, and LeastShardSize the smallest part of it for a shard, in bytes.
+	LeastSize      = 64 << 20
+	LeastShardSize = 16 << 20
 )
 
 // pebbleURL is a parsed pebble URL.
 type pebbleURL struct {
 	dir            string
 	cache, reserve int64
-	shares         int64 // among how many stores the memory is divided; 0 is 1
+	size           int64 // of all files; 0 is no limit
+	shares         int64 // among how many stores memory and size are divided; 0 is 1
 }
 
 // PebbleDir is the directory that a backend's URL names, and how many bytes are to be left free on
 // its disk: Put fails below that, and engines should reject writes first. dir is "" if the URL is
 // not of that kind, or is invalid.
 func PebbleDir(spec string) (dir string, reserve uint64) {
-	rest, ok := strings.CutPrefix(spec, "pebble://")
+	o, ok := asPebble(spec)
 	if !ok {
-		return "", 0
-	}
-	o, err := parsePebble(rest)
-	if err != nil {
 		return "", 0
 	}
 	return filepath.Dir(o.dir), uint64(o.reserve)
@@ -46,10 +46,10 @@ func PebbleDir(spec string) (dir string, reserve uint64) {
 
 // parsePebble reads what follows pebble://, a path and perhaps options:
 //
-//	pebble:///dir[?cache=64MiB&reserve=128MiB]
+//	pebble:///dir[?size=500GiB&cache=64MiB&reserve=128MiB]
 //
-// cache is the size of the block cache; reserve the disk space to leave free (at least 16MiB): with less
-// than three quarters of it, Put fails.
+// size bounds the files; cache is the size of the block cache; reserve the disk space to leave free (at
+// least 16MiB): with less than three quarters of it, Put fails.
 func parsePebble(rest string) (o pebbleURL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
 	o = pebbleURL{cache: pebbleCache, reserve: room.Reserve}
@@ -70,6 +70,11 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 			return o, fmt.Errorf("option %s: %w", name, err)
 		}
 		switch name {
+		case "size":
+			o.size = size
+			if size < LeastSize {
+				return o, fmt.Errorf("option size: want at least 64MiB, have %q", vs[0])
+			}
 		case "cache":
 			if o.cache = size; size < 1<<20 {
 				return o, fmt.Errorf("option cache: want at least 1MiB, have %q", vs[0])
@@ -79,7 +84,7 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 				return o, fmt.Errorf("option reserve: want at least 16MiB, have %q", vs[0])
 			}
 		default:
-			return o, fmt.Errorf("no option is called %q: choose cache or reserve", name)
+			return o, fmt.Errorf("no option is called %q: choose size, cache or reserve", name)
 		}
 	}
 	return o, nil

@@ -62,10 +62,10 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		if r.dead(e, now) {
 			s.expire(e)
 		}
-		s.bytes -= e.bytes()
+		r.countBytes(s, -e.bytes())
 		e.meta &^= metaFetched
 	default:
-		s.bytes -= e.bytes()
+		r.countBytes(s, -e.bytes())
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
 		if s.storedOf(e) != c.Item.Stored { // it keeps bytes that this replica has never had
@@ -75,7 +75,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	r.set(s, e, &c.Item, keyLen)
 	r.noteWrite(s, e, footprint, now)
 	r.countExpiring(e, 1)
-	s.bytes += e.bytes()
+	r.countBytes(s, e.bytes())
 	if !moves {
 		if e.keptUntil() > kept {
 			r.renewer.renew(c.Key)

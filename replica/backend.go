@@ -150,6 +150,7 @@ func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 		r.hot.Load().drop(w.Key.Hash)
 	default:
 		r.hot.Load().replace(w.Key.Hash, w.Record)
+		r.cleaner.stored(w.Key.Hash)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // Eviction is a policy for a replica that is full.
@@ -64,16 +65,19 @@ func (r *Replica) ResizeHot(hotCache int64) {
 	}
 }
 
-// Over reports whether index and bytes together exceed the memory limit. Tombstones do not count:
-// an eviction adds one, so it cannot free them, and their number has a bound of its own.
+// Over reports whether index and bytes together exceed the memory limit, or the items the capacity of the disk.
+// Tombstones do not count: an eviction adds one, so it cannot free them, and their number has a bound of its own.
 func (r *Replica) Over() bool {
-	limit := r.limit.Load()
-	return limit > 0 && r.Usage() > limit
+	usage, limit := r.fill()
+	return limit > 0 && usage > limit
 }
 
 // Excess is by how many bytes they exceed it, negative if they do not. Without a
 // limit it means nothing.
-func (r *Replica) Excess() int64 { return r.Usage() - r.limit.Load() }
+func (r *Replica) Excess() int64 {
+	usage, limit := r.fill()
+	return usage - limit
+}
 
 // Usage is the bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
@@ -90,8 +94,11 @@ const (
 	recordOverhead = 8
 )
 
-// Footprint estimates what an item counts against the memory limit, by the lengths of its key and value.
+// Footprint estimates what an item counts against the tighter limit, by the lengths of its key and value.
 func (r *Replica) Footprint(key, value int) int64 {
+	if r.diskIsFuller() {
+		return kvadapter.DiskOverhead + int64(key) + int64(value)
+	}
 	if r.memory == nil {
 		return indexOverhead
 	}
@@ -117,7 +124,7 @@ func (r *Replica) Growth(c *attune.Change, old *attune.Item) (bytes int64) {
 func (r *Replica) HasRoom(op *attune.Op, c *attune.Change, old *attune.Item, pending int64) bool {
 	growth := r.Growth(c, old)
 	counts := op.Verb == attune.Incr || op.Verb == attune.Decr
-	if r.limit.Load() == 0 || growth <= 0 || (counts && growth < indexOverhead) {
+	if r.tighterLimit() == 0 || growth <= 0 || (counts && growth < indexOverhead) {
 		return true
 	}
 	return r.Excess()+pending+growth <= 0
@@ -126,6 +133,9 @@ func (r *Replica) HasRoom(op *attune.Op, c *attune.Change, old *attune.Item, pen
 // Fits reports whether an item of n bytes, key and value, could be kept if
 // everything else were evicted. Engines ask before they evict everything else.
 func (r *Replica) Fits(n int) bool {
+	if r.disk != nil {
+		return int64(n)+kvadapter.DiskOverhead <= r.disk.Capacity()
+	}
 	most := r.most.Load()
 	return most == 0 || r.memory == nil || int64(n) <= most
 }

@@ -16,6 +16,7 @@ type index struct {
 	gen    uint32
 	tombs  bool              // Options.Tombstones
 	memory kvadapter.Records // of a backend in this process; else nil
+	disk   kvadapter.Bounded // the backend, if it has a size; else nil
 
 	floor    atomic.Uint64 // entries up to this version are flushed
 	size     atomic.Int64  // of the index, in bytes
@@ -23,6 +24,8 @@ type index struct {
 	bare     atomic.Int64  // entries that have none
 	expiring atomic.Int64  // items with an expiry
 	soonest  atomic.Uint64 // no item expires earlier, but those that a deadSearch has yet to visit
+
+	diskBytes atomic.Int64 // of keys and values, if there is a disk
 
 	rules rules // of flushed prefixes
 
@@ -162,7 +165,7 @@ func (x *index) count(s *segment, e *entry, by int64) {
 
 // countSize is count without the entry count.
 func (x *index) countSize(s *segment, e *entry, by int64) {
-	s.bytes += by * e.bytes()
+	x.countBytes(s, by*e.bytes())
 	x.countExpiring(e, by)
 }
 

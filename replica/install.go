@@ -253,7 +253,9 @@ func (x *index) swap(in *index) {
 		s.pages, t.pages = t.pages, s.pages
 		s.origins, t.origins = t.origins, s.origins
 		s.n, t.n = t.n, s.n
-		s.bytes, t.bytes = t.bytes, s.bytes
+		former := s.bytes
+		x.countBytes(s, t.bytes-former)
+		t.bytes = former
 		x.account(s)
 	}
 	x.rules.replace(&in.rules.ruleSet, in.Floor())

@@ -35,7 +35,7 @@ const (
 	sweepPause = 5 * time.Millisecond
 	// reclaimQueue is how many keys may wait for their bytes to be deleted from a durable backend. More
 	// are found by a sweep, sweepAgain after the last at the earliest.
-	reclaimQueue = 4096
+	reclaimQueue = 1 << 20
 	sweepAgain   = time.Minute
 	// reclaimRetry is the pause after a failure. The next sweep finds the records that it left.
 	reclaimRetry = 10 * time.Second
@@ -57,9 +57,9 @@ type cleaner struct {
 	saving  func() bool // a Save is open
 
 	// For a durable backend.
-	dropped  chan attune.KeyHash // nil for any other
-	missed   atomic.Bool         // orphans may exist that are not in dropped
-	lastSize int64               // of keys and values, at the last call of shrink
+	dropped  *droppedKeys // nil for any other
+	missed   atomic.Bool  // orphans may exist that are not in dropped
+	lastSize int64        // of keys and values, at the last call of shrink
 
 	// For a Keeper.
 	orphaned chan struct{} // capacity 1: triggers a sweep
@@ -73,7 +73,7 @@ func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehi
 	c.backend, c.index, c.clock, c.queue, c.saving = b, x, clock, q, saving
 	c.orphaned, c.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
 	if _, durable := b.(kvadapter.Syncer); durable {
-		c.dropped = make(chan attune.KeyHash, reclaimQueue)
+		c.dropped = &droppedKeys{added: make(chan struct{}, 1)}
 		c.missed.Store(true) // by an earlier run
 	}
 }
@@ -81,13 +81,22 @@ func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehi
 // orphan notes that the index no longer names a record. until is when it expires in a Keeper.
 func (c *cleaner) orphan(h attune.KeyHash, until uint64) {
 	c.count(until)
+	if c.dropped != nil && !c.dropped.add(h) {
+		c.missed.Store(true)
+	}
+}
+
+// stored notes that a durable backend has stored the record of a key. If the item was evicted while that
+// was queued, delete has passed over it.
+func (c *cleaner) stored(h attune.KeyHash) {
 	if c.dropped == nil {
 		return
 	}
-	select {
-	case c.dropped <- h:
-	default:
-		c.missed.Store(true)
+	s := c.index.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.unnamed(s, h) {
+		c.orphan(h, 0)
 	}
 }
 
@@ -128,8 +137,8 @@ func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted fun
 	for {
 		var err error
 		select {
-		case h := <-c.dropped:
-			_, err = c.delete(ctx, c.takeDropped([]attune.Key{{Hash: h}}), persisted)
+		case <-c.dropped.added:
+			err = c.deleteDropped(ctx, persisted)
 		case <-shrink.C:
 			err = c.shrink(ctx, persisted)
 		case <-again.C:
@@ -234,6 +243,9 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 	flush := func() {
 		deleted, err := c.delete(ctx, batch, permit)
 		n, failed, batch = n+deleted, cmp.Or(failed, err), batch[:0]
+		if c.dropped != nil { // they cannot wait for the end of a long sweep
+			failed = cmp.Or(failed, c.deleteDropped(ctx, permit))
+		}
 	}
 	visit := func(text []byte, stamp kvadapter.Stamp, _ int) bool {
 		if unnamed(text) && isOrphan(stamp) {

@@ -117,6 +117,7 @@ func Open(o Options) *Replica {
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
 	r.clock.init(o.Start)
 	r.index.init(o.Seed, o.Gen, o.Tombstones)
+	r.disk = kvadapter.BoundOf(o.Backend)
 	r.size.Add(int64(unsafe.Sizeof(*r)))
 	if m, ok := o.Backend.(kvadapter.Memory); ok {
 		r.memory = m.Attach(&r.index)

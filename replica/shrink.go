@@ -2,6 +2,8 @@ package replica
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -24,10 +26,8 @@ func (c *cleaner) shrink(ctx context.Context, persisted func(context.Context) er
 	if !store.Wasteful(c.index.items.Load(), size) || falling {
 		return nil
 	}
-	for range (len(c.dropped) + sweepChunk - 1) / sweepChunk {
-		if _, err := c.delete(ctx, c.takeDropped(nil), persisted); err != nil {
-			return err
-		}
+	if err := c.deleteDropped(ctx, persisted); err != nil {
+		return err
 	}
 	if c.missed.Swap(false) {
 		if _, err := c.sweep(ctx, anyStamp, persisted); err != nil {
@@ -37,12 +37,47 @@ func (c *cleaner) shrink(ctx context.Context, persisted func(context.Context) er
 	return store.Compact(ctx)
 }
 
-// takeDropped appends keys that wait in dropped, up to sweepChunk in all.
-func (c *cleaner) takeDropped(keys []attune.Key) []attune.Key {
-	for len(c.dropped) > 0 && len(keys) < sweepChunk {
-		keys = append(keys, attune.Key{Hash: <-c.dropped})
+// droppedKeys are the keys whose records wait to be deleted from a durable backend.
+type droppedKeys struct {
+	added chan struct{} // capacity 1
+
+	mu     sync.Mutex // guards hashes; taken under the lock of a segment
+	hashes []attune.KeyHash
+}
+
+// add reports false if reclaimQueue keys wait already.
+func (d *droppedKeys) add(h attune.KeyHash) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.hashes) == reclaimQueue {
+		return false
 	}
-	return keys
+	d.hashes = append(d.hashes, h)
+	wake(d.added)
+	return true
+}
+
+func (d *droppedKeys) take() []attune.KeyHash {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	all := d.hashes
+	d.hashes = nil
+	return all
+}
+
+// deleteDropped deletes the records of the keys that wait in dropped. Errors: as of delete.
+func (c *cleaner) deleteDropped(ctx context.Context, persisted func(context.Context) error) error {
+	hashes := c.dropped.take()
+	for chunk := range slices.Chunk(hashes, sweepChunk) {
+		keys := make([]attune.Key, len(chunk))
+		for i, h := range chunk {
+			keys[i].Hash = h
+		}
+		if _, err := c.delete(ctx, keys, persisted); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // itemBytes is the size of all keys and values.

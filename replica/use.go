@@ -61,14 +61,14 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 		r.use.note(e, now)
 	}
 	growth := r.footprint(e) - before
-	if growth <= 0 || r.limit.Load() == 0 {
+	if growth <= 0 || r.tighterLimit() == 0 {
 		return
 	}
 	if p := r.pool.Load(); p != nil {
 		p.grow(growth)
 	}
 	added := r.use.added.Add(growth)
-	if added >= r.use.round.Load() && r.use.added.CompareAndSwap(added, 0) {
+	if added >= r.roundBytes() && r.use.added.CompareAndSwap(added, 0) {
 		r.beginRound(now)
 	}
 }
@@ -114,11 +114,11 @@ func (r *Replica) checkFull() {
 }
 
 func (r *Replica) percentFull() int64 {
-	limit := r.limit.Load()
+	usage, limit := r.fill()
 	if limit == 0 {
 		return 0
 	}
-	percent := r.Usage() * 100 / limit
+	percent := usage * 100 / limit
 	if p := r.pool.Load(); p != nil {
 		return max(percent, p.percent.Load())
 	}

@@ -196,9 +196,10 @@ type selection struct {
 // selectLive fills victims.live, which is empty. It stays so only if there is no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, now uint64) {
 	v, items := &r.victims, r.items.Load()
+	usage, _ := r.fill()
 	sel := selection{
 		r: r, spare: spare, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
-		forecast: r.use.forecast.Load(), meanSize: float32(r.Usage()) / float32(max(items, 1)),
+		forecast: r.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)),
 	}
 	if sel.adaptive && sel.forecast != nil {
 		sel.forecast.update(r.use.rounds.Load())

@@ -48,6 +48,8 @@ type Options struct {
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard is set if the cluster has several shards, for each of them.
 	Shard *cluster.Replica
+	// LogSegment is [disk.Options.SegmentBytes].
+	LogSegment int64
 	// Shares divides the 16 MiB of changes kept in memory for peers; 0 is 1.
 	Shares int
 	// Causal applies a change only after its dependencies.

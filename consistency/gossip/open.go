@@ -68,6 +68,7 @@ type members struct {
 	uninformed atomic.Bool // the use of the initial data is not known yet
 	resigning  sync.Once
 	changed    chan struct{} // capacity 1: the membership changed
+	outgrown   chan struct{} // capacity 1: a state is due
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
@@ -75,6 +76,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
 	e.changed = make(chan struct{}, 1)
+	e.outgrown = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
 			e.cancel(err)
@@ -178,7 +180,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	}
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, e.renew)
-		e.every(time.Second, e.checkpoint)
+		e.running.Go(e.checkpointLoop)
 	}
 	if e.journal != nil && e.replica.Durable() {
 		e.running.Go(e.reclaim)
@@ -197,7 +199,7 @@ func (e *Engine) openJournal() (known bool, err error) {
 		if e.o.DataDir == "" {
 			return false, nil
 		}
-		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log}); err != nil {
+		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log}); err != nil {
 			return false, err
 		}
 		was, known := e.journal.Identity()
@@ -248,6 +250,7 @@ func (e *Engine) sendLoop() {
 				e.die(err)
 				return // changes that are not in the journal are not sent
 			}
+			e.noteOutgrown()
 			if age := time.Since(at) / batchDelay; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
@@ -286,13 +289,30 @@ func (e *Engine) renew() {
 	}
 }
 
-// checkpoint keeps the journal short.
-func (e *Engine) checkpoint() {
-	if !e.journal.Outgrown() {
-		return
+// noteOutgrown wakes checkpointLoop if a state is due: a second of writes may be much more than a small
+// disk has room for.
+func (e *Engine) noteOutgrown() {
+	if e.journal != nil && e.journal.Outgrown() {
+		wake(e.outgrown)
 	}
-	if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
-		e.log.Warn("the state could not be written; trying again", zap.Error(err))
+}
+
+// checkpointLoop keeps the journal short.
+func (e *Engine) checkpointLoop() {
+	for {
+		select {
+		case <-e.outgrown:
+		case <-time.After(time.Second):
+		case <-e.ctx.Done():
+			return
+		}
+		if !e.journal.Outgrown() {
+			continue
+		}
+		if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("the state could not be written; trying again", zap.Error(err))
+			sleep(e.ctx, time.Second)
+		}
 	}
 }
 

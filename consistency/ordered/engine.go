@@ -52,6 +52,8 @@ type Options struct {
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard is set if the cluster has several shards, for each of them.
 	Shard *cluster.Replica
+	// LogSegment is [disk.Options.SegmentBytes].
+	LogSegment int64
 	// Shares divides the bytes of log that are kept in memory for followers, 64 MiB; 0 is 1.
 	Shares int
 	// Rounds are those of the controller, if there is a Shard. It may be nil.

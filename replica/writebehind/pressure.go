@@ -22,6 +22,8 @@ const (
 	maxRejected = 32 << 20
 	// maxShares keeps the bounds of a queue above the size of a batch.
 	maxShares = 4
+	// maxBoundedShares is the same for a small [kvadapter.Bounded] backend.
+	maxBoundedShares = 16
 	// maxQueued is the hard limit of queued bytes, as peers decide writes, too.
 	maxQueued = 128 << 20
 	// poll is how often a write that waits for room checks for it, peersPoll the same for the

@@ -23,6 +23,8 @@ type Queue struct {
 	o       Options
 	batcher kvadapter.Batcher // the backend, if it is one; else nil
 	durable bool              // the backend outlives this process
+	// deletions has the deletions for a [kvadapter.Bounded] backend, whose Put may wait for them; else nil.
+	deletions *serverQueue
 
 	shards  [256]shard // by the highest byte of the hash
 	servers sync.Map   // server number (int) to *serverQueue
@@ -101,6 +103,11 @@ func New(o Options) *Queue {
 	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), maxShares))
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
+	if disk := kvadapter.BoundOf(o.Backend); disk != nil {
+		q.deletions = &serverQueue{wakeup: make(chan struct{}, 1)}
+		// The engine's log keeps what waits here, and has little room.
+		q.shares = max(q.shares, min(maxWaiting/2/disk.LogSegment(), maxBoundedShares))
+	}
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
 }

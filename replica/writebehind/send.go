@@ -62,6 +62,9 @@ func (q *Queue) list(e *entry) {
 		return // if it is being sent, a newer write follows
 	}
 	l := q.serverQueue(e.Key)
+	if e.Delete && q.deletions != nil {
+		l = q.deletions
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !e.listed {
