@@ -215,6 +215,9 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		}
 		return true, nil
 	})
+	if errors.Is(err, errNoAnswer) {
+		return 0, fmt.Errorf("%w: %w", ErrNoStats, err)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -228,7 +231,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		}
 	}
 	if figures["curr_items"] < 0 {
-		return 0, s.unavailable("its stats lack curr_items")
+		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.unavailable("its stats lack curr_items"))
 	}
 	return figures["curr_items"], nil
 }

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bufio"
 	"encoding/base64"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -133,6 +135,10 @@ func TestReadyFilledNeedsAWorkingBackfill(t *testing.T) {
 		})
 	}
 	awaitReady(1, "NOPERM")
+	attunetest.Eventually(t, "attune show has the cause", func() bool {
+		out, _, _ := run(t, "", "show", "-s", p.addr)
+		return strings.Contains(out, "the backend of n1 cannot be backfilled") && strings.Contains(out, "NOPERM")
+	})
 	if !strings.Contains(p.get(t, "/metrics"), "\nattune_store_fill_blocked 1\n") {
 		t.Error("the metric of the alert is not 1")
 	}
@@ -157,4 +163,29 @@ func TestRefusedURLsHideTheirPassword(t *testing.T) {
 			}
 		}
 	}
+}
+
+// ready --filled is the startup probe of pods, which must start over a proxy that has no statistics.
+func TestReadyFilledOverAProxy(t *testing.T) {
+	t.Parallel()
+	proxy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	go func() {
+		for c, err := proxy.Accept(); err == nil; c, err = proxy.Accept() {
+			go func() {
+				defer c.Close() // at any command but a read, as twemproxy does at stats
+				for lines := bufio.NewScanner(c); lines.Scan() && strings.HasPrefix(lines.Text(), "get"); {
+					fmt.Fprint(c, "END\r\n")
+				}
+			}()
+		}
+	}()
+	p := three(t, "--consistency", "eventual", "--backend", "memcached://"+proxy.Addr().String()+"?timeout=1m")[0]
+	attunetest.Eventually(t, "ready --filled succeeds with a warning", func() bool {
+		_, errs, code := run(t, "", "ready", "--filled", "--timeout", "1m", "--admin", p.admin)
+		return code == 0 && strings.Contains(errs, "warning: the backend of n1 cannot be backfilled")
+	})
 }

@@ -29,7 +29,8 @@ it. The same is available as /readyz of the admin address.
 
 With --filled the status is 1 as well while the controller receives shards or values from its peers,
 while its backend is down, and while no backfill can run. It takes a controller up to 4 s to notice
-that a server of its backend has stopped or restarted.`,
+that a server of its backend has stopped or restarted. A proxy without statistics, such as
+twemproxy, is never backfilled: that is only a warning.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
@@ -42,7 +43,7 @@ that a server of its backend has stopped or restarted.`,
 				answer, err = ready(ctx, &at)
 			}
 			if err == nil && full {
-				err = filled(ctx, &at)
+				err = filled(ctx, &at, cmd.ErrOrStderr())
 			}
 			if err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune:", err)
@@ -75,12 +76,13 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 
 // filled returns an error while a controller that serves still receives data from its peers, or would
 // not get them if its backend lacked them.
-func filled(ctx context.Context, at *admin.Client) error {
+func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	var node struct {
 		Name    string
 		Repairs struct {
 			From    string `json:"fill_from"`
 			Blocked string `json:"fill_blocked"`
+			NoStats bool   `json:"fill_no_stats"`
 		}
 		Stores []struct {
 			Server string
@@ -94,7 +96,11 @@ func filled(ctx context.Context, at *admin.Client) error {
 		return fmt.Errorf("the backend of %s is being filled from %s", node.Name, node.Repairs.From)
 	}
 	if node.Repairs.Blocked != "" {
-		return fmt.Errorf("the backend of %s cannot be backfilled: %s", node.Name, node.Repairs.Blocked)
+		blocked := fmt.Errorf("the backend of %s cannot be backfilled: %s", node.Name, node.Repairs.Blocked)
+		if !node.Repairs.NoStats {
+			return blocked
+		}
+		fmt.Fprintln(warnings, "attune: warning:", blocked) // a pod or a script would wait for ever
 	}
 	for _, s := range node.Stores {
 		if s.Down {

@@ -86,3 +86,22 @@ func TestShowAfterAFailure(t *testing.T) {
 	}
 	shows("as n1 sees it: degraded\n  problem: n3 has failed; 2 of 2 shards lack a copy\n")
 }
+
+func TestShowABackendThatIsDown(t *testing.T) {
+	t.Parallel()
+	server := attunetest.StartMemcached(t)
+	p := three(t, "--consistency", "eventual", "--backend", "memcached://"+server.Addr)[0]
+	shows := func(want string) {
+		t.Helper()
+		attunetest.Eventually(t, "attune show prints "+want, func() bool {
+			run(t, "", "set", "k", "v", "-s", p.addr) // only a request finds out whether a server is down
+			out, _, _ := run(t, "", "show", "-s", p.addr)
+			return strings.Contains(out, want)
+		})
+	}
+	shows("as n1 sees it: ok\n")
+	server.Kill()
+	shows("degraded\n  problem: backend " + server.Addr + " is down\n")
+	server.Start()
+	shows("as n1 sees it: ok\n")
+}

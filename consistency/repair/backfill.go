@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -62,6 +63,8 @@ type BackfillStatus struct {
 	// Blocked is why no backfill can run: the backend cannot be counted, so that a loss would go
 	// unnoticed, or it lacks values and the last pass failed. It is empty otherwise, and without peers.
 	Blocked string
+	// NoStats reports that it is Blocked as the backend is a proxy without statistics: no wait changes that.
+	NoStats bool
 }
 
 // NewBackfiller begins to serve peers; [Backfiller.Run] backfills the local backend. rate limits
@@ -144,7 +147,7 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	}
 	f.mu.Lock()
 	was := f.status.Blocked != ""
-	f.status.Blocked = ""
+	f.status.Blocked, f.status.NoStats = "", errors.Is(why, kvadapter.ErrNoStats)
 	if why != nil {
 		f.status.Blocked = why.Error()
 	}

@@ -163,7 +163,8 @@ type repairView struct {
 	Of       int64  `json:"fill_of"`
 	Lacking  int64  `json:"fill_lacking"`
 	Filled   int64  `json:"filled"`
-	Blocked  string `json:"fill_blocked"` // why no backfill can run; empty if one can
+	Blocked  string `json:"fill_blocked"`  // why no backfill can run; empty if one can
+	NoStats  bool   `json:"fill_no_stats"` // that reason is a proxy without statistics
 }
 
 type diskView struct {
@@ -219,7 +220,7 @@ func (a *Server) view() View {
 		v.Repairs = &repairView{
 			Waiting: st.Waiting, NotTaken: st.Lost, Asked: st.Asked, Repaired: st.Found,
 			FillFrom: st.Fill.From, Looked: st.Fill.Looked, Of: st.Fill.Of, Lacking: st.Fill.Lacking, Filled: st.Fill.Fetched,
-			Blocked: st.Fill.Blocked,
+			Blocked: st.Fill.Blocked, NoStats: st.Fill.NoStats,
 		}
 	}
 	for _, d := range a.c.Room().Disks() {
