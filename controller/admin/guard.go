@@ -16,7 +16,7 @@ import (
 // site has its own name resolve to this address, it can read the responses, too. So browsers cannot
 // change anything, nor does the page that is served here; a loopback address responds only to names
 // of this machine; and any other address, which may be published on a loopback one, gives keys and
-// values to anonymous clients only under names that no other site can have.
+// values to anonymous clients, and its status to browsers, only under names that no other site can have.
 
 // guard passes to next the requests that are allowed on a listener at address.
 func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
@@ -36,6 +36,8 @@ func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
 			http.Error(w, "changes from a browser are rejected: use attune, or curl", http.StatusForbidden)
 		case strings.HasPrefix(r.URL.Path, keysPath):
 			keys.ServeHTTP(w, r)
+		case reads(r) && a.fromOtherSite(r):
+			http.Error(w, fmt.Sprintf("%.100q may be the name of another web site, and a browser gets nothing under it: use an IP address, add the name to admin-hosts, or set admin-read-token-file", hostOf(r.Host)), http.StatusForbidden)
 		case reads(r):
 			read.ServeHTTP(w, r)
 		default:

@@ -11,7 +11,7 @@ import (
 
 // privateDomains are not in the public DNS, so no web site has a name in them. Services of Kubernetes
 // end in .svc or .local.
-var privateDomains = []string{".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".svc"}
+var privateDomains = []string{".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".svc", ".lan", ".home", ".corp", ".consul"}
 
 // private passes to next, which exposes keys or values, the requests that have the admin token. If
 // there is none, it passes those that cannot come from another site in a browser.
@@ -27,6 +27,16 @@ func (a *Server) private(next http.Handler) http.HandlerFunc {
 		}
 		http.Error(w, fmt.Sprintf("%.100q may be the name of another web site, and gets no keys or values: use an IP address, add the name to admin-hosts, or set admin-token-file", hostOf(r.Host)), http.StatusForbidden)
 	}
+}
+
+// fromOtherSite reports whether a request may come from the page of a site whose name was made to resolve
+// to this address. It is for the status of the cluster, which programs request by any name. Browsers add
+// Accept-Language to all requests, and Sec-Fetch-Mode, which a page cannot set, only to those for https
+// and localhost: there the name is verified, also if a proxy ends TLS.
+func (a *Server) fromOtherSite(r *http.Request) bool {
+	_, isBrowser := r.Header["Accept-Language"]
+	verifiesName := tlsState(r).HandshakeComplete || r.Header.Get("Sec-Fetch-Mode") != ""
+	return isBrowser && !verifiesName && a.c.Settings().ReadTokenFile == "" && !a.knownHost(r.Host)
 }
 
 // localHost reports whether a Host header has an IP address, localhost, or a name of this controller.

@@ -32,15 +32,23 @@ func TestOtherSitesGetNoKeys(t *testing.T) {
 			}
 		}
 	}
-	for _, host := range []string{"127.0.0.1:9090", "[fd00::1]", "localhost", "attune1:9090", "cache.shop.svc", "cache.shop.svc.cluster.local.", "cache.example.com:9090"} {
+	for _, host := range []string{"127.0.0.1:9090", "[fd00::1]", "localhost", "attune1:9090", "cache.shop.svc", "cache.service.consul", "cache.shop.svc.cluster.local.", "cache.example.com:9090"} {
 		if refused(host, "/keys/k", nil) {
 			t.Errorf("%s is refused", host)
 		}
 	}
-	for _, path := range []string{"/metrics", "/readyz", "/"} {
-		if refused("site.example", path, nil) {
+	browser := http.Header{"Accept-Language": {"en"}}
+	behindTLS := http.Header{"Accept-Language": {"en"}, "Sec-Fetch-Mode": {"cors"}}
+	for _, path := range []string{"/", "/api/node", "/config", "/metrics"} {
+		if !refused("site.example", path, browser) || !refused("site.example", path, http.Header{"Accept-Language": {""}}) {
+			t.Errorf("%s is served to another site", path)
+		}
+		if refused("site.example", path, nil) || refused("site.example", path, behindTLS) || refused("cache.example.com", path, browser) {
 			t.Errorf("%s is refused", path)
 		}
+	}
+	if refused("site.example", "/readyz", browser) || refused("site.example", "/healthz", browser) {
+		t.Error("a probe is refused")
 	}
 	if refused("site.example", "/keys/k", http.Header{"Sec-Attune-Client": {"1"}}) {
 		t.Error("attune's own commands are refused")

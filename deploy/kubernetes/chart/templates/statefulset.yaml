@@ -87,6 +87,10 @@ spec:
             - {name: ATTUNE_GOSSIP, value: "[$(POD_IP)]:7946"}
             - {name: ATTUNE_JOIN, value: "{{ $peers }}:7946"}
             - {name: ATTUNE_ADMIN, value: "0.0.0.0:9090"}
+            {{- if not (hasKey $v.settings "admin-hosts") }}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: ATTUNE_ADMIN_HOSTS, value: "{{ .Release.Name }}.$(POD_NAMESPACE)"}
+            {{- end }}
             - {name: ATTUNE_AFTER_LEAVE, value: wait}
             - {name: ATTUNE_CONSISTENCY, value: {{ $v.level }}}
             - {name: ATTUNE_BACKEND, value: {{ get $backends $v.backend | default $v.backend | quote }}}
