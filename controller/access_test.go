@@ -23,14 +23,14 @@ func TestReadersSeeLeases(t *testing.T) {
 	for _, user := range []string{basicAuth("all", "x"), basicAuth("reader", "x")} {
 		h.want(404, "GET", "new", "", user)
 		h.want(404, "HEAD", "new", "", user)
-		for key, want := range map[string]string{"old": "true", "empty": ""} {
-			if got := h.want(200, "GET", key, "", user).Get("Attune-Stale"); got != want {
-				t.Errorf("%s has Attune-Stale %q, want %q", key, got, want)
-			}
-		}
+		h.want(404, "GET", "old", "", user)
+		h.want(404, "HEAD", "old", "", user)
+		h.want(200, "GET", "empty", "", user)
 	}
 	all.ask("mg old\r\n", "HD X W\r\n")
 	reader.ask("mg old\r\n", "HD Z X\r\n")
+	h.want(404, "GET", "old", "", basicAuth("reader", "x"))
+	h.want(200, "PUT", "old", "new", basicAuth("all", "x"))
 	h.want(200, "GET", "old", "", basicAuth("reader", "x"))
 }
 

@@ -153,6 +153,8 @@ type Config struct {
 	DrainIdle time.Duration
 	// DisableFlush rejects flush_all.
 	DisableFlush bool
+	// DisableDumping rejects the memcache commands that list keys.
+	DisableDumping bool
 	// EnableShutdown lets clients stop the node with `shutdown`.
 	EnableShutdown bool
 

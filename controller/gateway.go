@@ -51,7 +51,7 @@ func (n *Node) executeHTTP(c admin.Command, remote string, user *users.User) ([]
 	began := time.Now()
 	s, answered := n.socketless(&n.stripes[rand.IntN(len(n.stripes))])
 	defer n.server.endSession(s)
-	s.remote = remote
+	s.remote, s.http = remote, true
 	s.parser.LoggedIn()
 	s.enter(user)
 	if s.configure(); s.closing { // the user was deleted while the value was received

@@ -127,7 +127,7 @@ func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
 		}
 		// A read leaves the lease to a memcache client.
 		c.ask("md k I\r\n", "HD\r\n")
-		h.has("k", "v")
+		h.want(404, "GET", "k", "")
 		c.ask("mg k\r\n", "HD X W\r\n")
 
 		keys := []string{"a/b", "a//b", "a/../b", "..", "/", "a b\r\nflush_all\r\n", "%2F?#+", strings.Repeat("\x00\xff", 125)}

@@ -13,7 +13,8 @@ func (c *Config) adopt(next *Config) {
 	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
 	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
 	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge
-	c.DisableFlush, c.EnableShutdown, c.Reads = next.DisableFlush, next.EnableShutdown, next.Reads
+	c.DisableFlush, c.DisableDumping = next.DisableFlush, next.DisableDumping
+	c.EnableShutdown, c.Reads = next.EnableShutdown, next.Reads
 	c.TraceEndpoint, c.TraceSample, c.LogSample = next.TraceEndpoint, next.TraceSample, next.LogSample
 	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
 }

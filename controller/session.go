@@ -94,6 +94,7 @@ type session struct {
 	local  string  // the address that the client has connected to
 	remote string  // the address of the client
 	secure bool    // the connection has TLS
+	http   bool    // it executes a request of the HTTP gateway
 	conf   *Config // of this step
 	counts *counters
 	parser protocol.Parser
@@ -196,7 +197,7 @@ func (s *session) init(c *counters) {
 func (s *session) configure() {
 	s.conf = s.env.inUse()
 	s.parser.MaxItem = s.conf.MaxItemSize
-	s.parser.NoFlush = s.conf.DisableFlush
+	s.parser.NoFlush, s.parser.NoDump = s.conf.DisableFlush, s.conf.DisableDumping
 	s.tracer = s.tracing.tracer.Load()
 	switch users := s.logins.users; {
 	case users == nil:
@@ -509,6 +510,10 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	}
 	if res.Err != nil && onlyReads(&r.Op) {
 		res.Err = failure.OfRead(res.Err)
+	}
+	if s.http && res.Status == attune.Hit && res.Item.Stale {
+		// An HTTP client gets no lease to replace an invalidated item, and would take it for a valid one.
+		*res = attune.Result{Status: attune.Miss}
 	}
 	s.tally.op(r, res)
 	if s.call.Trace != nil && !s.callerTrace {

@@ -277,7 +277,7 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("maxconns_fast", "yes")
 	emit("flush_enabled", yes(!n.inUse().DisableFlush))
 	emit("shutdown_command", yes(n.inUse().EnableShutdown))
-	emit("dump_enabled", "yes")
+	emit("dump_enabled", yes(!n.inUse().DisableDumping))
 	emit("hash_algorithm", "xxh3")
 	emit("idle_timeout", int64(n.inUse().IdleTimeout/time.Second))
 	emit("consistency", n.shards.level())

@@ -107,6 +107,8 @@ type Parser struct {
 	MaxItem int
 	// NoFlush rejects flush_all and flush_prefix.
 	NoFlush bool
+	// NoDump rejects the text commands that list keys.
+	NoDump bool
 
 	state
 }

@@ -112,7 +112,7 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "version":
 		r.Kind = Version
 	case "stats":
-		stats(args, r)
+		p.stats(args, r)
 	case "verbosity":
 		// Accepted for compatibility. It does not change the log level.
 		r.quiet = asksNoReply(args)
@@ -129,7 +129,7 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "refresh_certs":
 		r.Kind = RefreshCerts
 	case "lru_crawler":
-		crawl(args, r)
+		p.crawl(args, r)
 	case "config":
 		if string(args) != " get cluster" {
 			return unknownCommand(line, args, size, r)
@@ -280,9 +280,30 @@ func (p *Parser) flush(args []byte, r *Request) {
 // slabClasses bounds the id in stats cachedump, as in memcached.
 const slabClasses = 64
 
+// dumpRefusals are the replies with NoDump, by the first argument of stats and of lru_crawler.
+var dumpRefusals = map[Kind]map[string]string{
+	Stats: {"detail": noDetail, "cachedump": noCachedump},
+	Dump:  {"metadump": noMetadump, "mgdump": noMgdump},
+}
+
+// forbidsDump reports whether NoDump rejects r, and sets its reply if so.
+func (p *Parser) forbidsDump(r *Request) bool {
+	if !p.NoDump || len(r.Args) == 0 {
+		return false
+	}
+	refusal, forbidden := dumpRefusals[r.Kind][string(r.Args[0])]
+	if forbidden {
+		r.setReply(refusal)
+	}
+	return forbidden
+}
+
 // stats parses [<section> [<argument>...]].
-func stats(args []byte, r *Request) {
+func (p *Parser) stats(args []byte, r *Request) {
 	r.Kind, r.Args = Stats, splitWords(args)
+	if p.forbidsDump(r) {
+		return
+	}
 	if len(r.Args) == 0 || string(r.Args[0]) != "cachedump" {
 		return
 	}
@@ -303,10 +324,13 @@ func stats(args []byte, r *Request) {
 }
 
 // crawl parses the lru_crawler commands. Only those that list keys have a meaning in attune.
-func crawl(args []byte, r *Request) {
+func (p *Parser) crawl(args []byte, r *Request) {
 	r.Args = splitWords(args)
 	if len(r.Args) == 2 && (string(r.Args[0]) == "metadump" || string(r.Args[0]) == "mgdump") {
 		r.Kind = Dump
+		if p.forbidsDump(r) {
+			return
+		}
 		if which := string(r.Args[1]); which != "all" && which != "hash" {
 			for id := range bytes.SplitSeq(r.Args[1], []byte(",")) {
 				if v, valid := number(id, slabClasses-1); !valid || v == 0 {

@@ -26,6 +26,10 @@ const (
 	badClass    = "BADCLASS invalid class id"
 	nonNumeric  = "CLIENT_ERROR cannot increment or decrement non-numeric value"
 	noFlush     = "CLIENT_ERROR flush_all not allowed"
+	noDetail    = "CLIENT_ERROR stats detail not allowed"
+	noCachedump = "CLIENT_ERROR stats cachedump not allowed"
+	noMetadump  = "ERROR metadump not allowed"
+	noMgdump    = "ERROR key dump not allowed"
 	tooLarge    = "SERVER_ERROR object too large for cache"
 	outOfMemory = "SERVER_ERROR out of memory storing object"
 

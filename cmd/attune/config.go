@@ -37,6 +37,8 @@ type settings struct {
 	warnings  []string          // about values that are used, but may not be what was meant
 	// listening, if not nil, is called once clients are served, with their addresses.
 	listening func(addrs []string)
+	// stopSignals stop the controller as SIGTERM does.
+	stopSignals []os.Signal
 }
 
 // setting is one setting. Its key is a flag, a line of config.ini and, in upper case with
@@ -223,6 +225,8 @@ var allSettings = []setting{
 		}},
 	{"disable-flush-all", "false", "reject flush_all and flush_prefix",
 		func(s *settings, v string) (err error) { s.DisableFlush, err = boolean(v); return }},
+	{"disable-dumping", "false", "reject the memcache commands that list keys",
+		func(s *settings, v string) (err error) { s.DisableDumping, err = boolean(v); return }},
 	{"enable-shutdown", "false", "let clients stop the controller with the shutdown command",
 		func(s *settings, v string) (err error) { s.EnableShutdown, err = boolean(v); return }},
 	{"enable-faults", "false", "allow attune fault to inject network and clock faults, for tests",

@@ -25,11 +25,10 @@ type memcachedFlag struct {
 	usage       string
 	number      bool // memcached reads the value with atoi
 	// One of these: a setting of serve and, if its values differ, their translation; why the
-	// option is ignored; why it is rejected.
+	// option is ignored.
 	key       string
 	translate func(value string) string
 	ignored   string
-	refused   string
 }
 
 // noMeaning is for options of memcached's memory management or event loop.
@@ -41,6 +40,8 @@ var memcachedFlags = []memcachedFlag{
 	{short: "s", long: "unix-socket", usage: "Unix socket to listen on, instead of TCP"},
 	{short: "a", long: "unix-mask", value: "700", usage: "access mask of the Unix socket, in octal"},
 	{short: "u", long: "user", usage: "user to run as, when started as root"},
+	{short: "d", long: "daemon", value: "false", usage: "run in the background; the log is discarded unless -v is given"},
+	{short: "e", long: "memory-file", usage: "keep the items across restarts, in the directory FILE.attune"},
 	{short: "P", long: "pidfile", usage: "file to write the process id to"},
 	{short: "m", long: "memory-limit", value: "64", number: true, usage: "memory for index and values, in megabytes", key: "memory-limit", translate: megabytes},
 	{short: "M", long: "disable-evictions", value: "false", usage: "reject writes when memory is full, instead of evicting items"},
@@ -48,8 +49,9 @@ var memcachedFlags = []memcachedFlag{
 	{short: "t", long: "threads", value: "0", number: true, usage: "number of event loops; 0 means one for each core", key: "threads"},
 	{short: "I", long: "max-item-size", value: "1m", usage: "largest value that a client may store", key: "max-item-size"},
 	{short: "F", long: "disable-flush-all", value: "false", usage: "reject flush_all", key: "disable-flush-all"},
+	{short: "X", long: "disable-dumping", value: "false", usage: "reject the commands that list keys", key: "disable-dumping"},
 	{short: "A", long: "enable-shutdown", value: "false", usage: "let clients stop the process with the shutdown command", key: "enable-shutdown"},
-	{short: "o", long: "extended", usage: "comma-separated extended options: idle_timeout=SECONDS and those of TLS are honored, those of memcached's memory management are ignored"},
+	{short: "o", long: "extended", usage: "comma-separated extended options: idle_timeout=SECONDS, ext_path=FILE:SIZE and those of TLS are honored, those of memcached's memory management are ignored"},
 
 	{short: "Y", long: "auth-file", usage: "file with users and passwords, for the text protocol and SASL", key: "auth-file"},
 	{short: "S", long: "enable-sasl", value: "false", usage: "have clients log in as a user in the file of -Y, or of the variable MEMCACHED_SASL_PWDB"},
@@ -70,10 +72,6 @@ var memcachedFlags = []memcachedFlag{
 	{short: "W", long: "disable-watch", value: "false", ignored: "there is no watch command for clients"},
 	{short: "D", long: "prefix-delimiter", ignored: "there are no statistics by prefix"},
 	{short: "N", long: "napi-ids", ignored: noMeaning},
-
-	{short: "d", long: "daemon", value: "false", refused: "attune stays in the foreground: use systemd, or an & and nohup"},
-	{short: "X", long: "disable-dumping", value: "false", refused: "clients can always list keys"},
-	{short: "e", long: "memory-file", refused: "use --data-dir DIR, which keeps items across restarts"},
 }
 
 // minMemory is the smallest memory-limit, in megabytes.
@@ -144,9 +142,6 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 	fs := cmd.Flags()
 	for _, f := range memcachedFlags {
 		usage := cmp.Or(f.usage, "ignored: "+f.ignored)
-		if f.refused != "" {
-			usage = "rejected: " + f.refused
-		}
 		switch {
 		case f.short == "l":
 			fs.StringArrayP(f.long, f.short, []string{f.value}, usage)
@@ -194,13 +189,18 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	daemon, _ := fs.GetBool("daemon")
+	if daemon && !isDaemon() {
+		return startDaemon()
+	}
 	if len(args) > 0 {
 		notes = append(notes, fmt.Sprintf("ignored %q: these arguments belong to no option", args))
 	}
 	for _, note := range notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "attune:", note)
 	}
-	if verbose, _ := fs.GetCount("verbose"); verbose > 1 {
+	verbose, _ := fs.GetCount("verbose")
+	if verbose > 1 {
 		run["log-level"] = cmp.Or(run["log-level"], "debug")
 	}
 	if !strings.HasPrefix(run["listen"], "unix:") {
@@ -228,11 +228,19 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 			defer os.Remove(file)
 		}
 	}
-	if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
-		s.listening = func(addrs []string) {
+	waitsForPeers := len(s.Join) > 0 || s.Expect > 1 // they may be started after this command has returned
+	if daemon && waitsForPeers {
+		detach(verbose > 0)
+	}
+	s.stopSignals = gracefulStop
+	s.listening = func(addrs []string) {
+		if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
 			if err := writePorts(file, addrs); err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune: the file with the ports could not be written:", err)
 			}
+		}
+		if daemon && !waitsForPeers {
+			detach(verbose > 0)
 		}
 	}
 	return serve(s, read)
@@ -258,14 +266,12 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 				value = f.translate(value)
 			}
 			run[f.key] = value
-		case given && f.refused != "":
-			return nil, nil, fmt.Errorf("-%s: %s", f.short, f.refused)
 		case given && f.ignored != "":
 			notes = append(notes, fmt.Sprintf("ignored -%s: %s", f.short, f.ignored))
 		}
 	}
 	if arguments["U"] != "0" {
-		return nil, nil, errors.New("-U: UDP is not supported: leave it out, or use 0")
+		return nil, nil, errors.New("-U: attune does not serve UDP: leave the option out, or use 0, and have the clients use TCP")
 	}
 	if arguments["M"] == "true" {
 		run["eviction"] = "none"
@@ -306,7 +312,7 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 	if run["join"] != "" {
 		joinAsMemcached(run, listen[0][len(tlsPrefix(listen[0])):])
 	}
-	return run, slices.Concat(notes, limitSizes(run), optionNotes, listenNotes), nil
+	return run, slices.Concat(notes, limitSizes(run), optionNotes, translateDisk(run, arguments["e"]), listenNotes), nil
 }
 
 // limitSizes replaces sizes that only memcached accepts by the nearest valid ones, and returns

@@ -56,9 +56,9 @@ func extendedOption(run map[string]string, name, value string) (ignored string, 
 	case name == "ssl_ciphers":
 		return "TLS 1.2 has a fixed set of ciphers; -o ssl_min_version=3 accepts TLS 1.3 only", nil
 	case name == "ext_path":
-		return "", errors.New("use --backend pebble:///DIR, which keeps values on disk")
+		return translateExtPath(run, value)
 	case name == "proxy_config":
-		return "", errors.New("use --backend memcached://HOST:PORT")
+		return "", errors.New("attune runs no Lua routes: to stand in front of memcached servers, use --backend memcached://HOST:PORT")
 	case slices.Contains(extendedIgnored, strings.TrimPrefix(name, "no_")):
 		return noMeaning, nil
 	default:
@@ -75,7 +75,7 @@ func extendedOption(run map[string]string, name, value string) (ignored string, 
 var memcachedTLS = map[string]string{"ssl_chain_cert": "tls-cert", "ssl_key": "tls-key", "ssl_ca_cert": "tls-ca"}
 
 // extendedTranslated are the other suboptions that become settings.
-var extendedTranslated = []string{"idle_timeout", "ssl_verify_mode", "ssl_session_cache", "ssl_min_version"}
+var extendedTranslated = []string{"idle_timeout", "ext_path", "ssl_verify_mode", "ssl_session_cache", "ssl_min_version"}
 
 // extendedIgnored are suboptions of -o for memcached's memory management and threads, and those
 // that tune what ext_path and proxy_config turn on.

@@ -73,6 +73,7 @@ func TestReloadOfEach(t *testing.T) {
 		{"max-staleness", "0s", "1h", stat("settings", "max_staleness", "1h0m0s")},
 		{"when-behind", "ask", "refuse", stat("settings", "when_behind", "refuse")},
 		{"fallback", "refuse", "local", stat("settings", "fallback", "local")},
+		{"disable-dumping", "false", "true", asks("lru_crawler metadump all\r\n", "ERROR metadump not allowed\r\n")},
 		{"disable-flush-all", "false", "true", asks("flush_all\r\n", "CLIENT_ERROR flush_all not allowed\r\n")},
 		{"disable-flush-all", "true", "false", asks("flush_all\r\n", "OK\r\n")},
 		{"memory-limit", "1GiB", "8MiB", func(t *testing.T) {

@@ -88,7 +88,7 @@ func serve(s settings, read func() (settings, error)) error {
 	}
 	s = fitted(s)
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	signal.Notify(signals, append(s.stopSignals, os.Interrupt, syscall.SIGTERM)...)
 	hangups := make(chan os.Signal, 1) // capacity 1: further ones are redundant
 	signal.Notify(hangups, syscall.SIGHUP)
 

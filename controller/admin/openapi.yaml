@@ -158,7 +158,7 @@ components:
     Attune-Shard: {description: The shard of the key., schema: {type: integer}}
     Attune-Flags: {description: The flags of the item., schema: {type: integer, format: int64}}
     Attune-TTL: {description: Seconds until the item expires; 0 is never., schema: {type: integer, format: int64}}
-    Attune-Stale: {description: Present if the item was invalidated or the keyspace fell back to a stale read., schema: {type: boolean}}
+    Attune-Stale: {description: Present if the keyspace fell back to a stale read., schema: {type: boolean}}
   responses:
     Item:
       description: The value itself or, with format=json, an Item.

@@ -1,0 +1,18 @@
+//go:build !unix
+
+package main
+
+import (
+	"errors"
+	"os"
+)
+
+var gracefulStop []os.Signal
+
+func isDaemon() bool { return false }
+
+func startDaemon() error {
+	return errors.New("-d: this system has no daemons: run attune as a service")
+}
+
+func detach(bool) {}

@@ -1,0 +1,65 @@
+//go:build unix
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Go cannot fork, so memcached's -d starts the same command line again, in a session of its own. That
+// process has daemonVariable in its environment, and a pipe on which it reports that it has started.
+const (
+	daemonVariable = "MEMCACHED_DETACHED"
+	daemonPipe     = 3
+)
+
+// gracefulStop are the further signals at which memcached stops, and saves its items for -e.
+var gracefulStop = []os.Signal{syscall.SIGUSR1}
+
+// isDaemon reports whether startDaemon has started this process.
+func isDaemon() bool { return os.Getenv(daemonVariable) != "" }
+
+// startDaemon starts the process for -d, and returns when that has detached or failed.
+func startDaemon() error {
+	binary, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("-d: %w", err)
+	}
+	started, report, err := os.Pipe()
+	if err != nil {
+		return fmt.Errorf("-d: %w", err)
+	}
+	defer started.Close()
+	daemon := &exec.Cmd{
+		Path: binary, Args: os.Args, Env: append(os.Environ(), daemonVariable+"=1"),
+		Stderr: os.Stderr, ExtraFiles: []*os.File{report}, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if err := errors.Join(daemon.Start(), report.Close()); err != nil {
+		return fmt.Errorf("-d: %w", err)
+	}
+	if n, _ := started.Read(make([]byte, 1)); n == 1 {
+		return nil
+	}
+	_ = daemon.Wait() // it has printed the reason
+	return exitCode(max(daemon.ProcessState.ExitCode(), 1))
+}
+
+// detach lets the process that has started this one exit. Unless keepLog is set, the log is discarded
+// from now on, as that of memcached is without -v.
+func detach(keepLog bool) {
+	if null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0); err == nil {
+		if !keepLog {
+			_ = unix.Dup2(int(null.Fd()), int(os.Stderr.Fd())) // else the log goes on
+		}
+		null.Close()
+	}
+	report := os.NewFile(daemonPipe, "pipe")
+	_, _ = report.Write([]byte{0}) // an error: nothing waits any more
+	report.Close()
+}
