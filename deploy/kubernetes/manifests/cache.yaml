@@ -147,6 +147,8 @@ spec:
             - {name: ATTUNE_GOSSIP, value: "[$(POD_IP)]:7946"}
             - {name: ATTUNE_JOIN, value: "cache-peers:7946"}
             - {name: ATTUNE_ADMIN, value: "0.0.0.0:9090"}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: ATTUNE_ADMIN_HOSTS, value: "cache.$(POD_NAMESPACE)"}
             - {name: ATTUNE_AFTER_LEAVE, value: wait}
             - {name: ATTUNE_CONSISTENCY, value: linearizable}
             - {name: ATTUNE_BACKEND, value: "embedded"}
