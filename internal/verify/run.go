@@ -344,13 +344,16 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 		}
 	}
 	// On a busy machine the time may be over before there is enough for a verdict.
-	for end := time.Now().Add(r.Settle); r.lacksAnswers() && time.Now().Before(end) && ctx.Err() == nil; {
-		time.Sleep(20 * time.Millisecond)
+	for end := time.Now().Add(min(r.Settle, overtime*r.Time)); r.lacksAnswers() && time.Now().Before(end) && ctx.Err() == nil; {
+		time.Sleep(time.Millisecond)
 	}
 	stop()
 	working.Wait()
 	return faults, problems
 }
+
+// overtime is the multiple of Time that the clients may go on for a verdict.
+const overtime = 30
 
 // lacksAnswers reports whether a workload has too few answers for a verdict.
 func (r *run) lacksAnswers() bool {
