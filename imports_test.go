@@ -27,33 +27,33 @@ var allowed = map[string][]string{
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure"},
-	"replica/writebehind": {"", "kvadapter", "internal/failure"},
-	"cluster":             {"internal/rawio", "internal/tlsfiles"}, // it does not depend on the content of its frames
-	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure"},
+	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget"},
+	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
+	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget"}, // it does not depend on the content of its frames
+	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure", "internal/budget"},
 
-	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot"},
+	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot", "internal/budget"},
 
-	"consistency/codec":         {""},
+	"consistency/codec":         {"", "internal/budget"},
 	"consistency/forward":       {""},
 	"consistency/usage":         {"cluster", "replica"},
 	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure"},
 	"consistency/keyspace":      {"internal/typed"},
 	"consistency/placement":     {"consistency/keyspace"},
-	"consistency/disk":          {},
+	"consistency/disk":          {"internal/budget"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
-	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica"},
-	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure"},
+	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget"},
+	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica"},
 	"consistency/ordered/raftlog": {"consistency/disk"},
 	"consistency/ordered/relay":   {"cluster"},
 	"consistency/ordered/rounds":  {"", "cluster"},
 
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure"},
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
-	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure"},
+	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk"},
 	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure"},
@@ -62,7 +62,7 @@ var allowed = map[string][]string{
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
 	"consistency/gossip/sketch":    {},
 	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire"},
-	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica"},
+	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica"},
 
 	// Clients share no code with the server, but for the catalogue of its errors.
@@ -79,6 +79,7 @@ var allowed = map[string][]string{
 	"internal/users":          {"internal/reread", "internal/typed"},
 	"internal/otlp":           {""},
 	"internal/room":           {"internal/failure"},
+	"internal/budget":         {},
 	"internal/limits":         {},
 	"internal/oldfleet":       {"kvadapter"},
 	"internal/rawio":          {},

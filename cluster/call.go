@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // Errors of Call and Stream. With any other error the outcome is unknown: the request may
@@ -40,12 +42,8 @@ type RemoteError struct {
 
 func (e *RemoteError) Error() string { return e.Text }
 
-const (
-	// maxCalls limits the concurrent calls that a controller executes, and maxCallBytes
-	// their total size. A single call may exceed that.
-	maxCalls     = 1024
-	maxCallBytes = 256 << 20
-)
+// callCost is about the memory that a call takes besides its request while it is executed.
+const callCost = 8 << 10
 
 type callHandler struct {
 	limit int
@@ -57,7 +55,8 @@ type callHandler struct {
 // is closed, and fn must return soon after. fn may keep the body, and must not use its result
 // after it returned. An error becomes the caller's [RemoteError].
 //
-// Calls above the limit of concurrent ones are rejected with [ErrNotSent].
+// Calls are rejected with [ErrNotSent] while those of their kind have used up the budget. So the commands of
+// clients cannot crowd out the calls that keep the cluster together.
 func (p *Port) HandleCall(kind byte, fn func(ctx context.Context, from uint64, body []byte) ([]byte, error), options ...HandleOption) {
 	checkKind(kind)
 	p.callees[kind].Store(&callHandler{limitOf(options), fn})
@@ -159,25 +158,29 @@ type calls struct {
 
 // requests are the calls of peers: which were received, and how many are being executed.
 type requests struct {
-	running, bytes atomic.Int64
+	account *budget.Account
+	bytes   [256]atomic.Int64 // of those being executed, by kind
 
 	mu       sync.Mutex
 	received map[uint64]*window // ids of the calls of each peer
 }
 
-// admit reports whether a request of n bytes is within the limits. If so, the caller calls done.
-func (rs *requests) admit(n int) bool {
-	running, bytes := rs.running.Add(1), rs.bytes.Add(int64(n))
-	if running > maxCalls || bytes > maxCallBytes && running > 1 {
-		rs.done(n)
+// admit reports whether a request of n bytes is within the limit, as a single one always is. If so, the caller
+// calls done.
+func (rs *requests) admit(kind byte, n int) bool {
+	cost := int64(callCost + n)
+	if all := rs.bytes[kind].Add(cost); all > cost && all > rs.account.Limit() {
+		rs.bytes[kind].Add(-cost)
 		return false
 	}
+	rs.account.Add(cost)
 	return true
 }
 
-func (rs *requests) done(n int) {
-	rs.running.Add(-1)
-	rs.bytes.Add(int64(-n))
+func (rs *requests) done(kind byte, n int) {
+	cost := int64(callCost + n)
+	rs.bytes[kind].Add(-cost)
+	rs.account.Add(-cost)
 }
 
 // window is the newest id of a peer's calls, and which of those before it were received.
@@ -325,7 +328,7 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 	if n > handler.limit {
 		return protocolError(fmt.Sprintf("request of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
 	}
-	if !c.requests.admit(n) {
+	if !c.requests.admit(kind, n) {
 		if _, err := r.Discard(n); err != nil {
 			return unexpectedEOF(err)
 		}
@@ -334,17 +337,17 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 	}
 	body, err := readBody(r, n)
 	if err != nil {
-		c.requests.done(n)
+		c.requests.done(kind, n)
 		return err
 	}
 	if !p.begin() {
-		c.requests.done(n)
+		c.requests.done(kind, n)
 		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is stopping", c.o.Name))
 		return nil
 	}
 	c.life.wg.Go(func() {
 		defer p.running.Done()
-		defer c.requests.done(n)
+		defer c.requests.done(kind, n)
 		ctx, cancel := p.bounded(timeout)
 		defer cancel()
 		out, err := handler.fn(ctx, from, body)

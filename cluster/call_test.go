@@ -195,7 +195,9 @@ func TestTooManyCallsAreRejected(t *testing.T) {
 		<-release
 		return nil, nil
 	})
-	const over = 10
+	const maxCalls, over = 100, 10
+	b.o.Budget.Calls.SetLimit(maxCalls * callCost)
+	b.HandleCall(testKind+1, func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
 	out := make(chan error, maxCalls+over)
 	for range maxCalls + over {
 		go func() {
@@ -207,6 +209,9 @@ func TestTooManyCallsAreRejected(t *testing.T) {
 		if err := receive(t, "a call is rejected", out); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "overloaded") {
 			t.Error(err)
 		}
+	}
+	if _, err := a.Call(within(t), b.o.ID, testKind+1, nil); err != nil {
+		t.Errorf("a call of another kind: %v", err)
 	}
 	close(release)
 	for range maxCalls {

@@ -15,6 +15,8 @@ import (
 
 	"github.com/zeebo/xxh3"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // Options configure a controller and name its seeds.
@@ -52,6 +54,11 @@ type Options struct {
 	TLS TLS
 	// GossipKeys protect gossip: see [Cluster.SetGossipKeys].
 	GossipKeys GossipKeys
+
+	// Budget bounds the queues for peers and their calls; nil is a default one.
+	Budget *budget.Budget
+	// MaxConns bounds the connections to the peer port; 0 is 4,096.
+	MaxConns int
 
 	Log *zap.Logger
 	// Net has the sockets; nil is the operating system.
@@ -100,13 +107,15 @@ func Open(o Options) (*Cluster, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
+	o.Budget = budget.OrDefault(o.Budget)
 	self := newIdentity(o)
 	listener, err := self.o.Net.Listen(o.Peer) // served once gossip is open too
 	if err != nil {
 		return nil, fmt.Errorf("peer address: %w", err)
 	}
 	life := newLifetime()
-	c := &Cluster{identity: self, life: life, members: newMembers(self), conns: newConns(self.warnings), ports: newPorts(), listener: listener}
+	c := &Cluster{identity: self, life: life, members: newMembers(self), conns: newConns(self.warnings, o.MaxConns), ports: newPorts(), listener: listener}
+	c.requests.account = &o.Budget.Calls
 	c.faults.open(life, c.members, self.log)
 	c.faults.abort = c.Abort
 	c.links = &links{

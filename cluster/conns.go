@@ -1,17 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"net"
 	"sync"
 )
 
-// maxConns limits the connections to the peer port. Each peer needs three; the rest
-// is for clients that have not identified themselves yet.
-const maxConns = 4096
+// defaultMaxConns limits the connections to the peer port. Each peer needs three; the rest
+// is for streams, and for clients that have not identified themselves yet.
+const defaultMaxConns = 4096
 
 // conns are the connections that this controller reads: those it accepted, and its streams.
 type conns struct {
 	warnings *warner
+	limit    int
 
 	mu     sync.Mutex
 	open   map[net.Conn]connPeer
@@ -24,8 +26,8 @@ type connPeer struct {
 	class         Class
 }
 
-func newConns(warnings *warner) *conns {
-	return &conns{warnings: warnings, open: make(map[net.Conn]connPeer)}
+func newConns(warnings *warner, limit int) *conns {
+	return &conns{warnings: warnings, limit: cmp.Or(limit, defaultMaxConns), open: make(map[net.Conn]connPeer)}
 }
 
 // add adds a connection. False: there are too many, or it is too late, and conn is closed.
@@ -34,8 +36,8 @@ func (cs *conns) add(conn net.Conn) bool {
 	defer cs.mu.Unlock()
 	switch {
 	case cs.closed:
-	case len(cs.open) >= maxConns:
-		cs.warnings.error("", "too many connections to the peer port: restrict access to it")
+	case len(cs.open) >= cs.limit:
+		cs.warnings.error("", "too many connections to the peer port: restrict access to it, or raise the limit of open files")
 	default:
 		cs.open[conn] = connPeer{}
 		return true

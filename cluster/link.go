@@ -41,9 +41,8 @@ const (
 	keepScratch = 256 << 10
 )
 
-// queueLimit limits the bytes per link that are queued or being written, by class. A single
-// frame is always accepted, even if it is larger.
-var queueLimit = [classes]int{Control: 4 << 20, Log: 64 << 20, Calls: 32 << 20}
+// controlQueue is the limit of a link of class Control, whose frames are small.
+const controlQueue = 4 << 20
 
 // frame is a frame to send.
 type frame struct {
@@ -93,12 +92,21 @@ type link struct {
 	records *bufio.Writer // nil before the first write with TLS
 }
 
+// hasRoomLocked reports whether n more bytes may be queued or being written. A single frame is always
+// accepted, even if it is larger than the limit.
+func (l *link) hasRoomLocked(n int) bool {
+	limit := controlQueue
+	if l.class != Control {
+		limit = int(l.links.account().Limit())
+	}
+	return l.bytes == 0 || l.bytes+n <= limit
+}
+
 // send queues a frame. False: it will certainly not be sent.
 func (l *link) send(f frame) bool {
 	n := f.size()
 	l.mu.Lock()
-	ok := !l.closed && (l.bytes == 0 || l.bytes+n <= queueLimit[l.class]) &&
-		(l.failed == 0 || !time.Now().Before(l.retryAt))
+	ok := !l.closed && l.hasRoomLocked(n) && (l.failed == 0 || !time.Now().Before(l.retryAt))
 	if ok {
 		l.queue = append(l.queue, f)
 		l.bytes += n
@@ -112,6 +120,7 @@ func (l *link) send(f frame) bool {
 		l.path.sent()
 	}
 	l.stats.queued.Add(int64(n))
+	l.links.account().Add(int64(n))
 	l.wake()
 	return true
 }
@@ -267,6 +276,7 @@ func (l *link) release(batch []frame) int {
 	l.bytes -= n
 	l.mu.Unlock()
 	l.stats.queued.Add(int64(-n))
+	l.links.account().Add(int64(-n))
 	return n
 }
 

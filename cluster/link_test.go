@@ -77,7 +77,7 @@ func TestBigFramesAndLimits(t *testing.T) {
 	got := make(chan []byte, 1)
 	b.Handle(testKind, func(_ uint64, body []byte) { got <- body }, Limit(100<<20))
 	b.Handle(testKind+1, func(_ uint64, body []byte) { got <- body })
-	big := make([]byte, queueLimit[Log]+1) // more than the queue of its class holds
+	big := make([]byte, a.o.Budget.Peers.Limit()+1) // more than the queue of its class holds
 	for i := 0; i < len(big); i += 4096 {
 		big[i] = byte(i >> 12)
 	}
@@ -154,14 +154,14 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 		if sent++; sent > 200 {
 			t.Fatal("the queue is unbounded")
 		}
-		if sent == 30 {
+		if sent == 15 {
 			time.Sleep(10 * time.Millisecond) // lets the kernel take some of it
 		}
 	}
-	if sent < 60 {
+	if sent < 30 {
 		t.Errorf("the queue was full after %d MiB", sent)
 	}
-	if s := a.Stats().Class[Log]; s.Dropped == 0 || s.Queued > int64(queueLimit[Log]) {
+	if s := a.Stats().Class[Log]; s.Dropped == 0 || s.Queued > a.o.Budget.Peers.Limit() {
 		t.Errorf("%+v", s)
 	}
 	for i := range byte(100) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // links are the sending ends of the connections to all peers. A link is made when it is first needed.
@@ -120,6 +122,9 @@ func (ls *links) remove(id uint64) {
 	}
 }
 
+// account counts the frames that are queued.
+func (ls *links) account() *budget.Account { return &ls.self.o.Budget.Peers }
+
 // respond sends a response. If the caller is unreachable, its call fails by its deadline.
 func (ls *links) respond(to, id uint64, status byte, body []byte) {
 	if l := ls.to(to, Calls); l != nil {
@@ -152,7 +157,7 @@ func (ls *links) respondWhenRoom(ctx context.Context, to, id uint64, status byte
 func (l *link) full(f frame) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !l.closed && l.bytes > 0 && l.bytes+f.size() > queueLimit[l.class]
+	return !l.closed && !l.hasRoomLocked(f.size())
 }
 
 // dial connects to a peer by its present route, and completes the handshake. It also returns the controller

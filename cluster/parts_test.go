@@ -83,7 +83,8 @@ func (c *closable) Close() error {
 }
 
 func TestConnsAreBoundedAndClosed(t *testing.T) {
-	cs := newConns(newIdentity(Options{}).warnings)
+	const maxConns = 100
+	cs := newConns(newIdentity(Options{}).warnings, maxConns)
 	all := make([]closable, maxConns+2)
 	over, late := &all[maxConns], &all[maxConns+1]
 	for i := range maxConns {

@@ -11,7 +11,7 @@ func TestResponsesAreNotDropped(t *testing.T) {
 	t.Parallel()
 	const calls = 4
 	a, b := pair(t)
-	response := make([]byte, queueLimit[Calls]/2+1)
+	response := make([]byte, a.o.Budget.Peers.Limit()/2+1)
 	var received, answered sync.WaitGroup
 	received.Add(calls)
 	b.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) {

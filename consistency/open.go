@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip"
 	"github.com/attunekv/attune/consistency/ordered"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -41,8 +42,9 @@ type Options struct {
 	// DataDir stores the log and the state; Sync is os or always. Empty: a restarted
 	// controller is a new member, and copies the data of its peers.
 	DataDir, Sync string
-	// Shares is how many engines of this process share the memory for log entries or changes
-	// that peers may still need; 0 is 1.
+	// Budget has the memory for log entries or changes that peers may still need; nil is a default one.
+	// Shares is how many engines share it; 0 is 1.
+	Budget *budget.Budget
 	Shares int
 	// Full returns an error if the controller's disks are full; nil if they have space, or
 	// it uses none. Deletes are executed regardless.
@@ -167,7 +169,8 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
-			DataDir: o.DataDir, Sync: sync, Full: o.Full, Shard: o.Shard, Shares: o.Shares, OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
+			DataDir: o.DataDir, Sync: sync, Full: o.Full, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
+			OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
 		if err != nil {
@@ -178,7 +181,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		g := gossip.Options{
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
-			DataDir: o.DataDir, Full: o.Full, Shard: o.Shard, Shares: o.Shares, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
+			DataDir: o.DataDir, Full: o.Full, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares, Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {
 			var err error

@@ -37,7 +37,7 @@ func (n *Node) newAdmin() *admin.Server {
 		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
 		Hosts: append([]string{c.Name, c.PeerAdvertise, machine}, c.AdminHosts...),
 		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
-		Log: n.log, LogLevel: c.LogLevel, Events: &n.events,
+		Log: n.log, LogLevel: c.LogLevel, Events: &n.events, Budget: n.budget,
 		RequireTLS: !c.AdminTLS.plain(), MaxConns: adminConns(limits.OpenFiles()), MaxTrace: inSize, Internal: isReserved,
 	}
 	if c.AdminTLS.Files.Or(c.TLS).CA != "" {

@@ -74,7 +74,7 @@ func TestPartsThatStopEarly(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
 	dial(t, nodes[0]).fillKeys(100) // all shards serve
-	budget := &nodes[0].server.budget
+	budget := &nodes[0].budget.Replies
 	run := func(seed uint64, others int64) {
 		t.Helper()
 		commands, replies := mixedPipeline(seed)
@@ -86,13 +86,13 @@ func TestPartsThatStopEarly(t *testing.T) {
 		}()
 		c.want(replies)
 		<-sent
-		attunetest.Eventually(t, "the memory is repaid", func() bool { return budget.lent.Load() == others })
+		attunetest.Eventually(t, "the memory is repaid", func() bool { return budget.Used() == others })
 	}
 	run(1, 0)
-	all := nodes[0].cfg.batchBudget()
-	budget.lent.Add(all)
+	all := nodes[0].budget.Replies.Limit()
+	budget.Add(all)
 	run(2, all)
-	budget.lent.Add(-all)
+	budget.Add(-all)
 	var rejected atomic.Int64
 	rejectBounds(nodes[1], &rejected)
 	run(3, 0)
@@ -129,12 +129,12 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 		written = nodes[0].stripes.totals().n[bytesWritten]
 		return written == last && nodes[1].shards.keeper.Load().executing.Load()+nodes[2].shards.keeper.Load().executing.Load() == 0
 	})
-	bound := nodes[0].cfg.batchBudget() + slow*2*size
+	bound := nodes[0].budget.Replies.Limit() + slow*2*size
 	if grown := heapInUse() - before; grown > bound {
 		t.Errorf("%d clients hold %d MiB of heap, more than %d", slow, grown>>20, bound>>20)
 	}
 	for _, d := range clients {
 		d.Close()
 	}
-	attunetest.Eventually(t, "the memory is repaid", func() bool { return nodes[0].server.budget.lent.Load() == 0 })
+	attunetest.Eventually(t, "the memory is repaid", func() bool { return nodes[0].budget.Replies.Used() == 0 })
 }

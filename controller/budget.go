@@ -2,7 +2,6 @@ package controller
 
 import (
 	"sync"
-	"sync/atomic"
 	"unsafe"
 
 	"github.com/attunekv/attune"
@@ -10,8 +9,8 @@ import (
 )
 
 // Every connection may have a batch of batchSize commands, and highWater bytes of results. Where a batch
-// costs a round trip to a peer, a session borrows memory for a longer one from a budget that all share. If
-// the budget is used up, the session takes more round trips.
+// costs a round trip to a peer, a session borrows memory for a longer one from the budget for replies. If
+// that is used up, the session takes more round trips.
 
 const (
 	// longBatch is the most commands in a batch. A get of one key is two.
@@ -22,33 +21,17 @@ const (
 	commandCost = int(unsafe.Sizeof(protocol.Request{}) + unsafe.Sizeof(attune.Op{}) + unsafe.Sizeof(attune.Result{}))
 )
 
-// budget counts the bytes that sessions have borrowed.
-type budget struct{ lent atomic.Int64 }
-
-// batchBudget returns the size of the budget, in bytes.
-func (c *Config) batchBudget() int64 {
-	const least, most = 16 << 20, 256 << 20
-	if c.MemoryLimit == 0 {
-		return most
-	}
-	return min(max(c.MemoryLimit/16, least), most)
-}
-
 // spare returns how many bytes the session could borrow now.
 func (s *session) spare() int {
-	if s.budget == nil {
+	if s.queues == nil {
 		return 0
 	}
-	return int(max(s.conf.batchBudget()-s.budget.lent.Load(), 0))
+	return int(max(s.env.budget.Replies.Free(), 0))
 }
 
 // borrow takes bytes from the budget, if it has them.
 func (s *session) borrow(bytes int) bool {
-	if s.budget == nil {
-		return false
-	}
-	if s.budget.lent.Add(int64(bytes)) > s.conf.batchBudget() {
-		s.budget.lent.Add(int64(-bytes))
+	if s.queues == nil || !s.env.budget.Replies.Take(int64(bytes)) {
 		return false
 	}
 	s.borrowed += bytes
@@ -58,7 +41,7 @@ func (s *session) borrow(bytes int) bool {
 // repay returns bytes to the budget.
 func (s *session) repay(bytes int) {
 	if bytes > 0 {
-		s.budget.lent.Add(int64(-bytes))
+		s.env.budget.Replies.Add(int64(-bytes))
 		s.borrowed -= bytes
 	}
 }
@@ -89,7 +72,7 @@ var (
 func (s *session) extendBatch() bool {
 	w := s.work
 	switch {
-	case s.maxBatch < batchSize:
+	case s.maxBatch < batchSize, w.small:
 		return false
 	case s.n < len(w.batch):
 		return true

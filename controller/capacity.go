@@ -14,7 +14,8 @@ import (
 const (
 	// baseMemory is what a process takes besides items and caches: code, buffers and garbage.
 	baseMemory = 64 << 20
-	// peerMemory is what logs and queues for peers take under load.
+	// peerMemory is a reserve for what a member of a cluster has outside its budget: tombstones, and a second
+	// index and more log during a state transfer.
 	peerMemory = 192 << 20
 	// codeMemory is the part of baseMemory that the Go runtime does not count.
 	codeMemory = 32 << 20
@@ -70,10 +71,7 @@ func (c *Config) HeapLimit(container int64) int64 {
 	limit := int64(math.MaxInt64)
 	if c.MemoryLimit > 0 {
 		live := c.MemoryLimit + c.caches()
-		limit = live + live/10 + baseMemory
-		if !c.Alone() {
-			limit += peerMemory
-		}
+		limit = live + live/8 + baseMemory - codeMemory // a little less than overheadPercent, as the limit is soft
 	}
 	if container > 0 {
 		// The limit is soft: the heap exceeds it while a collection runs.
@@ -86,12 +84,19 @@ func (c *Config) HeapLimit(container int64) int64 {
 // descriptors.
 func adminConns(descriptors int) int { return min(max(descriptors/16, 8), 1024) }
 
+// peerConns returns the bound on the connections that peers open, and on streams, in a process that may have so
+// many descriptors.
+func peerConns(descriptors int) int { return min(max(descriptors/16, 32), 4096) }
+
 // ConnsThatFit returns the largest MaxConns for a process that may have so many descriptors. The others are
 // reserved, as a log that cannot open its next file ends the process.
 func (c *Config) ConnsThatFit(descriptors int) int {
 	const perLoop = 3 // epoll, eventfd and io_uring
 	reserve := 32 + perLoop*c.threads() + adminConns(descriptors)
-	reserve += descriptors / 16 // peers, and the servers of backends
+	reserve += descriptors / 16 // to peers, and to the servers of backends
+	if !c.Alone() {
+		reserve += peerConns(descriptors)
+	}
 	if c.dataDir() != "" {
 		reserve += descriptors / 16
 	}

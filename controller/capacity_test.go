@@ -15,7 +15,8 @@ func TestHeapLimitHasRoomForCaches(t *testing.T) {
 		c := Default()
 		c.Backend, c.MemoryLimit, c.HotCache = backend, 16<<20, 256<<20
 		live := c.MemoryLimit + caches
-		if got := c.HeapLimit(0); got < live+baseMemory || got > live+live/10+baseMemory+peerMemory {
+		c.Expect = 3
+		if got := c.HeapLimit(0); got < live+live/10+32<<20 || got+codeMemory > c.leastMemory() {
 			t.Errorf("%s: a heap of %d MiB for %d MiB", backend, got>>20, live>>20)
 		}
 	}
@@ -48,6 +49,17 @@ func TestTracedReplyIsBounded(t *testing.T) {
 		trace.End("")
 		if len(reply) > cfg.MaxItemSize+2*highWater || strings.HasSuffix(reply, "more bytes are left out)\r\n") != truncated {
 			t.Errorf("%.20q: %d bytes that end in %q", command, len(reply), reply[len(reply)-30:])
+		}
+	}
+}
+
+// Clients, peers and operators together leave descriptors for files.
+func TestConnectionsFitTheDescriptors(t *testing.T) {
+	c := Default()
+	c.Expect, c.Threads = 3, 4
+	for _, descriptors := range []int{256, 1024, 4096, 1 << 20} {
+		if conns := c.ConnsThatFit(descriptors) + peerConns(descriptors) + adminConns(descriptors); conns > descriptors-32-descriptors/16 {
+			t.Errorf("%d connections with %d descriptors", conns, descriptors)
 		}
 	}
 }

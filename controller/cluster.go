@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/limits"
 )
 
 // The call kinds between controllers. Package admin uses the lower numbers.
@@ -93,6 +94,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Port, error) {
 		Name:    n.cfg.Name, ID: id, Kind: kind, Expect: n.cfg.Expect,
 		Peer: n.cfg.Peer, PeerAdvertise: n.cfg.PeerAdvertise, Gossip: n.cfg.Gossip, Join: n.cfg.Join,
 		Listen: announced(n.cfg.Listen[0]), ListenAlso: announced(n.cfg.listenAlso()), Admin: n.cfg.Admin, Release: n.cfg.Version, Log: n.log, Net: n.cfg.sim.Net,
+		Budget: n.budget, MaxConns: peerConns(limits.OpenFiles()),
 	}
 	if err := n.certificates.secureCluster(&o); err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 )
 
 // firstRead is how much a connection reads before it takes a workspace.
-const firstRead = 2 << 10
+const firstRead = smallIn
 
 // serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
 // loop.
@@ -20,6 +20,7 @@ func (srv *server) serveConn(c net.Conn, info *connInfo, stripe *counters) {
 	_, s.secure = c.(*secured)
 	answered := make(chan struct{}, 1) // room for a response after the connection was closed
 	s.call.Done = func() { answered <- struct{}{} }
+	s.interrupt = func() { c.SetReadDeadline(time.Now()) }
 	defer srv.endSession(s)
 	// An idle connection waits with this buffer, so as not to hold a workspace.
 	var first [firstRead]byte
@@ -97,6 +98,7 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 			if d := s.env.inUse().IdleTimeout; d > 0 {
 				c.SetWriteDeadline(time.Now().Add(d))
 			}
+			s.awaitClient(s.out.size)
 			wrote, err := writeAll(c, s.out.take())
 			s.tally.add(bytesWritten, int(wrote))
 			if err != nil {
@@ -183,7 +185,7 @@ func (w deadlineWriter) Write(b []byte) (int, error) {
 // memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
 	s.exit()
-	s.leaveAdmission()
+	s.leaveQueues()
 	s.tally.flush(s.counts, 0)
 	if t := s.call.Trace; t != nil && !s.callerTrace {
 		t.End("the connection was closed")
@@ -194,6 +196,7 @@ func (s *session) abandon() {
 	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
 	s.release()
 	s.repay(s.borrowed)
+	s.holdForClient(0)
 }
 
 var errLongCommand = errors.New("command longer than the input buffer")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // Node is one controller: a memcache server over an engine, a replica and a backend. It connects the
@@ -44,7 +45,7 @@ type Node struct {
 // newNode connects the parts of a node, of which none is open yet.
 func newNode(cfg Config, l *layout) *Node {
 	n := &Node{
-		env:  env{cfg: cfg, started: time.Now(), stripes: make(stripes, 8), fatal: make(chan error, 1)},
+		env:  env{cfg: cfg, started: time.Now(), budget: budget.New(cfg.MemoryLimit), stripes: make(stripes, 8), fatal: make(chan error, 1)},
 		stop: make(chan struct{}),
 	}
 	n.conf.Store(&n.cfg)

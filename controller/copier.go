@@ -29,8 +29,8 @@ const (
 	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
 	// ends the attempt.
 	copyTimeout = 30 * time.Second
-	// changesBuffer is the capacity of the queue of change events.
-	changesBuffer = 1 << 18
+	// eventCost is the memory of a change event and its key while it is queued, roughly.
+	eventCost = 256
 )
 
 // copier copies keys of a replica into other shards, by writes like those of clients.
@@ -52,9 +52,10 @@ type copier struct {
 }
 
 func newCopier(ctx context.Context, rt *router, rate *consistency.Limiter, old *shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+	events := int(rt.env.budget.Copies()) / eventCost / min(max(old.shares, 1), 16)
 	return &copier{
 		router: rt, rate: rate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
-		changes: watchChanges(old.replica, changesBuffer/min(max(old.shares, 1), 16), selects), texts: make(map[attune.KeyHash]string),
+		changes: watchChanges(old.replica, events, selects), texts: make(map[attune.KeyHash]string),
 	}
 }
 

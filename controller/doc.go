@@ -28,7 +28,8 @@
 //	execute.go       requests to the engine, and their results; counters.go: what is counted
 //	read_rule.go     what a port or request demands of a read; read_barrier.go: how that is met
 //	split.go         a batch, divided by shard; keyspace_limits.go: the limits of keyspaces
-//	budget.go        memory for long batches; allowance.go: for their results; admission.go: overload
+//	budget.go        memory for long batches; allowance.go: for their results
+//	queue.go         waiting under overload, for workspace.go: buffers; upload.go: values; admission.go: writes
 //
 // The shard set finds the shard of a key:
 //

@@ -9,15 +9,17 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/budget"
 )
 
-// env is what all parts of a controller share: settings, log, lifetime, cluster, and the counters of
-// commands. It refers to none of the parts.
+// env is what all parts of a controller share: settings, log, lifetime, cluster, the budget, and the
+// counters of commands. It refers to none of the parts.
 type env struct {
 	cfg     Config                 // at the start
 	conf    atomic.Pointer[Config] // see inUse
 	log     *zap.Logger
 	started time.Time
+	budget  *budget.Budget
 	// cluster is set while the engine still joins or bootstraps it, and later.
 	cluster atomic.Pointer[cluster.Cluster]
 

@@ -28,7 +28,8 @@ const (
 	waitParts              // commands for several shards, or for a remote one
 	waitOldRead            // of the current miss and later ones, from the old fleet
 	waitAdmission          // of the batch
-	waitResume             // of a connection that the admission has paused
+	waitWorkspace          // a large one
+	waitUpload             // memory for a value
 	waitOldWrite           // that prepares the old fleet for consecutive writes
 )
 
@@ -64,8 +65,9 @@ func (s *session) answered() {
 	case waitWrites:
 		s.wrote()
 		s.unanswered = len(s.work.ops)
-	case waitAdmission:
-		s.busy = s.admission.refused(&s.ticket)
+	case waitAdmission, waitWorkspace, waitUpload:
+		q, t := s.queueOf(kind)
+		s.busy = !q.endWait(t)
 	case waitOldRead:
 		// The key may have been written meanwhile; a miss in the old fleet counts only if it was not.
 		s.barriers = barriers{}

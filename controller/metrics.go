@@ -66,8 +66,8 @@ var (
 	shardsDesc    = prometheus.NewDesc("attune_shard_replicas", "Replicas of shards on this controller, by state: serving, filling, leaving or failing.", []string{"state"}, nil)
 	shardLiveDesc = prometheus.NewDesc("attune_cluster_shards", "Shards of the whole cluster, by how many of their replicas are on live controllers: all, some or none.", []string{"live"}, nil)
 	shardLedDesc  = prometheus.NewDesc("attune_shards_led", "Shards that this controller leads.", nil, nil)
-	borrowedDesc  = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches and their replies.", nil, nil)
-	heldBackDesc  = prometheus.NewDesc("attune_connections_waiting", "Connections that wait because too many writes are in progress.", nil, nil)
+	borrowedDesc  = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches, and for replies that are not read yet.", nil, nil)
+	heldBackDesc  = prometheus.NewDesc("attune_connections_waiting", "Connections that wait for memory, or because too many writes are in progress.", nil, nil)
 	logDropDesc   = prometheus.NewDesc("attune_log_dropped_total", "Log lines suppressed by log-sample.", nil, nil)
 )
 
@@ -108,8 +108,8 @@ func (srv *server) collect(s *admin.Scrape) {
 	s.Gauge(connsMaxDesc, float64(srv.env.inUse().MaxConns))
 	s.Count(connsAllDesc, float64(srv.counts.accepted.Load()))
 	s.Count(connsNoDesc, float64(srv.counts.rejected.Load()))
-	s.Gauge(borrowedDesc, float64(srv.budget.lent.Load()))
-	s.Gauge(heldBackDesc, float64(srv.admission.queueLength()))
+	s.Gauge(borrowedDesc, float64(srv.env.budget.Replies.Used()))
+	s.Gauge(heldBackDesc, float64(srv.queues.length()))
 	if b := srv.batched.Load(); b != 0 {
 		s.Flag(batchedDesc, b == batched)
 	}

@@ -4,6 +4,9 @@ package controller
 // memory that a slow client can pin, give or take one response.
 const highWater = 64 << 10
 
+// lowWater takes its place while slow clients have used up the budget for replies.
+const lowWater = 4 << 10
+
 // keepBuffer is the largest response buffer that is reused.
 const keepBuffer = 2 * highWater
 

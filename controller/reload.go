@@ -42,6 +42,7 @@ func (n *Node) Reconfigure(next Config) error {
 		}
 	}
 	n.storage.repairRate.SetRate(c.RepairRate)
+	n.budget.Resize(c.MemoryLimit)
 	if sh := n.shards.root.Load(); n.shards.keeper.Load() == nil { // a keeper notices the change itself
 		sh.tune(&c, new(keyspace.Keyspace), c.MemoryLimit, c.HotCache)
 	}

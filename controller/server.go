@@ -33,8 +33,7 @@ type server struct {
 	lingering  atomic.Bool  // no longer ready, but commands are executed
 	drainUntil atomic.Int64 // unix nanoseconds, set before env.draining
 
-	budget     budget
-	admission  admission
+	queues     *queues
 	counts     connCounts
 	handshakes handshakeCounts
 
@@ -68,15 +67,15 @@ type connInfo struct {
 
 func newServer(e *env, certs *certificates, newSession func(*counters) *session) *server {
 	return &server{
-		env: e, certificates: certs, newSession: newSession, admission: admission{env: e, window: firstWindow},
+		env: e, certificates: certs, newSession: newSession, queues: newQueues(e),
 		conns: make(map[uint64]*connInfo), hosts: make(map[string]int),
 	}
 }
 
-// connSession returns the session of a connection, which shares the budget and the admission with the others.
+// connSession returns the session of a connection, which shares the queues with the others.
 func (srv *server) connSession(c *counters) *session {
 	s := srv.newSession(c)
-	s.budget, s.admission = &srv.budget, &srv.admission
+	s.queues = srv.queues
 	return s
 }
 

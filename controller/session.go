@@ -2,7 +2,6 @@ package controller
 
 import (
 	"errors"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,50 +13,6 @@ import (
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica"
 )
-
-const (
-	// batchSize is how many commands of a pipeline go to the engine at once, unless the session borrows
-	// memory for more: see budget.
-	batchSize = 32
-	// inSize is the size of a connection's input buffer. It holds any command of usual length whose
-	// value is not Large; other values are read into their own memory.
-	inSize = kvadapter.Large + 4<<10
-)
-
-// workspace is what a session needs while it processes input. An idle one has none, as there may be
-// ten thousand idle connections.
-type workspace struct {
-	in []byte // nil in a part
-	commands
-	reply []byte // becomes out.buf
-	value []byte // scratch buffer for reads of the local replica
-
-	// The workspace's own buffers, while borrowed ones take their places.
-	short   *commands
-	shortIn []byte
-
-	// Reads of the batch whose values are fetched together, as each fetch costs a round trip.
-	ahead ahead
-
-	held time.Time // when the gate began to hold the batch; zero: it has not
-
-	old oldReads // only with an old fleet
-}
-
-// commands is the memory that grows with the length of a batch.
-type commands struct {
-	batch []protocol.Request
-
-	// The writes of the batch that are executed together, and their results.
-	ops []attune.Op
-	res []attune.Result
-
-	slots []slot // where the split has results, by index in the batch
-}
-
-var workspaces = sync.Pool{New: func() any {
-	return &workspace{in: make([]byte, inSize), commands: commands{batch: make([]protocol.Request, batchSize)}}
-}}
 
 // want is what a session needs next from the goroutine that does its I/O.
 type want uint8
@@ -111,16 +66,17 @@ type session struct {
 	unread    bool // the last read has filled its buffer, so the socket may have more
 	gathering bool // the batch is not complete yet: see wantMore
 
-	budget     *budget // nil: the session borrows nothing
-	borrowed   int     // bytes
-	forResults int     // of these
-	valueSize  int     // that is expected of the next values of a split
+	borrowed   int // bytes of the budget for replies
+	forResults int // of these
+	forClient  int // further bytes of it: see awaitClient
+	valueSize  int // that is expected of the next values of a split
 
-	admission *admission // nil: all batches are admitted
-	ticket    ticket
-	trips     int  // that the writes of the batch take; 0 outside the admission
-	busy      bool // the admission has refused the batch
-	pauses    bool // before the next read
+	queues    *queues // nil: the session has no connection, and neither waits for memory nor borrows any
+	tickets   struct{ workspace, upload, writes ticket }
+	window    *window // of tickets.writes
+	trips     int     // that the writes of the batch take
+	busy      bool    // a queue has refused the batch
+	interrupt func()  // has the connection closed, from any goroutine
 
 	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
 	// command's line stays in the input buffer, because work.batch[0] points into it.
@@ -211,31 +167,11 @@ func (s *session) configure() {
 	}
 }
 
-// space returns the memory for the next received bytes.
-func (s *session) space() []byte {
-	if s.big != nil {
-		return s.big[s.bigFilled:]
-	}
-	if s.work == nil {
-		s.work = workspaces.Get().(*workspace)
-		s.out.buf, s.work.reply = s.work.reply, nil
-	}
-	if s.start > 0 && s.n == 0 {
-		// Nothing points into the buffer between steps, so it may move.
-		s.end = copy(s.work.in, s.work.in[s.start:s.end])
-		s.start = 0
-	}
-	return s.work.in[s.end:]
-}
-
-// hasRoom reports whether space has at least n bytes.
-func (s *session) hasRoom(n int) bool { return s.big == nil && inSize-(s.end-s.start) >= n }
-
 // received is called when n bytes were read into space.
 func (s *session) received(n int) {
 	s.barriers = barriers{}
 	if s.big != nil {
-		s.bigFilled += n
+		s.receivedUpload(n)
 		return
 	}
 	s.end += n
@@ -250,52 +186,63 @@ func (s *session) idle() bool {
 // leave makes an idle session reject further commands.
 func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(drainGrace) }
 
-// release returns the workspace to the pool if it is empty.
-func (s *session) release() {
-	if s.work != nil && s.start == s.end && s.big == nil && s.n == 0 && s.out.size == 0 {
-		s.work.reply, s.out.buf = s.out.buf, nil
-		s.call.Ops, s.call.Res = nil, nil // they point into it
-		s.work.shrink()
-		s.repay(s.borrowed)
-		workspaces.Put(s.work)
-		s.work, s.start, s.end = nil, 0, 0
-	}
-}
-
 // step parses and executes what was received. now is the approximate time. It returns wantInput
 // only when no complete command is left.
 func (s *session) step(now time.Time) want {
 	w := s.advance(now)
-	if w != wantAnswer {
+	switch {
+	case w == wantMore:
 		s.exit()
-		s.leaveAdmission() // a client that does not read must not keep others waiting
+	case w != wantAnswer:
+		s.exit()
+		// A client that does not read must not keep others waiting.
+		s.leaveAdmission()
+		s.leaveCommands()
+	case s.pending == waitUpload:
+		s.leaveCommands()
+		s.awaitClient(0)
+	default:
+		s.awaitEngine()
 	}
 	return w
 }
 
 func (s *session) advance(now time.Time) want {
 	if s.work == nil {
-		s.pending = waitNothing // it may have paused
 		return wantInput
 	}
 	s.turn = now
 	if s.conf != s.env.inUse() {
 		s.configure()
 	}
-	if s.pending != waitNothing {
+	if kind := s.pending; kind != waitNothing {
 		s.answered()
+		if kind == waitWorkspace && s.resumeWide() {
+			return wantMore
+		}
 	}
 	for {
 		if !s.gathering {
 			if w := s.run(); w != wantInput {
 				return w
 			}
-			s.leaveAdmission()
 			if s.closing {
 				return wantClose
 			}
 		}
 		more, err := s.parse()
+		if s.pending == waitUpload {
+			return wantAnswer
+		}
+		if err == nil && s.cramped(more) {
+			if !s.enterQueue(waitWorkspace, workspaceCost) {
+				return wantAnswer
+			}
+			if s.resumeWide() {
+				return wantMore
+			}
+			continue
+		}
 		s.gathering = !more && err == nil && s.extendInput()
 		if s.gathering {
 			return wantMore
@@ -316,9 +263,7 @@ func (s *session) advance(now time.Time) want {
 			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
 				return wantClose
 			}
-			if s.pauses && s.big == nil {
-				return s.pause()
-			}
+			s.busy = false
 			return wantInput
 		}
 		if !s.enterAdmission() {
@@ -327,21 +272,22 @@ func (s *session) advance(now time.Time) want {
 	}
 }
 
+// resumeWide continues to parse the batch in a large workspace. It reports whether more input should be read first.
+func (s *session) resumeWide() (unread bool) {
+	s.widen()
+	unread = s.unread
+	s.gathering, s.unread = true, false
+	return unread
+}
+
 // parse fills the batch. more is true if it stopped for another reason than a lack of input. A
 // command with an incomplete data block is parsed again later: that is cheaper than keeping the
 // state.
 func (s *session) parse() (more bool, err error) {
 	if s.big != nil {
-		if s.bigFilled < len(s.big) {
-			return false, nil
-		}
-		r := &s.work.batch[0]
-		s.parser.SetBody(r, s.big[:r.Body:r.Body], s.big[r.Body:])
-		s.big = nil
-		s.n = 1
-		return true, nil
+		return s.continueUpload(), nil
 	}
-	for s.n < s.maxBatch || s.extendBatch() {
+	for s.n < min(s.maxBatch, len(s.work.batch)) || s.extendBatch() {
 		if s.skip > 0 {
 			drop := min(s.skip, int64(s.end-s.start))
 			s.start += int(drop)
@@ -384,10 +330,12 @@ func (s *session) parse() (more bool, err error) {
 				return false, nil // the buffer has room for it
 			case s.n > 0:
 				return true, nil // answer the batch first
+			case s.busy && r.Kind == protocol.Op:
+				s.start += used
+				s.n, s.skip = 1, int64(r.Body+r.Trailer)
+				return true, nil
 			default:
-				s.big = make([]byte, r.Body+r.Trailer)
-				s.bigFilled = copy(s.big, buf[used:])
-				s.start = s.end
+				s.beginUpload(r, buf[used:])
 				return false, nil
 			}
 		}
@@ -404,7 +352,7 @@ func (s *session) run() want {
 		s.now = s.clock() // also after an asynchronous barrier
 	}
 	for s.next < s.n {
-		if s.out.size >= highWater {
+		if s.mustWrite() {
 			return wantOutput
 		}
 		if left := s.n - s.next; s.next%batchSize == 0 && (left > 2 || left == 2 && s.work.batch[s.next+1].Kind == protocol.Op) { // a get is two requests
@@ -463,6 +411,8 @@ func (s *session) run() want {
 	}
 	if s.n > 0 {
 		s.unplace()
+		s.leaveAdmission()
+		s.leaveUpload()
 		s.n, s.next, s.sampled, s.busy = 0, 0, 0, false
 		s.work.ahead.reset()
 		s.work.old, s.work.held = oldReads{}, time.Time{}

@@ -61,12 +61,12 @@ func (st *storage) engineOptions(sh *shard, dir string) consistency.Options {
 	o := consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
 			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.backend, c.MemoryLimit, c.HotCache, sh.shares
-			o.Eviction = c.Eviction
+			o.Eviction, o.Budget = c.Eviction, st.env.budget
 			sh.replica = replica.Open(o)
 			return sh.replica, nil
 		},
 		Alone: c.Alone(), Node: c.Name, Expect: c.Expect,
-		DataDir: dir, Sync: c.Sync, Shares: sh.shares,
+		DataDir: dir, Sync: c.Sync, Budget: st.env.budget, Shares: sh.shares,
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 		RepairRate: &st.repairRate,
 		Rounds:     &st.rounds,

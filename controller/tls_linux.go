@@ -51,7 +51,20 @@ func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
 // decrypt passes the received plaintext to the session, and steps it. It reports whether the
 // connection is still open.
 func (l *loop) decrypt(lc *loopConn) bool {
-	t, got := lc.tls, 0
+	switch {
+	case lc.readPlaintext() > 0:
+		return l.pump(lc) // which comes back here if there is more
+	case lc.tls.ended:
+		l.close(lc)
+		return false
+	}
+	lc.s.release()
+	return true
+}
+
+// readPlaintext passes the session what it has room for, and returns how many bytes that were.
+func (lc *loopConn) readPlaintext() (got int) {
+	t := lc.tls
 	for t.more = !t.ended; t.more; {
 		space := lc.s.space()
 		if len(space) == 0 {
@@ -64,15 +77,7 @@ func (l *loop) decrypt(lc *loopConn) bool {
 		}
 		t.more, t.ended = err == nil, err != nil && err != errWouldBlock
 	}
-	switch {
-	case got > 0:
-		return l.pump(lc) // which comes back here if there is more
-	case t.ended:
-		l.close(lc)
-		return false
-	}
-	lc.s.release()
-	return true
+	return got
 }
 
 // encrypt encrypts the responses in lc.unsent.

@@ -95,9 +95,9 @@ func (l *loop) serve(events []unix.EpollEvent) {
 				l.handleReadTLS(lc, read.B, read.N, read.Errno)
 				continue
 			}
-			space := lc.s.space()
+			space := lc.s.spaceFor(min(read.N+1, smallRead)) // it is full only if there may be more
 			n := copy(space, read.B[:max(read.N, 0)])
-			if n == smallRead { // there may be more; the next turn detects EOF or an error
+			if n == smallRead && n < len(space) { // there may be more; the next turn detects EOF or an error
 				more, _ := rawio.Read(lc.fd, space[n:])
 				n += max(more, 0)
 			}

@@ -9,6 +9,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
@@ -63,7 +64,9 @@ type Options struct {
 	// Tombstones keeps a tombstone for each removed item until Collect drops it. Changes are then
 	// made by Merge and MergeAll, which require it, and never by Apply.
 	Tombstones bool
-	// Shares is the number of replicas that share the write-behind memory budget; 0 means 1.
+	// Budget bounds the write-behind queue; nil is a default one. Shares is the number of replicas that share
+	// it; 0 means 1.
+	Budget *budget.Budget
 	Shares int
 	// Start is the origin of the times passed to Merge; zero means now.
 	Start time.Time
@@ -122,7 +125,7 @@ func Open(o Options) *Replica {
 	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
 	r.awaited.limit = maxAwaited
-	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
+	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
 	return r

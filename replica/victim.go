@@ -71,6 +71,12 @@ type deadSearch struct {
 // With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and
 // flushed items are then freed without a change, and ok is false as well if that was enough.
 func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
+	return r.VictimAmong(spare, nil)
+}
+
+// VictimAmong is Victim for a caller whose removals take effect later. The policy compares only items for which
+// eligible, unless it is nil, reports true; else it would select the same ones again. eligible must not use r.
+func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash) bool) (c attune.Change, ok bool) {
 	v := &r.victims
 	v.Lock()
 	defer v.Unlock()
@@ -94,7 +100,7 @@ func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	if c, ok = r.takeCandidate(&v.live, spare); ok {
 		return c, true
 	}
-	r.selectLive(spare, now)
+	r.selectLive(spare, eligible, now)
 	if len(v.live) == 0 || satisfied() {
 		return c, false
 	}
@@ -184,6 +190,7 @@ func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 type selection struct {
 	r        *Replica
 	spare    attune.KeyHash
+	eligible func(attune.KeyHash) bool // nil: all items are
 	now      uint64
 	offered  int
 	worst    []candidate // at most batch, by descending worth
@@ -194,10 +201,10 @@ type selection struct {
 }
 
 // selectLive fills victims.live, which is empty. It stays so only if there is no live item but spare.
-func (r *Replica) selectLive(spare attune.KeyHash, now uint64) {
+func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
 	v, items := &r.victims, r.items.Load()
 	sel := selection{
-		r: r, spare: spare, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
+		r: r, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
 		forecast: r.use.forecast.Load(), meanSize: float32(r.Usage()) / float32(max(items, 1)),
 	}
 	if sel.adaptive && sel.forecast != nil {
@@ -247,12 +254,16 @@ func (sel *selection) offer(s *segment, e *entry, i uint32) {
 		sel.r.free(s, e, i)
 		return
 	}
-	sel.offered++
 	worth := sel.worth(e)
+	ranks := len(sel.worst) < batch || worth < sel.worst[0].worth
+	if ranks && sel.eligible != nil && !sel.eligible(e.hash) {
+		return
+	}
+	sel.offered++
+	if !ranks {
+		return
+	}
 	if len(sel.worst) == batch {
-		if worth >= sel.worst[0].worth {
-			return
-		}
 		sel.worst = slices.Delete(sel.worst, 0, 1)
 	}
 	at := 0

@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
-	"runtime/debug"
 	"strconv"
 
 	"github.com/attunekv/attune/internal/limits"
@@ -57,11 +55,4 @@ func (s *settings) fitConns(descriptors int) {
 	s.warn("max-conns", "using %d instead of %d, as the limit of open files is %d; raise it with ulimit -n or LimitNOFILE", most, s.MaxConns, descriptors)
 	s.MaxConns = most
 	s.values["max-conns"] = strconv.Itoa(most)
-}
-
-// limitHeap tells the garbage collector how much memory the process may use, unless GOMEMLIMIT does.
-func (s *settings) limitHeap() {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(s.HeapLimit(limits.Memory()))
-	}
 }

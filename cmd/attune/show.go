@@ -233,6 +233,7 @@ func (s *shown) text(out *strings.Builder) {
 	if ports := stats["unprotected"]; ports != "" {
 		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
 	}
+	out.WriteString(memoryLine(stats))
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
 		fmt.Fprintln(out, "version", orDefault(stats["attune_version"], "-"))

@@ -5,14 +5,11 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // entryFormat is the version of log entries.
 const entryFormat = 1
-
-// keepBuffer is how much memory a Builder keeps from one entry to the next, in
-// bytes: that of a rare large value is given back.
-const keepBuffer = 1 << 20
 
 // Header is what all records of an entry share.
 type Header struct {
@@ -81,15 +78,16 @@ const (
 
 // Builder makes entries. The zero value is ready for Begin.
 type Builder struct {
-	buf    []byte
-	header Header
-	count  int
+	buf     []byte
+	scratch budget.Scratch // has buf between uses
+	header  Header
+	count   int
 }
 
 // Begin starts an entry.
 func (b *Builder) Begin(h Header) {
-	if cap(b.buf) > keepBuffer {
-		b.buf = nil
+	if b.buf == nil {
+		b.buf = b.scratch.Take()
 	}
 	b.buf = append(b.buf[:0], entryFormat)
 	b.buf = binary.AppendUvarint(b.buf, h.Batch)
@@ -100,10 +98,16 @@ func (b *Builder) Begin(h Header) {
 
 // BeginBare starts a sequence of records without a header: [Bare] reads it.
 func (b *Builder) BeginBare() {
-	if cap(b.buf) > keepBuffer {
-		b.buf = nil
+	if b.buf == nil {
+		b.buf = b.scratch.Take()
 	}
 	b.buf, b.header, b.count = b.buf[:0], Header{}, 0
+}
+
+// Release gives up the memory of large entries, until the next one begins. It ends the life of Raw's result.
+func (b *Builder) Release() {
+	b.scratch.Return(b.buf)
+	b.buf = nil
 }
 
 // Raw returns the encoded bytes, in the Builder's memory.

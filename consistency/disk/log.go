@@ -7,10 +7,9 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-)
 
-// keepBuffer is the largest encoding buffer that is reused.
-const keepBuffer = 4 << 20
+	"github.com/attunekv/attune/internal/budget"
+)
 
 // Log is the data directory of an engine: its identity, a state, and the records appended since.
 // The zero Log has no directory: it keeps its identity in memory, and nothing else.
@@ -39,7 +38,7 @@ type Log struct {
 	shut     bool
 	closed   []segment // those before active, ascending
 	active   *active   // nil before Start
-	buf      []byte
+	scratch  budget.Scratch
 	failed   error // of a write or sync: nothing is written after it
 }
 
@@ -211,12 +210,10 @@ func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64
 	if err := l.usable(); err != nil {
 		return err
 	}
-	rec, end := record(append(l.buf[:0], make([]byte, HeadLen)...), l.end.Load())
+	rec, end := record(append(l.scratch.Take(), make([]byte, HeadLen)...), l.end.Load())
+	defer l.scratch.Return(rec)
 	if n := len(rec) - HeadLen; n > MaxRecord {
 		return fmt.Errorf("a record of %d bytes: at most %d", n, MaxRecord)
-	}
-	if l.buf = rec; cap(rec) > keepBuffer {
-		l.buf = nil
 	}
 	if l.active.size >= l.SegmentBytes {
 		if err := l.roll(); err != nil {

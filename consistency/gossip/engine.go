@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -48,7 +49,8 @@ type Options struct {
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard is set if the cluster has several shards, for each of them.
 	Shard *cluster.Replica
-	// Shares divides the 16 MiB of changes kept in memory for peers; 0 is 1.
+	// Budget is that of the controller; nil is a default one. Shares is how many engines share it; 0 is 1.
+	Budget *budget.Budget
 	Shares int
 	// Causal applies a change only after its dependencies.
 	Causal bool
@@ -271,6 +273,7 @@ func (e *Engine) Close() error {
 	})
 	e.running.Wait()
 	if !e.alone() {
+		defer e.core.ReturnMemory()
 		return e.left()
 	}
 	e.replica.Queue().Close()

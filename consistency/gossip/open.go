@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/consistency/usage"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -59,6 +60,7 @@ type members struct {
 	ident      disk.Identity
 	fatal      chan error
 	died       atomic.Bool // changes made here are not replicated any more
+	blocked    atomic.Bool // the last flush has left updates for a busy link
 	forGood    atomic.Bool // Close leaves the cluster permanently
 	belongs    atomic.Bool // ident is final
 	// returned: this member restarted with its identity and data.
@@ -128,7 +130,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.clock.Fault = e.cluster.Cluster().ClockOffset
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
-		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil, RingBytes: state.RingBytes / max(e.o.Shares, 1),
+		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil, Memory: budget.OrDefault(e.o.Budget).Log.Claim(e.o.Shares),
+		Busy:   e.linkIsBusy,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
@@ -251,7 +254,8 @@ func (e *Engine) sendLoop() {
 			if age := time.Since(at) / batchDelay; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
-			if recent += e.core.Flush(); recent < few {
+			recent += e.core.Flush()
+			if blocked := e.blocked.Swap(false); recent < few && !blocked {
 				wait /= 8 // a write may be waiting for it
 			}
 		case <-e.ctx.Done():
@@ -261,6 +265,19 @@ func (e *Engine) sendLoop() {
 			return
 		}
 	}
+}
+
+// maxBacklog is the bytes in the queue for a peer above which further updates wait in the ring. The appends of
+// ordered keyspaces share that queue, and must neither find it full nor wait long in it.
+const maxBacklog = 512 << 10
+
+// linkIsBusy is [core.Options.Busy].
+func (e *Engine) linkIsBusy(to uint64) bool {
+	busy := e.cluster.Backlog(to, cluster.Log) > maxBacklog
+	if busy {
+		e.blocked.Store(true)
+	}
+	return busy
 }
 
 // die stops this controller: the state on disk after a failed write is unknown.

@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -52,7 +53,8 @@ type Options struct {
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard is set if the cluster has several shards, for each of them.
 	Shard *cluster.Replica
-	// Shares divides the bytes of log that are kept in memory for followers, 64 MiB; 0 is 1.
+	// Budget is that of the controller; nil is a default one. Shares is how many engines share it; 0 is 1.
+	Budget *budget.Budget
 	Shares int
 	// Rounds are those of the controller, if there is a Shard. It may be nil.
 	Rounds *Rounds
@@ -81,6 +83,7 @@ type Engine struct {
 	start      time.Time // the zero of the core's clock: the same for all shards, so that they tick together
 	ident      disk.Identity
 	store      *raftlog.Log
+	logMemory  *budget.Claim // of store
 	cluster    *cluster.Port
 	replica    *replica.Replica
 	machine    *machine.Machine
@@ -308,6 +311,7 @@ func (e *Engine) end() {
 
 func (e *Engine) ended() error {
 	e.tasks.Wait()
+	e.logMemory.Hold(0)
 	e.replica.Queue().Close()
 	end := e.store.Close
 	if e.gone {

@@ -7,21 +7,21 @@ import (
 
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/relay"
+	"github.com/attunekv/attune/internal/budget"
 )
-
-// inboxBytes limits the frames from peers that are queued for the core. Above it, backpressure
-// blocks their connections.
-const inboxBytes = 64 << 20
 
 // loop runs a core in turns on one goroutine, and queues its input from all others.
 type loop struct {
 	wake chan struct{} // capacity 1
 	stop chan struct{}
+	// The frames that are queued for the core have the limit of peers. Above it, backpressure blocks their
+	// connections.
+	peers *budget.Account
 
 	mu      sync.Mutex // guards the rest
 	in      input
 	bytes   int        // of in.frames
-	room    *sync.Cond // of inboxBytes
+	room    *sync.Cond // for frames
 	awake   bool       // the goroutine was woken, and has not read the input yet
 	stopped bool       // no more input is accepted
 }
@@ -33,8 +33,8 @@ type input struct {
 	requests []group.Request
 }
 
-func newLoop() *loop {
-	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{})}
+func newLoop(peers *budget.Account) *loop {
+	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{}), peers: peers}
 	l.room = sync.NewCond(&l.mu)
 	return l
 }
@@ -65,7 +65,7 @@ func (l *loop) post(fn func(*group.Core)) {
 // frame queues a frame from a peer.
 func (l *loop) frame(f relay.Frame) {
 	l.mu.Lock()
-	for l.bytes > inboxBytes && !l.stopped {
+	for int64(l.bytes) > l.peers.Limit() && !l.stopped {
 		l.room.Wait()
 	}
 	if l.stopped {

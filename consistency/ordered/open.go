@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/consistency/usage"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -29,18 +30,18 @@ const (
 	streamRelay                                 // one of these, of a third member
 )
 
-const (
-	joinEvery = 300 * time.Millisecond
-	// logBudget is the bytes of log that a controller keeps in memory for followers.
-	logBudget = 64 << 20
-)
+const joinEvery = 300 * time.Millisecond
 
 // Open joins the cluster recorded in the data directory, or an existing one, or bootstraps a new
 // one once Expect controllers are connected. It returns when that is decided; clients are served
 // later, when Ready is closed. Ending ctx aborts. With o.Shard the controller is a member already,
 // and the engine joins one of its groups.
 func Open(ctx context.Context, o Options) (*Engine, error) {
-	e := &Engine{o: o, log: o.Log, loop: newLoop(), ready: make(chan struct{}), fatal: make(chan error, 1)}
+	o.Budget = budget.OrDefault(o.Budget)
+	e := &Engine{
+		o: o, log: o.Log, loop: newLoop(&o.Budget.Peers), logMemory: o.Budget.Log.Claim(o.Shares),
+		ready: make(chan struct{}), fatal: make(chan error, 1),
+	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	if err := e.open(ctx); err != nil {
 		e.cancel(err)
@@ -136,13 +137,14 @@ func (e *Engine) open(ctx context.Context) (err error) {
 
 // config connects a core to the parts of the engine.
 func (e *Engine) config(complete bool) group.Config {
+	window := e.o.Budget.Peers.Limit() / 2 // the rest of a queue is for other shards
 	return group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsDirectory(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
-		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
+		Rules: machine.Rules{MaxItem: e.o.MaxItem, MaxBatch: int(window / 4), Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
-		LogBudget: logBudget / int64(max(e.o.Shares, 1)),
-		Network:   e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
+		LogMemory: e.logMemory, Window: window,
+		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)
 			return m.Name

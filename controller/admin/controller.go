@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -26,6 +27,8 @@ type Options struct {
 	Alone         bool     // it has no cluster, and opens no port for one
 	Pprof         bool     // serve /debug/pprof
 	EnableFaults  bool     // let /fault inject faults
+
+	Budget *budget.Budget // nil is a default one
 
 	Log      *zap.Logger
 	LogLevel *zap.AtomicLevel // nil: /loglevel is not served

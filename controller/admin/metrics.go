@@ -109,7 +109,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	s.Gauge(limitDesc, float64(a.c.Settings().MemoryLimit))
 	a.collectCluster(s)
 	if shards := a.c.Shards(); shards != nil {
-		collectShards(s, shards)
+		a.collectShards(s, shards)
 		for _, d := range a.c.Room().Disks() {
 			s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
 			s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)
@@ -118,8 +118,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 }
 
 // collectShards collects the metrics of replicas and backends.
-func collectShards(s *Scrape, shards []Shard) {
+func (a *Server) collectShards(s *Scrape, shards []Shard) {
 	r := ReplicaStats(shards)
+	a.collectBuffers(s, &r)
 	s.Gauge(prefixesDesc, float64(r.Prefixes))
 	s.Gauge(itemsDesc, float64(r.Items))
 	s.Gauge(memoryDesc, float64(r.IndexBytes), "index")

@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // Server is the admin API of one controller. Without an address for that it still answers peers
@@ -42,6 +44,7 @@ type Server struct {
 
 // New returns the admin API of c, which runs until ctx ends.
 func New(ctx context.Context, o Options, c Controller) *Server {
+	o.Budget = budget.OrDefault(o.Budget)
 	a := &Server{o: o, c: c, ctx: ctx, started: time.Now()}
 	a.Reloaded(nil)
 	return a

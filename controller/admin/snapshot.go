@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// saveMemory bounds the copies of items that change before they are sent.
-	saveMemory = 256 << 20
 	// A client must read savePiece bytes within saveTimeout.
 	savePiece   = 64 << 10
 	saveTimeout = time.Minute
@@ -106,7 +104,7 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 	}
 	header := a.header()
 	header.Clock = sh.Engine.Now()
-	save, err := sh.Replica.Save(header.Clock, saveMemory)
+	save, err := sh.Replica.Save(header.Clock, a.o.Budget.Copies())
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,10 @@ func (a *Server) Stats(emit func(string, any)) {
 	for _, server := range backendServers(shards) {
 		emit("fleet_"+server.Addr, serverLine(&server))
 	}
+	emit("item_memory_bytes", r.UsedBytes)
+	for _, b := range a.buffers(&r) {
+		emit("buffer_bytes_"+b.Name, b.Bytes)
+	}
 	if warning := a.c.Settings().MemoryWarning; warning != "" {
 		emit("memory_warning", warning)
 	}

@@ -102,16 +102,17 @@ type View struct {
 	Ordered     *orderedView `json:"ordered,omitempty"`
 	Gossip      *gossipView  `json:"gossip,omitempty"`
 
-	Items         int64       `json:"items"`
-	MemoryUsed    int64       `json:"memory_used"` // bytes
-	MemoryWarning string      `json:"memory_warning,omitempty"`
-	MemoryLimit   int64       `json:"memory_limit"` // bytes; 0 is none
-	Evicted       uint64      `json:"evicted"`
-	Backend       string      `json:"backend"`
-	BackendStats  []statView  `json:"backend_stats"`
-	Stores        []storeView `json:"stores"` // servers of the backend
-	Repairs       *repairView `json:"repairs,omitempty"`
-	Disks         []diskView  `json:"disks"`
+	Items         int64        `json:"items"`
+	MemoryUsed    int64        `json:"memory_used"` // bytes
+	MemoryWarning string       `json:"memory_warning,omitempty"`
+	MemoryLimit   int64        `json:"memory_limit"` // bytes; 0 is none
+	Buffers       []bufferView `json:"buffers"`
+	Evicted       uint64       `json:"evicted"`
+	Backend       string       `json:"backend"`
+	BackendStats  []statView   `json:"backend_stats"`
+	Stores        []storeView  `json:"stores"` // servers of the backend
+	Repairs       *repairView  `json:"repairs,omitempty"`
+	Disks         []diskView   `json:"disks"`
 
 	SampledAt []int64             `json:"sampled_at"` // unix milliseconds, oldest first
 	Samples   map[string][]figure `json:"samples"`    // see figureNames; null is none
@@ -211,6 +212,7 @@ func (a *Server) view() View {
 	}
 	r := ReplicaStats(shards)
 	v.Items, v.MemoryUsed, v.Evicted = int64(r.Items), int64(r.UsedBytes), uint64(r.Evicted)
+	v.Buffers = a.buffers(&r)
 	for _, st := range backendStats(shards) {
 		v.BackendStats = append(v.BackendStats, statView{st.Name, st.Value})
 	}

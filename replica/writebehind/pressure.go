@@ -10,20 +10,15 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 )
 
 const (
-	// maxWaiting scales backpressure, in queued bytes: above an eighth peers write less, above a
-	// quarter local writes wait, and above half they are rejected.
-	maxWaiting = 64 << 20
-	// maxRejected is how many bytes a backend may have rejected before writes for the failing
-	// servers are rejected.
-	maxRejected = 32 << 20
-	// maxShares keeps the bounds of a queue above the size of a batch.
-	maxShares = 4
-	// maxQueued is the hard limit of queued bytes, as peers decide writes, too.
-	maxQueued = 128 << 20
+	// leastRoom keeps the bounds of a queue above the size of a batch.
+	leastRoom = 8 << 20
+	// overrun is the multiple of the budget at which records are dropped, as peers decide writes, too.
+	overrun = 4
 	// poll is how often a write that waits for room checks for it, peersPoll the same for the
 	// backend of another controller, whose state is updated less often, and maxDelay the longest
 	// wait.
@@ -52,11 +47,12 @@ var (
 
 // pressure is the backpressure state of a Queue.
 type pressure struct {
-	shares   int64        // divides maxWaiting and maxRejected
-	waiting  atomic.Int64 // bytes not sent yet, or rejected by a durable backend
-	rejected atomic.Int64 // bytes rejected by any other backend
-	lost     atomic.Int64 // records that were dropped
-	failing  atomic.Int64 // servers that store nothing
+	account  *budget.Account // counts the bytes of all queues
+	shares   int64           // how many those are
+	waiting  atomic.Int64    // bytes not sent yet, or rejected by a durable backend
+	rejected atomic.Int64    // bytes rejected by any other backend
+	lost     atomic.Int64    // records that were dropped
+	failing  atomic.Int64    // servers that store nothing
 
 	log      *zap.Logger
 	refusal  atomic.Pointer[refusal] // the newest
@@ -83,20 +79,33 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // instead of being slow, counts only as long as the backends of peers have the records; later,
 // writes fail.
 func (p *pressure) Behind() bool {
-	return p.waiting.Load() > maxWaiting/4/p.shares || p.Overloaded() && p.failing.Load() == 0
+	return p.waiting.Load() > p.room()/2 || p.exceedsShare() || p.Overloaded() && p.failing.Load() == 0
 }
 
+// room scales backpressure, in queued bytes: above a quarter peers write less, above half local writes wait,
+// and above all of it they are rejected. A backend may also have rejected so much before the writes for its
+// failing servers are rejected.
+func (p *pressure) room() int64 { return max(p.account.Limit()/p.shares, leastRoom) }
+
+// exceedsShare reports whether the queues together have used up the budget, and this one is among the causes.
+func (p *pressure) exceedsShare() bool {
+	return p.account.Free() < 0 && p.waiting.Load() > p.account.Limit()/p.shares
+}
+
+// maxQueued is the hard limit of queued bytes.
+func (p *pressure) maxQueued() int64 { return overrun * p.account.Limit() }
+
 // Overloaded reports whether so much was rejected that writes fail.
-func (p *pressure) Overloaded() bool { return p.rejected.Load() > maxRejected/p.shares }
+func (p *pressure) Overloaded() bool { return p.rejected.Load() > p.room() }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
-func (p *pressure) Full() bool { return p.waiting.Load() > maxWaiting/2/p.shares }
+func (p *pressure) Full() bool { return p.waiting.Load() > p.room() }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
 // it can. Then other controllers should write less, which they learn with a delay. A backend that
 // rejects records may do so for days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > maxWaiting/8/p.shares || p.Behind()) && p.refuses() == nil
+	return (p.waiting.Load() > p.room()/4 || p.Behind()) && p.refuses() == nil
 }
 
 // Await applies backpressure: it returns when neither this backend nor, by others, a peer's is

@@ -206,3 +206,6 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 		}
 	})
 }
+
+// maxQueued is the hard limit of a queue with the default budget.
+const maxQueued = 128 << 20

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -32,6 +33,7 @@ type Queue struct {
 	asking    atomic.Bool // peerCheck is being asked
 
 	running sync.WaitGroup
+	closing sync.Once
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 }
@@ -39,7 +41,8 @@ type Queue struct {
 // Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
-	// Shares is among how many queues the bounds of backpressure are divided; 0 is 1.
+	// Budget has the bounds of backpressure; nil is a default one. Shares is how many queues share it; 0 is 1.
+	Budget *budget.Budget
 	Shares int
 	// Sending is called before a batch is sent. It sets how long each record is needed, and may
 	// read what is about to be replaced.
@@ -98,7 +101,8 @@ const overhead = 256
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
 	q := &Queue{o: o}
-	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), maxShares))
+	q.log, q.shares = zap.NewNop(), int64(max(o.Shares, 1))
+	q.account = &budget.OrDefault(o.Budget).Backend
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
@@ -150,7 +154,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 	if done != nil {
 		e.waiters = append(e.waiters, waiter{n.Version, done})
 	}
-	if q.peerCheck != nil && !q.durable && q.waiting.Load()+q.rejected.Load() > maxQueued {
+	if q.peerCheck != nil && !q.durable && q.Bytes() > q.maxQueued() {
 		defer q.drop(s, e)()
 	} else {
 		q.list(e)
@@ -162,9 +166,13 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 func (q *Queue) count(e *entry, rejected bool) {
 	e.rejected = rejected
 	q.bytes(e).Add(e.cost)
+	q.account.Add(e.cost)
 }
 
-func (q *Queue) uncount(e *entry) { q.bytes(e).Add(-e.cost) }
+func (q *Queue) uncount(e *entry) {
+	q.bytes(e).Add(-e.cost)
+	q.account.Add(-e.cost)
+}
 
 func (q *Queue) bytes(e *entry) *atomic.Int64 {
 	if e.rejected && !q.durable {
@@ -340,4 +348,5 @@ func (q *Queue) GiveUp() { q.cancel(errClosed) }
 func (q *Queue) Close() {
 	q.GiveUp()
 	q.running.Wait()
+	q.closing.Do(func() { q.account.Add(-q.Bytes()) })
 }

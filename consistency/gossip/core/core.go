@@ -43,6 +43,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/replica"
 )
@@ -62,10 +63,12 @@ type Options struct {
 	state.Options
 	Tuning
 	Network   wire.Network
-	Synced    bool            // it bootstraps the cluster, and needs no initial sync
-	RingBytes int             // 0: state.RingBytes
-	Rate      *repair.Limiter // of the initial sync; nil: no limit
-	Sharded   bool            // see Coverage and ConfirmMembers
+	Synced    bool                 // it bootstraps the cluster, and needs no initial sync
+	RingBytes int                  // without Memory; 0: state.RingBytes
+	Memory    *budget.Claim        // for the updates that are kept; may be nil
+	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
+	Rate      *repair.Limiter      // of the initial sync; nil: no limit
+	Sharded   bool                 // see Coverage and ConfirmMembers
 	Collect   collect.Options
 }
 
@@ -87,6 +90,7 @@ type Core struct {
 	replica *replica.Replica
 	clock   *hlc.Clock
 	net     wire.Network
+	memory  *budget.Claim // may be nil
 	log     *zap.Logger
 
 	backpressure atomic.Bool // a neighbour's backend is slow
@@ -114,12 +118,14 @@ func New(o Options) *Core {
 	st, table := state.New(o.Options), &peers.Table{Self: o.ID}
 	st.Synced, st.Ring.Limit = o.Synced, cmp.Or(o.RingBytes, st.Ring.Limit)
 	k := &Core{
-		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, state: st, peers: table,
+		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, memory: o.Memory, state: st, peers: table,
 		spread: spread.New(st, table, o.Network),
 		rec:    reconcile.New(st, table, o.Network, o.Rate),
 		acks:   acks{state: st, peers: table},
 		away:   absence{state: st, peers: table, net: o.Network},
 	}
+	k.spread.Busy = o.Busy
+	k.fitMemory()
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
 	if o.Sharded {
@@ -204,6 +210,7 @@ func (k *Core) Tick() {
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
 	k.gc.Tick(now)
+	k.fitMemory()
 }
 
 // Ready has a value when there are updates to journal or to send. The receiver then calls
@@ -214,7 +221,28 @@ func (k *Core) Ready() <-chan struct{} { return k.state.Ready() }
 func (k *Core) Flush() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.spread.Flush(k.acks.waiting())
+	fresh := k.spread.Flush(k.acks.waiting())
+	k.fitMemory()
+	return fresh
+}
+
+// fitMemory applies the budget to the state, and records what that holds.
+func (k *Core) fitMemory() {
+	if k.memory != nil {
+		k.state.Ring.Unsent = k.spread.Unsent()
+		k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
+		k.memory.Hold(int64(k.state.Bytes()))
+	}
+}
+
+// ReturnMemory ends the claim on the budget, after the last use of k.
+func (k *Core) ReturnMemory() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.memory != nil {
+		k.memory.Hold(0)
+		k.memory = nil
+	}
 }
 
 // correctClock moves the clock towards those of the peers that serve.

@@ -67,10 +67,6 @@ const (
 	maxPullBackoff = 16 * time.Second
 )
 
-// asideBytes bounds the values kept aside. Beyond it, entries are fetched without
-// values, which are left to read repair.
-var asideBytes = 64 << 20
-
 var (
 	errPulling    = errors.New("a transfer is already in progress")
 	errBarred     = errors.New("tombstone collection is in progress without the source")
@@ -312,7 +308,7 @@ func (r *Reconciler) askNext(now time.Duration) {
 	switch {
 	case len(p.wants) > 0:
 		q.keys = p.wants[:min(len(p.wants), wantKeys)]
-		if p.bytes > asideBytes {
+		if p.bytes > r.state.Aside { // the remaining values are left to read repair
 			q.flags |= withoutBytes
 		}
 		if r.state.Causal && p.compared() && len(q.keys) == len(p.wants) {
@@ -437,7 +433,7 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 // forget drops held updates covered by v, to make room for later ones: the pull
 // transfers their effects.
 func (r *Reconciler) forget(v []wire.Dependency) {
-	if !r.pull.apart || r.state.Stats().HeldBytes < state.HeldBytes/2 {
+	if !r.pull.apart || r.state.Stats().HeldBytes < r.state.Aside/2 {
 		return
 	}
 	for _, d := range v {

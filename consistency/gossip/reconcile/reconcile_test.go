@@ -144,9 +144,9 @@ func stock(n int, members ...*member) {
 
 // TestSimPullKeepsLittleAside: beyond a bound, values stay where they are.
 func TestSimPullKeepsLittleAside(t *testing.T) {
-	defer func(n int) { asideBytes = n }(asideBytes)
-	asideBytes = 100 << 10
+	const asideBytes = 100 << 10
 	s := newPair(t, true)
+	s.puller.state.Aside = asideBytes
 	const n = 10_000
 	value := []byte(strings.Repeat("v", 100))
 	for i := range n {

@@ -29,6 +29,9 @@ const (
 
 // Spreader is one member's part in spreading updates.
 type Spreader struct {
+	// Busy reports whether new updates for a peer should stay in the ring for now. It may be nil.
+	Busy func(to uint64) bool
+
 	state *state.State
 	peers *peers.Table
 	net   wire.Network
@@ -92,6 +95,17 @@ func (s *Spreader) Flush(wantAcks bool) int {
 	return fresh
 }
 
+// Unsent returns the position in the ring from which some neighbour that responds has not been sent the updates.
+func (s *Spreader) Unsent() uint64 {
+	from, now := s.flushed, s.state.Clock.Mono()
+	for _, p := range s.peers.Near {
+		if l := s.links[p]; l != nil && responsive(p, now) {
+			from = min(from, l.cursor)
+		}
+	}
+	return from
+}
+
 // sentFrame is the frame that one peer was sent. Where all members are neighbours, the next
 // one mostly gets the same.
 type sentFrame struct {
@@ -105,6 +119,12 @@ type sentFrame struct {
 func (s *Spreader) stream(l *link, last *sentFrame, wantAcks bool) {
 	l.cursor = max(l.cursor, s.state.Ring.First())
 	for l.cursor < s.state.Sendable() {
+		if s.Busy != nil && s.Busy(l.ID) {
+			if responsive(l.Peer, s.state.Clock.Mono()) {
+				s.state.Wake()
+			}
+			return
+		}
 		plain := len(s.peers.Order) <= peers.FullMesh && len(l.resend) == 0 && l.resendTo <= l.cursor
 		if has := l.Has(s.state.ID); !plain || !last.valid || last.from != l.cursor || has < last.after {
 			body, to := s.gather(l, l.cursor, wantAcks)

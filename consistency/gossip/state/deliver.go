@@ -12,8 +12,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// HeldBytes bounds the updates that wait for their dependencies. More are dropped, and sent
-// again later.
+// HeldBytes is the default of [State.Aside].
 const HeldBytes = 16 << 20
 
 // held are updates that arrived out of order, or before their dependencies.
@@ -41,12 +40,13 @@ func (u *heldUpdate) own() (copied bool) {
 	return copied
 }
 
-func (h *held) add(u heldUpdate) bool {
+// add keeps u, unless that would exceed limit bytes. Then it is sent again later.
+func (h *held) add(u heldUpdate, limit int) bool {
 	waiting := h.origin[u.Origin]
 	if _, ok := waiting[u.Seq]; ok {
 		return true
 	}
-	if h.bytes+cost(len(u.Data)) > HeldBytes {
+	if h.bytes > 0 && h.bytes+cost(len(u.Data)) > limit {
 		return false
 	}
 	if waiting == nil {
@@ -164,10 +164,10 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 		// Last writer wins, so it may be applied out of order. The vector advances when the gap
 		// is filled; if there is no room to hold it, it is retransmitted.
 		s.apply(&u.Record, now)
-		s.held.add(*u)
+		s.held.add(*u, s.Aside)
 		return false
 	}
-	if s.held.add(*u) {
+	if s.held.add(*u, s.Aside) {
 		s.stats.HeldBack++
 	} else {
 		s.stats.Overflowed++

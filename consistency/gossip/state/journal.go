@@ -10,12 +10,9 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
-
-// maxUnsaved is how many bytes beyond the ring's limit may wait for the journal, which
-// a full backend can block, before updates of peers are dropped.
-var maxUnsaved = 64 << 20
 
 // Kinds of records in the journal.
 const (
@@ -36,9 +33,9 @@ type backlog struct {
 	extra  []extra
 	unsent []Unsent
 
-	batch Batch // reused, as buf and ends are
-	buf   []byte
-	ends  []int
+	batch   Batch // reused, as ends is
+	scratch budget.Scratch
+	ends    []int
 }
 
 // extra is a record that belongs before the update at a position of the ring.
@@ -58,6 +55,7 @@ type Batch struct {
 	Records [][]byte
 	Unsent  []Unsent // to be released to the backend afterwards
 
+	buf  []byte            // has the records
 	next uint64            // the position in the ring behind its updates
 	seqs []wire.Dependency // that digests may report afterwards
 }
@@ -86,10 +84,10 @@ func (s *State) follow(c *attune.Change) {
 // there is one.
 func (s *State) Sendable() uint64 { return min(s.Ring.keep, s.Ring.Next()) }
 
-// JournalBehind reports whether the journal is so far behind that updates of peers are
-// dropped. Retransmission or reconciliation recovers them.
+// JournalBehind reports whether the journal, which a full backend can block, is so far behind that updates
+// of peers are dropped. Retransmission or reconciliation recovers them.
 func (s *State) JournalBehind() bool {
-	return s.Ring.first >= s.Ring.keep && s.Ring.bytes > s.Ring.Limit+maxUnsaved
+	return s.Ring.first >= s.Ring.keep && s.Ring.bytes > s.Ring.Limit+s.Aside
 }
 
 // note queues a journal record after the ring's current updates.
@@ -116,7 +114,7 @@ func (s *State) Unsaved() *Batch {
 	l := s.backlog
 	b := &l.batch
 	*b = Batch{Records: b.Records[:0], Unsent: l.unsent, next: s.Ring.Next(), seqs: b.seqs[:0]}
-	buf, ends, more := l.buf[:0], l.ends[:0], l.extra
+	buf, ends, more := l.scratch.Take(), l.ends[:0], l.extra
 	for pos := s.Ring.keep; ; pos++ {
 		for ; len(more) > 0 && more[0].pos <= pos; more = more[1:] {
 			buf = append(buf, more[0].record...)
@@ -138,16 +136,16 @@ func (s *State) Unsaved() *Batch {
 			b.seqs = append(b.seqs, wire.Dependency{Origin: p.origin, Seq: p.seq})
 		}
 	}
-	if cap(buf) > 4<<20 {
-		buf = nil
-	}
-	l.buf, l.ends, l.extra, l.unsent = buf, ends, nil, nil
+	b.buf, l.ends, l.extra, l.unsent = buf, ends, nil, nil
 	return b
 }
 
-// MarkSaved lets the updates of b be sent and acknowledged.
+// MarkSaved lets the updates of b be sent and acknowledged. It ends the life of its records.
 func (s *State) MarkSaved(b *Batch) {
 	s.Ring.keep = b.next
+	clear(b.Records)
+	s.backlog.scratch.Return(b.buf)
+	b.buf = nil
 	for _, d := range b.seqs {
 		s.report(s.reach(d.Origin), d.Seq)
 	}

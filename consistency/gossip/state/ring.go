@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// chunkSize is the ring's unit of allocation.
-	chunkSize = 256 << 10
+	// chunkSize is the ring's unit of allocation. Each shard has two that are partly empty.
+	chunkSize = 32 << 10
 	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
 )
@@ -17,7 +17,11 @@ const (
 // send them to peers, also repeatedly. Its size is bounded; a peer that needs older ones must
 // reconcile.
 type Ring struct {
-	Limit   int // bytes
+	Limit int // bytes
+	// The updates from position Unsent on may exceed Limit, up to Most bytes in all.
+	Unsent uint64
+	Most   int
+
 	bytes   int
 	first   uint64  // position of entries[head]
 	entries []place // without pointers: there are 100,000, and the garbage collector would look at each
@@ -90,7 +94,15 @@ func cost(n int) int { return n + 40 }
 func (r *Ring) add(u wire.Update) {
 	r.entries = append(r.entries, r.store(u))
 	r.bytes += cost(len(u.Data))
+	r.trim()
+}
+
+// trim drops the updates that exceed the limits, but never the newest.
+func (r *Ring) trim() {
 	for r.bytes > r.Limit && len(r.entries)-r.head > 1 && r.first < r.keep {
+		if r.first >= r.Unsent && r.bytes <= r.Most {
+			return
+		}
 		r.Drop()
 	}
 }

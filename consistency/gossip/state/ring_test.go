@@ -87,3 +87,25 @@ func TestTheRingKeepsWhatItIsGiven(t *testing.T) {
 		}
 	}
 }
+
+// Updates that a peer has not been sent may exceed the limit, but not the most.
+func TestTheRingKeepsUnsentUpdates(t *testing.T) {
+	each := cost(100)
+	r := newRing(10 * each)
+	r.Unsent, r.Most = 5, 30*each
+	add := func(n int) {
+		for range n {
+			r.add(wire.Update{Origin: 1, Seq: r.Next() + 1, Data: make([]byte, 100)})
+		}
+	}
+	if add(25); r.First() != 5 {
+		t.Errorf("the ring begins at %d", r.First())
+	}
+	if add(25); r.bytes != r.Most {
+		t.Errorf("the ring has %d bytes", r.bytes)
+	}
+	r.Unsent = r.Next()
+	if r.trim(); r.bytes != r.Limit {
+		t.Errorf("the ring has %d bytes after all was sent", r.bytes)
+	}
+}

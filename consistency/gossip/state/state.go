@@ -48,6 +48,9 @@ type State struct {
 	MaxSkew time.Duration
 	Synced  bool // the initial sync is complete, or this member bootstrapped the cluster
 	Ring    Ring
+	// Aside bounds the bytes of each of these: the updates that wait for their dependencies, those that wait
+	// for the journal beyond the ring's limit, and the values that a reconciliation has not installed yet.
+	Aside int
 
 	vector     map[uint64]*progress
 	own        *progress // vector[ID]
@@ -79,7 +82,7 @@ type Stats struct {
 // New returns the state of a member that has seen no update.
 func New(o Options) *State {
 	s := &State{
-		Options: o, Ring: newRing(RingBytes), vector: make(map[uint64]*progress), ready: make(chan struct{}, 1),
+		Options: o, Ring: newRing(RingBytes), Aside: HeldBytes, vector: make(map[uint64]*progress), ready: make(chan struct{}, 1),
 		held:  held{origin: make(map[uint64]map[uint64]heldUpdate)},
 		batch: make([]heldUpdate, 0, lookahead), deps: make([]wire.Dependency, 0, 8*lookahead),
 	}
@@ -94,6 +97,16 @@ func (s *State) Stats() Stats {
 	st.Held, st.HeldBytes, st.RingBytes = s.held.count(), s.held.bytes, s.Ring.bytes
 	return st
 }
+
+// Resize sets the bytes that s may keep for good, and the most that it may keep now.
+func (s *State) Resize(share, most int) {
+	s.Ring.Limit, s.Ring.Most = share, most-s.held.bytes
+	s.Aside = max(most-share, share)
+	s.Ring.trim()
+}
+
+// Bytes returns the memory of the updates that are kept.
+func (s *State) Bytes() int { return s.Ring.bytes + s.held.bytes }
 
 // Ready has a value when there are updates to journal or to send. It needs no lock.
 func (s *State) Ready() <-chan struct{} { return s.ready }
@@ -116,7 +129,7 @@ func (s *State) Publish(c *attune.Change, now time.Duration) (applied bool, err 
 	s.sketched(c.Key.Hash, was, is)
 	s.build.BeginBare()
 	s.build.Change(c)
-	s.appendOwn(s.build.Raw(), now)
+	s.appendOwn(now)
 	if s.holdsBytes {
 		s.follow(c)
 	}
@@ -128,11 +141,11 @@ func (s *State) PublishFlush(v attune.Version, now time.Duration) {
 	s.RaiseFloor(v)
 	s.build.BeginBare()
 	s.build.Mark(codec.KindFlush, v, 0)
-	s.appendOwn(s.build.Raw(), now)
+	s.appendOwn(now)
 }
 
-// appendOwn makes a record the next update of this origin.
-func (s *State) appendOwn(record []byte, now time.Duration) {
+// appendOwn makes the record that was built the next update of this origin.
+func (s *State) appendOwn(now time.Duration) {
 	var buf [8]wire.Dependency
 	deps := buf[:0]
 	if s.Causal {
@@ -144,7 +157,8 @@ func (s *State) appendOwn(record []byte, now time.Duration) {
 			}
 		}
 	}
-	data := wire.AppendData(s.data[:0], deps, record)
+	data := wire.AppendData(s.data[:0], deps, s.build.Raw())
+	s.build.Release()
 	s.advance(s.own, s.own.seq+1, now)
 	s.Ring.add(wire.Update{Origin: s.ID, Seq: s.own.seq, Data: data})
 	if s.data = data; len(data) >= ringOwn {

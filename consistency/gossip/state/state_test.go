@@ -208,10 +208,8 @@ func TestATransferIsOnDisk(t *testing.T) {
 // TestWhatWaitsForTheJournalIsBounded: while the journal is blocked, as by a full backend, updates of
 // peers use bounded memory. Dropped ones are accepted when they are sent again.
 func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
-	defer func(n int) { maxUnsaved = n }(maxUnsaved)
-	maxUnsaved = 1 << 20
 	s := load(t, t.TempDir(), false)
-	s.Ring.Limit = 1 << 20
+	s.Resize(1<<20, 2<<20)
 	const n, size = 100, 64 << 10
 	value := strings.Repeat("v", size)
 	send := func(from uint64) (next uint64) {
@@ -221,7 +219,7 @@ func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 		return s.Seq(77) + 1
 	}
 	next := send(1)
-	if most := s.Ring.Limit + maxUnsaved + 2*size; s.Ring.bytes > most || next > n || s.stats.Overflowed == 0 {
+	if most := s.Ring.Limit + s.Aside + 2*size; s.Ring.bytes > most || next > n || s.stats.Overflowed == 0 {
 		t.Errorf("%d bytes wait for the journal, at most %d should; %d changes of %d were taken, %d not", s.Ring.bytes, most, next-1, n, s.stats.Overflowed)
 	}
 	for last := uint64(0); next <= n && next > last; {

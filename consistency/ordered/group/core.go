@@ -17,12 +17,15 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/ordered/relay"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 const (
 	// TickEvery is the interval of heartbeats.
 	TickEvery     = 100 * time.Millisecond
 	electionTicks = 10
+	// maxAppend is the most bytes of entries in a message, unless one entry is larger.
+	maxAppend = 1 << 20
 )
 
 // Backpressure is the state of the queue between a replica and its backend.
@@ -50,12 +53,13 @@ type Config struct {
 	Queue    Backpressure
 
 	Store     *raftlog.Log
-	Durable   bool         // states are written to disk
-	Syncs     bool         // and the log with fsync
-	LogBudget int64        // bytes of log kept in memory for followers
-	DiskFull  func() error // returns an error if the disk is full
+	Durable   bool          // states are written to disk
+	Syncs     bool          // and the log with fsync
+	LogMemory *budget.Claim // for the log that is kept for followers
+	DiskFull  func() error  // returns an error if the disk is full
 
 	Network   relay.Network
+	Window    int64                  // bytes of entries that may be on their way to a follower
 	Announced func(id uint64) string // a peer's name according to gossip, "" if it is unknown
 	Random    func() uint64
 
@@ -120,11 +124,12 @@ type Core struct {
 	reads    rounds
 	quorum   Quorum
 
-	members membership
-	self    departure
-	snaps   transfer
-	offer   offer
-	counts  Counts
+	members   membership
+	self      departure
+	snaps     transfer
+	offer     offer
+	retention retention
+	counts    Counts
 
 	serves atomic.Bool
 	origin atomic.Int64 // the log clock, according to pace, at monotonic time 0
@@ -168,11 +173,11 @@ func (c *Core) newRaft() (err error) {
 		HeartbeatTick:             1,
 		Storage:                   c.cfg.Store,
 		Applied:                   c.st.Applied,
-		MaxSizePerMsg:             1 << 20,
+		MaxSizePerMsg:             maxAppend,
 		MaxCommittedSizePerReady:  4 << 20,
 		MaxUncommittedEntriesSize: 64 << 20,
 		MaxInflightMsgs:           256,
-		MaxInflightBytes:          16 << 20,
+		MaxInflightBytes:          uint64(max(c.cfg.Window, maxAppend)),
 		CheckQuorum:               true,
 		PreVote:                   true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
@@ -209,7 +214,7 @@ func (c *Core) Tick(now time.Duration) {
 		c.manage()
 	}
 	c.retryMembership()
-	c.compact()
+	c.tendSnapshots()
 	c.serves.Store(c.serving())
 	c.work.Ticked = true
 }
@@ -219,6 +224,7 @@ func (c *Core) Ready() Ready {
 	c.stepRaft()
 	c.retryReads()
 	c.campaignEarly()
+	c.trimLog()
 	c.drive()
 	c.in.reset()
 	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first

@@ -20,6 +20,7 @@
 //	quorum.go   the proof of a read index by two members
 //	members.go  the next membership change: learners, voters, leaving
 //	offer.go    the snapshot that followers may fetch
+//	retain.go   how much log is kept for followers that lag
 //	clock.go    the leader's clock between its entries
 //
 // A write, on a follower: Submit → forward.go sends all waiting requests to the leader in one frame →

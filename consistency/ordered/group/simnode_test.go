@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/ordered/rounds"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -66,7 +67,14 @@ type simNode struct {
 }
 
 // simLogBudget is so small that members often need snapshots.
-const simLogBudget = 4 << 10
+const simLogBudget = 8 << 10
+
+// logMemory returns a claim whose share is simLogBudget.
+func logMemory() *budget.Claim {
+	account := new(budget.Account)
+	account.SetLimit(3 * simLogBudget)
+	return account.Claim(1)
+}
 
 // simState is a state file.
 type simState struct {
@@ -134,7 +142,7 @@ func (n *simNode) start(complete bool) {
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
-		Store: n.store, Durable: n.durable, Syncs: n.durable, LogBudget: simLogBudget, DiskFull: func() error { return n.diskFull },
+		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: logMemory(), Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())

@@ -137,13 +137,9 @@ func (c *Core) ValuesReceived(index uint64) {
 	c.cfg.Log.Info("all values received", zap.Uint64("applied", c.st.Applied), zap.Int("items", c.cfg.Machine.Replica.Len()))
 }
 
-// compact trims the log, writes the state to disk when the log there is long, and times out
-// announced snapshots.
-func (c *Core) compact() {
-	store := c.cfg.Store
-	pinned, offered := c.offer.pinned()
-	store.Compact(min(store.IndexFor(c.cfg.LogBudget), c.st.Applied, pinned))
-	if offered {
+// tendSnapshots writes the state to disk when the log there is long, and times out announced snapshots.
+func (c *Core) tendSnapshots() {
+	if _, offered := c.offer.pinned(); offered {
 		c.offer.expire(c.now)
 		return
 	}
@@ -155,7 +151,7 @@ func (c *Core) compact() {
 	// A state counts as complete after a restart. A newcomer to one of several shards must not have one
 	// without its values, as their source leaves when it serves.
 	filling := c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
-	due := (c.snaps.wanted || store.Outgrown()) && !filling
+	due := (c.snaps.wanted || c.cfg.Store.Outgrown()) && !filling
 	if !c.cfg.Durable || !due || c.snaps.saving || c.now < c.snaps.saveWhen {
 		return
 	}

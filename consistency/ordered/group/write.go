@@ -51,7 +51,8 @@ func (c *Core) FlushPending() bool { return c.decider.FlushPending() }
 func (c *Core) moveWrites() {
 	switch {
 	case c.leads():
-		if len(c.inflight) < maxInflight && (len(c.writes) > 0 || c.formable() || c.decider.Due(c.leaderTime())) {
+		hasRoom := len(c.inflight) < maxInflight && !c.retention.waits
+		if hasRoom && (len(c.writes) > 0 || c.formable() || c.decider.Due(c.leaderTime())) {
 			c.decide()
 		}
 	case len(c.writes) == 0:

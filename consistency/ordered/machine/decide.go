@@ -157,7 +157,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 		cur.Value = append(make([]byte, 0, len(cur.Value)), cur.Value...)
 	}
 	var buf []byte
-	if !own && len(cur.Value) < large {
+	if !own && len(cur.Value)+len(op.Value) < large {
 		buf = d.room(len(cur.Value) + len(op.Value) + 20)
 	}
 	if op.Exptime > longestTTL || op.VivifyTTL > longestTTL {

@@ -26,6 +26,7 @@ func VersionAt(time int64) attune.Version { return attune.Version(max(time-Epoch
 // Rules are what a Decider needs besides the Machine.
 type Rules struct {
 	MaxItem        int          // limits the result of an append, in bytes; 0 is no limit
+	MaxBatch       int          // lowers the limit of the bytes in a batch, unless it is 0
 	Wall           func() int64 // the clients' clock, in unix milliseconds
 	MayFlushPrefix func() error // returns an error if a member would ignore the flush of a prefix
 }
@@ -161,7 +162,9 @@ func (d *Decider) Begin(now int64) {
 }
 
 // Full reports whether further ops should wait for the next batch.
-func (d *Decider) Full() bool { return d.batch.size > maxBatchBytes }
+func (d *Decider) Full() bool {
+	return d.batch.size > maxBatchBytes || d.MaxBatch > 0 && d.batch.size > d.MaxBatch
+}
 
 // Formed reports whether the end of the bootstrap is decided.
 func (d *Decider) Formed() bool { return d.formed || d.machine.State.Formed }
@@ -190,6 +193,7 @@ func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 		return 0
 	}
 	where := d.encode()
+	b.builder.Release()
 	defer clear(b.entries)
 	last := &b.entries[len(b.entries)-1]
 	last.evicted, last.grown = b.evicted, b.grown

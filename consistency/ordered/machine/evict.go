@@ -57,8 +57,8 @@ func (d *Decider) untouched(h attune.KeyHash) bool {
 	return !overlaid && !batched
 }
 
-// maxEvictions limits the evictions of one batch, and the search for victims without pending
-// changes.
+// maxEvictions limits the evictions of one batch besides those that make room for its own writes, and the
+// search for a victim without pending changes.
 const maxEvictions = 256
 
 // makeRoom decides evictions until memory use, less pending evictions, is within the limit. All
@@ -73,19 +73,24 @@ func (d *Decider) makeRoom() {
 // evictUntil decides the removal of victims other than spare until enough reports true, or there are
 // none. It returns the last result of enough.
 func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
-	for tries := 0; !enough(); tries++ {
-		if tries == maxEvictions {
+	// With a fixed bound, large batches would add more than they evict, and memory would grow without end.
+	left := maxEvictions + len(d.batch.changes) + d.batch.size/entryCost
+	for misses := 0; !enough(); {
+		if left == 0 || misses == maxEvictions {
 			return false
 		}
-		victim, ok := d.replica.Victim(spare)
+		victim, ok := d.replica.VictimAmong(spare, d.untouched)
 		if !ok {
 			return false
 		}
-		if d.untouched(victim.Key.Hash) {
-			it := d.replica.Peek(victim.Key, false)
-			d.add(victim, -1)
-			d.batch.evicted += int64(it.Size) + entryCost
+		if !d.untouched(victim.Key.Hash) {
+			misses++
+			continue
 		}
+		it := d.replica.Peek(victim.Key, false)
+		d.add(victim, -1)
+		d.batch.evicted += int64(it.Size) + entryCost
+		left, misses = left-1, 0
 	}
 	return true
 }

@@ -40,3 +40,24 @@ func TestSweepGoesOnAfterARestart(t *testing.T) {
 		t.Errorf("%d items are left", n)
 	}
 }
+
+// However large a batch is, the next one makes room for it.
+func TestEvictionKeepsUpWithLargeBatches(t *testing.T) {
+	const limit = 4 << 20
+	for _, c := range []struct{ batch, size int }{{2000, 100}, {4, 200 << 10}} {
+		l := newLeader(t)
+		l.replica.Resize(limit, 0)
+		value := string(make([]byte, c.size))
+		for round := range 30 {
+			var ops []attune.Op
+			for i := range c.batch {
+				ops = append(ops, l.op(attune.Set, fmt.Sprint(round, "-", i), value))
+			}
+			l.decide(true, ops...)
+			l.apply()
+			if used := l.replica.Usage(); used > int64(limit+2*c.batch*(c.size+150)) {
+				t.Fatalf("%d bytes are used after %d batches of %d", used, round+1, c.batch)
+			}
+		}
+	}
+}

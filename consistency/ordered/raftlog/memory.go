@@ -11,6 +11,9 @@ import (
 // blockLen entries are kept together: 4 KiB.
 const blockLen = 256
 
+// entryOverhead is about what an entry takes in memory besides its encoded length.
+const entryOverhead = 150
+
 // slot is one entry.
 type slot struct {
 	entry *pb.Entry
@@ -53,7 +56,10 @@ func (m *memory) end(i uint64) uint64 {
 	return m.at(i).end
 }
 
-func (m *memory) bytes() uint64 { return m.end(m.last) - m.baseEnd }
+// bytesAfter is the memory of the entries after i, which must be here, or at base.
+func (m *memory) bytesAfter(i uint64) uint64 {
+	return m.end(m.last) - m.end(i) + (m.last-i)*entryOverhead
+}
 
 // term of entry i, which must be here, or at base.
 func (m *memory) term(i uint64) uint64 {
@@ -202,17 +208,15 @@ func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = s
 // disk: there they are part of a state, and a restart continues from that.
 func (l *Log) SetConfState(cs *pb.ConfState) { l.conf = cs }
 
-// Bytes is the length of the entries in memory, encoded. Go's overhead, some 150 bytes each, is not
-// counted.
-func (l *Log) Bytes() int64 { return int64(l.memory.bytes()) }
+// Bytes is the memory that the entries take.
+func (l *Log) Bytes() int64 { return int64(l.memory.bytesAfter(l.memory.base)) }
 
 // IndexFor returns the index to pass to [Log.Compact] so that at most budget bytes remain, as Bytes
 // counts: the smallest such index, at least FirstIndex-1.
 func (l *Log) IndexFor(budget int64) uint64 {
 	m := &l.memory
-	all := m.end(m.last)
 	return m.base + uint64(sort.Search(int(m.last-m.base), func(i int) bool {
-		return all-m.end(m.base+uint64(i)) <= uint64(max(budget, 0))
+		return m.bytesAfter(m.base+uint64(i)) <= uint64(max(budget, 0))
 	}))
 }
 

@@ -122,6 +122,11 @@ function sumOf(views, placed) {
   ].filter((part) => part).join(" · ");
 }
 
+// besides names the memory that memory-limit does not count, from a mebibyte on.
+function besides(view) {
+  return (view?.buffers ?? []).filter((b) => b.bytes >= 2 ** 20).map((b) => `${b.name} ${bytes(b.bytes)}`).join(", ") || "–";
+}
+
 function drawControllers(nodes, best, seenBy, placed) {
   rows("controllers", nodes.map((n) => {
     const v = n.view;
@@ -129,7 +134,7 @@ function drawControllers(nodes, best, seenBy, placed) {
     const r = row(head(n.name), cell(n.state), n.role, v?.listen?.join(", ") ?? n.seen?.listen ?? "–", lag || "–",
       v ? short(v.items) : "–",
       v ? (v.memory_limit ? `${bytes(v.memory_used)} of ${bytes(v.memory_limit)}` : bytes(v.memory_used)) : "–",
-      v ? v.connections : "–", v ? lasting(v.uptime) : "–");
+      besides(v), v ? v.connections : "–", v ? lasting(v.uptime) : "–");
     r.dataset.node = n.name;
     r.dataset.state = n.state.word;
     return r;

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// memoryLine tells where the memory of a controller is, without the parts that are nearly empty. It is empty for
+// releases that do not report that.
+func memoryLine(stats map[string]string) string {
+	mebibytes := func(key string) float64 {
+		bytes, _ := strconv.ParseFloat(stats[key], 64) // 0 if there is none
+		return bytes / (1 << 20)
+	}
+	if stats["item_memory_bytes"] == "" {
+		return ""
+	}
+	line := fmt.Sprintf("memory in MiB: items %.1f", mebibytes("item_memory_bytes"))
+	add := func(name, key string) {
+		if size := mebibytes(key); size >= 0.05 {
+			line += fmt.Sprintf(", %s %.1f", name, size)
+		}
+	}
+	add("hot-cache", "hot_bytes")
+	for _, key := range slices.Sorted(maps.Keys(stats)) {
+		if name, ok := strings.CutPrefix(key, "buffer_bytes_"); ok {
+			add(name, key)
+		}
+	}
+	return line + "\n"
+}

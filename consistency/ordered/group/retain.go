@@ -1,0 +1,103 @@
+package group
+
+import (
+	"math"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/attunekv/attune/consistency/ordered/relay"
+)
+
+// Every member keeps its share of the memory for logs filled with the newest entries, for followers that
+// return or that it may lead later. With many shards a share may be less than one value, so recent entries may
+// exceed it. A leader keeps still more for a follower that responds and lags, while other groups leave room.
+// When there is none, it makes writes wait for that follower, as a state transfer costs more. But a slow
+// minority must not set the pace, so that waiting has a bound; then the follower loses its place in the log.
+
+const (
+	// maxPatience is how long writes wait for a follower at a time. It is well below the usual op-timeout.
+	maxPatience = 3 * TickEvery
+	// patienceEvery is how long writes must run for each unit of time that they may wait.
+	patienceEvery = 3
+	// recentFor is for how long an entry is recent, at least: longer than an election.
+	recentFor = 2 * electionTicks * TickEvery
+)
+
+// retention is the state of keeping log beyond the share.
+type retention struct {
+	waits    bool          // no writes are decided
+	patience time.Duration // for which they may still wait
+	checked  time.Duration // when patience was last updated
+	// grace is the bytes that the log may have whatever the budget. A follower that has installed a snapshot
+	// needs all that was written during its transfer, or it would need one snapshot after another.
+	grace int64
+	// The entries through old are not recent. marked was the applied index at markedAt.
+	old, marked uint64
+	markedAt    time.Duration
+}
+
+// trimLog drops the entries that exceed the budget, or makes writes wait. It runs in every turn: many
+// megabytes may be written between two ticks.
+func (c *Core) trimLog() {
+	r, store, memory := &c.retention, c.cfg.Store, c.cfg.LogMemory
+	r.passTime(c.now, c.st.Applied)
+	r.waits = false
+	first, _ := store.FirstIndex() // it never fails
+	bytes, share, briefly := store.Bytes(), memory.Share(), memory.Briefly()
+	if bytes <= briefly {
+		r.grace = 0
+	}
+	if bytes > briefly || bytes > share && r.old >= first {
+		// An eighth less than is allowed, so that the next turns have nothing to do.
+		c.dropThrough(max(store.IndexFor(briefly-briefly/8), min(store.IndexFor(share-share/8), r.old)))
+	}
+	memory.Hold(store.Bytes())
+}
+
+// dropThrough drops the entries through an index, except for those that a follower needs and may have.
+func (c *Core) dropThrough(index uint64) {
+	r, store, memory := &c.retention, c.cfg.Store, c.cfg.LogMemory
+	pinned, offered := c.offer.pinned()
+	surplus, needed := min(index, c.st.Applied, pinned), c.neededAfter()
+	store.Compact(min(surplus, needed))
+	if offered {
+		r.grace = 2 * store.Bytes()
+	}
+	crowded := needed < surplus && store.Bytes() > max(memory.Most(), r.grace)
+	r.waits = crowded && r.patience > 0
+	if crowded && !r.waits {
+		store.Compact(surplus)
+	}
+}
+
+// passTime spends or earns patience for the time since the last turn, and lets entries age.
+func (r *retention) passTime(now time.Duration, applied uint64) {
+	if now-r.markedAt > recentFor {
+		r.old, r.marked, r.markedAt = r.marked, applied, now
+	}
+	elapsed := now - r.checked
+	r.checked = now
+	if r.waits {
+		r.patience -= elapsed
+	} else {
+		r.patience = min(r.patience+elapsed/patienceEvery, maxPatience)
+	}
+}
+
+// neededAfter returns the index after which the followers that respond can continue from the log.
+func (c *Core) neededAfter() uint64 {
+	needed := uint64(math.MaxUint64)
+	if !c.isLeader() {
+		return needed
+	}
+	first, _ := c.cfg.Store.FirstIndex() // it never fails
+	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		has := max(pr.Match, pr.PendingSnapshot)
+		if id != c.cfg.ID && has+1 >= first && c.router.Silent(id) <= relay.UnheardTicks {
+			needed = min(needed, has)
+		}
+	})
+	return needed
+}

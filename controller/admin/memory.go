@@ -1,0 +1,40 @@
+package admin
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/replica"
+)
+
+var (
+	bufferDesc      = prometheus.NewDesc("attune_buffer_bytes", "Memory besides items and caches, by purpose.", []string{"part"}, nil)
+	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory: for peers that of each connection, for calls that of each kind.", []string{"part"}, nil)
+)
+
+// tombstoneBytes is the size of an entry of the index.
+const tombstoneBytes = 64
+
+// bufferView is memory that memory-limit does not count.
+type bufferView struct {
+	Name  string `json:"name"`
+	Bytes int64  `json:"bytes"`
+	Limit int64  `json:"limit"` // 0 is none
+}
+
+// buffers lists where the memory is, besides the items and caches of replicas with those figures.
+func (a *Server) buffers(r *replica.Stats) (all []bufferView) {
+	a.o.Budget.Each(func(name string, account *budget.Account) {
+		all = append(all, bufferView{name, account.Used(), account.Limit()})
+	})
+	return append(all, bufferView{Name: "tombstones", Bytes: r.Tombstones * tombstoneBytes})
+}
+
+func (a *Server) collectBuffers(s *Scrape, r *replica.Stats) {
+	for _, b := range a.buffers(r) {
+		s.Gauge(bufferDesc, float64(b.Bytes), b.Name)
+		if b.Limit > 0 {
+			s.Gauge(bufferLimitDesc, float64(b.Limit), b.Name)
+		}
+	}
+}

@@ -1,0 +1,141 @@
+// Package budget divides the memory that a controller uses besides its items and caches. A [Budget] has an
+// [Account] for each purpose, and their limits follow memory-limit, also after a reload. The package only
+// counts: the user of an account decides whether to wait, to drop or to refuse when it is full.
+package budget
+
+import (
+	"cmp"
+	"sync/atomic"
+)
+
+// Budget is the accounts of one controller. No load fills all of them at once.
+type Budget struct {
+	// Commands is the buffers of connections that wait for an engine.
+	Commands Account
+	// Uploads is large values, from their first byte until they are written.
+	Uploads Account
+	// Replies is long batches, their results, and replies that clients have not read.
+	Replies Account
+	// Log is the Raft logs and the gossip rings in memory. Its users have a [Claim].
+	Log Account
+	// Peers is the frames that wait to be sent. Its limit applies to each connection to a peer.
+	Peers Account
+	// Calls is the requests of peers that are being executed. Its limit applies to each kind of them.
+	Calls Account
+	// Backend is the write-behind queues.
+	Backend Account
+
+	unit atomic.Int64
+}
+
+// New returns the budget for a memory limit in bytes. No limit, 0, counts as 1 GiB.
+func New(memoryLimit int64) *Budget {
+	b := new(Budget)
+	b.Resize(memoryLimit)
+	return b
+}
+
+// OrDefault returns b or, if that is nil, a new budget for no limit.
+func OrDefault(b *Budget) *Budget {
+	if b == nil {
+		return New(0)
+	}
+	return b
+}
+
+// Resize applies another memory limit. Accounts that exceed their new limits are full until they have shrunk.
+func (b *Budget) Resize(memoryLimit int64) {
+	// The unit grows by a third of the 15 % that a process may have above its limit. The rest is for garbage.
+	const least, most = 16 << 20, 256 << 20
+	unit := min(least+cmp.Or(memoryLimit, 1<<30)/64*3, most)
+	b.unit.Store(unit)
+	b.Commands.SetLimit(unit / 4)
+	b.Uploads.SetLimit(unit / 4)
+	b.Replies.SetLimit(unit / 2)
+	b.Log.SetLimit(unit / 4 * 3)
+	b.Peers.SetLimit(unit / 2)
+	b.Calls.SetLimit(unit / 2)
+	b.Backend.SetLimit(unit / 2)
+}
+
+// Copies returns how many bytes a snapshot or a move may keep of the items that change while it runs.
+func (b *Budget) Copies() int64 { return b.unit.Load() }
+
+// Each calls fn with each account and its name.
+func (b *Budget) Each(fn func(name string, a *Account)) {
+	fn("commands", &b.Commands)
+	fn("uploads", &b.Uploads)
+	fn("replies", &b.Replies)
+	fn("log", &b.Log)
+	fn("peers", &b.Peers)
+	fn("calls", &b.Calls)
+	fn("backend", &b.Backend)
+}
+
+// Account counts bytes against a limit. Its methods may be called concurrently.
+type Account struct {
+	used, limit atomic.Int64
+	_           [48]byte // the next account is on another cache line
+}
+
+// Limit returns the limit in bytes.
+func (a *Account) Limit() int64 { return a.limit.Load() }
+
+// SetLimit sets the limit in bytes.
+func (a *Account) SetLimit(bytes int64) { a.limit.Store(bytes) }
+
+// Used returns the bytes that are counted.
+func (a *Account) Used() int64 { return a.used.Load() }
+
+// Free returns the bytes that are left. They are negative if the limit is exceeded.
+func (a *Account) Free() int64 { return a.Limit() - a.Used() }
+
+// Add counts bytes whatever the limit, or returns them if they are negative.
+func (a *Account) Add(bytes int64) { a.used.Add(bytes) }
+
+// Take counts bytes if they fit, and reports whether they did. Any number fits an empty account, or the largest
+// values could never be written.
+func (a *Account) Take(bytes int64) bool {
+	for {
+		used := a.Used()
+		if used > 0 && used+bytes > a.Limit() {
+			return false
+		}
+		if a.used.CompareAndSwap(used, used+bytes) {
+			return true
+		}
+	}
+}
+
+// Claim is what one shard has of an account. A third of the account is divided equally among the shards, and
+// each may fill its share for good. The rest is for whichever needs it at the moment. One goroutine at a time
+// uses a Claim.
+type Claim struct {
+	account *Account
+	shares  int64
+	held    int64
+}
+
+// Claim returns one of about so many claims on a; 0 is 1.
+func (a *Account) Claim(shares int) *Claim { return &Claim{account: a, shares: int64(max(shares, 1))} }
+
+// Share returns the bytes that c may hold for good.
+func (c *Claim) Share() int64 { return c.account.Limit() / 3 / c.shares }
+
+// Briefly returns the bytes that c may hold for some seconds, without a certain need. Such bytes fill half of the
+// account at most.
+func (c *Claim) Briefly() int64 {
+	limit := c.account.Limit()
+	return max(c.Share(), min(c.held+c.account.Free()-limit/2, limit/3))
+}
+
+// Most returns the bytes that c may hold now.
+func (c *Claim) Most() int64 { return max(c.Share(), c.held+c.account.Free()) }
+
+// Hold records the bytes that c holds now. Its user ends with 0.
+func (c *Claim) Hold(bytes int64) {
+	if bytes != c.held {
+		c.account.Add(bytes - c.held)
+		c.held = bytes
+	}
+}

@@ -1,0 +1,48 @@
+package budget
+
+import "testing"
+
+// The limits are those of docs/operations.md.
+func TestLimitsFollowTheMemoryLimit(t *testing.T) {
+	b := New(0)
+	for limit, unit := range map[int64]int64{0: 64 << 20, 256 << 20: 28 << 20, 1 << 30: 64 << 20, 1 << 40: 256 << 20} {
+		b.Resize(limit)
+		quarters := map[string]int64{"commands": 1, "uploads": 1, "replies": 2, "log": 3, "peers": 2, "calls": 2, "backend": 2}
+		b.Each(func(name string, a *Account) {
+			if want := unit / 4 * quarters[name]; a.Limit() != want {
+				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, a.Limit(), want)
+			}
+		})
+		if b.Copies() != unit {
+			t.Errorf("memory-limit %d: copies have %d bytes, want %d", limit, b.Copies(), unit)
+		}
+	}
+}
+
+func TestClaimsShareWhatIsFree(t *testing.T) {
+	var a Account
+	a.SetLimit(600)
+	first, second := a.Claim(2), a.Claim(2)
+	second.Hold(second.Share())
+	if first.Briefly() != 200 {
+		t.Errorf("a claim may hold %d bytes briefly", first.Briefly())
+	}
+	first.Hold(first.Most())
+	if a.Used() != 600 || first.Most() != 500 || second.Most() != 100 || second.Briefly() != 100 || a.Take(1) {
+		t.Errorf("%d bytes are used, and the claims may hold %d and %d", a.Used(), first.Most(), second.Most())
+	}
+	first.Hold(0)
+	if second.Most() != 600 || !a.Take(500) {
+		t.Errorf("the remaining claim may hold %d", second.Most())
+	}
+}
+
+func TestScratchKeepsOnlySmallBuffers(t *testing.T) {
+	var s Scratch
+	for _, size := range []int{100, 1 << 20, 100} {
+		s.Return(make([]byte, size))
+		if kept := cap(s.own) > 0; kept != (size == 100) || len(s.Take()) > 0 {
+			t.Errorf("a buffer of %d bytes: kept %v", size, kept)
+		}
+	}
+}

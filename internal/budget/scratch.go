@@ -1,0 +1,47 @@
+package budget
+
+import "sync"
+
+const (
+	// keepScratch is the largest buffer that the owner of a Scratch keeps to itself.
+	keepScratch = 32 << 10
+	// poolScratch is the largest one that is used again.
+	poolScratch = 8 << 20
+)
+
+var scratches sync.Pool // of *[]byte
+
+// Scratch is a buffer to encode in. Each shard has several, so large ones are shared between uses, and no
+// account has to count them. The zero value is ready.
+type Scratch struct {
+	own    []byte
+	shared *[]byte // from the pool, between Take and Return
+}
+
+// Take returns an empty buffer.
+func (s *Scratch) Take() []byte {
+	if s.own != nil {
+		return s.own[:0]
+	}
+	s.shared, _ = scratches.Get().(*[]byte)
+	if s.shared == nil {
+		return nil
+	}
+	return (*s.shared)[:0]
+}
+
+// Return takes back the buffer of Take, or what it has grown to. The caller must not use it any more.
+func (s *Scratch) Return(buf []byte) {
+	shared := s.shared
+	*s = Scratch{}
+	switch {
+	case cap(buf) <= keepScratch:
+		s.own = buf
+	case cap(buf) <= poolScratch:
+		if shared == nil {
+			shared = new([]byte)
+		}
+		*shared = buf
+		scratches.Put(shared)
+	}
+}

@@ -1,0 +1,199 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/budget"
+)
+
+const smallLimit = 32 << 20
+
+func withSmallLimit(c *controller.Config) { c.MemoryLimit = smallLimit }
+
+// watchBuffers samples the buffers of some machines until the returned function is called. That fails the test
+// if one has exceeded its limit by more than the largest unit that it counts.
+func (w *world) watchBuffers(machines ...*machine) (finish func()) {
+	limits := budget.New(smallLimit)
+	most := map[string]int64{
+		"commands": limits.Commands.Limit() + 1<<20,
+		"uploads":  limits.Uploads.Limit(),
+		"log":      limits.Log.Limit() + 4<<20,
+		"peers":    limits.Peers.Limit() * int64(len(w.machines)-1),
+	}
+	peaks := make(map[string]int64)
+	stop, done := make(chan struct{}), make(chan struct{})
+	w.tasks.Go(func() {
+		defer close(done)
+		for {
+			for _, m := range machines {
+				stats := w.stats(m)
+				for part := range most {
+					bytes, _ := strconv.ParseInt(stats["buffer_bytes_"+part], 10, 64) // finish checks that there are some
+					peaks[part] = max(peaks[part], bytes)
+				}
+			}
+			select {
+			case <-stop:
+				return
+			case <-w.t.Context().Done():
+				return
+			case <-time.After(20 * time.Millisecond):
+			}
+		}
+	})
+	return func() {
+		close(stop)
+		<-done
+		for part, peak := range peaks {
+			if peak > most[part] || peaks["log"] == 0 {
+				w.t.Errorf("%s had %d KiB, and may have %d", part, peak>>10, most[part]>>10)
+			}
+		}
+	}
+}
+
+// crowd has so many clients send sets to the machines, each some times, and returns when all are stored.
+func (w *world) crowd(clients, times int, at []*machine, keys []string, size int) {
+	sets, stored := setsOf(keys, size), strings.Repeat("STORED\r\n", len(keys))
+	var running sync.WaitGroup
+	var report sync.Once
+	for i := range clients {
+		p := w.pipeline(at[i%len(at)])
+		running.Go(func() {
+			defer p.Close()
+			for range times {
+				if err := p.ask(sets, stored); err != nil {
+					report.Do(func() { w.t.Error(err) })
+					return
+				}
+			}
+		})
+	}
+	running.Wait()
+}
+
+// Under overload every buffer stays within its limit, no write fails, and no follower needs a state transfer.
+func TestSimBuffersUnderOverload(t *testing.T) {
+	for name, c := range map[string]struct {
+		shards, clients int
+		keys            []string
+		size            int
+	}{
+		"large values":         {1, 90, keys("key", 1), 1_000_000},
+		"large values, shards": {12, 24, keys("key", 4), 1_000_000},
+		"pipelines":            {1, 900, keys("key", 32), 1000},
+		"single sets":          {1, 3000, keys("key", 1), 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 3, shards: c.shards, tune: withSmallLimit}, func(w *world) {
+				w.net.SetQuality(10*time.Millisecond, 0)
+				transfers := w.journal.count("fetching a snapshot")
+				finish := w.watchBuffers(w.machines...)
+				w.crowd(c.clients, 1, w.machines, c.keys, c.size)
+				finish()
+				if more := w.journal.count("fetching a snapshot") - transfers; more > 0 {
+					w.t.Errorf("%d state transfers", more)
+				}
+			})
+		})
+	}
+}
+
+// What waits for a paused peer stays within the limits, and the peer catches up.
+func TestSimBuffersWithAPausedPeer(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, tune: withSmallLimit}, func(w *world) {
+		w.freeze(w.n(3))
+		rest := w.except(w.n(3))
+		for _, m := range rest {
+			w.await("writes succeed", func() error { return w.pipelineOnce(m, setsOf(keys("key", 1), 1), "STORED\r\n") })
+		}
+		finish := w.watchBuffers(rest...)
+		w.crowd(4, 10, rest, keys("key", 4), 500_000)
+		finish()
+		last := w.fill(w.n(1), "last", 10, "v")
+		w.heal()
+		w.awaitHealthy()
+		w.awaitValues(last, "v")
+	})
+}
+
+// pipelineOnce asks on a connection of its own.
+func (w *world) pipelineOnce(m *machine, commands, reply string) error {
+	p := w.pipeline(m)
+	defer p.Close()
+	return p.ask(commands, reply)
+}
+
+// Uploads that stop for a while are all stored. If they stop for good, they are closed or refused, and others
+// get their memory.
+func TestSimStalledUploads(t *testing.T) {
+	const clients, size = 30, 1_000_000
+	set := setsOf(keys("key", 1), size)
+	head, rest := set[:size*9/10], set[size*9/10:]
+	for _, pause := range []time.Duration{4 * time.Second, 20 * time.Second} {
+		t.Run(fmt.Sprint(pause), func(t *testing.T) {
+			everyLevel(t, []consistency.Level{eventual}, shape{controllers: 2, tune: withSmallLimit}, func(w *world) {
+				var connections []*pipeline
+				for range clients {
+					connections = append(connections, w.pipeline(w.n(1)))
+				}
+				resume := time.Now().Add(pause)
+				finish := w.watchBuffers(w.n(1))
+				var uploads sync.WaitGroup
+				for _, p := range connections {
+					uploads.Go(func() {
+						defer p.Close()
+						io.WriteString(p, head) // the read reports an error
+						time.Sleep(time.Until(resume))
+						err := p.ask(rest, "STORED\r\n")
+						switch {
+						case (err == nil) != (pause < 5*time.Second):
+							w.t.Errorf("the upload has ended with %v", err)
+						case err != nil && strings.Contains(err.Error(), "SERVER_ERROR busy"):
+							if err := p.ask("get none\r\n", "END\r\n"); err != nil {
+								w.t.Errorf("after the refusal: %v", err)
+							}
+						}
+					})
+				}
+				time.Sleep(3 * time.Second)
+				w.must(w.pipelineOnce(w.n(1), setsOf(keys("light", 32), 1000), strings.Repeat("STORED\r\n", 32)))
+				if !time.Now().Before(resume) {
+					w.t.Error("small values have waited for the uploads")
+				}
+				began := time.Now()
+				w.must(w.pipelineOnce(w.n(1), set, "STORED\r\n"))
+				if took := time.Since(began); took > 3*time.Second {
+					w.t.Errorf("a complete upload took %v", took)
+				}
+				uploads.Wait()
+				finish()
+			})
+		})
+	}
+}
+
+// Large values of an eventual keyspace leave the connections between controllers to a linearizable one.
+// Its writes complete within op-timeout, though the links need many times as long for the values.
+func TestSimKeyspacesShareTheLinks(t *testing.T) {
+	s := shape{controllers: 3, shards: 3, keyspaces: "lock: level=linearizable"}
+	everyLevel(t, []consistency.Level{eventual}, s, func(w *world) {
+		w.net.SetQuality(20*time.Millisecond, 0)
+		var flood sync.WaitGroup
+		flood.Go(func() { w.crowd(30, 2, w.machines, keys("key", 3), 1_000_000) })
+		for i := range 12 {
+			if err := w.pipelineOnce(w.machines[i%3], setsOf(keys("lock:", 1), 10), "STORED\r\n"); err != nil {
+				w.t.Errorf("write %d: %v", i, err)
+			}
+		}
+		flood.Wait()
+	})
+}
