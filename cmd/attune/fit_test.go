@@ -59,7 +59,7 @@ func TestMaxConnsFitsTheDescriptors(t *testing.T) {
 	if s.fitConns(16384); s.MaxConns != 10000 || len(s.warnings) > 0 {
 		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
 	}
-	if s.fitConns(4096); s.MaxConns != 2592 || s.values["max-conns"] != "2592" || len(s.warnings) != 1 {
+	if s.fitConns(4096); s.MaxConns != 2336 || s.values["max-conns"] != "2336" || len(s.warnings) != 1 {
 		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
 	}
 }

@@ -233,7 +233,6 @@ func (s *shown) text(out *strings.Builder) {
 	if ports := stats["unprotected"]; ports != "" {
 		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
 	}
-	out.WriteString(memoryLine(stats))
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
 		fmt.Fprintln(out, "version", orDefault(stats["attune_version"], "-"))
@@ -278,7 +277,7 @@ func (s *shown) members(out *strings.Builder, head string) {
 	s.tables(out)
 }
 
-// tables writes the tables that depend on backend and flags.
+// tables writes the tables that depend on backend and flags, and the use of memory.
 func (s *shown) tables(out *strings.Builder) {
 	if len(s.Servers) > 0 {
 		var rows [][]string
@@ -295,6 +294,9 @@ func (s *shown) tables(out *strings.Builder) {
 		}
 		out.WriteByte('\n')
 		table(out, "NAME\tCOMMANDS/S\tHITS", rows)
+	}
+	if line := memoryLine(s.Stats); line != "" {
+		fmt.Fprint(out, "\n", line)
 	}
 }
 
