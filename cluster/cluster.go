@@ -114,7 +114,8 @@ func Open(o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("peer address: %w", err)
 	}
 	life := newLifetime()
-	c := &Cluster{identity: self, life: life, members: newMembers(self), conns: newConns(self.warnings, o.MaxConns), ports: newPorts(), listener: listener}
+	c := &Cluster{identity: self, life: life, members: newMembers(self), ports: newPorts(), listener: listener}
+	c.conns = newConns(self.warnings, o.MaxConns)
 	c.requests.account = &o.Budget.Calls
 	c.faults.open(life, c.members, self.log)
 	c.faults.abort = c.Abort
