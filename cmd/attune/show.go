@@ -277,7 +277,7 @@ func (s *shown) members(out *strings.Builder, head string) {
 	s.tables(out)
 }
 
-// tables writes the tables that depend on backend and flags.
+// tables writes the tables that depend on backend and flags, and the use of memory.
 func (s *shown) tables(out *strings.Builder) {
 	if len(s.Servers) > 0 {
 		var rows [][]string
@@ -294,6 +294,9 @@ func (s *shown) tables(out *strings.Builder) {
 		}
 		out.WriteByte('\n')
 		table(out, "NAME\tCOMMANDS/S\tHITS", rows)
+	}
+	if line := memoryLine(s.Stats); line != "" {
+		fmt.Fprint(out, "\n", line)
 	}
 }
 
