@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/consistency/usage"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -59,6 +60,7 @@ type members struct {
 	ident      disk.Identity
 	fatal      chan error
 	died       atomic.Bool // changes made here are not replicated any more
+	blocked    atomic.Bool // the last flush has left updates for a busy link
 	forGood    atomic.Bool // Close leaves the cluster permanently
 	belongs    atomic.Bool // ident is final
 	// returned: this member restarted with its identity and data.
@@ -68,6 +70,7 @@ type members struct {
 	uninformed atomic.Bool // the use of the initial data is not known yet
 	resigning  sync.Once
 	changed    chan struct{} // capacity 1: the membership changed
+	outgrown   chan struct{} // capacity 1: a state is due
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
@@ -75,6 +78,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
 	e.changed = make(chan struct{}, 1)
+	e.outgrown = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
 			e.cancel(err)
@@ -128,7 +132,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.clock.Fault = e.cluster.Cluster().ClockOffset
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
-		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil, RingBytes: state.RingBytes / max(e.o.Shares, 1),
+		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil,
+		Memory: budget.OrDefault(e.o.Budget).Log.Claim(e.o.Shares), Busy: e.linkIsBusy,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
@@ -178,7 +183,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	}
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, e.renew)
-		e.every(time.Second, e.checkpoint)
+		e.running.Go(e.checkpointLoop)
 	}
 	if e.journal != nil && e.replica.Durable() {
 		e.running.Go(e.reclaim)
@@ -197,7 +202,7 @@ func (e *Engine) openJournal() (known bool, err error) {
 		if e.o.DataDir == "" {
 			return false, nil
 		}
-		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, Log: e.log}); err != nil {
+		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log}); err != nil {
 			return false, err
 		}
 		was, known := e.journal.Identity()
@@ -248,10 +253,12 @@ func (e *Engine) sendLoop() {
 				e.die(err)
 				return // changes that are not in the journal are not sent
 			}
+			e.noteOutgrown()
 			if age := time.Since(at) / batchDelay; age > 0 {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
-			if recent += e.core.Flush(); recent < few {
+			recent += e.core.Flush()
+			if blocked := e.blocked.Swap(false); recent < few && !blocked {
 				wait /= 8 // a write may be waiting for it
 			}
 		case <-e.ctx.Done():
@@ -261,6 +268,19 @@ func (e *Engine) sendLoop() {
 			return
 		}
 	}
+}
+
+// maxBacklog is the bytes in the queue for a peer above which further updates wait in the ring. The appends of
+// ordered keyspaces share that queue, and must neither find it full nor wait long in it.
+const maxBacklog = 512 << 10
+
+// linkIsBusy is [core.Options.Busy].
+func (e *Engine) linkIsBusy(to uint64) bool {
+	busy := e.cluster.Backlog(to, cluster.Log) > maxBacklog
+	if busy {
+		e.blocked.Store(true)
+	}
+	return busy
 }
 
 // die stops this controller: the state on disk after a failed write is unknown.
@@ -286,13 +306,30 @@ func (e *Engine) renew() {
 	}
 }
 
-// checkpoint keeps the journal short.
-func (e *Engine) checkpoint() {
-	if !e.journal.Outgrown() {
-		return
+// noteOutgrown wakes checkpointLoop if a state is due: a second of writes may be much more than a small
+// disk has room for.
+func (e *Engine) noteOutgrown() {
+	if e.journal != nil && e.journal.Outgrown() {
+		wake(e.outgrown)
 	}
-	if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
-		e.log.Warn("the state could not be written; trying again", zap.Error(err))
+}
+
+// checkpointLoop keeps the journal short.
+func (e *Engine) checkpointLoop() {
+	for {
+		select {
+		case <-e.outgrown:
+		case <-time.After(time.Second):
+		case <-e.ctx.Done():
+			return
+		}
+		if !e.journal.Outgrown() {
+			continue
+		}
+		if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("the state could not be written; trying again", zap.Error(err))
+			sleep(e.ctx, time.Second)
+		}
 	}
 }
 

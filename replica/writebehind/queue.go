@@ -2,6 +2,7 @@ package writebehind
 
 import (
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -23,6 +25,8 @@ type Queue struct {
 	o       Options
 	batcher kvadapter.Batcher // the backend, if it is one; else nil
 	durable bool              // the backend outlives this process
+	// deletions has the deletions for a [kvadapter.Bounded] backend, whose Put may wait for them; else nil.
+	deletions *serverQueue
 
 	shards  [256]shard // by the highest byte of the hash
 	servers sync.Map   // server number (int) to *serverQueue
@@ -32,6 +36,7 @@ type Queue struct {
 	asking    atomic.Bool // peerCheck is being asked
 
 	running sync.WaitGroup
+	closing sync.Once
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 }
@@ -39,7 +44,8 @@ type Queue struct {
 // Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
-	// Shares is among how many queues the bounds of backpressure are divided; 0 is 1.
+	// Budget has the bounds of backpressure; nil is a default one. Shares is how many queues share it; 0 is 1.
+	Budget *budget.Budget
 	Shares int
 	// Sending is called before a batch is sent. It sets how long each record is needed, and may
 	// read what is about to be replaced.
@@ -98,9 +104,16 @@ const overhead = 256
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
 	q := &Queue{o: o}
-	q.log, q.shares = zap.NewNop(), int64(min(max(o.Shares, 1), maxShares))
+	q.log, q.shares = zap.NewNop(), int64(max(o.Shares, 1))
+	q.account = &budget.OrDefault(o.Budget).Backend
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
+	q.ceiling = math.MaxInt64
+	if disk := kvadapter.BoundOf(o.Backend); disk != nil {
+		q.deletions = &serverQueue{wakeup: make(chan struct{}, 1)}
+		// The engine's log keeps what waits here, and has little room.
+		q.ceiling = max(disk.LogSegment(), leastCeiling)
+	}
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
 }
@@ -150,7 +163,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 	if done != nil {
 		e.waiters = append(e.waiters, waiter{n.Version, done})
 	}
-	if q.peerCheck != nil && !q.durable && q.waiting.Load()+q.rejected.Load() > maxQueued {
+	if q.peerCheck != nil && !q.durable && q.Bytes() > q.maxQueued() {
 		defer q.drop(s, e)()
 	} else {
 		q.list(e)
@@ -162,9 +175,13 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 func (q *Queue) count(e *entry, rejected bool) {
 	e.rejected = rejected
 	q.bytes(e).Add(e.cost)
+	q.account.Add(e.cost)
 }
 
-func (q *Queue) uncount(e *entry) { q.bytes(e).Add(-e.cost) }
+func (q *Queue) uncount(e *entry) {
+	q.bytes(e).Add(-e.cost)
+	q.account.Add(-e.cost)
+}
 
 func (q *Queue) bytes(e *entry) *atomic.Int64 {
 	if e.rejected && !q.durable {
@@ -340,4 +357,5 @@ func (q *Queue) GiveUp() { q.cancel(errClosed) }
 func (q *Queue) Close() {
 	q.GiveUp()
 	q.running.Wait()
+	q.closing.Do(func() { q.account.Add(-q.Bytes()) })
 }
