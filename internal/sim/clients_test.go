@@ -296,7 +296,8 @@ func (w *world) noFailures(h history.History) {
 	}
 }
 
-// writer is one client that writes keys of all shards in turn, and connects again after an error.
+// writer is one client that writes keys of all shards in turn, and connects again after an error. The keys are
+// its own: after a command of unknown outcome, others on that key wait until it can have no effect any more.
 type writer struct {
 	stop chan struct{}
 	done chan struct{}
@@ -338,7 +339,7 @@ func (w *world) startWriter(m *machine, kind history.Kind) *writer {
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			out := c.Do(history.Op{Kind: kind, Key: fmt.Sprint("writer-", i%64), Value: "w"}, 0)
+			out := c.Do(history.Op{Kind: kind, Key: fmt.Sprintf("%v-%v-%d", kind, m, i%64), Value: "w"}, 0)
 			if out.Status == history.Stored || out.Status == history.NotStored {
 				waited()
 				continue
