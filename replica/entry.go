@@ -23,6 +23,9 @@ type entry struct {
 
 const entrySize = int64(unsafe.Sizeof(entry{}))
 
+// TombstoneBytes is the memory of a tombstone, which the limit does not count.
+const TombstoneBytes = entrySize
+
 // The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which
 // end in 2159. Expiry 0 is never.
 const (

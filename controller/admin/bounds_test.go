@@ -16,24 +16,29 @@ func TestIdleConnectionsAreDisplaced(t *testing.T) {
 	a, _ := start(t, consistency.Eventual)
 	a.o.MaxConns = 4
 	url := serve(t, a)
-	var idle []net.Conn
-	for range 3 * a.o.MaxConns {
+	dial := func() net.Conn {
 		c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer c.Close()
-		// After a request, only the limit closes a connection within minutes.
-		fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		if _, err := c.Read(make([]byte, 1)); err != nil {
-			t.Fatal(err)
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	// After a request, only the limit closes a connection within minutes.
+	oldest := dial()
+	fmt.Fprint(oldest, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	if _, err := oldest.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	// The server counts it as idle at some time after the response, so any number of others may come first.
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
+		dial()
+		oldest.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+		if _, err := io.ReadAll(oldest); err == nil {
+			return
 		}
-		idle = append(idle, c)
 	}
-	idle[0].SetReadDeadline(time.Now().Add(time.Minute))
-	if _, err := io.ReadAll(idle[0]); err != nil {
-		t.Errorf("the oldest connection is not closed: %v", err)
-	}
+	t.Error("the oldest connection is not closed")
 }
 
 type countedConn struct {

@@ -12,9 +12,6 @@ var (
 	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory: for peers that of each connection, for calls that of each kind.", []string{"part"}, nil)
 )
 
-// tombstoneBytes is the size of an entry of the index.
-const tombstoneBytes = 64
-
 // bufferView is memory that memory-limit does not count.
 type bufferView struct {
 	Name  string `json:"name"`
@@ -27,7 +24,7 @@ func (a *Server) buffers(r *replica.Stats) (all []bufferView) {
 	a.o.Budget.Each(func(name string, account *budget.Account) {
 		all = append(all, bufferView{name, account.Used(), account.Limit()})
 	})
-	return append(all, bufferView{Name: "tombstones", Bytes: r.Tombstones * tombstoneBytes})
+	return append(all, bufferView{Name: "tombstones", Bytes: r.Tombstones * replica.TombstoneBytes})
 }
 
 func (a *Server) collectBuffers(s *Scrape, r *replica.Stats) {
