@@ -177,9 +177,3 @@ func chainedOr(level string, w history.Workload) history.Workload {
 func eachReplica(t *testing.T, f func(t *testing.T, level string)) {
 	levels(t, f, causal, eventual)
 }
-
-// eachReplicaToo does the same for rows that also tell something where changes take
-// effect as they come.
-func eachReplicaToo(t *testing.T, f func(t *testing.T, level string)) {
-	levels(t, f, eventual, causal)
-}
