@@ -67,7 +67,7 @@ lint:
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
 # memory, or that move hundreds of megabytes or need all cores (BULK): they run without it. So do the last ones, too,
 # which leave something out under it.
-BULK = KeyspacesKeepTheirLevels|DamagedFiles|PebbleHasWhatTheLogForgot|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody|LargeValuesInADeepPipeline
+BULK = PebbleWithASize\w*|PebbleStaysWithinItsSize|KeyspacesKeepTheirLevels|DamagedFiles|PebbleHasWhatTheLogForgot|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody|LargeValuesInADeepPipeline
 NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
