@@ -68,7 +68,7 @@ lint:
 # memory, or that move hundreds of megabytes or need all cores (BULK): they run without it. So do the last ones, too,
 # which leave something out under it.
 BULK = PebbleWithASize\w*|PebbleStaysWithinItsSize|KeyspacesKeepTheirLevels|DamagedFiles|PebbleHasWhatTheLogForgot|ShardsHoldMoreThanOneController|GreedyReaderHoldsUpNobody|LargeValuesInADeepPipeline
-NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
+NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds\w*|EvictionKeepsUpWithLargeBatches|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
 # The packages whose tests start many processes run by themselves: beside them, a cluster within one

@@ -437,7 +437,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 		return context.Cause(ctx)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return s.unavailable(fmt.Sprintf("no answer within %v", timeout))
-	case dialling.Err() != nil:
+	case dialling.Err() != nil, errors.Is(err, context.DeadlineExceeded): // a dial may see its deadline first
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case errors.Is(err, errNoRoom), errors.Is(err, errNoAnswer):
 		return fmt.Errorf("backend %s: %w: %w", s.addr, ErrUnavailable, err)

@@ -263,7 +263,7 @@ func (s *memcachedServer) explain(err error) error {
 	switch {
 	case errors.As(err, &no):
 		return s.unavailable(no.Error())
-	case errors.As(err, &connect):
+	case errors.As(err, &connect), errors.Is(err, context.DeadlineExceeded):
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case noAnswer(err):
 		return s.unavailable(fmt.Sprintf("no answer within %v", s.timeout))
