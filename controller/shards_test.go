@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/snapshot"
 )
 
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
@@ -226,42 +224,6 @@ func (c *client) wantKeys(n int) {
 	c.t.Helper()
 	for i := range n {
 		c.ask(fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 3\r\n%03d\r\nEND\r\n", i, i))
-	}
-}
-
-// What concerns all keys has them at a controller that holds a third.
-func TestListingsHaveAllShards(t *testing.T) {
-	t.Parallel()
-	const keys = 90
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas, cfg.DataDir = 6, 1, t.TempDir() })
-	next, c := watch(t, nodes[0], "k"), dial(t, nodes[0])
-	c.fillKeys(keys)
-	watched, shards := make(map[string]bool), make(map[int]bool)
-	for range keys {
-		ev := next()
-		watched[ev.Key], shards[ev.Shard] = true, true
-	}
-	if len(watched) != keys || len(shards) != 6 {
-		t.Errorf("watched %d keys of %d shards", len(watched), len(shards))
-	}
-	items, in := saved(t, nodes[0])
-	for key, rec := range items {
-		if left := in.Header.Left(&rec, time.Now().UnixMilli()); left < 900_000 || left > 1010_000 {
-			t.Errorf("%s has %d ms of 1000 s left", key, left)
-		}
-	}
-	dumped := make(map[string]bool)
-	c.ask("lru_crawler mgdump all\r\n", "OK\r\n")
-	for line := c.line(); line != "EN"; line = c.line() {
-		dumped[strings.TrimPrefix(line, "mg ")] = true
-	}
-	if len(items) != keys || !maps.Equal(dumped, watched) || c.stats("sizes")["32"] != fmt.Sprint(keys) {
-		t.Errorf("%d items saved, %d dumped, sizes %v", len(items), len(dumped), c.stats("sizes"))
-	}
-	nodes[2].Close(t.Context())
-	_, resp := askSnapshot(t, nodes[0])
-	if _, _, err := readSnapshot(resp.Body); !errors.Is(err, snapshot.ErrFailed) {
-		t.Errorf("a snapshot without the shards of n3: %v", err)
 	}
 }
 

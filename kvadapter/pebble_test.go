@@ -603,6 +603,13 @@ func TestPebbleWaitsForAFullDisk(t *testing.T) {
 		t.Errorf("synced to a full disk: %v", err)
 	default:
 	}
+	// A record that the store has already would be accepted in any case.
+	putNew := func(i int) error { return s.Put(t.Context(), storetest.Key(fmt.Sprint("key", i)), pebbleRecord(i, 1)) }
+	next := n
+	attunetest.Eventually(t, "writes are refused", func() bool {
+		next++
+		return errors.Is(putNew(next), kvadapter.ErrFull)
+	})
 	if err := os.Remove(filler.Name()); err != nil {
 		t.Fatal(err)
 	}
@@ -611,9 +618,7 @@ func TestPebbleWaitsForAFullDisk(t *testing.T) {
 		t.Error(err)
 	}
 	// Free space is checked twice a second, and Close does not flush to a disk that counts as full.
-	attunetest.Eventually(t, "writes are accepted again", func() bool {
-		return s.Put(t.Context(), storetest.Key("key0"), pebbleRecord(0, size)) == nil
-	})
+	attunetest.Eventually(t, "writes are accepted again", func() bool { return putNew(next) == nil })
 	closed(t, s)
 	s, _ = openPebble(t, disk+"/store", "?reserve=16MiB")
 	defer closed(t, s)

@@ -167,7 +167,7 @@ func TestSitesLoseBytes(t *testing.T) {
 		"remote":   func() kvadapter.Backend { r := newRemote(); r.delay = 100 * time.Microsecond; return r },
 	}, func(name string, store func() kvadapter.Backend) {
 		t.Run(name, func(t *testing.T) {
-			bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
+			bothSimulated(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
 				lose := func(key string, list ...*site) {
 					for _, s := range list {
 						if err := s.backend.Delete(context.Background(), s.key(key)); err != nil {
@@ -233,7 +233,7 @@ func TestSitesLoseBytes(t *testing.T) {
 func TestOldBytes(t *testing.T) {
 	t.Parallel()
 	store := func() kvadapter.Backend { return newRemote() }
-	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
+	bothSimulated(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
 		a, b := g.list[0], g.list[1]
 		stored := func(value string) (rec kvadapter.Record) {
 			soon(t, func() (err error) {

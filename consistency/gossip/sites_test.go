@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,6 +24,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -48,10 +52,16 @@ type sites struct {
 
 // openSites opens n, after tune has changed their options.
 func openSites(t testing.TB, n int, tune func(s *site)) *sites {
+	return openSitesAt(t, n, func(int) (cluster.Network, string) { return nil, attunetest.FreeAddr(t) }, tune)
+}
+
+// openSitesAt is openSites with a function that returns the network of a site, and a new address on it.
+func openSitesAt(t testing.TB, n int, place func(i int) (cluster.Network, string), tune func(s *site)) *sites {
 	g := &sites{t: t}
 	var join []string
-	for range n {
-		join = append(join, attunetest.FreeAddr(t))
+	for i := range n {
+		_, addr := place(i)
+		join = append(join, addr)
 	}
 	for i := range n {
 		s := &site{t: t, gossip: join[i]}
@@ -60,8 +70,9 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 			s.o.Log = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).Named(s.o.Node)
 		}
 		s.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
+			network, peer := place(i)
 			c, err := cluster.Open(cluster.Options{
-				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: attunetest.FreeAddr(t),
+				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: peer, Net: network,
 				Gossip: s.gossip, Join: join, Log: s.o.Log,
 			})
 			if err == nil && s.skew != 0 {
@@ -106,6 +117,33 @@ func bothSites(t *testing.T, tune func(s *site), test func(t *testing.T, g *site
 			}))
 		})
 	})
+}
+
+// bothSimulated is bothSites in simulated time, for tests in which peers must respond within a limit.
+func bothSimulated(t *testing.T, tune func(s *site), test func(t *testing.T, g *sites)) {
+	for level, causal := range map[string]bool{"eventual": false, "causal": true} {
+		t.Run(level, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // past the epoch of index entries
+				network, port := simnet.New(0), new(atomic.Int32)
+				var hosts [3]*simnet.Host
+				for i := range hosts {
+					hosts[i] = network.Server(netip.AddrFrom4([4]byte{127, 9, 0, byte(i + 1)}))
+					t.Cleanup(func() {
+						hosts[i].Kill()
+						time.Sleep(time.Minute) // for the timers of memberlist
+					})
+				}
+				place := func(i int) (cluster.Network, string) {
+					return hosts[i], fmt.Sprintf("127.9.0.%d:%d", i+1, 7000+port.Add(1))
+				}
+				test(t, openSitesAt(t, len(hosts), place, func(s *site) {
+					s.o.Causal = causal
+					tune(s)
+				}))
+			})
+		})
+	}
 }
 
 // together calls fn for all at the same time: they wait, mostly, and Parallel allows
