@@ -56,7 +56,7 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	if it.Stored != w.Stored {
 		return machine.Value{} // the item has changed: it will be fetched again
 	}
-	a, err := e.fetcher.Fetch(ctx, w.Key, it)
+	a, err := e.fetcher.FetchPatiently(ctx, w.Key, it)
 	v := machine.Value{Stored: w.Stored, Value: a.Value, Err: err}
 	if err == nil && a.Value == nil {
 		if v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure); v.Gone {
@@ -94,7 +94,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 	}
 	var caught attune.Version // the version in the index after this replica caught up
 	for range recoverTries {
-		a, err := e.fetcher.Fetch(ctx, key, item)
+		a, err := e.fetcher.FetchPatiently(ctx, key, item)
 		if err != nil {
 			return attune.Item{}, err
 		}

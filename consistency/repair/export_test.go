@@ -14,3 +14,6 @@ func (f *Backfiller) Peers() []cluster.Member { return f.peers() }
 
 // SetTimeout sets how long a peer may take.
 func (f *Fetcher) SetTimeout(d time.Duration) { f.timeout = d }
+
+// Rounds returns how often the peers were asked.
+func (f *Fetcher) Rounds() int64 { return f.asked.Load() }

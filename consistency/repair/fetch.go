@@ -115,6 +115,26 @@ func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a 
 	return a, context.Cause(ctx)
 }
 
+// patientRounds is how often FetchPatiently asks at most.
+const patientRounds = 5
+
+// FetchPatiently is Fetch for callers that fail without a sure answer. While a peer lets its time run out, and
+// ctx has time for another such round, it asks again: the peer may only have been stalled.
+func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
+	for range patientRounds {
+		began := time.Now()
+		a, err = f.Fetch(ctx, key, it)
+		took := time.Since(began)
+		timedOut := took >= f.timeout*9/10 // the peer's own deadline may come a little sooner
+		deadline, bounded := ctx.Deadline()
+		lacksTime := bounded && time.Until(deadline) < 2*took
+		if err != nil || a.Sure || !timedOut || lacksTime {
+			break
+		}
+	}
+	return a, err
+}
+
 // call asks one controller, which may have to move size bytes.
 func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, what []byte, size int) ([]byte, error) {
 	body := binary.LittleEndian.AppendUint64(make([]byte, 0, fetchHead+len(what)), uint64(stored))

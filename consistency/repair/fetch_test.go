@@ -300,6 +300,18 @@ func TestALaggingPeerDoesNotDeny(t *testing.T) {
 	}
 }
 
+func TestAPeerThatTimesOutIsAskedAgain(t *testing.T) {
+	t.Parallel()
+	a := peers(t, 2)[0]
+	it := a.lost(t, "k", 5, "value")
+	a.position.Store(1) // the peer waits to catch up, and never does
+	a.fetcher.SetTimeout(20 * time.Millisecond)
+	answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it)
+	if rounds := a.fetcher.Rounds(); err != nil || answer.Sure || rounds != 5 {
+		t.Errorf("%+v, %v after %d rounds", answer, err, rounds)
+	}
+}
+
 // TestFetchEndsWithItsContext, and returns the cause.
 func TestFetchEndsWithItsContext(t *testing.T) {
 	t.Parallel()
