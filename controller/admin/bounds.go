@@ -17,6 +17,8 @@ const (
 	maxHeader = 64 << 10
 	// maxBody bounds the body of all requests but those for keys, in bytes.
 	maxBody = 64 << 10
+	// maxDiscarded is how many more bytes of a longer body are read before it is refused.
+	maxDiscarded = 1 << 20
 )
 
 // connLimit bounds the connections of an HTTP server. A new connection displaces the one that has had no
@@ -66,6 +68,8 @@ func boundBody(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+			// Closing a connection with unread input resets it, and the client would not get the response.
+			_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
 			http.Error(w, fmt.Sprintf("not executed: the request is too long: the limit is %d bytes", maxBody), http.StatusRequestEntityTooLarge)
 			return
 		}
