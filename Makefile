@@ -53,7 +53,7 @@ test-untimed:
 	@$(MAKE) -o lint-kubernetes test-kubernetes
 
 told:
-	@echo "all tests: up to 15 minutes on two cores, and much longer with an empty build cache"
+	@echo "all tests: about 20 minutes on two cores, and much longer with an empty build cache"
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -71,14 +71,14 @@ BULK = PebbleWithASize\w*|PebbleStaysWithinItsSize|KeyspacesKeepTheirLevels|Dama
 NOT_FOR_RACE = Sim\w*|EmbeddedAgainstMap|EmbeddedGivesMemoryBack|TheRingKeepsWhatItIsGiven|HotKeysSurviveAScan|HitRateIsNearExactLRU|MemoryLimitHolds\w*|EvictionKeepsUpWithLargeBatches|CutIsOneMoment|SlowReadersAreBounded|HugeValueIsNotBufferedTwice|$(BULK)
 WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAllocate|IdleConnectionsAreCheap
 
-# The packages whose tests start many processes run by themselves: beside them, a cluster within one
-# process would get a tenth of a core. The longest packages begin first, so that none of them is left
+# The packages whose tests start many processes run one at a time: beside them, a cluster would get a tenth of
+# a core, and its commands would time out. The longest packages begin first, so that none of them is left
 # at the end. make lint vets them.
 PROCESSES = faults internal/release cmd/attune docs/examples
 RACE_TEST = $(RACE) go test -race -vet=off -p $(AT_ONCE) -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$'
 race:
 	$(RACE_TEST) ./controller ./kvadapter $$(go list ./... | grep -v $(PROCESSES:%=-e '/%$$'))
-	$(RACE_TEST) $(PROCESSES:%=./%)
+	$(RACE_TEST) -p 1 $(PROCESSES:%=./%)
 	$(STATIC) go test -vet=off -p $(AT_ONCE) -timeout 30m -run '^Test($(WITHOUT_RACE))$$' \
 		$$(grep -rlE --include='*_test.go' '^func Test($(WITHOUT_RACE))\(' . | xargs -n 1 dirname | sort -u)
 
