@@ -107,7 +107,8 @@ func (l *loop) unregister(lc *loopConn) {
 // reports whether the connection is still open.
 func (l *loop) pump(lc *loopConn) bool {
 	for {
-		if lc.after = lc.s.step(l.now); lc.after == wantAnswer {
+		lc.after = lc.s.step(l.now)
+		if lc.after == wantAnswer {
 			// The gathered responses are sent with the next: one write for both.
 			lc.parked = true
 			return true
@@ -117,7 +118,8 @@ func (l *loop) pump(lc *loopConn) bool {
 			continue
 		}
 		if size := lc.s.out.size; size > 0 {
-			if lc.unsent = lc.s.out.take(); lc.tls != nil {
+			lc.unsent = lc.s.out.take()
+			if lc.tls != nil {
 				l.encrypt(lc)
 			}
 			if !l.gather(lc) && !l.send(lc) {

@@ -62,7 +62,7 @@ func (l *loop) decrypt(lc *loopConn) bool {
 	return true
 }
 
-// readPlaintext passes the session what it has room for, and returns how many bytes that were.
+// readPlaintext decrypts input until the buffer of the session is full, and returns the number of bytes.
 func (lc *loopConn) readPlaintext() (got int) {
 	t := lc.tls
 	for t.more = !t.ended; t.more; {

@@ -162,7 +162,7 @@ func TestWires(t *testing.T) {
 }
 
 // A minority is cut off, with everything it says, for longer than the membership
-// remembers the dead (30 s). Both sides must find each other again by themselves. The simulation
+// keeps failed members (30 s). Both sides must find each other again by themselves. The simulation
 // has other levels and sizes; this test and the next show what the kernel does with such connections.
 func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 	onlyLong(t)
@@ -214,7 +214,7 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 }
 
 // A minority is cut off, with everything it says, for longer than the membership
-// remembers the dead (30 s). Both sides take each other for dead and go on, and
+// keeps failed members (30 s). Both sides take each other for dead and go on, and
 // find each other again by themselves.
 func TestApartLongerThanGossipRemembers(t *testing.T) {
 	onlyLong(t)

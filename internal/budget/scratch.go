@@ -30,7 +30,7 @@ func (s *Scratch) Take() []byte {
 	return (*s.shared)[:0]
 }
 
-// Return takes back the buffer of Take, or what it has grown to. The caller must not use it any more.
+// Return releases the buffer from Take, which may have been reallocated. The caller must not use it any more.
 func (s *Scratch) Return(buf []byte) {
 	shared := s.shared
 	*s = Scratch{}

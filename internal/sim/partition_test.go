@@ -318,7 +318,7 @@ func TestSimStoppedReplicaMergesWithItsSuccessor(t *testing.T) {
 	})
 }
 
-// A partition lasts longer than memberlist remembers the dead, which is 30 s. Both sides find each other again.
+// A partition lasts longer than the 30 s for which memberlist keeps failed members. Both sides find each other again.
 func TestSimPartitionOutlastsMembership(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
