@@ -125,7 +125,7 @@ func (m *Map) Next(cs []Controller, stateOf func(shard int, s Seat) State, now i
 	p.balance()
 	p.spreadLeads()
 	for i := range next.Shards {
-		if sh := &next.Shards[i]; sh.Survivor != 0 && p.settled(i) && p.serves(i, sh.Seats) {
+		if sh := &next.Shards[i]; sh.Survivor != 0 && p.settled(i) {
 			sh.Survivor, p.changed = 0, true
 		}
 	}

@@ -277,14 +277,14 @@ func (p *planner) most(i int) (n int) {
 }
 
 // settled reports whether all replicas of a shard serve whose controllers are alive, and none that was given
-// up runs.
+// up runs. At least one must serve: a planner that hears from none cannot know which of them still has the data.
 func (p *planner) settled(i int) bool {
 	sh := &p.m.Shards[i]
 	unready := func(s Seat) bool {
 		c := p.controller(s.Name)
 		return c != nil && c.Alive && p.stateOf(i+1, s) != Serving
 	}
-	return !slices.ContainsFunc(sh.Seats, unready) && !slices.ContainsFunc(sh.Before, p.runs)
+	return p.serves(i, sh.Seats) && !slices.ContainsFunc(sh.Seats, unready) && !slices.ContainsFunc(sh.Before, p.runs)
 }
 
 // best returns the controller for a replica of sh, in place of seat n or, with -1, in addition. It

@@ -172,3 +172,27 @@ func TestSimShardsReturnFromDisk(t *testing.T) {
 		}
 	})
 }
+
+// One of two replicas is killed, an operator wants one less, and the leader of the map is paused. It hears from no
+// replica then, and must not guess which one to drop.
+func TestSimReplicaDroppedByALeaderThatHearsNobody(t *testing.T) {
+	for killed := range 3 {
+		for _, offset := range []int{1, 2} {
+			t.Run(fmt.Sprint(killed, offset), func(t *testing.T) {
+				simulate(t, shape{level: linearizable, controllers: 3, shards: 3, replicas: 2, replaceAfter: shortReplace}, func(w *world) {
+					victim, paused := w.machines[killed], w.machines[(killed+offset)%3]
+					kept := w.fill(paused, "kept", 40, "v")
+					w.kill(victim)
+					time.Sleep(1200 * time.Millisecond)
+					w.must(w.setReplicas(paused, 1))
+					w.freeze(paused)
+					time.Sleep(4500 * time.Millisecond)
+					w.heal()
+					w.start(victim)
+					w.awaitHealthy()
+					w.must(w.have(kept, "v"))
+				})
+			})
+		}
+	}
+}
