@@ -153,7 +153,13 @@ func TestVerifyTells(t *testing.T) {
 	if code != exitViolated || report.Verdict != verify.Violated || !strings.Contains(out, "\nsequential: VIOLATED; ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
-	out, code, report = verifyRun(t, "--server", s.Targets[0].Addr, "--time", "1ms", "--workloads", "register", "--conns", "1")
+	// This store is correct: a broken one may be found out by even a few commands.
+	correct, err := broken.Serve(broken.Defect{Level: "sequential"}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(correct.Close)
+	out, code, report = verifyRun(t, "--server", correct.Targets[0].Addr, "--time", "1ms", "--workloads", "register", "--conns", "1")
 	if code != exitUnknown || report.Verdict != verify.Unknown || !strings.Contains(out, "\nsequential: cannot tell; ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
