@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // Those who cannot win a lease still see its state, by memcache and by HTTP.
@@ -93,7 +94,7 @@ func TestAuditLogIsComplete(t *testing.T) {
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
 	core, logs := observer.New(level)
 	cfg := gatewayConfig()
-	cfg.Log, cfg.LogLevel, cfg.LogSample = zap.New(core), &level, LogSample{First: 1}
+	cfg.Log, cfg.LogLevel, cfg.LogSample = zap.New(core), &level, config.LogSample{First: 1}
 	cfg.AuthFile, cfg.AdminTokenFile = authFile(t, "all:x", "reader:x read-only"), authFile(t, "token")
 	n := start(t, cfg)
 	h, token := dialKeys(t, n), "Authorization: Bearer token"

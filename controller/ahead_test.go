@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -17,7 +18,7 @@ func TestReadsFetchedAheadKeepTheirKeys(t *testing.T) {
 	cfg.Backend = "memcached://" + m.Addr + patient
 	c := dial(t, start(t, cfg))
 	var ask, want strings.Builder
-	for i := range batchSize {
+	for i := range shard.BatchSize {
 		c.set(fmt.Sprint("k", i), []byte(fmt.Sprint("v", i)))
 		quiet := ""
 		if i%2 == 1 || i%7 == 0 {

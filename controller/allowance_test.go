@@ -12,7 +12,11 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // mixedPipeline returns commands on values of very different sizes, and their replies.
@@ -56,25 +60,12 @@ func mixedPipeline(seed uint64) (commands, replies string) {
 	return in.String(), out.String()
 }
 
-// rejectBounds makes a controller treat bounded requests as the first releases do. It counts them.
-func rejectBounds(n *Node, rejected *atomic.Int64) {
-	k := n.shards.keeper.Load()
-	k.c.HandleCall(callExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
-		d := decoder{b: body}
-		if _, verdict := k.peers.admit(&d); verdict == verdictExecuted && d.b[0] == 0 {
-			rejected.Add(1)
-			return nil, errBadRequest
-		}
-		return k.serveExecute(ctx, from, body)
-	})
-}
-
 // Parts that stop early leave each command executed once, in the order of its key.
 func TestPartsThatStopEarly(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
 	dial(t, nodes[0]).fillKeys(100) // all shards serve
-	budget := &nodes[0].budget.Replies
+	budget := &nodes[0].env.Budget.Replies
 	run := func(seed uint64, others int64) {
 		t.Helper()
 		commands, replies := mixedPipeline(seed)
@@ -89,7 +80,7 @@ func TestPartsThatStopEarly(t *testing.T) {
 		attunetest.Eventually(t, "the memory is repaid", func() bool { return budget.Used() == others })
 	}
 	run(1, 0)
-	all := nodes[0].budget.Replies.Limit()
+	all := nodes[0].env.Budget.Replies.Limit()
 	budget.Add(all)
 	run(2, all)
 	budget.Add(-all)
@@ -109,7 +100,7 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 	})
 	c := dial(t, nodes[0])
 	keys := ""
-	for i := range batchSize {
+	for i := range shard.BatchSize {
 		c.set(fmt.Sprint("big", i), pattern(size, i))
 		keys += fmt.Sprint(" big", i)
 	}
@@ -126,15 +117,29 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 	attunetest.Eventually(t, "the sockets are full", func() bool {
 		time.Sleep(100 * time.Millisecond)
 		last := written
-		written = nodes[0].stripes.totals().n[bytesWritten]
-		return written == last && nodes[1].shards.keeper.Load().executing.Load()+nodes[2].shards.keeper.Load().executing.Load() == 0
+		written = nodes[0].server.Stats().Counters[server.BytesWritten]
+		return written == last && nodes[1].gate.Router().Executing()+nodes[2].gate.Router().Executing() == 0
 	})
-	bound := nodes[0].budget.Replies.Limit() + slow*2*size
+	bound := nodes[0].env.Budget.Replies.Limit() + slow*2*size
 	if grown := heapInUse() - before; grown > bound {
 		t.Errorf("%d clients hold %d MiB of heap, more than %d", slow, grown>>20, bound>>20)
 	}
 	for _, d := range clients {
 		d.Close()
 	}
-	attunetest.Eventually(t, "the memory is repaid", func() bool { return nodes[0].budget.Replies.Used() == 0 })
+	attunetest.Eventually(t, "the memory is repaid", func() bool { return nodes[0].env.Budget.Replies.Used() == 0 })
+}
+
+// rejectBounds makes a controller treat bounded requests as the first releases do. It counts them.
+func rejectBounds(n *Node, rejected *atomic.Int64) {
+	n.env.Cluster.Load().HandleCall(wire.CallExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+		r := wire.Reader{Rest: body}
+		r.Uvarint() // the process
+		r.Uvarint() // the deadline
+		if shard := r.Uvarint(); shard == 0 {
+			rejected.Add(1)
+			return nil, route.ErrBadRequest
+		}
+		return n.gate.Router().ServeExecute(ctx, from, body)
+	})
 }

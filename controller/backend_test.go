@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -52,7 +53,7 @@ func (c *client) awaitBackend(command, want string) {
 func (c *client) works() {
 	c.t.Helper()
 	began := time.Now()
-	c.ask("mn\r\nversion\r\nget never-stored\r\n", "MN\r\nVERSION "+wireVersion+"\r\nEND\r\n")
+	c.ask("mn\r\nversion\r\nget never-stored\r\n", "MN\r\nVERSION "+config.MemcachedVersion+"\r\nEND\r\n")
 	if took := time.Since(began); took > stuck {
 		c.t.Errorf("held up for %v", took)
 	}
@@ -240,8 +241,8 @@ func TestBackendServersAreShown(t *testing.T) {
 	for _, spec := range []string{"embedded", "memcached://" + other.Addr + "?timout=1s"} {
 		next := cfg
 		next.Backend, next.MaxConns = spec, 1
-		if err := n.Reconfigure(next); err == nil || n.inUse() != &n.cfg {
-			t.Errorf("%s: %v, goes on with %s", spec, err, n.inUse().Backend)
+		if err := n.Reconfigure(next); err == nil || n.env.InUse() != &n.env.Config {
+			t.Errorf("%s: %v, goes on with %s", spec, err, n.env.InUse().Backend)
 		}
 	}
 	c.ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")

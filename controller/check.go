@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,7 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/sharding"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -21,7 +21,7 @@ func Check(cfg Config) (warnings []string, err error) {
 	if err := checkFiles(cfg); err != nil || cfg.AuthFile == "" {
 		return nil, err
 	}
-	all, err := cfg.readUsers()
+	all, err := cfg.ReadUsers()
 	if err != nil {
 		return nil, err
 	}
@@ -33,21 +33,21 @@ func checkFiles(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	if _, err := readLayout(&cfg); err != nil {
+	if _, err := sharding.ReadLayout(&cfg); err != nil {
 		return err
 	}
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return err
 	}
-	if err := checkDirectory(cfg.dataDir()); err != nil {
+	if err := checkDirectory(cfg.StateDir()); err != nil {
 		return fmt.Errorf("data-dir: %w", err)
 	}
-	certs := &certificates{cfg: &cfg, log: zap.NewNop()}
-	defer certs.close()
-	if err := certs.checkPorts(); err != nil {
+	certs := env.NewCertificates(&cfg, zap.NewNop())
+	defer certs.Close()
+	if err := certs.CheckPorts(); err != nil {
 		return err
 	}
-	for _, spec := range cfg.backends() {
+	for _, spec := range cfg.Backends() {
 		if err := checkBackend(spec, certs); err != nil {
 			return err
 		}
@@ -55,46 +55,15 @@ func checkFiles(cfg Config) error {
 	return nil
 }
 
-// checkPorts reads the TLS files of all ports and the gossip keys. A certificate that is not valid
-// now is an error.
-func (c *certificates) checkPorts() error {
-	if err := c.check(context.Background()); err != nil {
-		return err
-	}
-	if c.cfg.clientsTLS() {
-		if _, err := c.ofPort(c.cfg.ListenTLS); err != nil {
-			return fmt.Errorf("listen: %w", err)
-		}
-	}
-	if c.cfg.Admin != "" && c.cfg.AdminTLS.on() {
-		if _, err := c.ofPort(c.cfg.AdminTLS.Files); err != nil {
-			return fmt.Errorf("admin: %w", err)
-		}
-	}
-	if !c.cfg.Alone() {
-		if err := c.secureCluster(new(cluster.Options)); err != nil {
-			return err
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, files := range c.open {
-		if err := files.Err(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // checkBackend checks the URL of a backend and its files. Its servers need not be running.
-func checkBackend(spec string, certs *certificates) error {
+func checkBackend(spec string, certs *env.Certificates) error {
 	if dir, _ := kvadapter.PebbleDir(spec); dir != "" {
 		if err := checkDirectory(dir); err != nil {
 			return fmt.Errorf("backend: %w", err)
 		}
 		return nil
 	}
-	backend, err := kvadapter.OpenShards(spec, kvadapter.TLSFiles(certs.files))
+	backend, err := kvadapter.OpenShards(spec, kvadapter.TLSFiles(certs.Files))
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ func TestGossipClusterIsShown(t *testing.T) {
 				stats = c.stats("attune")
 				for i, role := range []string{"self", "equal", "equal"} {
 					m := strings.Fields(stats[fmt.Sprint("member_n", i+1)])
-					if len(m) != 7 || m[0] != "ready" || m[1] != role || m[2] != nodes[i].cfg.Listen[0] {
+					if len(m) != 7 || m[0] != "ready" || m[1] != role || m[2] != nodes[i].env.Config.Listen[0] {
 						return false
 					}
 					if i > 0 && (m[4] != "0" || m[5] != "0") {

@@ -10,65 +10,43 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/controller/admin"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/sharding"
+	"github.com/attunekv/attune/controller/warmfrom"
 )
 
 // Node is one controller: a memcache server over an engine, a replica and a backend. It connects the
 // parts, opens and closes them, and reports on them.
 type Node struct {
-	env
+	env       *env.Env
+	storage   *shard.Storage
+	gate      *route.Gate
+	shards    *sharding.Set
+	old       *warmfrom.Fleet // nil without warm-from; set before clients are served
+	server    *server.Server
+	discovery discovery
+	admin     *admin.Server
+	adminAddr string // as bound; empty without one
 
-	certificates certificates
-	logins       logins
-	tracing      tracing
-	storage      storage
-	shards       shardSet
-	resharder    resharder
-	old          *oldFleet // nil without warm-from; set before clients are served
-	discovery    discovery
-	server       *server
-	admin        *admin.Server
-	adminAddr    string       // as bound; empty without one
-	events       admin.Events // of log
-	logSample    logSample
-
-	reconfiguring sync.Mutex              // held while conf is replaced
-	resetAt       atomic.Pointer[figures] // what `stats reset` subtracts
-	stop          chan struct{}           // closed by a client with shutdown, or an operator with leave
-	stopOnce      sync.Once
-	closing       sync.Once
-	left          atomic.Bool // an operator removed this node from its cluster
+	resetAt  atomic.Pointer[figures] // what `stats reset` subtracts
+	stop     chan struct{}           // closed by a client with shutdown, or an operator with leave
+	stopOnce sync.Once
+	closing  sync.Once
+	left     atomic.Bool // an operator removed this node from its cluster
 }
 
 // newNode connects the parts of a node, of which none is open yet.
-func newNode(cfg Config, l *layout) *Node {
-	n := &Node{
-		env:  env{cfg: cfg, started: time.Now(), budget: budget.New(cfg.MemoryLimit), stripes: make(stripes, 8), fatal: make(chan error, 1)},
-		stop: make(chan struct{}),
-	}
-	n.conf.Store(&n.cfg)
-	n.ctx, n.cancel = context.WithCancelCause(context.Background())
-	n.logSample.set(cfg.LogSample)
-	n.log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(n.logSample.thin), zap.WrapCore(n.events.Keep))
+func newNode(e *env.Env, l *sharding.Layout) *Node {
+	n := &Node{env: e, storage: shard.NewStorage(e), gate: route.NewGate(), stop: make(chan struct{})}
 	n.resetAt.Store(new(figures))
-
-	n.certificates = certificates{cfg: &n.cfg, log: n.log}
-	n.tracing = tracing{cfg: &n.cfg, log: n.log}
-	n.storage = storage{env: &n.env, tracing: &n.tracing, layout: l}
-	n.shards = shardSet{env: &n.env, storage: &n.storage, gate: gate{stripes: n.stripes}}
-	n.resharder = resharder{env: &n.env, shards: &n.shards, storage: &n.storage, ready: n.Ready}
-	n.server = newServer(&n.env, &n.certificates, n.newSession)
+	n.shards = sharding.NewSet(e, n.storage, l, n.gate, n.Ready)
+	n.server = server.New(e, n.gate, n.inspect)
 	n.admin = n.newAdmin()
 	return n
-}
-
-// newSession returns the session of a client, which counts in c.
-func (n *Node) newSession(c *counters) *session {
-	s := &session{env: &n.env, shards: &n.shards, logins: &n.logins, tracing: &n.tracing, old: n.old, inspector: n}
-	s.init(c)
-	return s
 }
 
 // Open starts a node. The node serves when Open returns: in a cluster that is when it is a full
@@ -77,120 +55,89 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	l, err := readLayout(&cfg)
+	l, err := sharding.ReadLayout(&cfg)
 	if err != nil {
 		return nil, err
 	}
 	return open(ctx, cfg, l)
 }
 
-// Open is [Open] within a simulation.
-func (sim Simulation) Open(ctx context.Context, cfg Config) (*Node, error) {
-	cfg.sim = sim
-	return Open(ctx, cfg)
-}
-
-func open(outer context.Context, cfg Config, l *layout) (*Node, error) {
+func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) {
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err
 	}
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
-	n := newNode(cfg, l)
-	n.abortOpen = giveUp
-	n.tracing.configure(&n.cfg)
+	n := newNode(env.New(cfg, giveUp), l)
 	for _, part := range []struct {
 		name string
 		open func(ctx context.Context) error
 	}{
-		{"certificates", n.certificates.check},
-		{"auth-file", n.openUsers},
+		{"certificates", n.env.Certificates.Check},
+		{"auth-file", n.server.OpenUsers},
 		{"admin", n.openAdmin},
-		{"listen", n.server.tryListen},
+		{"listen", n.server.TryListen},
+		{"store", n.storage.OpenBackends},
 		{"store", n.openShards},
-		{"shards", n.resharder.resume},
-		{"event loops", n.openLoops},
-		{"cluster", n.shards.awaitReady},
-		{"shards", n.resharder.awaitPeers},
+		{"shards", n.shards.Resume},
+		{"event loops", n.server.OpenLoops},
+		{"cluster", n.shards.AwaitReady},
 		{"warm-from", n.openOldFleet},
-		{"listen", n.server.openListeners},
+		{"listen", n.server.OpenListeners},
 		{"ports", n.warnUnprotected},
 	} {
 		if err := part.open(ctx); err != nil {
 			n.closeNow(errors.New("start failed"))
-			if c := n.cluster.Load(); c != nil && c.Sharded() && !cfg.sharded() && outer.Err() == nil {
-				if l.dir != "" && disk.Used(l.dir) && !c.OwnShards() { // joining would remove these files
-					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with several: they are never merged", l.dir)
+			if c := n.env.Cluster.Load(); c != nil && c.Sharded() && !cfg.Sharded() && outer.Err() == nil {
+				if l.Unsharded() && !c.OwnShards() { // joining would remove these files
+					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with several: they are never merged", cfg.StateDir())
 				}
-				n.log.Info("the cluster has several shards; joining it again with them")
-				cfg.foundShards = true
+				n.env.Log.Info("the cluster has several shards; joining it again with them")
+				cfg.FoundShards = true
 				return open(outer, cfg, l)
 			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)
 		}
 	}
-	n.watching.Go(n.shards.measureAges)
-	n.opened.Store(true)
-	n.log.Info("serving",
-		zap.Stringer("level", n.shards.level()),
+	n.env.Background.Go(func() { shard.MeasureAges(n.env, n.shards.Serving) })
+	n.env.Opened.Store(true)
+	n.env.Log.Info("serving",
+		zap.Stringer("level", n.shards.Level()),
 		zap.Strings("listen", n.Addrs()),
 		zap.String("admin", n.AdminAddr()),
 		zap.String("backend", cfg.Backend))
 	return n, nil
 }
 
-func (n *Node) openUsers(context.Context) error {
-	return n.logins.open(n.cfg.AuthFile, n.log, func() {
-		n.reconfiguring.Lock()
-		defer n.reconfiguring.Unlock()
-		c := *n.inUse()
-		n.conf.Store(&c) // a new pointer makes sessions reload their user's permissions
-	})
-}
-
-func (n *Node) openShards(ctx context.Context) error {
-	if err := n.storage.openBackends(&n.certificates); err != nil {
-		return err
-	}
-	return n.shards.open(ctx, n.openCluster)
-}
-
-func (n *Node) openLoops(context.Context) error {
-	return n.server.openLoops(n.shards.root.Load().alone)
-}
+func (n *Node) openShards(ctx context.Context) error { return n.shards.Open(ctx, n.openCluster) }
 
 func (n *Node) openOldFleet(ctx context.Context) (err error) {
-	if n.shards.keeper.Load() == nil {
-		n.old, err = openOldFleet(ctx, &n.env, n.shards.root.Load())
+	if table := n.gate.Table(); !table.Sharded() {
+		n.old, err = warmfrom.Open(ctx, n.env, table.Root)
+		n.server.UseOldFleet(n.old)
 	}
 	return err
 }
 
 // Ready returns why the node does not serve its level, or nil.
 func (n *Node) Ready() error {
-	if n.draining.Load() || n.server.lingering.Load() {
+	if n.env.Draining.Load() || n.server.Lingering() {
 		return errors.New("draining")
 	}
-	if !n.opened.Load() {
+	if !n.env.Opened.Load() {
 		return n.opening()
 	}
-	if n.shards.gate.state.Load() == gateRejecting {
-		return errUndecided
-	}
-	if err := n.shards.service().Health(); err != nil {
-		return fmt.Errorf("level %v is not served: %w", n.shards.level(), err)
-	}
-	return nil
+	return n.shards.Health()
 }
 
 // Addrs lists the client addresses, as bound.
-func (n *Node) Addrs() []string { return n.server.addrs() }
+func (n *Node) Addrs() []string { return n.server.Addrs() }
 
 // AdminAddr is the HTTP address as bound, or "".
 func (n *Node) AdminAddr() string { return n.adminAddr }
 
 // Log is the log of this node: that of its Config, and the events of the web page.
-func (n *Node) Log() *zap.Logger { return n.log }
+func (n *Node) Log() *zap.Logger { return n.env.Log }
 
 // Reloaded records for /config and /metrics that the settings were read again, and why the previous
 // ones stay in use, if they do.
@@ -199,23 +146,36 @@ func (n *Node) Reloaded(err error) { n.admin.Reloaded(err) }
 // ShutdownAsked is closed when a client sent `shutdown`, or an operator used `attune leave`.
 func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
+func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
+
 // Close drains the node, within DrainTimeout and until ctx ends: it accepts no more connections,
 // finishes the commands it received, rejects further ones and closes their connections, then stops
 // the admin API, the engine and the backend. Before all that, a node without a data directory
 // hands over the shards of which it has the last copy, for as long as that makes progress and ctx lasts. The
 // error says what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {
-	var lost error
-	if k := n.shards.keeper.Load(); k != nil && n.cfg.dataDir() == "" {
-		lost = k.handOverLastCopies(ctx)
-	}
-	interrupted := n.server.drain(ctx, n.shards.awaitForwarded)
+	lost := n.shards.HandOver(ctx)
+	interrupted := n.server.Drain(ctx, n.awaitForwarded)
 	err := errors.Join(lost, n.closeNow(errors.New("node closed")), interrupted)
 	if n.Left() {
 		n.noteLeft()
 	}
-	n.log.Info("stopped", zap.Error(err))
+	n.env.Log.Info("stopped", zap.Error(err))
 	return err
+}
+
+// awaitForwarded gives peers that forward commands the same grace period as clients, so that they
+// switch to another holder. began is the start of the drain.
+func (n *Node) awaitForwarded(began time.Time) {
+	rt := n.gate.Router()
+	if !rt.Table().Sharded() {
+		return
+	}
+	for rt.Executing() > 0 || time.Since(began) < server.DrainGrace {
+		if !env.Sleep(n.env.Ctx, time.Millisecond) {
+			return
+		}
+	}
 }
 
 // Abandon stops the node without a drain. A simulation uses it to free what a killed controller has
@@ -224,16 +184,14 @@ func (n *Node) Abandon() error { return n.closeNow(errors.New("node abandoned"))
 
 // closeNow closes what Open has opened, in reverse order.
 func (n *Node) closeNow(cause error) error {
-	n.server.close()
-	n.cancel(cause)
-	n.watching.Wait()
+	n.server.Close()
+	n.env.Cancel(cause)
+	n.env.Background.Wait()
 	if n.old != nil {
-		n.old.close()
+		n.old.Close()
 	}
 	err := n.admin.Close()
-	n.closing.Do(func() { err = errors.Join(err, n.resharder.close(), n.shards.close(), n.storage.close()) })
-	n.certificates.close()
-	n.logins.close()
-	n.tracing.close()
+	n.closing.Do(func() { err = errors.Join(err, n.shards.Close(), n.storage.Close()) })
+	n.env.Close()
 	return err
 }

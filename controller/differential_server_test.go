@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -21,7 +22,7 @@ import (
 // a free loopback port until the test ends.
 func startNode(t testing.TB, change func(*controller.Config)) (addr string) {
 	t.Helper()
-	cfg := controller.Default()
+	cfg := config.Default()
 	cfg.Listen, cfg.Admin = []string{"127.0.0.1:0"}, ""
 	cfg.MemoryLimit, cfg.OpTimeout = 64<<20, attunetest.Patience
 	if change != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -25,7 +26,7 @@ type serverList struct{ plain, secure []protocol.Server }
 
 // add adds an address of the setting listen of a controller that is reached at elsewhere.
 func (d *serverList) add(addr, elsewhere string) {
-	addr, secure := splitTLS(addr)
+	addr, secure := config.SplitTLS(addr)
 	list := &d.plain
 	if secure {
 		list = &d.secure
@@ -50,18 +51,6 @@ func (d *serverList) hash() uint64 {
 		fmt.Fprintf(h, "tls:%s|%s ", s.Host, s.Port)
 	}
 	return max(1, h.Sum64())
-}
-
-// listenAlso is the first address of clients that speaks TLS if the first of all does not, or
-// the other way round; empty if there is none.
-func (c *Config) listenAlso() string {
-	_, first := splitTLS(c.Listen[0])
-	for _, a := range c.Listen {
-		if _, secure := splitTLS(a); secure != first {
-			return a
-		}
-	}
-	return ""
 }
 
 // maintain lists the controllers every second, so that all agree on the version of the list
@@ -125,7 +114,7 @@ func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, server
 // appendServer appends the address at which peers and their clients reach a controller that listens
 // at addr; nothing if that is a unix socket.
 func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.Server {
-	network, _ := splitAddr(addr)
+	network, _ := config.SplitAddr(addr)
 	host, port, err := reached(addr, elsewhere)
 	if network == "unix" || err != nil {
 		return servers

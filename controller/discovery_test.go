@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -85,7 +86,7 @@ func TestClientsFindTheControllers(t *testing.T) {
 			ahead := &nodes[2].discovery
 			ahead.mu.Lock()
 			ahead.advertised.Version += 100
-			nodes[2].cluster.Load().SetServers(ahead.advertised)
+			nodes[2].env.Cluster.Load().SetServers(ahead.advertised)
 			ahead.mu.Unlock()
 			attunetest.Eventually(t, "all have its version", func() bool { return found(addrs...) >= first+100 })
 			first += 100
@@ -106,7 +107,7 @@ func TestDiscoveryByTLS(t *testing.T) {
 	p := newPKI(t)
 	for _, goroutines := range []bool{false, true} {
 		cfg := p.config()
-		cfg.goroutines = goroutines
+		cfg.Hooks.Goroutines = goroutines
 		n := start(t, cfg)
 		if _, servers := p.dial(t, n, nil).discover(); "tls:"+strings.Join(servers, " ") != n.Addrs()[0] {
 			t.Errorf("alone, by TLS: %q, want %s", servers, n.Addrs()[0])
@@ -127,15 +128,15 @@ func TestDiscoveryByTLS(t *testing.T) {
 			cfg.Listen[j] = strings.TrimSuffix(a, "0") + portOf(t)
 		}
 	})
-	stats := dialAddr(t, nodes[0].cfg.Listen[1]).stats("attune")
-	if got, want := stats["listen_also_n2"], strings.Replace(nodes[1].cfg.Listen[1], "0.0.0.0", "127.0.0.1", 1); got != want {
+	stats := dialAddr(t, nodes[0].env.Config.Listen[1]).stats("attune")
+	if got, want := stats["listen_also_n2"], strings.Replace(nodes[1].env.Config.Listen[1], "0.0.0.0", "127.0.0.1", 1); got != want {
 		t.Errorf("stats attune has %q as the other address of n2, want %s", got, want)
 	}
 	for _, secure := range []bool{true, false} {
 		var want []string
 		for _, n := range nodes {
-			for _, a := range n.cfg.Listen {
-				if a, its := splitTLS(a); its == secure {
+			for _, a := range n.env.Config.Listen {
+				if a, its := config.SplitTLS(a); its == secure {
 					want = append(want, strings.Replace(a, "0.0.0.0", "127.0.0.1", 1))
 				}
 			}
@@ -172,7 +173,7 @@ func TestDiscoveryInBinary(t *testing.T) {
 	n := start(t, testConfig())
 	c := dial(t, n)
 	host, port, _ := net.SplitHostPort(n.Addrs()[0])
-	list := fmt.Sprintf("%d\n%s|%s|%s\n", n.started.Unix(), host, host, port)
+	list := fmt.Sprintf("%d\n%s|%s|%s\n", n.env.Started.Unix(), host, host, port)
 	c.ask("\x80\x60\x00\x07\x00\x00\x00\x00\x00\x00\x00\x07opaq"+strings.Repeat("\x00", 8)+"cluster",
 		"\x81\x60\x00\x00\x04\x00\x00\x00\x00\x00\x00"+string(rune(4+len(list)))+"opaq"+strings.Repeat("\x00", 12)+list)
 	c.ask("\x80\x60\x00\x04\x00\x00\x00\x00\x00\x00\x00\x04opaq"+strings.Repeat("\x00", 8)+"else",
@@ -184,7 +185,7 @@ func TestDiscoveryOfOne(t *testing.T) {
 	t.Parallel()
 	for _, goroutines := range []bool{false, true} {
 		cfg := testConfig()
-		cfg.goroutines = goroutines
+		cfg.Hooks.Goroutines = goroutines
 		cfg.Listen = []string{"unix:" + filepath.Join(t.TempDir(), "s"), "0.0.0.0:0"}
 		n := start(t, cfg)
 		_, port, _ := net.SplitHostPort(n.Addrs()[1])
@@ -214,7 +215,7 @@ func TestDiscoveryWithoutReadyControllers(t *testing.T) {
 		t.Fatal(servers)
 	}
 	for range 100 { // the engine, which knows better, sees to it at times
-		n.cluster.Load().SetReady(false)
+		n.env.Cluster.Load().SetReady(false)
 		if v, s := n.servers("", false); v != version || len(s) != 1 {
 			t.Fatalf("version %d, then %d: %v", version, v, s)
 		}

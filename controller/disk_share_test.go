@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -74,7 +75,7 @@ func TestPebbleWithASizeAndNoEviction(t *testing.T) {
 func TestKeyspacesDivideTheSizeOfTheirBackend(t *testing.T) {
 	table := keyspace.Table{{Prefix: "a:", Memory: 20}, {Prefix: "b:", Memory: 20, Backend: "disk"}, {}}
 	for i, want := range []float64{0.25, 1, 0.75} {
-		if got := diskShare(table, &table[i]); got != want {
+		if got := config.DiskShare(table, &table[i]); got != want {
 			t.Errorf("keyspace %q has %v, want %v", table[i].Prefix, got, want)
 		}
 	}

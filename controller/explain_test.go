@@ -56,7 +56,7 @@ func TestExplain(t *testing.T) {
 				t.Errorf("leader %q, owner %q", x.Leader, x.Home)
 			}
 			for i, held := range x.Copies {
-				if held.Controller != nodes[i].cfg.Name || held.Size != 5 || held.Flags != 7 || held.Bytes != replica.InMemory || held.Stored != held.Version ||
+				if held.Controller != nodes[i].env.Config.Name || held.Size != 5 || held.Flags != 7 || held.Bytes != replica.InMemory || held.Stored != held.Version ||
 					held.TTL < 90_000-time.Since(began).Milliseconds() || held.TTL > 110_000 || time.Since(time.UnixMilli(held.Changed)).Abs() > time.Minute {
 					t.Errorf("%+v", held)
 				}

@@ -1,9 +1,13 @@
 package controller
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/attunekv/attune/controller/enginetest"
+)
 
 // AnswerLater has the node's engine answer some requests later.
-func AnswerLater(t testing.TB, c *Config) { c.wrap = answerLater(t) }
+func AnswerLater(t testing.TB, c *Config) { c.Hooks.Wrap = enginetest.AnswerLater(t) }
 
 // Seeds returns how many scripts to run: short, or full in the long run.
 func Seeds(short, full int) int { return shortOr(short, full) }

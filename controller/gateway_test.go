@@ -17,6 +17,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -113,7 +116,7 @@ func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
 		h.want(200, "DELETE", "k", "", "If-Match: "+second)
 		h.want(404, "DELETE", "k", "")
 
-		for _, size := range []int{0, 1, inSize, cfg.MaxItemSize} {
+		for _, size := range []int{0, 1, server.InputSize, cfg.MaxItemSize} {
 			value := string(pattern(size, size))
 			h.want(200, "PUT", "k", value)
 			h.want(413, "PUT", "k", strings.Repeat("x", cfg.MaxItemSize+1), "Expect: 100-continue")
@@ -148,7 +151,7 @@ func TestGatewayJSON(t *testing.T) {
 	for field, value := range map[string]string{`"value":"é\n"`: "é\n", `"value":""`: "", `"value_base64":"/wA="`: "\xff\x00"} {
 		version := h.want(200, "PUT", "k?format=json&flags=3", "{"+field+"}").Get("ETag")
 		h.has("k", value)
-		want := fmt.Sprintf(`{"controller":%q,"shard":1,"version":%s,"flags":3,"ttl":0,%s}`, n.cfg.Name, version, field)
+		want := fmt.Sprintf(`{"controller":%q,"shard":1,"version":%s,"flags":3,"ttl":0,%s}`, n.env.Config.Name, version, field)
 		if got := strings.Join(strings.Fields(h.want(200, "GET", "k?format=json", "").body), ""); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -191,8 +194,8 @@ func TestGatewayLosesNoUpdate(t *testing.T) {
 				read := h.want(200, "GET", "n", "")
 				number, _ := strconv.Atoi(read.body)
 				r := h.do("PUT", "n", strconv.Itoa(number+1), "If-Match: "+read.Get("ETag"))
-				if r.status != 200 && r.status != 412 || r.Get("Attune-Controller") != n.cfg.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
-					t.Errorf("at %s, shard %d: %v", n.cfg.Name, explained.Shard, r)
+				if r.status != 200 && r.status != 412 || r.Get("Attune-Controller") != n.env.Config.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
+					t.Errorf("at %s, shard %d: %v", n.env.Config.Name, explained.Shard, r)
 				} else if r.status == 200 {
 					done++
 				}
@@ -241,7 +244,7 @@ func TestGatewayUsersHaveTheirRights(t *testing.T) {
 	t.Parallel()
 	cfg := gatewayConfig()
 	names, trusting := issued(t)
-	cfg.TLS, cfg.AdminTLS.Mode = names, TLSMutual
+	cfg.TLS, cfg.AdminTLS.Mode = names, config.TLSMutual
 	readOnly := hashed(t, "reports", "b", " read-only")
 	cfg.AuthFile = authFile(t, "http", hashed(t, "shop", "a", " prefix=shop: prefix=key"), readOnly)
 	h := dialKeys(t, start(t, cfg))
@@ -266,17 +269,17 @@ func TestDrainFinishesGatewayRequests(t *testing.T) {
 	t.Parallel()
 	cfg := gatewayConfig()
 	cfg.DrainTimeout, cfg.OpTimeout = patience, patience
-	engine := hold(&cfg)
+	engine := enginetest.Hold(&cfg)
 	n := start(t, cfg)
 	h := dialKeys(t, n)
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { h.want(200, "PUT", "k", "v") })
-	write := engine.next(t, "write")
+	write := engine.Next(t, "write")
 	running.Go(func() { n.Close(t.Context()) })
-	attunetest.Eventually(t, "the drain begins", n.draining.Load)
+	attunetest.Eventually(t, "the drain begins", n.env.Draining.Load)
 	h.want(503, "PUT", "k", "w")
-	write.answer()
+	write.Answer()
 }
 
 func TestGatewayKeepsTheRulesOfKeyspaces(t *testing.T) {

@@ -140,7 +140,7 @@ func TestAdminToken(t *testing.T) {
 	if with, without := ask("GET /snapshot", "other"), ask("GET /snapshot", ""); with != 500 || without != 500 {
 		t.Errorf("without a readable token, the statuses are %d and %d", with, without)
 	}
-	next := *n.inUse()
+	next := *n.env.InUse()
 	next.AdminTokenFile = ""
 	if err := n.Reconfigure(next); err != nil {
 		t.Fatal(err)

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -48,34 +47,5 @@ func TestHotReadsAskNoServer(t *testing.T) {
 			c.ask("delete k\r\nget k\r\n", "DELETED\r\nEND\r\n")
 			c.ask("set k 0 0 4\r\nlast\r\nflush_all\r\nget k\r\n", "STORED\r\nOK\r\nEND\r\n")
 		})
-	}
-}
-
-// A read of a hot value allocates nothing, from parsing to the reply; and one in a
-// pipeline with values that must be fetched waits for these alone.
-func TestHotReadDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
-		t.Skip("the race detector makes pools drop things")
-	}
-	cfg := testConfig()
-	cfg.Backend, cfg.HotCache = "memcached://"+attunetest.StartMemcached(t).Addr+patient, 1<<20
-	cold := strings.Repeat("2", 30_000) // too large to be hot
-	b := newBench(t, cfg)
-	done := make(chan struct{}, 1)
-	b.s.call.Done = func() { done <- struct{}{} }
-	fetched := 0
-	b.answer = func() { fetched++; <-done }
-	b.feed(fmt.Sprintf("set k 0 0 1\r\n1\r\nset cold 0 0 %d\r\n%s\r\n", len(cold), cold))
-	for range 3 {
-		b.feed("get k\r\n")
-	}
-	fetched = 0
-	if n := testing.AllocsPerRun(2000, func() { b.feed("get k\r\n") }); n >= 0.5 || fetched > 0 {
-		t.Errorf("%v allocations per read, %d times something was fetched", n, fetched)
-	}
-	b.feed("get k cold nothing k\r\n")
-	want := fmt.Sprintf("VALUE k 0 1\r\n1\r\nVALUE cold 0 %d\r\n%s\r\nVALUE k 0 1\r\n1\r\nEND\r\n", len(cold), cold)
-	if string(b.out) != want || fetched != 1 {
-		t.Errorf("%.60q... after %d fetches, want %.60q... after 1", b.out, fetched, want)
 	}
 }

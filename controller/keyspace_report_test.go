@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // A migration reports how many items its source has, and how many of them stay there.
@@ -14,11 +15,11 @@ func TestMigrationReportsItsTotal(t *testing.T) {
 	nodes, reported := make(chan *Node, 1), make(chan admin.KeyspaceChange, 1)
 	cfg := clusterConfig(t, consistency.Eventual)
 	cfg.Shards, cfg.Admin = 2, "127.0.0.1:0"
-	cfg.sim.AfterStep = func(_ Change, step int) {
-		if step != migrateCopy {
+	cfg.Hooks.AfterStep = func(_ config.Change, step int) {
+		if step != stepCopy {
 			return
 		}
-		placement, err := operated{<-nodes}.Sharding().Placement(t.Context())
+		placement, err := (<-nodes).shards.Sharding().Placement(t.Context())
 		if err != nil {
 			t.Error(err)
 			return

@@ -15,6 +15,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -30,7 +32,7 @@ func tableOf(t testing.TB, text string) keyspace.Table {
 // tryChange sets the options of a keyspace or, without any, removes it. It returns why that failed, or "".
 func tryChange(t *testing.T, n *Node, prefix string, options ...string) string {
 	t.Helper()
-	k := sharding{n.shards.keeper.Load()}
+	k := n.shards.Sharding()
 	var id uint64
 	var err error
 	if len(options) == 0 {
@@ -83,8 +85,8 @@ func TestMigrationKeepsItems(t *testing.T) {
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Shards, cfg.DataDir, cfg.Admin = 2, t.TempDir(), "127.0.0.1:0"
 	cfg.KeyspaceBackends = map[string]string{"fleet": "memcached://" + memcached.Addr + patient, "disk": "pebble://" + values}
-	cfg.sim.AfterStep = func(_ Change, step int) {
-		if step == migrateCopy {
+	cfg.Hooks.AfterStep = func(_ config.Change, step int) {
+		if step == stepCopy {
 			once.Do(func() { c.ask("flush_prefix a:f\r\nms a:f2 1\r\n2\r\n", "OK\r\nHD\r\n") })
 		}
 	}
@@ -139,16 +141,16 @@ func TestOneShardThenKeyspace(t *testing.T) {
 	}
 	change(t, nodes[1], "a:", "level=eventual", "replicas=1")
 	for i, n := range nodes {
-		attunetest.Eventually(t, n.cfg.Name+" has cut over", func() bool { return n.shards.plan().Migration == nil && n.shards.gate.state.Load() == gateOpen })
+		attunetest.Eventually(t, n.env.Config.Name+" has cut over", func() bool { return n.gate.Table().Map.Migration == nil && n.gate.State() == route.GateOpen })
 		c := dial(t, n)
 		c.ask("mg a:kept v f c\r\nmg b v\r\n", "VA 1 f7 c42\r\n1\r\nVA 1\r\n2\r\n")
 		var lost, followed bool
 		// Writes are missed until the watch has subscribed to the new shard. The marker stays in
 		// shard 1, so it always arrives.
-		attunetest.Eventually(t, n.cfg.Name+" reports a gap, and writes to the new shard", func() bool {
+		attunetest.Eventually(t, n.env.Config.Name+" reports a gap, and writes to the new shard", func() bool {
 			c.set("a:new", []byte("1"))
-			c.set(n.cfg.Name+"-marker", []byte("1"))
-			for ev := watches[i](); ev.Key != n.cfg.Name+"-marker"; ev = watches[i]() {
+			c.set(n.env.Config.Name+"-marker", []byte("1"))
+			for ev := watches[i](); ev.Key != n.env.Config.Name+"-marker"; ev = watches[i]() {
 				lost, followed = lost || ev.Verb == "", followed || ev.Key == "a:new" && ev.Shard > 1
 			}
 			return lost && followed
@@ -212,7 +214,7 @@ func TestAnotherTableIsRefused(t *testing.T) {
 		other := clusterConfig(t, consistency.Linearizable)
 		other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
 		if c.want == "" {
-			if ttl := start(t, other).shards.plan().Spaces[0].TTL; ttl != 2*time.Second {
+			if ttl := start(t, other).gate.Table().Map.Spaces[0].TTL; ttl != 2*time.Second {
 				t.Errorf("%q: ttl %v", c.table, ttl)
 			}
 		} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -257,7 +259,7 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 		c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
 	}
 	attunetest.Eventually(t, "m: keeps to its share", func() bool {
-		return n.shards.route(&attune.Key{Text: []byte("m:")}).replica.Usage() <= cfg.MemoryLimit/10
+		return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/10
 	})
 	c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 }
@@ -292,36 +294,17 @@ func TestMigrationFromAClockAhead(t *testing.T) {
 	key := attune.Key{Text: []byte("a:ahead")}
 	ahead := set(nodes[0], "a:ahead") + uint64(time.Hour.Milliseconds())<<22
 	attunetest.Eventually(t, "the versions are an hour ahead", func() bool {
-		sh := nodes[0].shards.route(&key)
-		_, err := sh.do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
+		sh := nodes[0].gate.Table().Route(&key)
+		_, err := sh.Do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
 		return err == nil
 	})
 	change(t, nodes[0], "a:", "level=causal")
 	for _, n := range nodes {
-		if cas := set(n, "a:"+n.cfg.Name); cas <= ahead {
-			t.Errorf("%s issues cas %d after %d", n.cfg.Name, cas, ahead)
+		if cas := set(n, "a:"+n.env.Config.Name); cas <= ahead {
+			t.Errorf("%s issues cas %d after %d", n.env.Config.Name, cas, ahead)
 		}
 	}
 }
 
-// A write that a cutover has held for longer than op-timeout is not executed.
-func TestHeldCommandsTimeOut(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Shards, cfg.OpTimeout = 2, 300*time.Millisecond
-	n := start(t, cfg)
-	c := dial(t, n)
-	n.shards.gate.set(gateHolding, nil)
-	c.send("ms k 1\r\n1\r\n")
-	attunetest.Eventually(t, "it is held", func() bool {
-		n.shards.gate.mu.Lock()
-		defer n.shards.gate.mu.Unlock()
-		return len(n.shards.gate.waiting) > 0
-	})
-	time.Sleep(2 * cfg.OpTimeout)
-	n.shards.gate.set(gateOpen, nil)
-	if got := c.line(); got != "SERVER_ERROR "+errResharding.Error() {
-		t.Error(got)
-	}
-	c.comesTo("mg k", "EN")
-}
+// stepCopy is the step of a migration after which the items are copied, and commands are not held yet.
+const stepCopy = 2

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -20,7 +21,7 @@ func TestLargeValues(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
-		for i, size := range []int{32<<10 - 2, 32<<10 - 1, 32 << 10, 32<<10 + 1, inSize - 1, inSize, inSize + 1, 64 << 10, 1<<20 - 1, 1 << 20} {
+		for i, size := range []int{32<<10 - 2, 32<<10 - 1, 32 << 10, 32<<10 + 1, server.InputSize - 1, server.InputSize, server.InputSize + 1, 64 << 10, 1<<20 - 1, 1 << 20} {
 			// Something small behind and before each, all in one write.
 			key, v := fmt.Sprint("k", size), pattern(size, i)
 			c.ask(fmt.Sprintf("set s 0 0 1\r\n%d\r\nset %s 3 0 %d\r\n%s\r\nget s\r\nget %s s %s\r\nmn\r\n", i, key, size, v, key, key),
@@ -104,7 +105,7 @@ func TestHugeValueIsNotBufferedTwice(t *testing.T) {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
 			cfg := testConfig()
 			cfg.MaxItemSize = 32 << 20
-			cfg.goroutines = goroutines
+			cfg.Hooks.Goroutines = goroutines
 			c := dial(t, start(t, cfg))
 			piece := pattern(1<<20, 3)
 
@@ -172,7 +173,7 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		time.Sleep(300 * time.Millisecond) // for the node to do its worst
 		// Each may hold highWater of copied replies, one value by reference (or its
 		// own copy, where it comes over a network) and a workspace.
-		perClient := int64(3*highWater + inSize + 128<<10)
+		perClient := int64(3*replyBuffer + server.InputSize + 128<<10)
 		if cfg.Backend != "embedded" {
 			perClient += 1 << 20
 		}
@@ -181,7 +182,7 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		if bound := slow * perClient; grown > bound {
 			t.Errorf("%d clients hold %d MiB of heap, more than %d", slow, grown>>20, bound>>20)
 		}
-		if got := n.server.counts.open.Load(); got != slow+1 {
+		if got := n.server.Stats().Open; got != slow+1 {
 			t.Errorf("%d connections, want %d: a slow one is no reason to close it", got, slow+1)
 		}
 	})
@@ -201,8 +202,7 @@ func TestIdleTimeout(t *testing.T) {
 		first := dial(t, n)
 		first.set("big", pattern(1<<20, 1))
 		first.Close()
-		counts := &n.server.counts
-		attunetest.Eventually(t, "the first connection is gone", func() bool { return counts.open.Load() == 0 })
+		attunetest.Eventually(t, "the first connection is gone", func() bool { return n.server.Stats().Open == 0 })
 		setTimeout(timeout)
 
 		lastUse := time.Now()
@@ -223,7 +223,7 @@ func TestIdleTimeout(t *testing.T) {
 				return false
 			}
 			lastUse = began
-			return counts.accepted.Load() == uint64(5+late) && counts.open.Load() == 1
+			return n.server.Stats().Accepted == uint64(5+late) && n.server.Stats().Open == 1
 		})
 		silent.end()
 		if rest, _ := io.ReadAll(half.r); len(rest) > 0 { // it is reset if it sent too late

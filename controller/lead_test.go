@@ -31,7 +31,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Admin = attunetest.FreeAddr(t) })
 	byName := map[string]*Node{}
 	for _, n := range nodes {
-		byName[n.cfg.Name] = n
+		byName[n.env.Config.Name] = n
 	}
 	leader := func() (lead *Node) {
 		attunetest.Eventually(t, "all know one leader, and all are voters", func() bool {
@@ -63,23 +63,23 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	if code, text := post(t, old, "/leader/transfer", url.Values{"to": {"nobody"}}); code != 409 || !strings.Contains(text, "no member") {
 		t.Errorf("to an unknown member: %d %s", code, text)
 	}
-	if code, text := post(t, other, "/leader/transfer", nil); code != 409 || !strings.Contains(text, old.cfg.Name+" leads: ask it (admin address "+old.cfg.Admin) {
+	if code, text := post(t, other, "/leader/transfer", nil); code != 409 || !strings.Contains(text, old.env.Config.Name+" leads: ask it (admin address "+old.env.Config.Admin) {
 		t.Errorf("asked another: %d %s", code, text)
 	}
-	if code, text := post(t, old, "/leader/transfer", url.Values{"to": {other.cfg.Name}}); code != 200 || !strings.Contains(text, other.cfg.Name) {
+	if code, text := post(t, old, "/leader/transfer", url.Values{"to": {other.env.Config.Name}}); code != 200 || !strings.Contains(text, other.env.Config.Name) {
 		t.Errorf("%d %s", code, text)
 	}
 	attunetest.Eventually(t, "it leads", func() bool { return leader() == other })
 	// What the former one decided is its decision still, and what comes now is not.
 	next = watch(t, nodes[2], "")
 	c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
-	if now := next(); now.By != other.cfg.Name || now.Version <= first.Version || first.By != old.cfg.Name {
+	if now := next(); now.By != other.env.Config.Name || now.Version <= first.Version || first.By != old.env.Config.Name {
 		t.Errorf("decided by %s, and then by %s", first.By, now.By)
 	}
 	for _, n := range nodes {
 		g, _ := n.group()
-		if by := g.Origin(attune.Version(first.Version)); by != old.cfg.Name {
-			t.Errorf("%s says that %q decided what %s did", n.cfg.Name, by, old.cfg.Name)
+		if by := g.Origin(attune.Version(first.Version)); by != old.env.Config.Name {
+			t.Errorf("%s says that %q decided what %s did", n.env.Config.Name, by, old.env.Config.Name)
 		}
 	}
 	c.ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
@@ -102,7 +102,7 @@ func TestLeaveForGood(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.DataDir = t.TempDir() })
 			attunetest.Eventually(t, "all are there", func() bool {
 				for _, n := range nodes {
-					if n.Ready() != nil || len(n.cluster.Load().Members()) != 3 {
+					if n.Ready() != nil || len(n.env.Cluster.Load().Members()) != 3 {
 						return false
 					}
 					if g, ok := n.group(); ok && g.Status().Voters != 3 {
@@ -185,13 +185,13 @@ func TestBackAfterLeavingForGood(t *testing.T) {
 		t.Fatal(err)
 	}
 	voters(2)
-	note := filepath.Join(n.cfg.DataDir, "left")
-	if away := n.cfg.Away(); !strings.Contains(away, "remove "+note) || nodes[0].cfg.Away() != "" {
+	note := filepath.Join(n.env.Config.DataDir, "left")
+	if away := Away(&n.env.Config); !strings.Contains(away, "remove "+note) || Away(&nodes[0].env.Config) != "" {
 		t.Errorf("%q", away)
 	}
-	if err := os.Remove(note); err != nil || n.cfg.Away() != "" {
-		t.Error(err, n.cfg.Away())
+	if err := os.Remove(note); err != nil || Away(&n.env.Config) != "" {
+		t.Error(err, Away(&n.env.Config))
 	}
-	dial(t, start(t, n.cfg)).ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
+	dial(t, start(t, n.env.Config)).ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
 	voters(3)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -11,6 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/sharding"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -22,22 +25,22 @@ const leftNote = "left"
 
 // noteLeft keeps the next process with this data-dir from joining the cluster.
 func (n *Node) noteLeft() {
-	dir := n.cfg.dataDir()
+	dir := n.env.Config.StateDir()
 	if dir == "" {
 		return
 	}
-	text := fmt.Sprintf("%s left its cluster at %s\n", n.cfg.Name, time.Now().UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("%s left its cluster at %s\n", n.env.Config.Name, time.Now().UTC().Format(time.RFC3339))
 	if err := os.WriteFile(filepath.Join(dir, leftNote), []byte(text), 0o600); err != nil {
-		n.log.Error("started again, this controller will join again", zap.Error(err))
+		n.env.Log.Error("started again, this controller will join again", zap.Error(err))
 	}
 }
 
 // Away returns a message if a controller with this configuration was removed from its cluster, with
 // how to rejoin; otherwise "". Do not open a removed controller. Without a data-dir, the removal is
 // not recorded beyond the process that left.
-func (c *Config) Away() string {
-	note := filepath.Join(c.dataDir(), leftNote)
-	if _, err := os.Stat(note); c.dataDir() == "" || err != nil {
+func Away(c *Config) string {
+	note := filepath.Join(c.StateDir(), leftNote)
+	if _, err := os.Stat(note); c.StateDir() == "" || err != nil {
 		return ""
 	}
 	return fmt.Sprintf("%s has left its cluster for good: to have it join again, remove %s and start it", c.Name, note)
@@ -49,11 +52,11 @@ func Remain(ctx context.Context, cfg Config, why string) error {
 		<-ctx.Done()
 		return nil
 	}
-	ln, err := listen(cfg.Admin, "admin")
+	ln, err := env.Listen(cfg.Admin, "admin")
 	if err != nil {
 		return err
 	}
-	secured, err := secureAdmin(ln, &cfg.AdminTLS, func() (*tlsfiles.Files, error) {
+	secured, err := env.SecureAdmin(ln, &cfg.AdminTLS, func() (*tlsfiles.Files, error) {
 		return tlsfiles.Open(cfg.AdminTLS.Files.Or(cfg.TLS), func(error) {})
 	})
 	if err != nil {
@@ -61,3 +64,22 @@ func Remain(ctx context.Context, cfg Config, why string) error {
 	}
 	return admin.Remain(ctx, secured, cfg.Log, why)
 }
+
+// ClusterExists reports whether this controller would continue a cluster with keyspaces instead of
+// bootstrapping one: its data directory belongs to such a cluster, or an address of Join answers.
+func ClusterExists(c *Config) bool {
+	stored := *c
+	if _, err := sharding.ReadLayout(&stored); err == nil && stored.FoundShards {
+		return true
+	}
+	for _, seed := range c.Join {
+		if conn, err := net.DialTimeout("tcp", seed, seedTimeout); err == nil {
+			conn.Close()
+			return true
+		}
+	}
+	return false
+}
+
+// seedTimeout is how long ClusterExists waits for each address of Join.
+const seedTimeout = time.Second

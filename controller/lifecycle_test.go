@@ -22,6 +22,9 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -43,7 +46,7 @@ func TestMaxConns(t *testing.T) {
 			t.Errorf("rejected_connections %s, want 1", got)
 		}
 		held[1].Close()
-		attunetest.Eventually(t, "a place is free", func() bool { return n.server.counts.open.Load() == 2 })
+		attunetest.Eventually(t, "a place is free", func() bool { return n.server.Stats().Open == 2 })
 		dial(t, n).ask("mn\r\n", "MN\r\n")
 	})
 }
@@ -247,7 +250,7 @@ func TestDrainAnswersOrRefuses(t *testing.T) {
 						}
 						continue
 					case strings.HasPrefix(line, "SERVER_ERROR not ready"):
-					case err != nil && time.Since(before) > drainGrace/2: // this machine is busy, and it was late
+					case err != nil && time.Since(before) > server.DrainGrace/2: // this machine is busy, and it was late
 					default:
 						t.Errorf("incr: %q, %v, %v after the one before", line, err, time.Since(before))
 					}
@@ -331,7 +334,7 @@ func TestShutdownCommand(t *testing.T) {
 // TestIdleConnectionsAreCheap counts what 5,000 of them cost this process.
 func TestIdleConnectionsAreCheap(t *testing.T) {
 	conns := 5000
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		conns = 500 // the detector's own memory would be measured
 	}
 	var limit syscall.Rlimit
@@ -349,7 +352,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
 			cfg := testConfig()
-			cfg.goroutines = goroutines
+			cfg.Hooks.Goroutines = goroutines
 			n := start(t, cfg)
 			dial(t, n).set("k", pattern(8<<10, 1))
 			held := make([]net.Conn, 0, conns)
@@ -375,10 +378,10 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			attunetest.Eventually(t, "all are accepted", func() bool { return n.server.counts.open.Load() == int64(conns+1) })
+			attunetest.Eventually(t, "all are accepted", func() bool { return n.server.Stats().Open == int64(conns+1) })
 			grown := resident(t) - before
 			t.Logf("%d idle connections: %.1f MiB, both ends", conns, float64(grown)/(1<<20))
-			if bound := int64(100 << 20); !raceEnabled && grown > bound {
+			if bound := int64(100 << 20); !attunetest.RaceDetector && grown > bound {
 				t.Errorf("%d idle connections cost %d MiB", conns, grown>>20)
 			}
 		})
@@ -451,9 +454,9 @@ func TestBytesOnDiskBringTheirStateAlong(t *testing.T) {
 		{"pebble:///p?cache=1MiB", "", filepath.Join("/p", "state"), false},
 		{"pebble:///p", "/d", "/d", false},
 	} {
-		c := Default()
+		c := config.Default()
 		c.Backend, c.DataDir = test.backend, test.dataDir
-		if got := c.dataDir(); got != test.want || c.Alone() != test.alone {
+		if got := c.StateDir(); got != test.want || c.Alone() != test.alone {
 			t.Errorf("%s with data-dir %q: keeps its state in %q, alone %v; want %q, %v",
 				test.backend, test.dataDir, got, c.Alone(), test.want, test.alone)
 		}
@@ -464,7 +467,7 @@ func TestHealthIsReadiness(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig()
 	cfg.Admin = "127.0.0.1:0"
-	hold(&cfg).health = errors.New("too few of us")
+	enginetest.Hold(&cfg).Unhealthy = errors.New("too few of us")
 	n := start(t, cfg)
 	code, body := httpGet(t, n, "/readyz")
 	if code != http.StatusServiceUnavailable || body != "level eventual is not served: too few of us\n" {
@@ -486,7 +489,7 @@ func TestDrainServesOpenConnections(t *testing.T) {
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close(t.Context()) }()
 	attunetest.Eventually(t, "it is not ready", func() bool { return n.Ready() != nil })
-	time.Sleep(2 * drainGrace)
+	time.Sleep(2 * server.DrainGrace)
 	c.ask("incr n 1\r\n", "1\r\n")
 	c.Close()
 	if err := <-closed; err != nil {

@@ -9,12 +9,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -51,7 +50,7 @@ func eachConnection(t *testing.T, test func(t *testing.T, cfg Config, dial func(
 	})
 	t.Run("goroutine", func(t *testing.T) {
 		cfg := testConfig()
-		cfg.goroutines = true
+		cfg.Hooks.Goroutines = true
 		test(t, cfg, func(n *Node) *client { return dial(t, n) })
 	})
 	for _, goroutines := range []bool{false, true} {
@@ -62,7 +61,7 @@ func eachConnection(t *testing.T, test func(t *testing.T, cfg Config, dial func(
 		t.Run(name, func(t *testing.T) {
 			pki := newPKI(t)
 			cfg := pki.config()
-			cfg.goroutines = goroutines
+			cfg.Hooks.Goroutines = goroutines
 			test(t, cfg, func(n *Node) *client { return pki.dial(t, n, nil) })
 		})
 	}
@@ -136,7 +135,7 @@ func TestSASL(t *testing.T) {
 	const list, auth, step, get, noop, version = 0x20, 0x21, 0x22, 0x00, 0x0a, 0x0b
 	const good, wrong = "\x00user\x00secret", "\x00user\x00wrong"
 	failure := func(opcode byte) string { return answer(opcode, 0x20, "Auth failure.") }
-	is := answer(version, 0, wireVersion)
+	is := answer(version, 0, config.MemcachedVersion)
 	eachConnection(t, func(t *testing.T, cfg Config, dial func(n *Node) *client) {
 		cfg.AuthFile = authFile(t, hashed(t, "user", "secret", ""), "other:password")
 		n := start(t, cfg)
@@ -284,7 +283,7 @@ func TestLoginsAreIntroduced(t *testing.T) {
 		reader.ask(packet(0x21, "PLAIN", "\x00reader\x00x"), answer(0x21, 0, "Authenticated"))
 		reader.ask(packet(0x04, "a", ""), answer(0x04, 0x20, "Auth failure."))
 		wrong.ask(packet(0x21, "PLAIN", "\x00user\x00wrong")+noop, answer(0x21, 0x20, "Auth failure.")+answer(0x0a, 0, ""))
-		before := n.inUse() // open connections notice a change when this is replaced
+		before := n.env.InUse() // open connections notice a change when this is replaced
 		if err := os.WriteFile(cfg.AuthFile, []byte(hashed(t, "user", "secret", "")), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -293,43 +292,11 @@ func TestLoginsAreIntroduced(t *testing.T) {
 			defer c.Close()
 			c.send("get a\r\n")
 			line, _ := c.r.ReadString('\n') // one that came before the change is closed
-			return line == "CLIENT_ERROR unauthenticated\r\n" && n.inUse() != before
+			return line == "CLIENT_ERROR unauthenticated\r\n" && n.env.InUse() != before
 		})
 		old.send("get a\r\n")
 		old.end()
 		early.ask(noop, answer(0x0a, 0, ""))
-	})
-}
-
-// A failed login delays the next one of that user from that address only.
-func TestFailedLoginsWait(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var l logins
-		if err := l.open(authFile(t, "a:x", "b:x"), zap.NewNop(), func() {}); err != nil {
-			t.Fatal(err)
-		}
-		defer l.close()
-		for _, c := range []struct {
-			remote, name, password string
-			ok                     bool
-			wait                   time.Duration
-		}{
-			{"here:1", "a", "wrong", false, 0},
-			{"here:2", "b", "x", true, 0},
-			{"there:1", "a", "x", true, 0},
-			{"here:3", "a", "x", true, loginPause},
-			{"here:4", "a", "x", true, 0},
-		} {
-			began := time.Now()
-			user, sure := l.quick(c.remote, []byte(c.name), []byte(c.password))
-			if !sure {
-				user, _ = l.check(c.remote, []byte(c.name), []byte(c.password), func() bool { return false })
-			}
-			if took := time.Since(began); (user != nil) != c.ok || took != c.wait {
-				t.Errorf("%+v: user %v after %v", c, user, took)
-			}
-		}
 	})
 }
 
@@ -341,7 +308,7 @@ func TestFailedLoginDelaysItsClient(t *testing.T) {
 	c, begin := dial(t, start(t, cfg)), time.Now()
 	c.ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
 	c.ask(login("a", "x"), "STORED\r\n")
-	if took := time.Since(begin); took < loginPause {
+	if took := time.Since(begin); took < time.Second {
 		t.Errorf("the right password was accepted %v after a wrong one", took)
 	}
 }

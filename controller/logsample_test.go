@@ -6,14 +6,16 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/attunekv/attune/controller/config"
 )
 
 func TestLogSample(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.InfoLevel)
 	cfg := testConfig()
-	cfg.Log = zap.New(core)
-	cfg.LogSample = LogSample{First: 5, Every: 10}
+	cfg.Log, cfg.Admin = zap.New(core), "127.0.0.1:0"
+	cfg.LogSample = config.LogSample{First: 5, Every: 10}
 	n := start(t, cfg)
 	part := n.Log().With(zap.String("part", "a"))
 	written := func(message string) int { return logs.FilterMessage(message).Len() }
@@ -33,14 +35,14 @@ func TestLogSample(t *testing.T) {
 	if got := written("lost, badly"); got != 30 {
 		t.Errorf("%d of 30 errors", got)
 	}
-	if got := n.logSample.dropped.Load(); got != uint64(dropped) {
+	if got := int(sample(t, metrics(t, n), "attune_log_dropped_total").GetCounter().GetValue()); got != dropped {
 		t.Errorf("%d counted, want %d: what the level leaves out does not count", got, dropped)
 	}
 	if first := logs.FilterMessage("lost").All()[0]; first.ContextMap()["part"] != "a" || first.ContextMap()["node"] != "n1" {
 		t.Errorf("%v", first.ContextMap())
 	}
 	events := 0
-	for _, e := range n.events.List() {
+	for _, e := range n.env.Events.List() {
 		for i := range 30 {
 			if e.Text == fmt.Sprintf("lost; node n1; part a; i %d", i) || e.Text == fmt.Sprintf("lost; part a; i %d", i) {
 				events++
@@ -52,9 +54,9 @@ func TestLogSample(t *testing.T) {
 	}
 
 	for _, c := range []struct {
-		rule      LogSample
+		rule      config.LogSample
 		min, most int
-	}{{LogSample{}, 30, 30}, {LogSample{First: 3}, 3, 6}, {LogSample{First: 100, Every: 100}, 30, 30}} {
+	}{{config.LogSample{}, 30, 30}, {config.LogSample{First: 3}, 3, 6}, {config.LogSample{First: 100, Every: 100}, 30, 30}} {
 		next := cfg
 		next.LogSample = c.rule
 		if err := n.Reconfigure(next); err != nil {
@@ -65,7 +67,7 @@ func TestLogSample(t *testing.T) {
 			t.Errorf("%v: %d lines, %d errors", c.rule, written(message), written(message+", badly"))
 		}
 	}
-	cfg.LogSample = LogSample{Every: 3}
+	cfg.LogSample = config.LogSample{Every: 3}
 	if err := n.Reconfigure(cfg); err == nil {
 		t.Error("every third but no first was taken")
 	}

@@ -19,6 +19,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -65,7 +67,7 @@ var oneShot = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, 
 
 // testConfig is a node on ports of its own, without admin. A test that needs a timeout sets it.
 func testConfig() Config {
-	cfg := Default()
+	cfg := config.Default()
 	cfg.Listen = []string{"127.0.0.1:0"}
 	cfg.Admin = ""
 	cfg.OpTimeout, cfg.DrainTimeout = patience, stuck
@@ -95,7 +97,7 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 	alone := func(*testing.T) Config { return testConfig() }
 	later := func(t *testing.T) Config {
 		cfg := testConfig()
-		cfg.wrap = answerLater(t)
+		cfg.Hooks.Wrap = enginetest.AnswerLater(t)
 		return cfg
 	}
 	clustered := func(level consistency.Level, shards int) func(*testing.T) Config {
@@ -128,7 +130,7 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 		if c.runs {
 			t.Run(c.name, func(t *testing.T) {
 				cfg := c.config(t)
-				cfg.goroutines = c.goroutines
+				cfg.Hooks.Goroutines = c.goroutines
 				test(t, cfg)
 			})
 		}
@@ -153,7 +155,7 @@ type client struct {
 
 func dial(t testing.TB, n *Node) *client {
 	t.Helper()
-	network, address := splitAddr(n.Addrs()[0])
+	network, address := config.SplitAddr(n.Addrs()[0])
 	c, err := net.Dial(network, address)
 	if err != nil {
 		t.Fatal(err)
@@ -295,3 +297,21 @@ func behind(t testing.TB, m *attunetest.Memcached) *client {
 	c.SetDeadline(time.Now().Add(patience))
 	return &client{Conn: c, r: bufio.NewReader(c), t: t}
 }
+
+// eachHeld runs a test on both drivers, with an engine that answers when told.
+// The function it gets starts the node, and the engine with it.
+func eachHeld(t *testing.T, test func(t *testing.T, cfg Config, open func(cfg Config) (*Node, *enginetest.Held))) {
+	for _, goroutines := range []bool{false, true} {
+		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
+			cfg := testConfig()
+			cfg.Hooks.Goroutines = goroutines
+			test(t, cfg, func(cfg Config) (*Node, *enginetest.Held) {
+				engine := enginetest.Hold(&cfg)
+				return start(t, cfg), engine
+			})
+		})
+	}
+}
+
+// replyBuffer is how many bytes of responses a connection gathers before it writes them.
+const replyBuffer = 64 << 10

@@ -17,7 +17,7 @@ import (
 func TestMemoryLimitHolds(t *testing.T) {
 	const hot = 200
 	limit, written := 64<<20, 300<<20
-	if raceEnabled { // a quarter of it is enough to look for races
+	if attunetest.RaceDetector { // a quarter of it is enough to look for races
 		limit, written = limit/4, written/4
 	}
 	cfg := testConfig()

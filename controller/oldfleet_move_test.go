@@ -212,7 +212,7 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 					}
 				}
 				if got != want {
-					m.fault("%s at %s: %q in the end, want %q", key, n.cfg.Name, got, want)
+					m.fault("%s at %s: %q in the end, want %q", key, n.env.Config.Name, got, want)
 				}
 			}
 		}

@@ -10,7 +10,9 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -172,7 +174,7 @@ func TestOldServerThatHangs(t *testing.T) {
 			hangs.Resume()
 			attunetest.Eventually(t, "all know", func() bool {
 				for _, n := range nodes {
-					if n.old.servers()[0].used {
+					if sample(t, metrics(t, n), "attune_old_fleet_used", hangs.Addr).GetGauge().GetValue() == 1 {
 						return false
 					}
 				}
@@ -189,8 +191,8 @@ func TestOldServerThatHangs(t *testing.T) {
 
 			// The item that records this is flushed, and is written again for controllers that start later.
 			c.ask("flush_all\r\n", "OK\r\n")
-			mark := nodes[1].old.ended[nodes[1].old.fleet.Servers[0]]
-			attunetest.Eventually(t, "it is still given up", func() bool { return nodes[1].old.marked(mark) })
+			mark := attune.Key{Text: []byte(shard.Reserved + hangs.Addr)}
+			attunetest.Eventually(t, "it is still given up", func() bool { return nodes[1].old.Has(mark) })
 			if got := other.get(kept[1]); got != nil {
 				t.Errorf("after flush_all: %q", got)
 			}

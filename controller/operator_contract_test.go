@@ -82,7 +82,7 @@ func TestOperatorContract(t *testing.T) {
 			return false
 		}
 		awaitJSON(t, n, "/shards/progress", `{"items": -1, "copied": -1, "ended": true}`)
-		return n.resharder.status().Error == ""
+		return n.shards.Resharding().Error == ""
 	})
 	awaitJSON(t, n, "/api/node", node)
 	awaitJSON(t, n, "/shards", `{"replicas": 1,

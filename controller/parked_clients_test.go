@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
 func TestClientLeavesWhileParked(t *testing.T) {
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		n, engine := open(cfg)
 		files := openFiles(t)
 		for i, leave := range []func(c *net.TCPConn){
@@ -23,23 +24,23 @@ func TestClientLeavesWhileParked(t *testing.T) {
 		} {
 			c := dial(t, n)
 			c.send(fmt.Sprintf("set k 0 0 1\r\n%d\r\nget k\r\nincr k 5\r\n", i))
-			h := engine.next(t, "write")
+			h := engine.Next(t, "write")
 			leave(c.Conn.(*net.TCPConn))
 			time.Sleep(50 * time.Millisecond) // it gets there, and changes nothing
-			if got := n.server.counts.open.Load(); got != 1 {
+			if got := n.server.Stats().Open; got != 1 {
 				t.Fatalf("%d connections while the engine works for one", got)
 			}
-			h.answer()
-			engine.next(t, "barrier").answer()
-			engine.next(t, "write").answer() // it was sent, so it is done
-			attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.counts.open.Load() == 0 })
+			h.Answer()
+			engine.Next(t, "barrier").Answer()
+			engine.Next(t, "write").Answer() // it was sent, so it is done
+			attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.Stats().Open == 0 })
 			attunetest.Eventually(t, "its descriptor is closed", func() bool { return openFiles(t) <= files })
 			c = dial(t, n)
 			c.send("get k\r\n")
-			engine.next(t, "barrier").answer()
+			engine.Next(t, "barrier").Answer()
 			c.want(fmt.Sprintf("VALUE k 0 1\r\n%d\r\nEND\r\n", i+5))
 			c.Close()
-			attunetest.Eventually(t, "the other is gone", func() bool { return n.server.counts.open.Load() == 0 })
+			attunetest.Eventually(t, "the other is gone", func() bool { return n.server.Stats().Open == 0 })
 		}
 	})
 }
@@ -47,12 +48,12 @@ func TestClientLeavesWhileParked(t *testing.T) {
 // TestClientSendsMoreWhileParked: it is executed after, in order, and waiting
 // for that takes no processor time.
 func TestClientSendsMoreWhileParked(t *testing.T) {
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		n, engine := open(cfg)
 		c := dial(t, n)
 		c.send("get k\r\nset k 0 0 1\r\n1\r\n")
-		engine.next(t, "barrier").answer()
-		h := engine.next(t, "write")
+		engine.Next(t, "barrier").Answer()
+		h := engine.Next(t, "write")
 		for range 20 {
 			c.send("get k\r\n")
 			time.Sleep(time.Millisecond) // more than one packet
@@ -64,8 +65,8 @@ func TestClientSendsMoreWhileParked(t *testing.T) {
 		if used := processorTime(t) - before; used > 150*time.Millisecond {
 			t.Errorf("%v of processor time to wait %v", used, time.Since(began))
 		}
-		engine.quiet(t)
-		h.answer()
+		engine.Quiet(t)
+		h.Answer()
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -74,11 +75,11 @@ func TestClientSendsMoreWhileParked(t *testing.T) {
 		c.send("mn\r\n")
 		for {
 			select {
-			case h := <-engine.asked:
-				if h.kind != "barrier" {
-					t.Errorf("asked for a %s", h.kind)
+			case h := <-engine.Asked:
+				if h.Kind != "barrier" {
+					t.Errorf("asked for a %s", h.Kind)
 				}
-				h.answer()
+				h.Answer()
 				continue
 			case <-done:
 			}
@@ -102,25 +103,25 @@ func processorTime(t testing.TB) time.Duration {
 func TestManyAreAnsweredTogether(t *testing.T) {
 	t.Parallel()
 	const clients, rounds = 100, 20
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		n, engine := open(cfg)
 		stop := make(chan struct{})
 		stopped := make(chan struct{})
 		go func() {
 			defer close(stopped)
 			for {
-				var batch []*heldCall
+				var batch []*enginetest.HeldCall
 				select {
-				case h := <-engine.asked:
+				case h := <-engine.Asked:
 					batch = append(batch, h)
 				case <-stop:
 					return
 				}
-				for len(engine.asked) > 0 {
-					batch = append(batch, <-engine.asked)
+				for len(engine.Asked) > 0 {
+					batch = append(batch, <-engine.Asked)
 				}
 				for _, h := range batch {
-					h.answer()
+					h.Answer()
 				}
 			}
 		}()
@@ -142,13 +143,13 @@ func TestManyAreAnsweredTogether(t *testing.T) {
 
 func TestDrainWaitsForTheEngine(t *testing.T) {
 	t.Parallel()
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		cfg.DrainTimeout = patience
 		n, engine := open(cfg)
 		idle, parked := dial(t, n), dial(t, n)
 		idle.ask("mn\r\n", "MN\r\n")
 		parked.send("set k 0 0 1\r\n1\r\n")
-		h := engine.next(t, "write")
+		h := engine.Next(t, "write")
 		closed := make(chan error, 1)
 		go func() { closed <- n.Close(context.Background()) }()
 		idle.end()
@@ -157,10 +158,10 @@ func TestDrainWaitsForTheEngine(t *testing.T) {
 			t.Fatalf("closed (%v) with a write under way", err)
 		default:
 		}
-		if err := h.c.Ctx.Err(); err != nil {
+		if err := h.Call.Ctx.Err(); err != nil {
 			t.Errorf("its context has ended: %v", err)
 		}
-		h.answer()
+		h.Answer()
 		parked.want("STORED\r\n")
 		parked.end()
 		if err := <-closed; err != nil {
@@ -172,25 +173,25 @@ func TestDrainWaitsForTheEngine(t *testing.T) {
 // TestCloseEndsWithoutTheEngine: one that answers only when it is closed, or not
 // even then, keeps a node no longer than the drain.
 func TestCloseEndsWithoutTheEngine(t *testing.T) {
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		for _, mute := range []bool{false, true} {
 			files := openFiles(t)
 			cfg.DrainTimeout = 300 * time.Millisecond
 			cfg.OpTimeout = 0
 			n, engine := open(cfg)
-			engine.mute = mute
+			engine.Mute = mute
 			reader, writer, left := dial(t, n), dial(t, n), dial(t, n)
-			var held []*heldCall
+			var held []*enginetest.HeldCall
 			reader.send("get k\r\n")
-			held = append(held, engine.next(t, "barrier"))
+			held = append(held, engine.Next(t, "barrier"))
 			writer.send("set k 0 0 40000\r\n" + string(pattern(40_000, 1)) + "\r\n")
-			held = append(held, engine.next(t, "write"))
+			held = append(held, engine.Next(t, "write"))
 			left.send("incr k 1\r\n")
-			held = append(held, engine.next(t, "write"))
+			held = append(held, engine.Next(t, "write"))
 			left.Close()
 			for _, h := range held {
-				if !h.c.Deadline.IsZero() {
-					t.Errorf("%s: a deadline, with no op timeout", h.kind)
+				if !h.Call.Deadline.IsZero() {
+					t.Errorf("%s: a deadline, with no op timeout", h.Kind)
 				}
 			}
 			began := time.Now()
@@ -204,14 +205,14 @@ func TestCloseEndsWithoutTheEngine(t *testing.T) {
 			reader.end()
 			writer.end()
 			for _, h := range held {
-				if h.c.Ctx.Err() == nil {
-					t.Errorf("%s: the call was not canceled", h.kind)
+				if h.Call.Ctx.Err() == nil {
+					t.Errorf("%s: the call was not canceled", h.Kind)
 				}
-				if len(h.c.Ops) == 1 && string(h.c.Ops[0].Key.Text) != "k" {
-					t.Errorf("what the engine still has was changed: %+v", h.c.Ops)
+				if len(h.Call.Ops) == 1 && string(h.Call.Ops[0].Key.Text) != "k" {
+					t.Errorf("what the engine still has was changed: %+v", h.Call.Ops)
 				}
 				if mute {
-					h.c.Done() // after its connection has closed
+					h.Call.Done() // after its connection has closed
 				}
 			}
 			reader.Close()
@@ -224,11 +225,11 @@ func TestCloseEndsWithoutTheEngine(t *testing.T) {
 // TestIdleTimeoutSparesTheParked: it is not the client that is slow.
 func TestIdleTimeoutSparesTheParked(t *testing.T) {
 	t.Parallel()
-	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *held)) {
+	eachHeld(t, func(t *testing.T, cfg Config, open func(Config) (*Node, *enginetest.Held)) {
 		n, engine := open(cfg)
 		parked := dial(t, n)
 		parked.send("get k\r\n")
-		h := engine.next(t, "barrier")
+		h := engine.Next(t, "barrier")
 		idle := dial(t, n)
 		idle.ask("mn\r\n", "MN\r\n")
 		cfg.IdleTimeout = 200 * time.Millisecond // only now, or a busy machine would close them too early
@@ -238,7 +239,7 @@ func TestIdleTimeoutSparesTheParked(t *testing.T) {
 		idle.end()
 		time.Sleep(3 * cfg.IdleTimeout) // each loop looks at its own connections
 		parked.send("mn\r\n")
-		h.answer()
+		h.Answer()
 		parked.want("END\r\nMN\r\n")
 		parked.end() // idle, now
 	})

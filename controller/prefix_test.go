@@ -58,7 +58,7 @@ func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
 				c = dial(t, n)
 				const get, want = "get a:0 a:1 a:299 b\r\n", "VALUE a:1 0 1\r\n2\r\nVALUE b 0 1\r\n1\r\nEND\r\n"
 				c.ask(get, want)
-				r := n.shards.root.Load().replica
+				r := n.gate.Table().Root.Replica
 				attunetest.Eventually(t, "the items are removed", func() bool { return r.Len() == 2 })
 				if level == consistency.Sequential { // two horizons take long: see the simulation of gossip
 					attunetest.Eventually(t, "the rule is removed", func() bool { return !r.HasPrefixes() })

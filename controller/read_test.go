@@ -15,7 +15,10 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // answers checks a part of the response to a command, which has one line.
@@ -40,10 +43,10 @@ func (c *client) comesTo(command, want string) (got string) {
 
 func inject(t *testing.T, n *Node, f cluster.Fault) {
 	t.Helper()
-	if _, err := n.cluster.Load().Inject(f, time.Hour); err != nil {
+	if _, err := n.env.Cluster.Load().Inject(f, time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(n.cluster.Load().ClearFaults)
+	t.Cleanup(n.env.Cluster.Load().ClearFaults)
 }
 
 // A replica that lags shows a write to each read that asks for it, also through another controller.
@@ -84,8 +87,10 @@ func TestReadsWithoutQuorum(t *testing.T) {
 		c.comesTo("mg "+key+" Pread=eventual,age", `HD Page=[1-9]\d*`)
 	}
 	attunetest.Eventually(t, "the ages are measured", func() bool {
-		return !slices.ContainsFunc(slices.Collect(nodes[2].shards.serving()), func(sh *shard) bool {
-			return sh.fresh.policy.Load() != nil && sh.fresh.recent.at.Load() == nil
+		return !slices.ContainsFunc(slices.Collect(nodes[2].shards.Serving()), func(sh *shard.Shard) bool {
+			reads := nodes[2].gate.Table().Map.Space(sh.Number).Reads
+			_, known := sh.Age()
+			return !known && (reads.MaxStaleness != 0 || reads.Fallback != "")
 		})
 	})
 	c.comesTo("ms local:brief 1 T2\r\n1", "HD")
@@ -98,7 +103,7 @@ func TestReadsWithoutQuorum(t *testing.T) {
 		{"mg local", "HD"}, {"mg local:brief", "EN"}, {"md local:none", "SERVER_ERROR .*"},
 		{"mg ev", "HD"}, {"mg ev Pread=linearizable", refused}, {"mg ev Pafter=1", "HD"}, {"mg ev Pmax-staleness=1s", refused},
 		{"mg bound", refused}, {"mg bound Pmax-staleness=1h,age", `HD Page=\d{4,}`},
-		{"mg seq", "SERVER_ERROR " + errStale.Error()},
+		{"mg seq", "SERVER_ERROR " + failure.TooStale.Error()},
 	} {
 		c.comesTo(step[0], step[1])
 	}
@@ -117,7 +122,7 @@ func TestReadsWithoutQuorum(t *testing.T) {
 		sample(t, all, "attune_fallback_replicas", "stale").GetGauge().GetValue() != 1 {
 		t.Error("the metrics do not show it")
 	}
-	nodes[2].cluster.Load().ClearFaults()
+	nodes[2].env.Cluster.Load().ClearFaults()
 	for _, key := range keys {
 		c.comesTo("mg "+key, "HD")
 	}
@@ -135,7 +140,7 @@ func TestReadinessDuringFallback(t *testing.T) {
 			dial(t, n).comesTo("ms k 1\r\n1", "HD")
 			inject(t, n, cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
 			attunetest.Eventually(t, fmt.Sprint("/readyz without a quorum is ", status), func() bool {
-				lost := n.shards.root.Load().engine.Health() != nil
+				lost := n.gate.Table().Root.Engine.Health() != nil
 				got, _ := httpGet(t, n, "/readyz")
 				return lost && got == status
 			})
@@ -143,31 +148,20 @@ func TestReadinessDuringFallback(t *testing.T) {
 	}
 }
 
-func FuzzReadRule(f *testing.F) {
-	f.Add("read=causal,after=7,max-staleness=2s,age,other")
-	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = portRule(":1?" + text)
-		rule, err := readRule{}.withHint([]byte(text))
-		if err != nil && strings.ContainsAny(err.Error(), "\r\n") {
-			t.Errorf("%q is more than one line", err)
-		}
-		if d := (decoder{b: appendRule(nil, &rule)}); err == nil && d.rule() != rule {
-			t.Errorf("%+v is another rule at a peer", rule)
-		}
-	})
-}
-
 // A replica that a connection moves to must have its writes, however long the former one is silent.
 func TestCatchUpOutlastsASilentPeer(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.OpTimeout = 2, attunetest.Patience })
-	before, k := nodes[0].shards.keeper.Load(), nodes[1].shards.keeper.Load()
-	if _, err := before.c.Inject(cluster.Fault{Kind: cluster.FaultDrop, Peers: []string{"n2", "n3"}, Percent: 100}, 3*time.Second); err != nil {
+	before, next := nodes[0].env.Cluster.Load(), nodes[1].env.Cluster.Load()
+	if _, err := before.Inject(cluster.Fault{Kind: cluster.FaultDrop, Peers: []string{"n2", "n3"}, Percent: 100}, 3*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	dial(t, nodes[0]).comesTo("ms k 1\r\n1", "HD")
 	key := attune.Key{Text: []byte("k")}
-	sh := nodes[1].shards.route(&key)
-	attunetest.Eventually(t, "n2 catches up", func() bool { return k.catchUp(t.Context(), sh, before.id, math.MaxInt64) })
+	request := fmt.Appendf(nil, `[{"shard": %d, "from": %d, "until": %d}]`, nodes[1].gate.Table().Number(&key), before.ID(), int64(math.MaxInt64))
+	attunetest.Eventually(t, "n2 catches up", func() bool {
+		verdicts, _ := nodes[2].env.Cluster.Load().Call(t.Context(), next.ID(), wire.CallSwitch, request)
+		return string(verdicts) == `["allowed"]`
+	})
 	dial(t, nodes[1]).ask("mg k\r\n", "HD\r\n")
 }

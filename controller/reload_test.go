@@ -17,7 +17,7 @@ func TestReconfigureUnderLoad(t *testing.T) {
 		for _, goroutines := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v goroutines %v", level, goroutines), func(t *testing.T) {
 				cfg := clusterConfig(t, level)
-				cfg.goroutines, cfg.Admin = goroutines, "127.0.0.1:0"
+				cfg.Hooks.Goroutines, cfg.Admin = goroutines, "127.0.0.1:0"
 				n := start(t, cfg)
 				clients := make([]*client, 4)
 				for i := range clients {
@@ -50,7 +50,7 @@ func TestReconfigureUnderLoad(t *testing.T) {
 				}
 				close(done)
 				running.Wait()
-				if got := n.inUse(); got.MaxItemSize != 50<<10 || got.Listen[0] != cfg.Listen[0] {
+				if got := n.env.InUse(); got.MaxItemSize != 50<<10 || got.Listen[0] != cfg.Listen[0] {
 					t.Errorf("%+v", got)
 				}
 				if level == consistency.Eventual {
@@ -76,7 +76,7 @@ func TestReconfigureRefuses(t *testing.T) {
 	} {
 		next := cfg
 		change(&next)
-		if err := n.Reconfigure(next); err == nil || n.inUse() != &n.cfg {
+		if err := n.Reconfigure(next); err == nil || n.env.InUse() != &n.env.Config {
 			t.Errorf("%+v was taken: %v", next, err)
 		}
 	}

@@ -11,18 +11,22 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // FuzzExecute: what a peer asks for is executed, or refused as malformed.
 func FuzzExecute(f *testing.F) {
 	cfg := clusterConfig(f, consistency.Sequential)
 	cfg.Shards, cfg.OpTimeout = 3, 50*time.Millisecond
-	k := start(f, cfg).shards.keeper.Load()
+	router := start(f, cfg).gate.Router()
 	request := func(shard uint64, ops ...attune.Op) (b []byte) {
-		b = appendSession(binary.AppendUvarint(b, shard), &attune.Session{Seen: 1, Anchored: true})
-		b = appendSized(b, codec.AppendOps(nil, ops))
+		b = append(binary.AppendUvarint(b, shard), 1, 1) // a session
+		b = wire.AppendSized(b, codec.AppendOps(nil, ops))
 		for range ops {
-			b = appendRule(b, &readRule{after: 1})
+			b = append(b, 0, 1, 0) // a rule with a cas value
 		}
 		return b
 	}
@@ -30,13 +34,13 @@ func FuzzExecute(f *testing.F) {
 	get := attune.Op{Verb: attune.Get, Mode: attune.WantValue, Key: set.Key}
 	for _, b := range [][]byte{
 		{}, request(1, set, get), append(request(1, get), request(3, attune.Op{Verb: attune.Flush})...),
-		request(0, get), request(4, get), request(1), request(1, make([]attune.Op, batchSize+1)...), request(1, set)[:5],
+		request(0, get), request(4, get), request(1), request(1, make([]attune.Op, shard.BatchSize+1)...), request(1, set)[:5],
 	} {
 		f.Add(append([]byte{0, 0}, b...))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		answer, err := k.serveExecute(t.Context(), 1, b)
-		if err != nil && !errors.Is(err, errBadRequest) && !errors.Is(err, errLate) {
+		answer, err := router.ServeExecute(t.Context(), 1, b)
+		if err != nil && !errors.Is(err, route.ErrBadRequest) && !errors.Is(err, failure.Timeout) {
 			t.Errorf("%x: %v", b, err)
 		}
 		if err == nil && len(b) > 0 && len(answer) < 3 {
@@ -49,25 +53,25 @@ func FuzzExecute(f *testing.F) {
 func TestLateRequestIsNotExecuted(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 3, 1 })
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.shards.route(&attune.Key{Text: []byte("k")}) != nil })
-	k, sender := nodes[holder].shards.keeper.Load(), nodes[(holder+1)%3]
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("k")}) != nil })
+	receiver, sender := nodes[holder], nodes[(holder+1)%3]
 	c := dial(t, sender)
 	c.set("k", []byte("first"))
 	delayed := make(chan []byte, 1)
-	k.c.HandleCall(callExecute, func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+	receiver.env.Cluster.Load().HandleCall(wire.CallExecute, func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
 		delayed <- request
-		<-k.ctx.Done()
-		return nil, errLate
+		<-receiver.env.Ctx.Done()
+		return nil, failure.Timeout
 	})
-	cfg := sender.cfg
+	cfg := sender.env.Config
 	cfg.OpTimeout = 2 * time.Second
 	if err := sender.Reconfigure(cfg); err != nil {
 		t.Fatal(err)
 	}
-	c.ask("set k 0 0 4\r\nlate\r\n", "SERVER_ERROR "+errLate.Error()+"\r\n")
+	c.ask("set k 0 0 4\r\nlate\r\n", "SERVER_ERROR "+failure.Timeout.Error()+"\r\n")
 	direct := dial(t, nodes[holder])
 	direct.set("k", []byte("newer"))
-	if _, err := k.serveExecute(t.Context(), 0, <-delayed); err != nil {
+	if _, err := receiver.gate.Router().ServeExecute(t.Context(), 0, <-delayed); err != nil {
 		t.Fatal(err)
 	}
 	if got := direct.get("k"); string(got) != "newer" {

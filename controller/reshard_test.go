@@ -1,10 +1,8 @@
 package controller
 
 import (
-	"errors"
 	"net/netip"
 	"runtime"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,18 +16,11 @@ import (
 // reshard has n coordinate an attempt, and returns why it failed, or "".
 func reshard(t *testing.T, n *Node, shards, replicas int) string {
 	t.Helper()
-	var err error
-	attunetest.Eventually(t, "an attempt begins", func() bool {
-		if err = (operated{n}).Reshard(t.Context(), shards, replicas); err != nil {
-			time.Sleep(50 * time.Millisecond)
-		}
-		return err == nil || strings.Contains(err.Error(), "memory-limit") || errors.Is(err, errFlushPending)
-	})
-	if err != nil {
+	if err := n.shards.Reshard(t.Context(), shards, replicas); err != nil {
 		return err.Error()
 	}
-	attunetest.Eventually(t, "it ends", func() bool { return n.resharder.status().Ended })
-	return n.resharder.status().Error
+	attunetest.Eventually(t, "it ends", func() bool { return n.shards.Resharding().Ended })
+	return n.shards.Resharding().Error
 }
 
 // The memory of the former shard is freed. In simulated time, a busy machine cannot make the attempt fail.
@@ -43,11 +34,11 @@ func TestReshardFreesTheOldShard(t *testing.T) {
 				time.Sleep(time.Minute) // for the timers of memberlist
 			})
 			cfg := testConfig()
-			cfg.Level, cfg.sim.Net = level, host
+			cfg.Level, cfg.Hooks.Net = level, host
 			cfg.Listen, cfg.Peer, cfg.Gossip = []string{"127.9.0.1:8000"}, "127.9.0.1:7400", "127.9.0.1:7946"
 			cfg.Join = []string{cfg.Gossip}
 			n := start(t, cfg)
-			old := weak.Make(n.shards.root.Load().replica)
+			old := weak.Make(n.gate.Table().Root.Replica)
 			if why := reshard(t, n, 4, 1); why != "" {
 				t.Fatal(why)
 			}

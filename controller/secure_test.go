@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -61,7 +62,7 @@ func TestAdminTLS(t *testing.T) {
 		mode                  string
 		plain, unknown, known bool
 	}{
-		{TLSOff, true, false, false}, {TLSAccept, true, true, true}, {TLSRequire, false, true, true}, {TLSMutual, false, false, true},
+		{config.TLSOff, true, false, false}, {config.TLSAccept, true, true, true}, {config.TLSRequire, false, true, true}, {config.TLSMutual, false, false, true},
 	} {
 		t.Run(c.mode, func(t *testing.T) {
 			core, logs := observer.New(zap.InfoLevel)
@@ -103,11 +104,11 @@ func TestUnprotected(t *testing.T) {
 	cfg := testConfig()
 	cfg.Listen, cfg.Admin, cfg.Peer, cfg.Gossip = []string{"127.0.0.1:1", "unix:/x", "tls:0.0.0.0:2", ":3"}, "0.0.0.0:4", "10.0.0.1:5", "localhost:6"
 	cfg.Join = []string{"10.0.0.2:6"}
-	if got := cfg.unprotected(false); got != "listen :3, peer 10.0.0.1:5, admin 0.0.0.0:4" {
+	if got := cfg.Unprotected(false); got != "listen :3, peer 10.0.0.1:5, admin 0.0.0.0:4" {
 		t.Error(got)
 	}
-	cfg.PeerTLS.Mode, cfg.AdminTLS.Mode, cfg.Listen = TLSAccept, TLSRequire, cfg.Listen[:3]
-	if got := cfg.unprotected(false); got != "peer 10.0.0.1:5" {
+	cfg.PeerTLS.Mode, cfg.AdminTLS.Mode, cfg.Listen = config.TLSAccept, config.TLSRequire, cfg.Listen[:3]
+	if got := cfg.Unprotected(false); got != "peer 10.0.0.1:5" {
 		t.Error(got)
 	}
 }

@@ -20,7 +20,7 @@ func TestTraceOverShards(t *testing.T) {
 	get, shards := "get", make(map[int]bool)
 	for i := 0; len(shards) < 3; i++ {
 		key := attune.Key{Text: fmt.Append(nil, "k", i)}
-		if number := nodes[0].shards.keeper.Load().routes.Load().number(&key); !shards[number] {
+		if number := nodes[0].gate.Table().Number(&key); !shards[number] {
 			get, shards[number] = get+" "+string(key.Text), true
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +18,11 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
@@ -46,7 +52,7 @@ func TestAnyControllerTakesAnyKey(t *testing.T) {
 				fmt.Fprintf(&values, "VALUE k%d 7 4\r\n%03d!\r\n", i, i)
 			}
 			for i, n := range nodes {
-				attunetest.Eventually(t, n.cfg.Name+" has all", func() bool {
+				attunetest.Eventually(t, n.env.Config.Name+" has all", func() bool {
 					found := 0
 					for key := range keys {
 						if string(clients[i].get(fmt.Sprint("k", key))) == fmt.Sprintf("%03d!", key) {
@@ -66,10 +72,10 @@ func TestAnyControllerTakesAnyKey(t *testing.T) {
 			clients[1].ask(commands.String(), replies.String())
 			held := 0
 			for _, n := range nodes {
-				for _, sh := range (operated{n}).Shards()[1:] {
+				for _, sh := range n.shards.List()[1:] {
 					held++
 					if sh.Replica.Len() == 0 {
-						t.Errorf("%s has an empty shard", n.cfg.Name)
+						t.Errorf("%s has an empty shard", n.env.Config.Name)
 					}
 				}
 			}
@@ -93,7 +99,7 @@ type strict struct {
 
 func (e strict) Write(c *attune.Call) bool {
 	if c.Ops[0].Verb == attune.Flush && e.fails.Load() {
-		c.Res[0] = attune.Result{Status: attune.Failed, Err: errMoody}
+		c.Res[0] = attune.Result{Status: attune.Failed, Err: enginetest.ErrMoody}
 		return true
 	}
 	return e.Engine.Write(c)
@@ -106,7 +112,7 @@ func TestFlushFailsIfAShardDoes(t *testing.T) {
 	cfg.Shards = 4
 	var engines atomic.Int32
 	var fails atomic.Bool
-	cfg.wrap = func(e consistency.Engine) consistency.Engine {
+	cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
 		if engines.Add(1) == 3 {
 			return strict{e, &fails}
 		}
@@ -139,19 +145,12 @@ func TestFlushFailsIfAShardDoes(t *testing.T) {
 // TestTags: keys with the same text in braces are in one shard.
 func TestTags(t *testing.T) {
 	t.Parallel()
-	for key, want := range map[string]string{
-		"{user1}.name": "user1", "a{b}c{d}": "b", "plain": "", "{}x{y}": "", "{open": "", "x}y": "", "{{a}}": "{a", "": "",
-	} {
-		if got := string(tagOf([]byte(key))); got != want {
-			t.Errorf("%q has the tag %q, want %q", key, got, want)
-		}
-	}
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Shards = 64
 	n := start(t, cfg)
 	used := make(map[int]int)
 	number := func(text string) int {
-		return n.shards.keeper.Load().routes.Load().number(&attune.Key{Text: []byte(text)})
+		return n.gate.Table().Number(&attune.Key{Text: []byte(text)})
 	}
 	for i := range 64_000 {
 		used[number(fmt.Sprint("key", i))]++
@@ -197,7 +196,7 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 // setReplicas returns when each shard has so many replicas, and no others.
 func setReplicas(t *testing.T, n *Node, replicas int) {
 	t.Helper()
-	if err := (operated{n}).Reshard(t.Context(), 0, replicas); err != nil {
+	if err := n.shards.Reshard(t.Context(), 0, replicas); err != nil {
 		t.Fatal(err)
 	}
 	awaitReplicas(t, n, replicas)
@@ -206,8 +205,8 @@ func setReplicas(t *testing.T, n *Node, replicas int) {
 func awaitReplicas(t *testing.T, n *Node, replicas int) {
 	t.Helper()
 	attunetest.Eventually(t, fmt.Sprint(replicas, " replicas serve"), func() bool {
-		time.Sleep(reconcileEvery)
-		d, err := n.shards.keeper.Load().placement(t.Context())
+		time.Sleep(50 * time.Millisecond)
+		d, err := n.shards.Sharding().Placement(t.Context())
 		return err == nil && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool {
 			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
 		})
@@ -258,17 +257,18 @@ func TestShardsOverMemcached(t *testing.T) {
 			dial(t, nodes[0]).fillKeys(keys)
 			records(servers * keys)
 			setReplicas(t, nodes[0], 2)
-			for _, n := range nodes {
-				k := n.shards.keeper.Load()
-				if shared, err := k.sharesServers(k.routes.Load().plan, ""); err != nil || shared != (servers == 1) {
-					t.Errorf("%s shares its servers: %v, %v", n.cfg.Name, shared, err)
-				}
-			}
+			attunetest.Eventually(t, "a controller has looked whether it shares its servers", func() bool {
+				return slices.ContainsFunc(all, func(m *attunetest.Memcached) bool {
+					c := behind(t, m)
+					defer c.Close()
+					return c.stats("")["delete_hits"] != "0" // it deletes its probes afterwards
+				})
+			})
 			records(min(servers, 2) * keys)
 			dial(t, nodes[1]).wantKeys(keys)
 			setReplicas(t, nodes[0], 3)
 			records(servers * keys)
-			for _, sh := range nodes[0].shards.keeper.Load().routes.Load().plan.Shards {
+			for _, sh := range nodes[0].gate.Table().Map.Shards {
 				if !slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return s.Life > 3 }) {
 					t.Errorf("a replica has returned under its id: %v", sh.Seats)
 				}
@@ -286,13 +286,14 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 			t.Parallel()
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
 			dial(t, nodes[0]).fillKeys(40)
-			if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].storage.removeShard(1)); err != nil {
+			files := filepath.Join(nodes[2].env.Config.StateDir(), kvadapter.ShardDir(1))
+			if err := errors.Join(nodes[2].Close(t.Context()), nodes[2].storage.Backends[""].Remove(1), os.RemoveAll(files)); err != nil {
 				t.Fatal(err)
 			}
-			nodes[2] = start(t, nodes[2].cfg)
+			nodes[2] = start(t, nodes[2].env.Config)
 			awaitReplicas(t, nodes[2], 3)
-			if holds := nodes[2].shards.keeper.Load().report().Holds; holds[1].Life != 4 || holds[2].Life > 3 {
-				t.Errorf("%+v", holds)
+			if shards := nodes[2].gate.Table().Map.Shards; shards[0].Lives != 4 || shards[1].Lives != 3 {
+				t.Errorf("only the replica without files is to be a new one: %+v", shards)
 			}
 			dial(t, nodes[2]).wantKeys(40)
 		})
@@ -332,17 +333,16 @@ func TestPipelineIsOneRequestPerController(t *testing.T) {
 	dial(t, nodes[0]).fillKeys(100) // all shards serve
 	var requests atomic.Int64
 	for _, n := range nodes[1:] {
-		k := n.shards.keeper.Load()
-		k.c.HandleCall(callExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+		n.env.Cluster.Load().HandleCall(wire.CallExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 			requests.Add(1)
-			return k.serveExecute(ctx, from, body)
+			return n.gate.Router().ServeExecute(ctx, from, body)
 		})
 	}
 	var commands strings.Builder
-	for i := range batchSize / 2 {
+	for i := range shard.BatchSize / 2 {
 		fmt.Fprintf(&commands, "ms p%d 1\r\nx\r\nmg k%d\r\n", i, i)
 	}
-	dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", batchSize))
+	dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", shard.BatchSize))
 	if n := requests.Load(); n != 2 {
 		t.Errorf("%d requests", n)
 	}
@@ -354,7 +354,7 @@ func TestValuesMoveWithTheirShard(t *testing.T) {
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
 		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+patient
 	})
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.shards.route(&attune.Key{Text: []byte("{one}")}) != nil })
+	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("{one}")}) != nil })
 	c := dial(t, nodes[holder])
 	for i := range 10 {
 		c.set(fmt.Sprint("{one}", i), pattern(100, i))
@@ -362,7 +362,7 @@ func TestValuesMoveWithTheirShard(t *testing.T) {
 	for range 20 { // recent writes are replicated with their values anyway
 		c.set("{one}", make([]byte, 500_000))
 	}
-	operated{nodes[holder]}.Leave()
+	adminAdapter{Node: nodes[holder]}.Leave()
 	attunetest.Eventually(t, "it has left", nodes[holder].Left)
 	c = dial(t, nodes[(holder+1)%3])
 	for i := range 10 {
@@ -378,10 +378,10 @@ func TestReadyWhenRefilled(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 6 })
 	nodes[2].Close(t.Context())
-	k := start(t, nodes[2].cfg).shards.keeper.Load()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if !k.servesAll() && time.Since(k.refilledAt) < startTimeout {
+	const startTimeout = 10 * time.Second // after that it is ready anyway
+	began := time.Now()
+	table := start(t, nodes[2].env.Config).gate.Table()
+	if len(slices.Collect(table.Serving())) < table.Map.Held("n3") && time.Since(began) < startTimeout {
 		t.Error("it is ready without its shards")
 	}
 }

@@ -227,7 +227,7 @@ func TestSnapshotOfANodeThatCloses(t *testing.T) {
 	_, resp := askSnapshot(t, n)
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close(t.Context()) }()
-	attunetest.Eventually(t, "it closes", func() bool { return n.ctx.Err() != nil })
+	attunetest.Eventually(t, "it closes", func() bool { return n.env.Ctx.Err() != nil })
 	items, _, err := readSnapshot(resp.Body)
 	if err == nil {
 		t.Errorf("%d items, and no word of the end", len(items))

@@ -9,21 +9,21 @@ import (
 // shardStats answers `stats shards`: how many shards lack copies. It asks all controllers, which may
 // take a second. A cluster with one shard has no such figures.
 func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
-	sharding := operated{n}.Sharding()
+	sharding := n.shards.Sharding()
 	if sharding == nil {
 		return send(r.AppendStatEnd(nil))
 	}
-	placement, err := sharding.Placement(n.ctx)
+	placement, err := sharding.Placement(n.env.Ctx)
 	if err != nil {
 		return send(r.AppendError(nil, err.Error()))
 	}
 	members := 0
-	for _, m := range n.cluster.Load().Members() {
+	for _, m := range n.env.Cluster.Load().Members() {
 		if !m.Left {
 			members++
 		}
 	}
-	copies := placement.Copies(max(members, n.cfg.Expect, len(placement.Controllers)))
+	copies := placement.Copies(max(members, n.env.Config.Expect, len(placement.Controllers)))
 	var reply []byte
 	emit := func(name string, value any) { reply = r.AppendStat(reply, name, fmt.Sprint(value)) }
 	emit("shards", copies.Shards)
@@ -33,6 +33,6 @@ func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
 	emit("shards_filling", copies.Filling)
 	emit("shards_waiting", copies.Waiting)
 	emit("replicas", copies.Wanted)
-	emit("replace_after", n.cfg.ReplaceAfter)
+	emit("replace_after", n.env.Config.ReplaceAfter)
 	return send(r.AppendStatEnd(reply))
 }

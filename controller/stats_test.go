@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/server"
+
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
@@ -53,7 +56,7 @@ func TestStatsCountWhatHappened(t *testing.T) {
 			"incr_hits": "2", "incr_misses": "1", "decr_hits": "1", "decr_misses": "1",
 			"delete_hits": "1", "delete_misses": "1", "cmd_meta": "3", "cmd_flush": "0",
 			"curr_connections": "1", "total_connections": "1", "accepting_conns": "1",
-			"backend_errors": "0", "version": wireVersion, "attune_version": cfg.Version,
+			"backend_errors": "0", "version": config.MemcachedVersion, "attune_version": cfg.Version,
 			"limit_maxbytes": fmt.Sprint(cfg.MemoryLimit), "pointer_size": "64",
 		} {
 			if st[name] != want {
@@ -186,7 +189,7 @@ func TestStatsInBinary(t *testing.T) {
 				st[string(body[:key])] = string(body[key:])
 			}
 		}
-		if st := ask(""); st["version"] != wireVersion || st["curr_connections"] != "1" {
+		if st := ask(""); st["version"] != config.MemcachedVersion || st["curr_connections"] != "1" {
 			t.Errorf("stats: %v", st)
 		}
 		if st := ask("settings"); st["maxconns"] != "10000" {
@@ -202,7 +205,7 @@ func TestDumpWhileOthersWork(t *testing.T) {
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
 			cfg := testConfig()
-			cfg.goroutines = goroutines
+			cfg.Hooks.Goroutines = goroutines
 			n := start(t, cfg)
 			c, other := dial(t, n), dial(t, n)
 			var ask strings.Builder
@@ -302,7 +305,7 @@ func TestMetrics(t *testing.T) {
 		c.ask("set a 0 0 1\r\n1\r\nset a 0 0 1\r\n1\r\nget a a none\r\nincr a 1\r\ndelete a\r\ntouch a 0\r\nflush_all\r\n",
 			"STORED\r\nSTORED\r\nVALUE a 0 1\r\n1\r\nVALUE a 0 1\r\n1\r\nEND\r\n2\r\nDELETED\r\nNOT_FOUND\r\nOK\r\n")
 		// The session tells its counters just after its replies.
-		attunetest.Eventually(t, "the last command is counted", func() bool { return n.stripes.totals().n[cmdFlush] == 1 })
+		attunetest.Eventually(t, "the last command is counted", func() bool { return n.server.Stats().Counters[server.CmdFlush] == 1 })
 		attunetest.Eventually(t, "its latency too", func() bool {
 			return sample(t, metrics(t, n), "attune_command_duration_seconds", "flush").GetHistogram().GetSampleCount() == 1
 		})

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -92,7 +93,7 @@ func (p *pki) dial(t testing.TB, n *Node, conf *tls.Config) *client {
 	if conf == nil {
 		conf = p.client(tlsfiles.Names{})
 	}
-	addr, _ := splitTLS(n.Addrs()[0])
+	addr, _ := config.SplitTLS(n.Addrs()[0])
 	c, err := tls.Dial("tcp", addr, conf)
 	if err != nil {
 		t.Fatal(err)
@@ -192,26 +193,26 @@ func TestClientCertificates(t *testing.T) {
 	own, expired, early := p.issue("client", time.Time{}, later), p.issue("expired", time.Now().Add(-time.Hour), time.Now().Add(-time.Minute)), p.issue("early", time.Now().Add(30*time.Minute), later)
 	foreign := newPKI(t).issue("foreign", time.Time{}, later)
 	for _, c := range []struct {
-		clients TLSClients
+		clients config.TLSClients
 		at      string // prefix of the address
 		show    tlsfiles.Names
 		ok      bool
 	}{
-		{NoCertificate, "tls", tlsfiles.Names{}, true},
-		{NoCertificate, "tls", foreign, true}, // it is not requested
-		{OptionalCertificate, "tls", tlsfiles.Names{}, true},
-		{OptionalCertificate, "tls", own, true},
-		{OptionalCertificate, "tls", foreign, false},
-		{RequireCertificate, "tls", own, true},
-		{RequireCertificate, "tls", tlsfiles.Names{}, false},
-		{RequireCertificate, "tls", foreign, false},
-		{RequireCertificate, "tls", expired, false},
-		{RequireCertificate, "tls", early, false},
+		{config.NoCertificate, "tls", tlsfiles.Names{}, true},
+		{config.NoCertificate, "tls", foreign, true}, // it is not requested
+		{config.OptionalCertificate, "tls", tlsfiles.Names{}, true},
+		{config.OptionalCertificate, "tls", own, true},
+		{config.OptionalCertificate, "tls", foreign, false},
+		{config.RequireCertificate, "tls", own, true},
+		{config.RequireCertificate, "tls", tlsfiles.Names{}, false},
+		{config.RequireCertificate, "tls", foreign, false},
+		{config.RequireCertificate, "tls", expired, false},
+		{config.RequireCertificate, "tls", early, false},
 		// An address may have a rule of its own.
-		{RequireCertificate, "btls", tlsfiles.Names{}, true},
-		{NoCertificate, "mtls", own, true},
-		{NoCertificate, "mtls", tlsfiles.Names{}, false},
-		{NoCertificate, "mtls", foreign, false},
+		{config.RequireCertificate, "btls", tlsfiles.Names{}, true},
+		{config.NoCertificate, "mtls", own, true},
+		{config.NoCertificate, "mtls", tlsfiles.Names{}, false},
+		{config.NoCertificate, "mtls", foreign, false},
 	} {
 		cfg := p.config()
 		cfg.TLSClients, cfg.Listen[0] = c.clients, c.at+":127.0.0.1:0"
@@ -262,7 +263,7 @@ func TestWrongClients(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	cfg.Log = zap.New(core)
 	n := start(t, cfg)
-	addr, _ := splitTLS(n.Addrs()[0])
+	addr, _ := config.SplitTLS(n.Addrs()[0])
 	half := dialAddr(t, addr)
 	half.send("\x16\x03\x01\x02\x00\x01") // and no more
 	good, beside := p.dial(t, n, nil), plain(t, n)
@@ -297,8 +298,8 @@ func TestWrongClients(t *testing.T) {
 	}
 	good.ask("mn\r\n", "MN\r\n")
 	beside.ask("mn\r\n", "MN\r\n")
-	if n.server.handshakes.full.Load() != 1 {
-		t.Errorf("%d handshakes succeeded, want 1", n.server.handshakes.full.Load())
+	if n.server.Stats().FullHandshakes != 1 {
+		t.Errorf("%d handshakes succeeded, want 1", n.server.Stats().FullHandshakes)
 	}
 }
 

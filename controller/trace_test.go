@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -17,7 +18,7 @@ func trace(t *testing.T, n *Node, command, reply string) (steps string) {
 	if err := json.Unmarshal([]byte(body), &x); code != 200 || err != nil {
 		t.Fatalf("%q: %d %s: %v", command, code, body, err)
 	}
-	if x.Reply != reply || x.Controller != n.cfg.Name || len(x.Steps) == 0 {
+	if x.Reply != reply || x.Controller != n.env.Config.Name || len(x.Steps) == 0 {
 		t.Errorf("%q: %+v, want the reply %q", command, x, reply)
 	}
 	last := int64(0)
@@ -69,17 +70,17 @@ func TestTraceWhereALeaderDecides(t *testing.T) {
 	steps := trace(t, leader, "set k 0 0 1\r\nv\r\n", "STORED\r\n")
 	wantSteps(t, steps, "taken from the queue", "decided by the leader", "written to the log: entry", "in the log of n", "committed", "applied here", "answered")
 	steps = trace(t, follower, "incr k 1\r\n", "CLIENT_ERROR cannot increment or decrement non-numeric value\r\n")
-	wantSteps(t, steps, "sent to "+leader.cfg.Name+", the leader", "answered by "+leader.cfg.Name, "answered")
+	wantSteps(t, steps, "sent to "+leader.env.Config.Name+", the leader", "answered by "+leader.env.Config.Name, "answered")
 	wantSteps(t, steps, "a read here sees it")
 	steps = trace(t, follower, "get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
-	wantSteps(t, steps, "taken from the queue", "asked "+leader.cfg.Name, "confirmed by a quorum", "applied up to the read index", "answered")
+	wantSteps(t, steps, "taken from the queue", "asked "+leader.env.Config.Name, "confirmed by a quorum", "applied up to the read index", "answered")
 	if code, body := httpDo(t, leader, "POST", "/trace", "set k 0 0 9\r\nv\r\n"); code != 400 || !strings.Contains(body, "not whole") {
 		t.Errorf("half a command: %d %s", code, body)
 	}
 	if code, _ := httpGet(t, leader, "/trace"); code != 405 {
 		t.Errorf("GET: %d", code)
 	}
-	if code, _ := httpDo(t, leader, "POST", "/trace", strings.Repeat("x", inSize+1)); code != 413 {
+	if code, _ := httpDo(t, leader, "POST", "/trace", strings.Repeat("x", server.InputSize+1)); code != 413 {
 		t.Errorf("too long: %d", code)
 	}
 	if code, _ := httpDo(t, leader, "POST", "/trace", "quit\r\n"); code != 400 {
@@ -103,7 +104,7 @@ func TestTraceWhereEachDecides(t *testing.T) {
 			if explain(t, n, "k").Home != owner || explain(t, n, "k").Get != "hit" {
 				return false
 			}
-			if n.cfg.Name != owner {
+			if n.env.Config.Name != owner {
 				away = n
 			}
 		}
@@ -135,14 +136,32 @@ func FuzzTrace(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, command []byte) {
-		if len(command) > inSize {
+		if len(command) > server.InputSize {
 			return
 		}
-		if _, x, err := n.runTraced(command); err == nil && len(x.Steps()) == 0 {
+		if _, x, err := n.server.Trace(command); err == nil && len(x.Steps()) == 0 {
 			t.Errorf("%q: no steps", command)
 		}
-		if reply, _, err := n.runTraced([]byte("mn\r\n")); err != nil || reply != "MN\r\n" {
+		if reply, _, err := n.server.Trace([]byte("mn\r\n")); err != nil || reply != "MN\r\n" {
 			t.Errorf("after %q: %q, %v", command, reply, err)
 		}
 	})
+}
+
+func TestTracedReplyIsBounded(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig()
+	cfg.Admin = "127.0.0.1:0"
+	n := start(t, cfg)
+	dial(t, n).set("big", pattern(cfg.MaxItemSize, 1))
+	for command, truncated := range map[string]bool{"get big\r\n": false, "get" + strings.Repeat(" big", 100) + "\r\n": true} {
+		reply, trace, err := n.server.Trace([]byte(command))
+		if err != nil {
+			t.Fatal(err)
+		}
+		trace.End("")
+		if len(reply) > cfg.MaxItemSize+2*replyBuffer || strings.HasSuffix(reply, "more bytes are left out)\r\n") != truncated {
+			t.Errorf("%.20q: %d bytes that end in %q", command, len(reply), reply[len(reply)-30:])
+		}
+	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -199,7 +200,7 @@ func TestTraceThroughAFollower(t *testing.T) {
 	if string(cl.get("secret")) != "v" {
 		t.Error("not there")
 	}
-	there, here := leader.cfg.Name, follower.cfg.Name
+	there, here := leader.env.Config.Name, follower.env.Config.Name
 
 	root, all := c.root(t, here, "set", 2)
 	nested(t, all)
@@ -235,8 +236,8 @@ func TestTraceThroughAFollower(t *testing.T) {
 		t.Errorf("%+v", root.Events)
 	}
 	for _, n := range nodes {
-		if got := n.tracing.counts.Dropped.Load(); got != 0 {
-			t.Errorf("%s dropped %d", n.cfg.Name, got)
+		if got := n.env.Tracing.Counts.Dropped.Load(); got != 0 {
+			t.Errorf("%s dropped %d", n.env.Config.Name, got)
 		}
 	}
 }
@@ -248,7 +249,7 @@ func TestTraceThroughAnOwner(t *testing.T) {
 	nodes := startThree(t, consistency.Eventual, exporting(c, 1), func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
 	cl := dial(t, nodes[0])
 	cl.set("secret", []byte("1"))
-	root, all := c.root(t, nodes[0].cfg.Name, "set", 1)
+	root, all := c.root(t, nodes[0].env.Config.Name, "set", 1)
 	nested(t, all)
 	for _, phase := range []string{"decide", "acks"} {
 		find(t, all, root.node, phase, root.SpanID)
@@ -261,14 +262,14 @@ func TestTraceThroughAnOwner(t *testing.T) {
 			if e := explain(t, n, "secret"); e.Home != owner || e.Get != "hit" {
 				return false
 			}
-			if n.cfg.Name != owner {
+			if n.env.Config.Name != owner {
 				away = n
 			}
 		}
 		return true
 	})
 	dial(t, away).ask("incr secret 1\r\n", "2\r\n")
-	root, all = c.root(t, away.cfg.Name, "incr", 2)
+	root, all = c.root(t, away.env.Config.Name, "incr", 2)
 	nested(t, all)
 	forward := find(t, all, root.node, "forward", root.SpanID)
 	find(t, all, root.node, "arrival", root.SpanID)
@@ -306,7 +307,7 @@ func TestTracesOffAndOn(t *testing.T) {
 	cl := dial(t, n)
 	cl.set("k", []byte("v"))
 	before := runtime.NumGoroutine()
-	if n.tracing.tracer.Load() != nil {
+	if n.env.Tracing.Current() != nil {
 		t.Error("there is a tracer")
 	}
 	reconfigure := func(endpoint string, sample float64) {
@@ -323,12 +324,8 @@ func TestTracesOffAndOn(t *testing.T) {
 		t.Errorf("%d goroutines, before %d", got, before)
 	}
 	reconfigure(c.URL, 0)
-	exporter := n.tracing.tracer.Load().exporter
 	cl.set("k", []byte("v"))
 	reconfigure(c.URL, 1)
-	if n.tracing.tracer.Load().exporter != exporter {
-		t.Error("another sample takes another exporter")
-	}
 	cl.ask("touch k 0\r\n", "TOUCHED\r\n")
 	reconfigure("", 1)
 	cl.set("k", []byte("v"))
@@ -361,7 +358,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 			if name == "refused" {
 				attunetest.Eventually(t, "the log tells", func() bool {
 					told := 0
-					for _, e := range n.events.List() {
+					for _, e := range n.env.Events.List() {
 						if strings.HasPrefix(e.Text, "traces cannot be sent") {
 							told += e.Times
 						}
@@ -373,7 +370,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 			if err := n.Close(t.Context()); err != nil || time.Since(began) > stuck {
 				t.Errorf("closed after %v: %v", time.Since(began), err)
 			}
-			if sent, dropped := n.tracing.counts.Sent.Load(), n.tracing.counts.Dropped.Load(); sent != 0 || dropped != 10_000 {
+			if sent, dropped := n.env.Tracing.Counts.Sent.Load(), n.env.Tracing.Counts.Dropped.Load(); sent != 0 || dropped != 10_000 {
 				t.Errorf("%d sent, %d dropped", sent, dropped)
 			}
 		})
@@ -386,22 +383,20 @@ func TestSampleIsAFraction(t *testing.T) {
 	c := newOtelCollector(t)
 	cfg := testConfig()
 	cfg.TraceEndpoint, cfg.TraceSample = c.URL, 0.1
-	cfg.wrap = func(e consistency.Engine) consistency.Engine { return &prompt{e} }
-	b := newBench(t, cfg)
-	b.s.call.Done = func() {}
-	b.answer = func() {}
+	cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine { return &enginetest.Prompt{Engine: e} }
+	node := start(t, cfg)
+	client := dial(t, node)
 	const n = 5000
 	for range n {
-		b.feed("mg k v\r\n")
+		client.ask("mg k v\r\n", "EN\r\n")
 	}
-	if got := b.n.tracing.counts.Dropped.Load(); got != 0 {
+	if got := node.env.Tracing.Counts.Dropped.Load(); got != 0 {
 		t.Fatalf("%d were dropped", got)
 	}
-	if err := b.n.Reconfigure(testConfig()); err != nil { // off: what waits is sent
+	if err := node.Close(t.Context()); err != nil { // what waits is sent
 		t.Fatal(err)
 	}
-	b.n.tracing.closing.Wait()
-	if got := b.n.tracing.counts.Sent.Load(); got < n/10*7/10 || got > n/10*13/10 {
+	if got := node.env.Tracing.Counts.Sent.Load(); got < n/10*7/10 || got > n/10*13/10 {
 		t.Errorf("%d of %d are traced, want a tenth", got, n)
 	}
 }
@@ -433,7 +428,7 @@ func TestTraceOfOneThatAloneExports(t *testing.T) {
 	})
 	var here *Node
 	for _, n := range nodes {
-		if n.cfg.Name == first {
+		if n.env.Config.Name == first {
 			here = n
 		}
 	}
@@ -463,11 +458,11 @@ func TestTraceOfAClosedConnection(t *testing.T) {
 	c := newOtelCollector(t)
 	cfg := testConfig()
 	cfg.TraceEndpoint, cfg.TraceSample, cfg.DrainTimeout = c.URL, 1, 100*time.Millisecond
-	engine := hold(&cfg)
+	engine := enginetest.Hold(&cfg)
 	n := start(t, cfg)
 	cl := dial(t, n)
 	cl.send("set k 0 0 1\r\nv\r\n")
-	<-engine.asked
+	<-engine.Asked
 	if err := n.Close(t.Context()); err == nil {
 		t.Error("the drain has waited for an answer that does not come")
 	}

@@ -126,7 +126,7 @@ func TestClusterView(t *testing.T) {
 				return false
 			})
 			attunetest.Eventually(t, "that is an event", func() bool {
-				return slices.ContainsFunc(nodes[0].events.List(), func(e admin.Event) bool {
+				return slices.ContainsFunc(nodes[0].env.Events.List(), func(e admin.Event) bool {
 					return strings.HasPrefix(e.Text, "a controller has left; name n3") && e.Level == "info"
 				})
 			})

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/protocol"
 )
@@ -51,7 +52,7 @@ const story = "flush_all\r\nset a 1 0 5\r\nhello\r\nadd a 0 0 1\r\nx\r\nappend a
 const storyReplies = "OK\r\nSTORED\r\nNOT_STORED\r\nSTORED\r\nVALUE a 1 6\r\nhello!\r\nVALUE a 1 6\r\nhello!\r\nEND\r\n" +
 	"CLIENT_ERROR cannot increment or decrement non-numeric value\r\nSTORED\r\n10\r\n0\r\n" +
 	"CLIENT_ERROR bad data chunk\r\nCLIENT_ERROR bad command line format\r\nEND\r\nHD\r\nVA 3 km t-1 s3\r\nabc\r\nMN\r\n" +
-	"VALUE a 1 6\r\nhello!\r\nEND\r\nNOT_FOUND\r\nDELETED\r\nERROR\r\nVERSION " + wireVersion + "\r\n"
+	"VALUE a 1 6\r\nhello!\r\nEND\r\nNOT_FOUND\r\nDELETED\r\nERROR\r\nVERSION " + config.MemcachedVersion + "\r\n"
 
 func TestCommandsSplitAnywhere(t *testing.T) {
 	t.Parallel()
@@ -162,7 +163,7 @@ func TestHalfClosedGetsItsReplies(t *testing.T) {
 		c.Conn.(*net.TCPConn).CloseWrite()
 		c.want(reply.String())
 		c.end()
-		attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.counts.open.Load() == 0 })
+		attunetest.Eventually(t, "the connection is gone", func() bool { return n.server.Stats().Open == 0 })
 	})
 }
 
@@ -189,7 +190,7 @@ func TestResetInTheMiddleLeavesNothing(t *testing.T) {
 			c.Conn.(*net.TCPConn).SetLinger(0)
 			c.Close()
 		}
-		attunetest.Eventually(t, "the connections are gone", func() bool { return n.server.counts.open.Load() == 1 })
+		attunetest.Eventually(t, "the connections are gone", func() bool { return n.server.Stats().Open == 1 })
 		attunetest.Eventually(t, "their descriptors are closed", func() bool { return openFiles(t) <= files })
 		if got := other.get("big"); !bytes.Equal(got, pattern(1<<20, 1)) {
 			t.Error("a value that was never sent whole was stored")
@@ -224,7 +225,7 @@ func TestLongLines(t *testing.T) {
 		for _, open := range []string{strings.Repeat("x", 2049), "incr " + blanks + "n 1", strings.Repeat(blanks, 7)} {
 			c := dial(t, n)
 			c.send("version\r\n" + open)
-			c.want("VERSION " + wireVersion + "\r\n")
+			c.want("VERSION " + config.MemcachedVersion + "\r\n")
 			c.end()
 		}
 		c.ask("get none\r\n", "END\r\n")

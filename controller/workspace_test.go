@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/budget"
@@ -16,9 +15,8 @@ import (
 func awaitRepaid(t *testing.T, n *Node) {
 	t.Helper()
 	attunetest.Eventually(t, "the memory is repaid", func() bool {
-		qs := n.server.queues
-		held := []int64{n.budget.Commands.Used(), n.budget.Uploads.Used(), n.budget.Replies.Used(), qs.light.bytes.Used(), qs.heavy.bytes.Used()}
-		return qs.length() == 0 && [5]int64(held) == [5]int64{}
+		b := n.env.Budget
+		return b.Commands.Used() == 0 && b.Uploads.Used() == 0 && b.Replies.Used() == 0
 	})
 }
 
@@ -30,7 +28,7 @@ func TestCrowdedConnections(t *testing.T) {
 		own := p.config()
 		cfg.Listen, cfg.TLS = own.Listen, own.TLS
 		n := start(t, cfg)
-		for _, account := range []*budget.Account{&n.budget.Commands, &n.budget.Uploads, &n.budget.Replies} {
+		for _, account := range []*budget.Account{&n.env.Budget.Commands, &n.env.Budget.Uploads, &n.env.Budget.Replies} {
 			account.SetLimit(1)
 		}
 		var clients sync.WaitGroup
@@ -53,44 +51,13 @@ func TestCrowdedConnections(t *testing.T) {
 
 		// A command may end exactly where a small buffer does, or a batched read.
 		for _, c := range []*client{plain(t, n), p.dial(t, n, nil)} {
-			for _, end := range []int{smallIn, 4<<10 - 64} {
+			for _, end := range []int{2 << 10, 4<<10 - 64} {
 				for total := end - 1; total <= end+1; total++ {
 					size := total - len("set k 0 0 1234\r\n\r\n")
 					c.ask(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", size, strings.Repeat("v", size)), "STORED\r\n")
 				}
 			}
 		}
-		awaitRepaid(t, n)
-	})
-}
-
-// An upload waits for the memory of another one, until the connection of that one is interrupted.
-func TestUploadsTakeTurns(t *testing.T) {
-	t.Parallel()
-	const size = 100 << 10
-	eachDriver(t, func(t *testing.T, cfg Config) {
-		n := start(t, cfg)
-		n.budget.Uploads.SetLimit(size * 3 / 2)
-		uploads := &n.server.queues.uploads
-		stalled, waiting := dial(t, n), dial(t, n)
-		stalled.send(fmt.Sprintf("set stalled 0 0 %d\r\nv", size))
-		attunetest.Eventually(t, "the upload has begun", func() bool {
-			uploads.receiversMu.Lock()
-			defer uploads.receiversMu.Unlock()
-			return len(uploads.receivers) == 1
-		})
-		uploads.mu.Lock()
-		uploads.patience = func() time.Duration { return 0 } // however slow this machine is
-		uploads.mu.Unlock()
-		waiting.send(fmt.Sprintf("set waiting 0 0 %d\r\n", size))
-		attunetest.Eventually(t, "the second upload waits", func() bool { return uploads.length.Load() == 1 })
-		dial(t, n).ask("set light 0 0 1\r\nv\r\n", "STORED\r\n")
-
-		uploads.interrupt()
-		if _, err := stalled.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("the stalled connection: %v", err)
-		}
-		waiting.ask(strings.Repeat("v", size)+"\r\n", "STORED\r\n")
 		awaitRepaid(t, n)
 	})
 }
@@ -103,7 +70,7 @@ func TestBudgetFollowsAReload(t *testing.T) {
 	if err := n.Reconfigure(cfg); err != nil {
 		t.Fatal(err)
 	}
-	if got := n.budget.Uploads.Limit(); got != 7<<20 {
+	if got := n.env.Budget.Uploads.Limit(); got != 7<<20 {
 		t.Errorf("uploads have %d bytes", got)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/typed"
 )
 
@@ -67,7 +68,7 @@ var allSettings = []setting{
 			if i < 0 {
 				return fmt.Errorf("want no, optional or yes, have %q", v)
 			}
-			s.TLSClients = controller.TLSClients(i)
+			s.TLSClients = config.TLSClients(i)
 			return nil
 		}},
 	{"disable-tls-resumption", "false", "have every TLS connection of a client make a full handshake, instead of resuming an earlier session",
@@ -107,7 +108,7 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.TLSMinVersion, err = tlsVersion(v); return }},
 	{"admin-tls", "off", "TLS at the admin address: off, accept (TLS and plain text), require, or mutual (require client certificates, too)",
 		func(s *settings, v string) (err error) {
-			s.AdminTLS.Mode, err = tlsMode(v, controller.TLSMutual)
+			s.AdminTLS.Mode, err = tlsMode(v, config.TLSMutual)
 			return err
 		}},
 	{"admin-tls-cert", "", "tls-cert for the admin address, if it differs",
@@ -190,7 +191,7 @@ var allSettings = []setting{
 	{"memory-limit", "1GiB", "memory for the index and embedded values; 0 is no limit",
 		func(s *settings, v string) (err error) { s.MemoryLimit, err = typed.Size(v); return }},
 	{"eviction", "adaptive", "what a full cache evicts: adaptive (by frequency, recency and size), lru, or none, which rejects writes",
-		func(s *settings, v string) (err error) { s.Eviction, err = controller.ParseEviction(v); return }},
+		func(s *settings, v string) (err error) { s.Eviction, err = config.ParseEviction(v); return }},
 	{"hot-cache", "64MiB", "memory for frequently read values of an external backend, in addition to memory-limit; 0 disables it",
 		func(s *settings, v string) (err error) { s.HotCache, err = typed.Size(v); return }},
 	{"max-item-size", "1MiB", "largest value that a client may store, up to 128MiB",
@@ -264,7 +265,7 @@ var allSettings = []setting{
 
 // tlsMode validates a TLS mode: one of those for all ports, or of more.
 func tlsMode(v string, more ...string) (string, error) {
-	modes := append([]string{controller.TLSOff, controller.TLSAccept, controller.TLSRequire}, more...)
+	modes := append([]string{config.TLSOff, config.TLSAccept, config.TLSRequire}, more...)
 	if !slices.Contains(modes, v) {
 		return "", fmt.Errorf("want %s or %s, have %q", strings.Join(modes[:len(modes)-1], ", "), modes[len(modes)-1], v)
 	}
@@ -295,7 +296,7 @@ func socketMode(v string) (os.FileMode, error) {
 	return mode, nil
 }
 
-func logSample(v string) (s controller.LogSample, err error) {
+func logSample(v string) (s config.LogSample, err error) {
 	if v == "off" {
 		return s, nil
 	}
@@ -351,7 +352,7 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 
 // readSettings resolves every setting: flag before environment before file before default.
 func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
-	s := settings{Config: controller.Default(), values: make(map[string]string), from: make(map[string]string), client: make(map[string]string)}
+	s := settings{Config: config.Default(), values: make(map[string]string), from: make(map[string]string), client: make(map[string]string)}
 	v := viper.New()
 	v.SetEnvPrefix("ATTUNE")
 	v.SetEnvKeyReplacer(strings.NewReplacer("-", "_"))
@@ -437,7 +438,7 @@ func (s *settings) checkKeyspaces() error {
 	if mistake == nil {
 		return nil
 	}
-	if !s.ClusterExists() {
+	if !controller.ClusterExists(&s.Config) {
 		return fmt.Errorf("%s: %w", s.source("keyspaces"), mistake)
 	}
 	s.warn("keyspaces", "%v; attune keyspace changes those of a running cluster", mistake)

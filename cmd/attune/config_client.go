@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -90,14 +90,14 @@ func (s *settings) fillLogin(f *pflag.FlagSet) {
 func (s *settings) fillTLS(f *pflag.FlagSet, server clientPort) {
 	var own tlsfiles.Names
 	var mutual bool
-	adminTLS := s.AdminTLS.Mode != controller.TLSOff
+	adminTLS := s.AdminTLS.Mode != config.TLSOff
 	switch {
 	case adminTLS && (usesAdmin(f) || !server.secure):
-		own, mutual = s.AdminTLS.Files.Or(s.TLS), s.AdminTLS.Mode == controller.TLSMutual
+		own, mutual = s.AdminTLS.Files.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
 	case usesAdmin(f) && !isLocal(s.adminAddress()):
 		return // with a CA, only a local admin address may answer in plain text
 	case server.secure:
-		own, mutual = s.ListenTLS.Or(s.TLS), s.AdminTLS.Mode == controller.TLSMutual
+		own, mutual = s.ListenTLS.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
 	default:
 		return
 	}
@@ -128,7 +128,7 @@ func (s *settings) clientAddress(login bool) clientPort {
 	if prefix == "" {
 		return clientPort{address: s.dialed(addr, false)}
 	}
-	required := prefix == "tls:" && s.TLSClients == controller.RequireCertificate
+	required := prefix == "tls:" && s.TLSClients == config.RequireCertificate
 	return clientPort{address: "tls:" + s.dialed(addr[len(prefix):], true), secure: true, mutual: required || prefix == "mtls:"}
 }
 
@@ -137,7 +137,7 @@ func (s *settings) adminAddress() string {
 	if s.Admin == "" {
 		return "off"
 	}
-	return s.dialed(s.Admin, s.AdminTLS.Mode != controller.TLSOff)
+	return s.dialed(s.Admin, s.AdminTLS.Mode != config.TLSOff)
 }
 
 // dialed replaces a host that means all addresses: by the loopback address or, for TLS, by the

@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 )
 
 const shippedConfig = "../../config.ini"
@@ -55,8 +56,8 @@ func file(t *testing.T, text string) string {
 
 func TestDefaultsOfFlagsAreThoseOfTheController(t *testing.T) {
 	got := mustResolve(t, nil).Config
-	if want := controller.Default(); !reflect.DeepEqual(bare(got), bare(want)) {
-		t.Errorf("attune serve without flags runs\n%+v, controller.Default() is\n%+v", bare(got), bare(want))
+	if want := config.Default(); !reflect.DeepEqual(bare(got), bare(want)) {
+		t.Errorf("attune serve without flags runs\n%+v, config.Default() is\n%+v", bare(got), bare(want))
 	}
 }
 
@@ -308,7 +309,7 @@ func TestEnvironmentOfKubernetesIsLeftAlone(t *testing.T) {
 		"ATTUNE_PORT_8000_TCP_PROTO=tcp",
 		"ATTUNE_PORT_9090_TCP=tcp://10.0.0.1:9090",
 	)
-	if want := controller.Default(); !reflect.DeepEqual(bare(got.Config), bare(want)) {
+	if want := config.Default(); !reflect.DeepEqual(bare(got.Config), bare(want)) {
 		t.Errorf("they change the settings to %+v", bare(got.Config))
 	}
 }

@@ -145,7 +145,7 @@ var words = map[string][]string{
 	"consistency": {"linearizable", "linearizability", "sequential", "causal", "eventual"},
 	"log-level":   {"debug", "info", "warn", "error"}, "after-leave": {"exit", "wait"}, "log-format": {"auto", "console", "json"}, "log-sample": {"off"},
 	"when-behind": {"ask", "refuse"}, "fallback": {"refuse", "stale", "local"},
-	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of controller.TLSClients
+	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of config.TLSClients
 }
 
 // clean returns the canonical form of a setting's text.

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // newJoinCommand returns `attune join`.
@@ -77,7 +77,7 @@ func furtherController(cmd *cobra.Command, at *admin.Client) error {
 	if _, err := at.GetJSON(ctx, "/join", nil, &known); err != nil {
 		return err
 	}
-	var config struct{ Settings []controller.Setting }
+	var config struct{ Settings []config.Setting }
 	if _, err := at.GetJSON(ctx, "/config", nil, &config); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func furtherController(cmd *cobra.Command, at *admin.Client) error {
 
 // addCommand returns the command that starts an additional controller of a cluster, based on the
 // settings of one of its members, and notes on what the user must adapt.
-func addCommand(like string, members []addresses, all []controller.Setting) (line string, notes []string) {
+func addCommand(like string, members []addresses, all []config.Setting) (line string, notes []string) {
 	n := newController{like: like, members: members}
 	words := []string{"attune serve"}
 	for _, s := range all {
@@ -127,7 +127,7 @@ type newController struct {
 }
 
 // setting returns the new controller's value of a setting, "" if it is the default.
-func (n *newController) setting(s controller.Setting) string {
+func (n *newController) setting(s config.Setting) string {
 	switch s.Name {
 	case "name":
 		return n.name()
@@ -148,7 +148,7 @@ func (n *newController) setting(s controller.Setting) string {
 		all := strings.Fields(s.Value)
 		for i := range all {
 			name, spec, _ := strings.Cut(strings.TrimSuffix(all[i], ","), "=")
-			all[i] = name + "=" + cmp.Or(n.setting(controller.Setting{Name: "backend", Value: spec}), spec)
+			all[i] = name + "=" + cmp.Or(n.setting(config.Setting{Name: "backend", Value: spec}), spec)
 		}
 		return strings.Join(all, " ")
 	case "admin":

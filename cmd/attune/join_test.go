@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
@@ -95,15 +95,15 @@ func TestNewcomer(t *testing.T) {
 		port := func(from int) string { return net.JoinHostPort(host, strconv.Itoa(from+up)) }
 		return addresses{Name: name, Alive: true, Listen: port(8000), Admin: port(9090), Peer: port(7400), Gossip: port(7946)}
 	}
-	set := func(kv ...string) (all []controller.Setting) {
+	set := func(kv ...string) (all []config.Setting) {
 		for i := 0; i < len(kv); i += 2 {
-			all = append(all, controller.Setting{Name: kv[i], Value: kv[i+1], From: "attune.ini:1"})
+			all = append(all, config.Setting{Name: kv[i], Value: kv[i+1], From: "attune.ini:1"})
 		}
 		return all
 	}
 	for name, c := range map[string]struct {
 		members []addresses
-		all     []controller.Setting
+		all     []config.Setting
 		want    string // in one line
 		notes   []string
 	}{

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/typed"
 )
 
@@ -172,7 +172,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 }
 
 func printMemcachedVersion(cmd *cobra.Command) {
-	fmt.Fprintln(cmd.OutOrStdout(), "memcached", controller.MemcachedVersion())
+	fmt.Fprintln(cmd.OutOrStdout(), "memcached", config.MemcachedVersion)
 }
 
 func runMemcached(cmd *cobra.Command, args []string) error {
@@ -322,8 +322,8 @@ func limitSizes(run map[string]string) (notes []string) {
 		notes = append(notes, fmt.Sprintf("-m %s is too little: using %d", run["memory-limit"], minMemory))
 		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
 	}
-	if size, err := typed.Size(run["max-item-size"]); err == nil && size > controller.MaxMaxItemSize {
-		most := fmt.Sprintf("%dm", controller.MaxMaxItemSize>>20)
+	if size, err := typed.Size(run["max-item-size"]); err == nil && size > config.MaxMaxItemSize {
+		most := fmt.Sprintf("%dm", config.MaxMaxItemSize>>20)
 		notes = append(notes, fmt.Sprintf("-I %s is too much: using %s", run["max-item-size"], most))
 		run["max-item-size"] = most
 	}

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // reloadable are the settings that can change at run time. All others require a restart: they
@@ -132,9 +133,9 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 }
 
 // shown returns the settings for /config, with the values of next that are not in use.
-func (s *settings) shown(next *settings) (all []controller.Setting) {
+func (s *settings) shown(next *settings) (all []config.Setting) {
 	for _, st := range allSettings {
-		one := controller.Setting{
+		one := config.Setting{
 			Name: st.key, Value: s.values[st.key], From: s.from[st.key], Reloads: slices.Contains(reloadable, st.key),
 		}
 		if now := next.values[st.key]; now != one.Value {

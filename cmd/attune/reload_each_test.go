@@ -13,21 +13,21 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/attunetest"
 )
 
 // config returns the settings that p shows at /config, by name.
-func (p *process) config(t *testing.T) (all map[string]controller.Setting, failed string) {
+func (p *process) config(t *testing.T) (all map[string]config.Setting, failed string) {
 	t.Helper()
 	var shown struct {
 		Loaded   struct{ Error string }
-		Settings []controller.Setting
+		Settings []config.Setting
 	}
 	if err := json.Unmarshal([]byte(p.get(t, "/config")), &shown); err != nil {
 		t.Fatal(err)
 	}
-	all = make(map[string]controller.Setting)
+	all = make(map[string]config.Setting)
 	for _, s := range shown.Settings {
 		all[s.Name] = s
 	}

@@ -14,6 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune/internal/attunetest"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -303,7 +305,7 @@ func TestASetOvertakenGoesAgain(t *testing.T) {
 // The limit holds while items of all sizes come and go, and the last acknowledged one is present.
 func TestMemoryLimitHolds(t *testing.T) {
 	limit := 8 << 20
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		limit /= 2
 	}
 	n := open(t, embedded(t), int64(limit))
@@ -390,7 +392,7 @@ func TestNoAllocations(t *testing.T) {
 	for name, op := range map[string]attune.Op{"incr": incr, "touch": touch, "set": set} {
 		ops := []attune.Op{op}
 		n.run(ctx, ops, res)
-		if per := testing.AllocsPerRun(1000, func() { n.run(ctx, ops, res) }); per != 0 && !raceEnabled {
+		if per := testing.AllocsPerRun(1000, func() { n.run(ctx, ops, res) }); per != 0 && !attunetest.RaceDetector {
 			t.Errorf("%s: %v allocations", name, per)
 		}
 	}

@@ -45,7 +45,7 @@ func Binary(t testing.TB) string {
 		if err != nil {
 			return err
 		}
-		return build(tree, dir, raceDetector)
+		return build(tree, dir, RaceDetector)
 	})
 }
 

@@ -2,5 +2,5 @@
 
 package attunetest
 
-// raceDetector reports whether this process has the race detector.
-const raceDetector = false
+// RaceDetector reports whether this process has the race detector.
+const RaceDetector = false

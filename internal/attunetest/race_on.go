@@ -2,5 +2,5 @@
 
 package attunetest
 
-// raceDetector reports whether this process has the race detector.
-const raceDetector = true
+// RaceDetector reports whether this process has the race detector.
+const RaceDetector = true

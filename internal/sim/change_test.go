@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -23,7 +23,7 @@ const (
 func TestSimReshardingWithoutItsCoordinator(t *testing.T) {
 	stuck := func(w *world) (old []string) {
 		old = w.fill(w.n(1), "old", 20, "old")
-		held := w.atStep(controller.Resharding, reshardHolds)
+		held := w.atStep(config.Resharding, reshardHolds)
 		w.must(w.reshard(w.n(1), 4, 2))
 		w.kill(<-held)
 		time.Sleep(10 * time.Second)
@@ -82,7 +82,7 @@ var interruptions = map[string]func(w *world, m *machine){
 
 // interruptEachStep begins a change again and again, under load, and interrupts it after each of its steps in
 // turn. begin reports whether the change is still to be made.
-func interruptEachStep(t *testing.T, s shape, change controller.Change, steps int, begin func(w *world) bool) {
+func interruptEachStep(t *testing.T, s shape, change config.Change, steps int, begin func(w *world) bool) {
 	for name, interrupt := range interruptions {
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, outerLevels, s, func(w *world) {
@@ -116,7 +116,7 @@ func interruptEachStep(t *testing.T, s shape, change controller.Change, steps in
 
 // A resharding that is interrupted loses nothing: the cluster goes on with one shard, or all of it with several.
 func TestSimReshardingInterrupted(t *testing.T) {
-	interruptEachStep(t, shape{controllers: 3, shards: 1, durable: true}, controller.Resharding, reshardSteps, func(w *world) bool {
+	interruptEachStep(t, shape{controllers: 3, shards: 1, durable: true}, config.Resharding, reshardSteps, func(w *world) bool {
 		if _, err := w.placement(w.n(1)); err == nil {
 			return false
 		}
@@ -127,7 +127,7 @@ func TestSimReshardingInterrupted(t *testing.T) {
 
 // So does a migration.
 func TestSimMigrationInterrupted(t *testing.T) {
-	interruptEachStep(t, shape{controllers: 3, shards: 2, durable: true}, controller.Migration, migrationSteps, func(w *world) bool {
+	interruptEachStep(t, shape{controllers: 3, shards: 2, durable: true}, config.Migration, migrationSteps, func(w *world) bool {
 		_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "k:", "option", "shards=2")
 		return err == nil
 	})
@@ -139,7 +139,7 @@ func TestSimMigrationCancelled(t *testing.T) {
 		kept := w.fill(w.n(1), "k:kept", 20, "v")
 		const copyRest = 5
 		var once sync.Once
-		w.onStep.Store(new(func(m *machine, _ controller.Change, step int) {
+		w.onStep.Store(new(func(m *machine, _ config.Change, step int) {
 			if step != copyRest || m != w.n(3) {
 				return
 			}

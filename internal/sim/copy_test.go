@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -29,7 +30,7 @@ func TestSimReshardingKeepsItems(t *testing.T) {
 		w.must(c.ask("ms plain 1 F7 T100 E42\r\np\r\nms stale 1 E43\r\ns\r\nmd stale I E44\r\nmg stale\r\n", "HD\r\nHD\r\nHD\r\nHD X W\r\n"))
 		w.must(c.ask("ms changed 1\r\n1\r\nms deleted 1\r\nd\r\nms large 700000\r\n"+large+"\r\n", "HD\r\nHD\r\nHD\r\n"))
 		var acted [2]error
-		w.onStep.Store(new(func(_ *machine, _ controller.Change, step int) {
+		w.onStep.Store(new(func(_ *machine, _ config.Change, step int) {
 			switch step {
 			case reshardCopied:
 				acted[0] = c.ask("ma changed E45\r\nmd deleted\r\nms added 1 ME\r\na\r\ntouch plain 500\r\n", "HD\r\nHD\r\nHD\r\nTOUCHED\r\n")
@@ -76,7 +77,7 @@ func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 		w.restart(m)
 		w.awaitHealthy()
 		var flushed error
-		w.onStep.Store(new(func(_ *machine, _ controller.Change, step int) {
+		w.onStep.Store(new(func(_ *machine, _ config.Change, step int) {
 			if step == reshardCopied {
 				flushed = w.pipeline(m).ask("flush_all\r\nset after 0 0 1\r\na\r\n", "OK\r\nSTORED\r\n")
 			}

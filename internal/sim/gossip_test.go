@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 	"github.com/attunekv/attune/internal/simnet"
 )
@@ -288,7 +289,7 @@ func TestSimWriteAcks(t *testing.T) {
 		key := w.fill(w.n(1), "k", 1, "old")[0]
 		w.must(w.stop(w.n(3)))
 		time.Sleep(time.Second)
-		began, timeout := time.Now(), controller.Default().OpTimeout
+		began, timeout := time.Now(), config.Default().OpTimeout
 		out := w.do(w.n(1), history.Op{Kind: history.Set, Key: key, Value: "new"})
 		if took := time.Since(began); !strings.Contains(out.Value, "write-acks") || took < timeout || took > timeout+noOutage {
 			w.t.Errorf("the set is %v after %v", out, took)

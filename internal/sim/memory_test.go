@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 	"github.com/attunekv/attune/replica"
 )
@@ -19,7 +20,7 @@ import (
 const sharedLimit = 16 << 20
 
 // sharedCache has room for about 950 items of largeFiller.
-func sharedCache(eviction controller.Eviction) func(*controller.Config) {
+func sharedCache(eviction config.Eviction) func(*controller.Config) {
 	return func(c *controller.Config) { c.MemoryLimit, c.MaxItemSize, c.Eviction = sharedLimit, 64<<10, eviction }
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 )
 
@@ -218,7 +218,7 @@ func TestSimNoQuorum(t *testing.T) {
 				want = "v"
 			}
 			out := w.do(w.n(1), op)
-			if took := time.Since(began); !strings.Contains(out.Value, want) || took > controller.Default().OpTimeout+noOutage {
+			if took := time.Since(began); !strings.Contains(out.Value, want) || took > config.Default().OpTimeout+noOutage {
 				w.t.Errorf("%v is %v after %v", op, out, took)
 			}
 		}

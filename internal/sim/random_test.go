@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/history"
 	"github.com/attunekv/attune/internal/simnet"
 )
@@ -215,16 +215,16 @@ func (s *story) operate() (aim *machine) {
 	if _, err := s.placement(at); err != nil && choice < 4 {
 		replicas := 2 + s.rand.IntN(2)
 		s.divided, s.leastCopies = true, min(s.leastCopies, replicas)
-		return s.change(controller.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
+		return s.change(config.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
 	} else if err != nil {
 		return nil
 	}
 	switch choice {
 	case 0:
 		option := fmt.Sprint("shards=", 1+s.rand.IntN(3))
-		return s.change(controller.Migration, migrationSteps, func() { _ = s.setKeyspace(at, "k:", option) })
+		return s.change(config.Migration, migrationSteps, func() { _ = s.setKeyspace(at, "k:", option) })
 	case 1:
-		return s.change(controller.Migration, migrationSteps, func() { s.changeLevelOfLocks(at) })
+		return s.change(config.Migration, migrationSteps, func() { s.changeLevelOfLocks(at) })
 	case 2, 3:
 		replicas := 1 + s.rand.IntN(3)
 		s.leastCopies = min(s.leastCopies, replicas)
@@ -240,7 +240,7 @@ func (s *story) operate() (aim *machine) {
 }
 
 // change runs a command, and returns a controller when that has taken a random step; nil if none does.
-func (s *story) change(kind controller.Change, steps int, command func()) *machine {
+func (s *story) change(kind config.Change, steps int, command func()) *machine {
 	reached := s.atStep(kind, s.rand.IntN(steps))
 	s.operating.Go(command)
 	select {

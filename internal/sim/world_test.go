@@ -21,6 +21,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/simnet"
 )
 
@@ -61,7 +62,7 @@ type world struct {
 	dir      string
 	machines []*machine
 	tasks    sync.WaitGroup
-	onStep   atomic.Pointer[func(m *machine, change controller.Change, step int)]
+	onStep   atomic.Pointer[func(m *machine, change config.Change, step int)]
 }
 
 // machine is the place of a controller.
@@ -203,7 +204,7 @@ const (
 )
 
 func (w *world) config(m *machine) controller.Config {
-	c := controller.Default()
+	c := config.Default()
 	c.Name, c.Level, c.Expect, c.DataDir = m.name, w.level, w.controllers, m.dir
 	c.Listen, c.Admin = []string{m.addr(clientPort)}, m.addr(adminPort)
 	c.Peer, c.Gossip = m.addr(peerPort), m.addr(gossipPort)
@@ -235,14 +236,14 @@ func (w *world) start(machines ...*machine) {
 		m.starts++
 		cfg := w.config(m)
 		cfg.Log = w.journal.logger(m, &p.killed)
-		sim := controller.Simulation{Net: p.host, AfterStep: func(change controller.Change, step int) {
+		hooks := config.Hooks{Net: p.host, AfterStep: func(change config.Change, step int) {
 			if fn := w.onStep.Load(); fn != nil && !p.killed.Load() {
 				(*fn)(m, change, step)
 			}
 		}}
 		w.tasks.Go(func() {
 			defer close(p.exited)
-			p.err = p.serve(ctx, sim, cfg)
+			p.err = p.serve(ctx, hooks, cfg)
 			if p.err != nil && !p.killed.Load() {
 				w.journal.note("%v exits: %v", m, p.err)
 			}
@@ -252,8 +253,9 @@ func (w *world) start(machines ...*machine) {
 }
 
 // serve does what attune serve does. The end of ctx is SIGTERM.
-func (p *process) serve(ctx context.Context, sim controller.Simulation, cfg controller.Config) error {
-	node, err := sim.Open(ctx, cfg)
+func (p *process) serve(ctx context.Context, hooks config.Hooks, cfg controller.Config) error {
+	cfg.Hooks = hooks
+	node, err := controller.Open(ctx, cfg)
 	if ctx.Err() != nil && err != nil {
 		return nil
 	}
@@ -399,10 +401,10 @@ func (w *world) heal() {
 
 // atStep returns a channel with the controller that next completes a step of a change. That controller
 // waits for a millisecond then, so that a fault comes before its next step.
-func (w *world) atStep(change controller.Change, step int) <-chan *machine {
+func (w *world) atStep(change config.Change, step int) <-chan *machine {
 	reached := make(chan *machine, 1)
 	var once sync.Once
-	w.onStep.Store(new(func(m *machine, c controller.Change, s int) {
+	w.onStep.Store(new(func(m *machine, c config.Change, s int) {
 		if c == change && s == step {
 			once.Do(func() { reached <- m })
 			time.Sleep(time.Millisecond)

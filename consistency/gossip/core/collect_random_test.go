@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/internal/attunetest"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
@@ -16,7 +18,7 @@ import (
 // TestSimDeletedNeverComesBack does everything at random.
 func TestSimDeletedNeverComesBack(t *testing.T) {
 	seeds := 16
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		seeds = 4 // a simulation has one goroutine
 	}
 	if s, err := strconv.Atoi(os.Getenv("ATTUNE_SIM_SEEDS")); err == nil {
@@ -36,7 +38,7 @@ func TestSimDeletedNeverComesBack(t *testing.T) {
 
 // The random runs also detect each injected bug soon.
 func TestSimRandomRunsShowWhatIsBroken(t *testing.T) {
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		t.Skip("it is about the checks, and slow")
 	}
 	for name, tune := range map[string]func(o *core.Options){

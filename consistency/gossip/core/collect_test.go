@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/internal/attunetest"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/collect"
 	"github.com/attunekv/attune/consistency/gossip/core"
@@ -21,7 +23,7 @@ func TestSimAllCollectTombstones(t *testing.T) {
 			n := newGCNet(t, sim.Config{Seed: 1, Size: nodes, Causal: causal, Delay: 2 * time.Millisecond}, nil)
 			n.set(0, "kept", "value")
 			count := 500
-			if nodes == 1 && !causal && !raceEnabled {
+			if nodes == 1 && !causal && !attunetest.RaceDetector {
 				count = 80_000
 			}
 			n.fill(count)
@@ -282,7 +284,7 @@ func TestSimCollectsUnderLoad(t *testing.T) {
 		4:  10 * time.Second,
 		20: 45 * time.Second, // gathering is slow: all reconcile with one member, which serves few at a time
 	} {
-		if raceEnabled && nodes > peers.FullMesh {
+		if attunetest.RaceDetector && nodes > peers.FullMesh {
 			continue
 		}
 		n := newGCNet(t, sim.Config{Seed: 7, Size: nodes, Delay: 5 * time.Millisecond, Loss: 0.01}, nil)

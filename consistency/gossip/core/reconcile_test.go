@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/internal/attunetest"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
@@ -55,7 +57,7 @@ func sentOf(s *sim.Net, kind byte) (n uint64) {
 // TestSimPullCostsWhatDiffers: the traffic grows with the difference, not with the common items.
 func TestSimPullCostsWhatDiffers(t *testing.T) {
 	items, differ := 100_000, []int{0, 1, 10, 1000, 50_000}
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		items, differ = 10_000, differ[:4]
 	}
 	const cellBytes = 26
@@ -156,7 +158,7 @@ func TestSimPullIsOneMoment(t *testing.T) {
 	value := func(i int) []byte { return fmt.Appendf(nil, "%d %2000d", i, 0) }
 	number := func(v []byte) (n int) { _, _ = fmt.Sscan(string(v[:min(len(v), 10)]), &n); return n }
 	seeds := uint64(5)
-	if raceEnabled {
+	if attunetest.RaceDetector {
 		seeds = 1
 	}
 	for seed := range seeds {

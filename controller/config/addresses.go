@@ -1,0 +1,123 @@
+package config
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/controller/readrule"
+)
+
+// SplitAddr returns the arguments of net.Listen for a.
+func SplitAddr(a string) (network, address string) {
+	if path, ok := strings.CutPrefix(a, "unix:"); ok {
+		return "unix", strings.TrimPrefix(path, "//")
+	}
+	return "tcp", a
+}
+
+// tcpHost returns the host of a host:port. It may be empty: every address of the machine.
+func tcpHost(a string) (host string, err error) {
+	if err := checkAddr(a); err != nil || strings.HasPrefix(a, "unix:") {
+		return "", fmt.Errorf("%q is not host:port", a)
+	}
+	host, _, err = net.SplitHostPort(a)
+	return host, err
+}
+
+// commas returns a hint on how to separate several addresses, if a looks like that.
+func commas(a string) string {
+	if strings.ContainsAny(a, " \t;|") {
+		return ", with commas between several"
+	}
+	return ""
+}
+
+func checkAddr(a string) error {
+	network, address := SplitAddr(a)
+	if network == "unix" {
+		if address == "" {
+			return fmt.Errorf("%q has no path, such as unix:/run/attune.sock", a)
+		}
+		return nil
+	}
+	if hint := commas(a); hint != "" {
+		return fmt.Errorf("%q is not host:port%s", a, hint)
+	}
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return fmt.Errorf("%q is not host:port: %v", a, err)
+	}
+	return nil
+}
+
+// SplitTLS strips prefix and options from an address of the setting listen. Clients speak TLS behind
+// tls:, and behind memcached's btls: and mtls:, where they never or always need a certificate.
+func SplitTLS(addr string) (plain string, secure bool) {
+	addr, _ = readrule.SplitOptions(addr)
+	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
+		if plain, secure = strings.CutPrefix(addr, prefix); secure {
+			break
+		}
+	}
+	return plain, secure
+}
+
+// Announced returns an address of the setting listen as it is advertised to clients.
+func Announced(addr string) string {
+	plain, secure := SplitTLS(addr)
+	if secure {
+		return "tls:" + plain
+	}
+	return plain
+}
+
+// ClientsAt returns whether clients need a certificate at an address of the setting listen.
+func (c *Config) ClientsAt(addr string) TLSClients {
+	switch {
+	case strings.HasPrefix(addr, "btls:"):
+		return NoCertificate
+	case strings.HasPrefix(addr, "mtls:"):
+		return RequireCertificate
+	}
+	return c.TLSClients
+}
+
+// ClientsTLS reports whether clients speak TLS at any address.
+func (c *Config) ClientsTLS() bool {
+	return slices.ContainsFunc(c.Listen, func(a string) bool { _, secure := SplitTLS(a); return secure })
+}
+
+// SingleFamily returns tcp4 or tcp6 if Listen has addresses of both IP versions at the port of
+// addr, and otherwise "". With tcp, 0.0.0.0 and :: each take the port for both versions.
+func (c *Config) SingleFamily(addr string) (network string) {
+	own, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return ""
+	}
+	otherFamily := func(a string) bool {
+		plain, _ := SplitTLS(a)
+		other, err := netip.ParseAddrPort(plain)
+		return err == nil && other.Port() == own.Port() && other.Addr().Is4() != own.Addr().Is4()
+	}
+	switch {
+	case !slices.ContainsFunc(c.Listen, otherFamily):
+		return ""
+	case own.Addr().Is4():
+		return "tcp4"
+	}
+	return "tcp6"
+}
+
+// ListenAlso is the first address of clients that speaks TLS if the first of all does not, or
+// the other way round; empty if there is none.
+func (c *Config) ListenAlso() string {
+	_, first := SplitTLS(c.Listen[0])
+	for _, a := range c.Listen {
+		if _, secure := SplitTLS(a); secure != first {
+			return a
+		}
+	}
+	return ""
+}

@@ -1,0 +1,109 @@
+package config
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// This file relates the settings to the memory and the descriptors of the process. docs/operations.md has
+// the same formulas.
+
+const (
+	// baseMemory is what a process takes besides items and caches: code, buffers and garbage.
+	baseMemory = 64 << 20
+	// peerMemory is a reserve for what a member of a cluster has outside its budget: tombstones, and a second
+	// index and more log during a state transfer.
+	peerMemory = 192 << 20
+	// codeMemory is the part of baseMemory that the Go runtime does not count.
+	codeMemory = 32 << 20
+	// overheadPercent is the memory of the process for 100 bytes of items or caches.
+	overheadPercent = 115
+)
+
+// caches returns the bytes of the caches that MemoryLimit does not include.
+func (c *Config) caches() int64 {
+	var pebble, hot int64
+	for _, spec := range c.Backends() {
+		if strings.TrimSpace(spec) != "embedded" {
+			hot = c.HotCache
+		}
+		pebble += kvadapter.PebbleMemory(spec)
+	}
+	return pebble + hot
+}
+
+// leastMemory returns the smallest container in which a full controller runs.
+func (c *Config) leastMemory() int64 {
+	return (c.MemoryLimit+c.caches())/100*overheadPercent + baseMemory
+}
+
+// MemoryThatFits returns the largest MemoryLimit for a container of so many bytes. It is negative if the
+// caches alone are too large.
+func (c *Config) MemoryThatFits(container int64) int64 {
+	free := container - baseMemory
+	if !c.Alone() {
+		free -= min(peerMemory, container/4)
+	}
+	return free/overheadPercent*100 - c.caches()
+}
+
+// MemoryWarning explains why the settings cannot fit a container of so many bytes. It is empty if they can,
+// or if container is 0.
+func (c *Config) MemoryWarning(container int64) string {
+	switch {
+	case container == 0:
+		return ""
+	case c.MemoryLimit == 0:
+		return fmt.Sprintf("memory-limit is 0, and the container has %d MiB: the controller is killed when its items outgrow that; set memory-limit", container>>20)
+	case c.leastMemory() > container:
+		return fmt.Sprintf("memory-limit (%d MiB) and caches (%d MiB) need %d MiB, and the container has %d MiB: the controller may be killed when it fills up; lower them, or enlarge the container",
+			c.MemoryLimit>>20, c.caches()>>20, c.leastMemory()>>20, container>>20)
+	}
+	return ""
+}
+
+// HeapLimit returns the memory at which the garbage collector must run, so that replaced and evicted values
+// do not exceed the limits by much. container is the limit of the process in bytes, or 0.
+func (c *Config) HeapLimit(container int64) int64 {
+	limit := int64(math.MaxInt64)
+	if c.MemoryLimit > 0 {
+		live := c.MemoryLimit + c.caches()
+		limit = live + live/8 + baseMemory - codeMemory // a little less than overheadPercent, as the limit is soft
+	}
+	if container > 0 {
+		// The limit is soft: the heap exceeds it while a collection runs.
+		limit = min(limit, max(container-container/20-codeMemory, container/2))
+	}
+	return limit
+}
+
+// AdminConns returns the bound on connections to the admin address, in a process that may have so many
+// descriptors.
+func AdminConns(descriptors int) int { return min(max(descriptors/16, 8), 1024) }
+
+// PeerConns returns the bound on the connections that peers open, and on streams, in a process that may have so
+// many descriptors.
+func PeerConns(descriptors int) int { return min(max(descriptors/16, 32), 4096) }
+
+// ConnsThatFit returns the largest MaxConns for a process that may have so many descriptors. The others are
+// reserved, as a log that cannot open its next file ends the process.
+func (c *Config) ConnsThatFit(descriptors int) int {
+	const perLoop = 3 // epoll, eventfd and io_uring
+	reserve := 32 + perLoop*c.EventLoops() + AdminConns(descriptors)
+	reserve += descriptors / 16 // to peers, and to the servers of backends
+	if !c.Alone() {
+		reserve += PeerConns(descriptors)
+	}
+	if c.StateDir() != "" {
+		reserve += descriptors / 16
+	}
+	for _, spec := range c.Backends() {
+		if dir, _ := kvadapter.PebbleDir(spec); dir != "" {
+			reserve += kvadapter.PebbleOpenFiles(descriptors)
+		}
+	}
+	return max(descriptors-reserve, 1)
+}

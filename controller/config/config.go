@@ -1,0 +1,259 @@
+package config
+
+import (
+	"crypto/tls"
+	"io/fs"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// MemcachedVersion is the response to `version`: three bare numbers, which libmemcached and node
+// memcached require. It is the memcached release whose protocol is implemented, as clients choose
+// their features by it; the release of attune is in `stats` as attune_version.
+const MemcachedVersion = "1.6.45"
+
+// MaxMaxItemSize is the largest value of Config.MaxItemSize.
+const MaxMaxItemSize = 128 << 20
+
+// Setting is one of the operator's choices.
+type Setting = admin.Setting
+
+// Config is the configuration of a Node. The zero value of a field is its default where the comment
+// says so.
+type Config struct {
+	// Name is the node's name in the cluster and in logs.
+	Name string
+	// Version is the release of this binary, shown in stats and metrics.
+	Version string
+	// Listen holds memcache addresses: host:port, or unix:/path. With tls: in front, clients
+	// speak TLS there. ?read=LEVEL&max-staleness=2s behind one applies to its reads.
+	Listen []string
+	// SocketMode has the permissions of the Unix sockets in Listen; 0 leaves them to the umask.
+	SocketMode fs.FileMode
+	// ListenTLS names the files for that which differ from those of TLS, and TLSClients says
+	// whether clients need a certificate.
+	ListenTLS  tlsfiles.Names
+	TLSClients TLSClients
+	// DisableTLSResumption has every TLS connection of a client make a full handshake.
+	DisableTLSResumption bool
+	// AuthFile names the file of users and passwords; empty: clients need not log in.
+	AuthFile string
+	// Admin is the HTTP address; empty for none.
+	Admin string
+	// AdminTokenFile names the file of the token that requests to Admin need to change something,
+	// or to read keys or values; empty: none is needed.
+	AdminTokenFile string
+	// AdminHosts are host names under which Admin is reached, beyond those that it knows.
+	AdminHosts []string
+	// AdminReadTokenFile names the file of the token for all other requests to Admin but /healthz
+	// and /readyz; empty: none is needed.
+	AdminReadTokenFile string
+	// TLS names the certificate, key and CA of all ports without their own.
+	TLS tlsfiles.Names
+	// TLSMinVersion is the oldest version that all ports accept, and at least tls.VersionTLS12.
+	TLSMinVersion uint16
+	// AdminTLS and PeerTLS are how these ports speak TLS.
+	AdminTLS, PeerTLS PortTLS
+	// Pprof serves /debug/pprof on Admin.
+	Pprof bool
+	// Level is the consistency level.
+	Level consistency.Level
+	// Peer is the listen address for peers; PeerAdvertise is the address advertised to them, if it
+	// differs.
+	Peer, PeerAdvertise string
+	// Gossip is the address of membership, TCP and UDP.
+	Gossip string
+	// GossipKeyFile names the file of the keys that encrypt gossip; empty: it is plain text.
+	GossipKeyFile string
+	// Join holds gossip addresses of other controllers.
+	Join []string
+	// Expect is the number of controllers required to bootstrap a new cluster.
+	Expect int
+	// Shards is the number of shards of a new cluster, the same on all controllers; with 1, every
+	// controller has all keys. The other fields apply to several shards: Replicas is the replication
+	// factor, Zone this controller's failure domain, and ReplaceAfter how long a controller may be
+	// down before its replicas are rebuilt on peers.
+	Shards, Replicas int
+	Zone             string
+	ReplaceAfter     time.Duration
+	// NoHashTags lets the whole key select its shard, even if it has braces. All controllers have the same,
+	// and it cannot change once the cluster has shards.
+	NoHashTags bool
+	// Keyspaces is the keyspace table of a new cluster. For an existing cluster it must match the
+	// current or an earlier table; an empty one matches any. KeyspaceBackends are the kvadapter URLs
+	// that keyspaces may refer to.
+	Keyspaces        keyspace.Table
+	KeyspaceBackends map[string]string
+	// Reads is the default read policy of keyspaces.
+	Reads keyspace.Reads
+	// DataDir is the directory of the replication log. Empty: none, or one beside the values if
+	// Backend stores these in a directory of this machine. Sync is when it is synced: os or always.
+	DataDir, Sync string
+	// WriteAcks is how many replicas, this one included, must have a write before it is
+	// acknowledged, or consistency.AllAcks. MaxSkew is how far this clock may differ from the
+	// others. After TombstoneMaxAge an absent controller does not delay tombstone collection any
+	// more. All three are for the levels causal and eventual.
+	WriteAcks       int
+	MaxSkew         time.Duration
+	TombstoneMaxAge time.Duration
+	// Backend is a kvadapter URL.
+	Backend string
+	// WarmFrom is the URL of memcached servers that this cluster takes over from; empty for
+	// none. See oldfleet.Open.
+	WarmFrom string
+	// RepairRate bounds the bytes per second that are fetched from peers for an external backend
+	// that lacks them; 0 is no limit.
+	RepairRate int64
+	// MemoryLimit bounds index and in-process values together, in bytes;
+	// 0 is no limit.
+	MemoryLimit int64
+	// Eviction is the policy at MemoryLimit, for keyspaces without their own.
+	Eviction Eviction
+	// HotCache is the memory for frequently read values of an external backend, in bytes, in
+	// addition to MemoryLimit; 0 is none.
+	HotCache int64
+	// MaxItemSize is the largest value a client may store, in bytes.
+	MaxItemSize int
+	// MaxConns bounds client connections; further ones receive an error and are closed.
+	MaxConns int
+	// MaxConnsPerAddress bounds those from one address; 0 is no limit.
+	MaxConnsPerAddress int
+	// Threads is the number of event loops that serve connections, on systems that have them; 0 is
+	// GOMAXPROCS, which the process may set to the same number. Fewer loops use less CPU per
+	// command, more serve more commands.
+	Threads int
+	// IdleTimeout closes a connection without traffic, 0 never; also one whose client does not read
+	// its responses.
+	IdleTimeout time.Duration
+	// OpTimeout is how long a command may wait for the engine or the backend.
+	OpTimeout time.Duration
+	// DrainTimeout is how long Close lets sessions finish.
+	DrainTimeout time.Duration
+	// DrainIdle has Close go on executing commands until no client has sent one for this long, within
+	// DrainTimeout; 0 rejects them at once.
+	DrainIdle time.Duration
+	// DisableFlush rejects flush_all.
+	DisableFlush bool
+	// DisableDumping rejects the memcache commands that list keys.
+	DisableDumping bool
+	// EnableShutdown lets clients stop the node with `shutdown`.
+	EnableShutdown bool
+
+	// EnableFaults allows /fault on Admin to disturb the network and the clock of this node.
+	EnableFaults bool
+	// Settings are the source of this Config, for /config.
+	Settings []Setting
+
+	Log *zap.Logger
+	// LogLevel, if set, can be read and changed at /loglevel on Admin.
+	LogLevel *zap.AtomicLevel
+
+	// TraceEndpoint is the URL of an OpenTelemetry collector for OTLP over HTTP; without a path,
+	// /v1/traces is added. Empty: nothing is exported. TraceSample is the fraction of commands that
+	// are traced.
+	TraceEndpoint string
+	TraceSample   float64
+	// LogSample limits repeated lines of Log.
+	LogSample LogSample
+
+	// FoundShards is set if the data directory or the cluster turned out to be sharded.
+	FoundShards bool
+	// Hooks is zero in a real controller.
+	Hooks Hooks
+}
+
+// Default is the configuration of `attune serve` without flags.
+func Default() Config {
+	return Config{
+		Name:            "n1",
+		Version:         "dev",
+		Listen:          []string{"127.0.0.1:8000"},
+		Admin:           "127.0.0.1:9090",
+		Level:           consistency.Eventual,
+		Peer:            "127.0.0.1:7400",
+		Gossip:          "127.0.0.1:7946",
+		Expect:          1,
+		Shards:          1,
+		Replicas:        3,
+		ReplaceAfter:    10 * time.Minute,
+		Reads:           keyspace.Reads{WhenBehind: keyspace.Ask, Fallback: keyspace.Refuse},
+		Sync:            "os",
+		WriteAcks:       1,
+		MaxSkew:         5 * time.Second,
+		TombstoneMaxAge: 24 * time.Hour,
+		Backend:         "embedded",
+		RepairRate:      64 << 20,
+		MemoryLimit:     1 << 30,
+		HotCache:        64 << 20,
+		MaxItemSize:     1 << 20,
+		MaxConns:        10000,
+		OpTimeout:       time.Second,
+		DrainTimeout:    10 * time.Second,
+		TraceSample:     0.001,
+		TLSMinVersion:   tls.VersionTLS12,
+		PeerTLS:         PortTLS{Mode: TLSOff},
+		AdminTLS:        PortTLS{Mode: TLSOff},
+		LogSample:       LogSample{First: 50, Every: 500},
+		Log:             zap.NewNop(),
+	}
+}
+
+// EventLoops returns the number of event loops.
+func (c *Config) EventLoops() int {
+	if c.Threads > 0 {
+		return c.Threads
+	}
+	return runtime.GOMAXPROCS(0)
+}
+
+// Eviction is a policy for a full cache. The zero value is the default.
+type Eviction = replica.Eviction
+
+// ParseEviction reads the name of a policy: adaptive, lru or none.
+func ParseEviction(name string) (Eviction, error) { return replica.ParseEviction(name) }
+
+// Alone reports whether this controller has no cluster: at the levels causal and eventual, if it
+// expects no others, joins none, and stores nothing on disk. It opens no peer port, and causal is
+// then the same as eventual.
+func (c *Config) Alone() bool {
+	return !c.Sharded() && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.StateDir() == ""
+}
+
+// StateDir returns DataDir or, if that is empty and values are stored in a directory of this
+// machine, one beside them: values survive a restart only together with the index, which says which
+// of them are current.
+func (c *Config) StateDir() string {
+	if dir, _ := kvadapter.PebbleDir(c.Backend); c.DataDir == "" && dir != "" {
+		return filepath.Join(dir, "state")
+	}
+	return c.DataDir
+}
+
+// Adopt copies the reloadable settings from next.
+func (c *Config) Adopt(next *Config) {
+	c.Backend, c.RepairRate, c.MemoryLimit, c.HotCache = next.Backend, next.RepairRate, next.MemoryLimit, next.HotCache
+	c.Eviction = next.Eviction
+	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
+	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
+	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge
+	c.DisableFlush, c.DisableDumping = next.DisableFlush, next.DisableDumping
+	c.EnableShutdown, c.Reads = next.EnableShutdown, next.Reads
+	c.TraceEndpoint, c.TraceSample, c.LogSample = next.TraceEndpoint, next.TraceSample, next.LogSample
+	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
+}
+
+// LogSample limits lines of a log with the same message: in each second the First are written, and
+// of the others every Every-th, or none if that is 0. The zero value writes all.
+//
+// Lines of level error and above are always written.
+type LogSample struct{ First, Every int }

@@ -1,0 +1,38 @@
+package config
+
+import (
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+)
+
+// Hooks is what tests, and the simulation of whole clusters, replace or observe in a controller. The zero
+// value is a real controller.
+type Hooks struct {
+	// Goroutines serves every connection on its own goroutine, as on systems without event loops.
+	Goroutines bool
+	// SocketCalls is how many socket calls an event loop makes together; 0 is the default.
+	SocketCalls int
+	// Wrap, if set, replaces each engine.
+	Wrap func(consistency.Engine) consistency.Engine
+	// Net has all listeners, and the connections to peers.
+	Net cluster.Network
+	// AfterStep is called after each step, counted from 0, that this controller takes as the
+	// coordinator of a resharding or as a part of a migration. The change waits until it returns.
+	AfterStep func(change Change, step int)
+}
+
+// Change is a procedure in several steps that moves keys to other shards.
+type Change string
+
+// The kinds of Change.
+const (
+	Resharding Change = "resharding"
+	Migration  Change = "migration"
+)
+
+// Stepped calls AfterStep, if there is one.
+func (h *Hooks) Stepped(change Change, step int) {
+	if h.AfterStep != nil {
+		h.AfterStep(change, step)
+	}
+}

@@ -1,0 +1,90 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// Sharded reports whether the cluster has a directory, as far as that is known at the start.
+func (c *Config) Sharded() bool { return c.FoundShards || c.Shards > 1 || len(c.Keyspaces) > 0 }
+
+// Table returns the keyspaces of a new cluster.
+func (c *Config) Table() keyspace.Table { return c.Keyspaces.Complete(c.Level.String(), c.Shards) }
+
+// Backends returns the URLs of all backends, by the names that keyspaces use.
+func (c *Config) Backends() map[string]string {
+	all := map[string]string{"": c.Backend, "embedded": "embedded"}
+	maps.Copy(all, c.KeyspaceBackends)
+	return all
+}
+
+// EvictionOf returns the policy of a keyspace.
+func (c *Config) EvictionOf(k *keyspace.Keyspace) Eviction {
+	if own, err := ParseEviction(k.Eviction); err == nil {
+		return own
+	}
+	return c.Eviction
+}
+
+// MaxItemOf returns the largest value of a keyspace, in bytes.
+func (c *Config) MaxItemOf(k *keyspace.Keyspace) int { return cmp.Or(k.MaxItemSize, c.MaxItemSize) }
+
+func (c *Config) validateBackends() error {
+	for name, spec := range c.KeyspaceBackends {
+		if name == "" || name == "embedded" {
+			return fmt.Errorf("choose another name than %q", name)
+		}
+		if dir, _ := kvadapter.PebbleDir(spec); dir != "" && c.StateDir() == "" {
+			return fmt.Errorf("%s is on disk, and needs data-dir for its index", name)
+		}
+	}
+	return nil
+}
+
+// CheckKeyspaces returns why this controller cannot hold the keyspaces of a complete table, or nil.
+func (c *Config) CheckKeyspaces(t keyspace.Table, replicas int) error {
+	if err := t.Check(); err != nil {
+		return fmt.Errorf("keyspaces: %w", err)
+	}
+	for _, k := range t {
+		size := kvadapter.PebbleSize(c.Backends()[k.Backend])
+		sizeNeeded := int64(float64(k.Shards*kvadapter.LeastShardSize) / DiskShare(t, &k))
+		switch replicas, need := cmp.Or(k.Replicas, replicas), (k.Shards*100-1)/t.Share(&k)+1; {
+		case c.Backends()[k.Backend] == "":
+			return fmt.Errorf("keyspace-backends: it has no backend called %q, which keyspace %s uses", k.Backend, k.Name())
+		case k.Gossips() && c.WriteAcks > replicas && c.WriteAcks != consistency.AllAcks:
+			return fmt.Errorf("write-acks: want at most the %d replicas of a shard, or all, have %d", replicas, c.WriteAcks)
+		case c.MemoryLimit != 0 && c.MemoryLimit < int64(need)<<20:
+			return fmt.Errorf("memory-limit: %d shards with %d%% of it need at least %d MiB, have %d bytes", k.Shards, t.Share(&k), need, c.MemoryLimit)
+		case size != 0 && size < sizeNeeded:
+			return fmt.Errorf("backend: %d shards of keyspace %s need a size of at least %d MiB, have %d MiB", k.Shards, k.Name(), (sizeNeeded-1)>>20+1, size>>20)
+		case k.MaxItemSize > c.MaxItemSize:
+			return fmt.Errorf("max-item-size: want at least that of keyspace %s, %d bytes", k.Name(), k.MaxItemSize)
+		}
+	}
+	return nil
+}
+
+func LevelOf(s *placement.Space) consistency.Level {
+	level, _ := consistency.ParseLevel(s.Level) // package keyspace has checked it
+	return level
+}
+
+// DiskShare returns the fraction of its backend's size that a keyspace has. Those with the same backend divide it
+// as they divide memory.
+func DiskShare(t keyspace.Table, k *keyspace.Keyspace) float64 {
+	own := t.Share(k)
+	all := own
+	for _, other := range t.Without(k.Prefix) {
+		if other.Backend == k.Backend {
+			all += t.Share(&other)
+		}
+	}
+	return float64(own) / float64(all)
+}

@@ -1,0 +1,98 @@
+package config
+
+import (
+	"crypto/tls"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tlsfiles"
+)
+
+// The values of PortTLS.Mode.
+const (
+	TLSOff     = "off"
+	TLSAccept  = "accept"  // TLS and plain text, while some still use plain text
+	TLSRequire = "require" // plain text is refused
+	TLSMutual  = "mutual"  // and so are clients without a certificate: for Admin
+)
+
+// PortTLS is how one port speaks TLS.
+type PortTLS struct {
+	Mode  string         // empty is TLSOff
+	Files tlsfiles.Names // those not named are Config.TLS
+}
+
+func (p *PortTLS) On() bool { return p.Mode != "" && p.Mode != TLSOff }
+
+// Plain reports whether plain text is accepted.
+func (p *PortTLS) Plain() bool { return !p.On() || p.Mode == TLSAccept }
+
+// validateTLS checks that each port has the TLS files it needs.
+func (c *Config) validateTLS() error {
+	for _, p := range []struct {
+		key string
+		of  *PortTLS
+		ca  bool
+	}{{"peer-tls", &c.PeerTLS, c.PeerTLS.On()}, {"admin-tls", &c.AdminTLS, c.AdminTLS.Mode == TLSMutual}} {
+		files := p.of.Files.Or(c.TLS)
+		if p.of.On() && files.Cert == "" {
+			return invalid(p.key, "needs a certificate: set tls-cert and tls-key; attune certs creates them")
+		}
+		if p.ca && files.CA == "" {
+			return invalid(p.key, "needs the CA certificates that the other side is checked with: set tls-ca")
+		}
+	}
+	if c.AdminReadTokenFile == "" {
+		return nil
+	}
+	if c.AdminTokenFile == "" {
+		return invalid("admin-read-token-file", "needs admin-token-file as well, or a client that may not read could change everything")
+	}
+	if _, err := admin.ReadToken(c.AdminReadTokenFile); err != nil {
+		return invalid("admin-read-token-file", "%v", err)
+	}
+	return nil
+}
+
+// Unprotected lists the ports that other machines reach and that take plain text, in a line;
+// empty: there are none. plainGossip says that the gossip keys allow plain text.
+func (c *Config) Unprotected(plainGossip bool) string {
+	var ports []string
+	add := func(setting, addr string, plain bool) {
+		if plain && addr != "" && !strings.HasPrefix(addr, "unix:") && !onlyLocal(addr) {
+			ports = append(ports, setting+" "+addr)
+		}
+	}
+	for _, addr := range c.Listen {
+		addr, secure := SplitTLS(addr)
+		add("listen", addr, !secure)
+	}
+	if !c.Alone() {
+		add("peer", c.Peer, c.PeerTLS.Plain())
+		add("gossip", c.Gossip, c.GossipKeyFile == "" || plainGossip)
+	}
+	add("admin", c.Admin, c.AdminTLS.Plain())
+	return strings.Join(ports, ", ")
+}
+
+// onlyLocal reports whether only this machine reaches an address.
+func onlyLocal(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// TLSClients says whether clients need a certificate.
+type TLSClients uint8
+
+const (
+	NoCertificate       TLSClients = iota // none is requested
+	OptionalCertificate                   // verified if presented
+	RequireCertificate
+)
+
+func (c TLSClients) Auth() tls.ClientAuthType {
+	return [...]tls.ClientAuthType{tls.NoClientCert, tls.VerifyClientCertIfGiven, tls.RequireAndVerifyClientCert}[c]
+}

@@ -1,0 +1,206 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/oldfleet"
+)
+
+// invalid returns the error about a setting.
+func invalid(key, format string, args ...any) error {
+	return fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...))
+}
+
+// Validate returns an error for the first invalid setting, with the name of its flag.
+func (c *Config) Validate() error {
+	if c.Name == "" || len(c.Name) > 64 || strings.Contains(c.Name, " ") || !visible(c.Name) {
+		return invalid("name", "want 1 to 64 characters without blanks, have %q", c.Name)
+	}
+	if len(c.Listen) == 0 {
+		return invalid("listen", "want at least one address, such as 127.0.0.1:8000 or unix:/run/attune.sock")
+	}
+	for _, at := range c.Listen {
+		a, secure := SplitTLS(at)
+		_, err := readrule.OfPort(at)
+		if err := cmp.Or(checkAddr(a), err); err != nil {
+			return invalid("listen", "%v", err)
+		}
+		if secure && c.ListenTLS.Or(c.TLS).Cert == "" {
+			return invalid("listen", "%s needs a certificate: set tls-cert and tls-key", at)
+		}
+		if secure && c.TLSClients == NoCertificate && c.ClientsAt(at) != NoCertificate && c.ListenTLS.Or(c.TLS).CA == "" {
+			return invalid("listen", "%s needs tls-ca, the CA that certificates of clients are from", at)
+		}
+	}
+	if c.TLSClients != NoCertificate && c.ListenTLS.Or(c.TLS).CA == "" {
+		return invalid("tls-auth-clients", "want tls-ca, the CA that certificates of clients are from")
+	}
+	if c.Admin != "" {
+		if err := checkAddr(c.Admin); err != nil {
+			return invalid("admin", "%v", err)
+		}
+	}
+	if c.AdminTokenFile != "" {
+		if _, err := admin.ReadToken(c.AdminTokenFile); err != nil {
+			return invalid("admin-token-file", "%v", err)
+		}
+	}
+	if err := c.validateTLS(); err != nil {
+		return err
+	}
+	if c.MemoryLimit != 0 && c.MemoryLimit < 8<<20 {
+		return invalid("memory-limit", "want 0 (none) or at least 8MiB, have %d bytes", c.MemoryLimit)
+	}
+	if c.HotCache != 0 && (c.HotCache < 1<<20 || c.HotCache > 1<<40) {
+		return invalid("hot-cache", "want 0 (none) or 1MiB to 1TiB, have %d bytes", c.HotCache)
+	}
+	if c.MaxItemSize < 1<<10 || c.MaxItemSize > MaxMaxItemSize {
+		return invalid("max-item-size", "want 1KiB to 128MiB, have %d bytes", c.MaxItemSize)
+	}
+	if c.MemoryLimit != 0 && int64(c.MaxItemSize) > c.MemoryLimit/2 {
+		return invalid("max-item-size", "%d bytes is more than half of memory-limit (%d)", c.MaxItemSize, c.MemoryLimit)
+	}
+	if c.MaxConns < 1 {
+		return invalid("max-conns", "want at least 1, have %d", c.MaxConns)
+	}
+	if c.MaxConnsPerAddress < 0 {
+		return invalid("max-conns-per-address", "want 0 (no limit) or more, have %d", c.MaxConnsPerAddress)
+	}
+	if c.Threads < 0 || c.Threads > 1024 {
+		return invalid("threads", "want 0 (all that are there) to 1024, have %d", c.Threads)
+	}
+	if err := c.validateCluster(); err != nil {
+		return err
+	}
+	if err := c.ValidateShards(); err != nil {
+		return err
+	}
+	if err := c.validateBackends(); err != nil {
+		return invalid("keyspace-backends", "%v", err)
+	}
+	if c.WarmFrom != "" {
+		fleet, err := oldfleet.Open(c.WarmFrom)
+		if err != nil {
+			return invalid("warm-from", "%v", err)
+		}
+		fleet.Close()
+	}
+	if _, err := TraceURL(c.TraceEndpoint); err != nil {
+		return invalid("trace-endpoint", "%v", err)
+	}
+	if !(c.TraceSample >= 0 && c.TraceSample <= 1) {
+		return invalid("trace-sample", "want a fraction of the commands, 0 to 1, have %v", c.TraceSample)
+	}
+	if c.LogSample.First < 0 || c.LogSample.Every < 0 || c.LogSample.First == 0 && c.LogSample.Every != 0 {
+		return invalid("log-sample", "want first:every, such as 50:500, or off, have %d:%d", c.LogSample.First, c.LogSample.Every)
+	}
+	for _, d := range []struct {
+		key string
+		d   time.Duration
+	}{{"idle-timeout", c.IdleTimeout}, {"op-timeout", c.OpTimeout}, {"drain-timeout", c.DrainTimeout}, {"drain-idle", c.DrainIdle}} {
+		if d.d < 0 {
+			return invalid(d.key, "want a duration of 0 or more, have %v", d.d)
+		}
+	}
+	return nil
+}
+
+// validateCluster checks the settings of the cluster.
+func (c *Config) validateCluster() error {
+	if c.WriteAcks < 1 {
+		return invalid("write-acks", "want 1 or more, or all, have %d", c.WriteAcks)
+	}
+	if c.MaxSkew < 10*time.Millisecond || c.MaxSkew > time.Hour {
+		return invalid("max-skew", "want 10ms to 1h, have %v", c.MaxSkew)
+	}
+	if c.TombstoneMaxAge < time.Minute {
+		return invalid("tombstone-max-age", "want at least 1m, have %v", c.TombstoneMaxAge)
+	}
+	if c.Alone() {
+		if c.WriteAcks > 1 && c.WriteAcks != consistency.AllAcks {
+			return invalid("write-acks", "%d controllers are to have each change, and this one is alone: set expect or join, or leave this out", c.WriteAcks)
+		}
+		return nil
+	}
+	for _, a := range []struct{ key, addr string }{{"peer", c.Peer}, {"gossip", c.Gossip}} {
+		if _, err := tcpHost(a.addr); err != nil {
+			return invalid(a.key, "want host:port, have %q", a.addr)
+		}
+	}
+	// Peers dial these. With an empty host they would dial themselves.
+	if host, err := tcpHost(c.PeerAdvertise); c.PeerAdvertise != "" && (err != nil || host == "") {
+		return invalid("peer-advertise", "want host:port, have %q", c.PeerAdvertise)
+	}
+	for _, a := range c.Join {
+		if host, err := tcpHost(a); err != nil || host == "" {
+			return invalid("join", "want host:port of each%s, have %q", commas(a), a)
+		}
+	}
+	if c.Expect < 1 || c.Expect > 99 {
+		return invalid("expect", "want 1 to 99, have %d", c.Expect)
+	}
+	if err := consistency.ParseSync(c.Sync); err != nil || c.Sync == "none" {
+		return invalid("sync", "want os or always, have %q", c.Sync)
+	}
+	return nil
+}
+
+// ValidateShards checks the settings of a cluster with several shards.
+func (c *Config) ValidateShards() error {
+	switch {
+	case c.Shards < 1 || c.Shards > keyspace.MaxShards:
+		return invalid("shards", "want 1 to %d, have %d", keyspace.MaxShards, c.Shards)
+	case c.Replicas < 1 || c.Replicas > 7:
+		return invalid("replicas", "want 1 to 7, have %d", c.Replicas)
+	case c.ReplaceAfter < time.Second:
+		return invalid("replace-after", "want at least 1s, have %v", c.ReplaceAfter)
+	case len(c.Zone) > 64:
+		return invalid("zone", "want at most 64 characters, have %d", len(c.Zone))
+	case !visible(c.Zone):
+		return invalid("zone", "want no control characters, have %q", c.Zone)
+	case !c.Sharded():
+		return nil
+	case c.WarmFrom != "":
+		return invalid("shards", "several, or keyspaces, are not possible together with warm-from")
+	}
+	return c.CheckKeyspaces(c.Table(), c.Replicas)
+}
+
+// visible reports whether text is safe for terminals and for the lines of stats.
+func visible(text string) bool {
+	hidden := func(r rune) bool {
+		return !unicode.IsGraphic(r) && !unicode.Is(unicode.Join_Control, r) // some scripts need joiners
+	}
+	// A byte that is not UTF-8, as in a Latin-1 name, is shown as a replacement character.
+	return !strings.ContainsFunc(text, hidden)
+}
+
+var errTraceURL = errors.New("want the URL of a collector, such as http://127.0.0.1:4318")
+
+// TraceURL returns the URL to post traces to; empty for none.
+func TraceURL(endpoint string) (string, error) {
+	if endpoint == "" {
+		return "", nil
+	}
+	u, err := url.Parse(endpoint)
+	switch {
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+		return "", fmt.Errorf("%w, have %q", errTraceURL, endpoint)
+	case u.User != nil:
+		return "", fmt.Errorf("%w, without a password, which would be readable at /config: use a collector on this machine that forwards traces with one", errTraceURL)
+	}
+	if u.Path == "" || u.Path == "/" {
+		u.Path = "/v1/traces"
+	}
+	return u.String(), nil
+}

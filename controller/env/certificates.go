@@ -1,0 +1,192 @@
+package env
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/reread"
+	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/typed"
+)
+
+// Certificates holds the TLS files of all ports and the gossip keys, and reloads them when they
+// change. Ports with the same files share them.
+type Certificates struct {
+	cfg *config.Config
+	log *zap.Logger
+
+	gossipKeys  atomic.Pointer[reread.Files] // nil without a file, and before there is a cluster
+	PlainGossip atomic.Bool                  // gossip also accepts plain text
+
+	mu   sync.Mutex
+	open map[tlsfiles.Names]*tlsfiles.Files // guarded by mu
+}
+
+// NewCertificates returns the certificates of a configuration. Files are read when a port first needs them.
+func NewCertificates(cfg *config.Config, log *zap.Logger) *Certificates {
+	return &Certificates{cfg: cfg, log: log}
+}
+
+// Check reads the files that all ports share, so that an error shows at the start.
+func (c *Certificates) Check(context.Context) error {
+	if c.cfg.TLS == (tlsfiles.Names{}) {
+		return nil
+	}
+	_, err := c.OfPort(tlsfiles.Names{})
+	return err
+}
+
+// OfPort returns the TLS files of a port: those in own, and the shared ones for the rest. They stay
+// open until close.
+func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
+	names := own.Or(c.cfg.TLS)
+	if c.cfg.PeerTLS.On() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
+		names.Peer = " " // the address may not be known before the cluster is
+		if host, _, _ := net.SplitHostPort(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
+			names.Peer = c.cfg.Name + " " + host
+		}
+	}
+	return c.Files(names)
+}
+
+// Files is ofPort without the shared ones, for backends.
+func (c *Certificates) Files(names tlsfiles.Names) (*tlsfiles.Files, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f := c.open[names]; f != nil {
+		return f, nil
+	}
+	f, err := tlsfiles.Open(names, func(err error) {
+		if err != nil {
+			c.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
+			return
+		}
+		c.log.Info("TLS files reloaded; new connections use them", zap.String("certificate", names.Cert), zap.String("ca", names.CA))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("tls: %w", err)
+	}
+	f.MinVersion = c.cfg.TLSMinVersion
+	if err := f.Err(); err != nil {
+		c.log.Error("clients and controllers will refuse this one", zap.Error(err))
+	}
+	if c.open == nil {
+		c.open = make(map[tlsfiles.Names]*tlsfiles.Files)
+	}
+	c.open[names] = f
+	return f, nil
+}
+
+// Refresh answers `refresh_certs`, which scripts send to memcached after replacing its TLS
+// files. Here it only saves the wait for the next poll.
+func (c *Certificates) Refresh() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.open) == 0 {
+		return "Error TLS not enabled"
+	}
+	for _, f := range c.open {
+		if err := f.Reload(); err != nil {
+			c.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
+			return "Error loading the TLS files: see the log of this controller"
+		}
+	}
+	return "OK"
+}
+
+func (c *Certificates) Close() {
+	if f := c.gossipKeys.Load(); f != nil {
+		f.Close()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.open {
+		f.Close()
+	}
+}
+
+// SecureCluster configures the encryption of the peer and gossip ports.
+func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
+	if c.cfg.PeerTLS.On() {
+		if o.TLS.Files, err = c.OfPort(c.cfg.PeerTLS.Files); err != nil {
+			return err
+		}
+		o.TLS.Required = !c.cfg.PeerTLS.Plain()
+	}
+	o.AdminTLS = c.cfg.AdminTLS.On()
+	if c.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	// watchGossipKeys reads them again when there is a cluster to use them.
+	f, err := reread.Open(func(raw [][]byte) (err error) {
+		o.GossipKeys, err = cluster.ParseGossipKeys(typed.Text(raw[0]))
+		return err
+	}, nil, c.cfg.GossipKeyFile)
+	if err != nil {
+		return fmt.Errorf("gossip-key-file %s: %w", c.cfg.GossipKeyFile, err)
+	}
+	f.Close()
+	return nil
+}
+
+// WatchGossipKeys keeps the gossip keys of a cluster in sync with their file, until close.
+func (c *Certificates) WatchGossipKeys(of *cluster.Cluster) error {
+	if c.cfg.GossipKeyFile == "" {
+		return nil
+	}
+	f, err := reread.Open(func(raw [][]byte) error {
+		keys, err := cluster.ParseGossipKeys(typed.Text(raw[0]))
+		if err == nil {
+			c.PlainGossip.Store(keys.AcceptPlain)
+			of.SetGossipKeys(keys)
+		}
+		return err
+	}, func(err error) {
+		if err != nil {
+			c.log.Error("gossip keys were not reloaded; the previous ones stay in use", zap.String("file", c.cfg.GossipKeyFile), zap.Error(err))
+			return
+		}
+		c.log.Info("gossip keys reloaded")
+	}, c.cfg.GossipKeyFile)
+	c.gossipKeys.Store(f)
+	return err
+}
+
+// CheckPorts reads the TLS files of all ports and the gossip keys. A certificate that is not valid
+// now is an error.
+func (c *Certificates) CheckPorts() error {
+	if err := c.Check(context.Background()); err != nil {
+		return err
+	}
+	if c.cfg.ClientsTLS() {
+		if _, err := c.OfPort(c.cfg.ListenTLS); err != nil {
+			return fmt.Errorf("listen: %w", err)
+		}
+	}
+	if c.cfg.Admin != "" && c.cfg.AdminTLS.On() {
+		if _, err := c.OfPort(c.cfg.AdminTLS.Files); err != nil {
+			return fmt.Errorf("admin: %w", err)
+		}
+	}
+	if !c.cfg.Alone() {
+		if err := c.SecureCluster(new(cluster.Options)); err != nil {
+			return err
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, files := range c.open {
+		if err := files.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

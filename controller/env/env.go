@@ -1,0 +1,137 @@
+package env
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/budget"
+)
+
+// Env is what all parts of a controller share: settings, log, lifetime, cluster, the budget,
+// certificates and traces. It refers to none of the parts.
+type Env struct {
+	Config  config.Config // at the start; see inUse
+	Log     *zap.Logger
+	Started time.Time
+	Budget  *budget.Budget
+	// Cluster is set while the engine still joins or bootstraps it, and later.
+	Cluster atomic.Pointer[cluster.Cluster]
+
+	Ctx        context.Context // ends with the controller; commands use it
+	Cancel     context.CancelCauseFunc
+	Background sync.WaitGroup          // goroutines that end with ctx
+	Opened     atomic.Bool             // Open is done: before, only the admin address answers
+	Draining   atomic.Bool             // new commands are rejected
+	abortOpen  context.CancelCauseFunc // ends Open
+
+	Certificates *Certificates
+	Tracing      tracing
+	Events       admin.Events // of log
+
+	// Keys that were read by a fallback, and reads that found an expired item.
+	FallbackReads, ExpiredReads atomic.Uint64
+
+	conf          atomic.Pointer[config.Config]
+	reconfiguring sync.Mutex // held while conf is replaced
+	fatal         chan error // capacity 1
+	logSample     logSample
+}
+
+// New returns the environment of a controller with a valid configuration. abortOpen is called if the controller
+// cannot continue.
+func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
+	e := &Env{Config: cfg, Started: time.Now(), Budget: budget.New(cfg.MemoryLimit), abortOpen: abortOpen, fatal: make(chan error, 1)}
+	e.conf.Store(&e.Config)
+	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
+	e.logSample.set(cfg.LogSample)
+	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.thin), zap.WrapCore(e.Events.Keep))
+	e.Certificates = NewCertificates(&e.Config, e.Log)
+	e.Tracing = tracing{cfg: &e.Config, log: e.Log}
+	e.Tracing.configure(&e.Config)
+	return e
+}
+
+// Close stops watching files, and sends the remaining traces.
+func (e *Env) Close() {
+	e.Certificates.Close()
+	e.Tracing.close()
+}
+
+// Update calls change with a copy of the configuration in use, and uses the result unless change returns an error.
+// Calls do not overlap.
+func (e *Env) Update(change func(*config.Config) error) error {
+	e.reconfiguring.Lock()
+	defer e.reconfiguring.Unlock()
+	c := *e.InUse()
+	if err := change(&c); err != nil {
+		return err
+	}
+	e.Budget.Resize(c.MemoryLimit)
+	e.logSample.set(c.LogSample)
+	e.Tracing.configure(&c)
+	e.conf.Store(&c) // sessions reload their tracer with it
+	return nil
+}
+
+// Refresh replaces the configuration in use by an equal one. That makes sessions reload their user's permissions.
+func (e *Env) Refresh() {
+	e.reconfiguring.Lock()
+	defer e.reconfiguring.Unlock()
+	e.conf.Store(new(*e.InUse()))
+}
+
+// Fatal delivers the reason why the controller cannot continue, if there is one.
+func (e *Env) Fatal() <-chan error { return e.fatal }
+
+// InUse returns the configuration in use: that of Open, or of the last Update. It is never
+// modified; callers that need two values of it call this once.
+func (e *Env) InUse() *config.Config { return e.conf.Load() }
+
+// MonitorFatal stops the controller when fatal delivers a reason.
+func (e *Env) MonitorFatal(fatal <-chan error) {
+	e.Background.Go(func() {
+		select {
+		case err := <-fatal:
+			e.MustStop(err)
+		case <-e.Ctx.Done():
+		}
+	})
+}
+
+// MustStop delivers a reason on Fatal, and aborts Open if it is still in progress.
+func (e *Env) MustStop(err error) {
+	e.abortOpen(err)
+	select {
+	case e.fatal <- err:
+	default: // it has a reason already
+	}
+}
+
+// AwaitResume returns when no fault pauses this controller, or it stops.
+func (e *Env) AwaitResume() {
+	c := e.Cluster.Load()
+	for c != nil && c.Paused() && !e.Draining.Load() {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// Sleep waits, and returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// ErrOpening is the readiness error until the node has joined or bootstrapped its cluster.
+var ErrOpening = errors.New("looking for the other controllers")

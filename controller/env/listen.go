@@ -1,0 +1,121 @@
+package env
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"syscall"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/tlsfiles"
+)
+
+// Listen opens the address of a setting, on the network that the controller uses.
+func (e *Env) Listen(addr, setting string) (net.Listener, error) {
+	if e.Config.Hooks.Net != nil {
+		return e.Config.Hooks.Net.Listen(addr)
+	}
+	return Listen(addr, setting)
+}
+
+// Listen opens an address of a setting.
+func Listen(addr, setting string) (net.Listener, error) {
+	network, address := config.SplitAddr(addr)
+	return ListenOn(network, address, setting)
+}
+
+// ListenOn is listen for the arguments of net.Listen. A unix socket on which no process answers was
+// left by a killed one, and is replaced.
+func ListenOn(network, address, setting string) (net.Listener, error) {
+	l, err := net.Listen(network, address)
+	if err != nil && network == "unix" {
+		if c, dialErr := net.Dial(network, address); dialErr == nil {
+			c.Close()
+			return nil, fmt.Errorf("unix:%s: another process is listening there", address)
+		}
+		if st, statErr := os.Lstat(address); statErr == nil && st.Mode()&os.ModeSocket != 0 {
+			os.Remove(address)
+			l, err = net.Listen(network, address)
+		}
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		err = fmt.Errorf("%w; choose another address with --%s, or stop what uses this one", err, setting)
+	}
+	return l, err
+}
+
+// SecureAdmin wraps ln in TLS according to the admin settings.
+func SecureAdmin(ln net.Listener, p *config.PortTLS, open func() (*tlsfiles.Files, error)) (net.Listener, error) {
+	if !p.On() {
+		return ln, nil
+	}
+	files, err := open()
+	if err != nil {
+		return nil, err
+	}
+	base := &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven} // for the log
+	if p.Mode == config.TLSMutual {
+		base.ClientAuth = tls.RequireAndVerifyClientCert
+	}
+	config := files.Server(base)
+	if p.Plain() {
+		return &eitherListener{ln, config}, nil
+	}
+	return tls.NewListener(ln, config), nil
+}
+
+// eitherListener accepts connections that speak TLS or plain text.
+type eitherListener struct {
+	net.Listener
+	config *tls.Config
+}
+
+func (l *eitherListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &eitherConn{Conn: conn, config: l.config}, nil
+}
+
+// eitherConn detects TLS or plain text at the first read, which is the server's first use of a
+// connection.
+type eitherConn struct {
+	net.Conn
+	config *tls.Config
+	inner  net.Conn // nil before the first byte
+}
+
+func (c *eitherConn) Read(p []byte) (int, error) {
+	if c.inner == nil {
+		var first [1]byte
+		if _, err := c.Conn.Read(first[:]); err != nil {
+			return 0, err
+		}
+		c.inner = tlsfiles.Again(c.Conn, first[0])
+		if first[0] == tlsfiles.Handshake {
+			c.inner = tls.Server(c.inner, c.config)
+		}
+	}
+	return c.inner.Read(p)
+}
+
+func (c *eitherConn) Write(p []byte) (int, error) { return c.inner.Write(p) }
+
+// ConnectionState is that of a tls.Conn, for the log of admin requests.
+func (c *eitherConn) ConnectionState() tls.ConnectionState {
+	if secure, ok := c.inner.(*tls.Conn); ok {
+		return secure.ConnectionState()
+	}
+	return tls.ConnectionState{}
+}
+
+// BoundAddr returns the address of l in the format of the settings.
+func BoundAddr(l net.Listener) string {
+	if l.Addr().Network() == "unix" {
+		return "unix:" + l.Addr().String()
+	}
+	return l.Addr().String()
+}

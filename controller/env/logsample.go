@@ -1,0 +1,62 @@
+package env
+
+import (
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap/zapcore"
+
+	"github.com/attunekv/attune/controller/config"
+)
+
+// logSample is the LogSample in use.
+type logSample struct {
+	sampler atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
+	in      config.LogSample             // the sampler's rule; used only by the goroutine that calls set
+	dropped atomic.Uint64                // lines
+}
+
+// set applies a rule.
+func (l *logSample) set(rule config.LogSample) {
+	if rule == l.in {
+		return // keep the counts of this second
+	}
+	if l.in = rule; rule == (config.LogSample{}) {
+		l.sampler.Store(nil)
+		return
+	}
+	judge := zapcore.NewSamplerWithOptions(acceptAll{}, time.Second, rule.First, rule.Every, zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
+		if d&zapcore.LogDropped != 0 {
+			l.dropped.Add(1)
+		}
+	}))
+	l.sampler.Store(&judge)
+}
+
+// thin returns a core that passes to core only the lines that are to be written.
+func (l *logSample) thin(core zapcore.Core) zapcore.Core { return sampledCore{core, l} }
+
+// sampledCore is a core that receives only the lines that are to be written.
+type sampledCore struct {
+	zapcore.Core
+	rule *logSample
+}
+
+func (c sampledCore) With(fields []zapcore.Field) zapcore.Core {
+	return sampledCore{c.Core.With(fields), c.rule}
+}
+
+func (c sampledCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if judge := c.rule.sampler.Load(); judge != nil && line.Level < zapcore.ErrorLevel && c.Enabled(line.Level) && (*judge).Check(line, nil) == nil {
+		return to
+	}
+	return c.Core.Check(line, to)
+}
+
+// acceptAll is a core that accepts all lines, to ask the sampler which it lets through.
+type acceptAll struct{ zapcore.Core }
+
+var letThrough = new(zapcore.CheckedEntry)
+
+func (acceptAll) Enabled(zapcore.Level) bool                                       { return true }
+func (acceptAll) Check(zapcore.Entry, *zapcore.CheckedEntry) *zapcore.CheckedEntry { return letThrough }

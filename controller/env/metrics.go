@@ -1,0 +1,39 @@
+package env
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/controller/admin"
+)
+
+var (
+	tlsDaysDesc = prometheus.NewDesc("attune_tls_expiry_days", "Days until the certificates of a file expire; negative once they have.", []string{"file"}, nil)
+	tlsOKDesc   = prometheus.NewDesc("attune_tls_files_ok", "1 if the newest TLS files are in use and their certificate is valid now.", []string{"certificate", "ca"}, nil)
+	tracesDesc  = prometheus.NewDesc("attune_traces_total", "Traces for the collector at trace-endpoint, sent or dropped.", []string{"result"}, nil)
+	logDropDesc = prometheus.NewDesc("attune_log_dropped_total", "Log lines suppressed by log-sample.", nil, nil)
+)
+
+// Collect collects the metrics of certificates, traces and the log.
+func (e *Env) Collect(s *admin.Scrape) {
+	s.Count(tracesDesc, float64(e.Tracing.Counts.Sent.Load()), "sent")
+	s.Count(tracesDesc, float64(e.Tracing.Counts.Dropped.Load()), "dropped")
+	s.Count(logDropDesc, float64(e.logSample.dropped.Load()))
+	e.Certificates.collect(s)
+}
+
+// collect collects how long certificates are valid, and whether the newest files are in use.
+func (c *Certificates) collect(s *admin.Scrape) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for names, f := range c.open {
+		s.Flag(tlsOKDesc, f.Err() == nil, names.Cert, names.CA)
+		for file, until := range f.Expires() {
+			s.Gauge(tlsDaysDesc, time.Until(until).Hours()/24, file)
+		}
+	}
+	if f := c.gossipKeys.Load(); f != nil {
+		s.Flag(tlsOKDesc, f.Err() == nil, c.cfg.GossipKeyFile, "")
+	}
+}

@@ -1,0 +1,53 @@
+package controller
+
+import (
+	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/protocol"
+)
+
+// inspect answers the commands that concern the controller as a whole.
+func (n *Node) inspect(r server.Inspection) {
+	switch r.Kind {
+	case protocol.Stats:
+		n.stats(r)
+	case protocol.Shutdown:
+		n.shutdown(r)
+	case protocol.Dump:
+		n.dump(r)
+	case protocol.Config:
+		version, servers := n.servers(r.Client())
+		r.Respond(func(b []byte) []byte { return r.AppendConfig(b, version, servers) })
+	case protocol.RefreshCerts: // files may be slow to read
+		r.Stream(func(emit func([]byte) error) error { return emit(r.AppendText(nil, n.env.Certificates.Refresh())) })
+	}
+}
+
+// servers answers `config get cluster`: the addresses of ready controllers, for clients that update
+// their list of servers with it. asked is the address at which the client has reached this controller,
+// and secure says that it speaks TLS.
+func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
+	if c := n.env.Cluster.Load(); c != nil {
+		return n.discovery.list(c, secure)
+	}
+	var own serverList
+	for _, a := range n.Addrs() {
+		own.add(a, asked)
+	}
+	servers = own.of(secure)
+	return n.env.Started.Unix(), servers[:min(len(servers), 1)]
+}
+
+// shutdown stops the node if clients are allowed to.
+func (n *Node) shutdown(r server.Inspection) {
+	if !n.env.InUse().EnableShutdown {
+		r.RespondText("SERVER_ERROR: shutdown not enabled")
+		return
+	}
+	if len(r.Args) > 1 || len(r.Args) == 1 && string(r.Args[0]) != "graceful" { // which every stop is
+		r.RespondText("CLIENT_ERROR invalid shutdown mode")
+		return
+	}
+	r.Audit("shutdown")
+	r.Close()
+	n.askShutdown()
+}

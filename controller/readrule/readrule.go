@@ -1,0 +1,90 @@
+package readrule
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+)
+
+// Rule is what a port or a request demands of a read, beyond its keyspace. The zero value demands nothing.
+type Rule struct {
+	// Level replaces that of the keyspace, if HasLevel is set.
+	Level    consistency.Level
+	HasLevel bool
+	// WantsAge asks for the age of the replica in the response.
+	WantsAge bool
+	// Meta is set if the response can have flags.
+	Meta bool
+	// After is a cas value that the result must not be older than; 0 is none.
+	After uint64
+	// MaxStaleness bounds the age of the replica; 0 is no bound.
+	MaxStaleness time.Duration
+}
+
+// Demands reports whether the rule makes a promise, which no fallback may break.
+func (r *Rule) Demands() bool { return r.HasLevel || r.After != 0 || r.MaxStaleness != 0 }
+
+// set sets an option, and reports whether there is one with that name.
+func (r *Rule) set(name, value string) (known bool, err error) {
+	switch strings.ToLower(name) {
+	case "read":
+		r.HasLevel = true
+		r.Level, err = consistency.ParseLevel(value)
+	case "max-staleness":
+		r.MaxStaleness, err = time.ParseDuration(value)
+		if err != nil || r.MaxStaleness < 0 {
+			err = fmt.Errorf("max-staleness: want a duration such as 2s, have %q", value)
+		}
+		r.MaxStaleness = max(r.MaxStaleness, time.Nanosecond) // 0s is a bound, too
+	case "after":
+		r.After, err = strconv.ParseUint(value, 10, 64)
+		if err != nil {
+			err = fmt.Errorf("after: want a cas value, have %q", value)
+		}
+	case "age":
+		r.WantsAge = true
+	default:
+		return false, nil
+	}
+	return true, err
+}
+
+// WithHint returns the rule with the options of a P token. Unknown ones may be meant for a proxy, and
+// are ignored, as memcached does.
+func (r Rule) WithHint(hint []byte) (Rule, error) {
+	for option := range strings.SplitSeq(string(hint), ",") {
+		name, value, _ := strings.Cut(option, "=")
+		if _, err := r.set(name, value); err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+// SplitOptions splits an address of the setting listen from what follows its question mark.
+func SplitOptions(addr string) (bare, options string) {
+	if i := strings.LastIndexByte(addr, '?'); i >= 0 && strings.Contains(addr[i:], "=") {
+		return addr[:i], addr[i+1:]
+	}
+	return addr, ""
+}
+
+// OfPort returns the rule of an address of the setting listen.
+func OfPort(addr string) (r Rule, err error) {
+	_, options := SplitOptions(addr)
+	for option := range strings.SplitSeq(options, "&") {
+		name, value, _ := strings.Cut(option, "=")
+		known, err := r.set(name, value)
+		if err != nil {
+			return r, err
+		}
+		onlyForRequests := r.After != 0 || r.WantsAge
+		if onlyForRequests || (!known && option != "") {
+			return r, fmt.Errorf("an address has the options read and max-staleness, not %q", name)
+		}
+	}
+	return r, nil
+}

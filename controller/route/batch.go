@@ -1,0 +1,269 @@
+package route
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/failure"
+)
+
+const (
+	// MaxBatch is the most commands in a batch. A get of one key is two.
+	MaxBatch = 2048
+	// MaxResults bounds the allowances of a batch together, in bytes.
+	MaxResults = 8 << 20
+)
+
+// Batch executes commands that are for several shards, or for a remote one. It has a sub-batch for each shard.
+// These run concurrently, here or on peers, and keep their results until the owner has used them.
+//
+// Results wait in memory until the client reads them, and their size is not known before. So each sub-batch has
+// an allowance of bytes, and stops before the first command whose value would exceed it. The owner adds the
+// commands without a result again, in a further round. The first command of a round is executed whatever its size.
+//
+// A round is: Add, Start, Step until that returns true, Collect, Result, and ReleaseBefore. Commands are
+// identified by their index in the owner's pipeline.
+type Batch struct {
+	router    *Router
+	positions *Positions
+
+	subs    []*subBatch // of this round
+	earlier []*subBatch // of earlier rounds, with results of later commands
+	slots   []slot      // by index of the command
+	few     [4]slot     // backs slots at first
+	end     int         // index of the first command after this round
+	running bool
+
+	// waiting counts the sub-batches that must respond before Step is called again, plus 1 for the owner
+	// until Step returns. done is called when it reaches 0.
+	waiting atomic.Int32
+	done    func()
+}
+
+// slot is the place of a command's result. It is zero if there is none.
+type slot struct {
+	sub   *subBatch
+	index int
+}
+
+// NewBatch returns an empty batch of a connection. done is called when Step should be called again.
+func (rt *Router) NewBatch(positions *Positions, done func()) *Batch {
+	b := &Batch{router: rt, positions: positions, done: done}
+	b.slots = b.few[:0]
+	b.waiting.Store(1)
+	return b
+}
+
+// Add adds the command at index for a shard, and raises the allowance of that shard by so many bytes.
+func (b *Batch) Add(index, number int, op *attune.Op, rule readrule.Rule, bytes int) {
+	sub := b.subFor(number)
+	sub.allowance = allowance{bounded: true, first: sub == b.subs[0], bytes: sub.allowance.bytes + bytes}
+	if missing := index + 1 - len(b.slots); missing > 0 {
+		b.slots = append(b.slots, make([]slot, missing)...)
+	}
+	b.slots[index] = slot{sub, len(sub.ops)}
+	sub.add(op, rule)
+}
+
+// AddFlush adds a flush for some shards. It must be the only command of the batch.
+func (b *Batch) AddFlush(numbers []int, op *attune.Op) {
+	for _, number := range numbers {
+		b.subFor(number).add(op, readrule.Rule{})
+	}
+}
+
+// subFor returns the sub-batch of a shard, which it adds if there is none.
+func (b *Batch) subFor(number int) *subBatch {
+	for _, sub := range b.subs {
+		if sub.number == number {
+			return sub
+		}
+	}
+	return b.addSub(number, b.positions.of(number))
+}
+
+func (b *Batch) addSub(number int, at position) *subBatch {
+	sub := b.router.newSubBatch(number, at, b.answered)
+	b.subs = append(b.subs, sub)
+	return sub
+}
+
+// First returns the first op of this round and the number of its shard, and how many ops all shards have
+// together. op is nil if there is none.
+func (b *Batch) First() (op *attune.Op, number, ops int) {
+	if len(b.subs) == 0 {
+		return nil, 0, 0
+	}
+	for _, sub := range b.subs {
+		ops += len(sub.ops)
+	}
+	return &b.subs[0].ops[0], b.subs[0].number, ops
+}
+
+// Start begins a round that has the commands before index end. trace may be nil.
+func (b *Batch) Start(end int, trace *attune.Trace) {
+	b.running, b.end = true, end
+	b.router.send(b, trace)
+}
+
+// Running reports whether a round was started and not collected yet.
+func (b *Batch) Running() bool { return b.running }
+
+// answered is the Done of all sub-batches.
+func (b *Batch) answered() {
+	if b.waiting.Add(-1) == 0 {
+		b.done()
+	}
+}
+
+// Step continues the local sub-batches, and reports whether all sub-batches have ended.
+func (b *Batch) Step(now time.Time) bool {
+	for {
+		ended := true
+		b.waiting.CompareAndSwap(0, 1) // already positive in the first call
+		for _, sub := range b.subs {
+			if sub.forwarded.Load() {
+				ended = false
+				continue
+			}
+			if sub.ended {
+				continue
+			}
+			b.waiting.Add(1)
+			if sub.step(now) {
+				b.waiting.Add(-1)
+			} else {
+				ended = false
+			}
+		}
+		if b.waiting.Add(-1) > 0 {
+			return false
+		}
+		if ended {
+			return true
+		}
+	}
+}
+
+// blockingBatch is a Batch whose owner has a goroutine of its own.
+type blockingBatch struct {
+	*Batch
+	again chan struct{}
+}
+
+func (rt *Router) newBlockingBatch() blockingBatch {
+	again := make(chan struct{}, 1)
+	return blockingBatch{rt.NewBatch(nil, func() { again <- struct{}{} }), again}
+}
+
+// wait calls Step until all sub-batches have ended.
+func (b blockingBatch) wait(ctx context.Context) error {
+	for !b.Step(time.Now()) {
+		select {
+		case <-b.again:
+		case <-ctx.Done():
+			return failure.Timeout
+		}
+	}
+	return nil
+}
+
+// Round describes a round of a Batch that has ended.
+type Round struct {
+	// End is the index of the first command without a result.
+	End int
+	// Values counts the values in its results, and Bytes is their size.
+	Values, Bytes int
+	// Stopped is set if a sub-batch has stopped because of its allowance.
+	Stopped bool
+	// Disconnect is set if the connection must end, as a replica may lack writes that it has seen.
+	Disconnect bool
+}
+
+// Collect ends the round after Step has returned true, and updates the positions. next is the index of the first
+// command of the round.
+func (b *Batch) Collect(next int) Round {
+	b.running = false
+	round := Round{End: b.end}
+	for i := next; i < min(b.end, len(b.slots)); i++ {
+		switch at := &b.slots[i]; {
+		case at.sub == nil:
+		case at.index >= len(at.sub.results):
+			*at = slot{} // its sub-batch has stopped before it
+			round.End = min(round.End, i)
+		default:
+			at.sub.last = max(at.sub.last, i)
+		}
+	}
+	for _, sub := range b.subs {
+		for i := range sub.results {
+			if value := sub.results[i].Item.Value; value != nil {
+				sub.bytes += len(value)
+				round.Values++
+			}
+		}
+		round.Bytes += sub.bytes
+		round.Stopped = round.Stopped || sub.stopped()
+		round.Disconnect = round.Disconnect || sub.moved
+		if sub.local != nil {
+			sub.at = b.router.positionIn(sub.local, sub.exec.Call.Session)
+		}
+		b.positions.set(sub.number, sub.at)
+	}
+	return round
+}
+
+// Has reports whether the command at index was added, and has not turned out to lack a result. b may be nil.
+func (b *Batch) Has(index int) bool {
+	return b != nil && index < len(b.slots) && b.slots[index].sub != nil
+}
+
+// Result returns the result of a command, and the time of its shard in unix milliseconds.
+func (b *Batch) Result(index int) (res *attune.Result, now int64) {
+	if b.Has(index) {
+		at := b.slots[index]
+		return &at.sub.results[at.index], at.sub.time
+	}
+	// It is a flush, which fails if it does in any shard.
+	failed := slices.IndexFunc(b.subs, func(sub *subBatch) bool { return sub.results[0].Status == attune.Failed })
+	sub := b.subs[max(failed, 0)]
+	return &sub.results[0], sub.time
+}
+
+// Bytes returns the size of the values in the results of all collected rounds.
+func (b *Batch) Bytes() (sum int) {
+	for _, sub := range b.earlier {
+		sum += sub.bytes
+	}
+	for _, sub := range b.subs {
+		sum += sub.bytes
+	}
+	return sum
+}
+
+// ReleaseBefore releases the results of the commands before index next. It reports whether others are left; then
+// the batch is ready for another round.
+func (b *Batch) ReleaseBefore(next int) (left bool) {
+	answered := func(sub *subBatch) bool {
+		if sub.last >= next {
+			return false
+		}
+		sub.release()
+		return true
+	}
+	b.earlier = append(slices.DeleteFunc(b.earlier, answered), slices.DeleteFunc(b.subs, answered)...)
+	b.subs = b.subs[:0]
+	b.waiting.Store(1)
+	return len(b.earlier) > 0
+}
+
+// release returns the memory of the sub-batches, which have ended.
+func (b *Batch) release() {
+	for _, sub := range b.subs {
+		sub.release()
+	}
+}

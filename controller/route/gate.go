@@ -1,0 +1,140 @@
+package route
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// Gate is where the commands of clients enter. It has the router that they use, and holds them during the
+// cutover of their keys to other shards. A connection is inside from the first command that it executes until it
+// waits for its client: a client that does not read must not keep the gate from closing.
+type Gate struct {
+	router atomic.Pointer[Router]
+	state  atomic.Int32 // a GateState, which changes under mu
+	inside [8]struct {
+		connections atomic.Int64
+		_           [120]byte // cores do not compete for cache lines
+	}
+
+	mu      sync.Mutex
+	only    *placement.Map // the state is for the keys that migrate in it; nil: for all
+	waiting []func()       // continue the connections that are held
+}
+
+// GateState is what a gate does with commands.
+type GateState int32
+
+// The states of a gate.
+const (
+	GateOpen      GateState = iota
+	GateHolding             // commands wait
+	GateRejecting           // commands were held for too long, and are rejected
+)
+
+// NewGate returns an open gate whose table has no shard yet.
+func NewGate() *Gate {
+	g := new(Gate)
+	g.Use(Single(nil))
+	return g
+}
+
+// Use makes clients use a router. While they are served, the gate must hold all of their commands for that.
+func (g *Gate) Use(rt *Router) { g.router.Store(rt) }
+
+// Router returns the router that clients use.
+func (g *Gate) Router() *Router { return g.router.Load() }
+
+// Table returns the routing table that clients use.
+func (g *Gate) Table() *Table { return g.Router().Table() }
+
+// State returns what the gate does with commands now.
+func (g *Gate) State() GateState { return GateState(g.state.Load()) }
+
+// Set changes the state, for the keys that migrate in only or, if that is nil, for all. Held connections try again.
+func (g *Gate) Set(state GateState, only *placement.Map) {
+	g.mu.Lock()
+	waiting := g.waiting
+	g.waiting, g.only = nil, only
+	g.state.Store(int32(state))
+	g.mu.Unlock()
+	for _, done := range waiting {
+		done()
+	}
+}
+
+// concernsLocked reports whether the state applies to a command. op is nil if it has none.
+func (g *Gate) concernsLocked(op *attune.Op) bool {
+	return op != nil && (g.only == nil || op.Verb == attune.Flush || g.only.Migrates(op.Key.Text))
+}
+
+// AwaitEmpty returns when all commands that passed the gate before it closed have completed.
+func (g *Gate) AwaitEmpty(ctx context.Context) error {
+	for i := range g.inside {
+		for g.inside[i].connections.Load() > 0 {
+			if !env.Sleep(ctx, time.Millisecond) {
+				return context.Cause(ctx)
+			}
+		}
+	}
+	return nil
+}
+
+// Pass takes the commands of one connection through a gate.
+type Pass struct {
+	gate    *Gate
+	counter *atomic.Int64
+	inside  bool
+}
+
+// NewPass returns the pass of a connection. Those that one thread serves should have the same stripe.
+func (g *Gate) NewPass(stripe int) Pass {
+	return Pass{gate: g, counter: &g.inside[stripe%len(g.inside)].connections}
+}
+
+// Inside reports whether the connection has entered, and has not called Exit since.
+func (p *Pass) Inside() bool { return p.inside }
+
+// Enter admits the commands of a pipeline from index from up to index to, and returns the end of those that may be
+// executed. If there are none, the connection stays outside and state says why. If that is gateHolding, done is
+// called when it should try again.
+func (p *Pass) Enter(commands shard.Pipeline, from, to int, done func()) (end int, state GateState) {
+	if !p.inside {
+		p.inside = true
+		p.counter.Add(1) // before loading the state: closing the gate uses the opposite order
+	}
+	g := p.gate
+	if g.State() == GateOpen {
+		return to, GateOpen
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	state = g.State()
+	for end = from; end < to; end++ {
+		if op, _ := commands.OpAt(end); state != GateOpen && g.concernsLocked(op) {
+			break
+		}
+	}
+	if end > from {
+		return end, GateOpen
+	}
+	p.Exit()
+	if state == GateHolding {
+		g.waiting = append(g.waiting, done)
+	}
+	return end, state
+}
+
+// Exit leaves the gate, if the connection is inside.
+func (p *Pass) Exit() {
+	if p.inside {
+		p.inside = false
+		p.counter.Add(-1)
+	}
+}

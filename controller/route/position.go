@@ -1,0 +1,73 @@
+package route
+
+import (
+	"unsafe"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/prefetch"
+)
+
+// Positions holds what a connection has seen of each shard, at the levels that need it. The zero value is that
+// of a new connection.
+type Positions struct {
+	byShard []position
+}
+
+// position is what a connection has seen of a shard.
+type position struct {
+	// Session is that of the engine at linearizable and sequential.
+	attune.Session
+	// At causal and eventual, holder is the controller whose replica the connection has used last, and until
+	// is a time of that replica's clock after which it has not, in unix milliseconds.
+	holder uint64
+	until  int64
+}
+
+// usedAnother reports whether the connection has last used another replica than that of a controller. That
+// controller must first catch up, or the connection would miss its own writes.
+func (p *position) usedAnother(than uint64) bool { return p.holder != 0 && p.holder != than }
+
+func (all *Positions) of(number int) position {
+	if number < len(all.byShard) {
+		return all.byShard[number]
+	}
+	return position{}
+}
+
+func (all *Positions) set(number int, to position) {
+	if to == (position{}) {
+		return
+	}
+	if missing := number + 1 - len(all.byShard); missing > 0 {
+		all.byShard = append(all.byShard, make([]position, missing)...)
+	}
+	all.byShard[number] = to
+}
+
+// Prefetch brings the position in a shard into the cache of the processor.
+func (all *Positions) Prefetch(number int) {
+	if number < len(all.byShard) {
+		prefetch.Line(unsafe.Pointer(&all.byShard[number]))
+	}
+}
+
+// BeginLocal reports whether a connection may execute its commands on a local replica without a Batch, and
+// returns its session in the engine of that. The connection calls EndLocal afterwards.
+func (rt *Router) BeginLocal(all *Positions, sh *shard.Shard) (session attune.Session, ok bool) {
+	at := all.of(sh.Number)
+	return at.Session, !at.usedAnother(rt.id)
+}
+
+// EndLocal records that a connection has just used a local replica.
+func (rt *Router) EndLocal(all *Positions, sh *shard.Shard, session attune.Session) {
+	all.set(sh.Number, rt.positionIn(sh, session))
+}
+
+// positionIn returns the position of a connection that has just used a local replica.
+func (rt *Router) positionIn(sh *shard.Shard, session attune.Session) position {
+	if sh.Gossips() {
+		return position{holder: rt.id, until: sh.Engine.Now()}
+	}
+	return position{Session: session}
+}

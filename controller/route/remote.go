@@ -1,0 +1,233 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// A controller forwards commands for shards that it does not hold to a peer that does.
+
+// retryInterval is the delay before resending commands that no controller executed because their
+// shard is moving or starting.
+const retryInterval = 10 * time.Millisecond
+
+// send starts the sub-batches of a batch, locally or on the controllers that hold their shards. trace may be nil.
+func (rt *Router) send(b *Batch, trace *attune.Trace) {
+	table := rt.Table()
+	byHolder := make(map[uint64][]*subBatch)
+	for _, sub := range b.subs {
+		if sh := table.Local[sub.number]; sh != nil && !sub.at.usedAnother(rt.id) {
+			sub.local, sub.exec.Call.Trace = sh, trace
+			continue
+		}
+		sub.forwarded.Store(true)
+		b.waiting.Add(1)
+		to := uint64(0)
+		if holders := rt.Holders(sub.number); len(holders) > 0 {
+			to = holders[0]
+		}
+		byHolder[to] = append(byHolder[to], sub)
+	}
+	for to, subs := range byHolder {
+		rt.forwarding.Go(func() {
+			rt.forward(to, subs, trace)
+			for _, sub := range subs {
+				sub.ended = true
+				sub.forwarded.Store(false)
+				b.answered()
+			}
+		})
+	}
+}
+
+// forward sends sub-batches to a controller, and retries those not executed on other holders of their
+// shards. trace may be nil.
+func (rt *Router) forward(to uint64, subs []*subBatch, trace *attune.Trace) {
+	if trace != nil {
+		m, _ := rt.c.Member(to)
+		span := trace.NewSpan().Span
+		trace.Left(span, "hop", fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), subs[0].number))
+		defer trace.Back(span, fmt.Sprint("result of shard ", subs[0].number))
+	}
+	ctx, cancel := rt.ctx, context.CancelFunc(func() {})
+	if d := subs[0].exec.Timeout; d > 0 {
+		ctx, cancel = context.WithTimeout(ctx, d)
+	}
+	defer cancel()
+	for _, sub := range rt.execute(ctx, to, subs) {
+		rt.retry(ctx, to, sub)
+	}
+}
+
+// retry sends a sub-batch to the holders of its shard, until one executes it or ctx ends. failed is the
+// controller that has just not executed it, and is skipped in the first round.
+func (rt *Router) retry(ctx context.Context, failed uint64, sub *subBatch) {
+	for {
+		for _, to := range rt.Holders(sub.number) {
+			if to != failed && len(rt.execute(ctx, to, []*subBatch{sub})) == 0 {
+				return
+			}
+		}
+		failed = 0
+		select {
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+			sub.fail(failure.NoHolder)
+			return
+		}
+	}
+}
+
+// Holders returns the controllers that hold a shard, ready ones first; for a local shard, only this
+// controller.
+func (rt *Router) Holders(number int) []uint64 {
+	table := rt.Table()
+	if table.Local[number] != nil {
+		return []uint64{rt.id}
+	}
+	holders := slices.Clone(table.holders[number-1])
+	rank := func(id uint64) int {
+		m, _ := rt.c.Member(id)
+		switch {
+		case !rt.c.Responds(id):
+			return 2
+		case !m.Ready || rt.peers.stops(id):
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(holders, func(a, b uint64) int { return rank(a) - rank(b) })
+	return holders
+}
+
+// execute sends sub-batches to a controller, and returns those that are safe to retry. The others have results.
+func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (left []*subBatch) {
+	if to == 0 {
+		return subs
+	}
+	subs, left = rt.switchHolder(ctx, to, subs)
+	if len(subs) == 0 {
+		return left
+	}
+	bounded := needBounds(subs) && !rt.unbounded.Has(to)
+	request := rt.peers.appendDeadline(ctx, nil, to)
+	if bounded {
+		request = append(request, boundedMark)
+	}
+	for _, sub := range subs {
+		request = sub.appendRequest(request, to, bounded)
+	}
+	sent := time.Now()
+	response, err := rt.call(ctx, to, request, subs)
+	if errors.Is(err, cluster.ErrNotSent) {
+		return append(left, subs...)
+	}
+	if remote, ok := errors.AsType[*cluster.RemoteError](err); ok && bounded && remote.Text == ErrBadRequest.Error() {
+		rt.unbounded.Add(to)
+		return append(left, rt.execute(ctx, to, subs)...)
+	}
+	if err != nil {
+		return append(left, failCall(ctx, subs, err)...)
+	}
+	r := wire.Reader{Rest: response}
+	verdict := rt.peers.note(to, &r)
+	switch {
+	case r.Bad:
+		return append(left, failCall(ctx, subs, errBadResponse)...)
+	case verdict == verdictUnknownClock:
+		return append(left, rt.execute(ctx, to, subs)...) // it is known now
+	case verdict != verdictExecuted:
+		return append(left, subs...)
+	}
+	return append(left, readResponse(ctx, &r, subs, to, sent, bounded)...)
+}
+
+// readResponse gives sub-batches their results, and returns those that the controller has not executed. sent is
+// when the request to it was sent.
+func readResponse(ctx context.Context, r *wire.Reader, subs []*subBatch, from uint64, sent time.Time, bounded bool) (left []*subBatch) {
+	for i, sub := range subs {
+		status, session := r.Uvarint(), readSession(r)
+		switch {
+		case !r.Bad && status == statusNotLocal:
+			left = append(left, sub)
+		case !r.Bad && status == statusNotCaughtUp:
+			sub.failMoved()
+		case sub.readResults(r, bounded):
+			sub.time, sub.at = int64(status-statusTimeBase), position{Session: session}
+			if sub.gossips {
+				sub.at = position{holder: from, until: sub.time + time.Since(sent).Milliseconds() + 1}
+			}
+		default:
+			sub.results = sub.results[:0]
+			return append(left, failCall(ctx, subs[i:], errBadResponse)...)
+		}
+	}
+	return left
+}
+
+// failCall fails sub-batches that may have been executed, and returns those that are safe to retry instead.
+func failCall(ctx context.Context, subs []*subBatch, err error) (left []*subBatch) {
+	lost := errors.Is(err, cluster.ErrLost)
+	for _, sub := range subs {
+		switch {
+		case lost && sub.repeatable():
+			sub.forgoLeases()
+			left = append(left, sub)
+		case lost:
+			sub.fail(failure.ExecutorLost)
+		case ctx.Err() != nil:
+			sub.fail(failure.Timeout)
+		default:
+			sub.fail(err)
+		}
+	}
+	return left
+}
+
+// call sends a request to a controller, and waits for the response. It stops waiting for a peer that has
+// fallen silent: at once if the sub-batches may be repeated elsewhere, else as soon as the peer would not begin to
+// execute them any more.
+func (rt *Router) call(ctx context.Context, to uint64, request []byte, subs []*subBatch) ([]byte, error) {
+	if to == rt.id { // the shard became local meanwhile
+		return rt.ServeExecute(ctx, to, request)
+	}
+	deadline, hasDeadline := ctx.Deadline()
+	repeatable := !slices.ContainsFunc(subs, func(sub *subBatch) bool { return !sub.repeatable() })
+	if !repeatable && !hasDeadline {
+		return rt.c.Call(ctx, to, wire.CallExecute, request)
+	}
+	var notBefore time.Time
+	if !repeatable {
+		notBefore = holderDeadline(deadline)
+	}
+	return rt.c.CallWhileResponding(ctx, to, wire.CallExecute, request, notBefore)
+}
+
+// repeatable reports whether a sub-batch has only reads, and none that creates an item.
+func (sub *subBatch) repeatable() bool {
+	return !slices.ContainsFunc(sub.ops, func(op attune.Op) bool { return !shard.OnlyReads(&op) })
+}
+
+// forgoLeases prepares reads that may have been executed for a second attempt, which must change nothing.
+// Every mg may win a lease; if the first attempt has not, a later command does.
+func (sub *subBatch) forgoLeases() {
+	for i := range sub.ops {
+		sub.ops[i].Mode &^= attune.Lease | attune.Recache
+	}
+}
+
+// failMoved fails a sub-batch whose connection must end, because no holder is known to have all that it has seen.
+func (sub *subBatch) failMoved() {
+	sub.moved = true
+	sub.fail(failure.HolderChanged)
+}

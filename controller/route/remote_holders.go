@@ -1,0 +1,115 @@
+package route
+
+import (
+	"context"
+	"encoding/binary"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// holderState is the state of a peer, as derived from its responses.
+//
+// A request that the network delivers seconds late must not be executed: its client has received
+// "outcome unknown", and other clients may have written since. Wall clocks may be wrong, so a
+// deadline is in milliseconds since the start of the receiver's process, 0 for none. Each response
+// carries that clock. Its delay makes the sender's estimate early, never late.
+type holderState struct {
+	process  uint64    // random id: a clock is valid for one process
+	started  time.Time // upper bound on that process's start, by the local clock
+	measured time.Time // when started was set
+	stopping time.Time // when it last reported that it is stopping
+}
+
+// The verdicts on a forwarded request. All but the first mean not executed.
+const (
+	verdictExecuted = iota
+	verdictUnknownClock
+	verdictLate
+	verdictStopping
+)
+
+// stoppingFor is how long a controller that has said that it is stopping is asked last.
+const stoppingFor = 5 * time.Second
+
+// clockAge is the age at which a clock estimate is replaced even by a worse one. At six times that
+// age it is no longer used, because clocks drift.
+const clockAge = 10 * time.Second
+
+// holderStates implements the sender's and the receiver's side of these deadlines.
+type holderStates struct {
+	own holderState
+
+	mu sync.Mutex
+	of map[uint64]holderState // by id
+}
+
+func newHolderStates() holderStates {
+	return holderStates{own: holderState{process: rand.Uint64() | 1, started: time.Now()}, of: make(map[uint64]holderState)}
+}
+
+func (h *holderStates) get(id uint64) holderState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.of[id]
+}
+
+// stops reports whether a controller recently responded that it is stopping. Gossip reports that
+// later, and the outcome of a write that is in transit when it stops is unknown.
+func (h *holderStates) stops(id uint64) bool {
+	at := h.get(id).stopping
+	return !at.IsZero() && time.Since(at) < stoppingFor
+}
+
+// holderDeadline returns the deadline of a holder, which is a fifth of the remaining time before that of
+// the sender. So the holder's own error arrives in time, and one that hangs costs less than op-timeout.
+func holderDeadline(deadline time.Time) time.Time { return deadline.Add(-time.Until(deadline) / 5) }
+
+// appendDeadline begins a request to a controller.
+func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) []byte {
+	st := h.get(to)
+	switch deadline, ok := ctx.Deadline(); {
+	case !ok:
+		return append(b, 0, 0)
+	case time.Since(st.measured) > 6*clockAge:
+		return append(b, 0, 1) // matches no process: the response carries the clock
+	default:
+		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(holderDeadline(deadline).Sub(st.started).Milliseconds(), 1)))
+	}
+}
+
+// admit decodes the header that appendDeadline wrote. The deadline is zero for none.
+func (h *holderStates) admit(r *wire.Reader) (deadline time.Time, verdict byte) {
+	switch process, ms := r.Uvarint(), r.Uvarint(); {
+	case ms == 0:
+	case process != h.own.process:
+		verdict = verdictUnknownClock
+	default:
+		deadline = h.own.started.Add(time.Duration(ms) * time.Millisecond)
+	}
+	return deadline, verdict
+}
+
+// appendVerdict begins a response.
+func (h *holderStates) appendVerdict(b []byte, verdict byte) []byte {
+	b = binary.AppendUvarint(b, h.own.process)
+	return append(binary.AppendUvarint(b, uint64(time.Since(h.own.started).Milliseconds())), verdict)
+}
+
+// note decodes the header that appendVerdict wrote, and returns the verdict.
+func (h *holderStates) note(from uint64, r *wire.Reader) uint64 {
+	process, ms, verdict, now := r.Uvarint(), r.Uvarint(), r.Uvarint(), time.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	st, started := h.of[from], now.Add(-time.Duration(ms)*time.Millisecond)
+	if process != st.process || started.Before(st.started) || now.Sub(st.measured) > clockAge {
+		st = holderState{process: process, started: started, measured: now, stopping: st.stopping}
+	}
+	if verdict == verdictStopping {
+		st.stopping = now
+	}
+	h.of[from] = st
+	return verdict
+}

@@ -1,0 +1,84 @@
+package route
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// executeLimit bounds a request, in bytes. A command that exceeds the input buffer is a batch of its own.
+const executeLimit = config.MaxMaxItemSize + 1<<20
+
+// shardResponse is what serveExecute has done with one shard of a request.
+type shardResponse struct {
+	sub     *subBatch // nil if nothing is executed
+	refusal uint64    // the status in that case
+}
+
+// ServeExecute executes commands that a peer has forwarded for local shards.
+func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+	rt.executing.Add(1)
+	defer rt.executing.Add(-1)
+	r := wire.Reader{Rest: request}
+	deadline, verdict := rt.peers.admit(&r)
+	switch {
+	case r.Bad:
+		return nil, ErrBadRequest
+	case rt.env.Draining.Load():
+		return rt.peers.appendVerdict(nil, verdictStopping), nil
+	case verdict != verdictExecuted:
+		return rt.peers.appendVerdict(nil, verdict), nil
+	}
+	bounded := len(r.Rest) > 0 && r.Rest[0] == boundedMark
+	if bounded {
+		r.U8()
+	}
+	table, batch := rt.Table(), rt.newBlockingBatch()
+	var shards []shardResponse
+	q := shardRequest{rules: make([]readrule.Rule, 0, shard.BatchSize)}
+	for len(r.Rest) > 0 {
+		if !q.read(&r, bounded) {
+			return nil, ErrBadRequest
+		}
+		shards = append(shards, rt.accept(ctx, table, batch.Batch, &q, deadline))
+	}
+	if !deadline.IsZero() && time.Now().After(deadline) {
+		batch.release()
+		return rt.peers.appendVerdict(nil, verdictLate), nil
+	}
+	if err := batch.wait(ctx); err != nil {
+		return nil, err
+	}
+	response := rt.peers.appendVerdict(nil, verdictExecuted)
+	for _, sh := range shards {
+		if sh.sub == nil {
+			response = appendRefusal(response, sh.refusal)
+		} else {
+			response = sh.sub.appendResults(response, bounded)
+		}
+	}
+	batch.release()
+	return response, nil
+}
+
+// accept adds one shard of a request to a batch, if this controller may execute it.
+func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *shardRequest, deadline time.Time) shardResponse {
+	sh := table.Here(q.number)
+	if sh == nil || table.migrated(sh, q.ops) {
+		return shardResponse{refusal: statusNotLocal}
+	}
+	if before := q.session.Seen; sh.Gossips() && before != 0 && !rt.catchUp(ctx, sh, before, math.MaxInt64) {
+		return shardResponse{refusal: statusNotCaughtUp}
+	}
+	sub := batch.addSub(q.number, position{Session: q.session})
+	for i := range q.ops {
+		sub.add(&q.ops[i], q.rules[i])
+	}
+	sub.local, sub.exec.Deadline, sub.allowance = sh, deadline, q.allowance
+	return shardResponse{sub: sub}
+}

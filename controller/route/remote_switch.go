@@ -1,0 +1,129 @@
+package route
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// At causal and eventual a connection may change to another replica of a shard only if that has all which
+// the connection has written or read at the former one. Its controller asks the new holder before it sends
+// the commands. If the holder cannot be sure, the connection is closed: a new one has no history.
+
+// switchRequest is an element of the request of wire.CallSwitch.
+type switchRequest struct {
+	Shard int `json:"shard"`
+	// From and Until are those of the connection's position.
+	From  uint64 `json:"from"`
+	Until int64  `json:"until"`
+}
+
+// switchVerdict is an element of the response.
+type switchVerdict string
+
+const (
+	switchAllowed switchVerdict = "allowed"
+	switchRefused switchVerdict = "refused"
+	switchNotHere switchVerdict = "not here" // the controller has no replica that serves
+)
+
+// switchHolder prepares sub-batches for a holder. It returns those that may be sent there, and those that need
+// another holder. It has failed the rest.
+func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch) (allowed, left []*subBatch) {
+	var requests []switchRequest
+	for _, sub := range subs {
+		if sub.at.usedAnother(to) {
+			requests = append(requests, switchRequest{sub.number, sub.at.holder, sub.at.until})
+		}
+	}
+	if requests == nil {
+		return subs, nil
+	}
+	verdicts, err := rt.askSwitch(ctx, to, requests)
+	if errors.Is(err, cluster.ErrNoHandler) {
+		return subs, nil // an earlier release catches up when it gets the commands
+	}
+	if err != nil || len(verdicts) != len(requests) {
+		return nil, subs
+	}
+	for _, sub := range subs {
+		if !sub.at.usedAnother(to) {
+			allowed = append(allowed, sub)
+			continue
+		}
+		switch verdicts[0] {
+		case switchAllowed:
+			sub.switchesTo = to
+			allowed = append(allowed, sub)
+		case switchRefused:
+			sub.failMoved()
+		default:
+			left = append(left, sub)
+		}
+		verdicts = verdicts[1:]
+	}
+	return allowed, left
+}
+
+func (rt *Router) askSwitch(ctx context.Context, to uint64, requests []switchRequest) (verdicts []switchVerdict, err error) {
+	if to == rt.id {
+		return rt.serveSwitch(ctx, requests)
+	}
+	body, err := json.Marshal(requests)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := rt.c.CallWhileResponding(ctx, to, wire.CallSwitch, body, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(answer, &verdicts)
+	return verdicts, err
+}
+
+// serveSwitch answers wire.CallSwitch.
+func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]switchVerdict, error) {
+	if len(requests) > len(rt.Table().Local)+shard.BatchSize {
+		return nil, ErrBadRequest
+	}
+	verdicts := slices.Repeat([]switchVerdict{switchNotHere}, len(requests))
+	var catching sync.WaitGroup
+	for i, q := range requests {
+		sh := rt.Table().Here(q.Shard)
+		if sh == nil || !sh.Gossips() || rt.env.Draining.Load() {
+			continue
+		}
+		catching.Go(func() {
+			verdicts[i] = switchRefused
+			if rt.catchUp(ctx, sh, q.From, q.Until) {
+				verdicts[i] = switchAllowed
+			}
+		})
+	}
+	catching.Wait()
+	return verdicts, nil
+}
+
+// catchUp reports whether a local replica has all that the replica of the controller before had at a time of
+// its clock. It fetches what is missing from those that respond.
+func (rt *Router) catchUp(ctx context.Context, sh *shard.Shard, before uint64, until int64) bool {
+	g, _ := sh.Gossiping()
+	if g.Covers(before, until) {
+		return true
+	}
+	if m, _ := rt.c.Member(before); m.Left || rt.c.Responds(before) {
+		// The rest of op-timeout is for the other way, and for the command.
+		if shard.AwaitBarrier(ctx, rt.env.InUse().OpTimeout/2, func(c *attune.Call) bool { return g.CatchUp(c, m.Name) }) == nil {
+			return true
+		}
+	}
+	return g.AwaitCover(ctx, before, until)
+}

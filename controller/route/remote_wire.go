@@ -1,0 +1,190 @@
+package route
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// All commands of a batch for one peer form one request:
+//
+//	process | deadline
+//	for each shard: number | seen | anchored | length | ops (see codec.AppendOps) | their rules
+//
+// The numbers are varints. seen and anchored are the [attune.Session]. At causal and eventual, seen
+// is the controller that the connection used before, or 0 if the receiver has all that it has seen there
+// (remote_switch.go). The response has the same shards in the same order:
+//
+//	process | clock | verdict
+//	for each shard: status | seen | anchored | length | results
+//
+// A shard that has executed nothing ends after anchored. [holderState] explains the first line of both messages.
+//
+// A request whose sub-batches have more than batchSize ops, or an [allowance] that matters, is a bounded one. It
+// has boundedMark before the first shard, and the allowance after the rules of each. In its response, the number of
+// results precedes their length. The first releases reject it as malformed, and execute nothing.
+
+// boundedMark is in the place of a shard's number, which is never 0.
+const boundedMark = 0
+
+// The status of a shard in a response.
+const (
+	statusNotLocal    = 0 // the controller has no replica that serves
+	statusNotCaughtUp = 1 // its replica may lack writes of the one that the connection used before
+	statusTimeBase    = 2 // executed: this plus the shard's clock, in unix milliseconds
+)
+
+// The bits of the first byte of a rule.
+const (
+	ruleLevelMask = 3
+	ruleHasLevel  = 1 << 2
+	ruleWantsAge  = 1 << 3
+	ruleMeta      = 1 << 4
+)
+
+var (
+	ErrBadRequest  = errors.New("malformed request for commands")
+	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
+)
+
+// needBounds reports whether sub-batches need a bounded request.
+func needBounds(subs []*subBatch) bool {
+	return slices.ContainsFunc(subs, func(sub *subBatch) bool {
+		counted := sub.ops
+		if sub.allowance.first {
+			counted = sub.ops[1:]
+		}
+		hasValues := slices.ContainsFunc(counted, func(op attune.Op) bool { return shard.ReturnsValue(&op) })
+		return len(sub.ops) > shard.BatchSize || (sub.allowance.bounded && hasValues)
+	})
+}
+
+// sendable returns how many ops of the sub-batch a request has. Its owner adds the others to a later round.
+func (sub *subBatch) sendable(bounded bool) int {
+	if bounded {
+		return len(sub.ops)
+	}
+	return min(len(sub.ops), shard.BatchSize)
+}
+
+// appendRequest appends the sub-batch to a request for a controller.
+func (sub *subBatch) appendRequest(request []byte, to uint64, bounded bool) []byte {
+	request = binary.AppendUvarint(request, uint64(sub.number))
+	seen := sub.at.Session
+	if sub.at.usedAnother(to) && sub.switchesTo != to {
+		seen.Seen = sub.at.holder
+	}
+	request = appendSession(request, seen)
+	n := sub.sendable(bounded)
+	request = wire.AppendSized(request, codec.AppendOps(nil, sub.ops[:n]))
+	for i := range n {
+		request = appendRule(request, &sub.rules[i])
+	}
+	if bounded {
+		request = binary.AppendUvarint(request, uint64(sub.allowance.bytes))
+		request = wire.AppendFlag(request, sub.allowance.first)
+	}
+	return request
+}
+
+// shardRequest is what appendRequest writes.
+type shardRequest struct {
+	number    int
+	session   attune.Session
+	ops       []attune.Op
+	rules     []readrule.Rule
+	allowance allowance
+}
+
+// read reads the next shard of a request, and reports whether it is well-formed. It reuses the memory of q.rules.
+func (q *shardRequest) read(r *wire.Reader, bounded bool) bool {
+	most := shard.BatchSize
+	if bounded {
+		most = MaxBatch
+	}
+	*q = shardRequest{number: int(r.Uvarint()), session: readSession(r), rules: q.rules[:0]}
+	ops, err := codec.DecodeOps(r.Sized(), nil)
+	if err != nil || q.number == 0 || len(ops) == 0 || len(ops) > most {
+		return false
+	}
+	q.ops = ops
+	for range ops {
+		q.rules = append(q.rules, decodeRule(r))
+	}
+	if bounded {
+		q.allowance = allowance{bounded: true, bytes: int(min(r.Uvarint(), 2*MaxResults)), first: r.Flag()}
+	}
+	return !r.Bad
+}
+
+// appendRefusal appends a shard that has executed nothing to a response.
+func appendRefusal(response []byte, status uint64) []byte {
+	return appendSession(binary.AppendUvarint(response, status), attune.Session{})
+}
+
+// appendResults appends a sub-batch that has ended to a response.
+func (sub *subBatch) appendResults(response []byte, bounded bool) []byte {
+	response = binary.AppendUvarint(response, statusTimeBase+uint64(sub.time))
+	response = appendSession(response, sub.exec.Call.Session)
+	if bounded {
+		response = binary.AppendUvarint(response, uint64(len(sub.results)))
+	}
+	return wire.AppendSized(response, codec.AppendResults(nil, sub.results))
+}
+
+// readResults reads the results of the sub-batch from a response, and reports whether they are well-formed.
+func (sub *subBatch) readResults(r *wire.Reader, bounded bool) bool {
+	n := sub.sendable(bounded)
+	if bounded {
+		n = r.Limited(uint64(len(sub.ops)))
+	}
+	if n == 0 && sub.allowance.first {
+		return false
+	}
+	sub.results = slices.Grow(sub.results[:0], n)[:n]
+	results := r.Sized()
+	return !r.Bad && codec.DecodeResults(results, sub.results) == nil
+}
+
+func appendSession(b []byte, s attune.Session) []byte {
+	return wire.AppendFlag(binary.AppendUvarint(b, s.Seen), s.Anchored)
+}
+
+func readSession(r *wire.Reader) attune.Session {
+	return attune.Session{Seen: r.Uvarint(), Anchored: r.Flag()}
+}
+
+func appendRule(b []byte, rule *readrule.Rule) []byte {
+	first := byte(rule.Level)
+	if rule.HasLevel {
+		first |= ruleHasLevel
+	}
+	if rule.WantsAge {
+		first |= ruleWantsAge
+	}
+	if rule.Meta {
+		first |= ruleMeta
+	}
+	b = binary.AppendUvarint(append(b, first), rule.After)
+	return binary.AppendUvarint(b, uint64(rule.MaxStaleness))
+}
+
+func decodeRule(r *wire.Reader) readrule.Rule {
+	first := r.Uvarint()
+	return readrule.Rule{
+		Level:        consistency.Level(first & ruleLevelMask),
+		HasLevel:     first&ruleHasLevel != 0,
+		WantsAge:     first&ruleWantsAge != 0,
+		Meta:         first&ruleMeta != 0,
+		After:        r.Uvarint(),
+		MaxStaleness: time.Duration(r.Uvarint()),
+	}
+}

@@ -1,0 +1,102 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// Router sends commands to the replica of their shard, here or on a peer, and executes those that peers
+// forward. It knows where shards are only by its table.
+type Router struct {
+	table atomic.Pointer[Table]
+
+	// The rest is zero with one shard, where nothing is forwarded.
+	env        *env.Env
+	ctx        context.Context // ends requests
+	c          *cluster.Cluster
+	id         uint64 // of this controller
+	peers      holderStates
+	unbounded  peers.Older    // that reject bounded requests
+	forwarding sync.WaitGroup // requests to peers
+	executing  atomic.Int64   // requests of peers
+}
+
+// Single returns the router of a controller with one shard, which has all keys.
+func Single(sh *shard.Shard) *Router {
+	rt := new(Router)
+	rt.Publish(&Table{Root: sh, Local: []*shard.Shard{sh}})
+	return rt
+}
+
+// NewRouter returns the router of a controller with several shards, and serves the requests of its peers. Its
+// table has no map yet, and meta as its root. Requests end with ctx.
+func NewRouter(ctx context.Context, e *env.Env, meta *shard.Shard) *Router {
+	c := e.Cluster.Load()
+	rt := &Router{env: e, ctx: ctx, c: c, id: c.ID(), peers: newHolderStates()}
+	rt.Publish(&Table{Root: meta, Local: []*shard.Shard{nil}})
+	c.HandleCall(wire.CallExecute, rt.ServeExecute, cluster.Limit(executeLimit))
+	peers.HandleJSON(c, wire.CallSwitch, rt.serveSwitch)
+	return rt
+}
+
+// Table returns the routing table.
+func (rt *Router) Table() *Table { return rt.table.Load() }
+
+// Publish replaces the routing table. t must not be modified afterwards.
+func (rt *Router) Publish(t *Table) { rt.table.Store(t) }
+
+// Executing returns how many requests of peers are in progress.
+func (rt *Router) Executing() int { return int(rt.executing.Load()) }
+
+// Wait returns when all requests to peers have ended.
+func (rt *Router) Wait() { rt.forwarding.Wait() }
+
+// ExecuteAll executes writes of different keys in the shards of a keyspace, which clients need not use yet. It
+// returns an error if one fails, or takes longer than timeout. A flush and [versionKey] go to every shard.
+func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) error {
+	batch := rt.newBlockingBatch()
+	newest := make(map[int]*subBatch)
+	for i := range ops {
+		first, last := to.First, to.First+to.Shards-1
+		if ops[i].Verb != attune.Flush && string(ops[i].Key.Text) != shard.VersionKey {
+			first = rt.Table().numberIn(to, &ops[i].Key)
+			last = first
+		}
+		for number := first; number <= last; number++ {
+			if sub := newest[number]; sub == nil || len(sub.ops) == shard.BatchSize {
+				newest[number] = batch.addSub(number, position{})
+				newest[number].exec.Timeout = timeout
+			}
+			newest[number].add(&ops[i], readrule.Rule{})
+		}
+	}
+	rt.send(batch.Batch, nil)
+	if err := batch.wait(ctx); err != nil {
+		return err
+	}
+	defer batch.release()
+	for _, sub := range batch.subs {
+		for _, res := range sub.results {
+			if !res.Status.Changed() && res.Status != attune.NotFound {
+				return fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, errNoRoom))
+			}
+		}
+	}
+	return nil
+}
+
+var errNoRoom = errors.New("an item exceeds max-item-size, the memory of its shard, or what the backend takes")

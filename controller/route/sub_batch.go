@@ -1,0 +1,210 @@
+package route
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// A sub-batch is reused unless it has had more than reusedOps commands. Its memory for values is reused up to
+// reusedBytes.
+const (
+	reusedOps   = 8 * shard.BatchSize
+	reusedBytes = 128 << 10
+)
+
+// subBatch has those commands of a batch that are for one shard, in their order, and keeps the results. The
+// next op to execute is that at index len(results).
+type subBatch struct {
+	number     int
+	gossips    bool     // the level of the shard is causal or eventual
+	at         position // of the connection: before the sub-batch, or after it if a peer has executed it
+	switchesTo uint64   // a holder that is known to have all that the connection has seen
+	ops        []attune.Op
+	rules      []readrule.Rule // of ops
+	allowance  allowance
+
+	local   *shard.Shard // that executes it; nil if it is forwarded
+	exec    shard.Executor
+	scratch shard.Scratch
+	waits   waitsFor
+
+	results   []attune.Result
+	bytes     int    // of the values in results, once they are collected
+	last      int    // index in the owner's pipeline of the last command with a result
+	memory    []byte // backs the values in results
+	time      int64  // of the shard, in unix milliseconds, for the responses
+	ended     bool
+	moved     bool        // the connection must end: see failure.HolderChanged
+	forwarded atomic.Bool // a peer executes it; ended is set before this is cleared
+}
+
+// waitsFor is what the executor of a sub-batch has begun.
+type waitsFor uint8
+
+const (
+	forNothing waitsFor = iota
+	forRead
+	forWrites
+)
+
+// allowance bounds the values in the results of a sub-batch. The zero value is no bound.
+type allowance struct {
+	bounded bool
+	first   bool // the first command does not count
+	bytes   int  // that are left
+}
+
+var subBatches = sync.Pool{New: func() any { return new(subBatch) }}
+
+func (rt *Router) newSubBatch(number int, at position, done func()) *subBatch {
+	sub := subBatches.Get().(*subBatch)
+	sub.number, sub.at = number, at
+	if s := rt.Table().Map.Space(number); s != nil {
+		sub.gossips = s.Gossips()
+	}
+	sub.exec = shard.NewExecutor(rt.env)
+	sub.exec.Call = attune.Call{Ctx: rt.ctx, Done: done, Session: at.Session}
+	sub.exec.Timeout = rt.env.InUse().OpTimeout
+	sub.exec.Scratch, sub.exec.Pipeline = &sub.scratch, sub
+	return sub
+}
+
+func (sub *subBatch) add(op *attune.Op, rule readrule.Rule) {
+	sub.ops, sub.rules = append(sub.ops, *op), append(sub.rules, rule)
+}
+
+// OpAt implements Pipeline.
+func (sub *subBatch) OpAt(i int) (*attune.Op, bool) {
+	if i >= len(sub.ops) {
+		return nil, false
+	}
+	return &sub.ops[i], true
+}
+
+// step executes the ops on the local shard until it has to wait, and reports whether the sub-batch has ended.
+func (sub *subBatch) step(now time.Time) bool {
+	x := &sub.exec
+	x.Turn = now
+	x.Resume()
+	x.Now = sub.local.Engine.Now() // also after an asynchronous barrier
+	if sub.waits == forWrites {
+		sub.keepWrites()
+	}
+	for next := len(sub.results); next < len(sub.ops); next = len(sub.results) {
+		op := &sub.ops[next]
+		if next%shard.BatchSize == 0 {
+			sub.prefetch(next)
+		}
+		if sub.waits == forNothing && sub.exceedsAllowance(op) {
+			break
+		}
+		if shard.IsRead(op) {
+			var res attune.Result
+			if !x.Get(sub.local, op, next, &sub.rules[next], &res) {
+				sub.waits = forRead
+				return false
+			}
+			sub.keep(&res)
+			continue
+		}
+		if !sub.write(next) {
+			sub.waits = forWrites
+			return false
+		}
+		sub.keepWrites()
+	}
+	x.DropFetched()
+	sub.ended, sub.time = true, max(sub.time, x.Now) // it may have no result
+	return true
+}
+
+// prefetch prefetches the memory that the ops from an index on will touch.
+func (sub *subBatch) prefetch(from int) {
+	var all [shard.BatchSize]shard.Lookup
+	lookups := all[:0]
+	for i := from; i < min(from+shard.BatchSize, len(sub.ops)); i++ {
+		if op := &sub.ops[i]; op.Verb != attune.Flush {
+			sub.local.SetHash(&op.Key)
+			lookups = append(lookups, shard.Lookup{Replica: sub.local.Replica, Hash: op.Key.Hash})
+		}
+	}
+	shard.PrefetchAll(lookups)
+}
+
+// exceedsAllowance reports whether the sub-batch must stop before op, its next command.
+func (sub *subBatch) exceedsAllowance(op *attune.Op) bool {
+	exempt := sub.allowance.first && len(sub.results) == 0
+	if !sub.allowance.bounded || exempt || !shard.ReturnsValue(op) {
+		return false
+	}
+	return sub.local.SizeOf(&op.Key) > max(sub.allowance.bytes, 0)
+}
+
+// stopped reports whether the allowance has ended the sub-batch.
+func (sub *subBatch) stopped() bool {
+	return len(sub.results) < len(sub.ops) && shard.ReturnsValue(&sub.ops[len(sub.results)])
+}
+
+// write executes the consecutive writes from an index on, and reports whether their results are there.
+func (sub *subBatch) write(from int) bool {
+	bytes := shard.MaxWriteResults
+	if sub.allowance.bounded {
+		bytes = sub.allowance.bytes
+	}
+	sub.exec.BeginWrites(sub.local, bytes)
+	for i := from; i < len(sub.ops); i++ {
+		if !sub.exec.AddWrite(&sub.ops[i]) {
+			break
+		}
+	}
+	return sub.exec.Write()
+}
+
+func (sub *subBatch) keepWrites() {
+	for i := range sub.scratch.Ops {
+		sub.keep(&sub.scratch.Results[i])
+	}
+}
+
+// keep copies a result, because its value may point into a buffer that is reused.
+func (sub *subBatch) keep(res *attune.Result) {
+	sub.results = append(sub.results, *res)
+	kept := &sub.results[len(sub.results)-1]
+	if v := res.Item.Value; v != nil && len(v) < kvadapter.Large {
+		from := len(sub.memory)
+		sub.memory = append(sub.memory, v...)
+		kept.Item.Value = sub.memory[from:len(sub.memory):len(sub.memory)]
+	}
+	if !sub.allowance.first || len(sub.results) > 1 {
+		sub.allowance.bytes -= len(res.Item.Value)
+	}
+	sub.time, sub.waits = sub.exec.Now, forNothing
+}
+
+// fail gives all commands without a result the same error.
+func (sub *subBatch) fail(err error) {
+	for len(sub.results) < len(sub.ops) {
+		sub.results = append(sub.results, attune.Result{Status: attune.Failed, Err: err})
+	}
+	sub.ended = true
+}
+
+func (sub *subBatch) release() {
+	if len(sub.ops) > reusedOps {
+		return
+	}
+	clear(sub.ops)
+	clear(sub.results)
+	memory := sub.memory[:0]
+	if cap(memory) > reusedBytes {
+		memory = nil
+	}
+	*sub = subBatch{scratch: sub.scratch, ops: sub.ops[:0], rules: sub.rules[:0], results: sub.results[:0], memory: memory}
+	subBatches.Put(sub)
+}

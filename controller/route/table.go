@@ -1,0 +1,125 @@
+package route
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// Table is the routing table for commands. Once it is published, it is replaced and never modified.
+type Table struct {
+	// Root is the one shard or, if there are several, the metadata group. It has the clock and the hash function.
+	Root *shard.Shard
+	// Map is nil with one shard. With several it is nil only before clients are served.
+	Map *placement.Map
+	// Local has the replicas that clients use here by their numbers, and nil for the other shards. The one shard
+	// has the number 0, and several are counted from 1.
+	Local []*shard.Shard
+
+	holders [][]uint64 // of shard i+1: the controllers that may have a replica, the best first
+	limits  bool
+}
+
+// Sharded reports whether keys are divided by a map.
+func (t *Table) Sharded() bool { return t.Map != nil }
+
+// HasLimits reports whether a keyspace limits TTLs, sizes or writers.
+func (t *Table) HasLimits() bool { return t.limits }
+
+// Holders returns the ids of the controllers that may have a replica of a shard.
+func (t *Table) Holders(number int) []uint64 { return t.holders[number-1] }
+
+// Route returns the shard of key if it is local, and sets the hash of the key if it has none.
+func (t *Table) Route(key *attune.Key) *shard.Shard {
+	t.Root.SetHash(key)
+	return t.Local[t.Number(key)]
+}
+
+// SetMap sets the map of a table that is not published yet.
+func (t *Table) SetMap(m *placement.Map) {
+	t.Map, t.holders = m, holdersOf(m)
+	t.limits = slices.ContainsFunc(m.Spaces, func(s placement.Space) bool {
+		return s.TTL != 0 || s.MaxTTL != 0 || s.MaxItemSize != 0 || s.ReadOnly != ""
+	})
+}
+
+func holdersOf(m *placement.Map) [][]uint64 {
+	holders := make([][]uint64, len(m.Shards))
+	for i := range m.Shards {
+		for _, s := range m.Shards[i].All() {
+			if !slices.Contains(holders[i], s.ID) {
+				holders[i] = append(holders[i], s.ID)
+			}
+		}
+	}
+	return holders
+}
+
+// Here returns the local replica of a shard, or nil. It accepts any number that a peer may send.
+func (t *Table) Here(number int) *shard.Shard {
+	if number < 0 || number >= len(t.Local) {
+		return nil
+	}
+	return t.Local[number]
+}
+
+// Serving returns the local replicas.
+func (t *Table) Serving() iter.Seq[*shard.Shard] {
+	return func(yield func(*shard.Shard) bool) {
+		for _, sh := range t.Local {
+			if sh != nil && !yield(sh) {
+				return
+			}
+		}
+	}
+}
+
+// Number returns the number of the shard of key, or 0 without a map. With a map, it sets the hash of
+// the key if that has none.
+func (t *Table) Number(key *attune.Key) int {
+	if t.Map == nil {
+		return 0
+	}
+	return t.numberIn(t.Map.Spaces.Of(key.Text), key)
+}
+
+// numberIn is number within a keyspace. Keys with the same text in braces are in the same shard,
+// unless the cluster has no tags.
+func (t *Table) numberIn(s *placement.Space, key *attune.Key) int {
+	t.Root.SetHash(key)
+	h := key.Hash
+	if tag := tagOf(key.Text); tag != nil && !t.Map.NoTags {
+		h = t.Root.Replica.Hash(tag)
+	}
+	// The highest bits choose a part of the replica.
+	return int(h[0]>>24&(1<<32-1)*uint64(s.Shards)>>32) + s.First
+}
+
+// tagOf returns the text between the first brace and the next closing one, nil if there is none.
+func tagOf(key []byte) []byte {
+	for i, c := range key {
+		if c != '{' {
+			continue
+		}
+		for n, c := range key[i+1:] {
+			if c == '}' && n > 0 {
+				return key[i+1:][:n]
+			} else if c == '}' {
+				return nil
+			}
+		}
+		return nil
+	}
+	return nil
+}
+
+// migrated reports whether a key of ops has left sh. A controller that was partitioned until the
+// cluster replaced it may still route the key there.
+func (t *Table) migrated(sh *shard.Shard, ops []attune.Op) bool {
+	return t.Map.Version > 1 && t.Map.Migration == nil && slices.ContainsFunc(ops, func(op attune.Op) bool {
+		return op.Verb != attune.Flush && t.Number(&op.Key) != sh.Number
+	})
+}

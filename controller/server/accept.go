@@ -1,0 +1,158 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/readrule"
+)
+
+// TryListen checks that the client addresses are free before this node joins a cluster. They are
+// opened when it serves: until then clients are refused, and try another controller.
+func (srv *Server) TryListen(context.Context) error {
+	for _, a := range srv.env.Config.Listen {
+		l, err := srv.listenClients(a)
+		if err != nil {
+			return err
+		}
+		l.Close()
+	}
+	return nil
+}
+
+func (srv *Server) OpenListeners(context.Context) error {
+	for _, a := range srv.env.Config.Listen {
+		l, err := srv.listenClients(a)
+		if err != nil {
+			return err
+		}
+		srv.listeners = append(srv.listeners, l)
+	}
+	srv.counts.lastID.Store(uint64(len(srv.listeners))) // stats conns lists them, too
+	for i, l := range srv.listeners {
+		rule, _ := readrule.OfPort(srv.env.Config.Listen[i]) // it was validated
+		srv.accepting.Add(1)
+		go srv.accept(l, rule)
+	}
+	return nil
+}
+
+// accept accepts connections until its listener is closed.
+func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
+	defer srv.accepting.Done()
+	var secure *tls.Config
+	if t, ok := l.(*tlsListener); ok {
+		secure = t.conf
+	}
+	for {
+		c, err := l.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil {
+			// Out of descriptors, most likely: there are some again when a client disconnects.
+			srv.env.Log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
+			select {
+			case <-time.After(100 * time.Millisecond):
+			case <-srv.env.Ctx.Done():
+			}
+			continue
+		}
+		srv.admit(c, secure, rule)
+	}
+}
+
+// admit serves a connection, unless there are too many. With secure, it speaks TLS.
+func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
+	host := connHost(c.RemoteAddr())
+	srv.mu.Lock()
+	srv.hosts[host]++
+	most := srv.env.InUse().MaxConnsPerAddress
+	tooMany := most > 0 && host != "" && srv.hosts[host] > most
+	srv.mu.Unlock()
+	if srv.counts.open.Add(1) > int64(srv.env.InUse().MaxConns) || tooMany {
+		srv.counts.open.Add(-1)
+		srv.releaseHost(host)
+		srv.counts.rejected.Add(1)
+		c.SetWriteDeadline(time.Now().Add(time.Second))
+		c.Write([]byte("ERROR Too many open connections\r\n"))
+		c.Close()
+		return
+	}
+	srv.counts.accepted.Add(1)
+	id := srv.counts.lastID.Add(1)
+	info := &connInfo{rule: rule, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
+	if host == "" { // clients of a unix socket have no name
+		info.remote = info.local
+	}
+	info.active.Store(time.Now().Unix())
+	left := func() {
+		srv.mu.Lock()
+		delete(srv.conns, id)
+		srv.mu.Unlock()
+		srv.releaseHost(host)
+		srv.counts.open.Add(-1)
+	}
+	looped := len(srv.loops) > 0 && secure == nil
+	if !looped {
+		info.conn = c
+	}
+	srv.mu.Lock()
+	srv.conns[id] = info
+	srv.mu.Unlock()
+	serve := func(t *secured) { // on an event loop
+		if err := srv.loops[id%uint64(len(srv.loops))].add(c, t, info, left); err != nil {
+			left()
+			srv.env.Log.Warn("connection dropped", zap.Error(err))
+		}
+	}
+	if looped {
+		serve(nil)
+		return
+	}
+	srv.background.Go(func() {
+		if secure != nil {
+			t := srv.handshake(c, secure)
+			switch {
+			case t == nil:
+				c.Close()
+				left()
+				return
+			case len(srv.loops) > 0:
+				serve(t)
+				return
+			}
+			c = t
+		}
+		defer left()
+		defer c.Close()
+		srv.serveConn(c, info, int(id%numStripes))
+	})
+}
+
+// releaseHost decrements the connection count of an address.
+func (srv *Server) releaseHost(host string) {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	if srv.hosts[host]--; srv.hosts[host] == 0 {
+		delete(srv.hosts, host)
+	}
+}
+
+// connHost returns the address of a client without its port; empty for a unix socket, whose clients
+// have none.
+func connHost(a net.Addr) string {
+	tcp, ok := a.(*net.TCPAddr)
+	if !ok {
+		return ""
+	}
+	return tcp.IP.String()
+}
+
+// connAddr formats an address as `stats conns` does.
+func connAddr(a net.Addr) string { return a.Network() + ":" + a.String() }

@@ -1,0 +1,106 @@
+package server
+
+import (
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/protocol"
+)
+
+// Writes that wait for a quorum take the longer the more of them there are. If all were begun at once, they
+// would all time out, after their work was done. So batches are admitted up to a window of bytes, which shrinks
+// when they take too much of op-timeout.
+
+const (
+	// writeCost is the work of a write besides that for its key and value, in bytes.
+	writeCost = 512
+	// lightBatch is the cost up to which a batch is light.
+	lightBatch = 2 << 10
+	// The lower bound and the first size of a window, in bytes. The upper bound is half a queue for a peer.
+	leastWindow, firstWindow = 1 << 20, 4 << 20
+)
+
+// window is a queue whose limit follows the time that batches take.
+type window struct {
+	queue
+	bytes budget.Account
+
+	resizing sync.Mutex    // guards shrunk, and changes of the limit
+	shrunk   time.Duration // when the limit last shrank
+}
+
+func (w *window) init(e *env.Env) {
+	w.queue = queue{env: e, account: &w.bytes, patience: func() time.Duration { return e.InUse().OpTimeout }}
+	w.bytes.SetLimit(firstWindow)
+}
+
+// resize adapts the window to a batch that has ended after so many round trips.
+func (w *window) resize(t *ticket, trips int, at time.Time) {
+	now, timeout := w.clock(at), w.timeout()
+	took := (now - t.since) / time.Duration(trips)
+	slow, quick := took > timeout*2/5, took < timeout/4 && w.length.Load() > 0
+	if !slow && !quick {
+		return
+	}
+	w.resizing.Lock()
+	defer w.resizing.Unlock()
+	switch {
+	case quick:
+		w.bytes.SetLimit(min(w.bytes.Limit()+t.cost/4, w.env.Budget.Peers.Limit()/2))
+	case t.since > w.shrunk: // older batches ran in a larger window
+		w.bytes.SetLimit(max(w.bytes.Limit()/2, leastWindow))
+		w.shrunk = now
+	}
+}
+
+// enterAdmission passes a new batch through its window. It returns false if the session has to wait.
+func (s *session) enterAdmission() bool {
+	if s.queues == nil || !s.routed || s.busy {
+		return true
+	}
+	cost, runs := s.quorumWrites()
+	if cost == 0 {
+		return true
+	}
+	s.window, s.trips = &s.queues.heavy, runs
+	if cost <= lightBatch {
+		s.window = &s.queues.light
+	}
+	return s.enterQueue(waitAdmission, cost)
+}
+
+// quorumWrites finds the writes of the batch that need a quorum. They are executed in runs, with reads between
+// them. It returns the cost of the largest run, and the number of runs.
+func (s *session) quorumWrites() (cost, runs int) {
+	table := s.gate.Table()
+	if !table.Sharded() && table.Root.Group == nil {
+		return 0, 0
+	}
+	run := 0
+	for i := range s.n {
+		r := &s.work.batch[i]
+		switch {
+		case r.Kind != protocol.Op:
+		case shard.IsRead(&r.Op):
+			run = 0
+		case !table.Sharded() || !table.Map.Spaces.Of(r.Op.Key.Text).Gossips():
+			if run == 0 {
+				runs++
+			}
+			run += writeCost + len(r.Op.Key.Text) + len(r.Op.Value)
+			cost = max(cost, run)
+		}
+	}
+	return cost, runs
+}
+
+// leaveAdmission makes room for other batches, if the session was admitted.
+func (s *session) leaveAdmission() {
+	if t := &s.tickets.writes; t.cost > 0 {
+		s.window.resize(t, s.trips, s.exec.Turn)
+		s.window.leave(t, s.hasFailed(), s.exec.Turn)
+	}
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+)
+
+func TestAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := config.Default()
+		cfg.MemoryLimit = 0
+		e := env.New(cfg, nil)
+		w := &newQueues(e).heavy
+		continued := make(chan int, 100)
+		tickets := make([]ticket, 20)
+		enter := func(i int) bool { return w.enter(&tickets[i], firstWindow/4, time.Now(), func() { continued <- i }) }
+		leave := func(i int, failed bool) {
+			w.resize(&tickets[i], 1, time.Now())
+			w.leave(&tickets[i], failed, time.Now())
+		}
+		for i := range tickets {
+			if admitted := enter(i); admitted != (i < 4) {
+				t.Fatalf("batch %d: admitted %v", i, admitted)
+			}
+		}
+
+		if w.endWait(&tickets[4]) { // its client has gone
+			t.Error("a batch that still waits is admitted")
+		}
+		leave(0, false)
+		if next := <-continued; next != 5 || !w.endWait(&tickets[5]) {
+			t.Errorf("batch %d is next", next)
+		}
+
+		time.Sleep(cfg.OpTimeout / 2)
+		before := w.bytes.Limit()
+		leave(1, false)
+		leave(2, false)
+		if w.bytes.Limit() != before/2 || len(continued) > 0 {
+			t.Errorf("after slow batches the window has gone from %d to %d, and %d have continued", before, w.bytes.Limit(), len(continued))
+		}
+
+		time.Sleep(cfg.OpTimeout + 2*queueTick) // none completes
+		synctest.Wait()
+		if w.endWait(&tickets[6]) || w.endWait(&tickets[19]) || w.length.Load() > 0 || len(continued) != 14 {
+			t.Errorf("%d still wait, and %d have continued", w.length.Load(), len(continued))
+		}
+
+		leave(3, true)
+		enter(6)
+		enter(7)
+		time.Sleep(2 * queueTick)
+		synctest.Wait()
+		if len(continued) != 15 || w.endWait(&tickets[7]) {
+			t.Error("a batch waits although those before it time out")
+		}
+		leave(5, true)
+		leave(6, true)
+		if w.bytes.Used() != 0 {
+			t.Errorf("%d bytes run", w.bytes.Used())
+		}
+	})
+}
+
+// However long a batch waits, it is not refused while others complete.
+func TestAQueueThatMovesRefusesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := config.Default()
+		cfg.MemoryLimit = 0
+		e := env.New(cfg, nil)
+		q := &newQueues(e).heavy.queue
+		tickets := make([]ticket, 100)
+		for i := range tickets {
+			q.enter(&tickets[i], firstWindow, time.Now(), func() {})
+		}
+		for i := range tickets {
+			if i > 0 && !q.endWait(&tickets[i]) {
+				t.Fatalf("batch %d is not admitted", i)
+			}
+			time.Sleep(cfg.OpTimeout / 2)
+			q.leave(&tickets[i], false, time.Now())
+		}
+	})
+}

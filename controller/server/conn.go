@@ -1,0 +1,200 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"time"
+)
+
+// firstRead is how much a connection reads before it takes a workspace.
+const firstRead = smallIn
+
+// serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
+// loop.
+func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
+	s := srv.connSession(stripe)
+	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
+	s.port = info.rule
+	_, s.secure = c.(*secured)
+	answered := make(chan struct{}, 1) // room for a response after the connection was closed
+	s.exec.Call.Done = func() { answered <- struct{}{} }
+	s.interrupt = func() { c.SetReadDeadline(time.Now()) }
+	defer srv.endSession(s)
+	// An idle connection waits with this buffer, so as not to hold a workspace.
+	var first [firstRead]byte
+	for last := false; ; {
+		if last && s.idle() && !s.leaving {
+			s.leave(time.Now())
+		}
+		last = srv.env.Draining.Load()
+		switch d := srv.env.InUse().IdleTimeout; {
+		case s.leaving && s.idle():
+			c.SetReadDeadline(s.until)
+		case last && s.idle():
+			// Commands that already reached the socket are still answered.
+			c.SetReadDeadline(time.Now().Add(lastRead))
+		case last:
+			c.SetReadDeadline(srv.drainDeadline())
+		case d > 0:
+			c.SetReadDeadline(time.Now().Add(d))
+		}
+		var got int
+		var err error
+		waited := s.work == nil
+		if waited {
+			if got, err = c.Read(first[:]); got > 0 {
+				copy(s.space(), first[:got])
+			}
+		} else {
+			got, err = c.Read(s.space())
+		}
+		srv.env.AwaitResume()
+		start := time.Now()
+		if got > 0 {
+			s.received(got)
+			s.unread = s.unread || waited && got == firstRead
+			info.active.Store(start.Unix())
+			s.tally.add(BytesRead, got)
+			if !s.pump(c, answered) {
+				return
+			}
+			s.tally.flush(s.counts, time.Since(start))
+			s.release()
+		}
+		if err == nil {
+			continue
+		}
+		// A drain wakes readers by a deadline: see wakeConns.
+		now := time.Now()
+		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !srv.env.Draining.Load() {
+			srv.counts.idle.Add(1)
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) || !srv.env.Draining.Load() || last && now.After(srv.drainDeadline()) {
+			return
+		}
+		if s.leaving && s.idle() && !now.Before(s.until) {
+			if now.Sub(s.until) < lastRead {
+				return
+			}
+			// This goroutine did not run for a while, and an expired deadline hides what was
+			// received meanwhile.
+			s.until = now.Add(lastRead)
+		}
+	}
+}
+
+// pump steps the session until it wants input, and writes its responses. It reports whether the
+// connection stays open.
+func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
+	for {
+		w := s.step(time.Now())
+		if w == wantMore {
+			s.readMore(c)
+			continue
+		}
+		if s.out.size > 0 && w != wantAnswer {
+			if d := s.env.InUse().IdleTimeout; d > 0 {
+				c.SetWriteDeadline(time.Now().Add(d))
+			}
+			s.awaitClient(s.out.size)
+			wrote, err := writeAll(c, s.out.take())
+			s.tally.add(BytesWritten, int(wrote))
+			if err != nil {
+				return false
+			}
+			s.out.release()
+		}
+		switch w {
+		case wantInput:
+			return true
+		case wantAnswer:
+			select {
+			case <-answered:
+			case <-s.env.Ctx.Done(): // the drain has ended, even if the engine has not responded
+				return false
+			}
+		case wantClose:
+			return false
+		case wantDetach:
+			if s.stream(deadlineWriter{c, s.env.InUse().IdleTimeout}) != nil {
+				return false
+			}
+		}
+	}
+}
+
+// readMore reads what has arrived. Package net cannot do that without waiting for a moment. An error is left
+// to the next read.
+func (s *session) readMore(c net.Conn) {
+	c.SetReadDeadline(time.Now().Add(time.Millisecond))
+	got, _ := c.Read(s.space())
+	c.SetReadDeadline(time.Time{})
+	s.received(got)
+	s.tally.add(BytesRead, got)
+}
+
+func writeAll(c net.Conn, segs [][]byte) (int64, error) {
+	if len(segs) == 1 {
+		n, err := c.Write(segs[0])
+		return int64(n), err
+	}
+	bufs := net.Buffers(segs)
+	return bufs.WriteTo(c)
+}
+
+// stream writes a long response while it is produced.
+func (s *session) stream(w io.Writer) error {
+	buf := make([]byte, 0, highWater)
+	flush := func() error {
+		n, err := w.Write(buf)
+		s.tally.add(BytesWritten, n)
+		buf = buf[:0]
+		return err
+	}
+	answer := s.detached
+	s.detached = nil
+	err := answer(func(line []byte) error {
+		buf = append(buf, line...)
+		if len(buf) < highWater-4<<10 {
+			return nil
+		}
+		return flush()
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
+}
+
+// deadlineWriter sets a deadline for each write.
+type deadlineWriter struct {
+	net.Conn
+	timeout time.Duration // 0: none
+}
+
+func (w deadlineWriter) Write(b []byte) (int, error) {
+	if w.timeout > 0 {
+		w.SetWriteDeadline(time.Now().Add(w.timeout))
+	}
+	return w.Conn.Write(b)
+}
+
+// abandon ends a session whose connection is closed. If a request to the engine is in progress, its
+// memory is left to the engine and the garbage collector.
+func (s *session) abandon() {
+	s.pass.Exit()
+	s.leaveQueues()
+	s.tally.flush(s.counts, 0)
+	if t := s.exec.Call.Trace; t != nil && !s.callerTrace {
+		t.End("the connection was closed")
+	}
+	if s.n > 0 {
+		s.work = nil // it is not reusable: work is in progress, perhaps in the engine
+	}
+	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
+	s.release()
+	s.repay(s.borrowed)
+	s.holdForClient(0)
+}

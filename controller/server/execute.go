@@ -1,0 +1,201 @@
+package server
+
+import (
+	"cmp"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/protocol"
+)
+
+// run executes the batch, and appends the responses in order.
+func (s *session) run() want {
+	if s.n == 0 {
+		return wantInput
+	}
+	s.exec.Scratch = &s.work.Scratch
+	s.exec.Now = s.current().Engine.Now() // also after an asynchronous barrier
+	for s.next < s.n {
+		if s.mustWrite() {
+			return wantOutput
+		}
+		if s.next%shard.BatchSize == 0 && s.severalOpsLeft() {
+			s.prefetch()
+		}
+		r := &s.work.batch[s.next]
+		if r.First {
+			s.reply = s.out.mark()
+		}
+		if r.Kind == protocol.Op && s.mustAdmit() && !s.admit() {
+			return wantAnswer
+		}
+		switch {
+		case s.failed && r.OfRead() && s.unanswered == 0:
+			// The response to the command is an error, which replaces those of its other keys.
+		case s.failed && (r.Kind == protocol.End || r.Undo):
+			s.failed = false
+		case r.Kind == protocol.Op:
+			if !s.executeOp(r) {
+				return wantAnswer
+			}
+		default:
+			s.control(r)
+			if s.detached != nil {
+				s.next++
+				return wantDetach
+			}
+		}
+		s.next++
+	}
+	s.endBatch()
+	return wantInput
+}
+
+// severalOpsLeft reports whether the rest of the batch may have more than one op. A get of one key is two requests.
+func (s *session) severalOpsLeft() bool {
+	left := s.n - s.next
+	return left > 2 || (left == 2 && s.work.batch[s.next+1].Kind == protocol.Op)
+}
+
+// mustAdmit reports whether the current op has yet to pass the gate, and is not refused anyway.
+func (s *session) mustAdmit() bool {
+	return s.routed && s.unanswered == 0 && !s.leaving && !s.busy && !s.admitted()
+}
+
+// endBatch prepares the session for the next batch.
+func (s *session) endBatch() {
+	s.unplace()
+	s.leaveAdmission()
+	s.leaveUpload()
+	s.n, s.next, s.sampled, s.busy = 0, 0, 0, false
+	s.exec.DropFetched()
+	s.work.old, s.work.held = oldReads{}, time.Time{}
+}
+
+// executeOp responds to the current command. It returns false if the session has to wait; then it is called again.
+func (s *session) executeOp(r *protocol.Request) bool {
+	switch {
+	case s.leaving:
+		s.refused = true
+		s.refuse(r, failure.Draining)
+	case s.busy:
+		s.refuse(r, failure.Busy)
+	case s.rejected && !s.routedBatch.Has(s.next):
+		s.refuse(r, failure.Cutover)
+	case s.routedBatch != nil:
+		var res *attune.Result
+		res, s.exec.Now = s.routedBatch.Result(s.next)
+		s.respond(r, res)
+	case shard.IsRead(&r.Op):
+		return s.read(r)
+	default:
+		return s.write(r)
+	}
+	return true
+}
+
+func (s *session) refuse(r *protocol.Request, err error) {
+	s.respond(r, &attune.Result{Status: attune.Failed, Err: err})
+}
+
+// read is executeOp for a read of a local shard.
+func (s *session) read(r *protocol.Request) bool {
+	sh := s.current()
+	if s.tracer != nil {
+		sh.SetHash(&r.Op.Key)
+		s.sample(&r.Op, sh.Number, 1)
+	}
+	rule := s.rule(r)
+	var res attune.Result
+	if !s.exec.Get(sh, &r.Op, s.next, &rule, &res) {
+		s.pending = waitRead
+		return false
+	}
+	s.respond(r, &res)
+	return true
+}
+
+// write is executeOp for a write to a local shard. The first of consecutive writes executes all of them.
+func (s *session) write(r *protocol.Request) bool {
+	if s.unanswered == 0 && !s.executeWrites() {
+		return false
+	}
+	i := len(s.work.Ops) - s.unanswered
+	res := &s.work.Results[i]
+	if s.work.old.removed != 0 {
+		s.mergeOldDelete(i, res)
+	}
+	s.respond(r, res)
+	s.unanswered--
+	return true
+}
+
+// executeWrites executes the writes of the batch from next on, and reports whether their results are there. Commands
+// that need no engine may be between them.
+func (s *session) executeWrites() bool {
+	sh := s.current()
+	s.exec.BeginWrites(sh, shard.MaxWriteResults)
+	for i := s.next; i < cmp.Or(s.placed, s.n); i++ {
+		r := &s.work.batch[i]
+		if r.Kind == protocol.Reply || r.Kind == protocol.Noop {
+			continue
+		}
+		if r.Kind != protocol.Op || !s.exec.AddWrite(&r.Op) {
+			break
+		}
+	}
+	first, old := &s.work.Ops[0], &s.work.old
+	if first.Verb == attune.Flush && !old.prepared {
+		s.logFlush(first)
+	}
+	if s.tracer != nil {
+		s.sample(first, sh.Number, len(s.work.Ops))
+	}
+	if s.old != nil && !s.prepareOldFleet() {
+		return false
+	}
+	if old.err != nil {
+		s.exec.FailWrites(old.err)
+	} else if !s.exec.Write() {
+		s.pending = waitWrites
+		return false
+	}
+	s.unanswered = len(s.work.Ops)
+	return true
+}
+
+// logFlush logs flush_all. Prefixes may be flushed as often as keys are deleted.
+func (s *session) logFlush(op *attune.Op) {
+	if !op.FlushesPrefix() {
+		s.audit("flush_all", zap.Int64("delay", op.Exptime))
+	}
+}
+
+// prefetch prefetches the memory that the next commands of the batch will touch.
+func (s *session) prefetch() {
+	var all [shard.BatchSize]shard.Lookup
+	lookups := all[:0]
+	for i := s.next; i < min(s.next+shard.BatchSize, s.n); i++ {
+		if r := &s.work.batch[i]; r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
+			if sh := s.route(&r.Op.Key); sh != nil {
+				lookups = append(lookups, shard.Lookup{Replica: sh.Replica, Hash: r.Op.Key.Hash})
+			}
+		}
+	}
+	shard.PrefetchAll(lookups)
+}
+
+// rule returns the read rule of a command.
+func (s *session) rule(r *protocol.Request) readrule.Rule {
+	rule := s.port
+	if r.Hint != nil {
+		rule, _ = rule.WithHint(r.Hint) // it has passed checkHint
+	}
+	rule.Meta = r.Meta()
+	return rule
+}

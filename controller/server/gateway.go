@@ -1,0 +1,97 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// gateway executes the commands that clients send over HTTP.
+type gateway struct{ *Server }
+
+// Keys returns the server as the HTTP gateway uses it.
+func (srv *Server) Keys() admin.Keys { return gateway{srv} }
+
+func (srv gateway) MaxValue() int { return srv.env.InUse().MaxItemSize }
+
+func (srv gateway) Anonymous() bool { return srv.logins.users == nil || srv.logins.users.Anonymous() }
+
+func (srv gateway) Operator(remote string) admin.Executor {
+	return func(c admin.Command) ([]byte, error) { return srv.executeHTTP(c, remote, users.Operator) }
+}
+
+func (srv gateway) Login(ctx context.Context, remote, name, password string) (admin.Executor, error) {
+	l := &srv.logins
+	if l.users == nil || !l.users.HTTP() {
+		return nil, admin.ErrLogin
+	}
+	user, sure := l.quick(remote, []byte(name), []byte(password))
+	if !sure {
+		var err error
+		user, err = l.check(remote, []byte(name), []byte(password), func() bool { return srv.env.Draining.Load() || ctx.Err() != nil })
+		if err != nil {
+			return nil, err
+		}
+	}
+	if user == nil {
+		return nil, admin.ErrLogin
+	}
+	return func(c admin.Command) ([]byte, error) { return srv.executeHTTP(c, remote, user) }, nil
+}
+
+// executeHTTP executes a command of the HTTP gateway in a session of its own, and returns the reply.
+func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User) ([]byte, error) {
+	if !srv.delayDrain() {
+		return nil, failure.Draining
+	}
+	defer srv.background.Done()
+	began := time.Now()
+	s, answered := srv.socketless(rand.IntN(numStripes))
+	defer srv.endSession(s)
+	s.remote, s.http = remote, true
+	s.parser.LoggedIn()
+	s.enter(user)
+	if s.configure(); s.closing { // the user was deleted while the value was received
+		return nil, admin.ErrLogin
+	}
+	if err := s.submit(c); err != nil {
+		return nil, err
+	}
+	var reply captured
+	if s.pump(&reply, answered); reply.Len() == 0 {
+		return nil, errors.New("outcome unknown: the session has ended")
+	}
+	s.tally.flush(s.counts, time.Since(began))
+	return reply.Bytes(), nil
+}
+
+// submit leaves a new session as if it had parsed the line of c and received its data block. The key
+// bypasses the parser, as base64 would limit it to 186 bytes.
+func (s *session) submit(c admin.Command) error {
+	line := fmt.Appendf(s.space()[:0], "%s key", c.Verb)
+	if c.Verb == "ms" {
+		line = fmt.Appendf(line, " %d", len(c.Value))
+	}
+	line = fmt.Appendf(line, " %s\r\n", c.Flags)
+	r := &s.work.batch[0]
+	if _, err := s.parser.Next(line, r); err != nil {
+		return err
+	}
+	if r.Kind == protocol.Op {
+		r.Op.Key.Text = c.Key
+		r.Op.Mode &^= attune.Lease // an HTTP client would not know that it has to refresh the item
+	}
+	r.Body, r.Trailer = len(c.Value), 0
+	s.big = make([]byte, len(c.Value)) // without spare capacity: the backend may keep it
+	s.received(copy(s.big, c.Value))
+	s.tally.add(BytesRead, len(c.Key)+len(c.Value))
+	return nil
+}

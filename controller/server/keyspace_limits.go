@@ -1,0 +1,68 @@
+package server
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// enforce applies the limits of their keyspaces to the commands of the batch.
+func (s *session) enforce(routes *route.Table) {
+	if !routes.HasLimits() {
+		return
+	}
+	for i := range s.n {
+		r := &s.work.batch[i]
+		if r.Kind != protocol.Op {
+			continue
+		}
+		switch op, space := &r.Op, routes.Map.Spaces.Of(r.Op.Key.Text); {
+		case op.Verb == attune.Flush:
+			if slices.ContainsFunc(routes.Map.Spaces.Under(op.Key.Text), func(under placement.Space) bool { return !s.mayWrite(&under) }) {
+				s.deny(r)
+			}
+		case !s.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):
+			r.Deny()
+		case space.MaxItemSize != 0 && len(op.Value) > space.MaxItemSize:
+			r.RejectValue()
+		case space.TTL != 0 || space.MaxTTL != 0:
+			if op.Mode.Has(attune.Clear) { // else the item would lose its expiry
+				op.Mode |= attune.Retime
+			}
+			now := s.exec.Turn.UnixMilli()
+			op.Exptime, op.VivifyTTL = limitTTL(space, op.Exptime, now), limitTTL(space, op.VivifyTTL, now)
+		}
+	}
+}
+
+// mayWrite reports whether the option read-only of a keyspace lets this client change its items.
+func (s *session) mayWrite(space *placement.Space) bool {
+	if space.ReadOnly == "" {
+		return true
+	}
+	if s.user != nil {
+		for name := range strings.SplitSeq(space.ReadOnly, ",") {
+			if s.logins.users.Means(name, s.user) {
+				return false
+			}
+		}
+	}
+	return space.MayWrite("")
+}
+
+// limitTTL returns the exptime of an item for which a client has sent one. now is in unix milliseconds.
+func limitTTL(s *placement.Space, exptime, now int64) int64 {
+	switch {
+	case exptime == 0:
+		return int64(cmp.Or(s.TTL, s.MaxTTL).Seconds())
+	case s.MaxTTL != 0 && attune.Deadline(exptime, now)-now > s.MaxTTL.Milliseconds():
+		return int64(s.MaxTTL.Seconds())
+	}
+	return exptime
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"strings"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+)
+
+// listenClients opens a client address.
+func (srv *Server) listenClients(addr string) (net.Listener, error) {
+	plain, secure := config.SplitTLS(addr)
+	l, err := srv.listenPlain(plain)
+	if err != nil || !secure {
+		return l, err
+	}
+	t, err := srv.secure(l, srv.env.Config.ClientsAt(addr))
+	if err != nil {
+		l.Close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// listenPlain opens a client address without its TLS prefix and options.
+func (srv *Server) listenPlain(addr string) (net.Listener, error) {
+	cfg := &srv.env.Config
+	if network := cfg.SingleFamily(addr); network != "" {
+		return env.ListenOn(network, addr, "listen")
+	}
+	l, err := srv.env.Listen(addr, "listen")
+	network, path := config.SplitAddr(addr)
+	hasFile := network == "unix" && !strings.HasPrefix(path, "@") // else it is an abstract socket
+	if err != nil || !hasFile || cfg.SocketMode == 0 {
+		return l, err
+	}
+	if err := os.Chmod(path, cfg.SocketMode); err != nil {
+		l.Close()
+		return nil, fmt.Errorf("unix-socket-mode: %w", err)
+	}
+	return l, nil
+}

@@ -1,0 +1,229 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+	"strings"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// logins authenticates clients. A password is compared with its hash on a separate goroutine, as that
+// takes about 50 ms: see session.login.
+type logins struct {
+	audit     *zap.Logger
+	users     *users.Users  // nil: authentication is disabled
+	hashing   chan struct{} // semaphore that bounds concurrent hashing
+	ok, wrong atomic.Uint64
+	origins   origins
+}
+
+// OpenUsers reads the auth-file, if there is one, and again whenever it changes.
+func (srv *Server) OpenUsers(context.Context) error {
+	return srv.logins.open(srv.env.Config.AuthFile, srv.env.Log, srv.env.Refresh)
+}
+
+// open reads the auth-file, if there is one. changed is called after each reload.
+func (l *logins) open(file string, log *zap.Logger, changed func()) (err error) {
+	if file == "" {
+		return nil
+	}
+	l.audit = admin.Audit(log)
+	l.hashing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+	warn := func() {
+		for _, warning := range l.users.Warnings() {
+			log.Warn("auth-file may have a mistake", zap.String("file", file), zap.String("where", warning))
+		}
+	}
+	l.users, err = users.Open(file, func(err error) {
+		if err != nil {
+			log.Error("auth-file was not reloaded; the previous users stay", zap.Error(err))
+			return
+		}
+		log.Info("auth-file reloaded", zap.Bool("anonymous", l.users.Anonymous()))
+		warn()
+		changed()
+	})
+	if err != nil {
+		return err
+	}
+	warn()
+	if l.users.Anonymous() {
+		log.Warn("clients need no login: auth-file has the line anonymous", zap.String("file", file))
+	}
+	return nil
+}
+
+func (l *logins) close() {
+	if l.users != nil {
+		l.users.Close()
+	}
+}
+
+// collect collects the metrics of logins.
+func (l *logins) collect(s *admin.Scrape) {
+	if l.users != nil {
+		s.Count(loginsDesc, float64(l.ok.Load()), "accepted")
+		s.Count(loginsDesc, float64(l.wrong.Load()), "rejected")
+		s.Flag(usersDesc, l.users.Err() == nil)
+	}
+}
+
+// failed counts and logs a failed login. An unknown name is left out, as it may be a password.
+func (l *logins) failed(remote string, name []byte) {
+	l.wrong.Add(1)
+	l.audit.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
+}
+
+// origin returns the key in l.origins of a user at a client's address.
+func (l *logins) origin(remote string, name []byte) string {
+	if i := strings.LastIndexByte(remote, ':'); i >= 0 {
+		remote = remote[:i]
+	}
+	if known := l.users.Known(name); known != "" {
+		return remote + " " + known
+	}
+	return remote
+}
+
+// quick checks a name and password if that takes no time. Otherwise sure is false: call check.
+func (l *logins) quick(remote string, name, password []byte) (user *users.User, sure bool) {
+	from := l.origin(remote, name)
+	if l.origins.pause(from) > 0 {
+		return nil, false
+	}
+	attempt := l.users.Attempt(name, password) // first: the file may change
+	user, sure = l.users.Quick(name, password)
+	switch {
+	case user != nil:
+		l.ok.Add(1)
+	case !sure || l.origins.repeats(from, attempt):
+		return nil, false
+	default:
+		l.origins.fail(from, attempt)
+		l.failed(remote, name)
+	}
+	return user, true
+}
+
+// check waits for its turn, then verifies a name and password. It may block for long, but not once
+// over returns true.
+func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
+	var user *users.User
+	err := l.origins.try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
+		l.hashing <- struct{}{}
+		defer func() { <-l.hashing }()
+		user = l.users.Slow(name, password)
+		return user != nil
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case user == nil:
+		l.failed(remote, name)
+	default:
+		l.ok.Add(1)
+	}
+	return user, nil
+}
+
+// login handles an authentication request. Slow checks are detached from the event loop, like long
+// responses.
+func (s *session) login(r *protocol.Request) {
+	l := s.logins
+	if r.User == nil { // another mechanism, or no message of this one
+		l.wrong.Add(1)
+		s.out.grew(r.AppendLogin(s.out.buf, false))
+		return
+	}
+	entered := func(user *users.User) bool {
+		if user != nil {
+			s.parser.LoggedIn()
+			s.maxBatch = shard.BatchSize
+			s.enter(user)
+		}
+		return user != nil
+	}
+	if user, sure := l.quick(s.remote, r.User, r.Password); sure {
+		s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
+		return
+	}
+	s.detached = func(emit func([]byte) error) error {
+		user, err := l.check(s.remote, r.User, r.Password, s.env.Draining.Load)
+		if err != nil {
+			return emit(r.AppendError(nil, err.Error()))
+		}
+		return emit(r.AppendLogin(nil, entered(user)))
+	}
+}
+
+// enter sets the session's user.
+func (s *session) enter(user *users.User) {
+	s.user, s.limited = user, user.Limited()
+}
+
+// restrict refuses those commands of the batch that the user may not use.
+func (s *session) restrict() {
+	for i := range s.n {
+		r := &s.work.batch[i]
+		switch r.Kind {
+		case protocol.Op:
+			if !mayExecute(s.user, &r.Op) {
+				s.deny(r)
+			}
+		case protocol.Stats:
+			if len(r.Args) > 0 && string(r.Args[0]) == "reset" {
+				r.Deny()
+			}
+		case protocol.Dump: // it lists all keys
+			if len(s.user.Prefixes) > 0 {
+				r.Deny()
+			}
+		case protocol.Shutdown, protocol.RefreshCerts:
+			s.deny(r)
+		}
+	}
+}
+
+// deny refuses a command. Those that would have been in the audit log are logged.
+func (s *session) deny(r *protocol.Request) {
+	switch {
+	case r.Kind == protocol.Shutdown:
+		s.audit("shutdown refused")
+	case r.Kind == protocol.Op && r.Op.Verb == attune.Flush && !r.Op.FlushesPrefix():
+		s.audit("flush_all refused")
+	}
+	r.Deny()
+}
+
+// audit writes a line about a command of this client to the audit log.
+func (s *session) audit(message string, fields ...zap.Field) {
+	who := []zap.Field{zap.String("client", s.remote)}
+	if s.user != nil && s.user != users.Operator {
+		who = append(who, zap.String("user", s.user.Name))
+	}
+	admin.Audit(s.env.Log).Info(message, append(who, fields...)...)
+}
+
+// mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:
+// it would keep other clients from writing a value that this user cannot write.
+func mayExecute(user *users.User, op *attune.Op) bool {
+	if op.Verb == attune.Flush && !op.FlushesPrefix() {
+		return false
+	}
+	if user.ReadOnly {
+		if !shard.IsRead(op) || op.Mode.Has(attune.Vivify) || op.Mode.Has(attune.Recache) {
+			return false
+		}
+		op.Mode &^= attune.Lease
+	}
+	return user.MayUse(op.Key.Text)
+}

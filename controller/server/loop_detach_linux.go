@@ -1,0 +1,62 @@
+package server
+
+import (
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// detach streams a long response on its own goroutine, which passes the connection back at its end.
+func (l *loop) detach(lc *loopConn) {
+	l.unregister(lc)
+	l.conns[lc.fd] = nil
+	if lc.tls != nil {
+		lc.keepCipherIn()
+	}
+	l.srv.background.Add(1)
+	go func() {
+		defer l.srv.background.Done()
+		var w io.Writer = &fdWriter{fd: lc.fd, srv: l.srv}
+		if lc.tls != nil {
+			w = sealer{lc.tls, w}
+		}
+		lc.streamFailed = lc.s.stream(w) != nil
+		lc.after = wantDetach
+		l.post(lc) // it counts as live, so the loop has not ended
+	}()
+}
+
+// fdWriter writes to a non-blocking descriptor, and waits if necessary.
+type fdWriter struct {
+	fd  int
+	srv *Server
+}
+
+func (w *fdWriter) Write(b []byte) (wrote int, err error) {
+	timeout := w.srv.env.InUse().IdleTimeout
+	last := time.Now()
+	for wrote < len(b) {
+		n, err := unix.Write(w.fd, b[wrote:])
+		switch {
+		case err == nil:
+			wrote += n
+			last = time.Now()
+		case err == unix.EINTR:
+		case err != unix.EAGAIN:
+			return wrote, err
+		default:
+			if timeout > 0 && time.Since(last) > timeout {
+				return wrote, os.ErrDeadlineExceeded
+			}
+			if w.srv.env.Draining.Load() && time.Now().After(w.srv.drainDeadline()) {
+				return wrote, net.ErrClosed
+			}
+			// Waiting in poll would block a thread per client that does not read.
+			time.Sleep(5 * time.Millisecond)
+		}
+	}
+	return wrote, nil
+}

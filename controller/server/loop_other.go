@@ -1,0 +1,13 @@
+//go:build !linux
+
+package server
+
+import "net"
+
+// loop exists on Linux only; elsewhere every connection has a goroutine.
+type loop struct{ done chan struct{} }
+
+func newLoops(*Server, bool) ([]*loop, error) { return nil, nil }
+
+func (*loop) add(net.Conn, *secured, *connInfo, func()) error { panic("no event loop on this system") }
+func (*loop) wake()                                           {}

@@ -1,0 +1,79 @@
+package server
+
+// highWater is how many bytes of responses a session buffers before it must write. It bounds the
+// memory that a slow client can pin, give or take one response.
+const highWater = 64 << 10
+
+// lowWater takes its place while slow clients have used up the budget for replies.
+const lowWater = 4 << 10
+
+// keepBuffer is the largest response buffer that is reused.
+const keepBuffer = 2 * highWater
+
+// output gathers responses until they are written in one system call. Small values are copied into
+// buf; large ones are referenced between two buffers.
+type output struct {
+	segs [][]byte // finished segments, older than buf
+	buf  []byte   // the segment being appended to
+	size int      // bytes in segs and buf
+
+	flushes int // number of calls of take, which invalidates marks
+}
+
+// empty reports whether nothing is buffered and all taken segments are released.
+func (o *output) empty() bool { return o.size == 0 && len(o.segs) == 0 }
+
+// mark is a position in the output that undo can return to.
+type mark struct{ segs, buf, size, flushes int }
+
+func (o *output) mark() mark { return mark{len(o.segs), len(o.buf), o.size, o.flushes} }
+
+// undo removes what was appended since m, unless it was sent.
+func (o *output) undo(m mark) {
+	if m.flushes != o.flushes {
+		m = mark{flushes: o.flushes}
+	}
+	if len(o.segs) > m.segs {
+		// buf was split off since: its predecessor holds the marked prefix.
+		o.buf = o.segs[m.segs][:m.buf]
+		clear(o.segs[m.segs:]) // they pin values
+		o.segs = o.segs[:m.segs]
+	}
+	o.buf = o.buf[:m.buf]
+	o.size = m.size
+}
+
+// grew records that buf was appended to by its user.
+func (o *output) grew(buf []byte) {
+	o.size += len(buf) - len(o.buf)
+	o.buf = buf
+}
+
+// refer appends value without copying it. It must not change.
+func (o *output) refer(value []byte) {
+	o.segs = append(o.segs, o.buf, value)
+	o.buf = o.buf[len(o.buf):]
+	o.size += len(value)
+}
+
+// take returns all segments in order and resets the size. They are valid until release.
+func (o *output) take() [][]byte {
+	if len(o.buf) > 0 {
+		o.segs = append(o.segs, o.buf)
+	}
+	o.flushes++
+	o.size = 0
+	return o.segs
+}
+
+// release is called when the taken segments were written.
+func (o *output) release() {
+	split := len(o.segs) > 1 // then buf may be the short end of a large one
+	clear(o.segs)
+	o.segs = o.segs[:0]
+	if split || cap(o.buf) > keepBuffer {
+		o.buf = nil
+	} else {
+		o.buf = o.buf[:0]
+	}
+}

@@ -1,0 +1,90 @@
+package server
+
+import (
+	"errors"
+
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/protocol"
+)
+
+// parse fills the batch. more is true if it stopped for another reason than a lack of input. A
+// command with an incomplete data block is parsed again later: that is cheaper than keeping the
+// state.
+func (s *session) parse() (more bool, err error) {
+	if s.big != nil {
+		return s.continueUpload(), nil
+	}
+	for s.n < min(s.maxBatch, len(s.work.batch)) || s.extendBatch() {
+		if s.skip > 0 {
+			drop := min(s.skip, int64(s.end-s.start))
+			s.start += int(drop)
+			if s.skip -= drop; s.skip > 0 {
+				return false, nil
+			}
+		}
+		if s.start == s.end {
+			return false, nil
+		}
+		r := &s.work.batch[s.n]
+		r.Kind = protocol.Quit
+		buf := s.work.in[s.start:s.end]
+		used, err := s.parser.Next(buf[:min(len(buf), InputSize)], r)
+		if err != nil {
+			s.start = s.end
+			s.n++ // a Reply to write first, or Quit
+			return false, err
+		}
+		if used == 0 {
+			if len(buf) >= InputSize || s.end < len(s.work.in) && s.parser.Endless(buf) {
+				return false, errLongCommand
+			}
+			return false, nil
+		}
+		if r.Hint != nil {
+			checkHint(r)
+		}
+		if r.Body >= 0 {
+			whole := used + r.Body + r.Trailer
+			switch {
+			case len(buf) >= whole:
+				value := buf[used : used+r.Body : used+r.Body]
+				if r.Body >= kvadapter.Large {
+					value = append(make([]byte, 0, r.Body), value...)
+				}
+				s.parser.SetBody(r, value, buf[used+r.Body:whole])
+				used = whole
+			case r.Body < kvadapter.Large && whole <= InputSize:
+				return false, nil // the buffer has room for it
+			case s.n > 0:
+				return true, nil // answer the batch first
+			case s.busy && r.Kind == protocol.Op:
+				s.start += used
+				s.n, s.skip = 1, int64(r.Body+r.Trailer)
+				return true, nil
+			default:
+				s.beginUpload(r, buf[used:])
+				return false, nil
+			}
+		}
+		s.start += used
+		s.skip = r.Skip
+		s.n++
+	}
+	return true, nil
+}
+
+// checkHint rejects a request whose P token cannot be obeyed.
+func checkHint(r *protocol.Request) {
+	rule, err := readrule.Rule{}.WithHint(r.Hint)
+	switch {
+	case r.Kind != protocol.Op:
+	case err != nil:
+		r.RejectHint(err.Error())
+	case rule.Demands() && !shard.IsRead(&r.Op):
+		r.RejectHint("with T this is a write, which has the level of its keyspace")
+	}
+}
+
+var errLongCommand = errors.New("command longer than the input buffer")

@@ -1,0 +1,96 @@
+package server
+
+import (
+	"strconv"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/protocol"
+)
+
+// respond appends the response to an Op and counts it. The error of one key of a text read replaces
+// the whole response of the command, because clients read no further after an error line.
+func (s *session) respond(r *protocol.Request, res *attune.Result) {
+	if res.Err != nil && shard.OnlyReads(&r.Op) {
+		res.Err = failure.OfRead(res.Err)
+	}
+	if s.http && res.Status == attune.Hit && res.Item.Stale {
+		// An HTTP client gets no lease to replace an invalidated item, and would take it for a valid one.
+		*res = attune.Result{Status: attune.Miss}
+	}
+	s.tally.op(r, res)
+	if s.exec.Call.Trace != nil && !s.callerTrace {
+		s.traced(res)
+	}
+	if r.OfRead() {
+		if s.failed {
+			return
+		}
+		if s.failed = res.Status == attune.Failed; s.failed {
+			s.out.undo(s.reply)
+		}
+	}
+	if r.Op.Verb == attune.Get && res.Status == attune.Hit && !res.Won {
+		// A read that cannot win the lease, such as that of a read-only user, reports this state, too.
+		res.Stale, res.Taken = res.Stale || res.Item.Stale, res.Item.Leased
+	}
+	if r.Hint != nil || res.Stale {
+		s.annotate(r, res)
+	}
+	buf, value := r.AppendHead(s.out.buf, res, s.exec.Now)
+	r.Op.Value, res.Item.Value = nil, nil // they may be Large, and released by the backend
+	if value == nil {
+		s.out.grew(buf)
+		return
+	}
+	if len(value) < kvadapter.Large {
+		s.out.grew(r.AppendTail(append(buf, value...)))
+		return
+	}
+	s.out.grew(buf)
+	s.out.refer(value)
+	s.out.grew(r.AppendTail(s.out.buf))
+}
+
+// control executes a command that is not an Op.
+func (s *session) control(r *protocol.Request) {
+	switch r.Kind {
+	case protocol.Reply:
+		if r.TooLarge {
+			s.tally.op(r, nil)
+		}
+		if r.Moot && s.failed {
+			return
+		}
+		if r.Undo || r.Moot {
+			s.out.undo(s.reply)
+		}
+		s.failed = s.failed || r.Moot
+		s.out.grew(r.AppendReply(s.out.buf))
+	case protocol.End, protocol.Noop:
+		s.out.grew(r.AppendReply(s.out.buf))
+	case protocol.Version:
+		s.out.grew(r.AppendVersion(s.out.buf, config.MemcachedVersion))
+	case protocol.Stats, protocol.Shutdown, protocol.Dump, protocol.Config, protocol.RefreshCerts:
+		s.inspect(r)
+	case protocol.Login:
+		s.login(r)
+	case protocol.Quit:
+		s.closing = true
+		s.n = s.next + 1 // later commands are not executed
+		s.out.grew(r.AppendReply(s.out.buf))
+	}
+}
+
+// annotate adds to the response to a command what memcached has no flags for.
+func (s *session) annotate(r *protocol.Request, res *attune.Result) {
+	if res.Stale && res.Status == attune.Miss {
+		r.Extra = []byte(" X")
+	}
+	if s.rule(r).WantsAge {
+		r.Extra = strconv.AppendInt(append(r.Extra, " Page="...), shard.AgeOf(res), 10)
+	}
+}

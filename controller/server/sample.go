@@ -1,0 +1,41 @@
+package server
+
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/env"
+)
+
+// sampling is the state of a session's traces. exec.Call.Trace is the trace of the current command.
+type sampling struct {
+	tracer      *env.Tracer // nil: no command is traced
+	sampled     int         // the decision was made for the commands before this index
+	callerTrace bool        // the owner of the session has supplied one trace for all commands
+}
+
+// sample decides whether the next commands of the batch, which go to the engine in one call, are
+// traced, in one trace. op is the first of them, and number that of its shard. Repeated calls for commands that have waited have
+// no effect.
+func (s *session) sample(op *attune.Op, number, ops int) {
+	if s.sampled > s.next {
+		return
+	}
+	s.sampled = s.next + ops
+	if s.exec.Call.Trace != nil || !s.tracer.Picks(ops) {
+		return
+	}
+	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, op, ops)
+}
+
+// traced ends the trace of the current commands after the last of them.
+func (s *session) traced(res *attune.Result) {
+	if s.unanswered > 1 {
+		return
+	}
+	err := ""
+	if res.Status == attune.Failed {
+		err = res.Err.Error()
+	}
+	s.exec.Call.Trace.Note("answered")
+	s.exec.Call.Trace.End(err)
+	s.exec.Call.Trace = nil
+}

@@ -1,0 +1,257 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/warmfrom"
+)
+
+// Server accepts the connections of clients, up to the limits, does the I/O of their sessions, and
+// drains them.
+type Server struct {
+	env       *env.Env
+	gate      *route.Gate
+	inspector Inspector
+	old       *warmfrom.Fleet // nil without warm-from; set before clients are served
+	logins    logins
+	stripes   stripes
+
+	listeners  []net.Listener
+	accepting  sync.WaitGroup // one per listener
+	loops      []*loop        // empty where connections have goroutines
+	batched    atomic.Int32   // whether they make socket calls together: see newTurn
+	background sync.WaitGroup // connections on goroutines, detached streams
+
+	lingering  atomic.Bool  // no longer ready, but commands are executed
+	drainUntil atomic.Int64 // unix nanoseconds, set before env.draining
+
+	queues     *queues
+	counts     connCounts
+	handshakes handshakeCounts
+
+	mu    sync.Mutex
+	conns map[uint64]*connInfo // guarded by mu
+	hosts map[string]int       // how many connections each has; guarded by mu
+}
+
+// connCounts count the connections of clients.
+type connCounts struct {
+	lastID             atomic.Uint64
+	open               atomic.Int64
+	accepted, rejected atomic.Uint64
+	idle               atomic.Uint64 // closed by idle-timeout
+	aborted            atomic.Int64  // closed at the end of the drain before all their commands were answered
+}
+
+// handshakeCounts count the TLS handshakes of clients.
+type handshakeCounts struct {
+	running               atomic.Int64
+	full, resumed, failed atomic.Uint64
+}
+
+// connInfo is the state of a connection that is used outside its session.
+type connInfo struct {
+	remote, local string
+	rule          readrule.Rule // of the port
+	active        atomic.Int64  // unix seconds of the last input
+	conn          net.Conn      // nil if an event loop serves it
+}
+
+// New returns a server that does not listen yet. The commands of its clients enter at g.
+func New(e *env.Env, g *route.Gate, inspect Inspector) *Server {
+	return &Server{
+		env: e, gate: g, inspector: inspect, queues: newQueues(e),
+		conns: make(map[uint64]*connInfo), hosts: make(map[string]int),
+	}
+}
+
+// connSession returns the session of a connection, which shares the queues with the others.
+func (srv *Server) connSession(stripe int) *session {
+	s := srv.newSession(stripe)
+	s.queues = srv.queues
+	return s
+}
+
+// UseOldFleet makes misses read through to old, which may be nil. It is called before clients are served.
+func (srv *Server) UseOldFleet(old *warmfrom.Fleet) { srv.old = old }
+
+// Lingering reports whether a drain has begun that still executes commands.
+func (srv *Server) Lingering() bool { return srv.lingering.Load() }
+
+// OpenLoops starts the event loops, when the gate has its shards.
+func (srv *Server) OpenLoops(context.Context) (err error) {
+	if !srv.env.Config.Hooks.Goroutines && srv.env.Config.Hooks.Net == nil { // epoll needs real sockets
+		srv.loops, err = newLoops(srv, srv.gate.Table().Root.Alone)
+	}
+	return err
+}
+
+// Addrs lists the client addresses, as bound.
+func (srv *Server) Addrs() []string {
+	var addrs []string
+	for _, l := range srv.listeners {
+		addr := env.BoundAddr(l)
+		if _, secure := l.(*tlsListener); secure {
+			addr = "tls:" + addr
+		}
+		addrs = append(addrs, addr)
+	}
+	return addrs
+}
+
+// SetIdleTimeout applies an idle timeout to connections that wait for their clients.
+func (srv *Server) SetIdleTimeout(idle time.Duration) {
+	for _, l := range srv.loops {
+		l.wake()
+	}
+	until := time.Time{} // never
+	if idle > 0 {
+		until = time.Now().Add(idle)
+	}
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	for _, info := range srv.conns {
+		if info.conn != nil {
+			info.conn.SetDeadline(until)
+		}
+	}
+}
+
+const (
+	// lastRead is how long a drain waits for commands in transit to an idle session.
+	lastRead = 10 * time.Millisecond
+	// DrainGrace is how long after that a session rejects commands before it is closed. If it were
+	// closed at once, a client that has just sent a command would not know whether it was executed.
+	DrainGrace = 200 * time.Millisecond
+)
+
+// Drain returns when all connections have ended, within DrainTimeout and until ctx ends. Then it calls
+// finish, with the time at which it began to reject commands. At the deadline it cancels the context
+// of all commands, which must end finish as well.
+func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) error {
+	srv.drainUntil.Store(time.Now().Add(srv.env.InUse().DrainTimeout).UnixNano())
+	srv.linger(ctx)
+	srv.env.Draining.Store(true)
+	srv.env.Log.Info("draining", zap.Int64("connections", srv.counts.open.Load()), zap.Stringer("timeout", srv.env.InUse().DrainTimeout))
+	stop := context.AfterFunc(ctx, func() { srv.drainUntil.Store(time.Now().UnixNano()) })
+	defer stop()
+	srv.stopAccepting()
+
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		began := time.Now()
+		for _, l := range srv.loops {
+			l.wake()
+		}
+		srv.wakeConns()
+		for _, l := range srv.loops {
+			<-l.done
+		}
+		srv.background.Wait()
+		finish(began)
+	}()
+	for expired := false; ; {
+		select {
+		case <-ended:
+			if cut := srv.counts.aborted.Load(); cut > 0 {
+				return fmt.Errorf("drain: %d connections did not finish in time", cut)
+			}
+			return nil
+		case <-time.After(50 * time.Millisecond):
+			if !expired && time.Now().After(srv.drainDeadline()) {
+				expired = true
+				srv.env.Cancel(errors.New("drain timed out"))
+				srv.mu.Lock()
+				for _, info := range srv.conns {
+					if info.conn != nil {
+						info.conn.Close()
+					}
+				}
+				srv.mu.Unlock()
+			}
+		}
+	}
+}
+
+// linger serves the open connections while clients use them: memcache has no way to ask a client to
+// reconnect, so only a connection that the client closes costs it no request.
+func (srv *Server) linger(ctx context.Context) {
+	idle := srv.env.InUse().DrainIdle
+	if idle == 0 {
+		return
+	}
+	srv.lingering.Store(true)
+	srv.stopAccepting()
+	srv.env.Log.Info("serving open connections until they are idle", zap.Int64("connections", srv.counts.open.Load()))
+	ctx, cancel := context.WithDeadline(ctx, srv.drainDeadline().Add(-time.Second)) // the rest is for the drain
+	defer cancel()
+	var read uint64
+	for active := time.Now(); srv.counts.open.Load() > 0 && time.Since(active) < idle && env.Sleep(ctx, lastRead); {
+		if now := srv.stripes.total(BytesRead); now != read {
+			read, active = now, time.Now()
+		}
+	}
+}
+
+func (srv *Server) drainDeadline() time.Time { return time.Unix(0, srv.drainUntil.Load()) }
+
+// wakeConns interrupts the reads of sessions on goroutines, so that they notice the drain.
+func (srv *Server) wakeConns() {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	for _, info := range srv.conns {
+		if info.conn != nil {
+			info.conn.SetReadDeadline(time.Now().Add(lastRead))
+		}
+	}
+}
+
+func (srv *Server) stopAccepting() {
+	for _, l := range srv.listeners {
+		l.Close()
+	}
+	srv.accepting.Wait()
+}
+
+// delayDrain makes a drain wait for srv.background.Done. It returns false if a drain has begun.
+func (srv *Server) delayDrain() bool {
+	srv.mu.Lock() // drain takes it after it has set draining, and before it waits
+	defer srv.mu.Unlock()
+	if srv.env.Draining.Load() {
+		return false
+	}
+	srv.background.Add(1)
+	return true
+}
+
+// endSession ends a session whose connection is closed, and counts it if the drain has interrupted it.
+func (srv *Server) endSession(s *session) {
+	if srv.env.Draining.Load() && !s.idle() && time.Now().After(srv.drainDeadline()) {
+		srv.counts.aborted.Add(1)
+	}
+	s.abandon()
+}
+
+// Close closes the listeners, and returns when all connections have ended.
+func (srv *Server) Close() {
+	srv.env.Draining.Store(true)
+	srv.stopAccepting()
+	for _, l := range srv.loops {
+		l.wake()
+		<-l.done
+	}
+	srv.background.Wait()
+	srv.logins.close()
+}

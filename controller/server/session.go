@@ -1,0 +1,311 @@
+package server
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/warmfrom"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// want is what a session needs next from the goroutine that does its I/O.
+type want uint8
+
+const (
+	wantInput  want = iota // all complete commands are answered
+	wantOutput             // highWater is reached: write what is gathered, then step again
+	wantAnswer             // do not touch the session until call.Done is called, then step again
+	wantDetach             // a long response follows: write what is gathered, call stream, then step again
+	wantMore               // read what has arrived, without waiting for any, then step again
+	wantClose              // write what is gathered, then close
+)
+
+// session processes the commands of one connection, and does no I/O. Its driver reads into the buffer
+// that space returns, calls received, then step until it wants input, and writes out. So a goroutine
+// and an event loop drive the same code. It is used by one goroutine at a time.
+//
+// If the engine responds asynchronously, step stops in the middle of the batch. The next call
+// continues at the same command, which finds the response: a request leaves nothing on the stack.
+type session struct {
+	env       *env.Env
+	gate      *route.Gate
+	logins    *logins
+	old       *warmfrom.Fleet // nil without warm-from
+	inspector Inspector
+
+	local  string         // the address that the client has connected to
+	remote string         // the address of the client
+	port   readrule.Rule  // of the address that the client has connected to
+	secure bool           // the connection has TLS
+	http   bool           // it executes a request of the HTTP gateway
+	conf   *config.Config // of this step
+	counts *counters
+	tally  tally
+
+	user    *users.User // that has logged in; nil without auth-file
+	limited bool        // not all commands are allowed to that user
+
+	parser  protocol.Parser
+	work    *workspace     // nil while idle
+	exec    shard.Executor // its Call.Done continues the session after any kind of wait
+	pending waitKind
+	out     output
+
+	input
+	batchState
+	routing
+	loans
+	sampling
+
+	closing bool
+	// leaving rejects new commands while the controller drains; earlier ones are still answered. A
+	// session is closed once it has rejected a command, or if it is still idle at until.
+	leaving, refused bool
+	until            time.Time
+	// detached streams a long response, with wantDetach.
+	detached func(emit func(line []byte) error) error
+}
+
+// input is the state of what a session has received and not parsed.
+type input struct {
+	start, end int   // the unparsed part of work.in
+	skip       int64 // bytes to drop before the next command
+	unread     bool  // the last read has filled its buffer, so the socket may have more
+	gathering  bool  // the batch is not complete yet: see wantMore
+
+	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
+	// command's line stays in the input buffer, because work.batch[0] points into it.
+	big       []byte
+	bigFilled int
+}
+
+// batchState is how far a session is in its batch: the commands in work.batch that are parsed and not answered.
+// Their slices point into the input buffer, so it does not move before the batch is finished.
+type batchState struct {
+	n, next    int  // parsed, answered
+	maxBatch   int  // how many are parsed together: one before the login, which changes the parser
+	unanswered int  // how many results of writes have no response yet
+	reply      mark // where the response to the current text read begins
+	failed     bool // the current text read was answered with an error
+}
+
+// routing is where the commands of a session are executed.
+type routing struct {
+	routed   bool // the controller has a cluster, so its shards may change and commands pass the gate
+	pass     route.Pass
+	rejected bool // the gate has rejected the current command
+
+	// With several shards, the commands before index placed go to the shard only, or routedBatch has their
+	// results.
+	placed      int
+	only        *shard.Shard
+	routedBatch *route.Batch
+	positions   route.Positions
+}
+
+// loans is what a session holds of the budget.
+type loans struct {
+	borrowed   int // bytes of the budget for replies
+	forResults int // of these
+	forClient  int // further bytes of it: see awaitClient
+	valueSize  int // that is expected of the next values of a routed batch
+
+	queues    *queues // nil: the session has no connection, and neither waits for memory nor borrows any
+	tickets   struct{ workspace, upload, writes ticket }
+	window    *window // of tickets.writes
+	trips     int     // that the writes of the batch take
+	busy      bool    // a queue has refused the batch
+	interrupt func()  // has the connection closed, from any goroutine
+}
+
+// waitKind identifies what a session waits for.
+type waitKind uint8
+
+const (
+	waitNothing   waitKind = iota
+	waitRead               // the executor, for the current read
+	waitWrites             // the executor, for consecutive writes of the batch
+	waitGate               // to open
+	waitBatch              // commands for several shards, or for a remote one
+	waitAdmission          // of the batch
+	waitWorkspace          // a large one
+	waitUpload             // memory for a value
+	waitOldWrite           // that prepares the old fleet for consecutive writes
+)
+
+// newSession returns the session of a client, which counts in a stripe. It has no connection yet.
+func (srv *Server) newSession(stripe int) *session {
+	s := &session{
+		env: srv.env, gate: srv.gate, logins: &srv.logins, old: srv.old, inspector: srv.inspector,
+		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
+	}
+	s.maxBatch = shard.BatchSize
+	s.routed, s.pass = srv.env.Cluster.Load() != nil, srv.gate.NewPass(stripe)
+	s.exec.Pipeline = s
+	if s.old != nil {
+		s.exec.Fill = s.readThrough
+	}
+	if users := s.logins.users; users != nil && users.Anonymous() {
+		s.parser.OfferLogin()
+	} else if users != nil {
+		s.parser.RequireLogin()
+		s.maxBatch = 1
+	}
+	s.configure()
+	return s
+}
+
+// configure applies the current settings.
+func (s *session) configure() {
+	s.conf = s.env.InUse()
+	s.parser.MaxItem = s.conf.MaxItemSize
+	s.parser.NoFlush, s.parser.NoDump = s.conf.DisableFlush, s.conf.DisableDumping
+	s.exec.Timeout = s.conf.OpTimeout
+	s.tracer = s.env.Tracing.Current()
+	switch users := s.logins.users; {
+	case users == nil:
+	case s.user == nil:
+		s.closing = !s.parser.Locked() && !users.Anonymous() // a login is required by now
+	default:
+		if user := users.Now(s.user); user != nil {
+			s.enter(user)
+		} else {
+			s.closing = true // the user was deleted
+		}
+	}
+}
+
+// received is called when n bytes were read into space.
+func (s *session) received(n int) {
+	s.exec.ExpireBarriers()
+	if s.big != nil {
+		s.receivedUpload(n)
+		return
+	}
+	s.end += n
+	s.unread = s.end == len(s.work.in)
+}
+
+// idle reports whether no command is partly received, and no response is unsent.
+func (s *session) idle() bool {
+	return s.start == s.end && s.big == nil && s.n == 0 && s.skip == 0 && s.out.empty()
+}
+
+// leave makes an idle session reject further commands.
+func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(DrainGrace) }
+
+// step parses and executes what was received. now is the approximate time. It returns wantInput
+// only when no complete command is left.
+func (s *session) step(now time.Time) want {
+	w := s.advance(now)
+	switch {
+	case w == wantMore:
+		s.pass.Exit()
+	case w != wantAnswer:
+		s.pass.Exit()
+		// A client that does not read must not keep others waiting.
+		s.leaveAdmission()
+		s.leaveCommands()
+	case s.pending == waitUpload:
+		s.leaveCommands()
+		s.awaitClient(0)
+	default:
+		s.awaitEngine()
+	}
+	return w
+}
+
+func (s *session) advance(now time.Time) want {
+	if s.work == nil {
+		return wantInput
+	}
+	s.exec.Turn = now
+	if s.conf != s.env.InUse() {
+		s.configure()
+	}
+	if kind := s.pending; kind != waitNothing {
+		s.answered()
+		if kind == waitWorkspace && s.resumeWide() {
+			return wantMore
+		}
+	}
+	for {
+		if !s.gathering {
+			if w := s.run(); w != wantInput {
+				return w
+			}
+			if s.closing {
+				return wantClose
+			}
+		}
+		more, err := s.parse()
+		if s.pending == waitUpload {
+			return wantAnswer
+		}
+		if err == nil && s.cramped(more) {
+			if !s.enterQueue(waitWorkspace, workspaceCost) {
+				return wantAnswer
+			}
+			if s.resumeWide() {
+				return wantMore
+			}
+			continue
+		}
+		s.gathering = !more && err == nil && s.extendInput()
+		if s.gathering {
+			return wantMore
+		}
+		if err != nil {
+			s.closing = true
+			if errors.Is(err, protocol.ErrTLS) {
+				s.env.Log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.remote), zap.String("address", s.local))
+			}
+		}
+		if s.limited {
+			s.restrict()
+		}
+		s.enforce(s.gate.Table())
+		if s.n == 0 && !more && err == nil {
+			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
+				return wantClose
+			}
+			s.busy = false
+			return wantInput
+		}
+		if !s.enterAdmission() {
+			return wantAnswer
+		}
+	}
+}
+
+// answered ends a wait. A read takes its response when run calls it again.
+func (s *session) answered() {
+	kind := s.pending
+	s.pending = waitNothing
+	switch kind {
+	case waitRead:
+		s.exec.Resume()
+	case waitWrites:
+		s.exec.Resume()
+		s.unanswered = len(s.work.Ops)
+	case waitAdmission, waitWorkspace, waitUpload:
+		q, t := s.queueOf(kind)
+		s.busy = !q.endWait(t)
+	}
+}
+
+// resumeWide continues to parse the batch in a large workspace. It reports whether more input should be read first.
+func (s *session) resumeWide() (unread bool) {
+	s.widen()
+	unread = s.unread
+	s.gathering, s.unread = true, false
+	return unread
+}

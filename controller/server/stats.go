@@ -1,0 +1,87 @@
+package server
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/attunekv/attune/controller/admin"
+)
+
+// Stats are the figures of a server. Those that count events do so since its start.
+type Stats struct {
+	Counters [numCounters]uint64
+	// Open connections, and all that were accepted, rejected, or closed by idle-timeout.
+	Open                           int64
+	Accepted, Rejected, IdleClosed uint64
+	// TLS handshakes that were complete and not resumed, and those that failed.
+	FullHandshakes, FailedHandshakes uint64
+	// Logins that succeeded, and those that failed.
+	Logins, FailedLogins uint64
+}
+
+// Stats returns the figures of the server.
+func (srv *Server) Stats() Stats {
+	st := Stats{
+		Open: srv.counts.open.Load(), Accepted: srv.counts.accepted.Load(), Rejected: srv.counts.rejected.Load(), IdleClosed: srv.counts.idle.Load(),
+		FullHandshakes: srv.handshakes.full.Load(), FailedHandshakes: srv.handshakes.failed.Load(),
+		Logins: srv.logins.ok.Load(), FailedLogins: srv.logins.wrong.Load(),
+	}
+	for c := range numCounters {
+		st.Counters[c] = srv.stripes.total(c)
+	}
+	st.Counters[GetExpired] = srv.env.ExpiredReads.Load() // executors count them, also for peers
+	return st
+}
+
+// Since returns st without the events that an earlier value has counted, as far as `stats reset` resets them.
+func (st Stats) Since(earlier Stats) Stats {
+	for c := range st.Counters {
+		st.Counters[c] -= earlier.Counters[c]
+	}
+	st.Accepted -= earlier.Accepted
+	st.Rejected -= earlier.Rejected
+	st.IdleClosed -= earlier.IdleClosed
+	return st
+}
+
+// Counts returns the figures that the web page shows.
+func (srv *Server) Counts() admin.Counts {
+	c := admin.Counts{
+		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses), Failed: srv.stripes.total(BackendErrors),
+		Connections: srv.counts.open.Load(),
+	}
+	for i := range numClasses {
+		of := &c.Writes
+		if i == classGet {
+			of = &c.Reads
+		}
+		buckets, _ := srv.stripes.latency(i)
+		for b := range of {
+			of[b] += buckets[b]
+		}
+	}
+	return c
+}
+
+// ConnStats emits `stats conns`.
+func (srv *Server) ConnStats(emit func(string, any)) {
+	for i, l := range srv.listeners {
+		p := strconv.Itoa(i + 1)
+		emit(p+":addr", connAddr(l.Addr()))
+		emit(p+":state", "conn_listening")
+		emit(p+":secs_since_last_cmd", int64(time.Since(srv.env.Started)/time.Second))
+	}
+	srv.mu.Lock()
+	conns := maps.Clone(srv.conns)
+	srv.mu.Unlock()
+	now := time.Now().Unix()
+	for _, id := range slices.Sorted(maps.Keys(conns)) {
+		c, p := conns[id], strconv.FormatUint(id, 10)
+		emit(p+":addr", c.remote)
+		emit(p+":listen_addr", c.local)
+		emit(p+":state", "conn_read")
+		emit(p+":secs_since_last_cmd", max(0, now-c.active.Load()))
+	}
+}

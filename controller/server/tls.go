@@ -1,0 +1,132 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/config"
+)
+
+// handshakeTimeout is how long a client may take for its TLS handshake.
+const handshakeTimeout = 10 * time.Second
+
+// tlsListener is a listener for TLS clients.
+type tlsListener struct {
+	net.Listener
+	conf *tls.Config
+}
+
+// secure enables TLS on l.
+func (srv *Server) secure(l net.Listener, clients config.TLSClients) (net.Listener, error) {
+	files, err := srv.env.Certificates.OfPort(srv.env.Config.ListenTLS)
+	if err != nil {
+		return nil, err
+	}
+	return &tlsListener{l, files.Server(&tls.Config{
+		ClientAuth: clients.Auth(), SessionTicketsDisabled: srv.env.Config.DisableTLSResumption,
+		// Small records are for browsers, which show the beginning of a page early.
+		DynamicRecordSizingDisabled: true,
+	})}, nil
+}
+
+// secured is a connection with TLS.
+type secured struct {
+	*tls.Conn
+	at *boundary
+
+	// more is set if received data may remain to be decrypted, and ended after EOF or a TLS error.
+	more, ended bool
+	reply       [1][]byte // becomes loopConn.unsent
+}
+
+// boundary is the transport below TLS: the connection or, once buffered is set, two buffers that the
+// event loop fills and drains. crypto/tls survives a temporary error, and continues at the next call.
+type boundary struct {
+	net.Conn
+	buffered bool
+	in, out  []byte
+}
+
+func (b *boundary) Read(p []byte) (int, error) {
+	if !b.buffered {
+		return b.Conn.Read(p)
+	}
+	n := copy(p, b.in)
+	if b.in = b.in[n:]; n == 0 {
+		b.in = nil
+		return 0, errWouldBlock
+	}
+	return n, nil
+}
+
+func (b *boundary) Write(p []byte) (int, error) {
+	if !b.buffered {
+		return b.Conn.Write(p)
+	}
+	b.out = append(b.out, p...)
+	return len(p), nil
+}
+
+func (b *boundary) Close() error {
+	if !b.buffered {
+		return b.Conn.Close()
+	}
+	return nil
+}
+
+// wouldBlock is the temporary net.Error for an empty input buffer.
+type wouldBlock struct{}
+
+var errWouldBlock error = wouldBlock{}
+
+func (wouldBlock) Error() string   { return "no input is buffered" }
+func (wouldBlock) Timeout() bool   { return true }
+func (wouldBlock) Temporary() bool { return true }
+
+// handshake runs the TLS handshake of a new client. On failure it returns nil, and sends the client
+// the reason as far as TLS does. At most half of all connections may be in a handshake, so that
+// stalled handshakes cannot lock out clients that complete theirs.
+func (srv *Server) handshake(c net.Conn, conf *tls.Config) *secured {
+	defer srv.handshakes.running.Add(-1)
+	if srv.handshakes.running.Add(1) > int64(max(srv.env.InUse().MaxConns/2, 1)) {
+		srv.counts.rejected.Add(1)
+		srv.env.Log.Warn("TLS connection rejected: half of max-conns are in their handshake; max-conns-per-address limits a single client", zap.String("client", c.RemoteAddr().String()))
+		return nil
+	}
+	c.SetDeadline(time.Now().Add(handshakeTimeout))
+	at := &boundary{Conn: c}
+	t := tls.Server(at, conf)
+	err := t.HandshakeContext(context.Background())
+	var plain tls.RecordHeaderError
+	switch {
+	case err == nil:
+		c.SetDeadline(time.Time{})
+		if t.ConnectionState().DidResume {
+			srv.handshakes.resumed.Add(1)
+		} else {
+			srv.handshakes.full.Add(1)
+		}
+		return &secured{Conn: t, at: at}
+	case errors.Is(err, io.EOF): // a load balancer's health check
+		return nil
+	case errors.As(err, &plain) && plain.Conn != nil:
+		io.WriteString(c, "CLIENT_ERROR this address speaks TLS only\r\n")
+		err = errors.New("the client does not speak TLS: turn it on there, or use an address of listen without tls")
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		err = fmt.Errorf("the client did not complete it within %v", handshakeTimeout)
+	case strings.HasSuffix(err.Error(), "bad record MAC"): // of TLS 1.3 clients that give up without encryption
+		err = fmt.Errorf("%w: the client probably does not accept this certificate", err)
+	}
+	srv.handshakes.failed.Add(1)
+	srv.env.Log.Warn("TLS handshake failed", zap.String("client", c.RemoteAddr().String()), zap.String("address", c.LocalAddr().String()), zap.Error(err))
+	return nil
+}

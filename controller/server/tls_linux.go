@@ -1,0 +1,130 @@
+package server
+
+import (
+	"bytes"
+	"io"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/rawio"
+)
+
+// An event loop does the I/O of TLS connections like that of others. Input passes through decrypt to
+// the session, and responses pass through encrypt. They are encrypted into the loop's buffer, so an
+// idle connection holds none.
+
+// tlsReadSize is the size of an unbatched read from a socket.
+const tlsReadSize = 32 << 10
+
+// readTLS is read for a connection with TLS.
+func (l *loop) readTLS(lc *loopConn) bool {
+	if l.cipherIn == nil {
+		l.cipherIn = make([]byte, tlsReadSize)
+	}
+	n, errno := rawio.Read(lc.fd, l.cipherIn)
+	return l.handleReadTLS(lc, l.cipherIn, n, errno)
+}
+
+// handleReadTLS is handleRead for a connection with TLS: n bytes were read into b.
+func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
+	switch {
+	case errno == unix.EAGAIN || errno == unix.EINTR:
+		return true
+	case n <= 0:
+		l.close(lc)
+		return false
+	}
+	lc.since = l.now
+	lc.s.tally.add(BytesRead, n)
+	if lc.tls.at.in = b[:n:n]; !l.decrypt(lc) {
+		return false
+	}
+	lc.keepCipherIn()
+	return true
+}
+
+// keepCipherIn copies pending ciphertext out of the loop's buffer, when the session has to wait for
+// the engine or the client.
+func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
+
+// decrypt passes the received plaintext to the session, and steps it. It reports whether the
+// connection is still open.
+func (l *loop) decrypt(lc *loopConn) bool {
+	switch {
+	case lc.readPlaintext() > 0:
+		return l.pump(lc) // which comes back here if there is more
+	case lc.tls.ended:
+		l.close(lc)
+		return false
+	}
+	lc.s.release()
+	return true
+}
+
+// readPlaintext decrypts input until the buffer of the session is full, and returns the number of bytes.
+func (lc *loopConn) readPlaintext() (got int) {
+	t := lc.tls
+	for t.more = !t.ended; t.more; {
+		space := lc.s.space()
+		if len(space) == 0 {
+			break
+		}
+		n, err := t.Read(space)
+		if n > 0 {
+			lc.s.received(n)
+			got += n
+		}
+		t.more, t.ended = err == nil, err != nil && err != errWouldBlock
+	}
+	return got
+}
+
+// encrypt encrypts the responses in lc.unsent.
+func (l *loop) encrypt(lc *loopConn) {
+	at := lc.tls.at
+	at.out = append(l.cipherOut[:0], at.out...) // it may hold the response to a key update
+	for _, seg := range lc.unsent {
+		if len(seg) > 0 {
+			_, _ = lc.tls.Write(seg) // into memory; the next read reports a TLS failure
+		}
+	}
+	lc.s.out.release()
+	lc.tls.reply[0] = at.out
+	lc.unsent = lc.tls.reply[:]
+	if l.cipherOut, at.out = at.out[:0], nil; cap(l.cipherOut) > keepBuffer {
+		l.cipherOut = nil
+	}
+}
+
+// keepCipherOut copies what the socket did not take out of the loop's memory.
+func (lc *loopConn) keepCipherOut() {
+	if lc.tls != nil && len(lc.unsent) > 0 {
+		lc.unsent = [][]byte{bytes.Clone(lc.unsent[0])}
+	}
+}
+
+// sealer encrypts what is written to it on the way to w.
+type sealer struct {
+	t *secured
+	w io.Writer
+}
+
+func (s sealer) Write(b []byte) (int, error) {
+	if _, err := s.t.Write(b); err != nil {
+		return 0, err
+	}
+	_, err := s.w.Write(s.t.at.out)
+	if s.t.at.out = s.t.at.out[:0]; err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// closeNotify sends the close_notify alert, unless a response is partly sent.
+func (lc *loopConn) closeNotify() {
+	if lc.unsent == nil && !lc.waits {
+		_ = lc.tls.Close()
+		rawio.Write(lc.fd, lc.tls.at.out)
+	}
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/failure"
+)
+
+// Trace executes commands in a session of its own, and returns the replies and the Trace, which
+// the caller ends.
+func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err error) {
+	if srv.env.Draining.Load() {
+		return "", nil, failure.Draining
+	}
+	s, answered := srv.socketless(0)
+	defer srv.endSession(s)
+	if s.parser.Locked() {
+		if srv.env.InUse().AdminTokenFile == "" {
+			return "", nil, errors.New("clients have to log in here (auth-file), so commands are traced only for operators with a token: set admin-token-file")
+		}
+		s.parser.LoggedIn()
+	}
+	s.received(copy(s.space(), commands))
+	c := &captured{limit: s.conf.MaxItemSize + highWater}
+	begun := srv.env.Tracing.NewTrace("trace", srv.env.Tracing.Exporter())
+	s.exec.Call.Trace, s.callerTrace = begun, true
+	defer func() {
+		if err != nil {
+			begun.End("")
+		}
+	}()
+	if !s.pump(c, answered) && c.Len() == 0 {
+		return "", nil, errors.New("the command ends the connection, and has no answer")
+	}
+	begun.Note("answered")
+	if !s.idle() {
+		return "", nil, errors.New("the command is not whole: it ends in \\r\\n, and so does its value, of as many bytes as it says")
+	}
+	forwarded := slices.ContainsFunc(begun.Steps(), func(step attune.Step) bool { return strings.HasPrefix(step.Text, "sent to ") })
+	if table := srv.gate.Table(); forwarded && !table.Sharded() {
+		seen := attune.Session{Seen: s.exec.Call.Session.Seen, Anchored: true}
+		if err := consistency.Barrier(srv.env.Ctx, table.Root.Engine, seen, srv.env.InUse().OpTimeout); err != nil {
+			return "", nil, err
+		}
+		begun.Note("a read here sees it")
+	}
+	if c.dropped > 0 {
+		fmt.Fprintf(&c.Buffer, "\r\n(%d more bytes are left out)\r\n", c.dropped)
+	}
+	return c.String(), begun, nil
+}
+
+// socketless returns a session without a connection, and its channel for [session.pump].
+func (srv *Server) socketless(stripe int) (*session, <-chan struct{}) {
+	s, answered := srv.newSession(stripe), make(chan struct{}, 1)
+	s.exec.Call.Done = func() { answered <- struct{}{} }
+	return s, answered
+}
+
+// captured is the connection of a session without a socket: it keeps the reply.
+type captured struct {
+	net.Conn // nil: pump calls only the methods below
+	bytes.Buffer
+	limit   int // of the bytes that are kept; 0 is none
+	dropped int
+}
+
+func (c *captured) Read([]byte) (int, error)         { return 0, io.EOF }
+func (c *captured) SetWriteDeadline(time.Time) error { return nil }
+
+func (c *captured) Write(b []byte) (int, error) {
+	kept := b
+	if c.limit > 0 {
+		kept = b[:min(len(b), c.limit-c.Len())]
+	}
+	c.Buffer.Write(kept)
+	c.dropped += len(b) - len(kept)
+	return len(b), nil
+}

@@ -1,0 +1,213 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/protocol"
+)
+
+// A system call costs more than a small command. So a turn of the loop makes two: one reads from all
+// ready connections, and one sends all small responses. Large responses are sent separately, as are
+// all responses if the system does not support batched calls.
+
+const (
+	// maxTurn bounds the connections served in a turn.
+	maxTurn = 64
+	// maxCalls bounds the socket calls made together: meanwhile the thread runs nothing else, and
+	// the garbage collector waits for it.
+	maxCalls = 32
+	// smallRead and smallSend bound the sizes of commands and responses that share a call. They are
+	// no powers of two, so that neighbours do not compete for cache lines.
+	smallRead = 4<<10 - 64
+	smallSend = 4<<10 - 64
+)
+
+// turn holds the batched socket reads and writes of a loop.
+type turn struct {
+	batch   *rawio.Batch // nil: batching is unavailable
+	in      []byte
+	reads   []rawio.Transfer // into in
+	readers []*loopConn      // parallel to reads
+	lookups []shard.Lookup   // the first key of each read
+	open    bool             // a flush will follow
+	out     []byte
+	sends   []rawio.Transfer // of out
+	senders []*loopConn      // parallel to sends
+}
+
+// newTurn logs once if calls have to be made one by one, and why.
+func (srv *Server) newTurn() turn {
+	batch, err := rawio.NewBatch(cmp.Or(srv.env.Config.Hooks.SocketCalls, maxCalls))
+	if err != nil {
+		if srv.batched.Swap(oneByOne) != oneByOne {
+			srv.env.Log.Warn("the system does not take several socket calls together, so this controller needs more CPU", zap.Error(err))
+		}
+		return turn{}
+	}
+	srv.batched.CompareAndSwap(0, batched)
+	return turn{
+		batch: batch, in: make([]byte, maxTurn*smallRead), out: make([]byte, 0, maxTurn*smallSend),
+		reads: make([]rawio.Transfer, 0, maxTurn), readers: make([]*loopConn, 0, maxTurn),
+		sends: make([]rawio.Transfer, 0, maxTurn), senders: make([]*loopConn, 0, maxTurn),
+	}
+}
+
+func (t *turn) close() {
+	if t.batch != nil {
+		t.batch.Close()
+	}
+}
+
+// serve handles the events of a turn.
+func (l *loop) serve(events []unix.EpollEvent) {
+	t := &l.turn
+	// One event of wakefd may stand for many connections.
+	t.open = t.batch != nil && (len(events) > 1 || len(events) == 1 && int(events[0].Fd) == l.wakefd)
+	if t.open {
+		l.readAhead(events)
+	}
+	next := 0 // of reads
+	for _, ev := range events {
+		if int(ev.Fd) == l.wakefd {
+			l.woken()
+			continue
+		}
+		lc := l.conns[ev.Fd]
+		if next == len(t.readers) || t.reads[next].FD != int(ev.Fd) {
+			if lc != nil {
+				l.handle(lc, ev.Events)
+			}
+			continue
+		}
+		read, reader := &t.reads[next], t.readers[next]
+		t.readers[next] = nil
+		next++
+		if lc == reader { // else it was closed meanwhile
+			l.markActive(lc)
+			if lc.tls != nil {
+				l.handleReadTLS(lc, read.B, read.N, read.Errno)
+				continue
+			}
+			space := lc.s.spaceFor(min(read.N+1, smallRead)) // it is full only if there may be more
+			n := copy(space, read.B[:max(read.N, 0)])
+			if n == smallRead && n < len(space) { // there may be more; the next turn detects EOF or an error
+				more, _ := rawio.Read(lc.fd, space[n:])
+				n += max(more, 0)
+			}
+			l.handleRead(lc, n, read.Errno)
+		}
+	}
+	t.reads, t.readers = t.reads[:0], t.readers[:0]
+	l.flush()
+	t.open = false
+}
+
+// readAhead reads from the connections that can take input.
+func (l *loop) readAhead(events []unix.EpollEvent) {
+	t := &l.turn
+	for _, ev := range events {
+		if int(ev.Fd) == l.wakefd {
+			continue
+		}
+		if lc := l.conns[ev.Fd]; lc != nil && !lc.parked && lc.unsent == nil && lc.s.hasRoom(smallRead) {
+			at := len(t.reads) * smallRead
+			t.reads = append(t.reads, rawio.Transfer{FD: lc.fd, B: t.in[at : at+smallRead]})
+			t.readers = append(t.readers, lc)
+		}
+	}
+	t.batch.Read(t.reads)
+	l.prefetch()
+}
+
+// prefetch prefetches the memory that the first command of each idle session will touch, so that
+// they do not wait for it one after the other. The session does so for the rest of a pipeline.
+func (l *loop) prefetch() {
+	t := &l.turn
+	t.lookups = t.lookups[:0]
+	for i := range t.reads {
+		if r := &t.reads[i]; r.N > 0 && t.readers[i].s.work == nil && t.readers[i].tls == nil {
+			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
+				key := attune.Key{Text: text}
+				s := t.readers[i].s
+				sh := s.gate.Table().Route(&key)
+				if sh == nil {
+					continue
+				}
+				s.positions.Prefetch(sh.Number)
+				if sh.Level != consistency.Linearizable { // else see prefetchAnswered
+					t.lookups = append(t.lookups, shard.Lookup{Replica: sh.Replica, Hash: key.Hash})
+				}
+			}
+		}
+	}
+	shard.PrefetchAll(t.lookups)
+	clear(t.lookups) // a replica may move away
+}
+
+// prefetchAnswered is prefetch for the reads whose barrier has ended. What was prefetched before it has
+// left the cache.
+func (l *loop) prefetchAnswered(answers []*loopConn) {
+	t := &l.turn
+	t.lookups = t.lookups[:0]
+	for _, lc := range answers {
+		if s := lc.s; lc.parked && s.exec.AwaitsBarrier() {
+			key := &s.work.batch[s.next].Op.Key
+			if sh := s.route(key); sh != nil {
+				t.lookups = append(t.lookups, shard.Lookup{Replica: sh.Replica, Hash: key.Hash})
+			}
+		}
+	}
+	shard.PrefetchAll(t.lookups)
+	clear(t.lookups)
+}
+
+// gather adds a small response to the batched write, if it is all that lc sends in this turn, and
+// reports whether it did. If lc sends more after all, flush runs first.
+func (l *loop) gather(lc *loopConn) bool {
+	t := &l.turn
+	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || lc.tls != nil && (lc.tls.more || lc.tls.ended) {
+		return false
+	}
+	if len(t.sends) == maxTurn {
+		l.flush()
+	}
+	from := len(t.out)
+	t.out = append(t.out, lc.unsent[0]...)
+	t.sends = append(t.sends, rawio.Transfer{FD: lc.fd, B: t.out[from:]})
+	t.senders = append(t.senders, lc)
+	lc.waits, lc.unsent = true, nil
+	lc.s.out.release()
+	return true
+}
+
+// flush sends the gathered responses.
+func (l *loop) flush() {
+	t := &l.turn
+	if len(t.sends) == 0 {
+		return
+	}
+	t.batch.Write(t.sends)
+	for i := range t.sends {
+		send, lc := &t.sends[i], t.senders[i]
+		t.senders[i] = nil
+		lc.waits = false
+		lc.s.tally.add(BytesWritten, max(send.N, 0))
+		switch {
+		case send.N == len(send.B):
+		case send.Errno == 0 || send.Errno == unix.EAGAIN || send.Errno == unix.EINTR:
+			lc.unsent = [][]byte{bytes.Clone(send.B[max(send.N, 0):])}
+			l.register(lc, unix.EPOLLOUT)
+		default:
+			l.close(lc)
+		}
+	}
+	t.sends, t.senders, t.out = t.sends[:0], t.senders[:0], t.out[:0]
+}

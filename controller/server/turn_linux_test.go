@@ -1,0 +1,230 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/rawio"
+)
+
+// turning is a loop that takes a turn when told, and its clients.
+type turning struct {
+	*loop
+	t       *testing.T
+	conns   []*loopConn
+	clients []int
+	closed  []bool
+}
+
+func newTurning(t *testing.T, clients int) *turning {
+	t.Helper()
+	srv := start(t, testConfig())
+	w := &turning{t: t, loop: &loop{srv: srv, env: srv.env, counts: srv.stripes.at(0), wakefd: -1, turn: srv.newTurn()}, closed: make([]bool, clients)}
+	if w.turn.batch == nil {
+		t.Skip("the system does not take several calls together")
+	}
+	t.Cleanup(w.turn.close)
+	var err error
+	if w.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { unix.Close(w.epfd) })
+	for i := range clients {
+		fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { unix.Close(fds[1]) })
+		lc := w.attach(fds[0])
+		lc.onClose = func() { w.closed[i] = true }
+		w.conns = append(w.conns, lc)
+		w.clients = append(w.clients, fds[1])
+	}
+	t.Cleanup(func() {
+		for _, lc := range w.loop.conns {
+			if lc != nil {
+				w.close(lc)
+			}
+		}
+	})
+	return w
+}
+
+func (w *turning) attach(fd int) *loopConn {
+	lc := &loopConn{fd: fd, s: w.srv.newSession(0), info: new(connInfo), onClose: func() {}}
+	for len(w.loop.conns) <= fd {
+		w.loop.conns = append(w.loop.conns, nil)
+	}
+	w.loop.conns[fd] = lc
+	w.live++
+	w.register(lc, unix.EPOLLIN)
+	return lc
+}
+
+// turnOnce serves what epoll finds now.
+func (w *turning) turnOnce() {
+	w.t.Helper()
+	events := make([]unix.EpollEvent, maxTurn)
+	n, errno := rawio.Wait(w.epfd, events, 0)
+	if errno != 0 {
+		w.t.Fatal(errno)
+	}
+	w.serve(events[:n])
+	w.count()
+}
+
+func (w *turning) send(i int, s string) {
+	w.t.Helper()
+	if _, errno := rawio.Write(w.clients[i], []byte(s)); errno != 0 {
+		w.t.Fatal(errno)
+	}
+}
+
+// got is what client i has received.
+func (w *turning) got(i int) string {
+	b := make([]byte, 1<<20)
+	n, _ := rawio.Read(w.clients[i], b)
+	return string(b[:max(n, 0)])
+}
+
+func (w *turning) want(i int, reply string) {
+	w.t.Helper()
+	if got := w.got(i); got != reply {
+		w.t.Errorf("client %d got %.60q, want %.60q", i, got, reply)
+	}
+}
+
+// TestATurnAnswersAllClients in order: small and large commands, alone, in pipelines and in
+// parts.
+func TestATurnAnswersAllClients(t *testing.T) {
+	w := newTurning(t, 50)
+	big := strings.Repeat("b", 10_000)
+	for round := range 3 {
+		for i := range w.clients {
+			switch i % 4 {
+			case 0:
+				w.send(i, fmt.Sprintf("set k%d 0 0 2\r\nv%d\r\nget k%d\r\n", i, round, i))
+			case 1:
+				w.send(i, "get no")
+			case 2:
+				w.send(i, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(big), big))
+			case 3:
+				w.send(i, fmt.Sprintf("version\r\nget k%d\r\nmn\r\n", i-1))
+			}
+		}
+		w.turnOnce()
+		w.turnOnce() // the rest of what was large
+		for i := range w.clients {
+			switch i % 4 {
+			case 0:
+				w.want(i, fmt.Sprintf("STORED\r\nVALUE k%d 0 2\r\nv%d\r\nEND\r\n", i, round))
+			case 1:
+				w.want(i, "")
+				w.send(i, "ne\r\n")
+			case 2:
+				w.want(i, "STORED\r\n")
+			case 3:
+				if got := w.got(i); !strings.HasPrefix(got, "VERSION ") || !strings.HasSuffix(got, "END\r\nMN\r\n") || round > 0 && !strings.Contains(got, big) {
+					t.Errorf("client %d got %.60q", i, got)
+				}
+			}
+		}
+		w.turnOnce()
+		for i := 1; i < len(w.clients); i += 4 {
+			w.want(i, "END\r\n")
+		}
+	}
+	sent, received := w.counts.n[BytesWritten].Load(), w.counts.n[BytesRead].Load()
+	if sent < 2*12*10_000 || received < 3*12*10_000 || sent > 400_000 || received > 500_000 {
+		t.Errorf("%d bytes are counted as sent, %d as received", sent, received)
+	}
+}
+
+// TestAFullSocketInATurn: its client gets the rest when it reads again, the others notice
+// nothing.
+func TestAFullSocketInATurn(t *testing.T) {
+	w := newTurning(t, 3)
+	filled := 0
+	for errno := error(nil); errno == nil; {
+		var n int
+		if n, errno = unix.Write(w.conns[1].fd, make([]byte, 1000)); n > 0 {
+			filled += n
+		}
+	}
+	for i := range w.clients {
+		w.send(i, "mn\r\n")
+	}
+	w.turnOnce()
+	w.want(0, "MN\r\n")
+	w.want(2, "MN\r\n")
+	if w.closed[1] || w.conns[1].unsent == nil {
+		t.Fatalf("closed %v, to be sent %q", w.closed[1], w.conns[1].unsent)
+	}
+	w.send(1, "mn\r\n") // it is not read before
+	w.turnOnce()
+	all := ""
+	for range 100 {
+		all += w.got(1)
+		w.turnOnce()
+	}
+	if len(all) != filled+8 || !strings.HasSuffix(all, "MN\r\nMN\r\n") {
+		t.Errorf("got %d bytes, want %d and two replies; they end in %.20q", len(all), filled, all[max(len(all)-20, 0):])
+	}
+}
+
+// TestAClientThatLeavesInATurn, between the read of its command and the reply.
+func TestAClientThatLeavesInATurn(t *testing.T) {
+	w := newTurning(t, 3)
+	for i := range w.clients {
+		w.send(i, "mn\r\n")
+	}
+	events := make([]unix.EpollEvent, maxTurn)
+	n, _ := rawio.Wait(w.epfd, events, 0)
+	w.turn.open = true
+	w.readAhead(events[:n])
+	unix.Close(w.clients[1])
+	for i := range w.turn.reads {
+		r := &w.turn.reads[i]
+		w.handleRead(w.turn.readers[i], copy(w.turn.readers[i].s.space(), r.B[:r.N]), r.Errno)
+	}
+	w.flush()
+	w.want(0, "MN\r\n")
+	w.want(2, "MN\r\n")
+	if !w.closed[1] || w.closed[0] || w.closed[2] {
+		t.Errorf("closed: %v", w.closed)
+	}
+}
+
+// TestADescriptorUsedAgainInATurn: what was read of a connection that is closed before it
+// has its turn is not taken for what the next one with that descriptor says.
+func TestADescriptorUsedAgainInATurn(t *testing.T) {
+	w := newTurning(t, 2)
+	w.send(0, "quit\r\n")
+	w.send(1, "set k 0 0 1\r\nx\r\n")
+	var next *loopConn
+	w.conns[0].onClose = func() {
+		fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { unix.Close(fds[1]) })
+		fd := w.conns[1].fd
+		w.close(w.conns[1])
+		if err := unix.Dup3(fds[0], fd, unix.O_CLOEXEC); err != nil {
+			t.Fatal(err)
+		}
+		unix.Close(fds[0])
+		next, w.clients[1] = w.attach(fd), fds[1]
+	}
+	w.turnOnce()
+	if next == nil || !w.closed[1] || next.s.end != 0 {
+		t.Fatalf("%+v is closed %v", next, w.closed[1])
+	}
+	w.want(1, "")
+	w.send(1, "mg k v\r\n")
+	w.turnOnce()
+	w.want(1, "EN\r\n")
+}

@@ -1,0 +1,87 @@
+package server
+
+import (
+	"sync"
+
+	"github.com/attunekv/attune/protocol"
+)
+
+// A value that does not fit the input buffer is received into memory of its own, which counts from its first
+// byte until its command is answered. Without room, the rest of the value stays in the socket.
+
+// uploads is the queue for that memory.
+type uploads struct {
+	queue
+
+	receiversMu sync.Mutex
+	receivers   map[*ticket]func() // of incomplete values: see session.interrupt
+}
+
+// interrupt closes the connections whose values are incomplete. It is called when none of them has sent anything
+// for seconds while others wait: they might keep their memory for ever.
+func (u *uploads) interrupt() {
+	u.receiversMu.Lock()
+	defer u.receiversMu.Unlock()
+	for _, interrupt := range u.receivers {
+		interrupt()
+	}
+	clear(u.receivers)
+}
+
+// setReceiving records how to interrupt the connection that receives a value, or with nil that it does not.
+func (u *uploads) setReceiving(t *ticket, interrupt func()) {
+	u.receiversMu.Lock()
+	defer u.receiversMu.Unlock()
+	if interrupt == nil {
+		delete(u.receivers, t)
+		return
+	}
+	u.receivers[t] = interrupt
+}
+
+// beginUpload makes the session receive the data block of r, of which head has arrived. If it has to wait for
+// memory, waitUpload is pending instead, and r is parsed again later.
+func (s *session) beginUpload(r *protocol.Request, head []byte) {
+	size := r.Body + r.Trailer
+	if t := &s.tickets.upload; s.queues != nil && r.Kind == protocol.Op {
+		if t.cost == 0 && !s.enterQueue(waitUpload, size) {
+			return
+		}
+		s.queues.uploads.setReceiving(t, s.interrupt)
+		s.queues.uploads.advanced(s.exec.Turn)
+	}
+	s.big = make([]byte, size)
+	s.bigFilled = copy(s.big, head)
+	s.start, s.unread = s.end, false
+}
+
+// receivedUpload is called when n bytes of the data block were read.
+func (s *session) receivedUpload(n int) {
+	s.bigFilled += n
+	if t := &s.tickets.upload; t.cost > 0 && s.bigFilled == len(s.big) {
+		s.queues.uploads.setReceiving(t, nil)
+	}
+}
+
+// continueUpload completes the command if its data block is here, and reports whether it is.
+func (s *session) continueUpload() bool {
+	if s.bigFilled < len(s.big) {
+		if s.tickets.upload.cost > 0 {
+			s.queues.uploads.advanced(s.exec.Turn)
+		}
+		return false
+	}
+	r := &s.work.batch[0]
+	s.parser.SetBody(r, s.big[:r.Body:r.Body], s.big[r.Body:])
+	s.big = nil
+	s.n = 1
+	return true
+}
+
+// leaveUpload returns the memory of the value, if the session has any.
+func (s *session) leaveUpload() {
+	if t := &s.tickets.upload; t.cost > 0 {
+		s.queues.uploads.setReceiving(t, nil)
+		s.queues.uploads.leave(t, s.hasFailed(), s.exec.Turn)
+	}
+}

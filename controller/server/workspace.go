@@ -1,0 +1,202 @@
+package server
+
+import (
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/protocol"
+)
+
+// A session that keeps its workspace while it waits counts it in the budget: as commands while it waits for an
+// engine, and as replies while it waits for its client. While either account is full, sessions get small
+// workspaces, which suffice for light clients. The others queue for large ones.
+
+const (
+	// InputSize is the size of a connection's input buffer. It holds any command of usual length whose
+	// value is not Large; other values are read into their own memory.
+	InputSize = kvadapter.Large + 4<<10
+	// workspaceCost is the memory of a large workspace.
+	workspaceCost = InputSize + shard.BatchSize*commandCost
+	// smallBatch and smallIn are batchSize and inSize of a small workspace.
+	smallBatch = 4
+	smallIn    = 2 << 10
+)
+
+// workspace is what a session needs while it processes input. An idle one has none, as there may be
+// ten thousand idle connections.
+type workspace struct {
+	small bool
+	in    []byte
+	commands
+	reply []byte // becomes out.buf
+
+	// The workspace's own buffers, while borrowed ones take their places.
+	short   *commands
+	shortIn []byte
+
+	held time.Time // when the gate began to hold the batch; zero: it has not
+
+	old oldReads // only with an old fleet
+}
+
+// commands is the memory that grows with the length of a batch.
+type commands struct {
+	batch []protocol.Request
+	shard.Scratch
+}
+
+var (
+	workspaces = sync.Pool{New: func() any {
+		return &workspace{in: make([]byte, InputSize), commands: commands{batch: make([]protocol.Request, shard.BatchSize)}}
+	}}
+	smallWorkspaces = sync.Pool{New: func() any {
+		return &workspace{small: true, in: make([]byte, smallIn), commands: commands{batch: make([]protocol.Request, smallBatch)}}
+	}}
+)
+
+// smallWorkspace returns one with an input buffer of at least so many bytes.
+func smallWorkspace(in int) *workspace {
+	w := smallWorkspaces.Get().(*workspace)
+	if in > smallIn {
+		w.in = make([]byte, in)
+	}
+	return w
+}
+
+// recycle returns a workspace to its pool, if nothing points into it.
+func (w *workspace) recycle() {
+	switch {
+	case !w.small:
+		w.shrink()
+		workspaces.Put(w)
+	case max(len(w.in), cap(w.reply), w.ValueCapacity()) <= smallIn:
+		smallWorkspaces.Put(w)
+	}
+}
+
+// crowded reports whether there is no room for another large workspace, or it might be kept by an upload that
+// waits.
+func (s *session) crowded() bool {
+	if s.queues == nil {
+		return false
+	}
+	b := s.env.Budget
+	return min(b.Commands.Free(), b.Replies.Free()) < int64(workspaceCost) || s.queues.uploads.length.Load() > 0
+}
+
+// space returns the memory for the next received bytes.
+func (s *session) space() []byte { return s.spaceFor(0) }
+
+// spaceFor is space for n bytes that were read already, after hasRoom.
+func (s *session) spaceFor(n int) []byte {
+	if s.big != nil {
+		return s.big[s.bigFilled:]
+	}
+	if s.work == nil {
+		if s.crowded() {
+			s.work = smallWorkspace(n)
+		} else {
+			s.work = workspaces.Get().(*workspace)
+		}
+		s.out.buf, s.work.reply = s.work.reply, nil
+	}
+	if s.start > 0 && s.n == 0 {
+		// Nothing points into the buffer between steps, so it may move.
+		s.end = copy(s.work.in, s.work.in[s.start:s.end])
+		s.start = 0
+	}
+	return s.work.in[s.end:]
+}
+
+// hasRoom reports whether spaceFor has n bytes, which are less than inSize.
+func (s *session) hasRoom(n int) bool {
+	return s.work == nil || s.big == nil && len(s.work.in)-(s.end-s.start) >= n
+}
+
+// cramped reports whether a small workspace has ended the batch. more is the result of parse.
+func (s *session) cramped(more bool) bool {
+	if more {
+		return s.work.small && s.n == smallBatch && (s.start < s.end || s.unread)
+	}
+	return s.work.small && s.unread
+}
+
+// widen replaces a small workspace by a large one, in the middle of parsing a batch. The small one is not
+// recycled, as the batch points into it.
+func (s *session) widen() {
+	small := s.work
+	s.work = workspaces.Get().(*workspace)
+	copy(s.work.batch, small.batch[:s.n])
+	s.start, s.end = 0, copy(s.work.in, small.in[s.start:s.end])
+	if s.out.empty() {
+		s.out.buf, s.work.reply = s.work.reply, nil
+	}
+}
+
+// release is called when the session waits for input. It gives up the workspace, or as much of it as it should.
+func (s *session) release() {
+	switch rest := s.end - s.start; {
+	case s.work == nil:
+	case s.big != nil || s.n > 0 || s.out.size > 0:
+		s.awaitClient(0)
+	case rest == 0:
+		s.giveUp(nil)
+	case !s.work.small && s.crowded():
+		// Else a pipeline that is never read to its end would keep its large workspace, and pass the queue.
+		s.giveUp(smallWorkspace(min(rest+smallIn, InputSize)))
+	default:
+		s.awaitClient(0)
+	}
+}
+
+// giveUp recycles the workspace. next, which may be nil, takes its place and its unparsed input.
+func (s *session) giveUp(next *workspace) {
+	w, rest := s.work, s.work.in[s.start:s.end]
+	w.reply, s.out.buf = s.out.buf, nil
+	s.exec.Release()
+	s.work, s.start, s.end, s.unread = next, 0, 0, false
+	if next != nil {
+		s.end = copy(next.in, rest)
+	}
+	w.recycle()
+	s.repay(s.borrowed)
+	s.holdForClient(0)
+}
+
+// awaitEngine counts the workspace of a session that waits for an engine, or for the admission to it.
+func (s *session) awaitEngine() {
+	s.holdForClient(0)
+	if t := &s.tickets.workspace; s.queues != nil && !s.work.small && t.cost == 0 {
+		s.queues.commands.hold(t, workspaceCost, s.exec.Turn)
+	}
+}
+
+// awaitClient counts the memory of a session whose client has to send more, or to read unsent bytes. That may
+// take for ever, so no other session waits for this memory.
+func (s *session) awaitClient(unsent int) {
+	if s.work != nil && !s.work.small {
+		unsent += workspaceCost
+	}
+	s.holdForClient(unsent)
+}
+
+func (s *session) holdForClient(bytes int) {
+	if bytes != s.forClient && s.queues != nil {
+		s.env.Budget.Replies.Add(int64(bytes - s.forClient))
+		s.forClient = bytes
+	}
+}
+
+// leaveCommands ends awaitEngine.
+func (s *session) leaveCommands() {
+	if t := &s.tickets.workspace; t.cost > 0 {
+		s.queues.commands.leave(t, s.hasFailed(), s.exec.Turn)
+	}
+}
+
+// mustWrite reports whether the gathered responses are to be written before the next command is executed.
+func (s *session) mustWrite() bool {
+	return s.out.size >= lowWater && (s.out.size >= highWater || s.queues != nil && s.env.Budget.Replies.Free() < 0)
+}

@@ -1,0 +1,151 @@
+package shard
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/failure"
+)
+
+// barrier is a kind of read barrier of a [consistency.Engine], as a bit; stronger ones are higher.
+type barrier uint8
+
+const (
+	ownBarrier barrier = 1 << iota
+	monotonicBarrier
+	recentBarrier
+	latestBarrier
+)
+
+// barriers tracks an executor's barriers since its owner last received commands or wrote. A failed barrier is not
+// repeated: in a pipeline, each read would wait as long as the first.
+type barriers struct {
+	passed, failed, last barrier
+	err                  error
+}
+
+// ended records the result of the last barrier.
+func (b *barriers) ended(err error) {
+	if err != nil {
+		b.failed, b.err = b.failed|b.last, err
+	} else {
+		b.passed |= b.last
+	}
+}
+
+// pass takes the executor through a barrier, unless that stays pending: then it is called again. With
+// hurry it leaves half of its time for what follows a failure.
+func (x *Executor) pass(which barrier, hurry bool) error {
+	b := &x.barriers
+	if (b.passed|b.failed)&which != which {
+		x.setDeadline()
+		if hurry && !x.Call.Deadline.IsZero() {
+			x.Call.Deadline = x.Turn.Add(x.Call.Deadline.Sub(x.Turn) / 2)
+		}
+		b.last = which
+		if !x.beginBarrier(which) {
+			x.pending = barrierRequest
+			return nil
+		}
+		b.ended(x.Call.Err)
+		if !x.shard.Alone {
+			x.Now = x.shard.Engine.Now() // the barrier may have advanced it, and the replica
+		}
+	}
+	if b.failed&which != 0 {
+		return b.err
+	}
+	return nil
+}
+
+// beginBarrier requests a barrier of the engine, and reports whether that has ended at once.
+func (x *Executor) beginBarrier(which barrier) bool {
+	engine := x.shard.Engine
+	switch which {
+	case ownBarrier:
+		return engine.Barrier(&x.Call)
+	case monotonicBarrier:
+		return engine.Monotonic(&x.Call)
+	case recentBarrier:
+		return engine.Recent(&x.Call)
+	}
+	return engine.Latest(&x.Call)
+}
+
+// barrierFor returns the barrier that a read at a level needs; 0 is none.
+func (sh *Shard) barrierFor(level consistency.Level) barrier {
+	switch {
+	case level == consistency.Linearizable, level < sh.Level:
+		return latestBarrier
+	case level == consistency.Eventual:
+		return 0
+	}
+	return monotonicBarrier
+}
+
+// basis describes the staleness of the replica that serves a read.
+type basis struct {
+	age      time.Duration // of the replica, at most
+	fallback bool          // it is older than promised
+	marked   bool          // and the response says so
+}
+
+// satisfy is pass for a read with a rule, or in a keyspace with a bound or a fallback.
+func (x *Executor) satisfy(key attune.Key, rule *readrule.Rule) (basis, error) {
+	fresh := &x.shard.fresh
+	policy := cmp.Or(fresh.policy.Load(), &keyspace.Reads{})
+	if rule.MaxStaleness != 0 || rule.WantsAge {
+		fresh.want(x.Turn)
+	}
+	age, recentAge := fresh.latest.age(x.Turn), fresh.recent.age(x.Turn)
+	which := x.barrierOfRule(key, rule, age)
+	if rule.MaxStaleness == 0 && policy.MaxStaleness != 0 && recentAge > policy.MaxStaleness {
+		which = max(which, recentBarrier)
+	}
+	marked := policy.Fallback == keyspace.Stale && rule.Meta
+	mayFallBack := !rule.Demands() && (marked || policy.Fallback == keyspace.Local)
+	knownToFail := which >= recentBarrier && mayFallBack && fresh.recent.failed.Load()
+	refused := which == recentBarrier && policy.WhenBehind == keyspace.Refuse && recentAge != unknownAge
+	var err error = failure.TooStale
+	if !knownToFail && !refused {
+		err = x.pass(which, mayFallBack)
+	}
+	if err != nil && mayFallBack {
+		return basis{age: age, fallback: true, marked: marked}, nil
+	}
+	if which == latestBarrier {
+		age = 0
+	}
+	return basis{age: age}, err
+}
+
+// barrierOfRule returns the barrier that a read needs by its level and its rule. age is that of the replica.
+func (x *Executor) barrierOfRule(key attune.Key, rule *readrule.Rule, age time.Duration) barrier {
+	sh := x.shard
+	if rule.MaxStaleness != 0 && age > rule.MaxStaleness {
+		return latestBarrier
+	}
+	if rule.After != 0 {
+		if it := sh.Replica.Peek(key, false); it.CAS != rule.After && uint64(it.Version) < rule.After {
+			return latestBarrier
+		}
+	}
+	if rule.HasLevel {
+		return sh.barrierFor(rule.Level)
+	}
+	return sh.barrierFor(sh.Level)
+}
+
+// fallBack prepares a read of a partitioned replica.
+func (x *Executor) fallBack(op *attune.Op, item *attune.Item) {
+	x.env.FallbackReads.Add(1)
+	op.Mode &^= attune.Lease | attune.Vivify // it must not write
+	age := x.shard.fresh.recent.age(x.Turn)
+	if x.shard.Group != nil && age != unknownAge && !item.Live(x.Now+age.Milliseconds()) {
+		*item = attune.Item{} // the clock of the log stands still
+	}
+}

@@ -1,0 +1,88 @@
+package shard
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// newExecutor returns an executor, and a shard without a cluster.
+func newExecutor(t *testing.T, cfg config.Config) (*Executor, *Shard) {
+	t.Helper()
+	e := env.New(cfg, nil)
+	backend, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	sh, err := NewStorage(e).Open(t.Context(), Options{Level: cfg.Level, Backend: backend, Release: backend.Close})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { sh.Close() })
+	x := NewExecutor(e)
+	x.Scratch, x.Turn, x.Now, x.Call.Done = new(Scratch), time.Now(), sh.Engine.Now(), func() {}
+	return &x, sh
+}
+
+func op(verb attune.Verb, mode attune.Mode, key string) *attune.Op {
+	return &attune.Op{Verb: verb, Mode: mode, Key: attune.Key{Text: []byte(key)}}
+}
+
+func TestWritesThatGoTogether(t *testing.T) {
+	x, sh := newExecutor(t, config.Default())
+	if _, err := sh.Do(t.Context(), attune.Op{Verb: attune.Set, Key: sh.Key("large"), Value: make([]byte, 600)}); err != nil {
+		t.Fatal(err)
+	}
+	set, get, flush := op(attune.Set, 0, "k"), op(attune.Get, attune.WantValue, "k"), op(attune.Flush, 0, "")
+	gat := op(attune.Get, attune.WantValue|attune.Retime, "large")
+	for name, c := range map[string]struct {
+		ops  []*attune.Op
+		want int
+	}{
+		"writes":                 {[]*attune.Op{set, set, gat}, 3},
+		"a read ends them":       {[]*attune.Op{set, get, set}, 1},
+		"so does a flush":        {[]*attune.Op{set, flush}, 1},
+		"a flush is alone":       {[]*attune.Op{flush, set}, 1},
+		"values are bounded":     {[]*attune.Op{set, gat, gat}, 2},
+		"and so are the appends": {slices.Repeat([]*attune.Op{op(attune.Append, 0, "k")}, 2*BatchSize), BatchSize},
+	} {
+		x.BeginWrites(sh, 1000)
+		for _, op := range c.ops {
+			if !x.AddWrite(op) {
+				break
+			}
+		}
+		if got := len(x.Scratch.Ops); got != c.want {
+			t.Errorf("%s: %d go together, want %d", name, got, c.want)
+		}
+	}
+}
+
+// A read that waits continues where it was, and later ones share its barrier until that expires.
+func TestReadIsResumed(t *testing.T) {
+	cfg := config.Default()
+	engine := enginetest.Hold(&cfg)
+	x, sh := newExecutor(t, cfg)
+	var res attune.Result
+	get := func() bool { return x.Get(sh, op(attune.Get, attune.WantValue, "k"), 0, new(readrule.Rule), &res) }
+	for range 2 {
+		if get() || !x.AwaitsBarrier() {
+			t.Fatal("the read does not wait for a barrier")
+		}
+		engine.Next(t, "barrier").Answer()
+		x.Resume()
+		for range 2 {
+			if !get() || res.Status != attune.Miss {
+				t.Fatalf("after the barrier: %+v", res)
+			}
+		}
+		x.ExpireBarriers()
+	}
+}

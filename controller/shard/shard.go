@@ -1,0 +1,187 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// Shard is an engine and its replica.
+type Shard struct {
+	Number  int // from 1, where there are several; 0 is the directory
+	Shares  int // approximate number of shards that share this controller's buffers
+	Level   consistency.Level
+	fresh   freshness
+	Engine  consistency.Engine
+	Fatal   <-chan error      // of the engine; nil if it has none
+	Group   consistency.Group // the engine, if it is quorum-based; else nil
+	Leaver  consistency.Leaver
+	Replica *replica.Replica
+	Backend kvadapter.Backend
+	release func() error // closes backend
+	// Remote is set if the backend is outside this process: the session waits while values that are
+	// not in memory are fetched.
+	Remote bool
+	// peers is set if peers may have values that are unavailable locally.
+	peers bool
+	// Alone is set if engine and values depend on this process only. A request never waits, so it
+	// gets no deadline, and a barrier changes nothing, so the clock need not be read again after it.
+	// Both cost a tenth of a small read.
+	Alone bool
+	// due reports whether an item should have expired although it is live by the clock of the
+	// engine: then Recover returns the current state. Nil: that clock never stands still.
+	due func(expires int64) bool
+}
+
+// setEngine completes a shard whose engine is open. wrap may be nil: see [Hooks].
+func (sh *Shard) setEngine(engine consistency.Engine, wrap func(consistency.Engine) consistency.Engine) {
+	sh.Engine, sh.Remote = engine, !sh.Replica.Immediate()
+	sh.Alone = !sh.Remote && !sh.peers && wrap == nil
+	if e, ok := sh.Engine.(interface{ Fatal() <-chan error }); ok {
+		sh.Fatal = e.Fatal()
+	}
+	if e, ok := sh.Engine.(interface{ Due(expires int64) bool }); ok {
+		sh.due = e.Due
+	}
+	sh.Group, _ = sh.Engine.(consistency.Group)
+	sh.Leaver, _ = sh.Engine.(consistency.Leaver)
+	if wrap != nil {
+		sh.Engine = wrap(engine)
+	}
+}
+
+// Ready returns a channel that is closed when the engine is ready.
+func (sh *Shard) Ready() <-chan struct{} { return sh.Engine.Ready() }
+
+// Gossips reports whether replicas respond without coordination, and so may lag.
+func (sh *Shard) Gossips() bool { return sh.Level >= consistency.Causal }
+
+// Gossiping returns the engine of a shard whose replicas gossip.
+func (sh *Shard) Gossiping() (consistency.Gossiping, bool) {
+	g, ok := sh.Leaver.(consistency.Gossiping)
+	return g, ok
+}
+
+// Close closes the engine and the backend.
+func (sh *Shard) Close() error { return errors.Join(sh.Engine.Close(), sh.release()) }
+
+// AdminView returns the shard as package admin sees it; nil for nil.
+func (sh *Shard) AdminView() *admin.Shard {
+	if sh == nil {
+		return nil
+	}
+	return &admin.Shard{Number: sh.Number, Engine: sh.Engine, Replica: sh.Replica, Backend: sh.Backend}
+}
+
+// Key returns a key with its hash.
+func (sh *Shard) Key(text string) attune.Key {
+	return attune.Key{Text: []byte(text), Hash: sh.Replica.Hash([]byte(text))}
+}
+
+// SetHash sets the hash of a key, if it has none. All shards of a cluster have the same hash function.
+func (sh *Shard) SetHash(key *attune.Key) {
+	if key.Hash == (attune.KeyHash{}) {
+		key.Hash = sh.Replica.Hash(key.Text)
+	}
+}
+
+// SizeOf returns the bytes of the value that a key has in the replica now, and sets the hash of the key.
+func (sh *Shard) SizeOf(key *attune.Key) int {
+	sh.SetHash(key)
+	return sh.Replica.Peek(*key, false).Size
+}
+
+// Has reports whether a key has an item in the replica.
+func (sh *Shard) Has(key attune.Key, bump bool) bool {
+	sh.SetHash(&key)
+	it := sh.Replica.Peek(key, bump)
+	return it.Live(sh.Engine.Now())
+}
+
+// Await makes a request to an engine, and waits for its results. With timeout 0, only ctx limits the
+// wait.
+func Await(ctx context.Context, timeout time.Duration, c *attune.Call, request func(*attune.Call) bool) error {
+	answered := make(chan struct{})
+	c.Ctx, c.Done = ctx, func() { close(answered) }
+	if timeout > 0 {
+		c.Deadline = time.Now().Add(timeout)
+	}
+	if request(c) {
+		return nil
+	}
+	select {
+	case <-answered:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Write executes ops, and returns when this replica has their changes.
+func (sh *Shard) Write(ctx context.Context, timeout time.Duration, ops ...attune.Op) ([]attune.Result, error) {
+	c := &attune.Call{Ops: ops, Res: make([]attune.Result, len(ops))}
+	if err := Await(ctx, timeout, c, sh.Engine.Write); err != nil {
+		return nil, err
+	}
+	return c.Res, consistency.Barrier(ctx, sh.Engine, c.Session, timeout)
+}
+
+// internalTimeout bounds a write of an item that the controllers keep for themselves.
+const internalTimeout = 3 * time.Second
+
+// Do writes one op, and returns its failure as the error.
+func (sh *Shard) Do(ctx context.Context, op attune.Op) (attune.Status, error) {
+	res, err := sh.Write(ctx, internalTimeout, op)
+	if err != nil {
+		return attune.Failed, err
+	}
+	return res[0].Status, res[0].Err
+}
+
+// AwaitBarrier waits for a barrier of an engine.
+func AwaitBarrier(ctx context.Context, timeout time.Duration, request func(*attune.Call) bool) error {
+	c := new(attune.Call)
+	if err := Await(ctx, timeout, c, request); err != nil {
+		return err
+	}
+	return c.Err
+}
+
+// syncTimeout bounds the barrier of sync.
+const syncTimeout = 30 * time.Second
+
+// Sync makes replicas converge: once it has returned on all of them, each has every write that was
+// acknowledged before, and issues newer versions. At the ordered levels that holds for this replica as
+// soon as it returns.
+func (sh *Shard) Sync(ctx context.Context) error {
+	if g, ok := sh.Gossiping(); ok {
+		if err := AwaitBarrier(ctx, syncTimeout, g.Sync); err != nil {
+			return err
+		}
+		g.AdoptVersions()
+		return g.Replicated(ctx)
+	}
+	// A barrier at the sequential level does not wait for a quorum; a write without effect does.
+	_, err := sh.Do(ctx, attune.Op{Verb: attune.Delete, Key: sh.Key(Reserved + "sync")})
+	return err
+}
+
+// SetReads sets how stale reads may be, and what they do without a quorum.
+func (sh *Shard) SetReads(r keyspace.Reads) { sh.fresh.configure(r) }
+
+// Tune applies the settings of c and of its keyspace to a shard, but for the memory.
+func (sh *Shard) Tune(c *config.Config, k *keyspace.Keyspace) {
+	sh.SetReads(k.Reads.Or(c.Reads))
+	sh.Replica.SetEviction(c.EvictionOf(k))
+	consistency.Tune(sh.Engine, consistency.Tuning{
+		MaxItem: c.MaxItemOf(k), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+	})
+}

@@ -1,0 +1,202 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// Storage is what the shards of a controller are opened with: its backends and its data directory.
+type Storage struct {
+	env *env.Env
+
+	Backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
+	RepairRate consistency.Limiter
+	rounds     consistency.Rounds
+	DiskSpace  *room.Watch // monitors free disk space; nil if no disk is written to
+}
+
+// NewStorage returns a storage whose backends are not open yet.
+func NewStorage(e *env.Env) *Storage { return &Storage{env: e} }
+
+// OpenBackends opens the backends of all keyspaces.
+func (st *Storage) OpenBackends(context.Context) error {
+	st.Backends = make(map[string]*kvadapter.Shards)
+	for name, spec := range st.env.Config.Backends() {
+		b, err := kvadapter.OpenShards(spec, kvadapter.Log(st.env.Log), kvadapter.TLSFiles(st.env.Certificates.Files))
+		if err != nil {
+			return err
+		}
+		st.Backends[name] = b
+		st.watchFleet(b.Fleet())
+	}
+	st.RepairRate.SetRate(st.env.Config.RepairRate)
+	return nil
+}
+
+// Reconfigure applies settings that are about to be used. After an error nothing has changed.
+func (st *Storage) Reconfigure(next *config.Config) error {
+	if now := st.env.InUse().Backend; next.Backend != now {
+		fleet := st.Backends[""].Fleet()
+		if fleet == nil {
+			return fmt.Errorf("backend %s: another one takes a restart", now)
+		}
+		if err := fleet.Reconfigure(next.Backend); err != nil {
+			return err
+		}
+	}
+	st.RepairRate.SetRate(next.RepairRate)
+	return nil
+}
+
+// Close closes the backends, after their shards.
+func (st *Storage) Close() error {
+	var errs []error
+	for _, b := range st.Backends {
+		errs = append(errs, b.Close())
+	}
+	st.DiskSpace.Close()
+	return errors.Join(errs...)
+}
+
+// Options say which shard to open, and how.
+type Options struct {
+	// Number is that of the shard, from 1. It is 0 for the one shard, and for the metadata group.
+	Number int
+	// Shares is the approximate number of shards that share this controller's buffers.
+	Shares int
+	Level  consistency.Level
+	// Backend has the values. Release closes it: with the shard, or if that cannot be opened.
+	Backend kvadapter.Backend
+	Release func() error
+	// Dir is the data directory of the engine; empty for none.
+	Dir string
+	// AnySize lifts max-item-size.
+	AnySize bool
+	// As and OpenCluster are those of [consistency.Options], where As is called Shard.
+	As          *consistency.Shard
+	OpenCluster PortOpener
+}
+
+// PortOpener returns the port of the cluster for an engine; see [consistency.Options].
+type PortOpener = func(id uint64, kind string) (*cluster.Port, error)
+
+// Open opens a shard. Ending ctx aborts that.
+func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
+	sh := &Shard{Number: o.Number, Shares: o.Shares, Level: o.Level, Backend: o.Backend, release: o.Release, peers: !st.env.Config.Alone()}
+	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
+	if err != nil {
+		return nil, errors.Join(err, o.Release())
+	}
+	sh.setEngine(engine, st.env.Config.Hooks.Wrap)
+	return sh, nil
+}
+
+// engineOptions returns the options for the engine of sh. Opening the engine sets sh.replica.
+func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
+	c := st.env.InUse()
+	o := consistency.Options{
+		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
+			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.Backend, c.MemoryLimit, c.HotCache, sh.Shares
+			o.Eviction, o.Budget = c.Eviction, st.env.Budget
+			sh.Replica = replica.Open(o)
+			return sh.Replica, nil
+		},
+		Alone: c.Alone(), Node: c.Name, Expect: c.Expect,
+		Shard: of.As, OpenCluster: of.OpenCluster,
+		DataDir: of.Dir, Sync: c.Sync, Budget: st.env.Budget, Shares: sh.Shares,
+		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
+		RepairRate: &st.RepairRate,
+		Rounds:     &st.rounds,
+		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
+			return st.env.Tracing.TraceFor(sh.Number, span, ops)
+		},
+		Log: st.env.Log,
+	}
+	if of.Number > 0 {
+		o.Log = o.Log.With(zap.Int("shard", of.Number))
+	}
+	if of.AnySize {
+		o.MaxItem = 0
+	}
+	if disk := kvadapter.BoundOf(sh.Backend); disk != nil {
+		o.LogSegment = disk.LogSegment()
+	}
+	if st.DiskSpace != nil {
+		o.Full = st.DiskSpace.Err
+	}
+	return o
+}
+
+// MonitorDisk watches the disks that this controller writes to.
+func (st *Storage) MonitorDisk() error {
+	dir := st.env.Config.StateDir()
+	if dir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o700); errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("data-dir: %w: this process must be allowed to read and write the directory and all files in it", err)
+	} else if err != nil {
+		return fmt.Errorf("data-dir: %w", err)
+	}
+	dirs := []room.Reserved{{Dir: dir, Reserve: room.Reserve}}
+	for _, spec := range st.env.Config.Backends() {
+		if bytes, reserve := kvadapter.PebbleDir(spec); bytes == "" {
+			continue
+		} else if filepath.Clean(bytes) == filepath.Clean(dir) {
+			dirs[0].Reserve = max(dirs[0].Reserve, reserve)
+		} else {
+			dirs = append(dirs, room.Reserved{Dir: bytes, Reserve: reserve})
+		}
+	}
+	st.DiskSpace = room.New(func(err error) {
+		if err != nil {
+			st.env.Log.Error("writes are rejected until there is free disk space", zap.Error(err))
+		} else {
+			st.env.Log.Info("the disk has free space again; writes are accepted")
+		}
+	}, dirs...)
+	return nil
+}
+
+// watchFleet logs when a server of a backend fails or recovers, once each.
+func (st *Storage) watchFleet(fleet kvadapter.Fleet) {
+	if fleet == nil {
+		return
+	}
+	fleet.Watch(func(addr string, why error) {
+		if why != nil {
+			st.env.Log.Warn("a server of the backend is down; its keys fail at once until it answers", zap.String("server", addr), zap.Error(why))
+		} else {
+			st.env.Log.Info("a server of the backend is up again", zap.String("server", addr))
+		}
+	})
+}
+
+// CheckForeignKeys warns if the servers of a backend hold items while this controller starts
+// empty: it does not serve them, which users who migrate from memcached may not expect.
+func (st *Storage) CheckForeignKeys(sh *Shard) {
+	if _, ok := sh.Backend.(kvadapter.Fleet); !ok || sh.Replica.Len() > 0 {
+		return
+	}
+	st.env.Background.Go(func() {
+		if items, err := sh.Replica.BackendItems(st.env.Ctx); err == nil && items > int64(sh.Replica.Len()) {
+			st.env.Log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
+				zap.Int64("items", items))
+		}
+	})
+}

@@ -1,0 +1,130 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+)
+
+// This file has what package admin asks of the shards.
+
+// Route returns the local replica for a key, or nil, with the number of its shard and the number of all shards.
+func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
+	table := set.gate.Table()
+	sh = table.Route(key).AdminView()
+	if set.manager.Load() == nil {
+		return sh, 1, 1
+	}
+	return sh, table.Number(key), set.Count()
+}
+
+// Sharding returns the operations on several shards, or nil if there is one.
+func (set *Set) Sharding() admin.Sharding {
+	if k := set.manager.Load(); k != nil {
+		return adminAdapter{k}
+	}
+	return nil
+}
+
+// Reshard begins to divide one shard into several, or changes the number of replicas of several. 0 leaves a number
+// as it is.
+func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
+	c := *set.env.InUse()
+	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
+	if err := c.ValidateShards(); err != nil {
+		return err
+	}
+	switch k := set.manager.Load(); {
+	case k == nil && shards == 0:
+		return errors.New("with one shard every controller has all keys: name a number of shards")
+	case k == nil:
+		return set.resharder.start(ctx, c.Shards, c.Replicas)
+	case replicas != 0:
+		return k.planner.setReplicas(ctx, replicas)
+	}
+	return nil
+}
+
+// Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
+func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
+
+// AbandonResharding ends a resharding that cannot be decided without lost controllers, and reports whether there
+// was one.
+func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
+
+// adminAdapter is the keeper as package admin uses it.
+type adminAdapter struct{ *Manager }
+
+func (k adminAdapter) Numbers() []int { return k.numbers() }
+
+func (k adminAdapter) Unserved() error {
+	plan := k.table().Map
+	if plan == nil {
+		return errNoMap
+	}
+	_, err := k.unserved(plan)
+	return err
+}
+
+func (k adminAdapter) Number(key []byte) int { return k.table().Number(&attune.Key{Text: key}) }
+
+func (k adminAdapter) Keyspace(key []byte) *keyspace.Keyspace {
+	if plan := k.table().Map; plan != nil {
+		return &plan.Spaces.Of(key).Keyspace
+	}
+	return nil
+}
+
+func (k adminAdapter) Local(shard int) *admin.Shard { return k.table().Here(shard).AdminView() }
+
+func (k adminAdapter) Holders(shard int) []uint64 { return k.router.Holders(shard) }
+
+func (k adminAdapter) Placement(ctx context.Context) (*admin.Placement, error) {
+	return k.placement(ctx)
+}
+
+func (k adminAdapter) Recover(ctx context.Context) (string, error) { return k.planner.recover(ctx) }
+
+func (k adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
+	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+		// A new one keeps the level and the backend that its keys have.
+		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
+		if of.Prefix != prefix {
+			of = keyspace.Keyspace{Prefix: prefix, Level: of.Level, Backend: of.Backend}
+		}
+		readOnly := of.ReadOnly
+		if err := of.Apply(options...); err != nil {
+			return nil, err
+		}
+		return t.With(of), k.planner.env.InUse().ReadOnlyMistake(&of, readOnly)
+	})
+}
+
+func (k adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
+	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+		if prefix == "" {
+			return nil, errors.New(`keyspace "" has all other keys, and cannot be removed`)
+		}
+		if t.Find(prefix) == nil {
+			return nil, fmt.Errorf("there is no keyspace %q to remove", prefix)
+		}
+		return t.Without(prefix), nil
+	})
+}
+
+func (k adminAdapter) CancelMigration(ctx context.Context) error {
+	return k.planner.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		if m.Migration == nil {
+			return nil, errors.New("no keyspace is being changed")
+		}
+		return m.End(errors.New("an operator has cancelled the change")), nil
+	})
+}

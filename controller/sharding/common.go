@@ -1,0 +1,59 @@
+package sharding
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
+)
+
+// common is what the parts of a keeper share.
+type common struct {
+	env     *env.Env
+	ctx     context.Context // ends when the keeper closes
+	c       *cluster.Cluster
+	id      uint64 // of this controller
+	router  *route.Router
+	gate    *route.Gate
+	storage *shardStorage
+}
+
+// table returns the routing table that the keeper has published last.
+func (k *common) table() *route.Table { return k.router.Table() }
+
+// numbers returns the numbers of the shards that have keys.
+func (k *common) numbers() []int {
+	if plan := k.table().Map; plan != nil {
+		return plan.Spaces.Numbers()
+	}
+	return nil
+}
+
+// servesAll reports whether commands reach every replica that the map gives this controller.
+func (k *common) servesAll() bool {
+	table, serving := k.table(), 0
+	for range table.Serving() {
+		serving++
+	}
+	return table.Map != nil && serving >= table.Map.Held(k.env.Config.Name)
+}
+
+// sync calls Sync on the replicas of a keyspace that are here.
+func (k *common) sync(ctx context.Context, s *placement.Space) error {
+	errs := make([]error, s.Shards)
+	var syncing sync.WaitGroup
+	for i, sh := range k.table().Local[s.First:][:s.Shards] {
+		if sh != nil {
+			syncing.Go(func() { errs[i] = sh.Sync(ctx) })
+		}
+	}
+	syncing.Wait()
+	if !k.servesAll() {
+		return errors.New("a shard is not served")
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,282 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// copiers is the number of concurrent workers. Each copies copyKeys keys at once, in requests of
+	// about copyBytes.
+	copiers   = 8
+	copyKeys  = 256
+	copyBytes = 512 << 10
+	// Commands are held for the final pass once a pass has taken less than shortPass or, after
+	// maxPasses, less than longPass.
+	shortPass = 100 * time.Millisecond
+	longPass  = holdTimeout / 4
+	maxPasses = 20
+	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
+	// ends the attempt.
+	copyTimeout = 30 * time.Second
+	// eventCost is the memory of a change event and its key while it is queued, roughly.
+	eventCost = 256
+)
+
+// copier copies keys of a replica into other shards, by writes like those of clients.
+type copier struct {
+	router  *route.Router
+	rate    *consistency.Limiter // of the first pass
+	ctx     context.Context
+	old     *shard.Shard
+	to      *placement.Space
+	selects func(key []byte) bool
+	copied  *atomic.Int64
+	skipped *atomic.Int64 // keys that are not selected
+	changes *changes      // which the caller closes
+	// inUse is set if clients already use the target shards. Then a flush is executed there too,
+	// unordered with respect to the copies.
+	inUse bool
+	// texts are the keys that were copied: a flush names none, and an eviction may name only a hash.
+	texts map[attune.KeyHash]string
+}
+
+func newCopier(ctx context.Context, k *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+	events := int(k.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
+	return &copier{
+		router: k.router, rate: &k.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
+		changes: watchChanges(old.Replica, events, selects), texts: make(map[attune.KeyHash]string),
+	}
+}
+
+// catchUp copies changed items until few remain.
+func (c *copier) catchUp() error {
+	for pass := 1; ; pass++ {
+		began := time.Now()
+		err := c.copyChanges()
+		switch took := time.Since(began); {
+		case err != nil, took < shortPass, pass >= maxPasses && took < longPass:
+			return err
+		case pass >= maxPasses:
+			return errors.New("clients write faster than items are copied: retry at a quieter time")
+		}
+	}
+}
+
+func (c *copier) copyAll() error {
+	if r, ok := c.old.Engine.(consistency.Repairing); ok && r.Repairs().Fill.From != "" {
+		return errors.New("the backend of this controller is being filled: retry later, or at another controller")
+	}
+	return c.pass(c.rate, func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) })
+}
+
+func (c *copier) copyChanges() error {
+	changed := c.changes.take()
+	if changed.lost {
+		return errors.New("this controller could not follow the writes: retry at a quieter time")
+	}
+	if len(changed.flushed) > 0 {
+		if c.inUse {
+			return errors.New("a client has flushed keys meanwhile: retry")
+		}
+		for hash, text := range c.texts {
+			if changed.flushes(text) {
+				changed.keys[hash] = text
+			}
+		}
+	}
+	return c.pass(nil, func(each func([]byte) bool) error {
+		for hash, text := range changed.keys {
+			text = cmp.Or(text, c.texts[hash])
+			// A key without a known text was never copied, which is correct if it no longer exists.
+			if text == "" && c.old.Replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
+				return errors.New("the replica of this controller was being repaired: retry")
+			}
+			if text != "" && !each([]byte(text)) {
+				break
+			}
+		}
+		return nil
+	})
+}
+
+// raiseVersions makes the new shards continue above every version of the old one, whose clock may be
+// ahead of theirs. Otherwise the cas of a key could decrease or repeat.
+func (c *copier) raiseVersions() error {
+	key := c.old.Key(shard.VersionKey)
+	ops := []attune.Op{{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}}, {Verb: attune.Delete, Key: key}}
+	res, err := c.old.Write(c.ctx, holdTimeout, ops...)
+	if err != nil || res[0].Status != attune.Stored {
+		return errors.Join(errors.New("cannot read the newest version of the old shard"), err)
+	}
+	ops[0].Compare = uint64(res[0].Item.Version)
+	return c.router.ExecuteAll(c.ctx, c.to, ops, copyTimeout)
+}
+
+// pass copies the current state of the keys in list from the old shard to the new ones. Without a
+// rate it runs unthrottled.
+func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
+	group, ctx := errgroup.WithContext(c.ctx)
+	if group.SetLimit(copiers); rate != nil && !c.old.Remote {
+		group.SetLimit(1) // more would only take the CPU from clients
+	}
+	var keys []attune.Key
+	send := func() {
+		batch := keys
+		keys = nil
+		group.Go(func() error { return c.copy(ctx, rate, batch) })
+	}
+	err := list(func(text []byte) bool {
+		if !c.selects(text) || shard.IsReserved(text) {
+			c.skipped.Add(1)
+			return ctx.Err() == nil
+		}
+		key := c.old.Key(string(text))
+		c.texts[key.Hash] = string(text)
+		if keys = append(keys, key); len(keys) == copyKeys {
+			send()
+		}
+		return ctx.Err() == nil
+	})
+	send()
+	return cmp.Or(group.Wait(), err, context.Cause(c.ctx))
+}
+
+func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []attune.Key) error {
+	var ops []attune.Op
+	size := 0
+	for i, key := range keys {
+		op, err := c.read(ctx, key)
+		if err != nil {
+			return err
+		}
+		ops, size = append(ops, op), size+len(key.Text)+len(op.Value)
+		if size < copyBytes && i < len(keys)-1 {
+			continue
+		}
+		began := time.Now()
+		if err := c.router.ExecuteAll(ctx, c.to, ops, copyTimeout); err != nil {
+			return err
+		}
+		c.copied.Add(int64(len(ops)))
+		// Small items use up the CPU long before the rate, so half of the time is left to clients.
+		if rate != nil && !env.Sleep(ctx, max(rate.Take(size), time.Since(began))) {
+			return context.Cause(ctx)
+		}
+		ops, size = nil, 0
+	}
+	return nil
+}
+
+// read returns the write that copies a key.
+func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
+	it, err := c.old.Replica.Get(ctx, key, nil, false)
+	if errors.Is(err, replica.ErrGone) {
+		call := &attune.Call{Res: make([]attune.Result, 1)}
+		if err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.Recover(call, key, it) }); err == nil {
+			it, err = call.Res[0].Item, call.Err
+		}
+	}
+	now := c.old.Engine.Now()
+	if err != nil || !it.Live(now) {
+		return attune.Op{Verb: attune.Delete, Key: key}, err
+	}
+	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}
+	op.Compare = uint64(it.Version) // a replica that joins later continues above it, too
+	if it.Expires != 0 {
+		op.Delta = uint64(it.Expires - now)
+	}
+	if it.Stale {
+		op.Mode |= attune.Invalidate
+	}
+	if it.Leased {
+		op.Mode |= attune.Lease
+	}
+	return op, nil
+}
+
+// changes tracks which keys of a replica change.
+type changes struct {
+	watch     *replica.Watch
+	requests  chan struct{} // closed at the end
+	responses chan changed  // closed after that
+}
+
+// changed holds the changes since the last take.
+type changed struct {
+	keys    map[attune.KeyHash]string // "" where the text is unknown
+	flushed map[string]bool           // prefixes
+	lost    bool
+}
+
+func noChanges() changed {
+	return changed{keys: make(map[attune.KeyHash]string), flushed: make(map[string]bool)}
+}
+
+func (c *changed) flushes(key string) bool {
+	for n := range len(key) + 1 {
+		if c.flushed[key[:n]] {
+			return true
+		}
+	}
+	return false
+}
+
+func watchChanges(r *replica.Replica, room int, selects func([]byte) bool) *changes {
+	c := &changes{replica.NewWatch("", room, r), make(chan struct{}), make(chan changed)}
+	go c.run(selects)
+	return c
+}
+
+func (c *changes) run(selects func([]byte) bool) {
+	defer close(c.responses)
+	all := noChanges()
+	note := func(ev replica.Event) {
+		if all.lost = all.lost || ev.Lost > 0; ev.Verb == replica.VerbFlush {
+			all.flushed[ev.Key] = true
+		} else if ev.Key == "" || selects([]byte(ev.Key)) {
+			all.keys[ev.Hash] = cmp.Or(ev.Key, all.keys[ev.Hash])
+		}
+	}
+	for {
+		select {
+		case ev := <-c.watch.Events():
+			note(ev)
+		case _, open := <-c.requests:
+			if !open {
+				return
+			}
+			for range len(c.watch.Events()) {
+				note(<-c.watch.Events())
+			}
+			all.lost = all.lost || c.watch.Lost() > 0
+			c.responses <- all
+			all = noChanges()
+		}
+	}
+}
+
+// take returns all changes that took effect between the previous call and this one.
+func (c *changes) take() changed {
+	c.requests <- struct{}{}
+	return <-c.responses
+}
+
+func (c *changes) close() {
+	c.watch.Close()
+	close(c.requests)
+	<-c.responses
+}

@@ -1,0 +1,55 @@
+package sharding
+
+import (
+	"fmt"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+)
+
+// KeyspaceStats emits their part of `stats attune`.
+func (set *Set) KeyspaceStats(emit func(string, any)) {
+	if plan := set.shardMap(); plan != nil && len(plan.Spaces) > 1 {
+		for i, k := range plan.Spaces.Table() {
+			emit(fmt.Sprint("keyspace_", i+1), k)
+		}
+	}
+	if plan := set.shardMap(); plan != nil && plan.NoTags {
+		emit("hash_tags", false)
+	}
+	if reads := set.env.FallbackReads.Load(); reads > 0 {
+		emit("fallback_reads", reads)
+	}
+}
+
+func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspaces {
+	table := m.Spaces.Table()
+	d := admin.Keyspaces{Version: m.Version, Setting: table.String(), Last: admin.KeyspaceChange{ID: m.Last.ID, Ended: true, Error: m.Last.Error}}
+	if m.Migration != nil {
+		d.Last = admin.KeyspaceChange{ID: m.Migration.ID, Prefix: m.Migration.Prefix}
+	}
+	for _, r := range reports {
+		if d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch); r.Migration.ID == d.Last.ID {
+			d.Last.Copied += r.Migration.Copied
+			d.Last.Skipped += r.Migration.Skipped
+		}
+	}
+	for _, s := range m.Spaces {
+		k := admin.Keyspace{Prefix: s.Prefix, Level: s.Level, Backend: s.Backend, Shards: s.Shards, Replicas: m.Wanted(s.First), Memory: table.Share(&s.Keyspace)}
+		for _, number := range s.Numbers() {
+			var items, bytes int64
+			served := false
+			for _, r := range reports {
+				h := r.Replicas[number]
+				items, bytes, k.Fallback = max(items, h.Items), max(bytes, h.Bytes), k.Fallback || h.Fallback
+				served = served || h.State == placement.Serving
+			}
+			k.Items, k.Bytes, k.Failing = k.Items+items, k.Bytes+bytes, k.Failing || !served
+		}
+		d.All = append(d.All, k)
+		if m.Migration != nil && m.Spaces.Of([]byte(m.Migration.Prefix)).Prefix == s.Prefix {
+			d.Last.Items = k.Items
+		}
+	}
+	return d
+}

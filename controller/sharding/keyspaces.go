@@ -1,0 +1,140 @@
+package sharding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+)
+
+// This file applies an operator's changes to the keyspace table, and advances migrations.
+
+// settleTimeout is how long a change waits for shards that move. Such a move often follows a migration, to even
+// out the copies, and a short one must not fail a script that makes two changes in a row.
+const settleTimeout = 3 * time.Second
+
+var errShardsMoving = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+
+// changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
+// returns the id of the change, which may be a migration that has only begun.
+func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+	for began := time.Now(); ; {
+		id, err = pl.tryChange(ctx, prefix, edit)
+		settling := errors.Is(err, errShardsMoving) && time.Since(began) < settleTimeout
+		if !settling || !env.Sleep(ctx, decideEvery) {
+			return id, err
+		}
+	}
+}
+
+// tryChange is one attempt of changeKeyspace.
+func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+	err = pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		if m.Migration != nil {
+			return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
+		}
+		t, err := edit(m.Spaces.Table())
+		if err != nil {
+			return nil, err
+		}
+		t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
+		if err := pl.env.InUse().CheckKeyspaces(t, m.Replicas); err != nil {
+			return nil, err
+		}
+		cs, unfit := pl.participants(m, pl.reports(ctx, peers.LiveMembers(pl.c)))
+		id = m.Epoch + 1
+		next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
+		if err == nil && next.Migration != nil {
+			err = unfit
+		}
+		return next, err
+	})
+	return id, err
+}
+
+// participants returns the controllers, and why no migration can begin now.
+func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
+	complete := !m.Moving() && len(m.Leaving) == 0
+	for i, sh := range m.Shards { // none is repaired during a migration
+		complete = complete && len(sh.Seats) >= min(m.Wanted(i+1), len(reports)) &&
+			!slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
+	}
+	if !complete {
+		err = errShardsMoving
+	}
+	for id, name := range pl.members(m) {
+		r, answers := reports[id]
+		switch {
+		case answers:
+		case m.Held(name) > 0:
+			err = fmt.Errorf("%s does not respond, or has just restarted: all controllers must run", name)
+		default:
+			err = fmt.Errorf("%s does not respond, and may still serve the keys as they are: start it or, if it is lost for good, run attune recover --force-new-cluster", name)
+		}
+		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Keeps: r.Durable, Alive: true, Takes: true})
+	}
+	return cs, err
+}
+
+// members returns the names of the controllers that may be serving clients, by id.
+func (pl *planner) members(m *placement.Map) map[uint64]string {
+	all := make(map[uint64]string)
+	for _, of := range peers.LiveMembers(pl.c) {
+		all[of.ID] = of.Name
+	}
+	for _, of := range pl.meta.Group.Status().Members {
+		all[of.ID] = of.Name
+	}
+	for _, of := range m.Controllers() {
+		all[of.ID] = of.Name
+	}
+	return all
+}
+
+// advance moves the migration to its next step once all controllers have completed the current one,
+// or ends it.
+func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
+	mig, taken := m.Migration, true
+	var failed error
+	all := pl.members(m)
+	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
+		failed = errors.New("a controller has joined, left or restarted")
+	}
+	for id, name := range all {
+		switch r, answers := reports[id]; {
+		case !answers && time.Since(seen[id].since) > reportTimeout:
+			failed = fmt.Errorf("%s does not respond", name)
+		case r.Stopping:
+			failed = fmt.Errorf("%s is stopping", name)
+		case r.Migration.ID == mig.ID && r.Migration.Error != "":
+			failed = fmt.Errorf("%s: %s", name, r.Migration.Error)
+		case r.Migration.ID != mig.ID || r.Migration.Done <= mig.Step:
+			taken = false
+		}
+	}
+	switch {
+	case failed == nil && !taken:
+		return nil
+	case failed == nil && mig.Step < migrateSteps-1:
+		mig.Step++
+		m.Epoch++
+		return pl.store(pl.ctx, m, it)
+	}
+	err := pl.store(pl.ctx, m.End(failed), it)
+	if err == nil && failed != nil {
+		pl.env.Log.Warn("a keyspace could not be changed, and stays as it was", zap.String("prefix", mig.Prefix), zap.Error(failed))
+	} else if err == nil {
+		pl.env.Log.Info("the keys of a keyspace have migrated", zap.String("prefix", mig.Prefix), zap.Stringer("keyspaces", mig.Spaces.Table()))
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package sharding
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// layoutFile is in the data directory of a controller with several shards. Each of them has a
+// directory beside it, and so has the map of shards, as number 0.
+const layoutFile = "shards.json"
+
+// Layout is a controller's record of its shards. With a data directory it is persisted in layoutFile.
+type Layout struct {
+	dir string // "" for none
+
+	mu    sync.Mutex // guards saved, and the file
+	saved savedLayout
+}
+
+type savedLayout struct {
+	Shards int `json:"shards,omitempty"` // above 0 if there is a directory, which knows the number
+	// Lives holds, by shard, the incarnation of the newest replica that the controller with ID
+	// opened.
+	ID           uint64         `json:"id,omitempty"`
+	Incarnations map[int]uint16 `json:"lives,omitempty"`
+	// Migration is the id of the last migration that this controller took part in. An older map may
+	// route keys to shards that they have left.
+	Migration uint64 `json:"migration,omitempty"`
+	// Attempt is set while the one shard is copied into several, and Held once this controller must
+	// not use it without knowing the outcome.
+	Attempt *attempt `json:"attempt,omitempty"`
+	Held    bool     `json:"held,omitempty"`
+}
+
+// ReadLayout reads the layout of the data directory, and records in c if it is sharded. It is an
+// error if c is sharded and the directory is not, as its items would not be found.
+func ReadLayout(c *config.Config) (*Layout, error) {
+	l := &Layout{dir: c.StateDir()}
+	if l.dir == "" {
+		return l, nil
+	}
+	name := filepath.Join(l.dir, layoutFile)
+	// Other errors concern the whole directory; its engine reports them.
+	if raw, err := os.ReadFile(name); err == nil {
+		if err := json.Unmarshal(raw, &l.saved); err != nil {
+			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
+		}
+	}
+	switch {
+	case l.saved.Shards > 0:
+		c.FoundShards = true
+	case l.saved.Held:
+		c.Shards, c.Keyspaces = 1, nil // until the outcome is known
+	case c.Sharded() && disk.Used(l.dir):
+		return nil, fmt.Errorf("data-dir %s is that of a cluster with one shard: set shards to 1 and no keyspaces, and see attune shards --help", l.dir)
+	}
+	return l, nil
+}
+
+// Unsharded reports whether the data directory has the files of a cluster with one shard.
+func (l *Layout) Unsharded() bool { return l.dir != "" && disk.Used(l.dir) }
+
+// shardDir returns the directory of a shard, "" without data-dir.
+func (l *Layout) shardDir(number int) string {
+	if l.dir == "" {
+		return ""
+	}
+	return filepath.Join(l.dir, kvadapter.ShardDir(number))
+}
+
+// update changes the layout, and returns when the change is durable.
+func (l *Layout) update(change func(*savedLayout)) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	change(&l.saved)
+	if l.dir == "" {
+		return nil
+	}
+	raw, err := json.Marshal(&l.saved)
+	if err != nil {
+		return err
+	}
+	return disk.WriteFile(l.dir, layoutFile, raw)
+}
+
+// opened records that a replica runs.
+func (l *Layout) opened(number int, s placement.Seat) error {
+	return l.update(func(saved *savedLayout) {
+		saved.bind(s.ID)
+		saved.Incarnations[number] = s.Life
+	})
+}
+
+// bind discards state saved under another id, perhaps in another cluster.
+func (s *savedLayout) bind(id uint64) {
+	if s.ID != id {
+		s.ID, s.Incarnations, s.Migration = id, nil, 0
+	}
+	if s.Incarnations == nil {
+		s.Incarnations = make(map[int]uint16)
+	}
+}
+
+// migration returns Migration, and whether anything was saved under an id.
+func (l *Layout) migration(id uint64) (last uint64, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.saved.ID != id {
+		return 0, false
+	}
+	return l.saved.Migration, true
+}
+
+// ran reports whether a replica was opened before.
+func (l *Layout) ran(number int, s placement.Seat) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.saved.ID == s.ID && l.saved.Incarnations[number] >= s.Life
+}
+
+// hasFiles reports whether the directory of a shard is that of a replica.
+func (l *Layout) hasFiles(number int, s placement.Seat) bool {
+	l.mu.Lock()
+	newest := l.saved.ID == s.ID && l.saved.Incarnations[number] == s.Life
+	l.mu.Unlock()
+	if !newest || l.dir == "" {
+		return false
+	}
+	_, err := os.Stat(l.shardDir(number))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func (l *Layout) attempt() (a *attempt, held bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.saved.Attempt, l.saved.Held
+}

@@ -1,0 +1,290 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
+)
+
+// Keys migrate when a keyspace is added or removed, or gets another level, backend or number of
+// shards. The shard map holds the current step. Every controller executes it and reports completion;
+// then the directory's leader advances the step, and after the last one commits the new keyspaces.
+// Until then the old shards have all data, so any failure only aborts the migration. The map is the
+// only state, so a new leader resumes it.
+const (
+	migrateOpen       = iota // the target serves, and has none of the keys
+	migrateSyncEmpty         // on any of its replicas
+	migrateCopy              // the first holder of each source shard has copied it, and follows its changes
+	migrateHold              // no command for the keys is in progress, on any controller
+	migrateSyncSource        // so all replicas of the source have all writes
+	migrateCopyRest
+	migrateSyncTarget
+	migrateSteps
+)
+
+// stepEvery is how often the map and the reports are polled while commands are held.
+const stepEvery = 2 * time.Millisecond
+
+// migration is the part of this controller in a [placement.Migration].
+type migration struct {
+	manager *common
+
+	shardMap *placement.Map // in which it was first seen
+	from, to *placement.Space
+	ctx      context.Context // ends under mu: see stop
+	cancel   context.CancelFunc
+	late     bool           // this process started after it began
+	timeouts sync.WaitGroup // of holdLocked
+	ended    chan struct{}  // closed when run has returned
+	copiers  []*copier
+	copied   atomic.Int64
+	skipped  atomic.Int64 // keys of the source that stay there
+
+	mu   sync.Mutex // guards the rest, and the changes of the gate
+	done int        // steps
+	err  error
+}
+
+type migrationReport struct {
+	ID      uint64 `json:"id"`
+	Done    int    `json:"done"` // steps
+	Copied  int64  `json:"copied"`
+	Skipped int64  `json:"skipped,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// newMigration prepares the migration of plan. If this process missed its beginning, it holds the
+// commands for the keys at once.
+func newMigration(k *common, plan *placement.Map) *migration {
+	next := plan.Migration
+	m := &migration{
+		manager: k, shardMap: plan,
+		from: plan.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
+	}
+	m.ctx, m.cancel = context.WithCancel(k.ctx)
+	last, _ := k.storage.layout.migration(k.id)
+	if m.late = last >= next.ID || !slices.Contains(next.Members, k.id); m.late { // it may be committed without this process
+		m.err = errors.New("it has started meanwhile")
+		m.locked(func() { m.holdLocked(plan) })
+	}
+	return m
+}
+
+// stop opens the gate, when the routes have no migration any more, or another.
+func (m *migration) stop() {
+	m.locked(func() {
+		m.cancel()
+		m.manager.gate.Set(route.GateOpen, nil)
+	})
+}
+
+// pace returns how long to wait before the next poll of the map.
+func pace(plan *placement.Map, g *route.Gate, usual time.Duration) time.Duration {
+	switch {
+	case plan == nil || plan.Migration == nil:
+		return usual
+	case g.State() == route.GateHolding:
+		return stepEvery
+	}
+	return reconcileEvery / 2
+}
+
+func (m *migration) report() (r migrationReport) {
+	if m == nil {
+		return r
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.err != nil {
+		r.Error = m.err.Error()
+	}
+	r.ID, r.Done, r.Copied = m.shardMap.Migration.ID, m.done, m.copied.Load()
+	r.Skipped = m.skipped.Load()
+	return r
+}
+
+// locked calls fn with m.mu held, unless the migration is over.
+func (m *migration) locked(fn func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() == nil {
+		fn()
+	}
+}
+
+// run takes the steps once the previous migration, which may be nil, has ended.
+func (m *migration) run(previous *migration) {
+	defer close(m.ended)
+	defer m.timeouts.Wait()
+	if previous != nil {
+		<-previous.ended
+	}
+	if m.late {
+		return
+	}
+	var err error
+	for step := 0; step < migrateSteps && err == nil; step++ {
+		if err = m.await(step); err == nil {
+			err = m.take(step)
+		}
+		if err == nil {
+			m.manager.env.Config.Hooks.Stepped(config.Migration, step)
+		}
+		m.locked(func() { m.done, m.err = step+1, cmp.Or(m.err, err) })
+	}
+	for _, c := range m.copiers {
+		c.changes.close()
+	}
+	<-m.ctx.Done()
+	// Migrated keys are unreachable in source shards that remain, and would only take up memory.
+	if now := m.manager.table().Map.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
+		for _, c := range m.copiers {
+			if _, err := c.old.Do(m.manager.ctx, m.flush()); err != nil {
+				m.manager.env.Log.Warn("items that have migrated stay in their former shard until they are evicted", zap.Error(err))
+			}
+		}
+	}
+	m.copiers = nil
+}
+
+func (m *migration) flush() attune.Op {
+	return attune.Op{Verb: attune.Flush, Key: attune.Key{Text: []byte(m.shardMap.Migration.Prefix)}}
+}
+
+// await returns when the map has reached step.
+func (m *migration) await(step int) error {
+	for {
+		plan := m.manager.table().Map
+		if now := plan.Migration; now != nil && now.Step >= step || !env.Sleep(m.ctx, pace(plan, m.manager.gate, reconcileEvery)) {
+			return m.ctx.Err()
+		}
+		if step == migrateHold { // peers may take much longer
+			if err := m.each((*copier).copyChanges); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (m *migration) take(step int) error {
+	ctx, cancel := context.WithTimeoutCause(m.ctx, copyTimeout, errors.New("a shard does not serve: see attune show shards, and the logs"))
+	defer cancel()
+	switch step {
+	case migrateOpen:
+		return m.open(ctx)
+	case migrateCopy:
+		return m.copy()
+	case migrateHold:
+		m.locked(func() { m.holdLocked(nil) }) // the gate does not know the keys of commands in progress
+		err := m.manager.gate.AwaitEmpty(ctx)
+		m.locked(func() { m.manager.gate.Set(m.manager.gate.State(), m.shardMap) })
+		return err
+	case migrateSyncSource:
+		return cmp.Or(m.manager.sync(ctx, m.from), m.check())
+	case migrateCopyRest:
+		return cmp.Or(m.each((*copier).copyChanges), m.each((*copier).raiseVersions))
+	}
+	return cmp.Or(m.manager.sync(ctx, m.to), m.check())
+}
+
+// merges reports whether the keys go to shards that clients use already.
+func (m *migration) merges() bool { return m.shardMap.Spaces.Holding(m.to.First) != nil }
+
+func (m *migration) open(ctx context.Context) error {
+	k, next := m.manager, m.shardMap.Migration
+	err := cmp.Or(k.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas), m.checkMemory(), m.manager.storage.layout.update(func(saved *savedLayout) {
+		saved.bind(k.id)
+		saved.Migration = next.ID
+	}))
+	for err == nil && !k.servesAll() {
+		if !env.Sleep(ctx, reconcileEvery/2) {
+			return context.Cause(ctx)
+		}
+	}
+	if err == nil && m.merges() && next.Members[0] == k.id { // they may have been there before
+		return k.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
+	}
+	return err
+}
+
+// checkMemory returns an error unless the memory limit has room for a second copy of the keyspace. A new one
+// has its own share from the beginning.
+func (m *migration) checkMemory() error {
+	var need int64
+	for sh := range m.manager.table().Serving() {
+		if need += sh.Replica.Usage(); m.shardMap.Migration.Spaces.Holding(sh.Number) == nil {
+			need += sh.Replica.Usage()
+		}
+	}
+	if limit := m.manager.env.InUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.shardMap.Migration.Prefix {
+		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	}
+	return nil
+}
+
+// check returns an error if the target would differ from the source.
+func (m *migration) check() error {
+	for sh := range m.manager.table().Serving() {
+		switch s := m.shardMap.Space(sh.Number); {
+		case s == m.from && sh.Leaver.FlushPending():
+			return errFlushPending
+		case s == m.to && sh.Replica.Stats().Evicted > 0: // not after a merge, which has another Space
+			return errors.New("the items do not fit into the memory of the keyspace: raise its share, or memory-limit")
+		}
+	}
+	return nil
+}
+
+func (m *migration) copy() error {
+	for _, number := range m.from.Numbers() {
+		if m.shardMap.Shards[number-1].Seats[0].ID != m.manager.id {
+			continue
+		}
+		sh := m.manager.table().Local[number]
+		if sh == nil {
+			return fmt.Errorf("shard %d is not served", number)
+		}
+		c := newCopier(m.ctx, m.manager, sh, m.to, m.shardMap.Migrates, &m.copied)
+		c.skipped = &m.skipped
+		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
+		if err := c.copyAll(); err != nil { // one at a time leaves CPU to clients
+			return err
+		}
+	}
+	return m.each((*copier).catchUp)
+}
+
+func (m *migration) each(fn func(*copier) error) error {
+	var all errgroup.Group
+	for _, c := range m.copiers {
+		all.Go(func() error { return fn(c) })
+	}
+	return all.Wait()
+}
+
+// holdLocked holds commands. After holdTimeout those for the keys that migrate are rejected: only the
+// directory knows where these are.
+func (m *migration) holdLocked(only *placement.Map) {
+	m.manager.gate.Set(route.GateHolding, only)
+	m.timeouts.Go(func() {
+		env.Sleep(m.ctx, holdTimeout)
+		m.locked(func() {
+			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdTimeout))
+			m.manager.gate.Set(route.GateRejecting, m.shardMap)
+		})
+	})
+}

@@ -1,0 +1,246 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// decideEvery is how often the directory's leader checks whether shards should move.
+	decideEvery = 250 * time.Millisecond
+	// unreachableAfter is how long a controller may be unresponsive before shards with two replicas continue
+	// without it.
+	unreachableAfter = 5 * time.Second
+	// newAfter is how long a controller must have been ready before it is given shards, unless
+	// replace-after is less.
+	newAfter = time.Minute
+)
+
+// presences records, by id, since when each controller has been responsive or unresponsive.
+type presences map[uint64]presence
+
+type presence struct {
+	alive bool
+	since time.Time
+}
+
+// planner reads and changes the map of shards. Any controller changes it for an operator; the leader of
+// the directory also does so when members change, and advances migrations. The planner knows replicas
+// only by the reports of their controllers.
+type planner struct {
+	env       *env.Env
+	ctx       context.Context // ends when the keeper closes
+	c         *cluster.Cluster
+	id        uint64 // of this controller
+	meta      *shard.Shard
+	ownReport func(context.Context, struct{}) (report, error)
+}
+
+// bootstrap describes the first map of a cluster.
+type bootstrap struct {
+	Shards      int  `json:"Shards"`
+	Replicas    int  `json:"Replicas"`
+	Controllers int  `json:"Controllers"`
+	NoTags      bool `json:"NoTags,omitempty"`
+}
+
+// readMap reads the map of shards from the directory; nil: there is none yet.
+func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
+	key := pl.meta.Key(mapKey)
+	it, err = pl.meta.Replica.Get(pl.env.Ctx, key, nil, false)
+	if errors.Is(err, replica.ErrGone) {
+		return nil, attune.Item{}, nil // this controller is still copying the directory
+	}
+	if err != nil || it.Version == 0 || it.Deleted {
+		return nil, it, err
+	}
+	m, err = placement.Decode(it.Value, pl.env.Config.Level.String())
+	return m, it, err
+}
+
+// reportTimeout is how long a controller may take to report.
+const reportTimeout = time.Second
+
+// reports asks members, and returns the reports of those that respond.
+func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	all, _ := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})
+	return all
+}
+
+// decide updates the shard map on membership changes, if this controller leads the directory. live is
+// that of the keeper.
+func (pl *planner) decide(f bootstrap, seen presences, live bool) {
+	if pl.meta.Group.Status().Role != "leader" {
+		if len(seen) > 0 {
+			clear(seen)
+			pl.meta.Group.SetHolders(nil)
+		}
+	} else if err := pl.rebalance(f, seen, live); err != nil && pl.ctx.Err() == nil {
+		pl.env.Log.Warn("the map of shards could not be changed; trying again", zap.Error(err))
+	}
+}
+
+// rebalance stores the next map, if it differs.
+func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
+	m, it, err := pl.readMap()
+	if err != nil {
+		return err
+	}
+	reports := pl.reports(pl.ctx, peers.LiveMembers(pl.c))
+	cs := pl.controllers(seen, m, reports)
+	if m == nil {
+		if pl.meta.Engine.Health() != nil || len(reports) < f.Controllers {
+			return nil
+		}
+		return pl.store(pl.ctx, placement.New(pl.env.Config.Keyspaces.Complete(pl.env.Config.Level.String(), f.Shards), f.Replicas, f.NoTags, cs, pl.c.WallClock().UnixMilli()), it)
+	}
+	if !live {
+		return nil // a shard that restarted empty now would lose the items copied into it
+	}
+	if m.Migration != nil { // nothing moves meanwhile, for the same reason
+		return pl.advance(m, it, reports, seen)
+	}
+	pl.removeReplaced(cs)
+	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].stateIn(m, shard, s) }, pl.c.WallClock().UnixMilli())
+	if next == m {
+		return nil
+	}
+	if err := pl.store(pl.ctx, next, it); err != nil {
+		return err
+	}
+	pl.logChanges(m, next)
+	return nil
+}
+
+// removeReplaced removes replaced controllers from the directory. As voters they would count as
+// missing for ever, until one more failure costs the quorum. Three stay, as two are no safer.
+func (pl *planner) removeReplaced(cs []placement.Controller) {
+	var stay []uint64
+	for _, c := range cs {
+		if c.Alive || !c.Gone {
+			stay = append(stay, c.ID)
+		}
+	}
+	if len(stay) < 3 || !slices.ContainsFunc(pl.meta.Group.Status().Members, func(m consistency.MemberStatus) bool { return !slices.Contains(stay, m.ID) }) {
+		stay = nil
+	}
+	pl.meta.Group.SetHolders(stay)
+}
+
+// logChanges logs the replicas that the next map adds.
+func (pl *planner) logChanges(m, next *placement.Map) {
+	for i := range next.Shards {
+		was, is := &m.Shards[i], &next.Shards[i]
+		switch refounded := !slices.Equal(was.Founders, is.Founders); {
+		case refounded && len(is.Before) > 0:
+			pl.env.Log.Error("no replica of a shard responds: it begins anew, empty, and gets their items if they return", zap.Int("shard", i+1))
+			continue
+		case refounded:
+			pl.env.Log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
+			continue
+		}
+		for _, s := range is.Seats {
+			if s.Life > was.Lives {
+				pl.env.Log.Info("copying a shard", zap.Int("shard", i+1), zap.String("to", s.Name))
+			}
+		}
+	}
+}
+
+// controllers lists, as input for placement, the controllers in gossip, the map or the directory.
+// Gossip alone is not enough: it drops absent members, and has no record of them after a restart.
+func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
+	patience := pl.env.Config.ReplaceAfter
+	add := func(name string, id uint64) {
+		if slices.ContainsFunc(cs, func(c placement.Controller) bool { return c.Name == name }) {
+			return
+		}
+		r, answers := reports[id]
+		if p, ok := seen[id]; !ok || p.alive != answers {
+			seen[id] = presence{answers, time.Now()}
+		}
+		since := time.Since(seen[id].since)
+		leaving := m != nil && slices.Contains(m.Leaving, name)
+		member, _ := pl.c.Member(id)
+		cs = append(cs, placement.Controller{
+			Name: name, ID: id, Zone: r.Zone, Keeps: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
+			Gone:  leaving || !answers && since > patience,
+			Away:  !answers && since > min(unreachableAfter, patience),
+			Takes: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
+		})
+	}
+	for _, of := range pl.c.Members() {
+		if of.Cluster != 0 {
+			add(of.Name, of.ID)
+		}
+	}
+	if m != nil {
+		for _, s := range m.Controllers() {
+			add(s.Name, s.ID)
+		}
+	}
+	for _, of := range pl.meta.Group.Status().Members {
+		add(of.Name, of.ID)
+	}
+	return cs
+}
+
+// setReplicas changes the number of replicas of each shard. They are added or dropped later.
+func (pl *planner) setReplicas(ctx context.Context, replicas int) error {
+	return pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+		m.Replicas, m.Epoch = replicas, m.Epoch+1
+		return m, pl.env.InUse().CheckKeyspaces(m.Spaces.Table(), replicas)
+	})
+}
+
+// update applies edit to the newest map and stores the result, unless edit returns an error. edit may
+// be called several times.
+func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*placement.Map, error)) error {
+	if err := pl.meta.Sync(ctx); err != nil {
+		return err
+	}
+	for {
+		m, it, err := pl.readMap()
+		if err != nil || m == nil {
+			return cmp.Or(err, errNoMap)
+		}
+		if m, err = edit(m); err != nil {
+			return err
+		}
+		if err := pl.store(ctx, m, it); !errors.Is(err, errMapChanged) {
+			return err
+		}
+	}
+}
+
+// store replaces the shard map if it is unchanged since was, or adds the first one.
+func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item) error {
+	op := attune.Op{Verb: attune.Add, Key: pl.meta.Key(mapKey), Value: m.Encode()}
+	if was.Version != 0 {
+		op.Verb, op.Mode, op.Compare = attune.Set, attune.IfCAS, was.CAS
+	}
+	status, err := pl.meta.Do(ctx, op)
+	if err == nil && status != attune.Stored {
+		return errMapChanged
+	}
+	return err
+}
+
+var errMapChanged = errors.New("another controller has changed the map of shards meanwhile")

@@ -1,0 +1,165 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+const (
+	// noQuorumAfter is how long replicas must be leaderless before recover considers their quorum
+	// lost: longer than an election.
+	noQuorumAfter = 3 * time.Second
+	// renameAfter is when a controller changes the id of its cluster, which breaks its connections: after
+	// all have responded.
+	renameAfter = 300 * time.Millisecond
+)
+
+// recover continues without the controllers that do not respond, which an operator has declared lost.
+// Each shard without a quorum goes on with its most complete replica, or empty; the others are not
+// touched. It returns what was done.
+func (pl *planner) recover(ctx context.Context) (string, error) {
+	done, err := pl.recoverMeta(ctx)
+	if err != nil {
+		return "", err
+	}
+	for {
+		shards, err := pl.recoverShards(ctx)
+		switch {
+		case errors.Is(err, errMapChanged):
+		case err != nil:
+			return "", err
+		case len(done)+len(shards) == 0:
+			return "", fmt.Errorf("not executed: every shard has a quorum, or had one in the last %v", noQuorumAfter)
+		default:
+			return strings.Join(append(done, shards...), "\n"), nil
+		}
+	}
+}
+
+// survivorOf returns the controller with the most complete of the replicas of a group, 0 if none has
+// the data. lost is false if the group may have a quorum.
+func survivorOf(replicas map[uint64]replicaReport) (id uint64, lost bool) {
+	for of, h := range replicas {
+		best := replicas[id]
+		switch {
+		case h.State == placement.Absent, h.State == placement.Lost:
+		case h.Leaderless < noQuorumAfter:
+			return 0, false
+		case h.State == placement.Stalled && slices.Compare(h.Log[:], best.Log[:]) >= 0:
+			id = of
+		}
+	}
+	return id, true
+}
+
+// renaming is the request of wire.CallRename.
+type renaming struct {
+	Cluster  [16]byte `json:"Cluster"`
+	Survivor uint64   `json:"Survivor"` // the controller whose directory continues; the others join it again
+}
+
+// recoverMeta gives the directory a quorum, if it has none. The live controllers become a new
+// cluster, as the lost ones would be a quorum of the old one if they returned.
+func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
+	members := peers.LiveMembers(pl.c)
+	reports, err := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})
+	if err != nil {
+		return nil, fmt.Errorf("not executed: a live controller does not respond: %w", err)
+	}
+	replicas := make(map[uint64]replicaReport)
+	for id, r := range reports {
+		replicas[id] = r.Meta
+	}
+	survivor, lost := survivorOf(replicas)
+	if !lost {
+		return nil, nil
+	}
+	if survivor == 0 {
+		return nil, errors.New("no live controller has the map of shards: restart all without their data")
+	}
+	request := renaming{Survivor: survivor}
+	rand.Read(request.Cluster[:]) // it never fails
+	if _, err := peers.CallAll(ctx, pl.c, members, wire.CallRename, pl.serveRename, request); err != nil {
+		return nil, err
+	}
+	for pl.meta.Sync(ctx) != nil || len(pl.reports(ctx, peers.LiveMembers(pl.c))) < len(members) {
+		if !env.Sleep(ctx, decideEvery) {
+			return nil, errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
+		}
+	}
+	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
+}
+
+func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) {
+	time.AfterFunc(renameAfter, func() {
+		err := pl.meta.Group.Rename(r.Cluster)
+		if err == nil && r.Survivor == pl.id {
+			err = pl.meta.Group.Force()
+		}
+		pl.env.Log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", zap.Error(err))
+	})
+	return struct{}{}, nil
+}
+
+func (pl *planner) recoverShards(ctx context.Context) (done []string, err error) {
+	if err := pl.meta.Sync(ctx); err != nil {
+		return nil, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)
+	}
+	m, it, err := pl.readMap()
+	if err != nil || m == nil {
+		return nil, cmp.Or(err, errNoMap)
+	}
+	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
+	survivors := make(map[int]placement.Seat)
+	for i := range m.Shards {
+		replicas, seats, opening := make(map[uint64]replicaReport), make(map[uint64]placement.Seat), false
+		for n, s := range m.Shards[i].All() {
+			r, answers := reports[s.ID]
+			replicas[s.ID], seats[s.ID] = r.of(i+1, s), s
+			opening = opening || answers && n < len(m.Shards[i].Seats) && replicas[s.ID].State == placement.Absent
+		}
+		id, lost := survivorOf(replicas)
+		if !lost || opening || m.Space(i+1) == nil {
+			continue
+		}
+		if survivors[i+1] = seats[id]; id == 0 {
+			done = append(done, fmt.Sprintf("shard %d has no replica left, and begins empty", i+1))
+		} else {
+			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, seats[id].Name))
+		}
+	}
+	for _, name := range replacedSilent(m, reports) {
+		done = append(done, fmt.Sprintf("%s is forgotten, with any writes that only it has", name))
+	}
+	if len(done) == 0 {
+		return nil, nil
+	}
+	return done, pl.store(ctx, m.Recover(survivors, pl.controllers(make(presences), nil, reports), pl.c.WallClock().UnixMilli()), it)
+}
+
+// replacedSilent returns the names of the controllers that have not responded, and whose replicas were
+// given to others.
+func replacedSilent(m *placement.Map, reports map[uint64]report) (names []string) {
+	for _, sh := range m.Shards {
+		for _, s := range sh.Before {
+			if _, answers := reports[s.ID]; !answers {
+				names = append(names, s.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,168 @@
+package sharding
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// report is the status that a controller sends to its peers.
+type report struct {
+	Zone      string                `json:"zone,omitempty"`
+	Durable   bool                  `json:"keeps,omitempty"`    // on disk
+	Stopping  bool                  `json:"stopping,omitempty"` // and it loses its replicas then
+	Meta      replicaReport         `json:"directory"`
+	Replicas  map[int]replicaReport `json:"holds"` // by shard
+	Epoch     uint64                `json:"epoch"` // of the map in use
+	Migration migrationReport       `json:"migration,omitzero"`
+}
+
+// replicaReport describes a replica.
+type replicaReport struct {
+	Incarnation uint16          `json:"life"`
+	State       placement.State `json:"state"`
+	Leaves      bool            `json:"leaves,omitempty"`
+	Items       int64           `json:"items"`
+	Bytes       int64           `json:"bytes"`
+	Fallback    bool            `json:"fallback,omitempty"` // its reads fall back
+	// At the ordered levels. Log is the term and the index of the newest entry.
+	Leads      bool          `json:"leads,omitempty"`
+	Leaderless time.Duration `json:"leaderless,omitempty"`
+	Log        [2]uint64     `json:"log,omitzero"`
+	Members    []uint64      `json:"members,omitempty"` // of its group, by id
+}
+
+// of returns the reported status of a replica; zero if it is not running.
+func (r report) of(shard int, s placement.Seat) replicaReport {
+	if h := r.Replicas[shard]; h.Incarnation == s.Life {
+		return h
+	}
+	return replicaReport{}
+}
+
+// stateIn returns the state of a replica that a map lists.
+func (r report) stateIn(m *placement.Map, shard int, s placement.Seat) placement.State {
+	// With an older map, the controller may still be going to open it.
+	if r.Epoch >= m.Epoch && r.Replicas[shard].Incarnation != s.Life && slices.Contains(m.Shards[shard-1].Before, s) {
+		return placement.Released
+	}
+	return r.of(shard, s).State
+}
+
+func describe(sh *shard.Shard) replicaReport {
+	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
+	if sh.Group != nil {
+		st := sh.Group.Status()
+		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
+		for _, m := range st.Members {
+			h.Members = append(h.Members, m.ID)
+		}
+		if st.Serving && st.Leader == "" {
+			h.State = placement.Stalled
+		}
+	}
+	return h
+}
+
+// report describes this controller.
+func (k *Manager) report() report {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r := report{Zone: k.env.Config.Zone, Durable: k.env.Config.StateDir() != "", Meta: describe(k.meta), Replicas: make(map[int]replicaReport)}
+	r.Stopping = k.stopping.Load()
+	if plan := k.table().Map; plan != nil {
+		r.Epoch, r.Migration = plan.Epoch, k.migration.report()
+	}
+	for number, h := range k.replicas {
+		var held replicaReport
+		if h.sh != nil {
+			held = describe(h.sh)
+		}
+		switch {
+		case h.lost:
+			held.State = placement.Lost
+		case h.assignment == placement.Seat{}:
+			continue // only its files are here
+		case h.sh == nil:
+		case h.served && (k.checked || h.sh.Gossips()) && h.sh.Engine.Health() == nil:
+			held.State = placement.Serving
+		case h.served:
+			held.State = placement.Stalled
+		}
+		held.Incarnation, held.Leaves = h.assignment.Life, h.reassigned
+		r.Replicas[number] = held
+	}
+	return r
+}
+
+// state returns the name of the state of a replica, for operators.
+func (h replicaReport) state() string {
+	switch {
+	case h.Leaves:
+		return admin.Leaving
+	case h.State == placement.Serving:
+		return admin.Serving
+	case h.State == placement.Stalled, h.State == placement.Lost:
+		return admin.Failing
+	}
+	return admin.Filling
+}
+
+func (k *Manager) serveReport(context.Context, struct{}) (report, error) {
+	return k.report(), k.ctx.Err()
+}
+
+// placement asks all controllers what they hold.
+func (k *Manager) placement(ctx context.Context) (*admin.Placement, error) {
+	plan := k.table().Map
+	if plan == nil {
+		return nil, errNoMap
+	}
+	reports := k.planner.reports(ctx, peers.LiveMembers(k.c))
+	d := &admin.Placement{Epoch: plan.Epoch, Replicas: plan.Replicas}
+	for i := range plan.Shards {
+		space := plan.Space(i + 1)
+		if space == nil {
+			continue
+		}
+		sh := admin.ShardPlacement{Shard: i + 1, Keyspace: space.Prefix}
+		for n, s := range plan.Shards[i].All() {
+			r, answers := reports[s.ID]
+			h := r.of(i+1, s)
+			if h.Leaves = n >= len(plan.Shards[i].Seats); h.Leaves && h.State == placement.Absent {
+				continue
+			}
+			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.Bytes}
+			if !answers {
+				rep.State = admin.Unreachable
+			}
+			sh.Replicas = append(sh.Replicas, rep)
+			sh.Items, sh.Bytes = max(sh.Items, h.Items), max(sh.Bytes, h.Bytes)
+			if h.Leads {
+				sh.Leader = s.Name
+			}
+		}
+		d.Shards = append(d.Shards, sh)
+	}
+	for _, m := range k.c.Members() {
+		r, answers := reports[m.ID]
+		if !answers && plan.Held(m.Name) == 0 {
+			continue
+		}
+		c := admin.ControllerLoad{Controller: m.Name, Zone: r.Zone, Replicas: len(r.Replicas)}
+		for _, h := range r.Replicas {
+			c.Bytes += h.Bytes
+			if h.Leads {
+				c.Leads++
+			}
+		}
+		d.Controllers = append(d.Controllers, c)
+	}
+	d.Keyspaces = describeKeyspaces(plan, reports)
+	return d, nil
+}

@@ -1,0 +1,468 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+)
+
+// A running cluster changes from one shard to several by a copy and a two-phase commit:
+//
+//  1. All controllers open a directory and empty shards beside the one that clients use.
+//  2. One of them, the coordinator, copies all items into these, and again those that change
+//     (copier.go).
+//  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
+//  4. The coordinator adds the outcome to the directory, and controllers that read it cut over.
+//
+// Until then the old shard has all data, so any failure aborts the attempt and discards the new
+// shards. A controller that holds commands does not decide alone: if the coordinator takes too long,
+// it proposes an abort, and the first outcome in the directory wins.
+
+const (
+	outcomeKey         = shard.Reserved + "resharded"
+	committed, aborted = "yes", "no"
+	// holdTimeout is how long commands are held before the attempt is aborted.
+	holdTimeout = 3 * time.Second
+	// outcomeEvery is how often a controller polls for the outcome, and peersEvery how often it
+	// checks whether a peer has aborted.
+	outcomeEvery = 5 * time.Millisecond
+	peersEvery   = 200 * time.Millisecond
+	// maxInitialMembers is the maximum number of voters of a Raft group: further controllers join the
+	// directory.
+	maxInitialMembers = 7
+)
+
+// attempt describes one try to reshard. All controllers have the same.
+type attempt struct {
+	ID uint64 `json:"ID"`
+	bootstrap
+	Level     consistency.Level `json:"Level"`
+	Members   []cluster.Member  `json:"Members"` // Name and ID only
+	Admission cluster.Admission `json:"Admission"`
+	Founded   int64             `json:"Founded"` // unix milliseconds
+}
+
+// The steps that the coordinator requests, in their order.
+const (
+	stepStatus     = "status" // changes nothing; any controller may ask
+	stepCheck      = "check"
+	stepOpen       = "open"
+	stepHold       = "hold"
+	stepSyncOld    = "sync old"
+	stepSyncShards = "sync shards"
+)
+
+type reshardRequest struct {
+	Step    string   `json:"Step"`
+	Attempt *attempt `json:"Attempt"`
+}
+
+type reshardStatus struct {
+	Attempt uint64 `json:"Attempt"`          // that the controller takes part in; 0: none
+	Ready   bool   `json:"Ready"`            // its new shards are ready
+	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
+	NoTags  bool   `json:"NoTags,omitempty"` // its setting, in response to stepCheck
+}
+
+// resharder runs this controller's side of resharding.
+type resharder struct {
+	env     *env.Env
+	shards  *Set
+	storage *shardStorage
+	ready   func() error     // whether this controller serves clients
+	c       *cluster.Cluster // nil if it has none, or began with several shards
+
+	resumed  atomic.Bool                   // the previous process's attempt, if any, was resumed
+	current  atomic.Pointer[participation] // nil: no attempt
+	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
+
+	mu      sync.Mutex // held while current begins, holds or ends
+	busy    bool       // from the begin of an attempt until its shards are removed
+	running sync.WaitGroup
+}
+
+// participation is an attempt on this controller.
+type participation struct {
+	*attempt
+	manager *Manager
+	held    atomic.Pointer[time.Time] // since when commands are held; nil: they are not
+	ctx     context.Context           // ends when the attempt cannot be committed any more
+	abort   context.CancelCauseFunc
+}
+
+// serve handles calls of peers, and stops the controller if its cluster has resharded without it.
+func (r *resharder) serve(c *cluster.Cluster) {
+	r.c = c
+	peers.HandleJSON(c, wire.CallReshard, r.step)
+	r.env.Background.Go(func() {
+		select {
+		case <-c.WhenSharded():
+			if p := r.current.Load(); p == nil || p.held.Load() == nil || !r.env.Opened.Load() {
+				r.shards.gate.Set(route.GateRejecting, nil)
+				r.env.MustStop(errors.New("the cluster has shards by now: restart this controller, and it joins with them"))
+			}
+		case <-r.env.Ctx.Done():
+		}
+	})
+}
+
+// callStep makes members execute a step.
+func (r *resharder) callStep(ctx context.Context, members []cluster.Member, step string, a *attempt) (map[uint64]reshardStatus, error) {
+	timeout := copyTimeout
+	if step == stepStatus {
+		timeout = reportTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return peers.CallAll(ctx, r.c, members, wire.CallReshard, r.step, reshardRequest{step, a})
+}
+
+func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatus, err error) {
+	if !r.resumed.Load() {
+		return st, env.ErrOpening
+	}
+	p := r.current.Load()
+	switch {
+	case q.Step == stepStatus:
+		if st.Sharded = r.c.Sharded(); p != nil {
+			st.Attempt, st.Ready = p.ID, p.manager.servesAll()
+		}
+	case q.Attempt == nil:
+		err = errors.New("malformed request")
+	case q.Step == stepCheck:
+		st.NoTags = r.env.Config.NoHashTags
+		err = r.check(q.Attempt)
+	case q.Step == stepOpen:
+		err = r.open(q.Attempt, false)
+	case p == nil || p.ID != q.Attempt.ID:
+		err = errGivenUp
+	case q.Step == stepHold:
+		err = r.hold(ctx, p)
+	case q.Step == stepSyncOld:
+		old := r.shards.root()
+		if err = old.Sync(ctx); err == nil && old.Leaver.FlushPending() {
+			err = errFlushPending
+		}
+	case q.Step == stepSyncShards:
+		err = p.manager.sync(ctx, p.manager.table().Map.Spaces.Of(nil))
+	default:
+		err = fmt.Errorf("unknown step %q: run the same release on all controllers", q.Step)
+	}
+	return st, err
+}
+
+var (
+	errGivenUp      = errors.New("it has given up, and its log says why")
+	errFlushPending = errors.New("a delayed flush_all is pending, which the new shards would not execute: retry after it")
+	errBusy         = errors.New("the cluster is being resharded already, or still removes the shards of an attempt that failed")
+)
+
+// check returns why this controller cannot take part.
+func (r *resharder) check(a *attempt) error {
+	c := *r.env.InUse()
+	c.Shards, c.Replicas, c.FoundShards = a.Shards, a.Replicas, true
+	if c.Level != a.Level {
+		return fmt.Errorf("its level is %v, not %v: with shards all controllers have the same", c.Level, a.Level)
+	}
+	if c.NoHashTags != a.NoTags {
+		return fmt.Errorf("it has hash-tags = %t: with shards all controllers have the same", !c.NoHashTags)
+	}
+	if err := cmp.Or(c.Validate(), r.ready(), r.sameMembers(a)); err != nil {
+		return err
+	}
+	old := r.shards.root()
+	if old.Leaver.FlushPending() {
+		return errFlushPending
+	}
+	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
+	if need := old.Replica.Usage()*int64(a.Shards+held)/int64(a.Shards) + int64(held)*replica.Slack; c.MemoryLimit > 0 && need > c.MemoryLimit {
+		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy {
+		return errBusy
+	}
+	return nil
+}
+
+// sameMembers returns an error unless the controllers are those of the attempt, and all alive. Any
+// other one would go on serving the old shard.
+func (r *resharder) sameMembers(a *attempt) error {
+	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
+	for _, m := range members {
+		if !m.Alive {
+			return fmt.Errorf("%s does not respond: all controllers must run", m.Name)
+		}
+	}
+	if !slices.EqualFunc(members, a.Members, func(a, b cluster.Member) bool { return a.ID == b.ID }) {
+		return errors.New("a controller has joined, left or restarted")
+	}
+	return nil
+}
+
+// open opens the directory and the shards of an attempt. held says that the previous process held
+// commands for it.
+func (r *resharder) open(a *attempt, held bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy || r.env.Ctx.Err() != nil {
+		return errBusy
+	}
+	if err := r.storage.layout.update(func(saved *savedLayout) { saved.Attempt = a }); err != nil {
+		return err
+	}
+	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
+	founders := make(map[uint64]string)
+	for i, m := range a.Members[:min(len(a.Members), maxInitialMembers)] {
+		if founders[m.ID] = m.Name; m.ID == as.ID {
+			as.Founders, as.First = founders, i == 0
+		}
+	}
+	openDirectory := func(uint64, string) (*cluster.Port, error) { return r.c.OpenDirectory() }
+	k, err := openManager(r.env.Ctx, r.env, r.storage, r.shards.gate, a.bootstrap, as, openDirectory)
+	if err != nil {
+		return errors.Join(err, r.storage.removeUnfinished())
+	}
+	p := &participation{attempt: a, manager: k}
+	p.ctx, p.abort = context.WithCancelCause(r.env.Ctx)
+	if held {
+		p.held.Store(new(time.Time))
+	}
+	r.busy = true
+	r.current.Store(p)
+	r.running.Go(func() { r.watchPeers(p) })
+	r.running.Go(func() { r.finish(p) })
+	r.env.Log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
+	return nil
+}
+
+// hold holds the commands of clients until the outcome is known.
+func (r *resharder) hold(ctx context.Context, p *participation) error {
+	if err := r.closeGate(p); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	defer cancel()
+	return r.shards.gate.AwaitEmpty(ctx)
+}
+
+func (r *resharder) closeGate(p *participation) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := cmp.Or(context.Cause(p.ctx), r.sameMembers(p.attempt)); err != nil {
+		return err
+	}
+	if err := r.storage.layout.update(func(saved *savedLayout) { saved.Held = true }); err != nil {
+		return err
+	}
+	p.held.Store(new(time.Now()))
+	r.shards.gate.Set(route.GateHolding, nil)
+	return nil
+}
+
+// propose adds an outcome to the directory, unless that has one.
+func (p *participation) propose(outcome string) {
+	d := p.manager.meta
+	_, _ = d.Do(p.ctx, attune.Op{Verb: attune.Add, Key: d.Key(outcomeKey), Value: []byte(outcome)}) // finish reads the winning outcome
+}
+
+// watchPeers aborts the attempt when it cannot succeed any more.
+func (r *resharder) watchPeers(p *participation) {
+	began, joined := time.Now(), make(map[uint64]bool)
+	for env.Sleep(p.ctx, peersEvery) && !r.c.Sharded() {
+		held := p.held.Load()
+		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
+		for _, m := range p.Members {
+			switch st, answers := all[m.ID]; {
+			case !answers:
+			case st.Sharded:
+				r.c.SetSharded()
+			case st.Attempt == p.ID:
+				joined[m.ID] = true
+			case joined[m.ID] || held != nil || time.Since(began) > copyTimeout:
+				// It never held commands, so there is no commit; or it knows that there is none.
+				p.abort(fmt.Errorf("%s: %w", m.Name, errGivenUp))
+			}
+		}
+		r.mu.Lock()
+		late := held != nil && time.Since(*held) > holdTimeout
+		if late && r.shards.gate.State() == route.GateHolding {
+			r.shards.gate.Set(route.GateRejecting, nil)
+		}
+		if err := r.sameMembers(p.attempt); err != nil && p.held.Load() == nil {
+			p.abort(err)
+		}
+		r.mu.Unlock()
+		if late && r.undecidable(p, all) {
+			p.abort(errors.New("a majority of the controllers has restarted without its data"))
+		} else if late {
+			p.propose(aborted)
+		}
+	}
+}
+
+// undecidable reports whether the directory of an attempt can never have an outcome, and no controller can be
+// using its shards: each one has just responded that it does not, or has restarted without its data.
+func (r *resharder) undecidable(p *participation, responses map[uint64]reshardStatus) bool {
+	members := r.c.Members()
+	voters, lost := min(len(p.Members), maxInitialMembers), 0
+	for i, was := range p.Members {
+		if _, responded := responses[was.ID]; responded {
+			continue
+		}
+		if !slices.ContainsFunc(members, func(m cluster.Member) bool { return m.Name == was.Name && m.ID != was.ID && m.Alive }) {
+			return false
+		}
+		if i < voters {
+			lost++
+		}
+	}
+	return 2*(voters-lost) <= voters && !r.c.Sharded()
+}
+
+// abandon ends an attempt that cannot be decided without controllers which an operator has declared lost, and
+// reports whether there was one. The peers follow when they see that this controller has given up.
+func (r *resharder) abandon() bool {
+	p := r.current.Load()
+	if p == nil || p.held.Load() == nil || r.c.Sharded() || p.manager.meta.Group.Status().Leaderless < noQuorumAfter {
+		return false
+	}
+	p.abort(errors.New("an operator has declared the missing controllers lost"))
+	return true
+}
+
+// finish waits for the outcome, and cuts over to the new shards or discards them.
+func (r *resharder) finish(p *participation) {
+	d := p.manager.meta
+	for !r.c.Sharded() && env.Sleep(p.ctx, outcomeEvery) {
+		switch it, _ := d.Replica.Get(p.ctx, d.Key(outcomeKey), nil, false); string(it.Value) {
+		case committed:
+			r.c.SetSharded()
+		case aborted:
+			p.abort(fmt.Errorf("the last step took longer than %v", holdTimeout))
+		}
+	}
+	switch {
+	case r.env.Ctx.Err() != nil: // the next process resumes it
+	case !r.c.Sharded():
+		r.discard(p)
+	case r.env.Opened.Load() && p.held.Load() != nil: // else the controller stops, or Open begins again
+		r.changeOver(p)
+	}
+}
+
+func (r *resharder) changeOver(p *participation) {
+	old := r.shards.root()
+	r.mu.Lock()
+	r.shards.switchTo(p.manager)
+	r.shards.gate.Set(route.GateOpen, nil)
+	r.mu.Unlock()
+	r.env.Log.Info("resharded: clients use the new shards", zap.Int("shards", p.Shards), zap.Duration("commands held", time.Since(*p.held.Load())))
+	if err := errors.Join(old.Close(), r.storage.becomeSharded(p.Shards), r.sweep(p, old.Leaver.Admission().Gen)); err != nil && r.env.Ctx.Err() == nil {
+		r.env.Log.Warn("the data of the former shard could not be removed", zap.Error(err))
+	}
+}
+
+func (r *resharder) discard(p *participation) {
+	r.mu.Lock()
+	r.shards.gate.Set(route.GateOpen, nil)
+	r.current.Store(nil)
+	r.mu.Unlock()
+	r.env.Log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
+	if copying := r.progress.Load(); copying != nil {
+		<-copying.ended
+	}
+	err := errors.Join(p.manager.close(), r.storage.layout.update(func(saved *savedLayout) { saved.Held = false }), r.storage.removeUnfinished())
+	if err := errors.Join(err, r.sweep(p, p.Admission.Gen)); err != nil && r.env.Ctx.Err() == nil {
+		r.env.Log.Warn("the data of the new shards could not be removed", zap.Error(err))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy = err != nil // another attempt must not find these files: the next start removes them
+}
+
+// sweep deletes the records of the old or the new shards, by their generation, from the servers of the
+// backend.
+func (r *resharder) sweep(p *participation, gen uint32) error {
+	if r.storage.Backends[""].Fleet() == nil {
+		return nil
+	}
+	wanted := func(shard int) bool { return shard > 0 == (gen == p.Admission.Gen) }
+	return r.storage.Backends[""].Sweep(r.env.Ctx, p.manager.meta.Replica.Hash, wanted, func(_ int, stamp kvadapter.Stamp, remove func() error) error {
+		if stamp.Gen != gen {
+			return nil
+		}
+		return remove()
+	})
+}
+
+// resume continues an attempt whose outcome was unknown to the previous process.
+func (r *resharder) resume() (err error) {
+	if r.c == nil {
+		return nil
+	}
+	switch a, held := r.storage.layout.attempt(); {
+	case r.c.Sharded():
+		return failure.Cutover
+	case held && slices.ContainsFunc(a.Members, func(m cluster.Member) bool { return m.ID == r.c.ID() }):
+		err = r.open(a, true)
+	case a != nil:
+		err = errors.Join(r.storage.layout.update(func(saved *savedLayout) { saved.Held = false }), r.storage.removeUnfinished())
+	}
+	r.resumed.Store(err == nil)
+	return err
+}
+
+// awaitPeers keeps a starting controller from serving the old shard while peers may be retiring it.
+// Its arrival aborts their attempt, unless that is in its last step.
+func (r *resharder) awaitPeers(ctx context.Context) error {
+	for r.c != nil {
+		all, _ := r.callStep(ctx, peers.LiveMembers(r.c), stepStatus, nil) // releases without shards do not answer
+		waits := false
+		for _, st := range all {
+			if st.Sharded {
+				r.c.SetSharded()
+			}
+			waits = waits || st.Attempt != 0 || st.Sharded
+		}
+		if !waits {
+			break
+		}
+		if !env.Sleep(ctx, peersEvery) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// close ends an attempt in progress, and leaves its files. The controller's context has ended.
+func (r *resharder) close() error {
+	r.mu.Lock()
+	r.busy = true
+	r.mu.Unlock()
+	r.running.Wait()
+	if p := r.current.Load(); p != nil && !p.manager.live.Load() {
+		return p.manager.close()
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// progress is the coordinator's progress in an attempt.
+type progress struct {
+	items  int64
+	copied atomic.Int64
+	ended  chan struct{}
+	err    error // set before ended is closed
+}
+
+// start begins an attempt with this controller as coordinator. It returns when all controllers take
+// part.
+func (r *resharder) start(ctx context.Context, shards, replicas int) error {
+	if r.c == nil {
+		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
+	}
+	if err := r.ready(); err != nil {
+		return err
+	}
+	old := r.shards.root()
+	a := &attempt{ID: rand.Uint64() | 1, Level: old.Level, Admission: old.Leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
+	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
+	for _, m := range peers.LiveMembers(r.c) {
+		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
+	}
+	a.bootstrap = bootstrap{shards, replicas, len(a.Members), r.env.Config.NoHashTags}
+	if err := r.checkAll(ctx, a); err != nil {
+		return err
+	}
+	_, err := r.callStep(ctx, a.Members, stepOpen, a)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.current.Load()
+	if p == nil || p.ID != a.ID || p.ctx.Err() != nil {
+		return cmp.Or(err, errGivenUp)
+	}
+	if err != nil {
+		p.abort(err)
+		return err
+	}
+	c := &progress{items: int64(old.Replica.Len()), ended: make(chan struct{})}
+	r.progress.Store(c)
+	r.running.Go(func() {
+		defer close(c.ended)
+		if err := r.coordinate(p, old, &c.copied); err != nil {
+			p.abort(err)
+		}
+		for !p.manager.live.Load() && env.Sleep(p.ctx, outcomeEvery) {
+		}
+		c.err = context.Cause(p.ctx)
+	})
+	return nil
+}
+
+// checkAll returns why a controller cannot take part in an attempt.
+func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
+	all, err := r.callStep(ctx, a.Members, stepCheck, a)
+	if errors.Is(err, cluster.ErrNotSent) {
+		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+	for _, m := range a.Members {
+		if all[m.ID].NoTags != a.NoTags { // it has not objected, so it does not know the setting
+			return fmt.Errorf("%s: its release lacks the setting hash-tags: upgrade it first", m.Name)
+		}
+	}
+	return nil
+}
+
+// status returns the progress of the last attempt that this controller coordinated, nil for none.
+func (r *resharder) status() *admin.Resharding {
+	p := r.progress.Load()
+	if p == nil {
+		return nil
+	}
+	st := &admin.Resharding{Items: p.items, Copied: p.copied.Load()}
+	select {
+	case <-p.ended:
+		if st.Ended = true; p.err != nil {
+			st.Error = p.err.Error()
+		}
+	default:
+	}
+	return st
+}
+
+// coordinate copies, and proposes the commit. After an error it has not proposed it.
+func (r *resharder) coordinate(p *participation, old *shard.Shard, copied *atomic.Int64) error {
+	step := func(name string) func() error {
+		return func() error {
+			_, err := r.callStep(p.ctx, p.Members, name, p.attempt)
+			return err
+		}
+	}
+	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
+	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, copied)
+	defer c.changes.close()
+	// A write of one controller may be executed by another, so all hold before any syncs.
+	for i, next := range []func() error{
+		func() error { return r.awaitShards(p) }, c.copyAll, c.catchUp,
+		step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
+	} {
+		if err := next(); err != nil {
+			return err
+		}
+		r.env.Config.Hooks.Stepped(config.Resharding, i)
+	}
+	p.propose(committed)
+	return nil
+}
+
+// awaitShards returns when the new shards are served on all controllers.
+func (r *resharder) awaitShards(p *participation) error {
+	ctx, cancel := context.WithTimeoutCause(p.ctx, copyTimeout, errors.New("the new shards did not start: see the logs"))
+	defer cancel()
+	for env.Sleep(ctx, reconcileEvery) {
+		all, _ := r.callStep(ctx, p.Members, stepStatus, nil)
+		if !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }) {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}

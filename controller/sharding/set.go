@@ -1,0 +1,239 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// Set has the shards of a controller: one, or several under a keeper. It tells the data path about them only
+// through the gate.
+type Set struct {
+	env     *env.Env
+	storage *shardStorage
+	gate    *route.Gate
+
+	// manager is nil with one shard. If a running cluster is resharded, it is set before the gate gets its router.
+	manager   atomic.Pointer[Manager]
+	resharder resharder
+}
+
+// NewSet returns the shards of a controller, of which none is open yet. ready returns why the controller does not
+// serve clients, or nil.
+func NewSet(e *env.Env, st *shard.Storage, l *Layout, g *route.Gate, ready func() error) *Set {
+	set := &Set{env: e, storage: &shardStorage{st, l}, gate: g}
+	set.resharder = resharder{env: e, shards: set, storage: set.storage, ready: ready}
+	return set
+}
+
+// Open opens the one shard, or the directory of several. openCluster opens the peer port, if the engine needs one.
+func (set *Set) Open(ctx context.Context, openCluster func(id uint64, kind string) (*cluster.Cluster, error)) error {
+	sharded := set.env.Config.Sharded()
+	openPort := func(id uint64, kind string) (*cluster.Port, error) {
+		c, err := openCluster(id, kind)
+		if err != nil {
+			return nil, err
+		}
+		if sharded {
+			return c.OpenDirectory()
+		}
+		set.resharder.serve(c)
+		return c.Port, nil
+	}
+	if sharded {
+		return set.openSeveral(ctx, openPort)
+	}
+	return set.openOne(ctx, openPort)
+}
+
+// openOne opens the shard of a controller that has all keys.
+func (set *Set) openOne(ctx context.Context, openPort shard.PortOpener) error {
+	cfg, st := &set.env.Config, set.storage
+	backend, release, err := st.Backends[""].Whole()
+	if err != nil {
+		return err
+	}
+	if err := st.MonitorDisk(); err != nil {
+		return errors.Join(err, release())
+	}
+	sh, err := st.Open(ctx, shard.Options{Level: cfg.Level, Backend: backend, Release: release, Dir: cfg.StateDir(), OpenCluster: openPort})
+	if err != nil {
+		return err
+	}
+	sh.SetReads(cfg.Reads)
+	set.env.MonitorFatal(sh.Fatal)
+	st.CheckForeignKeys(sh)
+	set.gate.Use(route.Single(sh))
+	return nil
+}
+
+// openSeveral joins or bootstraps a cluster with several shards.
+func (set *Set) openSeveral(ctx context.Context, openPort shard.PortOpener) error {
+	cfg, st := &set.env.Config, set.storage
+	if err := errors.Join(st.MonitorDisk(), st.removeUnfinished()); err != nil {
+		return err
+	}
+	first := bootstrap{Shards: cfg.Shards, Replicas: cfg.Replicas, Controllers: cfg.Expect, NoTags: cfg.NoHashTags}
+	k, err := openManager(ctx, set.env, st, set.gate, first, nil, openPort)
+	if err != nil {
+		return err
+	}
+	set.switchTo(k)
+	return st.becomeSharded(cfg.Shards)
+}
+
+// switchTo switches clients and the admin API to the shards of k.
+func (set *Set) switchTo(k *Manager) {
+	set.manager.Store(k)
+	set.gate.Use(k.router)
+	k.goLive()
+}
+
+// root returns the one shard, or the directory of several; nil until that is open.
+func (set *Set) root() *shard.Shard { return set.gate.Table().Root }
+
+// Resume continues a resharding whose outcome was unknown to the previous process.
+func (set *Set) Resume(context.Context) error { return set.resharder.resume() }
+
+// Reconfigure applies settings that are about to be used.
+func (set *Set) Reconfigure(c *config.Config) {
+	sh := set.root()               // first: without a keeper it is not the directory
+	if set.manager.Load() == nil { // a keeper notices the change itself
+		sh.Tune(c, new(keyspace.Keyspace))
+		sh.Replica.Resize(c.MemoryLimit, c.HotCache)
+	}
+}
+
+// Leave moves the replicas of this controller to peers, and calls done when it holds none. With one shard its peers
+// have everything, and done is called at once.
+func (set *Set) Leave(done func()) {
+	if k := set.manager.Load(); k != nil {
+		k.leave(done)
+		return
+	}
+	done()
+}
+
+// HandOver prepares the stop of a controller. Without a data directory, it hands over the shards of which it has
+// the last copy, for as long as that makes progress and ctx lasts. An error names the shards that may be lost.
+func (set *Set) HandOver(ctx context.Context) error {
+	if k := set.manager.Load(); k != nil && set.env.Config.StateDir() == "" {
+		return k.handOverLastCopies(ctx)
+	}
+	return nil
+}
+
+// Close closes the engines and the cluster, as far as they are open.
+func (set *Set) Close() error {
+	errs := []error{set.resharder.close()}
+	k := set.manager.Load()
+	if k != nil {
+		errs = append(errs, k.close())
+	} else if sh := set.root(); sh != nil {
+		errs = append(errs, sh.Close())
+	}
+	if c := set.env.Cluster.Load(); c != nil {
+		if k != nil { // else the one engine has done that
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			_ = c.Leave(ctx) // a peer that misses it considers this controller failed
+		}
+		errs = append(errs, c.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// service is what serves the level: the one shard, or the keeper of several.
+type service interface {
+	Ready() <-chan struct{}
+	Health() error
+}
+
+func (set *Set) service() service {
+	if k := set.manager.Load(); k != nil {
+		return k
+	}
+	return set.root()
+}
+
+var errUndecided = errors.New("commands are rejected until it is known whether keys have changed over to other shards: bring the missing controllers back, or run attune recover --force-new-cluster")
+
+// Health returns why a controller that has started does not serve its level, or nil.
+func (set *Set) Health() error {
+	if set.gate.State() == route.GateRejecting {
+		return errUndecided
+	}
+	if err := set.service().Health(); err != nil {
+		return fmt.Errorf("level %v is not served: %w", set.Level(), err)
+	}
+	return nil
+}
+
+// Starting returns what the shards of a controller that starts are waiting for, or nil.
+func (set *Set) Starting() error {
+	sh := set.root()
+	if sh == nil {
+		return nil
+	}
+	return cmp.Or(sh.Engine.Health(), set.service().Health())
+}
+
+// AwaitReady returns when the level is served, and no peer may be retiring the shard that serves it.
+func (set *Set) AwaitReady(ctx context.Context) error {
+	select {
+	case <-set.service().Ready():
+		return set.resharder.awaitPeers(ctx)
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", set.service().Health(), context.Cause(ctx))
+	}
+}
+
+// Count is the number of shards that clients use.
+func (set *Set) Count() int {
+	if k := set.manager.Load(); k != nil {
+		return len(k.numbers())
+	}
+	return set.env.Config.Shards
+}
+
+// Level returns the consistency level of the default keyspace.
+func (set *Set) Level() consistency.Level {
+	if plan := set.shardMap(); plan != nil {
+		return config.LevelOf(plan.Spaces.Of(nil))
+	}
+	return set.env.Config.Level
+}
+
+// shardMap returns the map of shards that clients use, or nil.
+func (set *Set) shardMap() *placement.Map {
+	return set.gate.Table().Map
+}
+
+// Serving returns the replicas that clients use.
+func (set *Set) Serving() iter.Seq[*shard.Shard] { return set.gate.Table().Serving() }
+
+// List returns the local shards for the admin API; nil until one is open.
+func (set *Set) List() []admin.Shard {
+	root := set.root()
+	if k := set.manager.Load(); k != nil {
+		return *k.published.Load()
+	}
+	if root == nil {
+		return nil
+	}
+	return []admin.Shard{*root.AdminView()}
+}

@@ -1,0 +1,36 @@
+package warmfrom
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/controller/admin"
+)
+
+var (
+	oldReadsDesc = prometheus.NewDesc("attune_old_fleet_lookups_total", "Keys missing here that were looked up in the old fleet (warm-from), by result.", []string{"result"}, nil)
+	oldKeptDesc  = prometheus.NewDesc("attune_old_fleet_kept_total", "Items of the old fleet that were stored here.", nil, nil)
+	oldUpDesc    = prometheus.NewDesc("attune_old_fleet_up", "1 if the server of the old fleet responds; while 0, it is not asked.", []string{"server"}, nil)
+	oldUsedDesc  = prometheus.NewDesc("attune_old_fleet_used", "0 if the cluster has given up the server of the old fleet for good, because a written key could not be removed there.", []string{"server"}, nil)
+	oldNoDesc    = prometheus.NewDesc("attune_old_fleet_errors_total", "Failed requests to a server of the old fleet.", []string{"server"}, nil)
+)
+
+// Collect collects the metrics of the old fleet.
+func (o *Fleet) Collect(s *admin.Scrape) {
+	s.Count(oldReadsDesc, float64(o.found.Load()), "found")
+	s.Count(oldReadsDesc, float64(o.missed.Load()), "missing")
+	s.Count(oldReadsDesc, float64(o.failed.Load()), "failed")
+	s.Count(oldKeptDesc, float64(o.kept.Load()))
+	for _, server := range o.fleet.Servers {
+		s.Flag(oldUpDesc, !server.Down(), server.Addr)
+		s.Flag(oldUsedDesc, !o.retired(server), server.Addr)
+		s.Count(oldNoDesc, float64(server.Errors()), server.Addr)
+	}
+}
+
+// Stats emits the figures of the old fleet for `stats attune`.
+func (o *Fleet) Stats(emit func(string, any)) {
+	emit("old_fleet_found", o.found.Load())
+	emit("old_fleet_missing", o.missed.Load())
+	emit("old_fleet_failed", o.failed.Load())
+	emit("old_fleet_kept", o.kept.Load())
+}
