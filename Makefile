@@ -61,7 +61,7 @@ lint:
 	$(NO_INLINING) $(LAZY_GC) GOOS=darwin go vet ./...
 	$(NO_INLINING) $(LAZY_GC) GOOS=windows go build ./...
 	$(STATIC) $(STATICCHECK) ./...
-	cd internal/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
+	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
 # Tests that the race detector slows down tenfold and finds nothing in, as they have one goroutine
 # (simulations, whose names begin with TestSim, and some models), or that it keeps from measuring
@@ -74,7 +74,7 @@ WITHOUT_RACE = $(NOT_FOR_RACE)|NoAllocations|(HotPath|HotRead|Waiting)DoesNotAll
 # The packages whose tests start many processes run one at a time: beside them, a cluster would get a tenth of
 # a core, and its commands would time out. The longest packages begin first, so that none of them is left
 # at the end. make lint vets them.
-PROCESSES = faults internal/release cmd/attune docs/examples
+PROCESSES = faults internal/tools/release cmd/attune docs/examples
 RACE_TEST = $(RACE) go test -race -vet=off -p $(AT_ONCE) -timeout 30m -skip '^Test($(NOT_FOR_RACE))$$'
 race:
 	$(RACE_TEST) ./controller ./kvadapter $$(go list ./... | grep -v $(PROCESSES:%=-e '/%$$'))
@@ -130,7 +130,7 @@ faults: build
 
 faults-simulated:
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/sim
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/tests/sim
 
 faults-matrix:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
@@ -143,8 +143,8 @@ faults-verify:
 SEED ?= 0
 SEEDS ?= 1
 replay:
-	$(STATIC) go run ./internal/sim/overlay bin/overlay
-	$(STATIC) go test -c -overlay bin/overlay/overlay.json -o bin/replay ./internal/sim
+	$(STATIC) go run ./internal/tests/sim/overlay bin/overlay
+	$(STATIC) go test -c -overlay bin/overlay/overlay.json -o bin/replay ./internal/tests/sim
 	@for seed in $$(seq $(SEED) $$(($(SEED) + $(SEEDS) - 1))); do \
 		ATTUNE_SIM_REPLAY=1 ATTUNE_SIM_LOG=1 ATTUNE_SIM_FIRST=$$seed ATTUNE_SIM_SEEDS=1 GOMAXPROCS=1 GOGC=off \
 			bin/replay -test.v -test.run '$(or $(RUN),TestSimSeeds)' >bin/replay.log 2>&1 || \
@@ -172,7 +172,7 @@ verify: build
 
 # The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.
 release:
-	go run ./internal/release -version "$(VERSION)" -nfpm "$(NFPM)" $(RELEASE)
+	go run ./internal/tools/release -version "$(VERSION)" -nfpm "$(NFPM)" $(RELEASE)
 
 # The pictures of the web page and the shell in docs/img, of clusters under load: about ten minutes,
 # as root, with chromium. Without a browser the tests of the page skip.

@@ -25,21 +25,21 @@ var allowed = map[string][]string{
 	"internal/failure": {},
 
 	"protocol":            {""},
-	"kvadapter":           {"", "internal/limits", "internal/typed", "internal/prefetch", "internal/rawio", "internal/room", "internal/tlsfiles"},
+	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/typed", "internal/room", "internal/snapshot", "internal/otlp", "internal/reread", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure", "internal/budget"},
+	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/otlp", "internal/filewatch", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure", "internal/budget"},
 
-	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/typed", "internal/room", "internal/snapshot", "internal/budget"},
+	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget"},
 
 	"consistency/codec":         {"", "internal/budget"},
 	"consistency/forward":       {""},
 	"consistency/usage":         {"cluster", "replica"},
 	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure"},
-	"consistency/keyspace":      {"internal/typed"},
+	"consistency/keyspace":      {"internal/userinput"},
 	"consistency/placement":     {"consistency/keyspace"},
 	"consistency/disk":          {"internal/budget"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
@@ -66,34 +66,34 @@ var allowed = map[string][]string{
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica"},
 
 	// Clients share no code with the server, but for the catalogue of its errors.
-	"client":                  {"internal/failure"},
-	"client/internal/memtest": {},
-	"client/admin":            {"internal/typed", "internal/tlsfiles"},
-	"client/shell":            {"client", "client/admin", "internal/typed"},
-	"internal/bench":          {"internal/rawio"},
-	"internal/typed":          {},
-	"internal/prefetch":       {},
-	"internal/snapshot":       {},
-	"internal/reread":         {},
-	"internal/tlsfiles":       {"internal/reread", "internal/typed"},
-	"internal/users":          {"internal/reread", "internal/typed"},
-	"internal/otlp":           {""},
-	"internal/room":           {"internal/failure"},
-	"internal/budget":         {},
-	"internal/limits":         {},
-	"internal/oldfleet":       {"kvadapter"},
-	"internal/rawio":          {},
-	"internal/history":        {},
-	"internal/history/broken": {"internal/history"},
-	"internal/testbed":        {},
-	"internal/simnet":         {"cluster"}, // for tests only
-	"internal/sim":            {},
-	"internal/sim/overlay":    {},
-	"internal/verify":         {"internal/history", "internal/history/broken", "internal/testbed"},
-	"internal/attunetest":     {"internal/testbed"}, // for tests only
-	"internal/release":        {},
+	"client":                        {"internal/failure"},
+	"client/internal/memtest":       {},
+	"client/admin":                  {"internal/userinput", "internal/tlsfiles"},
+	"client/shell":                  {"client", "client/admin", "internal/userinput"},
+	"internal/tools/bench":          {"internal/rawio"},
+	"internal/userinput":            {},
+	"internal/prefetch":             {},
+	"internal/snapshot":             {},
+	"internal/filewatch":            {},
+	"internal/tlsfiles":             {"internal/filewatch", "internal/userinput"},
+	"internal/users":                {"internal/filewatch", "internal/userinput"},
+	"internal/otlp":                 {""},
+	"internal/diskspace":            {"internal/failure"},
+	"internal/budget":               {},
+	"internal/limits":               {},
+	"internal/oldfleet":             {"kvadapter"},
+	"internal/rawio":                {},
+	"internal/tools/history":        {},
+	"internal/tools/history/broken": {"internal/tools/history"},
+	"internal/tools/testbed":        {},
+	"internal/tests/simnet":         {"cluster"}, // for tests only
+	"internal/tests/sim":            {},
+	"internal/tests/sim/overlay":    {},
+	"internal/tools/verify":         {"internal/tools/history", "internal/tools/history/broken", "internal/tools/testbed"},
+	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
+	"internal/tools/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/bench", "internal/limits", "internal/typed", "internal/snapshot", "internal/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},
@@ -103,7 +103,7 @@ var allowed = map[string][]string{
 
 // standardOnly are the packages that import only the standard library and packages of this
 // module.
-var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/testbed", "internal/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/failure", "internal/release"}
+var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/tools/testbed", "internal/tests/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/failure", "internal/tools/release"}
 
 // TestImportsGoDownOnly checks every file that is not a test, for all platforms.
 func TestImportsGoDownOnly(t *testing.T) {
@@ -205,11 +205,11 @@ func TestDesignPageDrawsThePackages(t *testing.T) {
 		switch pkg {
 		case "":
 			name = "attune"
-		case "cmd/attune", "internal/bench", "internal/history", "internal/testbed", "internal/verify", "internal/attunetest":
+		case "cmd/attune", "internal/tools/bench", "internal/tools/history", "internal/tools/testbed", "internal/tools/verify", "internal/tests/attunetest":
 			name = pkg
 		case "client/internal/memtest": // a helper of tests
 			continue
-		case "client/shell", "kvadapter/storetest", "consistency/disk/disktest", "internal/history/broken": // in the line of their parent
+		case "client/shell", "kvadapter/storetest", "consistency/disk/disktest", "internal/tools/history/broken": // in the line of their parent
 			name = path.Base(path.Dir(pkg))
 		}
 		if strings.HasPrefix(pkg, "docs/examples/") {

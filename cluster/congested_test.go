@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // A connection is congested while its peer does not read, and no longer.

@@ -62,7 +62,8 @@
 // Kinds from [MinKind] on are defined by users of this package.
 //
 // A frame for a replica of shard 0 is sent as it is, every other one in ADDRESSED, except
-// responses: with the shard, and the lives of the sending and of the receiving replica.
+// responses: with the shard, and the incarnations of the sending and of the receiving replica.
+// For the metadata group, from is the number of the attempt to reshard that made it, or 0.
 //
 // A length is compared with the limit of its kind before memory is allocated, and memory
 // grows as the bytes arrive.

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // A member announces itself that it leaves, by a call to each peer: memberlist does not
@@ -69,9 +71,9 @@ func (m *members) encodeLeft() (b []byte) {
 // mergeLeft merges the result of a peer's encodeLeft. Members that were seen alive since then
 // have returned.
 func (m *members) mergeLeft(b []byte) {
-	for c := (cursor{b: b}); len(c.b) > 0; {
-		id, ago := c.u64(), c.u64()
-		if c.short || ago > uint64(forgetAfter.Milliseconds()) {
+	for c := (wire.Reader{Rest: b}); len(c.Rest) > 0; {
+		id, ago := c.U64(), c.U64()
+		if c.Bad || ago > uint64(forgetAfter.Milliseconds()) {
 			return
 		}
 		m.markLeft(id, time.Now().Add(-time.Duration(ago)*time.Millisecond))

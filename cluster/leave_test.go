@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // gone waits until a member is dead for another, and returns whether it left.

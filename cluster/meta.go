@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // metaVersion is the first byte of the metadata. Fields may be appended without a new version:
@@ -96,25 +98,25 @@ func (m *meta) check() error {
 var errMeta = errors.New("its gossip is not compatible with this version of attune")
 
 func parseMeta(b []byte) (meta, error) {
-	c := cursor{b: b}
-	if c.u8() != metaVersion {
+	c := wire.Reader{Rest: b}
+	if c.U8() != metaVersion {
 		return meta{}, errMeta
 	}
-	flags := c.u8()
+	flags := c.U8()
 	m := meta{
 		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0, adopts: flags&metaAdopts != 0,
-		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, id: c.u64(), cluster: c.u64(), expect: c.u16(),
+		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, id: c.U64(), cluster: c.U64(), expect: c.U16(),
 	}
-	m.kind, m.peer, m.listen, m.admin = c.text(), c.text(), c.text(), c.text()
+	m.kind, m.peer, m.listen, m.admin = readText(&c), readText(&c), readText(&c), readText(&c)
 	if flags&metaAlso != 0 {
-		m.also = c.text()
+		m.also = readText(&c)
 	}
-	if c.short || m.id == 0 || (flags&metaAlso != 0) != (m.also != "") {
+	if c.Bad || m.id == 0 || (flags&metaAlso != 0) != (m.also != "") {
 		return meta{}, errMeta
 	}
-	if len(c.b) >= serversSize { // older releases send none
-		m.servers = Servers{Hash: c.u64(), Version: c.u64()}
-		m.release = c.text() // empty if there is none
+	if len(c.Rest) >= serversSize { // older releases send none
+		m.servers = Servers{Hash: c.U64(), Version: c.U64()}
+		m.release = readText(&c) // empty if there is none
 	}
 	return m, nil
 }
@@ -141,42 +143,5 @@ func appendText(b []byte, s string) []byte {
 	return append(append(b, byte(len(s))), s...)
 }
 
-// cursor decodes fields from the front of b. After a truncated one, short is true and every
-// further field is zero.
-type cursor struct {
-	b     []byte
-	short bool
-}
-
-func (c *cursor) take(n int) []byte {
-	if c.short || len(c.b) < n {
-		c.short = true
-		return nil
-	}
-	taken := c.b[:n]
-	c.b = c.b[n:]
-	return taken
-}
-
-func (c *cursor) u8() byte {
-	if b := c.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (c *cursor) u16() uint16 {
-	if b := c.take(2); b != nil {
-		return binary.LittleEndian.Uint16(b)
-	}
-	return 0
-}
-
-func (c *cursor) u64() uint64 {
-	if b := c.take(8); b != nil {
-		return binary.LittleEndian.Uint64(b)
-	}
-	return 0
-}
-
-func (c *cursor) text() string { return string(c.take(int(c.u8()))) }
+// readText reads what appendText wrote.
+func readText(r *wire.Reader) string { return string(r.Take(uint64(r.U8()))) }

@@ -18,14 +18,15 @@ import (
 // their own. The Port of shard 0 is part of the [Cluster]. It serves a cluster with one shard,
 // and carries what concerns the controllers themselves. [Cluster.OpenPort] opens others.
 //
-// Replicas are named by their [ReplicaID], but on the Ports of shard 0 and of the directory by the id
+// Replicas are named by their [ReplicaID], but on the Ports of shard 0 and of the metadata group by the id
 // of their controller.
 type Port struct {
-	cluster     *Cluster
-	shard, life uint16
-	replicas    atomic.Pointer[map[uint64]uint16] // lives by controller; nil if life is 0
-	retired     atomic.Bool
-	left        sync.Map // by id of a replica, when it left: time.Time
+	cluster            *Cluster
+	shard, incarnation uint16
+	replicas           atomic.Pointer[map[uint64]uint16] // incarnations by controller; nil if incarnation is 0
+	attempt            uint16                            // see Cluster.OpenMetadata
+	retired            atomic.Bool
+	left               sync.Map // by id of a replica, when it left: time.Time
 
 	frames    [256]atomic.Pointer[frameHandler]
 	callees   [256]atomic.Pointer[callHandler]
@@ -42,23 +43,23 @@ type Port struct {
 
 // Ids of replicas. A controller that gives a shard up and receives it again has lost the writes
 // that its previous replica acknowledged, so the new replica needs another id. Its incarnation
-// number, called life, is part of that id.
+// number is part of that id.
 const (
-	lifeShift = 48
-	maxLife   = 1<<15 - 1
-	shortMask = 1<<lifeShift - 1
+	incarnationShift = 48
+	maxIncarnation   = 1<<15 - 1
+	shortMask        = 1<<incarnationShift - 1
 )
 
-// directoryShard is the number of the directory's Port.
-const directoryShard = 1<<16 - 1
+// metadataShard is the number of the metadata group's Port.
+const metadataShard = 1<<16 - 1
 
 // MinOwnKind is the first kind of calls and streams between controllers themselves, on the Port of
 // shard 0. Engines use the kinds below.
 const MinOwnKind = 8 * MinKind
 
-// ReplicaID returns the id of a controller's replica in an incarnation (life), counted from 1.
-func ReplicaID(controller uint64, life uint16) uint64 {
-	return uint64(life)<<lifeShift | controller&shortMask
+// ReplicaID returns the id of a controller's replica in an incarnation, counted from 1.
+func ReplicaID(controller uint64, incarnation uint16) uint64 {
+	return uint64(incarnation)<<incarnationShift | controller&shortMask
 }
 
 // ports are the open Ports other than that of shard 0.
@@ -106,11 +107,11 @@ func (ps *ports) noteID(controller uint64) {
 	}
 }
 
-// OpenPort opens the Port of a replica of a shard, from 1. replicas are the lives of all of its
+// OpenPort opens the Port of a replica of a shard, from 1. replicas are the incarnations of all of its
 // replicas by controller; see [Port.SetReplicas]. The caller closes it.
 func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, error) {
-	if life := replicas[c.o.ID]; shard == 0 || shard == directoryShard || life == 0 || life > maxLife {
-		return nil, fmt.Errorf("no replica of shard %d in life %d is possible", shard, life)
+	if incarnation := replicas[c.o.ID]; shard == 0 || shard == metadataShard || incarnation == 0 || incarnation > maxIncarnation {
+		return nil, fmt.Errorf("no replica of shard %d in incarnation %d is possible", shard, incarnation)
 	}
 	p := newPort(c, shard, replicas[c.o.ID])
 	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
@@ -118,12 +119,19 @@ func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, err
 	return c.ports.add(p)
 }
 
-// OpenDirectory opens the Port of the engine that stores the placement of shards. Its members are
+// OpenMetadata opens the Port of the engine that stores the placement of shards. Its members are
 // all controllers, under their own ids. The caller closes it.
-func (c *Cluster) OpenDirectory() (*Port, error) { return c.ports.add(newPort(c, directoryShard, 0)) }
+//
+// Each attempt to reshard has a metadata group of its own, with the same members. attempt, unless 0, tells them
+// apart: frames of another attempt, which the network may deliver late, are dropped.
+func (c *Cluster) OpenMetadata(attempt uint16) (*Port, error) {
+	p := newPort(c, metadataShard, 0)
+	p.attempt = attempt
+	return c.ports.add(p)
+}
 
-func newPort(c *Cluster, shard, life uint16) *Port {
-	p := &Port{cluster: c, shard: shard, life: life}
+func newPort(c *Cluster, shard, incarnation uint16) *Port {
+	p := &Port{cluster: c, shard: shard, incarnation: incarnation}
 	p.ctx, p.cancel = context.WithCancel(c.life.ctx)
 	return p
 }
@@ -146,7 +154,7 @@ func (p *Port) Leave(ctx context.Context) error {
 	switch {
 	case p.sole():
 		return p.cluster.Leave(ctx)
-	case p.life == 0:
+	case p.incarnation == 0:
 		return nil // its members are the controllers
 	}
 	var notifying sync.WaitGroup
@@ -170,8 +178,8 @@ func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, er
 // new connection: gossip may have missed its restart.
 func (c *Cluster) noteConnected(controller uint64) {
 	for _, p := range c.ports.all() {
-		if lives := p.replicas.Load(); lives != nil {
-			if _, had := p.left.LoadAndDelete(ReplicaID(controller, (*lives)[controller])); had {
+		if incarnations := p.replicas.Load(); incarnations != nil {
+			if _, had := p.left.LoadAndDelete(ReplicaID(controller, (*incarnations)[controller])); had {
 				c.members.changed()
 			}
 		}
@@ -219,22 +227,22 @@ func (p *Port) SetReady(ready bool) {
 	}
 }
 
-// SetReplicas sets the controllers that hold the shard, this one included, and their lives. Any
+// SetReplicas sets the controllers that hold the shard, this one included, and their incarnations. Any
 // other replica can send and gets responses, but is not a Member.
-func (p *Port) SetReplicas(lives map[uint64]uint16) {
-	lives = maps.Clone(lives)
-	for id := range lives {
+func (p *Port) SetReplicas(incarnations map[uint64]uint16) {
+	incarnations = maps.Clone(incarnations)
+	for id := range incarnations {
 		p.cluster.ports.noteID(id)
 	}
-	p.replicas.Store(&lives)
+	p.replicas.Store(&incarnations)
 	p.cluster.members.changed()
 }
 
 // Shard returns the number of the shard.
 func (p *Port) Shard() uint16 { return p.shard }
 
-// IsDirectory reports whether p is the Port of [Cluster.OpenDirectory].
-func (p *Port) IsDirectory() bool { return p.shard == directoryShard }
+// IsMetadata reports whether p is the Port of [Cluster.OpenDirectory].
+func (p *Port) IsMetadata() bool { return p.shard == metadataShard }
 
 // Cluster returns the cluster that p belongs to.
 func (p *Port) Cluster() *Cluster { return p.cluster }
@@ -246,16 +254,16 @@ func (p *Port) WallClock() time.Time { return p.cluster.WallClock() }
 // ones, each with the id of its replica. It expects no more than these.
 func (p *Port) Members() []Member {
 	all := p.cluster.Members()
-	lives := p.replicas.Load()
-	if lives == nil {
+	incarnations := p.replicas.Load()
+	if incarnations == nil {
 		return all
 	}
-	held, unknown := all[:0], maps.Clone(*lives)
+	held, unknown := all[:0], maps.Clone(*incarnations)
 	for _, m := range all {
-		if life := (*lives)[m.ID]; life != 0 {
+		if incarnation := (*incarnations)[m.ID]; incarnation != 0 {
 			delete(unknown, m.ID)
 			since := p.cluster.members.aliveSince(m.ID)
-			m.ID = ReplicaID(m.ID, life)
+			m.ID = ReplicaID(m.ID, incarnation)
 			// That its controller has left does not mean that a peer has the data of the replica: only the replica's
 			// own announcement does. One that keeps its data rejoins when its controller restarts.
 			m.Left = false
@@ -291,7 +299,7 @@ func (p *Port) Abort(id uint64) { p.cluster.Abort(p.controller(id)) }
 
 // controller returns the id of the controller that has a replica.
 func (p *Port) controller(id uint64) uint64 {
-	if p.life == 0 {
+	if p.incarnation == 0 {
 		return id
 	}
 	if long, ok := p.cluster.ports.longIDs.Load(id & shortMask); ok {
@@ -313,12 +321,12 @@ func (p *Port) OnDown(fn func(id uint64, class Class)) { p.onDown.Store(&fn) }
 // down calls the function registered with OnDown.
 func (p *Port) down(controller uint64, class Class) {
 	fn, id := p.onDown.Load(), controller
-	if lives := p.replicas.Load(); lives != nil {
-		life := (*lives)[controller]
-		if life == 0 {
+	if incarnations := p.replicas.Load(); incarnations != nil {
+		incarnation := (*incarnations)[controller]
+		if incarnation == 0 {
 			return
 		}
-		id = ReplicaID(controller, life)
+		id = ReplicaID(controller, incarnation)
 	}
 	if fn != nil && p.ctx.Err() == nil {
 		(*fn)(id, class)
@@ -359,16 +367,20 @@ func (p *Port) Congested(to uint64) bool { return p.Backlog(to, Log) > congested
 
 // address identifies the sending and the receiving replica of a frame. On the Port of shard 0 it is
 // zero, and not sent.
-type address struct{ shard, from, to uint16 } // from and to are lives
+type address struct {
+	shard uint16
+	// from and to are incarnations. The metadata group has none: there from is the attempt, and to is 0.
+	from, to uint16
+}
 
 // addressLen is the length of an address on the wire, with the kind that follows it.
 const addressLen = 2 + 2 + 2 + 1
 
 func (p *Port) address(to uint64) address {
-	if p.life == 0 {
-		return address{shard: p.shard}
+	if p.incarnation == 0 {
+		return address{shard: p.shard, from: p.attempt}
 	}
-	return address{p.shard, p.life, uint16(to >> lifeShift)}
+	return address{p.shard, p.incarnation, uint16(to >> incarnationShift)}
 }
 
 // appendHead appends the head of a frame whose body has n bytes, with its address if it has one.
@@ -401,18 +413,25 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 	if err != nil {
 		return nil, 0, 0, 0, unexpectedEOF(err)
 	}
-	shard, life, to := binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
+	shard, incarnation, to := binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
 	if shard == 0 {
 		return nil, 0, 0, 0, protocolError("invalid address")
 	}
-	if p = c.ports.all()[shard]; p == nil || p.life != to {
-		p = &Port{cluster: c, shard: shard, life: to, closed: true}
+	p = c.ports.all()[shard]
+	if p == nil || p.incarnation != to || p.ofAnotherAttempt(incarnation) {
+		p = &Port{cluster: c, shard: shard, incarnation: to, closed: true}
 	}
 	if to == 0 {
 		return p, controller, b[6], n - len(b), nil
 	}
 	c.ports.noteID(controller)
-	return p, ReplicaID(controller, life), b[6], n - len(b), nil
+	return p, ReplicaID(controller, incarnation), b[6], n - len(b), nil
+}
+
+// ofAnotherAttempt reports whether the sender in an address is in another metadata group than p. Earlier releases,
+// and controllers that start in a cluster with shards, have no attempt.
+func (p *Port) ofAnotherAttempt(from uint16) bool {
+	return p.attempt != 0 && from != 0 && from != p.attempt
 }
 
 // begin reports whether a handler may run. If so, the caller calls p.running.Done afterwards.
@@ -486,16 +505,16 @@ func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
 type Replica struct {
 	ID        uint64    // see [ReplicaID]
 	Admission Admission // of the controller
-	// Founders are the names of the initial replicas, by id, if this one is among them; nil if it
+	// InitialMembers are the names of the initial replicas, by id, if this one is among them; nil if it
 	// joins later. All of them start at the time Founded, in unix milliseconds. At levels with a
 	// leader, the First one campaigns.
-	Founders map[uint64]string
-	Founded  int64
-	First    bool
+	InitialMembers map[uint64]string
+	Founded        int64
+	First          bool
 	// Returns means that this replica has run before: it must not start without its data.
 	Returns bool
 }
 
 // ErrForgotten is why a [Replica] that Returns cannot start. Its peers rely on what it has
-// acknowledged, so the controller needs a new life for the shard.
+// acknowledged, so the controller needs a new incarnation for the shard.
 var ErrForgotten = errors.New("the files of this replica are missing or incomplete")

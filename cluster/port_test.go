@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // sharded returns two controllers that may have several shards.
@@ -30,9 +30,9 @@ func sharded(t *testing.T) (a, b *Cluster) {
 	return a, b
 }
 
-func openPort(t *testing.T, c *Cluster, shard uint16, lives map[uint64]uint16) *Port {
+func openPort(t *testing.T, c *Cluster, shard uint16, incarnations map[uint64]uint16) *Port {
 	t.Helper()
-	p, err := c.OpenPort(shard, lives)
+	p, err := c.OpenPort(shard, incarnations)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,11 +49,11 @@ func TestPortsOfShards(t *testing.T) {
 		body  string
 	}
 	came := make(chan got, 10)
-	lives := map[uint64]uint16{1: 3, 2: 5}
+	incarnations := map[uint64]uint16{1: 3, 2: 5}
 	for shard := range uint16(3) {
 		p := b.Port
 		if shard > 0 {
-			p = openPort(t, b, shard, lives)
+			p = openPort(t, b, shard, incarnations)
 			defer p.Close()
 		}
 		p.Handle(testKind, func(from uint64, body []byte) { came <- got{shard, from, string(body)} })
@@ -70,7 +70,7 @@ func TestPortsOfShards(t *testing.T) {
 	for shard, size := range []int{3, copyBelow, 3 << 20} { // copied, and written from their own memory
 		p, from, to := a.Port, uint64(1), uint64(2)
 		if shard > 0 {
-			p, from, to = openPort(t, a, uint16(shard), lives), ReplicaID(1, 3), ReplicaID(2, 5)
+			p, from, to = openPort(t, a, uint16(shard), incarnations), ReplicaID(1, 3), ReplicaID(2, 5)
 			defer p.Close()
 		}
 		text := strings.Repeat("x", min(size, DefaultLimit-100))
@@ -156,4 +156,28 @@ func TestAnotherReplica(t *testing.T) {
 		t.Error("after Close:", err)
 	}
 	openPort(t, b, 1, map[uint64]uint16{2: 3}).Close()
+}
+
+// The metadata group of an attempt to reshard gets no frame of an earlier one. Without a number, it is any attempt.
+func TestFramesOfAnotherAttemptAreDropped(t *testing.T) {
+	a, b := sharded(t)
+	openMetadata := func(c *Cluster, attempt uint16) *Port {
+		p, err := c.OpenMetadata(attempt)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	received := make(chan byte, 3)
+	to := openMetadata(b, 2)
+	defer to.Close()
+	to.Handle(testKind, func(_ uint64, body []byte) { received <- body[0] })
+	for _, attempt := range []uint16{1, 2, 0} {
+		from := openMetadata(a, attempt)
+		attunetest.Eventually(t, "the frame is queued", func() bool { return from.Send(2, Log, testKind, []byte{byte(attempt)}) })
+		from.Close()
+	}
+	if first, second := <-received, <-received; first != 2 || second != 0 {
+		t.Errorf("received the frames of attempts %d and %d", first, second)
+	}
 }

@@ -16,7 +16,7 @@ import (
 
 	"go.uber.org/zap/zapcore"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 

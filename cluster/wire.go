@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // Class is the class of traffic on a connection. Each class has its own connection, queue and
@@ -102,17 +104,17 @@ func (h *hello) append(b []byte) []byte {
 var errVersion = errors.New("it uses another version of the peer protocol: run the same release on all controllers")
 
 func parseHello(b []byte) (hello, error) {
-	c := cursor{b: b}
-	if string(c.take(len(magic))) != magic {
+	c := wire.Reader{Rest: b}
+	if string(c.Take(uint64(len(magic)))) != magic {
 		return hello{}, protocolError("first frame is not from attune")
 	}
-	if v := c.u8(); !c.short && v != protoVersion {
+	if v := c.U8(); !c.Bad && v != protoVersion {
 		return hello{}, errVersion
 	}
-	h := hello{class: Class(c.u8()), cluster: c.u64(), from: c.u64(), to: c.u64()}
-	h.name, h.kind, h.peer = c.text(), c.text(), c.text()
+	h := hello{class: Class(c.U8()), cluster: c.U64(), from: c.U64(), to: c.U64()}
+	h.name, h.kind, h.peer = readText(&c), readText(&c), readText(&c)
 	switch {
-	case c.short:
+	case c.Bad:
 		return hello{}, protocolError("truncated HELLO")
 	case h.class >= classes:
 		return hello{}, protocolError("unknown connection class")
@@ -136,9 +138,9 @@ func (w *welcome) append(b []byte) []byte {
 }
 
 func parseWelcome(b []byte) (welcome, error) {
-	c := cursor{b: b}
-	w := welcome{id: c.u64(), nonce: c.u64(), age: c.u64(), name: c.text()}
-	if c.short {
+	c := wire.Reader{Rest: b}
+	w := welcome{id: c.U64(), nonce: c.U64(), age: c.U64(), name: readText(&c)}
+	if c.Bad {
 		return welcome{}, protocolError("truncated WELCOME")
 	}
 	return w, nil

@@ -69,13 +69,13 @@ type Engine interface {
 	Latest(c *attune.Call) bool
 	Recent(c *attune.Call) bool
 	Monotonic(c *attune.Call) bool
-	// Recover is called when the backend has lost the bytes of an item in the index.
+	// ReadRepair is called when the backend has lost the bytes of an item in the index.
 	// c.Res[0].Item (len(c.Res) == 1) is the item with the bytes of a peer or, if no peer has
 	// them, the zero Item, after exactly that version was removed: a miss. At causal and
 	// eventual an expired Item is a miss, too, without a removal. c.Err: neither was possible
 	// now. An engine whose clock may stand still has a method Due(expires int64) bool: an item
-	// that is due may be passed to Recover as well, which advances the clock.
-	Recover(c *attune.Call, key attune.Key, lost attune.Item) bool
+	// that is due may be passed to ReadRepair as well, which advances the clock.
+	ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool
 	// Now is the engine's clock for expiry, in unix milliseconds. A Barrier may advance both
 	// the replica and this clock, so a read after a Barrier must call Now after it, too.
 	Now() int64

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/room"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -103,7 +103,7 @@ func (n adminAdapter) Resharding() *admin.Resharding { return n.shards.Reshardin
 
 func (n adminAdapter) AbandonResharding() bool { return n.shards.AbandonResharding() }
 
-func (n adminAdapter) Room() *room.Watch { return n.storage.DiskSpace }
+func (n adminAdapter) DiskSpace() *diskspace.Watch { return n.storage.DiskSpace }
 
 func (n adminAdapter) Counts() admin.Counts { return n.server.Counts() }
 

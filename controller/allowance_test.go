@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/wire"
 )
 

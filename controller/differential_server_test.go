@@ -15,7 +15,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // startNode serves an attune of default settings, but for what change says, on

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // filesSize is the bytes of all files under a directory.

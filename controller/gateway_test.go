@@ -20,7 +20,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/server"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // keysClient is a client of the HTTP gateway. It may be used on any goroutine.

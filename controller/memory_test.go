@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestMemoryLimitHolds writes almost five times the limit in values of all sizes,

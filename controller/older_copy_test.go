@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestAnOlderCopyOfADataDirectory is put back while the others go on: it lacks what its

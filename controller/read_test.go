@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"weak"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/simnet"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // reshard has n coordinate an attempt, and returns why it failed, or "".

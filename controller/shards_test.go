@@ -20,7 +20,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -269,8 +269,8 @@ func TestShardsOverMemcached(t *testing.T) {
 			setReplicas(t, nodes[0], 3)
 			records(servers * keys)
 			for _, sh := range nodes[0].gate.Table().Map.Shards {
-				if !slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return s.Life > 3 }) {
-					t.Errorf("a replica has returned under its id: %v", sh.Seats)
+				if !slices.ContainsFunc(sh.Assignments, func(s placement.Assignment) bool { return s.Incarnation > 3 }) {
+					t.Errorf("a replica has returned under its id: %v", sh.Assignments)
 				}
 			}
 			dial(t, nodes[2]).wantKeys(keys)
@@ -292,7 +292,7 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 			}
 			nodes[2] = start(t, nodes[2].env.Config)
 			awaitReplicas(t, nodes[2], 3)
-			if shards := nodes[2].gate.Table().Map.Shards; shards[0].Lives != 4 || shards[1].Lives != 3 {
+			if shards := nodes[2].gate.Table().Map.Shards; shards[0].Incarnations != 4 || shards[1].Incarnations != 3 {
 				t.Errorf("only the replica without files is to be a new one: %+v", shards)
 			}
 			dial(t, nodes[2]).wantKeys(40)

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // askSnapshot begins a save, of which nothing is read yet.

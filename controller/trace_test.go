@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/server"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 func trace(t *testing.T, n *Node, command, reply string) (steps string) {

@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/enginetest"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // otelSpan is a span as a collector reads it.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // awaitRepaid waits until the connections of n hold nothing of its budget.

@@ -4,8 +4,8 @@ import (
 	"io"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // One controller's backend restarts empty: the bytes are at its peers, so nothing

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // TestContainers starts the cluster of docker-compose.yml and injects the faults of containers.

@@ -16,7 +16,7 @@
 // because of others; and what a killed controller without a disk acknowledged within
 // its last second may be lost.
 //
-// Faults that need only kills, cuts and delays are tested in simulated time instead: see internal/sim. Its
+// Faults that need only kills, cuts and delays are tested in simulated time instead: see internal/tests/sim. Its
 // streams never duplicate or reorder a frame, so the rows for such networks are here.
 //
 // TestContainers is apart from the matrix: the cluster of docker-compose.yml, upgraded

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestClientsFailOver with the settings that docs/clients.md has for them: one of three

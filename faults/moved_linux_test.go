@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestMovedToAnotherAddress gives a machine another address while its controller runs,

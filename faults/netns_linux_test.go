@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // inside is set in the environment of a test that runs in a network of its own.

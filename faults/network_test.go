@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // parted checks how both sides of a cut behave at linearizable once they noticed it.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // A controller is partitioned from its peers, but not from the browser. The page of a peer shows

@@ -3,8 +3,8 @@ package faults
 import (
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // All are killed, and had everything only in memory: a new cluster, and an empty

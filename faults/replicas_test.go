@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // At the causal and eventual levels every controller answers for itself, cut off

@@ -6,8 +6,8 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // All are killed, and had everything only in memory: what starts is a new cluster,

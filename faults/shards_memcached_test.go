@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // A client cannot tell a sharded cluster from one memcached: pipelines and multi-gets over all shards,

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // Kill any one memcached: no lost key, no stale answer, no connection dropped. One

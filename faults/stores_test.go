@@ -12,8 +12,8 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // What memcached servers do to the cluster above them. As long as one of three

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // A cluster of the newest release becomes one of this tree, one controller after the

@@ -4,7 +4,7 @@
 // with old data.
 //
 // [Backend] is the interface. There are three kinds, each with further methods: a [Memory] is in this
-// process, a [Keeper] is on cache servers, and a [Syncer] is on this machine's disk. The other
+// process, an [Expirer] is on cache servers, and a [Syncer] is on this machine's disk. The other
 // interfaces are single abilities, such as listing keys. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process: embedded*.go

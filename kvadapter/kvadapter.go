@@ -91,14 +91,14 @@ type Write struct {
 	Delete bool
 	// Keep is how long the record is needed from now on; 0 is without end. Renew sets the
 	// Keep of the existing record and counts as a use of it; ErrNotFound if there is none.
-	// Both are for a Keeper only.
+	// Both are for an Expirer only.
 	Keep  time.Duration
 	Renew bool
 }
 
 // To makes the call of b.
 func (w *Write) To(ctx context.Context, b Backend) error {
-	if k, ok := b.(Keeper); ok {
+	if k, ok := b.(Expirer); ok {
 		return writeOne(ctx, k, *w)
 	}
 	if w.Delete {
@@ -107,8 +107,8 @@ func (w *Write) To(ctx context.Context, b Backend) error {
 	return b.Put(ctx, w.Key, w.Record)
 }
 
-// Keeper is a Backend on cache servers, whose records expire after their Keep.
-type Keeper interface {
+// Expirer is a Backend on cache servers, whose records expire after their Keep.
+type Expirer interface {
 	Backend
 	Batcher
 	Scanner

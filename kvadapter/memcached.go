@@ -63,7 +63,7 @@ type memcachedFleet struct {
 }
 
 var (
-	_ Keeper  = (*memcached)(nil)
+	_ Expirer = (*memcached)(nil)
 	_ Statter = (*memcached)(nil)
 	_ Fleet   = (*memcached)(nil)
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // memcachedAccess is what servers require of a connection before they serve it.
@@ -69,9 +69,9 @@ func (s *memcachedServer) secure(ctx context.Context, nc net.Conn) (net.Conn, er
 	err = conn.HandshakeContext(ctx)
 	var plain tls.RecordHeaderError
 	switch {
-	case errors.As(err, &plain) && bytes.HasPrefix(heard.text, noRoom):
-		s.room.refused()
-		return nil, errNoRoom
+	case errors.As(err, &plain) && bytes.HasPrefix(heard.text, tooManyConns):
+		s.slots.refused()
+		return nil, errTooManyConns
 	case errors.As(err, &plain):
 		return nil, denied("it does not speak TLS: use memcached:// or start it with -Z")
 	case errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded):
@@ -93,7 +93,7 @@ type opening struct {
 // Read implements net.Conn.
 func (o *opening) Read(p []byte) (int, error) {
 	n, err := o.Conn.Read(p)
-	if missing := len(noRoom) - len(o.text); missing > 0 {
+	if missing := len(tooManyConns) - len(o.text); missing > 0 {
 		o.text = append(o.text, p[:min(n, missing)]...)
 	}
 	return n, err
@@ -122,7 +122,7 @@ func memcachedSocket(c net.Conn) *net.TCPConn {
 
 // authenticate is SASL PLAIN, which memcached has in its binary protocol only.
 func (s *memcachedServer) authenticate(nc net.Conn) error {
-	password, err := typed.Word(s.access.passwordFile)
+	password, err := userinput.Word(s.access.passwordFile)
 	if err != nil {
 		return denied(fmt.Sprintf("no password: %v", err))
 	}
@@ -133,12 +133,12 @@ func (s *memcachedServer) authenticate(nc net.Conn) error {
 		return err
 	}
 	var head [binaryHead]byte
-	if n, err := io.ReadFull(nc, head[:]); err != nil && !bytes.HasPrefix(head[:n], noRoom[:5]) {
+	if n, err := io.ReadFull(nc, head[:]); err != nil && !bytes.HasPrefix(head[:n], tooManyConns[:5]) {
 		return err
 	}
-	if bytes.HasPrefix(noRoom, head[:5]) {
-		s.room.refused()
-		return errNoRoom
+	if bytes.HasPrefix(tooManyConns, head[:5]) {
+		s.slots.refused()
+		return errTooManyConns
 	}
 	if head[0] != binaryAnswer || head[1] != binaryAuth {
 		return denied("it does not speak memcached's binary protocol, which SASL requires")

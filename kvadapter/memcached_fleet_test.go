@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // memcachedServer is a server that a test may mistreat: a real memcached where

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -16,7 +16,7 @@ func TestMemcachedExptimes(t *testing.T) {
 	const day = 24 * time.Hour
 	f := startFake(t)
 	f.ahead = 3 * 365 * day
-	b := openMemcached(t, f.addr, "?timeout=2m").(kvadapter.Keeper)
+	b := openMemcached(t, f.addr, "?timeout=2m").(kvadapter.Expirer)
 	write := func(size int, keep time.Duration, renew bool) int64 {
 		t.Helper()
 		w := kvadapter.Write{Key: mkey("k"), Record: mrec(1, strings.Repeat("v", size)), Keep: keep, Renew: renew}
@@ -68,7 +68,7 @@ func TestMemcachedForgets(t *testing.T) {
 		{Key: mkey("long"), Record: mrec(1, "v"), Keep: time.Hour},
 		{Key: mkey("for ever"), Record: mrec(1, "v")},
 	} {
-		if err := kvadapter.WriteOne(t.Context(), b.(kvadapter.Keeper), w); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), w); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -91,7 +91,7 @@ func TestMemcachedRestartIsNoticed(t *testing.T) {
 		if err != nil {
 			return -1
 		}
-		return b.(kvadapter.Keeper).Restarts()
+		return b.(kvadapter.Expirer).Restarts()
 	}
 	if n := restarts() + restarts(); n != 0 {
 		t.Errorf("%d restarts of servers that were only asked", n)
@@ -111,7 +111,7 @@ func TestMemcachedThatDoesNotEvictHasRoomAgain(t *testing.T) {
 	n := 0
 	put := func(keep time.Duration) error {
 		n++
-		return kvadapter.WriteOne(t.Context(), b.(kvadapter.Keeper), kvadapter.Write{Key: mkey(fmt.Sprint(n)), Record: mrec(1, strings.Repeat("v", 10_000)), Keep: keep})
+		return kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), kvadapter.Write{Key: mkey(fmt.Sprint(n)), Record: mrec(1, strings.Repeat("v", 10_000)), Keep: keep})
 	}
 	for range 20 {
 		if err := put(0); err != nil {

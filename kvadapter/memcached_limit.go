@@ -76,7 +76,7 @@ func (s *memcachedServer) wantLimit() {
 	}
 }
 
-// Takes implements Keeper.
+// Takes implements Expirer.
 func (m *memcached) Takes(key attune.Key, size int) error {
 	name := len(key.Text)
 	if !verbatim(key.Text) {

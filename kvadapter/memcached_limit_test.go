@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -16,7 +16,7 @@ import (
 func limitOf(b kvadapter.Backend, key attune.Key) int {
 	low, high := 0, 64<<20
 	for low < high {
-		if mid := (low + high + 1) / 2; b.(kvadapter.Keeper).Takes(key, mid) == nil {
+		if mid := (low + high + 1) / 2; b.(kvadapter.Expirer).Takes(key, mid) == nil {
 			low = mid
 		} else {
 			high = mid - 1
@@ -36,7 +36,7 @@ func TestMemcachedSizeLimit(t *testing.T) {
 			addr := attunetest.StartMemcached(t, test.args...).Addr
 			b := openMemcached(t, addr, "?timeout=2m")
 			attunetest.Eventually(t, "the limit is known", func() bool {
-				err := b.(kvadapter.Keeper).Takes(mkey("k"), 5<<20)
+				err := b.(kvadapter.Expirer).Takes(mkey("k"), 5<<20)
 				return errors.Is(err, kvadapter.ErrTooLarge)
 			})
 			for _, key := range []string{"k", strings.Repeat("k", 250), "with space", strings.Repeat("\xff", 250)} {
@@ -65,7 +65,7 @@ func TestMemcachedLimitChanges(t *testing.T) {
 	large, small := mkey(on(t, servers, 0, 1)[0]), mkey(on(t, servers, 1, 1)[0])
 	says := func(key attune.Key, size int, want error) {
 		t.Helper()
-		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Keeper).Takes(key, size), want) })
+		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Expirer).Takes(key, size), want) })
 	}
 	says(large, 3<<19, nil)
 	says(small, 3<<19, kvadapter.ErrTooLarge)
@@ -82,19 +82,19 @@ func TestMemcachedLimitChanges(t *testing.T) {
 func TestMemcachedThatIsAway(t *testing.T) {
 	addr := attunetest.FreeAddr(t)
 	b := openMemcached(t, addr, "?timeout=2m")
-	if err := b.(kvadapter.Keeper).Takes(mkey("k"), 1000<<10); err != nil {
+	if err := b.(kvadapter.Expirer).Takes(mkey("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
-	mustFail(t, b.(kvadapter.Keeper).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
+	mustFail(t, b.(kvadapter.Expirer).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
 }
 
 // TestMemcachedWithUnknownLimit takes what one without options does.
 func TestMemcachedWithUnknownLimit(t *testing.T) {
 	b := openMemcached(t, answering(t, "ERROR\r\n"), "?timeout=2m")
-	if err := b.(kvadapter.Keeper).Takes(mkey("k"), 1000<<10); err != nil {
+	if err := b.(kvadapter.Expirer).Takes(mkey("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
 	attunetest.Eventually(t, "it has answered", func() bool {
-		return errors.Is(b.(kvadapter.Keeper).Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
+		return errors.Is(b.(kvadapter.Expirer).Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
 	})
 }

@@ -184,11 +184,11 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 			if rest, err = p.exchange(rest); len(rest) == 0 {
 				err = nil // each has its outcome
 			}
-			noRoom := errors.Is(err, errNoRoom)
-			if !noRoom && !diedIdle(err) || time.Since(start) >= s.timeout {
+			tooManyConns := errors.Is(err, errTooManyConns)
+			if !tooManyConns && !diedIdle(err) || time.Since(start) >= s.timeout {
 				break
 			}
-			if noRoom {
+			if tooManyConns {
 				place.wait()
 			} else {
 				s.retries.Add(1)

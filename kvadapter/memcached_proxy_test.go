@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 // startSettingsCounter starts a server that answers any line with answer and hangs up. It counts how
 // often it is asked for its settings.
-func startSettingsCounter(t *testing.T, answer string) (b kvadapter.Keeper, asked *atomic.Int64) {
+func startSettingsCounter(t *testing.T, answer string) (b kvadapter.Expirer, asked *atomic.Int64) {
 	l, asked := listen(t), new(atomic.Int64)
 	serveEach(t, l, func(nc net.Conn) {
 		if line, _ := bufio.NewReader(nc).ReadString('\n'); line == "stats settings\r\n" {
@@ -23,7 +23,7 @@ func startSettingsCounter(t *testing.T, answer string) (b kvadapter.Keeper, aske
 		}
 		io.WriteString(nc, answer)
 	})
-	return openMemcached(t, l.Addr().String(), "?timeout=2m").(kvadapter.Keeper), asked
+	return openMemcached(t, l.Addr().String(), "?timeout=2m").(kvadapter.Expirer), asked
 }
 
 // twemproxy closes the connection at a command that it does not know. Memcached's default limit holds then.

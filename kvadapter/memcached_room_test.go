@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -78,7 +78,7 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 				t.Errorf("%d listed, %v", len(list), err)
 			}
 			attunetest.Eventually(t, "it uses the limit of the server", func() bool {
-				return b.(kvadapter.Keeper).Takes(attune.Key{}, 3<<19) == nil
+				return b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19) == nil
 			})
 			if n := mstat(t, b, "server_0_down"); n != 0 {
 				t.Error("it counts as down")
@@ -112,5 +112,5 @@ func TestMemcachedWithoutAnyConnection(t *testing.T) {
 	if n := mstat(t, b, "server_0_down"); n != 0 {
 		t.Error("it counts as down")
 	}
-	mustFail(t, b.(kvadapter.Keeper).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
+	mustFail(t, b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 }

@@ -85,7 +85,7 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 	return nil
 }
 
-// Sift implements Keeper.
+// Sift implements Expirer.
 func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.scan(ctx, &memcachedScan{wanted: wanted, each: func(key []byte, stamp Stamp, size int) bool {
 		return wanted != nil && !wanted(key) || fn(key, stamp, size) // a hashed key was not filtered yet
@@ -236,7 +236,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 	return figures["curr_items"], nil
 }
 
-// Restarts implements Keeper.
+// Restarts implements Expirer.
 func (m *memcached) Restarts() (n int64) {
 	for _, s := range m.fleet.Load().servers {
 		n += s.restarts.Load()
@@ -410,7 +410,7 @@ func (s *memcachedServer) ask(ctx context.Context, command string, timeout time.
 	defer place.end()
 	for start := time.Now(); ; place.wait() {
 		err := s.askOnce(ctx, command, timeout, fn)
-		if !errors.Is(err, errNoRoom) || time.Since(start) >= s.timeout || ctx.Err() != nil {
+		if !errors.Is(err, errTooManyConns) || time.Since(start) >= s.timeout || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -439,7 +439,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 		return s.unavailable(fmt.Sprintf("no answer within %v", timeout))
 	case dialling.Err() != nil, errors.Is(err, context.DeadlineExceeded): // a dial may see its deadline first
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
-	case errors.Is(err, errNoRoom), errors.Is(err, errNoAnswer):
+	case errors.Is(err, errTooManyConns), errors.Is(err, errNoAnswer):
 		return fmt.Errorf("backend %s: %w: %w", s.addr, ErrUnavailable, err)
 	case errors.Is(err, io.EOF):
 		return s.unavailable("it closed the connection in the middle of an answer")
@@ -475,8 +475,8 @@ func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err 
 			return cmp.Or(failed, err)
 		}
 		line = bytes.TrimSuffix(line[:len(line)-1], []byte{'\r'})
-		if bytes.Equal(line, noRoom) {
-			return errNoRoom
+		if bytes.Equal(line, tooManyConns) {
+			return errTooManyConns
 		}
 		if more, err = fn(line); err != nil {
 			return err

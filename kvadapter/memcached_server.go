@@ -30,7 +30,7 @@ type memcachedServer struct {
 	// later, again and again.
 	busy chan struct{}
 
-	room  memcachedRoom
+	slots connectionSlots
 	names memcachedNames
 
 	reclaiming atomic.Bool
@@ -111,11 +111,11 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 			s.retries.Add(1)
 			s.dropIdle()
 			continue
-		case errors.Is(err, errNoRoom):
-			if s.room.open.Load() == 0 {
+		case errors.Is(err, errTooManyConns):
+			if s.slots.open.Load() == 0 {
 				s.pipe.rest()
 			}
-			s.room.pause(tries)
+			s.slots.pause(tries)
 			tries++
 			continue
 		}
@@ -157,7 +157,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 
 // isResponse reports whether err is a response of the server, which is therefore up.
 func isResponse(err error) bool {
-	return errors.Is(err, errNoRoom) || strings.Contains(err.Error(), `"SERVER_ERROR `)
+	return errors.Is(err, errTooManyConns) || strings.Contains(err.Error(), `"SERVER_ERROR `)
 }
 
 // ping probes the server on a new connection.
@@ -267,8 +267,8 @@ func (s *memcachedServer) explain(err error) error {
 		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case noAnswer(err):
 		return s.unavailable(fmt.Sprintf("no answer within %v", s.timeout))
-	case errors.Is(err, errNoRoom):
-		return s.unavailable(errNoRoom.Error())
+	case errors.Is(err, errTooManyConns):
+		return s.unavailable(errTooManyConns.Error())
 	case errors.As(err, &op):
 		return s.unavailable(op.Err.Error()) // the rest names the address again
 	// The client has no error values for the server's own; it quotes the line.
@@ -312,15 +312,15 @@ func (e *diedIdleError) Unwrap() error { return e.error }
 
 // dialClient implements memcache.Client.DialContext.
 func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn, error) {
-	if !s.room.may() {
-		return nil, errNoRoom
+	if !s.slots.may() {
+		return nil, errTooManyConns
 	}
 	nc, err := s.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.room.open.Add(1)
-	nc.closed = func() { s.room.open.Add(-1) }
+	s.slots.open.Add(1)
+	nc.closed = func() { s.slots.open.Add(-1) }
 	return nc, nil
 }
 
@@ -416,7 +416,7 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) {
 	}
 	if err != nil && !c.served && !errors.Is(err, os.ErrDeadlineExceeded) {
 		// The server may have sent a reason. The connection is broken, so this does not wait.
-		if _, said := c.Read(make([]byte, len(noRoom))); errors.Is(said, errNoRoom) {
+		if _, said := c.Read(make([]byte, len(tooManyConns))); errors.Is(said, errTooManyConns) {
 			return n, said
 		}
 	}
@@ -435,9 +435,9 @@ func (c *memcachedConn) Close() error {
 // Read implements net.Conn.
 func (c *memcachedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if !c.served && !c.answered && bytes.HasPrefix(p[:n], noRoom) {
-		c.server.room.refused()
-		return 0, errNoRoom
+	if !c.served && !c.answered && bytes.HasPrefix(p[:n], tooManyConns) {
+		c.server.slots.refused()
+		return 0, errTooManyConns
 	}
 	c.answered = true
 	c.progress(n)

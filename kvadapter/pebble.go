@@ -19,8 +19,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/room"
 )
 
 const (
@@ -62,10 +62,10 @@ type pebbleStore struct {
 	db   *pebble.DB
 	log  *zap.Logger
 
-	// Below the reserve the controller rejects the writes of clients. room allows a quarter less, so that
+	// Below the reserve the controller rejects the writes of clients. diskSpace allows a quarter less, so that
 	// the values which were acknowledged by then are stored.
 	reserve   int64
-	room      *room.Watch
+	diskSpace *diskspace.Watch
 	unflushed atomic.Bool // there were writes since Wasteful has flushed
 	peak      int64       // the most bytes that the records have needed since the last Compact
 
@@ -162,8 +162,8 @@ func setAside(o pebbleOptions) (to string, err error) {
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
 		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve,
-		room:    room.New(func(error) {}, room.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
-		closing: make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
+		diskSpace: diskspace.New(func(error) {}, diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
+		closing:   make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
 	opts := &pebble.Options{
 		FS:                 vfs.OnDiskFull(o.fs, s.awaitRoom),
@@ -199,7 +199,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		s.db, err = pebble.Open(o.dir, opts)
 	}
 	if err != nil {
-		s.room.Close()
+		s.diskSpace.Close()
 		return nil, errors.Join(err, s.unlock())
 	}
 	s.peak = int64(s.db.Metrics().Total().TablesSize)
@@ -304,7 +304,7 @@ func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error
 	if n := len(key.Text); n < 1 || n > maxKey {
 		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
 	}
-	if err := s.room.Err(); err != nil {
+	if err := s.diskSpace.Err(); err != nil {
 		if _, has, missing := s.read(key, nil, false); missing == nil && has.Stamp == rec.Stamp {
 			return nil // after a restart, the engine's log repeats records
 		}
@@ -453,13 +453,13 @@ func (s *pebbleStore) Close() error {
 	close(s.closing)
 	<-s.repairDone
 	s.bound.running.Wait()
-	err := s.room.Err()
+	err := s.diskSpace.Err()
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), pebbleClose)
 		defer cancel()
 		err = s.Sync(ctx)
 	}
-	s.room.Close()
+	s.diskSpace.Close()
 	s.using.Lock()
 	defer s.using.Unlock()
 	s.closed = true

@@ -42,7 +42,7 @@ func (s *pebbleStore) Wasteful(records, size int64) bool {
 }
 
 func (s *pebbleStore) belowReserve() bool {
-	disks := s.room.Disks()
+	disks := s.diskSpace.Disks()
 	return len(disks) > 0 && disks[0].Free < uint64(s.reserve)
 }
 

@@ -92,7 +92,7 @@ func (s *pebbleStore) awaitRoom() {
 	for {
 		select {
 		case <-time.After(every):
-			if s.room.Err() == nil {
+			if s.diskSpace.Err() == nil {
 				s.log.Info("the disk has free space again", zap.String("dir", s.dir))
 				return
 			}
@@ -126,7 +126,7 @@ func (s *pebbleStore) repair() {
 func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	s.repairing.Lock()
 	defer s.repairing.Unlock()
-	if err := s.room.Err(); err != nil {
+	if err := s.diskSpace.Err(); err != nil {
 		return false, err
 	}
 	path := s.fs.PathJoin(s.dir, "attune-mend.tmp")

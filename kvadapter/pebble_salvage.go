@@ -91,7 +91,7 @@ func copySalvaged(o, next pebbleOptions, log *zap.Logger) (records int, missing 
 		return 0, nil, err
 	}
 	missing, err = eachSalvaged(o.fs, o.dir, func(key, raw []byte) error {
-		if err := s.room.Err(); err != nil {
+		if err := s.diskSpace.Err(); err != nil {
 			return fmt.Errorf("%w; or move the directory away to start empty", err)
 		}
 		stamp, _, _, ok := decodePebble(raw)

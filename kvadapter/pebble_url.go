@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/internal/room"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 const (
@@ -52,7 +52,7 @@ func PebbleDir(spec string) (dir string, reserve uint64) {
 // least 16MiB): with less than three quarters of it, Put fails.
 func parsePebble(rest string) (o pebbleURL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
-	o = pebbleURL{cache: pebbleCache, reserve: room.Reserve}
+	o = pebbleURL{cache: pebbleCache, reserve: diskspace.Reserve}
 	if !filepath.IsAbs(path) {
 		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
 	}
@@ -92,7 +92,7 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 
 // parseSize reads bytes with or without a unit.
 func parseSize(s string) (int64, error) {
-	n, err := typed.Size(s)
+	n, err := userinput.Size(s)
 	if err == nil && n > 1<<50 {
 		err = strconv.ErrRange
 	}

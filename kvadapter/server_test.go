@@ -55,9 +55,9 @@ func TestRejectionIsReadAfterAFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()
-		time.AfterFunc(time.Second, func() { _, _ = far.Write(noRoom) })
+		time.AfterFunc(time.Second, func() { _, _ = far.Write(tooManyConns) })
 		c := &memcachedConn{Conn: rejected{near}, server: new(memcachedServer)}
-		if _, err := c.Write([]byte("version\r\n")); !errors.Is(err, errNoRoom) {
+		if _, err := c.Write([]byte("version\r\n")); !errors.Is(err, errTooManyConns) {
 			t.Error(err)
 		}
 	})

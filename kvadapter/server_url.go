@@ -13,7 +13,7 @@ import (
 	"unicode"
 
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // serverTimeout is the default timeout.
@@ -63,7 +63,7 @@ func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*
 		}
 	}
 	if o.passwordFile != "" {
-		_, err = typed.Word(o.passwordFile)
+		_, err = userinput.Word(o.passwordFile)
 	}
 	return o, err
 }

@@ -17,7 +17,7 @@ import (
 // servers is what the backends of memcached and Valkey have in common.
 type servers interface {
 	Fleet
-	Keeper
+	Expirer
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
@@ -140,7 +140,7 @@ type part struct {
 	share  func() float64
 }
 
-var _ Keeper = (*part)(nil)
+var _ Expirer = (*part)(nil)
 
 func (p *part) name(key attune.Key) attune.Key {
 	if key.Text != nil {

@@ -32,7 +32,7 @@ type valkeyStore struct {
 }
 
 var (
-	_ Keeper  = (*valkeyStore)(nil)
+	_ Expirer = (*valkeyStore)(nil)
 	_ Statter = (*valkeyStore)(nil)
 	_ Fleet   = (*valkeyStore)(nil)
 )
@@ -104,7 +104,7 @@ func (v *valkeyStore) Servers() []Server { return []Server{v.site.Load().status(
 // Server implements Batcher.
 func (v *valkeyStore) Server(attune.Key) int { return 0 }
 
-// Takes implements Keeper. The limit of Valkey is above that of any value.
+// Takes implements Expirer. The limit of Valkey is above that of any value.
 func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.

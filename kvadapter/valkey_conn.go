@@ -15,7 +15,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // connect returns the client, which it makes before the first use. Callers that wait for one
@@ -110,7 +110,7 @@ func credentials(c valkey.AuthCredentialsContext) (valkey.AuthCredentials, error
 	if login.passwordFile == "" {
 		return valkey.AuthCredentials{}, nil
 	}
-	password, err := typed.Word(login.passwordFile)
+	password, err := userinput.Word(login.passwordFile)
 	return valkey.AuthCredentials{Username: login.user, Password: password}, err
 }
 

@@ -148,5 +148,5 @@ func (c *valkeyCensus) note(nodes []valkeyNode) {
 	c.runs = runs
 }
 
-// Restarts implements Keeper.
+// Restarts implements Expirer.
 func (v *valkeyStore) Restarts() int64 { return v.site.Load().census.restarts.Load() }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
@@ -100,7 +100,7 @@ func TestValkeyCluster(t *testing.T) {
 	}
 	attunetest.Eventually(t, "the promotion is noticed", func() bool {
 		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the failed server is removed
-		return b.(kvadapter.Keeper).Restarts() == 1
+		return b.(kvadapter.Expirer).Restarts() == 1
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -123,7 +123,7 @@ func TestRedis6IsCounted(t *testing.T) {
 		}
 		return ""
 	})
-	b := openValkey(t, "redis://"+l.Addr().String()+"?timeout=2m").(kvadapter.Keeper)
+	b := openValkey(t, "redis://"+l.Addr().String()+"?timeout=2m").(kvadapter.Expirer)
 	// The last step is a failover back to a server that was the primary before.
 	for restarts, id := range []int64{1, 2, 1} {
 		run.Store(id)

@@ -18,7 +18,7 @@ func (v *valkeyStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 	return v.Sift(ctx, nil, fn)
 }
 
-// Sift implements Keeper. Only stamps and lengths are read, not values.
+// Sift implements Expirer. Only stamps and lengths are read, not values.
 func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	s := v.site.Load()
 	return s.list(ctx, func(c valkey.Client, names []string) (bool, error) {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
@@ -80,7 +80,7 @@ func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
 
 func TestValkeyExpires(t *testing.T) {
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m").(kvadapter.Keeper)
+	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m").(kvadapter.Expirer)
 	write := func(w kvadapter.Write) error { return kvadapter.WriteOne(t.Context(), b, w) }
 	left := func() time.Duration {
 		reply, _ := server.Do("PTTL attune:k")
@@ -179,8 +179,8 @@ func TestValkeyComesBack(t *testing.T) {
 	}
 	up()
 	eventuallyGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
-	if items(); b.(kvadapter.Keeper).Restarts() != 1 {
-		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Keeper).Restarts())
+	if items(); b.(kvadapter.Expirer).Restarts() != 1 {
+		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Expirer).Restarts())
 	}
 	if err := server.Pause(); err != nil {
 		t.Fatal(err)
@@ -262,7 +262,7 @@ func TestValkeyPassword(t *testing.T) {
 	mustPut(t, b, "k", mrec(1, "v"))
 	// The user has the commands that docs/backends.md lists.
 	mustGet(t, b, "k", mrec(1, "v"))
-	keeper := b.(kvadapter.Keeper)
+	keeper := b.(kvadapter.Expirer)
 	listed := 0
 	for what, err := range map[string]error{
 		"renew": kvadapter.WriteOne(t.Context(), keeper, kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}),

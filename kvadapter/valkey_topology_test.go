@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -57,10 +57,10 @@ func startService(t *testing.T, target *atomic.Pointer[testbed.Valkey]) (addr st
 // whether a write or a count notices it.
 func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 	t.Parallel()
-	for name, use := range map[string]func(*testing.T, kvadapter.Keeper) error{
-		"write": func(t *testing.T, b kvadapter.Keeper) error { return b.Put(t.Context(), mkey("k"), mrec(1, "v")) },
-		"count": func(t *testing.T, b kvadapter.Keeper) error { _, err := b.Items(t.Context()); return err },
-		"list": func(t *testing.T, b kvadapter.Keeper) error {
+	for name, use := range map[string]func(*testing.T, kvadapter.Expirer) error{
+		"write": func(t *testing.T, b kvadapter.Expirer) error { return b.Put(t.Context(), mkey("k"), mrec(1, "v")) },
+		"count": func(t *testing.T, b kvadapter.Expirer) error { _, err := b.Items(t.Context()); return err },
+		"list": func(t *testing.T, b kvadapter.Expirer) error {
 			return b.Keys(t.Context(), func([]byte) bool { return true })
 		},
 	} {
@@ -69,7 +69,7 @@ func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 			first, second := attunetest.StartValkey(t), attunetest.StartValkey(t)
 			var target atomic.Pointer[testbed.Valkey]
 			target.Store(first)
-			b := openValkey(t, "valkey://"+startService(t, &target)+"?timeout=2m").(kvadapter.Keeper)
+			b := openValkey(t, "valkey://"+startService(t, &target)+"?timeout=2m").(kvadapter.Expirer)
 			down := func() bool { return b.(kvadapter.Fleet).Servers()[0].Down }
 			if _, err := b.Items(t.Context()); err != nil {
 				t.Fatal(err)
@@ -153,7 +153,7 @@ func TestValkeyClusterIsListedWhileResharded(t *testing.T) {
 		say(t, m, "CONFIG SET cluster-allow-replica-migration no")
 		passwordFile = addDocumentedUser(t, m, "cache", "secret")
 	}
-	b := openValkey(t, "valkey://cache@"+members[0].Addr+"?timeout=2m&password_file="+passwordFile).(kvadapter.Keeper)
+	b := openValkey(t, "valkey://cache@"+members[0].Addr+"?timeout=2m&password_file="+passwordFile).(kvadapter.Expirer)
 	// Two keys in different slots for each primary.
 	owner, slots := make(map[string]*testbed.Valkey), make(map[string]string)
 	have := make(map[*testbed.Valkey][]string)

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // valkeySchemes are those of Valkey and Redis, which are the same here; true: by TLS.
@@ -97,6 +97,6 @@ func (o *valkeyOptions) checkSentinelLogin() error {
 	case o.sentinel.passwordFile == "":
 		return errors.New("want sentinel_password_file=FILE for sentinel_user")
 	}
-	_, err := typed.Word(o.sentinel.passwordFile)
+	_, err := userinput.Word(o.sentinel.passwordFile)
 	return err
 }

@@ -36,12 +36,12 @@ func (r *Replica) Sync(ctx context.Context) error { return r.syncer.Sync(ctx) }
 // Maintain keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
 // renews extended TTLs, and deletes orphaned records. It returns at once for any other.
 func (r *Replica) Maintain(ctx context.Context) {
-	if r.keeper == nil {
+	if r.expirer == nil {
 		return
 	}
 	var cleaning sync.WaitGroup
 	defer cleaning.Wait()
-	cleaning.Go(func() { r.cleaner.runKeeper(ctx) })
+	cleaning.Go(func() { r.cleaner.runExpirer(ctx) })
 	r.renewer.run(ctx)
 }
 

@@ -141,15 +141,15 @@ func (r *Replica) Fits(n int) bool {
 }
 
 // Takes checks that the backend would accept a value of size bytes, before the write is decided.
-// Errors: those of [kvadapter.Keeper.Takes] and of [writebehind.Queue.Rejects].
+// Errors: those of [kvadapter.Expirer.Takes] and of [writebehind.Queue.Rejects].
 func (r *Replica) Takes(key attune.Key, size int) error {
 	if err := r.queue.Rejects(key); err != nil {
 		return err
 	}
-	if r.keeper == nil {
+	if r.expirer == nil {
 		return nil
 	}
-	return r.keeper.Takes(key, size)
+	return r.expirer.Takes(key, size)
 }
 
 // removal is the change that removes exactly one version of a key.

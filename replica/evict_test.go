@@ -220,7 +220,7 @@ func BenchmarkDead(b *testing.B) {
 
 // bounded is a backend that takes so many bytes.
 type bounded struct {
-	*keeper
+	*expirer
 	most int
 }
 
@@ -232,7 +232,7 @@ func (b *bounded) Takes(_ attune.Key, size int) error {
 }
 
 func TestTakes(t *testing.T) {
-	r := Open(Options{Backend: &bounded{keeper: newKeeper(nil), most: 10}})
+	r := Open(Options{Backend: &bounded{expirer: newExpirer(nil), most: 10}})
 	if err := r.Takes(attune.Key{}, 11); !errors.Is(err, kvadapter.ErrTooLarge) {
 		t.Error(err)
 	}

@@ -38,8 +38,8 @@ func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	if !r.eachQueued(fn) {
 		return nil
 	}
-	if r.keeper != nil {
-		return r.keeper.Keys(ctx, func(text []byte) bool {
+	if r.expirer != nil {
+		return r.expirer.Keys(ctx, func(text []byte) bool {
 			return r.Peek(attune.Key{Hash: r.Hash(text)}, false).Version == 0 || fn(text)
 		})
 	}

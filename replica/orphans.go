@@ -46,7 +46,7 @@ const (
 // A durable backend would keep them for ever. It finds a record by its hash, so each is deleted when
 // its entry goes, and a sweep finds those that were missed.
 //
-// A [kvadapter.Keeper] keeps some for long or for ever: flushed and evicted ones, failed deletions,
+// A [kvadapter.Expirer] keeps some for long or for ever: flushed and evicted ones, failed deletions,
 // and those of an earlier run. Finding them requires listing all keys, so a sweep needs a trigger: a
 // flush, a full backend, or many orphans.
 type cleaner struct {
@@ -61,7 +61,7 @@ type cleaner struct {
 	missed   atomic.Bool  // orphans may exist that are not in dropped
 	lastSize int64        // of keys and values, at the last call of shrink
 
-	// For a Keeper.
+	// For an Expirer.
 	orphaned chan struct{} // capacity 1: triggers a sweep
 	flushed  chan struct{} // the same, which does not wait
 	orphans  atomic.Int64  // records left behind since the last sweep
@@ -78,7 +78,7 @@ func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehi
 	}
 }
 
-// orphan notes that the index no longer names a record. until is when it expires in a Keeper.
+// orphan notes that the index no longer names a record. until is when it expires in an Expirer.
 func (c *cleaner) orphan(h attune.KeyHash, until uint64) {
 	c.count(until)
 	if c.dropped != nil && !c.dropped.add(h) {
@@ -100,7 +100,7 @@ func (c *cleaner) stored(h attune.KeyHash) {
 	}
 }
 
-// count counts an orphaned record that a Keeper keeps until that time.
+// count counts an orphaned record that an Expirer keeps until that time.
 func (c *cleaner) count(until uint64) {
 	if until == 0 || until != forever && until < c.clock.reached()+orphanMinTTL {
 		return
@@ -159,8 +159,8 @@ func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted fun
 
 func anyStamp(kvadapter.Stamp) bool { return true }
 
-// runKeeper calls sweepKeeper whenever there is a reason, until ctx ends.
-func (c *cleaner) runKeeper(ctx context.Context) {
+// runExpirer calls sweepExpirer whenever there is a reason, until ctx ends.
+func (c *cleaner) runExpirer(ctx context.Context) {
 	var next time.Time
 	for pause := minCleanupPause; ; {
 		orphaned, paused := c.orphaned, (<-chan time.Time)(nil)
@@ -176,7 +176,7 @@ func (c *cleaner) runKeeper(ctx context.Context) {
 			return
 		}
 		began := time.Now()
-		n, err := c.sweepKeeper(ctx)
+		n, err := c.sweepExpirer(ctx)
 		switch {
 		case errors.Is(err, ErrSaving):
 			wake(c.flushed)
@@ -191,11 +191,11 @@ func (c *cleaner) runKeeper(ctx context.Context) {
 	}
 }
 
-// sweepKeeper deletes the orphaned records of a Keeper; n is their number. Foreign items stay, and so
+// sweepExpirer deletes the orphaned records of an Expirer; n is their number. Foreign items stay, and so
 // do records of another cluster's generation, unless the backend is full of them and none is new: then
 // they are of an earlier run. Errors: the backend's, the cause of ctx; [ErrSaving], as a Save may need
 // them.
-func (c *cleaner) sweepKeeper(ctx context.Context) (n int64, err error) {
+func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 	if err := c.noSave(ctx); err != nil {
 		return 0, err
 	}
@@ -258,7 +258,7 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 		return failed == nil
 	}
 	switch b := c.backend.(type) {
-	case kvadapter.Keeper:
+	case kvadapter.Expirer:
 		err = b.Sift(ctx, unnamed, visit) // named records are not fetched
 	case kvadapter.Scanner:
 		err = b.Scan(ctx, visit)

@@ -15,7 +15,7 @@ import (
 func TestFlushFreesTheBackend(t *testing.T) {
 	for _, tombs := range []bool{false, true} {
 		now := int64(1_800_000_000_000)
-		r, k := openKeeper(tombs, &now)
+		r, k := openExpirer(tombs, &now)
 		write := func(name string, counter int) {
 			value := []byte(fmt.Sprint(name, counter))
 			r.take(t, &attune.Change{Key: keyOf(r, name), Item: attune.Item{Value: value, Size: len(value)}, Prior: attune.AnyVersion}, now, counter)
@@ -37,7 +37,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 				}
 			})
 		}
-		n, err := r.cleaner.sweepKeeper(t.Context())
+		n, err := r.cleaner.sweepExpirer(t.Context())
 		if err != nil || n < keys/2 {
 			t.Errorf("%d records deleted, %v; want %d at least", n, err, keys/2)
 		}
@@ -59,7 +59,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 // TestFlushedOnTheWay flushes an item whose bytes reach the backend only after that.
 func TestFlushedOnTheWay(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, k := openKeeper(false, &now)
+	r, k := openExpirer(false, &now)
 	c := put(keyOf(r, "k"), attune.Version(since(now)<<timeShift), "value")
 	r.HoldBytes()
 	if _, err := r.Apply(c); err != nil {
@@ -80,7 +80,7 @@ func TestFlushedOnTheWay(t *testing.T) {
 func TestCleanupOfAFullBackend(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		now := int64(1_800_000_000_000)
-		k := newKeeper(func() int64 { return now })
+		k := newExpirer(func() int64 { return now })
 		r := Open(Options{Backend: k, Gen: 2})
 		defer r.Queue().Close()
 		before := since(r.began) - 1000
@@ -93,7 +93,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n, err := r.cleaner.sweepKeeper(t.Context()); n != 0 || err != nil {
+		if n, err := r.cleaner.sweepExpirer(t.Context()); n != 0 || err != nil {
 			t.Errorf("%d records of another life deleted where there is room, %v", n, err)
 		}
 		k.refuse = kvadapter.ErrFull
@@ -108,7 +108,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 		if shared {
 			want = 0
 		}
-		if n, err := r.cleaner.sweepKeeper(t.Context()); n != want || err != nil {
+		if n, err := r.cleaner.sweepExpirer(t.Context()); n != want || err != nil {
 			t.Errorf("shared %t: %d records of another life deleted from a full backend, %v; want %d", shared, n, err, want)
 		}
 	}
@@ -118,7 +118,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 // meanwhile, and are not in the backend any more: none is missing.
 func TestSaveOfWhatTheBackendForgot(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, k := openKeeper(false, &now)
+	r, k := openExpirer(false, &now)
 	for i := range 300 {
 		name := fmt.Sprint(i)
 		it := attune.Item{Value: []byte(name), Size: len(name)}

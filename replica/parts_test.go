@@ -102,7 +102,7 @@ func TestRecordsAreReadAsWritten(t *testing.T) {
 	}
 }
 
-// A sweep of a Keeper deletes nothing while a Save is open.
+// A sweep of an Expirer deletes nothing while a Save is open.
 func TestCleanerWaitsForASave(t *testing.T) {
 	var (
 		x  index
@@ -112,7 +112,7 @@ func TestCleanerWaitsForASave(t *testing.T) {
 	x.init(1, 0, false)
 	x.floor.Store(1)
 	cl.init(time.Time{})
-	k, saving := newKeeper(nil), true
+	k, saving := newExpirer(nil), true
 	q := writebehind.New(writebehind.Options{Backend: k, Sending: func(context.Context, []kvadapter.Write) {}, Sent: func(*kvadapter.Write, bool, error) {}})
 	defer q.Close()
 	c.init(k, &x, &cl, q, func() bool { return saving })
@@ -120,14 +120,14 @@ func TestCleanerWaitsForASave(t *testing.T) {
 	if err := k.Put(t.Context(), key, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := c.sweepKeeper(t.Context()); n != 0 || !errors.Is(err, ErrSaving) {
+	if n, err := c.sweepExpirer(t.Context()); n != 0 || !errors.Is(err, ErrSaving) {
 		t.Errorf("during a Save: %d deleted, %v", n, err)
 	}
 	if n, err := c.sweep(t.Context(), anyStamp, c.noSave); n != 0 || !errors.Is(err, ErrSaving) {
 		t.Errorf("if it began during the sweep: %d deleted, %v", n, err)
 	}
 	saving = false
-	if n, err := c.sweepKeeper(t.Context()); n != 1 || err != nil || len(k.recs) != 0 {
+	if n, err := c.sweepExpirer(t.Context()); n != 1 || err != nil || len(k.recs) != 0 {
 		t.Errorf("after the Save: %d deleted, %v", n, err)
 	}
 }

@@ -34,21 +34,21 @@ const (
 	usedTurn = 16
 )
 
-// renewer sets the expiry of records in a [kvadapter.Keeper]: without expiry, the bytes of expired
+// renewer sets the expiry of records in a [kvadapter.Expirer]: without expiry, the bytes of expired
 // items would evict those of live ones there. Records are sent with a TTL derived from the index,
 // which is renewed when an item's expiry is extended without new bytes.
 type renewer struct {
-	keeper kvadapter.Keeper // nil if the backend is none: then nothing expires
-	index  *index
-	clock  *clock
-	queue  *writebehind.Queue
+	expirer kvadapter.Expirer // nil if the backend is none: then nothing expires
+	index   *index
+	clock   *clock
+	queue   *writebehind.Queue
 
 	waiting keySet
 	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
 func (k *renewer) init(b kvadapter.Backend, x *index, c *clock, q *writebehind.Queue) {
-	k.keeper, _ = b.(kvadapter.Keeper)
+	k.expirer, _ = b.(kvadapter.Expirer)
 	k.index, k.clock, k.queue = x, c, q
 	k.waiting.limit, k.wakeup = renewQueue, make(chan struct{}, 1)
 }
@@ -87,12 +87,12 @@ const overdue = 1000
 // forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
 // treat them as freed.
 func (k *renewer) forgotten(e *entry) bool {
-	return k.keeper != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
+	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
 }
 
 // keepOf is how long from now the backend needs the record of w.
 func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
-	if k.keeper == nil || w.Delete {
+	if k.expirer == nil || w.Delete {
 		return 0
 	}
 	e := k.index.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
@@ -105,7 +105,7 @@ func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 // renew queues a renewal of a record's TTL, which is read from the index when it is sent. The text
 // may be nil.
 func (k *renewer) renew(key attune.Key) {
-	if k.keeper != nil && key.Text != nil {
+	if k.expirer != nil && key.Text != nil {
 		k.waiting.add(key)
 		wake(k.wakeup)
 	}
@@ -150,7 +150,7 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 	flush := func() {
 		errs := make([]error, len(writes))
 		if len(writes) > 0 {
-			k.keeper.WriteMulti(ctx, writes, errs)
+			k.expirer.WriteMulti(ctx, writes, errs)
 		}
 		for i := range batch {
 			unavailable := errs[i] != nil && !errors.Is(errs[i], kvadapter.ErrNotFound)
@@ -196,7 +196,7 @@ func (k *renewer) outdated(n *renewal) bool {
 // orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
 // that does not matter, as they are found anyway.
 func (k *renewer) orphanExpiry(e *entry) uint64 {
-	if k.keeper == nil || e.version <= k.index.Floor() {
+	if k.expirer == nil || e.version <= k.index.Floor() {
 		return 0
 	}
 	return e.keptUntil()

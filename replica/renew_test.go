@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// keeper is a backend that notes until when it is to keep each record.
-type keeper struct {
+// expirer is a backend that notes until when it is to keep each record.
+type expirer struct {
 	*remote
 	now      func() int64 // unix milliseconds
 	noting   sync.Mutex   // guards until and renewals
@@ -22,11 +22,11 @@ type keeper struct {
 	down     bool
 }
 
-func newKeeper(now func() int64) *keeper {
-	return &keeper{remote: &remote{store: newStore()}, now: now, until: map[attune.KeyHash]int64{}}
+func newExpirer(now func() int64) *expirer {
+	return &expirer{remote: &remote{store: newStore()}, now: now, until: map[attune.KeyHash]int64{}}
 }
 
-func (k *keeper) Write(ctx context.Context, w *kvadapter.Write) error {
+func (k *expirer) Write(ctx context.Context, w *kvadapter.Write) error {
 	if k.down {
 		return kvadapter.ErrUnavailable
 	}
@@ -51,13 +51,13 @@ func (k *keeper) Write(ctx context.Context, w *kvadapter.Write) error {
 	return nil
 }
 
-func (k *keeper) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
+func (k *expirer) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	for i := range writes {
 		errs[i] = k.Write(ctx, &writes[i])
 	}
 }
 
-func (k *keeper) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]byte, kvadapter.Stamp, int) bool) error {
+func (k *expirer) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]byte, kvadapter.Stamp, int) bool) error {
 	if k.down {
 		return kvadapter.ErrUnavailable
 	}
@@ -66,25 +66,25 @@ func (k *keeper) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]b
 	})
 }
 
-var _ kvadapter.Keeper = (*keeper)(nil)
+var _ kvadapter.Expirer = (*expirer)(nil)
 
-func (k *keeper) Keys(ctx context.Context, fn func([]byte) bool) error {
+func (k *expirer) Keys(ctx context.Context, fn func([]byte) bool) error {
 	return k.Scan(ctx, func(key []byte, _ kvadapter.Stamp, _ int) bool { return fn(key) })
 }
 
-func (k *keeper) Items(context.Context) (int64, error) { return 0, ErrNoCount }
+func (k *expirer) Items(context.Context) (int64, error) { return 0, ErrNoCount }
 
-func (k *keeper) Takes(attune.Key, int) error { return nil }
+func (k *expirer) Takes(attune.Key, int) error { return nil }
 
-func (k *keeper) Restarts() int64 { return 0 }
+func (k *expirer) Restarts() int64 { return 0 }
 
-func (k *keeper) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
+func (k *expirer) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
 	return k.Sift(ctx, func([]byte) bool { return true }, fn)
 }
 
-// openKeeper opens a replica whose time is *now, in unix milliseconds.
-func openKeeper(tombs bool, now *int64) (*Replica, *keeper) {
-	k := newKeeper(func() int64 { return *now })
+// openExpirer opens a replica whose time is *now, in unix milliseconds.
+func openExpirer(tombs bool, now *int64) (*Replica, *expirer) {
+	k := newExpirer(func() int64 { return *now })
 	r := Open(Options{Backend: k, Tombstones: tombs})
 	r.SetTime(*now)
 	return r, k
@@ -122,7 +122,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 	for _, tombs := range []bool{false, true} {
 		rng := rand.New(rand.NewPCG(1, 2))
 		now := int64(1_800_000_000_000)
-		r, k := openKeeper(tombs, &now)
+		r, k := openExpirer(tombs, &now)
 		longest := map[attune.KeyHash]int64{}
 		for i := range 5000 {
 			now += rng.Int64N(3000)
@@ -165,7 +165,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 // TestTouchIsRenewedNowAndThen touches an item every second, as a session does.
 func TestTouchIsRenewedNowAndThen(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, k := openKeeper(false, &now)
+	r, k := openExpirer(false, &now)
 	key := keyOf(r, "session")
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1_800_000}, Prior: attune.AnyVersion}, now, 0)
 	for range 3600 {
@@ -188,7 +188,7 @@ func TestTouchIsRenewedNowAndThen(t *testing.T) {
 // one that restores it.
 func TestRenewalsWaitForTheBackend(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, k := openKeeper(true, &now)
+	r, k := openExpirer(true, &now)
 	key := keyOf(r, "k")
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1000}, Prior: attune.AnyVersion}, now, 0)
 	it := unchanged(r.Peek(key, false))
@@ -216,7 +216,7 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 // must not evict it as unused.
 func TestHotItemsAreUsedInTheBackend(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	k := newKeeper(func() int64 { return now })
+	k := newExpirer(func() int64 { return now })
 	r := Open(Options{Backend: k, HotCache: 1 << 20})
 	key := keyOf(r, "k")
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1}, Prior: attune.AnyVersion}, now, 0)
@@ -236,7 +236,7 @@ func TestHotItemsAreUsedInTheBackend(t *testing.T) {
 // neither count as lost nor are fetched.
 func TestExpiredItemsAreNotMissed(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, k := openKeeper(true, &now)
+	r, k := openExpirer(true, &now)
 	var keys []attune.Key
 	for i := range 4000 {
 		key := keyOf(r, strconv.Itoa(i))
@@ -275,7 +275,7 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 // that was ahead for a moment has no effect afterwards.
 func TestClockAheadAndBack(t *testing.T) {
 	now := int64(1_800_000_000_000)
-	r, _ := openKeeper(true, &now)
+	r, _ := openExpirer(true, &now)
 	r.Free(now+3_600_000, 1)
 	key := keyOf(r, "k")
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 60_000}, Prior: attune.AnyVersion}, now, 0)

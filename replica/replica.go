@@ -75,7 +75,7 @@ type Options struct {
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
-	keeper  kvadapter.Keeper    // backend, if it is one; else nil
+	expirer kvadapter.Expirer   // backend, if it is one; else nil
 	syncer  kvadapter.Syncer    // the same
 	queue   *writebehind.Queue  // of a backend outside this process; else it stays empty
 	held    atomic.Bool         // see HoldBytes
@@ -116,7 +116,7 @@ type Replica struct {
 // Open returns an empty Replica over o.Backend. It starts nothing.
 func Open(o Options) *Replica {
 	r := &Replica{backend: o.Backend}
-	r.keeper, _ = o.Backend.(kvadapter.Keeper)
+	r.expirer, _ = o.Backend.(kvadapter.Expirer)
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
 	r.clock.init(o.Start)
 	r.index.init(o.Seed, o.Gen, o.Tombstones)

@@ -55,8 +55,8 @@ const expectSample = 16
 // name.
 func (r *Replica) Expected() (n int64, steady bool) {
 	n = r.items.Load()
-	if r.keeper == nil || r.expiring.Load() == 0 {
-		return n, r.keeper == nil
+	if r.expirer == nil || r.expiring.Load() == 0 {
+		return n, r.expirer == nil
 	}
 	live, all, now := 0, 0, r.reached()
 	for i := range r.segs {
@@ -80,7 +80,7 @@ func (r *Replica) Expected() (n int64, steady bool) {
 
 // Restarts is how often the backend is known to have come back empty.
 func (r *Replica) Restarts() int64 {
-	if k := r.keeper; k != nil {
+	if k := r.expirer; k != nil {
 		return k.Restarts()
 	}
 	return 0

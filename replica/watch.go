@@ -17,7 +17,7 @@ const (
 	VerbSet    Verb = "set"
 	VerbTouch  Verb = "touch" // anything that leaves the bytes as they are
 	VerbDelete Verb = "delete"
-	VerbEvict  Verb = "evict"  // for room, or because its bytes are lost
+	VerbEvict  Verb = "evict"  // for capacity, or because its bytes are lost
 	VerbExpire Verb = "expire" // sent when the item is removed, some time after it expired
 	VerbFlush  Verb = "flush"  // every item up to Version whose key begins with Key
 )
@@ -50,8 +50,8 @@ type Watch struct {
 // process; else the event is sent only if prefix is empty, without the key. An index that is
 // received from a peer ([Replica.Swap]) counts as one lost event, and so does the flush of a prefix
 // that is received by reconciliation, which knows only its hash.
-func NewWatch(prefix string, room int, rs ...*Replica) *Watch {
-	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, room)}
+func NewWatch(prefix string, capacity int, rs ...*Replica) *Watch {
+	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, capacity)}
 	for _, r := range rs {
 		r.watchers.update(func(all []*Watch) []*Watch { return append(all, w) })
 	}

@@ -21,7 +21,7 @@ import (
 	"unicode"
 
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 const (
@@ -162,7 +162,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 		req.Header.Set("Content-Type", kind)
 	}
 	if c.TokenFile != "" {
-		token, err := typed.Word(c.TokenFile)
+		token, err := userinput.Word(c.TokenFile)
 		if err != nil {
 			return nil, fmt.Errorf("the admin token: %w", err)
 		}

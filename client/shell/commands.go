@@ -12,7 +12,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // command is a row of the table for execution, help and completion.
@@ -196,7 +196,7 @@ func unknown(name string) error {
 		names = append(names, c.names()...)
 	}
 	hint := ""
-	if near := typed.Nearest(name, names); near != "" {
+	if near := userinput.Nearest(name, names); near != "" {
 		hint = fmt.Sprintf("did you mean %s? ", near)
 	}
 	return usageError(fmt.Sprintf("no command %q; %shelp lists them", name, hint))

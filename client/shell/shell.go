@@ -23,7 +23,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // Exit codes of [Run].
@@ -185,7 +185,7 @@ func (sh *shell) report(err error, where string) error {
 // later lines may depend on the failed one.
 func (sh *shell) script(r io.Reader) int {
 	worst, n := ExitOK, 0
-	for line := range typed.Lines(r) {
+	for line := range userinput.Lines(r) {
 		n++
 		err := sh.runLine(line)
 		worst = max(worst, exitCode(sh.report(err, fmt.Sprintf("line %d: ", n))))

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune/client/internal/memtest"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestMain also runs the shell itself, for the tests with a terminal.

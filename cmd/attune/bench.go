@@ -16,7 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/bench"
+	"github.com/attunekv/attune/internal/tools/bench"
 )
 
 // vsRounds is the default number of rounds of a comparison.

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/bench"
+	"github.com/attunekv/attune/internal/tools/bench"
 )
 
 // newMissesCommand returns `attune bench misses`.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
-	"github.com/attunekv/attune/internal/bench"
-	"github.com/attunekv/attune/internal/verify"
+	"github.com/attunekv/attune/internal/tools/bench"
+	"github.com/attunekv/attune/internal/tools/verify"
 )
 
 // completeTimeout limits the query for the members in a completion.

@@ -19,7 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // settings is the configuration of `attune serve`.
@@ -150,7 +150,7 @@ var allSettings = []setting{
 	{"zone", "", "with several shards: what fails together with this controller, such as a rack; copies are spread over zones",
 		func(s *settings, v string) error { s.Zone = v; return nil }},
 	{"replace-after", "10m", "with several shards: how long a controller is absent before its copies are made anew on others",
-		func(s *settings, v string) (err error) { s.ReplaceAfter, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.ReplaceAfter, err = userinput.Duration(v); return }},
 	{"data-dir", "", "directory for log and state; empty: a restarted controller is a new member (over pebble:///dir the default is dir/state)",
 		func(s *settings, v string) error { s.DataDir = v; return nil }},
 	{"sync", "os", "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
@@ -179,24 +179,24 @@ var allSettings = []setting{
 			return err
 		}},
 	{"max-skew", "5s", "at causal and eventual: a controller whose clock is further ahead of the median rejects writes",
-		func(s *settings, v string) (err error) { s.MaxSkew, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.MaxSkew, err = userinput.Duration(v); return }},
 	{"tombstone-max-age", "24h", "at causal and eventual: how long tombstones are kept for an absent controller",
-		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = userinput.Duration(v); return }},
 	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir",
 		func(s *settings, v string) error { s.Backend = v; return nil }},
 	{"warm-from", "", "memcached servers to take over from, memcached://host:port[,host:port...]?hash=modula: misses are fetched there and kept",
 		func(s *settings, v string) error { s.WarmFrom = v; return nil }},
 	{"repair-rate", "64MiB", "bytes per second fetched from peers for a backend that lost values, and for shards that move; 0 is no limit",
-		func(s *settings, v string) (err error) { s.RepairRate, err = typed.Size(v); return }},
+		func(s *settings, v string) (err error) { s.RepairRate, err = userinput.Size(v); return }},
 	{"memory-limit", "1GiB", "memory for the index and embedded values; 0 is no limit",
-		func(s *settings, v string) (err error) { s.MemoryLimit, err = typed.Size(v); return }},
+		func(s *settings, v string) (err error) { s.MemoryLimit, err = userinput.Size(v); return }},
 	{"eviction", "adaptive", "what a full cache evicts: adaptive (by frequency, recency and size), lru, or none, which rejects writes",
 		func(s *settings, v string) (err error) { s.Eviction, err = config.ParseEviction(v); return }},
 	{"hot-cache", "64MiB", "memory for frequently read values of an external backend, in addition to memory-limit; 0 disables it",
-		func(s *settings, v string) (err error) { s.HotCache, err = typed.Size(v); return }},
+		func(s *settings, v string) (err error) { s.HotCache, err = userinput.Size(v); return }},
 	{"max-item-size", "1MiB", "largest value that a client may store, up to 128MiB",
 		func(s *settings, v string) error {
-			n, err := typed.Size(v)
+			n, err := userinput.Size(v)
 			s.MaxItemSize = int(min(n, math.MaxInt32))
 			return err
 		}},
@@ -210,13 +210,13 @@ var allSettings = []setting{
 	{"threads", "0", "CPU cores to use, and event loops that serve connections; 0 means all available",
 		func(s *settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return plain(err) }},
 	{"idle-timeout", "0s", "close connections that are idle for this long; 0s means never",
-		func(s *settings, v string) (err error) { s.IdleTimeout, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.IdleTimeout, err = userinput.Duration(v); return }},
 	{"op-timeout", "1s", "how long a command may wait for other controllers or the backend before SERVER_ERROR; 0s means forever",
-		func(s *settings, v string) (err error) { s.OpTimeout, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.OpTimeout, err = userinput.Duration(v); return }},
 	{"drain-timeout", "10s", "how long a stopping controller lets connections finish",
-		func(s *settings, v string) (err error) { s.DrainTimeout, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.DrainTimeout, err = userinput.Duration(v); return }},
 	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; 0s rejects them at once",
-		func(s *settings, v string) (err error) { s.DrainIdle, err = typed.Duration(v); return }},
+		func(s *settings, v string) (err error) { s.DrainIdle, err = userinput.Duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)",
 		func(s *settings, v string) error {
 			if s.waits = v == "wait"; !s.waits && v != "exit" {
@@ -366,7 +366,7 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 		if s.raw, err = os.ReadFile(file); err != nil {
 			return s, fmt.Errorf("config: %w", err)
 		}
-		text := typed.Text(s.raw)
+		text := userinput.Text(s.raw)
 		s.ended = strings.HasSuffix(text, "\n")
 		var values map[string]any
 		if s.lines, values, err = parse(file, text); err != nil {
@@ -493,7 +493,7 @@ func envNames(environ []string) (map[string]bool, error) {
 			continue
 		}
 		set[name] = true
-		if near := typed.Nearest(strings.TrimPrefix(name, "ATTUNE_"), valid); near != "" && envName(near) != name {
+		if near := userinput.Nearest(strings.TrimPrefix(name, "ATTUNE_"), valid); near != "" && envName(near) != name {
 			return nil, fmt.Errorf("%s: no such setting; did you mean %s?", name, envName(near))
 		}
 	}
@@ -531,7 +531,7 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 		}
 		if !slices.Contains(valid, key) {
 			hint := "attune serve --help lists them"
-			if near := typed.Nearest(key, valid); near != "" {
+			if near := userinput.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
 			return nil, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
@@ -552,7 +552,7 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 	}
 	var valid []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { valid = append(valid, f.Name) })
-	if near := typed.Nearest(name, valid); near != "" {
+	if near := userinput.Nearest(name, valid); near != "" {
 		return fmt.Errorf("%w; did you mean --%s? See %s --help", err, near, cmd.CommandPath())
 	}
 	return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())

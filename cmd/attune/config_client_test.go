@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // securedConfig starts a controller that requires TLS 1.3, certificates, a token and a login, and

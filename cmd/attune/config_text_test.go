@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 func TestValuesAsPeopleWriteThem(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // notRun are the only commands in the shell blocks of README and docs that
@@ -26,12 +26,12 @@ var notRun = []struct{ command, why string }{
 	{"systemctl ", "needs systemd"},
 	{"docker-compose --profile attune build ", "needs an image registry"},
 	{"BACKEND=valkey docker-compose ", "run by TestComposeValkey"},
-	{"internal/bench/peers/run.sh ", "needs etcd and redis"},
-	{"ROUNDS=9 DURATION=1s internal/bench/peers/twemproxy.sh", "needs twemproxy"},
-	{"SHARE=35 RATIOS=0:1 internal/bench/peers/alone.sh", "needs to create control groups"},
+	{"internal/tools/bench/peers/run.sh ", "needs etcd and redis"},
+	{"ROUNDS=9 DURATION=1s internal/tools/bench/peers/twemproxy.sh", "needs twemproxy"},
+	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "runs this test"},
-	{"go test ./internal/sim", "part of make test"},
+	{"go test ./internal/tests/sim", "part of make test"},
 	{"ATTUNE_SIM_FIRST=", "part of make test, with other seeds"},
 	{"make replay ", "compiles the Go runtime and all libraries again"},
 	{"go test -v ./docs/examples", "part of make test"},
@@ -45,7 +45,7 @@ var smaller = []string{
 	"--nodes 100 --rate 200/s", "--nodes 20 --writes 50 --rate 200/s",
 	"ROUNDS=5 internal", "LAYOUTS=2:1 CONNS=8 RATIOS=9:1 internal",
 	"ROUNDS=7 ", "RATIOS=0:1 PIPELINES=1 ",
-	"ROUNDS=9 internal/bench/peers/backends.sh", "NODES=1 RATIOS=0:1 PIPELINES=1 internal/bench/peers/backends.sh",
+	"ROUNDS=9 internal/tools/bench/peers/backends.sh", "NODES=1 RATIOS=0:1 PIPELINES=1 internal/tools/bench/peers/backends.sh",
 }
 
 // shortBench is a script that runs a program, and shortens its command bench: the last flags count.
@@ -295,7 +295,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		}
 		s.env = append(s.env, "ATTUNE="+filepath.Join(s.dir, "attune"))
 		if _, err := testbed.FindValkey(); err != nil {
-			s.replace = []string{"internal/bench/peers/backends.sh", "true"}
+			s.replace = []string{"internal/tools/bench/peers/backends.sh", "true"}
 		}
 		s.run(t, strings.Join(own["benchmarks.md"], ""))
 	})

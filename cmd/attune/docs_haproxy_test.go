@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestHAProxy runs the configuration of docs/clients.md, and kills the controller that it prefers.

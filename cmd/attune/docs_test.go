@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the settings of the code into docs/settings.md")

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // fault runs attune fault against p.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // A copy that lacks items has exit status 1 in every command that makes or reads it, and replaces no

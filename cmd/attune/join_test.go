@@ -18,7 +18,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // A controller without a valid seed finds its cluster after attune join. Another one is started

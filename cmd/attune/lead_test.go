@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // fetch returns attune show --json of a controller.

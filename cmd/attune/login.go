@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // clientAccess returns a command's access to servers as a memcache client, according to its
@@ -32,7 +32,7 @@ func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err erro
 	case strings.ContainsAny(a.User, " \r\n"):
 		return a, fmt.Errorf("--user %q: want a name without blanks", a.User)
 	case file != "":
-		if password, err = typed.Word(file); err != nil {
+		if password, err = userinput.Word(file); err != nil {
 			return a, fmt.Errorf("--password-file: %w", err)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/shell"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // version is set at link time by the Makefile.
@@ -156,7 +156,7 @@ func suggestCommand(root *cobra.Command, err error) error {
 	for _, sub := range cmd.Commands() {
 		names = append(names, sub.Name())
 	}
-	if near := typed.Nearest(name, names); near != "" {
+	if near := userinput.Nearest(name, names); near != "" {
 		return fmt.Errorf("%w; did you mean %s %s? See %s --help", err, path, near, path)
 	}
 	return fmt.Errorf("%w; see %s --help", err, path)

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // memcachedFlag is an option of memcached, as in the man page and memcached.c of 1.6.45, and
@@ -318,11 +318,11 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 // limitSizes replaces sizes that only memcached accepts by the nearest valid ones, and returns
 // notes on them.
 func limitSizes(run map[string]string) (notes []string) {
-	if size, err := typed.Size(run["memory-limit"]); err == nil && 0 < size && size < minMemory<<20 {
+	if size, err := userinput.Size(run["memory-limit"]); err == nil && 0 < size && size < minMemory<<20 {
 		notes = append(notes, fmt.Sprintf("-m %s is too little: using %d", run["memory-limit"], minMemory))
 		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
 	}
-	if size, err := typed.Size(run["max-item-size"]); err == nil && size > config.MaxMaxItemSize {
+	if size, err := userinput.Size(run["max-item-size"]); err == nil && size > config.MaxMaxItemSize {
 		most := fmt.Sprintf("%dm", config.MaxMaxItemSize>>20)
 		notes = append(notes, fmt.Sprintf("-I %s is too much: using %s", run["max-item-size"], most))
 		run["max-item-size"] = most

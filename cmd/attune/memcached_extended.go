@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // extended translates the suboptions of memcached's -o, and returns notes on the ignored ones.
@@ -63,7 +63,7 @@ func extendedOption(run map[string]string, name, value string) (ignored string, 
 		return noMeaning, nil
 	default:
 		known := slices.Concat(extendedTranslated, slices.Sorted(maps.Keys(memcachedTLS)), extendedIgnored)
-		if near := typed.Nearest(name, known); near != "" {
+		if near := userinput.Nearest(name, known); near != "" {
 			return "", fmt.Errorf("memcached has no such option; did you mean %s?", near)
 		}
 		return "", errors.New("memcached has no such option")

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // startMemcached runs attune memcached until the end of the test, and returns when it serves.

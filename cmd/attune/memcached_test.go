@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 func TestMemcachedCommandLine(t *testing.T) {

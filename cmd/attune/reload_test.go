@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // reload writes the file that p was started with, makes p read it, and waits for a new log line

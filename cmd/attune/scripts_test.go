@@ -23,8 +23,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/testbed"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
 // clone copies the files that startup.sh needs into a separate directory.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 

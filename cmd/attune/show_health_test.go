@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 func TestDiagnosis(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/snapshot"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // newSnapshotCommand returns `attune snapshot`.
@@ -65,7 +65,7 @@ be able to list its keys: all can, except memcached before 1.6.9.`,
 			var perSecond int64
 			if rate != "" {
 				var err error
-				if perSecond, err = typed.Size(rate); err != nil {
+				if perSecond, err = userinput.Size(rate); err != nil {
 					return fmt.Errorf("--rate: %w", err)
 				}
 				if perSecond < minRate {

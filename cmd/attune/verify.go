@@ -25,8 +25,8 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tools/verify"
 	"github.com/attunekv/attune/internal/users"
-	"github.com/attunekv/attune/internal/verify"
 )
 
 // Exit codes of `attune verify`. 2 is also the exit code of every command that could not run.

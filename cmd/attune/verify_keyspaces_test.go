@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/verify"
+	"github.com/attunekv/attune/internal/tools/verify"
 )
 
 func TestVerifyChoosesKeyspaces(t *testing.T) {

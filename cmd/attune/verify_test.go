@@ -21,10 +21,10 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/history/broken"
-	"github.com/attunekv/attune/internal/testbed"
-	"github.com/attunekv/attune/internal/verify"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history/broken"
+	"github.com/attunekv/attune/internal/tools/testbed"
+	"github.com/attunekv/attune/internal/tools/verify"
 )
 
 // verifyRun runs attune verify without a timeout, and returns its output and its report.

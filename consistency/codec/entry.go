@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // entryFormat is the version of log entries.
@@ -190,7 +191,7 @@ func (b *Builder) Change(c *attune.Change) {
 	switch {
 	case it.Deleted:
 	case head&hasBytes != 0:
-		buf = appendBytes(buf, it.Value)
+		buf = wire.AppendSized(buf, it.Value)
 	default:
 		buf = binary.AppendUvarint(buf, uint64(it.Version-it.Stored))
 		buf = binary.AppendUvarint(buf, uint64(it.Size))
@@ -209,22 +210,22 @@ func Open(data []byte) (Reader, error) {
 	if len(data) > 0 && data[0] != entryFormat {
 		return Reader{}, fmt.Errorf("log entry of format %d: %w", data[0], ErrFormat)
 	}
-	r := Reader{d: decoder{data: data}}
-	r.d.byte()
-	r.Header.Batch = r.d.uvarint()
-	r.Header.Time = unzigzag(r.d.uvarint())
-	r.Header.Base = issued(r.Header.Time) + attune.Version(unzigzag(r.d.uvarint()))
-	if r.d.bad {
+	r := Reader{d: decoder{wire.Reader{Rest: data}}}
+	r.d.U8()
+	r.Header.Batch = r.d.Uvarint()
+	r.Header.Time = unzigzag(r.d.Uvarint())
+	r.Header.Base = issued(r.Header.Time) + attune.Version(unzigzag(r.d.Uvarint()))
+	if r.d.Bad {
 		return Reader{}, fmt.Errorf("log entry of %d bytes: %w", len(data), ErrCorrupt)
 	}
 	return r, nil
 }
 
 // Bare reads the records encoded after BeginBare, or some complete records of them.
-func Bare(data []byte) Reader { return Reader{d: decoder{data: data}} }
+func Bare(data []byte) Reader { return Reader{d: decoder{wire.Reader{Rest: data}}} }
 
 // Rest is what follows the record that was read last.
-func (r *Reader) Rest() []byte { return r.d.data }
+func (r *Reader) Rest() []byte { return r.d.Rest }
 
 // Err is [ErrCorrupt] if Next stopped early, or nil. Truncation between two records is
 // not detected here: storage and network must do that.
@@ -234,20 +235,20 @@ func (r *Reader) Err() error { return r.d.err() }
 // end, or on malformed data (see Err); rec is then undefined.
 func (r *Reader) Next(rec *Record) bool {
 	d := &r.d
-	if len(d.data) == 0 || d.bad {
+	if len(d.Rest) == 0 || d.Bad {
 		return false
 	}
-	head := d.byte()
-	*rec = Record{Kind: Kind(head & kindBits), Version: r.Header.Base + attune.Version(d.uvarint())}
+	head := d.U8()
+	*rec = Record{Kind: Kind(head & kindBits), Version: r.Header.Base + attune.Version(d.Uvarint())}
 	if rec.Kind == KindChange {
 		r.change(head, rec)
-		return !d.bad
+		return !d.Bad
 	}
-	d.check(head&^kindBits == 0)
+	d.Check(head&^kindBits == 0)
 	if rec.Kind == KindFlushAt {
-		rec.At = unzigzag(d.uvarint())
+		rec.At = unzigzag(d.Uvarint())
 	}
-	return !d.bad
+	return !d.Bad
 }
 
 // change reads what follows a change's version.
@@ -255,51 +256,51 @@ func (r *Reader) change(head byte, rec *Record) {
 	d, c, it := &r.d, &rec.Change, &rec.Change.Item
 	it.Version = rec.Version
 	if head&hasText != 0 {
-		c.Key.Text = d.take(uint64(d.byte()))
+		c.Key.Text = d.Take(uint64(d.U8()))
 	} else {
-		c.Key.Hash = attune.KeyHash{d.u64(), d.u64()}
+		c.Key.Hash = attune.KeyHash{d.U64(), d.U64()}
 	}
 	switch head & (priorBlind | priorGiven) {
 	case priorBlind:
 		c.Prior = attune.AnyVersion
 	case priorGiven:
-		c.Prior = it.Version - attune.Version(d.uvarint())
-		d.check(c.Prior != 0 && c.Prior != attune.AnyVersion)
+		c.Prior = it.Version - attune.Version(d.Uvarint())
+		d.Check(c.Prior != 0 && c.Prior != attune.AnyVersion)
 	case priorBlind | priorGiven:
-		d.bad = true
+		d.Bad = true
 	}
 	if head&isDeleted != 0 {
 		it.Deleted = true
-		d.check(head&(hasBytes|hasDetails) == 0)
+		d.Check(head&(hasBytes|hasDetails) == 0)
 		return
 	}
 	var more byte
 	var cas uint64
 	if head&hasDetails != 0 {
-		more = d.byte()
-		d.check(more != 0 && more&^details == 0)
+		more = d.U8()
+		d.Check(more != 0 && more&^details == 0)
 		if more&hasExpires != 0 {
-			it.Expires = r.Header.Time + unzigzag(d.uvarint())
-			d.check(it.Expires != 0)
+			it.Expires = r.Header.Time + unzigzag(d.Uvarint())
+			d.Check(it.Expires != 0)
 		}
 		it.Flags = d.u32(d.nonzero(more&hasFlags != 0))
 		if more&hasCAS != 0 {
-			cas = d.uvarint()
+			cas = d.Uvarint()
 		}
 		it.Stale, it.Leased = more&isStale != 0, more&isLeased != 0
 	}
 	if head&hasBytes != 0 {
 		it.Stored = it.Version
-		it.Value = d.take(d.uvarint())
+		it.Value = d.Sized()
 		it.Size = len(it.Value)
 	} else {
-		it.Stored = it.Version - attune.Version(d.uvarint())
-		it.Size = d.size(d.uvarint())
-		d.check(it.Stored != it.Version)
+		it.Stored = it.Version - attune.Version(d.Uvarint())
+		it.Size = d.size(d.Uvarint())
+		d.Check(it.Stored != it.Version)
 	}
 	it.CAS = uint64(it.Stored)
 	if more&hasCAS != 0 {
-		d.check(cas != it.CAS)
+		d.Check(cas != it.CAS)
 		it.CAS = cas
 	}
 }

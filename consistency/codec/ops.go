@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // opsFormat is the version of encoded ops.
@@ -62,7 +63,7 @@ func appendOp(buf []byte, op *attune.Op) []byte {
 	buf = binary.AppendUvarint(buf, fields)
 	buf = appendKey(buf, op.Key.Text)
 	if op.Value != nil {
-		buf = appendBytes(buf, op.Value)
+		buf = wire.AppendSized(buf, op.Value)
 	}
 	buf = appendNonzero(buf, uint64(op.Flags))
 	buf = appendNonzero(buf, zigzag(op.Exptime))
@@ -83,30 +84,30 @@ func DecodeOps(data []byte, ops []attune.Op) ([]attune.Op, error) {
 		return ops, fmt.Errorf("ops: %w", err)
 	}
 	ops = slices.Grow(ops, min(n, trustedOps))
-	for ; n > 0 && !d.bad; n-- {
+	for ; n > 0 && !d.Bad; n-- {
 		ops = append(ops, attune.Op{})
 		d.op(&ops[len(ops)-1])
 	}
-	if d.bad || len(d.data) > 0 {
+	if d.Bad || len(d.Rest) > 0 {
 		return ops, fmt.Errorf("ops: %w", ErrCorrupt)
 	}
 	return ops, nil
 }
 
 func (d *decoder) op(op *attune.Op) {
-	op.Verb = attune.Verb(d.byte())
-	mode, fields := d.uvarint(), d.uvarint()
-	d.check(op.Verb <= flushPrefix && mode <= uint64(modes) && fields <= opFields)
+	op.Verb = attune.Verb(d.U8())
+	mode, fields := d.Uvarint(), d.Uvarint()
+	d.Check(op.Verb <= flushPrefix && mode <= uint64(modes) && fields <= opFields)
 	op.Mode = attune.Mode(mode)
-	if n := d.byte(); n > 0 {
-		op.Key.Text = d.take(uint64(n))
+	if n := d.U8(); n > 0 {
+		op.Key.Text = d.Take(uint64(n))
 	}
 	if op.Verb >= attune.Flush {
-		d.check((op.Verb == flushPrefix) == (op.Key.Text != nil))
+		d.Check((op.Verb == flushPrefix) == (op.Key.Text != nil))
 		op.Verb = attune.Flush
 	}
 	if fields&opValue != 0 {
-		op.Value = d.take(d.uvarint())
+		op.Value = d.Sized()
 	}
 	op.Flags = d.u32(d.nonzero(fields&opFlags != 0))
 	op.Exptime = unzigzag(d.nonzero(fields&opExptime != 0))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // resultsFormat is the version of encoded results.
@@ -69,13 +70,13 @@ func appendResult(buf []byte, r *attune.Result) []byte {
 		buf = binary.AppendUvarint(buf, it.CAS)
 	}
 	if fields&resValue != 0 {
-		buf = appendBytes(buf, it.Value)
+		buf = wire.AppendSized(buf, it.Value)
 	}
 	buf = appendNonzero(buf, r.Number)
 	buf = appendNonzero(buf, zigzag(it.Accessed))
 	buf = appendNonzero(buf, zigzag(r.Before))
 	if fields&resErr != 0 {
-		buf = appendBytes(buf, r.Err.Error())
+		buf = wire.AppendSized(buf, r.Err.Error())
 	}
 	return buf
 }
@@ -94,37 +95,37 @@ func DecodeResults(data []byte, res []attune.Result) error {
 	for i := range res {
 		d.result(&res[i])
 	}
-	if d.bad || len(d.data) > 0 {
+	if d.Bad || len(d.Rest) > 0 {
 		return fmt.Errorf("results: %w", ErrCorrupt)
 	}
 	return nil
 }
 
 func (d *decoder) result(r *attune.Result) {
-	*r = attune.Result{Status: attune.Status(d.byte())}
+	*r = attune.Result{Status: attune.Status(d.U8())}
 	it := &r.Item
-	fields := d.uvarint()
-	d.check(r.Status <= attune.Failed && fields <= resFields)
+	fields := d.Uvarint()
+	d.Check(r.Status <= attune.Failed && fields <= resFields)
 	it.Size = d.size(d.nonzero(fields&resSize != 0))
 	it.Version = attune.Version(d.nonzero(fields&resVersion != 0))
 	it.Flags = d.u32(d.nonzero(fields&resFlags != 0))
 	it.Expires = unzigzag(d.nonzero(fields&resExpires != 0))
 	if it.Stored = it.Version; fields&resStored != 0 {
-		it.Stored = attune.Version(d.uvarint())
-		d.check(it.Stored != it.Version)
+		it.Stored = attune.Version(d.Uvarint())
+		d.Check(it.Stored != it.Version)
 	}
 	if it.CAS = uint64(it.Stored); fields&resCAS != 0 {
-		it.CAS = d.uvarint()
-		d.check(it.CAS != uint64(it.Stored))
+		it.CAS = d.Uvarint()
+		d.Check(it.CAS != uint64(it.Stored))
 	}
 	if fields&resValue != 0 {
-		it.Value = d.take(d.uvarint())
+		it.Value = d.Sized()
 	}
 	r.Number = d.nonzero(fields&resNumber != 0)
 	it.Accessed = unzigzag(d.nonzero(fields&resAccessed != 0))
 	r.Before = unzigzag(d.nonzero(fields&resBefore != 0))
 	if fields&resErr != 0 {
-		r.Err = errors.New(string(d.take(d.uvarint())))
+		r.Err = errors.New(string(d.Sized()))
 	}
 	it.Deleted, it.Stale, it.Leased, it.Fetched = fields&resDeleted != 0, fields&resItemStale != 0, fields&resLeased != 0, fields&resFetched != 0
 	r.Absent, r.Won, r.Stale, r.Taken = fields&resAbsent != 0, fields&resWon != 0, fields&resStale != 0, fields&resTaken != 0

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/bits"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // Errors of decoding.
@@ -41,10 +42,6 @@ func appendKey(buf, text []byte) []byte {
 	return append(append(buf, byte(len(text))), text...)
 }
 
-func appendBytes[T []byte | string](buf []byte, b T) []byte {
-	return append(binary.AppendUvarint(buf, uint64(len(b))), b...)
-}
-
 // appendNonzero leaves out a zero.
 func appendNonzero(buf []byte, v uint64) []byte {
 	if v == 0 {
@@ -56,67 +53,14 @@ func appendNonzero(buf []byte, v uint64) []byte {
 func zigzag(v int64) uint64   { return uint64(v)<<1 ^ uint64(v>>63) }
 func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 
-// decoder parses data. After an error it is bad, and returns zeros.
-type decoder struct {
-	data []byte
-	bad  bool
-}
+// decoder reads the fields that only this package has.
+type decoder struct{ wire.Reader }
 
 func (d *decoder) err() error {
-	if d.bad {
+	if d.Bad {
 		return ErrCorrupt
 	}
 	return nil
-}
-
-// check makes d bad unless ok.
-func (d *decoder) check(ok bool) {
-	if !ok {
-		d.bad = true
-	}
-}
-
-// take returns the next n bytes, never nil. Appending to them copies, and does not overwrite
-// what follows.
-func (d *decoder) take(n uint64) []byte {
-	if d.bad || n > uint64(len(d.data)) {
-		d.bad = true
-		return []byte{}
-	}
-	b := d.data[:n:n]
-	d.data = d.data[n:]
-	return b
-}
-
-func (d *decoder) byte() byte {
-	if d.bad || len(d.data) == 0 {
-		d.bad = true
-		return 0
-	}
-	b := d.data[0]
-	d.data = d.data[1:]
-	return b
-}
-
-func (d *decoder) u64() uint64 {
-	if b := d.take(8); !d.bad {
-		return binary.LittleEndian.Uint64(b)
-	}
-	return 0
-}
-
-// uvarint accepts the shortest form only.
-func (d *decoder) uvarint() uint64 {
-	if !d.bad && len(d.data) > 0 && d.data[0] < 0x80 {
-		return uint64(d.byte())
-	}
-	v, n := binary.Uvarint(d.data)
-	if d.bad || n <= 0 || n != (bits.Len64(v)+6)/7 {
-		d.bad = true
-		return 0
-	}
-	d.data = d.data[n:]
-	return v
 }
 
 // nonzero reads what appendNonzero wrote, if it is there.
@@ -124,21 +68,21 @@ func (d *decoder) nonzero(there bool) uint64 {
 	if !there {
 		return 0
 	}
-	v := d.uvarint()
-	d.check(v != 0)
+	v := d.Uvarint()
+	d.Check(v != 0)
 	return v
 }
 
 // u32 checks a number's range.
 func (d *decoder) u32(v uint64) uint32 {
-	d.check(v <= math.MaxUint32)
+	d.Check(v <= math.MaxUint32)
 	return uint32(v)
 }
 
 // size checks the size of a value that is elsewhere.
 func (d *decoder) size(v uint64) int {
 	if v > maxSize {
-		d.bad = true
+		d.Bad = true
 		return 0
 	}
 	return int(v)
@@ -150,10 +94,10 @@ func list(data []byte, format byte, least int) (d decoder, n int, err error) {
 	if len(data) > 0 && data[0] != format {
 		return d, 0, fmt.Errorf("format %d: %w", data[0], ErrFormat)
 	}
-	d.data = data
-	d.byte()
-	count := d.uvarint()
-	if d.bad || count > uint64(len(d.data)/least) {
+	d.Rest = data
+	d.U8()
+	count := d.Uvarint()
+	if d.Bad || count > uint64(len(d.Rest)/least) {
 		return d, 0, ErrCorrupt
 	}
 	return d, int(count), nil

@@ -72,7 +72,7 @@ const (
 	lockName      = "lock"
 	identityName  = "identity"
 	copyName      = "identity-copy" // of it, for Salvage alone
-	outdatedName  = "outdated"      // marks an older copy: see files.Outdated
+	outdatedName  = "outdated"      // marks an older copy: see Log.Outdated
 	segmentPrefix = "log-"
 	statePrefix   = "state-"
 	// Directories of files set aside: damaged ones, and possibly incomplete ones, as after a

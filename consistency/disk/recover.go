@@ -144,7 +144,11 @@ func (f *files) writtenBefore(l *listing, t time.Time) bool {
 // Outdated marks the directory as an older copy: peers have writes of this controller
 // that it lacks. The next OpenLog sets it aside. It returns the error with which the
 // process must exit.
-func (f *files) Outdated() error {
+func (l *Log) Outdated() error {
+	f := l.files
+	if f == nil {
+		return errors.New("peers count on writes that this replica does not have. Restart the controller: it rejoins as a new member")
+	}
 	err := os.WriteFile(f.path(outdatedName), nil, 0o600)
 	return errors.Join(fmt.Errorf("data-dir %s is an older copy of itself: it lacks writes that this controller has acknowledged. Restart the controller: it sets these files aside and rejoins as a new member", f.Dir), err)
 }

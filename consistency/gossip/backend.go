@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
 )
@@ -23,7 +24,7 @@ func (e *Engine) backfill() {
 	case e.o.Shard != nil && !e.replica.Immediate():
 		e.backfillShard()
 	case e.replica.Durable() && !e.returned:
-		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.All(streamBytes, nil)) // it logs failures
+		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.All(wire.StreamBytes, nil)) // it logs failures
 	}
 }
 

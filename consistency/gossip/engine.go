@@ -230,8 +230,8 @@ func (e *Engine) bound(c *attune.Call) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(c.Ctx, c.Deadline, e.o.Timeout)
 }
 
-// Recover is read repair: it stores recoverItem's results in c.Res[0].Item and c.Err.
-func (e *Engine) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
+// ReadRepair is read repair: it stores recoverItem's results in c.Res[0].Item and c.Err.
+func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	if e.alone() && e.replica.Immediate() {
 		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost)
 		return true

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -59,7 +59,7 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 		}
 		done := make(chan struct{})
 		c := &attune.Call{Ctx: context.Background(), Deadline: deadline, Res: make([]attune.Result, 1), Done: func() { close(done) }}
-		if !a.Recover(c, a.key("k"), lost) {
+		if !a.ReadRepair(c, a.key("k"), lost) {
 			<-done
 		}
 		return c.Res[0].Item, c.Err
@@ -118,7 +118,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 			time.AfterFunc(50*time.Millisecond, func() { apply(a) })
 			done := make(chan struct{})
 			c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
-			if !a.Recover(c, a.key("k"), lost) {
+			if !a.ReadRepair(c, a.key("k"), lost) {
 				<-done
 			}
 			if it := c.Res[0].Item; c.Err != nil || string(it.Value) != "w" {
@@ -135,7 +135,7 @@ func (s *site) missing(keys ...string) {
 		lost, _ := s.replica.Get(context.Background(), s.key(key), nil, false)
 		done := make(chan struct{})
 		c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
-		if !s.Recover(c, s.key(key), lost) {
+		if !s.ReadRepair(c, s.key(key), lost) {
 			<-done
 		}
 		if it := c.Res[0].Item; c.Err != nil || it.Live(s.Now()) {

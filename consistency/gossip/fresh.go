@@ -18,8 +18,6 @@ import (
 // and all reads that began before it share it.
 
 const (
-	// callVector asks a member for the changes that it has, as needs.
-	callVector = callOwners + 8
 	// vectorTimeout is how long a round waits for responses, and then for changes.
 	vectorTimeout = 500 * time.Millisecond
 	vectorRetry   = 20 * time.Millisecond
@@ -152,14 +150,14 @@ func (f *Freshness) round() (t turnout, err error) {
 		}
 		asked++
 		go func() {
-			b, err := f.e.cluster.Call(ctx, p.ID, callVector, nil)
+			b, err := f.e.cluster.Call(ctx, p.ID, wire.CallVector, nil)
 			responses <- response{p.Name, b, p.Heard < 0 && errors.Is(err, cluster.ErrNotSent)}
 		}()
 	}
 	var deps []wire.Dependency
 	for range asked {
 		got := <-responses
-		r := wire.Reader{Rest: got.vector}
+		r := wire.NewReader(got.vector)
 		if n := r.Needs(); !r.Bad {
 			t.responded++
 			t.peers[got.name] = true

@@ -20,7 +20,7 @@ import (
 // Neither waits for longer than holdTimeout: a peer may be unreachable, and these levels serve regardless.
 const holdTimeout = 500 * time.Millisecond
 
-// thorough is the body of callOwners and callVector for a change of owners. A peer of an earlier release
+// thorough is the body of wire.CallOwners and wire.CallVector for a change of owners. A peer of an earlier release
 // ignores it.
 var thorough = []byte{1}
 
@@ -56,8 +56,8 @@ func (e *Engine) eachResponding(fn func(id uint64)) {
 func (e *Engine) learnFromPeers(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	e.eachResponding(func(id uint64) {
-		answer, err := e.cluster.Call(ctx, id, callVector, thorough)
-		r := wire.Reader{Rest: answer}
+		answer, err := e.cluster.Call(ctx, id, wire.CallVector, thorough)
+		r := wire.NewReader(answer)
 		vector := r.Needs().Deps
 		if err != nil || r.Bad || !e.owners.AwaitUpdates(vector, max(time.Until(deadline), 1)) {
 			return
@@ -68,7 +68,7 @@ func (e *Engine) learnFromPeers(ctx context.Context) {
 	})
 }
 
-// serveVector answers callVector.
+// serveVector answers wire.CallVector.
 func (e *Engine) serveVector(_ context.Context, _ uint64, body []byte) ([]byte, error) {
 	if len(body) == 0 {
 		return (&wire.Needs{Deps: e.core.Vector()}).Append(nil), nil

@@ -28,12 +28,6 @@ import (
 )
 
 const (
-	// callHello asks a member which cluster it belongs to.
-	callHello  = wire.FramesEnd
-	callOwners = callHello + 1 // which members it considers owners
-	// streamBytes are all values of a member.
-	streamBytes = wire.FramesEnd
-
 	enterEvery = 300 * time.Millisecond
 	// logWaitEvery is how often a wait is logged.
 	logWaitEvery = 5 * time.Second
@@ -98,7 +92,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.cluster, err = e.o.OpenCluster(id); err != nil {
 		return err
 	}
-	e.cluster.HandleCall(callHello, func(context.Context, uint64, []byte) ([]byte, error) {
+	e.cluster.HandleCall(wire.CallHello, func(context.Context, uint64, []byte) ([]byte, error) {
 		if !e.belongs.Load() {
 			return nil, errors.New("not a member yet")
 		}
@@ -109,8 +103,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if !known {
 		var a cluster.Admission
 		if sh := e.o.Shard; sh != nil {
-			a, founded = sh.Admission, sh.Founders != nil
-		} else if a, founded, err = e.cluster.Enter(ctx, callHello, nil); err != nil {
+			a, founded = sh.Admission, sh.InitialMembers != nil
+		} else if a, founded, err = e.cluster.Enter(ctx, wire.CallHello, nil); err != nil {
 			return err
 		}
 		e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
@@ -153,7 +147,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		}
 	}
 	e.returned = known
-	e.cluster.HandleStream(streamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+	e.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Export(ctx, w)
 	})
 	e.owners = owner.New(owner.Options{
@@ -163,8 +157,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
 		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
-	e.cluster.HandleCall(callOwners, e.serveOwners)
-	e.cluster.HandleCall(callVector, e.serveVector)
+	e.cluster.HandleCall(wire.CallOwners, e.serveOwners)
+	e.cluster.HandleCall(wire.CallVector, e.serveVector)
 	e.cluster.OnDown(e.owners.Down)
 	e.cluster.OnChange(func() { wake(e.changed) })
 	e.belongs.Store(true)

@@ -123,11 +123,11 @@ func (e *Engine) ownersView(id uint64, live []uint64) ownersView {
 // askOwners asks a member which members own keys, and whether it serves clients. If the request is thorough,
 // the member responds only when it has no more ops under way to the former owners of this member's keys.
 func (e *Engine) askOwners(ctx context.Context, id uint64, request []byte) (owners []uint64, serves, ok bool) {
-	answer, err := e.cluster.Call(ctx, id, callOwners, request)
+	answer, err := e.cluster.Call(ctx, id, wire.CallOwners, request)
 	if err != nil {
 		return nil, false, false
 	}
-	r := wire.Reader{Rest: answer}
+	r := wire.NewReader(answer)
 	serves, owners = r.Flag(), r.IDs()
 	return owners, serves, r.End()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
 // TestOneWinnerFromTheFirstMoment: three new controllers serve clients as soon as each is ready;
@@ -76,7 +77,7 @@ func TestReadyWithoutAnAnswer(t *testing.T) {
 	g := openSites(t, 2, durable)
 	a, b := g.list[0], g.list[1]
 	a.must(attune.Stored, a.op(attune.Set, "k", "v")) // it is not new then
-	b.cluster.HandleCall(callOwners, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+	b.cluster.HandleCall(wire.CallOwners, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
 		<-ctx.Done()
 		return nil, context.Cause(ctx)
 	})

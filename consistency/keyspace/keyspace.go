@@ -15,7 +15,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // Keyspace is the keys that begin with Prefix, and with no longer prefix of its [Table]. A field that
@@ -131,7 +131,7 @@ func number(name string, at *int, most int, unit string) option {
 
 func duration(name string, at *time.Duration, least time.Duration) option {
 	return field(name, at, time.Duration.String, func(text string) (time.Duration, error) {
-		d, err := typed.Duration(text)
+		d, err := userinput.Duration(text)
 		inRange := least <= d && d <= maxTTL
 		if err != nil || (d != 0 && !inRange) {
 			return 0, fmt.Errorf("want a duration of %v to 720h, have %q", least, text)
@@ -154,7 +154,7 @@ func ttl(name string, at *time.Duration) option {
 }
 
 func size(text string) (int, error) {
-	n, err := typed.Size(text)
+	n, err := userinput.Size(text)
 	if err == nil && n > 1<<30 {
 		return 0, fmt.Errorf("want at most 1GiB, have %q", text)
 	}

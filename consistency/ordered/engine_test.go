@@ -20,7 +20,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -176,7 +176,7 @@ func (m *member) get(key string) (attune.Item, error) {
 	it, err := m.replica.Get(context.Background(), m.key(key), nil, true)
 	if errors.Is(err, replica.ErrGone) {
 		c.Res = make([]attune.Result, 1)
-		wait(c, func(c *attune.Call) bool { return m.Recover(c, m.key(key), it) })
+		wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key(key), it) })
 		it, err = c.Res[0].Item, c.Err
 	}
 	if err == nil && !it.Live(m.Now()) {

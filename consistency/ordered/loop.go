@@ -18,12 +18,12 @@ type loop struct {
 	// connections.
 	peers *budget.Account
 
-	mu      sync.Mutex // guards the rest
-	in      input
-	bytes   int        // of in.frames
-	room    *sync.Cond // for frames
-	awake   bool       // the goroutine was woken, and has not read the input yet
-	stopped bool       // no more input is accepted
+	mu       sync.Mutex // guards the rest
+	in       input
+	bytes    int        // of in.frames
+	hasSpace *sync.Cond // for frames
+	awake    bool       // the goroutine was woken, and has not read the input yet
+	stopped  bool       // no more input is accepted
 }
 
 // input is what has arrived since the last turn.
@@ -35,7 +35,7 @@ type input struct {
 
 func newLoop(peers *budget.Account) *loop {
 	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{}), peers: peers}
-	l.room = sync.NewCond(&l.mu)
+	l.hasSpace = sync.NewCond(&l.mu)
 	return l
 }
 
@@ -66,7 +66,7 @@ func (l *loop) post(fn func(*group.Core)) {
 func (l *loop) frame(f relay.Frame) {
 	l.mu.Lock()
 	for int64(l.bytes) > l.peers.Limit() && !l.stopped {
-		l.room.Wait()
+		l.hasSpace.Wait()
 	}
 	if l.stopped {
 		l.mu.Unlock()
@@ -99,7 +99,7 @@ func (l *loop) take(in *input, last bool) {
 	defer l.mu.Unlock()
 	*in, l.in = l.in, *in
 	l.bytes, l.awake, l.stopped = 0, false, last
-	l.room.Broadcast()
+	l.hasSpace.Broadcast()
 }
 
 // close makes run return.

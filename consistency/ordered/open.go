@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
@@ -20,14 +22,6 @@ import (
 	"github.com/attunekv/attune/consistency/usage"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
-)
-
-// Kinds of calls and streams between members.
-const (
-	callJoin    byte = 2*cluster.MinKind + iota // a controller requests to become a member
-	streamIndex                                 // the index of an announced snapshot
-	streamData                                  // all values
-	streamRelay                                 // one of these, of a third member
 )
 
 const joinEvery = 300 * time.Millisecond
@@ -139,7 +133,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 func (e *Engine) config(complete bool) group.Config {
 	window := e.o.Budget.Peers.Limit() / 2 // the rest of a queue is for other shards
 	return group.Config{
-		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsDirectory(),
+		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, MaxBatch: int(window / 4), Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
@@ -247,10 +241,10 @@ func restore(m *machine.Machine, meta *pb.SnapshotMetadata, r *disk.StateReader)
 func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err error) {
 	var a cluster.Admission
 	if sh := e.o.Shard; sh != nil {
-		a, founders = sh.Admission, sh.Founders
+		a, founders = sh.Admission, sh.InitialMembers
 	} else {
 		var founded bool
-		if a, founded, err = e.cluster.Enter(ctx, callJoin, e.joinRequest()); err != nil {
+		if a, founded, err = e.cluster.Enter(ctx, wire.CallJoin, e.joinRequest()); err != nil {
 			return nil, err
 		}
 		if founded {
@@ -261,15 +255,15 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 	return founders, nil
 }
 
-// joinRequest is the request of callJoin.
+// joinRequest is the request of wire.CallJoin.
 func (e *Engine) joinRequest() []byte { return machine.AppendMember(nil, e.ident.ID, e.o.Name) }
 
 // join requests admission whenever the core wants that, until the engine is closed.
 func (e *Engine) join() {
 	for {
 		if wanted, _ := ask(e.ctx, e, (*group.Core).WantsToJoin); wanted {
-			_, _ = e.cluster.Ask(e.ctx, callJoin, e.joinRequest()) // retried by the loop
-			_ = e.do(e.ctx, e.resumeBootstrap)                     // an error stops the controller
+			_, _ = e.cluster.Ask(e.ctx, wire.CallJoin, e.joinRequest()) // retried by the loop
+			_ = e.do(e.ctx, e.resumeBootstrap)                          // an error stops the controller
 		}
 		select {
 		case <-time.After(joinEvery):
@@ -303,10 +297,10 @@ func (e *Engine) handle() {
 	e.cluster.OnDown(func(id uint64, class cluster.Class) {
 		e.loop.post(func(c *group.Core) { c.PeerDown(id, class) })
 	})
-	e.cluster.HandleCall(callJoin, e.admit)
+	e.cluster.HandleCall(wire.CallJoin, e.admit)
 }
 
-// admit responds to callJoin.
+// admit responds to wire.CallJoin.
 func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 	id, name, rest, err := machine.CutMember(body)
 	if err != nil || len(rest) > 0 {
@@ -324,7 +318,7 @@ func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, e
 	case err != nil || admission != nil:
 		return admission, err
 	case leader != 0:
-		return e.cluster.Call(ctx, leader, callJoin, body) // the joining controller may not reach it
+		return e.cluster.Call(ctx, leader, wire.CallJoin, body) // the joining controller may not reach it
 	}
 	return nil, errors.New("not the leader")
 }

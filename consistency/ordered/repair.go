@@ -66,11 +66,11 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	return v
 }
 
-// Recover is read repair: it fetches from a peer the exact version of an item that is in the index
+// ReadRepair is read repair: it fetches from a peer the exact version of an item that is in the index
 // but not in the backend. If no reachable peer has the value, the item is evicted through the log,
 // so the miss in c.Res[0] holds on all replicas. It is not evicted while a live member, or the
 // local backend, may have the value and does not respond. The call always completes asynchronously.
-func (e *Engine) Recover(c *attune.Call, key attune.Key, item attune.Item) bool {
+func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, item attune.Item) bool {
 	key.Text = append([]byte(nil), key.Text...)
 	e.tasks.Go(func() {
 		c.Res[0].Item, c.Err = e.recover(c, key, item)

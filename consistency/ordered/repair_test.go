@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -136,7 +137,7 @@ func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 	}
 	// Shorter than the timeout for one peer.
 	c := &attune.Call{Deadline: time.Now().Add(20 * time.Millisecond), Res: make([]attune.Result, 1)}
-	if wait(c, func(c *attune.Call) bool { return m.Recover(c, m.key("n"), it) }); !errors.Is(c.Err, group.ErrFetching) {
+	if wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key("n"), it) }); !errors.Is(c.Err, group.ErrFetching) {
 		t.Errorf("recovered %+v, %v", c.Res[0].Item, c.Err)
 	}
 }
@@ -185,7 +186,7 @@ func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 	defer close(goOn)
 	<-begun
 	eventually(t, func() error {
-		err := g.members[0].backfiller.All(streamData, nil)(t.Context(), cluster.Member{ID: id})
+		err := g.members[0].backfiller.All(wire.StreamData, nil)(t.Context(), cluster.Member{ID: id})
 		if _, told := errors.AsType[*cluster.RemoteError](err); !told {
 			return fmt.Errorf("got %v, want an error from the peer", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/ordered/rounds"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // Rounds lets the engines of a controller's shards share their read-index rounds. The zero value is ready.
@@ -67,7 +68,7 @@ type sharer struct {
 func (e *Engine) share(r *Rounds) {
 	s := &sharer{Quorum: e.core.Quorum(), e: e}
 	s.member = r.table.Join(e.cluster.Shard(), e.ident.ID, s)
-	for _, kind := range []byte{rounds.KindQuestion, rounds.KindResponse} {
+	for _, kind := range []byte{wire.FrameQuestion, wire.FrameResponse} {
 		e.cluster.Handle(kind, func(from uint64, body []byte) {
 			s.member.Receive(time.Since(e.start), from, kind, body)
 		})

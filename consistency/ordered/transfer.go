@@ -12,13 +12,12 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
-	// callApplied asks a member for the index of the newest entry that it has applied.
-	callApplied = streamRelay + 1
-	// checkTimeout bounds that call.
+	// checkTimeout bounds wire.CallApplied.
 	checkTimeout = 5 * time.Second
 	// copyRetry is the delay after a failed copy of the values.
 	copyRetry = 300 * time.Millisecond
@@ -27,18 +26,18 @@ const (
 // serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
 // would take partial data for complete.
 func (e *Engine) serve() {
-	e.cluster.HandleStream(streamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
+	e.cluster.HandleStream(wire.StreamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
 		return e.core.WriteIndex(request, w)
 	})
-	e.cluster.HandleStream(streamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+	e.cluster.HandleStream(wire.StreamData, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		// A controller that is ready may still be copying the values of this shard.
 		if e.o.Shard != nil && !e.core.Serving() {
 			return group.ErrNotReady
 		}
 		return e.replica.Export(ctx, w)
 	})
-	e.cluster.HandleStream(streamRelay, e.relayStream)
-	e.cluster.HandleCall(callApplied, func(context.Context, uint64, []byte) ([]byte, error) {
+	e.cluster.HandleStream(wire.StreamRelay, e.relayStream)
+	e.cluster.HandleCall(wire.CallApplied, func(context.Context, uint64, []byte) ([]byte, error) {
 		return binary.LittleEndian.AppendUint64(nil, e.machine.Applied()), nil
 	})
 }
@@ -48,7 +47,7 @@ func (e *Engine) serve() {
 func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	answer, err := e.cluster.Call(ctx, peer.ID, callApplied, nil)
+	answer, err := e.cluster.Call(ctx, peer.ID, wire.CallApplied, nil)
 	switch {
 	case errors.Is(err, cluster.ErrNoHandler):
 		return nil // an earlier release does not tell
@@ -63,7 +62,7 @@ func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uin
 // fetchIndex fetches the index of a peer's snapshot for the core.
 func (e *Engine) fetchIndex(f *group.IndexFetch) {
 	var index *replica.Prepared
-	r, err := e.stream(f.From, streamIndex, f.Request)
+	r, err := e.stream(f.From, wire.StreamIndex, f.Request)
 	if err == nil {
 		index, err = e.replica.Prepare(r)
 		r.Close()
@@ -82,12 +81,12 @@ func (e *Engine) stream(id uint64, kind byte, request []byte) (io.ReadCloser, er
 		return nil, err
 	}
 	body := append(binary.LittleEndian.AppendUint64(nil, id), kind)
-	return e.cluster.Stream(e.ctx, others[rand.IntN(len(others))].ID, streamRelay, append(body, request...))
+	return e.cluster.Stream(e.ctx, others[rand.IntN(len(others))].ID, wire.StreamRelay, append(body, request...))
 }
 
 // relayStream relays a stream between two other members.
 func (e *Engine) relayStream(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
-	if len(request) < 9 || request[8] == streamRelay {
+	if len(request) < 9 || request[8] == wire.StreamRelay {
 		return errors.New("malformed request for a relayed stream")
 	}
 	r, err := e.cluster.Stream(ctx, binary.LittleEndian.Uint64(request), request[8], request[9:])
@@ -105,12 +104,12 @@ func (e *Engine) relayStream(ctx context.Context, _ uint64, request []byte, w io
 func (e *Engine) copyValues(index uint64) {
 	// The source of one of several shards may leave as soon as this replica serves.
 	sharded := e.o.Shard != nil
-	sources, transfer := e.sources, e.backfiller.All(streamData, nil) // unlimited: no client is served yet
+	sources, transfer := e.sources, e.backfiller.All(wire.StreamData, nil) // unlimited: no client is served yet
 	switch {
 	case e.replica.Forgets():
 		sources, transfer = e.peers, e.backfiller.Pass
 	case sharded:
-		transfer = e.backfiller.All(streamData, e.o.RepairRate)
+		transfer = e.backfiller.All(wire.StreamData, e.o.RepairRate)
 	}
 	checked := func(ctx context.Context, peer cluster.Member) error {
 		if err := e.checkSource(ctx, peer, index); err != nil {

@@ -46,8 +46,8 @@ func (all Spaces) Under(prefix []byte) Spaces {
 	})
 }
 
-// Holding returns the keyspace that has a shard, or nil.
-func (all Spaces) Holding(shard int) *Space {
+// OfShard returns the keyspace that has a shard, or nil.
+func (all Spaces) OfShard(shard int) *Space {
 	for i := range all {
 		if s := &all[i]; shard >= s.First && shard < s.First+s.Shards {
 			return s
@@ -95,9 +95,9 @@ const (
 
 // Space returns the keyspace that has a shard, or will after the migration; nil if it is retired.
 func (m *Map) Space(shard int) *Space {
-	s := m.Spaces.Holding(shard)
+	s := m.Spaces.OfShard(shard)
 	if s == nil && m.Migration != nil {
-		return m.Migration.Spaces.Holding(shard)
+		return m.Migration.Spaces.OfShard(shard)
 	}
 	return s
 }
@@ -139,7 +139,7 @@ func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64
 	return next, nil
 }
 
-// allot gives the keyspaces of t their shards: the present ones if they fit, else new ones without seats.
+// allot gives the keyspaces of t their shards: the present ones if they fit, else new ones without assignments.
 func (m *Map) allot(t keyspace.Table) Spaces {
 	all := make(Spaces, len(t))
 	for i, k := range slices.Backward(t) {

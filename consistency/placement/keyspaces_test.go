@@ -55,8 +55,8 @@ func TestChangesOfKeyspaces(t *testing.T) {
 			t.Errorf("%s: shards %v", c.table, m.Spaces.Numbers())
 		}
 		for i, sh := range m.Shards {
-			if len(sh.Seats) != m.Wanted(i+1) {
-				t.Errorf("%s: shard %d is on %v", c.table, i+1, sh.Seats)
+			if len(sh.Assignments) != m.Wanted(i+1) {
+				t.Errorf("%s: shard %d is on %v", c.table, i+1, sh.Assignments)
 			}
 		}
 	}

@@ -6,7 +6,7 @@
 // as many as are wanted, or one per controller if there are fewer; they are in as many zones as
 // possible; no controller holds over one more than another.
 //
-// A controller that does not respond may be serving clients elsewhere. So its seats are replaced, but they stay
+// A controller that does not respond may be serving clients elsewhere. So its assignments are replaced, but they stay
 // in the Map until there is evidence that their data is gone, or was handed over.
 package placement
 
@@ -38,24 +38,24 @@ type Map struct {
 
 // Shard is a part of the keys.
 type Shard struct {
-	Seats    []Seat `json:"seats,omitempty"`    // the first one should lead
-	Founders []Seat `json:"founders,omitempty"` // the first members of its group
-	Founded  int64  `json:"founded,omitempty"`  // when that began, in unix milliseconds
-	Before   []Seat `json:"before,omitempty"`   // seats that were given up, and may still have data
-	Lives    uint16 `json:"lives,omitempty"`    // the newest Life
-	// Survivor is the Life of the seat that continues without a quorum, by [Map.Recover]; else 0.
+	Assignments    []Assignment `json:"seats,omitempty"`    // the first one should lead
+	InitialMembers []Assignment `json:"founders,omitempty"` // the first members of its group
+	Founded        int64        `json:"founded,omitempty"`  // when that began, in unix milliseconds
+	Outgoing       []Assignment `json:"before,omitempty"`   // assignments that were given up, and may still have data
+	Incarnations   uint16       `json:"lives,omitempty"`    // the newest Incarnation
+	// Survivor is the Incarnation of the assignment that continues without a quorum, by [Map.Recover]; else 0.
 	Survivor uint16 `json:"survivor,omitempty"`
-	// Source is the Life of a seat in Before that was given up by a move, and has not failed since; else 0. It
+	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, and has not failed since; else 0. It
 	// still counts as a member: the other one of two does not continue without it.
 	Source uint16 `json:"source,omitempty"`
 }
 
-// Seat is a replica.
-type Seat struct {
-	Name string `json:"name"` // of the controller
-	ID   uint64 `json:"id"`   // of the controller
-	Life uint16 `json:"life"` // counts the seats of the shard, so that none has the id of another
-	Kept bool   `json:"kept"` // on disk: it survives its process
+// Assignment is a replica.
+type Assignment struct {
+	Name        string `json:"name"` // of the controller
+	ID          uint64 `json:"id"`   // of the controller
+	Incarnation uint16 `json:"life"` // counts the assignments of the shard, so that none has the id of another
+	Durable     bool   `json:"kept"` // on disk: it survives its process
 }
 
 // Controller is the state of a controller, as input to planning.
@@ -64,19 +64,19 @@ type Controller struct {
 	ID    uint64
 	Zone  string
 	Alive bool
-	// Gone means that its replicas are to be replaced: it has been away for long, or is leaving.
-	Gone bool
-	// Away means that it does not respond. Where the replicas of a shard need a quorum, the other
+	// Replace means that its replicas are to be replaced: it has been away for long, or is leaving.
+	Replace bool
+	// Unreachable means that it does not respond. Where the replicas of a shard need a quorum, the other
 	// one of two cannot continue alone, and does not wait until this controller is Gone.
-	Away bool
+	Unreachable bool
 	// Exited means that its process has announced its end. Silence does not show that.
 	Exited bool
 	// Stopping means that it is about to exit, and to lose its replicas.
 	Stopping bool
-	// Takes means that it may get more replicas.
-	Takes bool
-	// Keeps means that its replicas are on disk.
-	Keeps bool
+	// AcceptsReplicas means that it may get more replicas.
+	AcceptsReplicas bool
+	// Durable means that its replicas are on disk.
+	Durable bool
 }
 
 // State is that of a replica.
@@ -95,13 +95,13 @@ const (
 const (
 	// concurrent is how many replicas a controller copies at a time.
 	concurrent = 4
-	// maxBefore bounds the seats of a shard that were given up. Those of controllers that never return stay
+	// maxOutgoing bounds the assignments of a shard that were given up. Those of controllers that never return stay
 	// until an operator declares them lost; beyond the bound the oldest counts as lost.
-	maxBefore = 16
+	maxOutgoing = 16
 )
 
 // New returns the Map of a new cluster with a complete table, over the controllers that take replicas.
-// It has no seats if there are none. now is in unix milliseconds.
+// It has no assignments if there are none. now is in unix milliseconds.
 func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64) *Map {
 	p := founder(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
 	p.m.adopt(p.m.allot(t))
@@ -112,10 +112,22 @@ func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64
 	return p.m
 }
 
+// SkipIncarnations raises all incarnations of a Map that [New] has just returned by n.
+func (m *Map) SkipIncarnations(n uint16) {
+	for i := range m.Shards {
+		sh := &m.Shards[i]
+		sh.Incarnations += n
+		for j := range sh.Assignments {
+			sh.Assignments[j].Incarnation += n
+			sh.InitialMembers[j].Incarnation += n
+		}
+	}
+}
+
 // Next returns the Map that should follow m, or m itself. stateOf returns the state of a replica;
 // shard is a number from 1. A shard with a replica that is still being filled, or that is leaving,
 // does not change, but for replicas whose controller is gone. now is in unix milliseconds.
-func (m *Map) Next(cs []Controller, stateOf func(shard int, s Seat) State, now int64) *Map {
+func (m *Map) Next(cs []Controller, stateOf func(shard int, s Assignment) State, now int64) *Map {
 	next := m.clone()
 	p := planner{m: next, stateOf: stateOf, now: now}
 	p.look(cs)
@@ -147,59 +159,59 @@ func (m *Map) clone() *Map {
 	next.Shards, next.Leaving = slices.Clone(m.Shards), slices.Clone(m.Leaving)
 	for i := range next.Shards {
 		sh := &next.Shards[i]
-		sh.Seats, sh.Before = slices.Clone(sh.Seats), slices.Clone(sh.Before)
+		sh.Assignments, sh.Outgoing = slices.Clone(sh.Assignments), slices.Clone(sh.Outgoing)
 	}
 	return &next
 }
 
-// Recover returns the Map after an operator has declared the controllers lost that are not alive. Their seats
-// that were given up are forgotten. survivors has, by the number of each shard without a quorum, the seat to
-// continue with alone, or the zero Seat if the shard is to begin empty. now is in unix milliseconds.
-func (m *Map) Recover(survivors map[int]Seat, cs []Controller, now int64) *Map {
+// Recover returns the Map after an operator has declared the controllers lost that are not alive. Their assignments
+// that were given up are forgotten. survivors has, by the number of each shard without a quorum, the assignment to
+// continue with alone, or the zero Assignment if the shard is to begin empty. now is in unix milliseconds.
+func (m *Map) Recover(survivors map[int]Assignment, cs []Controller, now int64) *Map {
 	p := founder(m.clone(), cs, now)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
-		sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return !p.runs(s) })
-		if s, lost := survivors[i+1]; lost && s == (Seat{}) {
+		sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return !p.runs(s) })
+		if s, lost := survivors[i+1]; lost && s == (Assignment{}) {
 			p.found(i, nil)
 		} else if lost {
-			sh.Seats, sh.Before, sh.Survivor, sh.Source = []Seat{s}, nil, s.Life, 0
+			sh.Assignments, sh.Outgoing, sh.Survivor, sh.Source = []Assignment{s}, nil, s.Incarnation, 0
 		}
 	}
 	p.m.Epoch++
 	return p.m
 }
 
-// All returns the seats of a shard, and behind them those that were given up.
-func (sh *Shard) All() []Seat { return slices.Concat(sh.Seats, sh.Before) }
+// All returns the assignments of a shard, and behind them those that were given up.
+func (sh *Shard) All() []Assignment { return slices.Concat(sh.Assignments, sh.Outgoing) }
 
-// Members returns the seats that a group must not continue without: Seats, and the Source.
-func (sh *Shard) Members() []Seat {
-	return slices.DeleteFunc(sh.All(), func(s Seat) bool { return s.Life != sh.Source && slices.Contains(sh.Before, s) })
+// Members returns the assignments that a group must not continue without: Assignments, and the Source.
+func (sh *Shard) Members() []Assignment {
+	return slices.DeleteFunc(sh.All(), func(s Assignment) bool { return s.Incarnation != sh.Source && slices.Contains(sh.Outgoing, s) })
 }
 
 // Refounded reports whether the shard was founded anew while an earlier replica, which is still listed, was
 // unreachable.
 func (sh *Shard) Refounded() bool {
-	return len(sh.Founders) > 0 && slices.ContainsFunc(sh.Before, func(s Seat) bool { return s.Life < sh.Founders[0].Life })
+	return len(sh.InitialMembers) > 0 && slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.Incarnation < sh.InitialMembers[0].Incarnation })
 }
 
 // Moving reports whether a replica that was given up may still run.
 func (m *Map) Moving() bool {
-	return slices.ContainsFunc(m.Shards, func(sh Shard) bool { return len(sh.Before) > 0 })
+	return slices.ContainsFunc(m.Shards, func(sh Shard) bool { return len(sh.Outgoing) > 0 })
 }
 
-// Controllers returns one seat of each controller that has any, or has given one up.
-func (m *Map) Controllers() (seats []Seat) {
+// Controllers returns one assignment of each controller that has any, or has given one up.
+func (m *Map) Controllers() (assignments []Assignment) {
 	seen := make(map[uint64]bool)
 	for i := range m.Shards {
 		for _, s := range m.Shards[i].All() {
 			if !seen[s.ID] {
-				seen[s.ID], seats = true, append(seats, s)
+				seen[s.ID], assignments = true, append(assignments, s)
 			}
 		}
 	}
-	return seats
+	return assignments
 }
 
 // Held returns how many replicas a controller has.
@@ -210,7 +222,7 @@ func (m *Map) HeldOf(s *Space, name string) int { return held(m.Shards[s.First-1
 
 func held(shards []Shard, name string) (n int) {
 	for i := range shards {
-		for _, s := range shards[i].Seats {
+		for _, s := range shards[i].Assignments {
 			if s.Name == name {
 				n++
 			}

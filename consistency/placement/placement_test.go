@@ -17,15 +17,15 @@ type fleet struct {
 
 type replica struct {
 	shard int
-	Seat
+	Assignment
 }
 
 func (f *fleet) join(name, zone string) {
 	f.ids++
-	f.cs = append(f.cs, Controller{Name: name, ID: f.ids, Zone: zone, Alive: true, Takes: true})
+	f.cs = append(f.cs, Controller{Name: name, ID: f.ids, Zone: zone, Alive: true, AcceptsReplicas: true})
 }
 
-func (f *fleet) stateOf(shard int, s Seat) State {
+func (f *fleet) stateOf(shard int, s Assignment) State {
 	i := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == s.Name })
 	switch {
 	case i < 0 || !f.cs[i].Alive || f.cs[i].ID != s.ID:
@@ -43,10 +43,10 @@ func (f *fleet) fill(m *Map) {
 	clear(f.filled)
 	f.given = make(map[replica]bool)
 	for i := range m.Shards {
-		for _, s := range m.Shards[i].Before {
+		for _, s := range m.Shards[i].Outgoing {
 			f.given[replica{i + 1, s}] = true
 		}
-		for _, s := range m.Shards[i].Seats {
+		for _, s := range m.Shards[i].Assignments {
 			f.filled[replica{i + 1, s}] = true
 		}
 	}
@@ -61,8 +61,8 @@ func (f *fleet) settle(t *testing.T, m *Map) (*Map, int) {
 			return m, moves
 		}
 		for i := range m.Shards {
-			for _, s := range next.Shards[i].Seats {
-				if !slices.Contains(m.Shards[i].Seats, s) {
+			for _, s := range next.Shards[i].Assignments {
+				if !slices.Contains(m.Shards[i].Assignments, s) {
 					moves++
 				}
 			}
@@ -79,7 +79,7 @@ func (f *fleet) check(m *Map) error {
 	held := make(map[string]int)
 	able, zones := 0, make(map[string]bool)
 	for _, c := range f.cs {
-		if c.Takes && !c.Gone {
+		if c.AcceptsReplicas && !c.Replace {
 			able++
 			zones[c.Zone] = true
 			held[c.Name] = 0
@@ -88,20 +88,20 @@ func (f *fleet) check(m *Map) error {
 	for i, sh := range m.Shards {
 		in := make(map[string]bool)
 		var names []string
-		for _, s := range sh.Seats {
+		for _, s := range sh.Assignments {
 			c := f.cs[slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == s.Name })]
 			in[c.Zone] = true
 			names = append(names, s.Name)
 			held[s.Name]++
-			if c.Gone || c.ID != s.ID {
+			if c.Replace || c.ID != s.ID {
 				return fmt.Errorf("shard %d is on %s, which is gone", i+1, s.Name)
 			}
 		}
 		slices.Sort(names)
-		if len(slices.Compact(names)) != len(sh.Seats) || len(sh.Seats) != min(m.Replicas, able) {
+		if len(slices.Compact(names)) != len(sh.Assignments) || len(sh.Assignments) != min(m.Replicas, able) {
 			return fmt.Errorf("shard %d is on %v", i+1, names)
 		}
-		if len(in) < min(len(zones), len(sh.Seats)) && len(zones) > 1 {
+		if len(in) < min(len(zones), len(sh.Assignments)) && len(zones) > 1 {
 			return fmt.Errorf("shard %d is in %d zones of %d", i+1, len(in), len(zones))
 		}
 	}
@@ -151,13 +151,13 @@ func TestSimBounds(t *testing.T) {
 					c.ID, what = f.ids, c.Name+" has lost its data"
 				}
 			case 2:
-				if alive := slices.ContainsFunc(f.cs, func(o Controller) bool { return o.Name != c.Name && !o.Gone }); alive && !c.Gone {
-					c.Alive, c.Gone, c.Takes, c.Exited, what = false, true, false, true, c.Name+" has exited"
+				if alive := slices.ContainsFunc(f.cs, func(o Controller) bool { return o.Name != c.Name && !o.Replace }); alive && !c.Replace {
+					c.Alive, c.Replace, c.AcceptsReplicas, c.Exited, what = false, true, false, true, c.Name+" has exited"
 				}
 			case 3:
-				if c.Gone {
+				if c.Replace {
 					f.ids++
-					c.ID, c.Alive, c.Gone, c.Takes, c.Exited, what = f.ids, true, false, true, false, c.Name+" is back"
+					c.ID, c.Alive, c.Replace, c.AcceptsReplicas, c.Exited, what = f.ids, true, false, true, false, c.Name+" is back"
 				}
 			case 4:
 				m.Replicas = 1 + r.IntN(4)
@@ -173,7 +173,7 @@ func TestSimBounds(t *testing.T) {
 			}
 			has := make(map[replica]bool)
 			for i, sh := range m.Shards {
-				for _, s := range sh.Seats {
+				for _, s := range sh.Assignments {
 					if has[replica{i, s}] = true; gave[replica{i, s}] {
 						t.Fatalf("seed %d: %v of shard %d has returned", seed, s, i+1)
 					}
@@ -201,7 +201,7 @@ func TestNoMoreMovesThanTheExcess(t *testing.T) {
 		t.Errorf("%d replicas of 192 moved to the sixth controller, %v", moves, err)
 	}
 	// A controller that is briefly absent keeps its replicas.
-	f.cs[0].Alive, f.cs[0].Takes = false, false
+	f.cs[0].Alive, f.cs[0].AcceptsReplicas = false, false
 	if next := m.Next(f.cs, f.stateOf, 0); next != m {
 		t.Error("an absence changed the map")
 	}
@@ -223,7 +223,7 @@ func TestOneThingAtATime(t *testing.T) {
 	got := 0
 	for i, sh := range next.Shards {
 		serving := 0
-		for _, s := range sh.Seats {
+		for _, s := range sh.Assignments {
 			if f.stateOf(i+1, s) == Serving {
 				serving++
 			} else {
@@ -245,12 +245,12 @@ func TestLostShards(t *testing.T) {
 		f := &fleet{filled: make(map[replica]bool)}
 		for i := range 4 {
 			f.join(fmt.Sprint("n", i), "")
-			f.cs[i].Keeps = kept
+			f.cs[i].Durable = kept
 		}
 		m := New(table("", 4), 1, false, f.cs, 1)
 		f.fill(m)
-		lose := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == m.Shards[0].Seats[0].Name })
-		f.cs[lose].Alive, f.cs[lose].Gone, f.cs[lose].Takes = false, true, false
+		lose := slices.IndexFunc(f.cs, func(c Controller) bool { return c.Name == m.Shards[0].Assignments[0].Name })
+		f.cs[lose].Alive, f.cs[lose].Replace, f.cs[lose].AcceptsReplicas = false, true, false
 		next := m.Next(f.cs, f.stateOf, 2)
 		if next.Shards[0].Founded == 2 {
 			t.Errorf("kept on disk %v: the shard begins anew, and its controller is only silent", kept)
@@ -260,10 +260,10 @@ func TestLostShards(t *testing.T) {
 			t.Errorf("kept on disk %v: after an exit the shard begins anew: %v", kept, anew)
 		}
 		f.cs[lose].Exited = false
-		f.cs[lose].Alive, f.cs[lose].Gone, f.cs[lose].Takes, f.cs[lose].ID = true, false, true, 99
+		f.cs[lose].Alive, f.cs[lose].Replace, f.cs[lose].AcceptsReplicas, f.cs[lose].ID = true, false, true, 99
 		next = m.Next(f.cs, f.stateOf, 3)
 		sh := next.Shards[0]
-		if sh.Founded != 3 || len(sh.Founders) != 1 || sh.Founders[0].Life == 1 || !slices.Equal(sh.Founders, sh.Seats) {
+		if sh.Founded != 3 || len(sh.InitialMembers) != 1 || sh.InitialMembers[0].Incarnation == 1 || !slices.Equal(sh.InitialMembers, sh.Assignments) {
 			t.Errorf("its controller has returned without it: %+v", sh)
 		}
 		if next.Shards[1].Founded != 1 {
@@ -281,26 +281,26 @@ func TestPairs(t *testing.T) {
 		}
 		m := New(table("", 8), replicas, false, f.cs, 0)
 		f.fill(m)
-		f.cs[0].Alive, f.cs[0].Takes, f.cs[0].Away = false, false, true
+		f.cs[0].Alive, f.cs[0].AcceptsReplicas, f.cs[0].Unreachable = false, false, true
 		if changed := m.Next(f.cs, f.stateOf, 0).Held("n0") != m.Held("n0"); changed != (replicas == 2) {
 			t.Errorf("with %d replicas, those of a controller that is away are replaced: %v", replicas, changed)
 		}
 	}
 }
 
-// A seat that was given up stays in the map while its controller is silent, up to a bound.
-func TestSilentSeatsStayListed(t *testing.T) {
+// An assignment that was given up stays in the map while its controller is silent, up to a bound.
+func TestSilentAssignmentsStayListed(t *testing.T) {
 	f := &fleet{filled: make(map[replica]bool)}
 	for i := range 3 {
 		f.join(fmt.Sprint("n", i), "")
 	}
 	m := New(table("", 1), 3, false, f.cs, 0)
 	f.fill(m)
-	for silent := 1; silent <= maxBefore+2; silent++ {
+	for silent := 1; silent <= maxOutgoing+2; silent++ {
 		last := &f.cs[len(f.cs)-1]
-		last.Alive, last.Gone, last.Away, last.Takes = false, true, true, false
+		last.Alive, last.Replace, last.Unreachable, last.AcceptsReplicas = false, true, true, false
 		f.join(fmt.Sprint("m", silent), "")
-		if m, _ = f.settle(t, m); len(m.Shards[0].Before) != min(silent, maxBefore) {
+		if m, _ = f.settle(t, m); len(m.Shards[0].Outgoing) != min(silent, maxOutgoing) {
 			t.Fatalf("%d controllers are silent: %+v", silent, m.Shards[0])
 		}
 	}

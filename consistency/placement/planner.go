@@ -8,17 +8,17 @@ import (
 // planner changes a Map.
 type planner struct {
 	m       *Map
-	stateOf func(shard int, s Seat) State
+	stateOf func(shard int, s Assignment) State
 	now     int64
 	cs      []Controller
-	held    map[string]int // seats by controller
+	held    map[string]int // assignments by controller
 	filling map[string]int // those of them that do not serve yet
 	changed bool
 }
 
 // founder returns a planner for new shards, which wait for no copy.
 func founder(m *Map, cs []Controller, now int64) *planner {
-	p := &planner{m: m, stateOf: func(int, Seat) State { return Serving }, now: now}
+	p := &planner{m: m, stateOf: func(int, Assignment) State { return Serving }, now: now}
 	p.look(cs)
 	return p
 }
@@ -27,7 +27,7 @@ func (p *planner) look(cs []Controller) {
 	p.cs = slices.SortedFunc(slices.Values(cs), func(a, b Controller) int { return cmp.Compare(a.Name, b.Name) })
 	p.held, p.filling = make(map[string]int), make(map[string]int)
 	for i := range p.m.Shards {
-		for _, s := range p.m.Shards[i].Seats {
+		for _, s := range p.m.Shards[i].Assignments {
 			p.held[s.Name]++
 			if c := p.controller(s.Name); c != nil && c.ID == s.ID && p.stateOf(i+1, s) < Serving {
 				p.filling[s.Name]++
@@ -45,35 +45,35 @@ func (p *planner) controller(name string) *Controller {
 	return nil
 }
 
-// found gives a shard its first replicas, which have no data yet. before are the seats that stay listed.
-func (p *planner) found(i int, before []Seat) {
+// found gives a shard its first replicas, which have no data yet. before are the assignments that stay listed.
+func (p *planner) found(i int, before []Assignment) {
 	sh := &p.m.Shards[i]
-	for _, s := range sh.Seats {
+	for _, s := range sh.Assignments {
 		p.held[s.Name]--
 	}
-	sh.Seats, sh.Before, sh.Founders, sh.Survivor, sh.Source = nil, before, nil, 0, 0
-	for len(sh.Seats) < p.m.Wanted(i+1) {
+	sh.Assignments, sh.Outgoing, sh.InitialMembers, sh.Survivor, sh.Source = nil, before, nil, 0, 0
+	for len(sh.Assignments) < p.m.Wanted(i+1) {
 		c := p.best(sh, -1)
 		if c == nil {
 			break
 		}
-		sh.Lives++
-		sh.Seats = append(sh.Seats, Seat{Name: c.Name, ID: c.ID, Life: sh.Lives, Kept: c.Keeps})
+		sh.Incarnations++
+		sh.Assignments = append(sh.Assignments, Assignment{Name: c.Name, ID: c.ID, Incarnation: sh.Incarnations, Durable: c.Durable})
 		p.held[c.Name]++
 	}
-	sh.Founders, sh.Founded = slices.Clone(sh.Seats), p.now
+	sh.InitialMembers, sh.Founded = slices.Clone(sh.Assignments), p.now
 	p.changed = true
 }
 
-// runs reports whether the process or data directory that got a seat responds.
-func (p *planner) runs(s Seat) bool {
+// runs reports whether the process or data directory that got an assignment responds.
+func (p *planner) runs(s Assignment) bool {
 	c := p.controller(s.Name)
 	return c != nil && c.Alive && c.ID == s.ID
 }
 
 // destroyed reports whether there is evidence that the data of a replica is gone: its controller has
 // reported that, is back without it, or had it in memory and has announced its exit.
-func (p *planner) destroyed(i int, s Seat) bool {
+func (p *planner) destroyed(i int, s Assignment) bool {
 	c := p.controller(s.Name)
 	switch {
 	case c == nil:
@@ -82,50 +82,50 @@ func (p *planner) destroyed(i int, s Seat) bool {
 		return c.Alive // else this may be news of an earlier process
 	}
 	state := p.stateOf(i+1, s)
-	return state == Lost || state == Released || c.Exited && !s.Kept
+	return state == Lost || state == Released || c.Exited && !s.Durable
 }
 
-// forget drops the seats that were given up and have no data any more.
+// forget drops the assignments that were given up and have no data any more.
 func (p *planner) forget() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
-		had := len(sh.Before)
-		sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return p.destroyed(i, s) })
-		if len(sh.Before) > maxBefore {
-			sh.Before = sh.Before[1:]
+		had := len(sh.Outgoing)
+		sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return p.destroyed(i, s) })
+		if len(sh.Outgoing) > maxOutgoing {
+			sh.Outgoing = sh.Outgoing[1:]
 		}
-		p.changed = p.changed || len(sh.Before) != had
+		p.changed = p.changed || len(sh.Outgoing) != had
 		if _, ok := p.source(sh); sh.Source != 0 && !ok {
 			sh.Source, p.changed = 0, true
 		}
 	}
 }
 
-// source returns the seat that Source names, unless that is gone or its controller is away.
-func (p *planner) source(sh *Shard) (Seat, bool) {
-	for _, s := range sh.Before {
-		if c := p.controller(s.Name); s.Life == sh.Source && c != nil && !c.Away {
+// source returns the assignment that Source names, unless that is gone or its controller is away.
+func (p *planner) source(sh *Shard) (Assignment, bool) {
+	for _, s := range sh.Outgoing {
+		if c := p.controller(s.Name); s.Incarnation == sh.Source && c != nil && !c.Unreachable {
 			return s, true
 		}
 	}
-	return Seat{}, false
+	return Assignment{}, false
 }
 
-// revert gives the source of a move its seat back if it has lost its quorum, and no seat has the data. Then it
+// revert gives the source of a move its assignment back if it has lost its quorum, and no assignment has the data. Then it
 // may continue alone: the member that it lacks has not, as it was the Source all the time.
 func (p *planner) revert(i int) {
 	sh := &p.m.Shards[i]
 	source, moving := p.source(sh)
-	mayHaveData := func(s Seat) bool {
+	mayHaveData := func(s Assignment) bool {
 		state := p.stateOf(i+1, s)
 		return !p.destroyed(i, s) && (!p.runs(s) || state == Serving || state == Stalled)
 	}
-	if !moving || p.stateOf(i+1, source) != Stalled || slices.ContainsFunc(sh.Seats, mayHaveData) {
+	if !moving || p.stateOf(i+1, source) != Stalled || slices.ContainsFunc(sh.Assignments, mayHaveData) {
 		return
 	}
-	p.drop(sh, len(sh.Seats)-1)
-	sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return s == source })
-	sh.Seats, sh.Source = slices.Insert(sh.Seats, 0, source), 0
+	p.drop(sh, len(sh.Assignments)-1)
+	sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return s == source })
+	sh.Assignments, sh.Source = slices.Insert(sh.Assignments, 0, source), 0
 	p.held[source.Name]++
 }
 
@@ -134,11 +134,11 @@ func (p *planner) revert(i int) {
 // given up after a long silence: they stay listed, and merge with the new ones if they return.
 func (p *planner) refound(i int, gossips bool) bool {
 	sh := &p.m.Shards[i]
-	var before []Seat
+	var before []Assignment
 	for _, s := range sh.All() {
 		c := p.controller(s.Name)
-		copying := p.stateOf(i+1, s) == Filling && !s.Kept && !slices.Contains(sh.Founders, s)
-		longSilent := c != nil && c.Gone && !c.Alive
+		copying := p.stateOf(i+1, s) == Filling && !s.Durable && !slices.Contains(sh.InitialMembers, s)
+		longSilent := c != nil && c.Replace && !c.Alive
 		switch {
 		case p.destroyed(i, s):
 		case gossips && (copying || longSilent):
@@ -147,7 +147,7 @@ func (p *planner) refound(i int, gossips bool) bool {
 			return false
 		}
 	}
-	if p.best(&Shard{Before: before}, -1) == nil {
+	if p.best(&Shard{Outgoing: before}, -1) == nil {
 		return false
 	}
 	p.found(i, before)
@@ -164,20 +164,20 @@ func (p *planner) restore() {
 		if !space.Gossips() {
 			p.revert(i)
 		}
-		pair := !space.Gossips() && p.voters(i) <= 2 && len(sh.Seats) > 1
-		if len(sh.Seats) > 2 && !pair && !p.serves(i, sh.All()) {
+		pair := !space.Gossips() && p.voters(i) <= 2 && len(sh.Assignments) > 1
+		if len(sh.Assignments) > 2 && !pair && !p.serves(i, sh.All()) {
 			continue // no new replica could join, and the absent ones may still return
 		}
 		settled := p.settled(i)
-		for n := 0; n < len(sh.Seats); n++ {
-			s := sh.Seats[n]
+		for n := 0; n < len(sh.Assignments); n++ {
+			s := sh.Assignments[n]
 			switch c := p.controller(s.Name); {
 			case c != nil && c.Alive && (c.ID != s.ID || p.stateOf(i+1, s) == Lost):
 				// It has returned without its data.
 				if p.filling[s.Name] < concurrent && !c.Stopping {
 					p.put(sh, n, c)
 				}
-			case c == nil || c.Gone || c.Away && pair:
+			case c == nil || c.Replace || c.Unreachable && pair:
 				to, leaving := p.best(sh, n), c != nil && c.Alive
 				switch {
 				case leaving && !settled:
@@ -186,7 +186,7 @@ func (p *planner) restore() {
 				case !p.survives(i, n):
 				case to != nil:
 					p.put(sh, n, to)
-				case settled && len(sh.Seats) > p.most(i):
+				case settled && len(sh.Assignments) > p.most(i):
 					p.drop(sh, n)
 					n--
 				}
@@ -194,17 +194,17 @@ func (p *planner) restore() {
 		}
 		p.rescue(i)
 		settled = settled && p.settled(i)
-		if len(sh.Seats) > p.m.Wanted(i+1) && settled {
+		if len(sh.Assignments) > p.m.Wanted(i+1) && settled {
 			p.drop(sh, p.spare(sh))
 		}
-		for settled && len(sh.Seats) < p.m.Wanted(i+1) && p.add(sh) {
+		for settled && len(sh.Assignments) < p.m.Wanted(i+1) && p.add(sh) {
 		}
 	}
 }
 
-// voters returns how many seats of a shard may be voters of its group: all but those that have not joined it yet.
+// voters returns how many assignments of a shard may be voters of its group: all but those that have not joined it yet.
 func (p *planner) voters(i int) (n int) {
-	for _, s := range p.m.Shards[i].Seats {
+	for _, s := range p.m.Shards[i].Assignments {
 		if !p.runs(s) || p.stateOf(i+1, s) > Filling {
 			n++
 		}
@@ -215,13 +215,13 @@ func (p *planner) voters(i int) (n int) {
 // rescue gives a replica to a controller that stays, even to a new one, if only controllers that stop have one.
 func (p *planner) rescue(i int) {
 	sh := &p.m.Shards[i]
-	stops := func(s Seat) bool { return p.runs(s) && p.controller(s.Name).Stopping }
-	stays := func(s Seat) bool { return p.runs(s) && !stops(s) }
-	n := slices.IndexFunc(sh.Seats, stops)
-	if n < 0 || slices.ContainsFunc(sh.Seats, stays) {
+	stops := func(s Assignment) bool { return p.runs(s) && p.controller(s.Name).Stopping }
+	stays := func(s Assignment) bool { return p.runs(s) && !stops(s) }
+	n := slices.IndexFunc(sh.Assignments, stops)
+	if n < 0 || slices.ContainsFunc(sh.Assignments, stays) {
 		return
 	}
-	if absent := slices.IndexFunc(sh.Seats, func(s Seat) bool { return !p.runs(s) }); absent >= 0 {
+	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
 		n = absent // the group may have to continue without that one
 	} else if sh.Source != 0 {
 		return // one move at a time
@@ -236,11 +236,11 @@ func (p *planner) rescue(i int) {
 func (p *planner) spreadZones() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
-		for n := len(sh.Seats) - 1; n > 0 && p.settled(i); n-- {
-			c := p.controller(sh.Seats[n].Name)
-			shares := c != nil && slices.ContainsFunc(sh.Seats, func(s Seat) bool {
+		for n := len(sh.Assignments) - 1; n > 0 && p.settled(i); n-- {
+			c := p.controller(sh.Assignments[n].Name)
+			shares := c != nil && slices.ContainsFunc(sh.Assignments, func(s Assignment) bool {
 				other := p.controller(s.Name)
-				return s != sh.Seats[n] && other != nil && other.Zone == c.Zone
+				return s != sh.Assignments[n] && other != nil && other.Zone == c.Zone
 			})
 			if to := p.best(sh, n); shares && to != nil && p.fresh(sh, n, to) {
 				p.put(sh, n, to)
@@ -249,27 +249,27 @@ func (p *planner) spreadZones() {
 	}
 }
 
-// fresh reports whether the zone of c has no replica of sh but seat n.
+// fresh reports whether the zone of c has no replica of sh but assignment n.
 func (p *planner) fresh(sh *Shard, n int, c *Controller) bool {
-	return c.Zone != "" && !slices.ContainsFunc(sh.Seats, func(s Seat) bool {
+	return c.Zone != "" && !slices.ContainsFunc(sh.Assignments, func(s Assignment) bool {
 		other := p.controller(s.Name)
-		return (n < 0 || s != sh.Seats[n]) && other != nil && other.Zone == c.Zone
+		return (n < 0 || s != sh.Assignments[n]) && other != nil && other.Zone == c.Zone
 	})
 }
 
-// survives reports whether another replica than seat n has the data of a shard, and responds.
+// survives reports whether another replica than assignment n has the data of a shard, and responds.
 func (p *planner) survives(i, n int) bool {
 	sh := &p.m.Shards[i]
-	return slices.ContainsFunc(sh.All(), func(s Seat) bool {
+	return slices.ContainsFunc(sh.All(), func(s Assignment) bool {
 		state := p.stateOf(i+1, s)
-		return s != sh.Seats[n] && p.runs(s) && (state == Serving || state == Stalled)
+		return s != sh.Assignments[n] && p.runs(s) && (state == Serving || state == Stalled)
 	})
 }
 
 // most is how many replicas a shard can have now.
 func (p *planner) most(i int) (n int) {
 	for _, c := range p.cs {
-		if c.Takes && !c.Gone {
+		if c.AcceptsReplicas && !c.Replace {
 			n++
 		}
 	}
@@ -280,17 +280,17 @@ func (p *planner) most(i int) (n int) {
 // up runs. At least one must serve: a planner that hears from none cannot know which of them still has the data.
 func (p *planner) settled(i int) bool {
 	sh := &p.m.Shards[i]
-	unready := func(s Seat) bool {
+	unready := func(s Assignment) bool {
 		c := p.controller(s.Name)
 		return c != nil && c.Alive && p.stateOf(i+1, s) != Serving
 	}
-	return p.serves(i, sh.Seats) && !slices.ContainsFunc(sh.Seats, unready) && !slices.ContainsFunc(sh.Before, p.runs)
+	return p.serves(i, sh.Assignments) && !slices.ContainsFunc(sh.Assignments, unready) && !slices.ContainsFunc(sh.Outgoing, p.runs)
 }
 
-// best returns the controller for a replica of sh, in place of seat n or, with -1, in addition. It
+// best returns the controller for a replica of sh, in place of assignment n or, with -1, in addition. It
 // is nil if there is none.
 func (p *planner) best(sh *Shard, n int) *Controller {
-	return p.bestOf(sh, n, func(c *Controller) bool { return c.Takes })
+	return p.bestOf(sh, n, func(c *Controller) bool { return c.AcceptsReplicas })
 }
 
 // bestOf is best among some controllers.
@@ -298,7 +298,7 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 	fresh := func(c *Controller) bool { return p.fresh(sh, n, c) }
 	for i := range p.cs {
 		c := &p.cs[i]
-		if !among(c) || c.Gone || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
+		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
 			continue
 		}
 		if best == nil || fresh(c) && !fresh(best) || fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name] {
@@ -308,16 +308,16 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 	return best
 }
 
-// has reports whether c has a seat, or one that was given up: a controller runs one replica of a
+// has reports whether c has an assignment, or one that was given up: a controller runs one replica of a
 // shard at a time.
 func (sh *Shard) has(c *Controller) bool {
-	return slices.ContainsFunc(sh.Seats, func(s Seat) bool { return s.Name == c.Name }) ||
-		slices.ContainsFunc(sh.Before, func(s Seat) bool { return s.ID == c.ID })
+	return slices.ContainsFunc(sh.Assignments, func(s Assignment) bool { return s.Name == c.Name }) ||
+		slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.ID == c.ID })
 }
 
-// serves reports whether one of some seats of a shard does.
-func (p *planner) serves(i int, seats []Seat) bool {
-	return slices.ContainsFunc(seats, func(s Seat) bool { return p.stateOf(i+1, s) == Serving })
+// serves reports whether one of some assignments of a shard does.
+func (p *planner) serves(i int, assignments []Assignment) bool {
+	return slices.ContainsFunc(assignments, func(s Assignment) bool { return p.stateOf(i+1, s) == Serving })
 }
 
 // add adds a replica if a controller can take it.
@@ -326,49 +326,49 @@ func (p *planner) add(sh *Shard) bool {
 	if c == nil {
 		return false
 	}
-	sh.Seats = append(sh.Seats, Seat{})
-	p.put(sh, len(sh.Seats)-1, c)
+	sh.Assignments = append(sh.Assignments, Assignment{})
+	p.put(sh, len(sh.Assignments)-1, c)
 	return true
 }
 
-// put gives a seat to a controller.
+// put gives an assignment to a controller.
 func (p *planner) put(sh *Shard, n int, c *Controller) {
-	p.release(sh, sh.Seats[n])
-	sh.Before = slices.DeleteFunc(sh.Before, func(s Seat) bool { return s.Name == c.Name }) // its data is lost
-	sh.Lives++
-	sh.Seats[n] = Seat{Name: c.Name, ID: c.ID, Life: sh.Lives, Kept: c.Keeps}
+	p.release(sh, sh.Assignments[n])
+	sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return s.Name == c.Name }) // its data is lost
+	sh.Incarnations++
+	sh.Assignments[n] = Assignment{Name: c.Name, ID: c.ID, Incarnation: sh.Incarnations, Durable: c.Durable}
 	p.held[c.Name]++
 	p.filling[c.Name]++
 	p.changed = true
 }
 
-// drop takes a seat away.
+// drop takes an assignment away.
 func (p *planner) drop(sh *Shard, n int) {
-	p.release(sh, sh.Seats[n])
-	sh.Seats = slices.Delete(sh.Seats, n, n+1)
+	p.release(sh, sh.Assignments[n])
+	sh.Assignments = slices.Delete(sh.Assignments, n, n+1)
 	p.changed = true
 }
 
-func (p *planner) release(sh *Shard, s Seat) {
-	if s == (Seat{}) {
+func (p *planner) release(sh *Shard, s Assignment) {
+	if s == (Assignment{}) {
 		return
 	}
 	p.held[s.Name]--
-	sh.Before = append(sh.Before, s)
+	sh.Outgoing = append(sh.Outgoing, s)
 	if sh.Source == 0 && p.runs(s) {
-		sh.Source = s.Life
+		sh.Source = s.Incarnation
 	}
 }
 
-// spare returns the seat that a shard with too many replicas needs least: one that does not run, or else
+// spare returns the assignment that a shard with too many replicas needs least: one that does not run, or else
 // that on the fullest controller, and not the first.
 func (p *planner) spare(sh *Shard) (n int) {
-	if absent := slices.IndexFunc(sh.Seats, func(s Seat) bool { return !p.runs(s) }); absent >= 0 {
+	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
 		return absent
 	}
-	n = len(sh.Seats) - 1
+	n = len(sh.Assignments) - 1
 	for i := n - 1; i > 0; i-- {
-		if p.held[sh.Seats[i].Name] > p.held[sh.Seats[n].Name] {
+		if p.held[sh.Assignments[i].Name] > p.held[sh.Assignments[n].Name] {
 			n = i
 		}
 	}
@@ -395,12 +395,12 @@ func (p *planner) move() (shard, n int, to *Controller) {
 			if p.held[from.Name]-p.held[c.Name] < 2 {
 				break
 			}
-			if !c.Takes || c.Gone || p.filling[c.Name] >= concurrent {
+			if !c.AcceptsReplicas || c.Replace || p.filling[c.Name] >= concurrent {
 				continue
 			}
 			for _, number := range p.unevenFirst(from.Name, c.Name) {
 				i, sh := number-1, &p.m.Shards[number-1]
-				n := slices.IndexFunc(sh.Seats, func(s Seat) bool { return s.Name == from.Name })
+				n := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return s.Name == from.Name })
 				if n >= 0 && p.settled(i) && p.fits(sh, n, &c) {
 					return i, n, &c
 				}
@@ -420,24 +420,24 @@ func (p *planner) unevenFirst(from, to string) (numbers []int) {
 	return numbers
 }
 
-// fits reports whether c may have seat n of sh instead of its controller: it holds no other, and the
+// fits reports whether c may have assignment n of sh instead of its controller: it holds no other, and the
 // shard is in as many zones as before.
 func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
-	zones := func(of func(i int, s Seat) string) int {
+	zones := func(of func(i int, s Assignment) string) int {
 		seen := make(map[string]bool)
-		for i, s := range sh.Seats {
+		for i, s := range sh.Assignments {
 			seen[of(i, s)] = true
 		}
 		return len(seen)
 	}
-	zone := func(_ int, s Seat) string {
+	zone := func(_ int, s Assignment) string {
 		if c := p.controller(s.Name); c != nil {
 			return c.Zone
 		}
 		return ""
 	}
 	return !sh.has(c) &&
-		zones(func(i int, s Seat) string {
+		zones(func(i int, s Assignment) string {
 			if i == n {
 				return c.Zone
 			}
@@ -445,24 +445,24 @@ func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 		}) >= zones(zone)
 }
 
-// spreadLeads has each controller lead about as many shards as the others, by the order of seats,
+// spreadLeads has each controller lead about as many shards as the others, by the order of assignments,
 // which costs nothing.
 func (p *planner) spreadLeads() {
 	leads := make(map[string]int)
 	for i := range p.m.Shards {
-		if sh := &p.m.Shards[i]; len(sh.Seats) > 0 {
-			leads[sh.Seats[0].Name]++
+		if sh := &p.m.Shards[i]; len(sh.Assignments) > 0 {
+			leads[sh.Assignments[0].Name]++
 		}
 	}
 	for again := true; again; {
 		again = false
 		for i := range p.m.Shards {
-			seats := p.m.Shards[i].Seats
-			for n := 1; n < len(seats); n++ {
-				if first := seats[0].Name; leads[first] > leads[seats[n].Name]+1 {
+			assignments := p.m.Shards[i].Assignments
+			for n := 1; n < len(assignments); n++ {
+				if first := assignments[0].Name; leads[first] > leads[assignments[n].Name]+1 {
 					leads[first]--
-					leads[seats[n].Name]++
-					seats[0], seats[n] = seats[n], seats[0]
+					leads[assignments[n].Name]++
+					assignments[0], assignments[n] = assignments[n], assignments[0]
 					again, p.changed = true, true
 				}
 			}

@@ -14,16 +14,12 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
-	// streamKeys requests all keys whose values a controller has, streamValues the values of given
-	// keys. 3 * cluster.MinKind was a call without a position, and must not be reused.
-	streamKeys   byte = 3*cluster.MinKind + 1
-	streamValues byte = streamKeys + 1
-
 	// backfillBatch is how many keys are looked up in the backend at a time.
 	backfillBatch = 256
 	// backfillEvery is how often the backend's item count is polled.
@@ -71,8 +67,8 @@ type BackfillStatus struct {
 // the transfers.
 func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
 	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, every: backfillEvery, log: log}
-	c.HandleStream(streamKeys, f.serveKeys)
-	c.HandleStream(streamValues, f.serveValues)
+	c.HandleStream(wire.StreamKeys, f.serveKeys)
+	c.HandleStream(wire.StreamValues, f.serveValues)
 	return f
 }
 
@@ -283,7 +279,7 @@ func (f *Backfiller) backfill(ctx context.Context, from uint64) error {
 // eachKeys calls fn with all keys of a peer, backfillBatch at a time, which are valid until
 // it returns.
 func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
-	stream, err := c.Stream(ctx, from, streamKeys, nil)
+	stream, err := c.Stream(ctx, from, wire.StreamKeys, nil)
 	if err != nil {
 		return err
 	}
@@ -318,7 +314,7 @@ func (f *Backfiller) importValues(ctx context.Context, from uint64, keys []attun
 	for _, key := range keys {
 		request = appendText(request, key.Text)
 	}
-	return f.importStream(ctx, from, streamValues, request, f.rate)
+	return f.importStream(ctx, from, wire.StreamValues, request, f.rate)
 }
 
 func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, rate *Limiter) (n int64, err error) {

@@ -12,17 +12,17 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
-	// callFetch requests the value of exactly one version: that version, the position that
+	// wire.CallFetch requests the value of exactly one version: that version, the position that
 	// the sender has reached, and the key. With version 0, which no item has, it asks
 	// whether the backend has certain values: their versions follow, each before its key as
 	// a text. A controller of an older release responds with an empty value.
-	callFetch byte = streamValues + 1
-	fetchHead      = 8 + 8
+	fetchHead = 8 + 8
 	// fetchTimeout is how long a peer may take, and as long again for each fetchStride
 	// bytes.
 	fetchTimeout = 300 * time.Millisecond
@@ -67,7 +67,7 @@ type Fetcher struct {
 // NewFetcher begins to serve peers.
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
 	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, timeout: fetchTimeout}
-	c.HandleCall(callFetch, f.serve) // only the response may be large
+	c.HandleCall(wire.CallFetch, f.serve) // only the response may be large
 	r.Queue().SetPeerCheck(f.held)
 	return f
 }
@@ -141,7 +141,7 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 	body = binary.LittleEndian.AppendUint64(body, f.progress.Begun())
 	ctx, cancel := context.WithTimeout(ctx, f.timeout+f.timeout*time.Duration(size)/fetchStride)
 	defer cancel()
-	return f.cluster.Call(ctx, id, callFetch, append(body, what...))
+	return f.cluster.Call(ctx, id, wire.CallFetch, append(body, what...))
 }
 
 // Evicted counts an item that the engine evicts everywhere, as no backend has its value.

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestFetchMissingCompletesASave: the versions of the snapshot, each once, from any peer. Values that no

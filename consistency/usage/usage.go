@@ -16,12 +16,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
-	frameReads byte = 6 * cluster.MinKind // see [replica.Replica.TakeReads]
-	streamUse  byte = 6 * cluster.MinKind // see [replica.Replica.WriteUse]
 
 	// sendEvery is the shortest time between two frames to a peer.
 	sendEvery = 10 * time.Millisecond
@@ -41,8 +40,8 @@ type Exchange struct {
 
 // New registers the handlers of an Exchange.
 func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
-	port.Handle(frameReads, func(_ uint64, reads []byte) { rep.MergeReads(reads) })
-	port.HandleStream(streamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
+	port.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.MergeReads(reads) })
+	port.HandleStream(wire.StreamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return rep.WriteUse(w)
 	})
 	return &Exchange{port: port, replica: rep, log: log}
@@ -84,7 +83,7 @@ func (x *Exchange) sendReads(ctx context.Context) {
 		reads := x.replica.TakeReads()
 		for _, peer := range x.peers() {
 			if x.port.Backlog(peer.ID, cluster.Calls) < maxBacklog {
-				x.port.Send(peer.ID, cluster.Calls, frameReads, reads)
+				x.port.Send(peer.ID, cluster.Calls, wire.FrameReads, reads)
 			}
 		}
 		await(ctx, time.After(sendEvery))
@@ -114,7 +113,7 @@ func (x *Exchange) catchUpWith(ctx context.Context, peer cluster.Member) {
 }
 
 func (x *Exchange) fetchUse(ctx context.Context, peer uint64) error {
-	stream, err := x.port.Stream(ctx, peer, streamUse, nil)
+	stream, err := x.port.Stream(ctx, peer, wire.StreamUse, nil)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -70,8 +70,8 @@ type Controller interface {
 	Resharding() *Resharding
 	// AbandonResharding ends a resharding that waits for lost controllers, and reports whether there was one.
 	AbandonResharding() bool
-	// Room monitors free disk space; nil if no disk is written to.
-	Room() *room.Watch
+	// DiskSpace monitors free disk space; nil if no disk is written to.
+	DiskSpace() *diskspace.Watch
 	// Counts returns the counters of client commands.
 	Counts() Counts
 	// Collect adds the metrics of clients and of everything else that only the controller knows.
@@ -89,12 +89,12 @@ type Shard struct {
 	Engine  consistency.Engine
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	// Directory is set for the first of several shards, which holds only internal items.
-	Directory *Directory
+	// Common is set for the first of several shards, which holds only internal items.
+	Common *Common
 }
 
-// Directory is what the shards of a controller have in common.
-type Directory struct {
+// Common is what the shards of a controller have in common.
+type Common struct {
 	Past     replica.Stats     // counters of the replicas that have moved away
 	External bool              // a backend is outside this process
 	Fleets   []kvadapter.Fleet // the backends that have servers
@@ -130,11 +130,11 @@ type Sharding interface {
 // backends returns the backends that store client values.
 func backends(shards []Shard) (all []kvadapter.Backend) {
 	for _, sh := range shards {
-		if sh.Directory == nil {
+		if sh.Common == nil {
 			all = append(all, sh.Backend)
 			continue
 		}
-		for _, fleet := range sh.Directory.Fleets {
+		for _, fleet := range sh.Common.Fleets {
 			all = append(all, fleet)
 		}
 	}
@@ -143,8 +143,8 @@ func backends(shards []Shard) (all []kvadapter.Backend) {
 
 // remote reports whether the backend is outside this process.
 func (sh *Shard) remote() bool {
-	if sh.Directory != nil {
-		return sh.Directory.External
+	if sh.Common != nil {
+		return sh.Common.External
 	}
 	_, memory := sh.Backend.(kvadapter.Memory)
 	return !memory

@@ -14,12 +14,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
-
-// callExplain requests a peer's state of a key. The request is the key, the response a [Copy] as
-// JSON. Engines use the lower kinds.
-const callExplain byte = cluster.MinOwnKind
 
 const (
 	// explainTimeout is how long a controller and its backend may take to respond.
@@ -142,8 +139,8 @@ func changedAt(v attune.Version) int64 { return int64(v>>22) + 1577836800000 }
 
 // AnswerPeers serves peers' requests for the state of a key and for listings of shards.
 func (a *Server) AnswerPeers(c *cluster.Cluster) {
-	c.HandleStream(streamShards, a.serveListing)
-	c.HandleCall(callExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
+	c.HandleStream(wire.StreamShards, a.serveListing)
+	c.HandleCall(wire.CallExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
 		if len(key) == 0 || len(key) > maxKey {
 			return nil, fmt.Errorf("a key has 1 to %d bytes", maxKey)
 		}
@@ -179,7 +176,7 @@ func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 		}
 		wait.Go(func() {
 			var remote Copy
-			answer, err := c.Call(ctx, m.ID, callExplain, slices.Clone(key))
+			answer, err := c.Call(ctx, m.ID, wire.CallExplain, slices.Clone(key))
 			if err == nil {
 				err = json.Unmarshal(answer, &remote)
 			}

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // A client may be a browser, which any site that is open in it can make send requests here. If the
@@ -106,7 +106,7 @@ func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 
 // ReadToken reads an admin token: one word of ASCII.
 func ReadToken(file string) (string, error) {
-	token, err := typed.Word(file)
+	token, err := userinput.Word(file)
 	if err != nil {
 		return "", err
 	}

@@ -13,14 +13,8 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/wire"
 )
-
-// Snapshots, key listings and watches cover all keys. They read one replica of each shard, locally or
-// on a peer.
-
-// streamShards requests a listing, as JSON.
-const streamShards byte = cluster.MinOwnKind
 
 // listing is a request to read shards.
 type listing struct {
@@ -79,7 +73,7 @@ func (a *Server) serveListing(ctx context.Context, _ uint64, request []byte, w i
 // list requests a listing from a controller, which may be this one, and passes it to read.
 func (a *Server) list(ctx context.Context, holder uint64, l listing, read func(*bufio.Reader) error) error {
 	if c := a.c.Cluster(); holder != c.ID() {
-		r, err := c.Stream(ctx, holder, streamShards, encode(l))
+		r, err := c.Stream(ctx, holder, wire.StreamShards, encode(l))
 		if err != nil {
 			return err
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/attunetest"
-	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -34,15 +34,15 @@ type fake struct {
 	stop     context.CancelCauseFunc // ends the context of the Server
 }
 
-func (f *fake) Settings() Settings        { return f.settings }
-func (f *fake) Ready() error              { return f.ready }
-func (f *fake) Serving() bool             { return f.shards != nil && !f.stopping }
-func (f *fake) Cluster() *cluster.Cluster { return f.cluster }
-func (f *fake) Shards() []Shard           { return f.shards }
-func (f *fake) Room() *room.Watch         { return nil }
-func (f *fake) Counts() Counts            { return f.counts }
-func (f *fake) Collect(*Scrape)           {}
-func (f *fake) Leave()                    { f.left = true }
+func (f *fake) Settings() Settings          { return f.settings }
+func (f *fake) Ready() error                { return f.ready }
+func (f *fake) Serving() bool               { return f.shards != nil && !f.stopping }
+func (f *fake) Cluster() *cluster.Cluster   { return f.cluster }
+func (f *fake) Shards() []Shard             { return f.shards }
+func (f *fake) DiskSpace() *diskspace.Watch { return nil }
+func (f *fake) Counts() Counts              { return f.counts }
+func (f *fake) Collect(*Scrape)             {}
+func (f *fake) Leave()                      { f.left = true }
 
 func (f *fake) Sharding() Sharding      { return nil }
 func (f *fake) Resharding() *Resharding { return nil }

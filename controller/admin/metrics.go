@@ -110,7 +110,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	a.collectCluster(s)
 	if shards := a.c.Shards(); shards != nil {
 		a.collectShards(s, shards)
-		for _, d := range a.c.Room().Disks() {
+		for _, d := range a.c.DiskSpace().Disks() {
 			s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
 			s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)
 		}

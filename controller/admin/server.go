@@ -84,7 +84,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 			return
 		}
 		// Reads and deletions are served, and most commands of a cache are reads.
-		if err := a.c.Room().Err(); err != nil {
+		if err := a.c.DiskSpace().Err(); err != nil {
 			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
 			return
 		}

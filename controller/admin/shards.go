@@ -9,8 +9,8 @@ import (
 // ReplicaStats adds up the replicas.
 func ReplicaStats(shards []Shard) (sum replica.Stats) {
 	for _, sh := range shards {
-		if sh.Directory != nil {
-			sum.Add(sh.Directory.Past)
+		if sh.Common != nil {
+			sum.Add(sh.Common.Past)
 		} else {
 			sum.Add(sh.Replica.Stats())
 		}
@@ -49,7 +49,7 @@ func backendServers(shards []Shard) (all []kvadapter.Server) {
 	return all
 }
 
-// orderedStatus is that of the one shard or of the directory, with the work of all shards added.
+// orderedStatus is that of the one shard or of the metadata group, with the work of all shards added.
 func (a *Server) orderedStatus() (sum consistency.Status, ok bool) {
 	for _, sh := range a.c.Shards() {
 		g, is := sh.Engine.(consistency.Group)

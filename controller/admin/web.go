@@ -225,7 +225,7 @@ func (a *Server) view() View {
 			Blocked: st.Fill.Blocked, NoStats: st.Fill.NoStats,
 		}
 	}
-	for _, d := range a.c.Room().Disks() {
+	for _, d := range a.c.DiskSpace().Disks() {
 		v.Disks = append(v.Disks, diskView(d))
 	}
 	return v

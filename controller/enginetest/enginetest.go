@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // Later is an engine that answers when it likes: at once, before its call has
@@ -69,10 +69,10 @@ func (e *Later) Barrier(c *attune.Call) bool {
 	})
 }
 
-func (e *Later) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
+func (e *Later) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	return e.answer(c, func(failed error) {
 		if c.Err = failed; failed == nil {
-			e.Engine.Recover(c, key, lost)
+			e.Engine.ReadRepair(c, key, lost)
 		}
 	})
 }
@@ -176,8 +176,8 @@ func (e *Held) Barrier(c *attune.Call) bool {
 	return e.hold(c, "barrier", func() { e.Engine.Barrier(c) })
 }
 
-func (e *Held) Recover(c *attune.Call, key attune.Key, lost attune.Item) bool {
-	return e.hold(c, "recover", func() { e.Engine.Recover(c, key, lost) })
+func (e *Held) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
+	return e.hold(c, "recover", func() { e.Engine.ReadRepair(c, key, lost) })
 }
 
 func (e *Held) Now() int64 { return e.Engine.Now() + e.Skew }

@@ -12,9 +12,9 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/reread"
+	"github.com/attunekv/attune/internal/filewatch"
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // Certificates holds the TLS files of all ports and the gossip keys, and reloads them when they
@@ -23,8 +23,8 @@ type Certificates struct {
 	cfg *config.Config
 	log *zap.Logger
 
-	gossipKeys  atomic.Pointer[reread.Files] // nil without a file, and before there is a cluster
-	PlainGossip atomic.Bool                  // gossip also accepts plain text
+	gossipKeys  atomic.Pointer[filewatch.Files] // nil without a file, and before there is a cluster
+	PlainGossip atomic.Bool                     // gossip also accepts plain text
 
 	mu   sync.Mutex
 	open map[tlsfiles.Names]*tlsfiles.Files // guarded by mu
@@ -126,8 +126,8 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 		return nil
 	}
 	// watchGossipKeys reads them again when there is a cluster to use them.
-	f, err := reread.Open(func(raw [][]byte) (err error) {
-		o.GossipKeys, err = cluster.ParseGossipKeys(typed.Text(raw[0]))
+	f, err := filewatch.Open(func(raw [][]byte) (err error) {
+		o.GossipKeys, err = cluster.ParseGossipKeys(userinput.Text(raw[0]))
 		return err
 	}, nil, c.cfg.GossipKeyFile)
 	if err != nil {
@@ -142,8 +142,8 @@ func (c *Certificates) WatchGossipKeys(of *cluster.Cluster) error {
 	if c.cfg.GossipKeyFile == "" {
 		return nil
 	}
-	f, err := reread.Open(func(raw [][]byte) error {
-		keys, err := cluster.ParseGossipKeys(typed.Text(raw[0]))
+	f, err := filewatch.Open(func(raw [][]byte) error {
+		keys, err := cluster.ParseGossipKeys(userinput.Text(raw[0]))
 		if err == nil {
 			c.PlainGossip.Store(keys.AcceptPlain)
 			of.SetGossipKeys(keys)

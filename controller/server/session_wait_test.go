@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/route"
-	"github.com/attunekv/attune/internal/attunetest"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestEveryRequestMayBeAnsweredLater: what the engine is asked, in order, each

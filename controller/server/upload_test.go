@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/attunetest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // An upload waits for the memory of another one, until the connection of that one is interrupted.

@@ -140,7 +140,7 @@ func (x *Executor) overdue(item *attune.Item) bool {
 func (x *Executor) readRepair(op *attune.Op, lost attune.Item) (attune.Item, error) {
 	x.Call.Ops, x.Call.Res = nil, x.Scratch.results(1)
 	x.setDeadline()
-	if !x.shard.Engine.Recover(&x.Call, op.Key, lost) {
+	if !x.shard.Engine.ReadRepair(&x.Call, op.Key, lost) {
 		x.pending = repairRequest
 		return attune.Item{}, nil
 	}

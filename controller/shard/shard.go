@@ -16,7 +16,7 @@ import (
 
 // Shard is an engine and its replica.
 type Shard struct {
-	Number  int // from 1, where there are several; 0 is the directory
+	Number  int // from 1, where there are several; 0 is the metadata group
 	Shares  int // approximate number of shards that share this controller's buffers
 	Level   consistency.Level
 	fresh   freshness

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/internal/room"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -27,7 +27,7 @@ type Storage struct {
 	Backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
 	RepairRate consistency.Limiter
 	rounds     consistency.Rounds
-	DiskSpace  *room.Watch // monitors free disk space; nil if no disk is written to
+	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
 }
 
 // NewStorage returns a storage whose backends are not open yet.
@@ -153,17 +153,17 @@ func (st *Storage) MonitorDisk() error {
 	} else if err != nil {
 		return fmt.Errorf("data-dir: %w", err)
 	}
-	dirs := []room.Reserved{{Dir: dir, Reserve: room.Reserve}}
+	dirs := []diskspace.Reserved{{Dir: dir, Reserve: diskspace.Reserve}}
 	for _, spec := range st.env.Config.Backends() {
 		if bytes, reserve := kvadapter.PebbleDir(spec); bytes == "" {
 			continue
 		} else if filepath.Clean(bytes) == filepath.Clean(dir) {
 			dirs[0].Reserve = max(dirs[0].Reserve, reserve)
 		} else {
-			dirs = append(dirs, room.Reserved{Dir: bytes, Reserve: reserve})
+			dirs = append(dirs, diskspace.Reserved{Dir: bytes, Reserve: reserve})
 		}
 	}
-	st.DiskSpace = room.New(func(err error) {
+	st.DiskSpace = diskspace.New(func(err error) {
 		if err != nil {
 			st.env.Log.Error("writes are rejected until there is free disk space", zap.Error(err))
 		} else {

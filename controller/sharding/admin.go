@@ -28,8 +28,8 @@ func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 
 // Sharding returns the operations on several shards, or nil if there is one.
 func (set *Set) Sharding() admin.Sharding {
-	if k := set.manager.Load(); k != nil {
-		return adminAdapter{k}
+	if mgr := set.manager.Load(); mgr != nil {
+		return adminAdapter{mgr}
 	}
 	return nil
 }
@@ -42,13 +42,13 @@ func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
 	if err := c.ValidateShards(); err != nil {
 		return err
 	}
-	switch k := set.manager.Load(); {
-	case k == nil && shards == 0:
+	switch mgr := set.manager.Load(); {
+	case mgr == nil && shards == 0:
 		return errors.New("with one shard every controller has all keys: name a number of shards")
-	case k == nil:
+	case mgr == nil:
 		return set.resharder.start(ctx, c.Shards, c.Replicas)
 	case replicas != 0:
-		return k.planner.setReplicas(ctx, replicas)
+		return mgr.planner.setReplicas(ctx, replicas)
 	}
 	return nil
 }
@@ -60,41 +60,41 @@ func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
 // was one.
 func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
 
-// adminAdapter is the keeper as package admin uses it.
+// adminAdapter is the manager as package admin uses it.
 type adminAdapter struct{ *Manager }
 
-func (k adminAdapter) Numbers() []int { return k.numbers() }
+func (mgr adminAdapter) Numbers() []int { return mgr.numbers() }
 
-func (k adminAdapter) Unserved() error {
-	plan := k.table().Map
-	if plan == nil {
+func (mgr adminAdapter) Unserved() error {
+	shardMap := mgr.table().Map
+	if shardMap == nil {
 		return errNoMap
 	}
-	_, err := k.unserved(plan)
+	_, err := mgr.unserved(shardMap)
 	return err
 }
 
-func (k adminAdapter) Number(key []byte) int { return k.table().Number(&attune.Key{Text: key}) }
+func (mgr adminAdapter) Number(key []byte) int { return mgr.table().Number(&attune.Key{Text: key}) }
 
-func (k adminAdapter) Keyspace(key []byte) *keyspace.Keyspace {
-	if plan := k.table().Map; plan != nil {
-		return &plan.Spaces.Of(key).Keyspace
+func (mgr adminAdapter) Keyspace(key []byte) *keyspace.Keyspace {
+	if shardMap := mgr.table().Map; shardMap != nil {
+		return &shardMap.Spaces.Of(key).Keyspace
 	}
 	return nil
 }
 
-func (k adminAdapter) Local(shard int) *admin.Shard { return k.table().Here(shard).AdminView() }
+func (mgr adminAdapter) Local(shard int) *admin.Shard { return mgr.table().Here(shard).AdminView() }
 
-func (k adminAdapter) Holders(shard int) []uint64 { return k.router.Holders(shard) }
+func (mgr adminAdapter) Holders(shard int) []uint64 { return mgr.router.Holders(shard) }
 
-func (k adminAdapter) Placement(ctx context.Context) (*admin.Placement, error) {
-	return k.placement(ctx)
+func (mgr adminAdapter) Placement(ctx context.Context) (*admin.Placement, error) {
+	return mgr.placement(ctx)
 }
 
-func (k adminAdapter) Recover(ctx context.Context) (string, error) { return k.planner.recover(ctx) }
+func (mgr adminAdapter) Recover(ctx context.Context) (string, error) { return mgr.planner.recover(ctx) }
 
-func (k adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
-	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+func (mgr adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
+	return mgr.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
 		// A new one keeps the level and the backend that its keys have.
 		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
 		if of.Prefix != prefix {
@@ -104,12 +104,12 @@ func (k adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []
 		if err := of.Apply(options...); err != nil {
 			return nil, err
 		}
-		return t.With(of), k.planner.env.InUse().ReadOnlyMistake(&of, readOnly)
+		return t.With(of), mgr.planner.env.InUse().ReadOnlyMistake(&of, readOnly)
 	})
 }
 
-func (k adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
-	return k.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+func (mgr adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
+	return mgr.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
 		if prefix == "" {
 			return nil, errors.New(`keyspace "" has all other keys, and cannot be removed`)
 		}
@@ -120,8 +120,8 @@ func (k adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64
 	})
 }
 
-func (k adminAdapter) CancelMigration(ctx context.Context) error {
-	return k.planner.update(ctx, func(m *placement.Map) (*placement.Map, error) {
+func (mgr adminAdapter) CancelMigration(ctx context.Context) error {
+	return mgr.planner.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration == nil {
 			return nil, errors.New("no keyspace is being changed")
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/attunekv/attune/controller/route"
 )
 
-// common is what the parts of a keeper share.
+// common is what the parts of a manager share.
 type common struct {
 	env     *env.Env
-	ctx     context.Context // ends when the keeper closes
+	ctx     context.Context // ends when the manager closes
 	c       *cluster.Cluster
 	id      uint64 // of this controller
 	router  *route.Router
@@ -22,37 +22,37 @@ type common struct {
 	storage *shardStorage
 }
 
-// table returns the routing table that the keeper has published last.
-func (k *common) table() *route.Table { return k.router.Table() }
+// table returns the routing table that the manager has published last.
+func (mgr *common) table() *route.Table { return mgr.router.Table() }
 
 // numbers returns the numbers of the shards that have keys.
-func (k *common) numbers() []int {
-	if plan := k.table().Map; plan != nil {
-		return plan.Spaces.Numbers()
+func (mgr *common) numbers() []int {
+	if shardMap := mgr.table().Map; shardMap != nil {
+		return shardMap.Spaces.Numbers()
 	}
 	return nil
 }
 
 // servesAll reports whether commands reach every replica that the map gives this controller.
-func (k *common) servesAll() bool {
-	table, serving := k.table(), 0
+func (mgr *common) servesAll() bool {
+	table, serving := mgr.table(), 0
 	for range table.Serving() {
 		serving++
 	}
-	return table.Map != nil && serving >= table.Map.Held(k.env.Config.Name)
+	return table.Map != nil && serving >= table.Map.Held(mgr.env.Config.Name)
 }
 
 // sync calls Sync on the replicas of a keyspace that are here.
-func (k *common) sync(ctx context.Context, s *placement.Space) error {
+func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	errs := make([]error, s.Shards)
 	var syncing sync.WaitGroup
-	for i, sh := range k.table().Local[s.First:][:s.Shards] {
+	for i, sh := range mgr.table().Local[s.First:][:s.Shards] {
 		if sh != nil {
 			syncing.Go(func() { errs[i] = sh.Sync(ctx) })
 		}
 	}
 	syncing.Wait()
-	if !k.servesAll() {
+	if !mgr.servesAll() {
 		return errors.New("a shard is not served")
 	}
 	return errors.Join(errs...)

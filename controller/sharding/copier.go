@@ -54,10 +54,10 @@ type copier struct {
 	texts map[attune.KeyHash]string
 }
 
-func newCopier(ctx context.Context, k *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
-	events := int(k.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
+func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
 	return &copier{
-		router: k.router, rate: &k.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
+		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
 		changes: watchChanges(old.Replica, events, selects), texts: make(map[attune.KeyHash]string),
 	}
 }
@@ -186,7 +186,7 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	it, err := c.old.Replica.Get(ctx, key, nil, false)
 	if errors.Is(err, replica.ErrGone) {
 		call := &attune.Call{Res: make([]attune.Result, 1)}
-		if err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.Recover(call, key, it) }); err == nil {
+		if err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.ReadRepair(call, key, it) }); err == nil {
 			it, err = call.Res[0].Item, call.Err
 		}
 	}
@@ -235,8 +235,8 @@ func (c *changed) flushes(key string) bool {
 	return false
 }
 
-func watchChanges(r *replica.Replica, room int, selects func([]byte) bool) *changes {
-	c := &changes{replica.NewWatch("", room, r), make(chan struct{}), make(chan changed)}
+func watchChanges(r *replica.Replica, capacity int, selects func([]byte) bool) *changes {
+	c := &changes{replica.NewWatch("", capacity, r), make(chan struct{}), make(chan changed)}
 	go c.run(selects)
 	return c
 }

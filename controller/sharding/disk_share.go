@@ -7,19 +7,19 @@ import (
 )
 
 // divideDisks gives each shard its part of the size of its backend, if that has one. All replicas of a shard
-// evict the same items, so each gets the part that its fullest controller can afford. k.mu is held.
-func (k *Manager) divideDisks(m *placement.Map) {
-	for number, h := range k.replicas {
+// evict the same items, so each gets the part that its fullest controller can afford. mgr.mu is held.
+func (mgr *Manager) divideDisks(m *placement.Map) {
+	for number, rep := range mgr.replicas {
 		space := m.Space(number)
-		if h.sh == nil || space == nil {
+		if rep.sh == nil || space == nil {
 			continue
 		}
-		disk := kvadapter.BoundOf(h.sh.Backend)
+		disk := kvadapter.BoundOf(rep.sh.Backend)
 		if disk == nil {
 			continue
 		}
 		most := 1
-		for _, s := range m.Shards[number-1].Seats {
+		for _, s := range m.Shards[number-1].Assignments {
 			most = max(most, m.HeldOf(space, s.Name))
 		}
 		disk.SetShare(config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(most))

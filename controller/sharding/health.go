@@ -13,61 +13,61 @@ import (
 // This file decides whether a controller with several shards is ready.
 
 // announce advertises whether this controller serves clients.
-func (k *Manager) announce() {
-	err := k.health()
+func (mgr *Manager) announce() {
+	err := mgr.health()
 	if err == nil {
 		select {
-		case <-k.ready:
+		case <-mgr.ready:
 		default:
-			close(k.ready)
+			close(mgr.ready)
 		}
 	}
-	if k.live.Load() {
-		k.c.SetReady(err == nil && !k.env.Draining.Load())
+	if mgr.live.Load() {
+		mgr.c.SetReady(err == nil && !mgr.env.Draining.Load())
 	}
 }
 
-// health is Health with k.mu held.
-func (k *Manager) health() error {
-	plan := k.table().Map
-	if plan == nil || k.refused != nil || !k.checked && !slices.ContainsFunc(plan.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
+// health is Health with mgr.mu held.
+func (mgr *Manager) health() error {
+	shardMap := mgr.table().Map
+	if shardMap == nil || mgr.refused != nil || !mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
 		return errNoMap
 	}
 	select {
-	case <-k.ready:
+	case <-mgr.ready:
 	default:
-		if err := k.starting(plan); err != nil {
+		if err := mgr.starting(shardMap); err != nil {
 			return err
 		}
 	}
-	return k.reach(plan)
+	return mgr.reach(shardMap)
 }
 
 // reach returns an error if commands fail here for more than half of the shards, or for any while this controller
 // is apart from the majority. Within the majority all would be unready for the same few shards, and the clients
 // of a load balancer would lose the rest, too.
-func (k *Manager) reach(plan *placement.Map) error {
-	bad, err := k.unserved(plan)
+func (mgr *Manager) reach(shardMap *placement.Map) error {
+	bad, err := mgr.unserved(shardMap)
 	if err == nil {
 		return nil
 	}
-	apart := k.meta.Group.Status().Leaderless > unreachableAfter
-	if apart || 2*bad > len(plan.Spaces.Numbers()) {
+	apart := mgr.meta.Group.Status().Leaderless > unreachableAfter
+	if apart || 2*bad > len(shardMap.Spaces.Numbers()) {
 		return err
 	}
 	return nil
 }
 
 // unserved returns the number of shards whose commands fail here and, if there are any, an error that says so.
-func (k *Manager) unserved(plan *placement.Map) (bad int, err error) {
+func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
 	members := make(map[uint64]cluster.Member)
-	for _, m := range k.c.Members() {
+	for _, m := range mgr.c.Members() {
 		members[m.ID] = m
 	}
-	numbers := plan.Spaces.Numbers()
+	numbers := shardMap.Spaces.Numbers()
 	var why error
 	for _, number := range numbers {
-		if err := k.reachShard(plan, number, members); err != nil {
+		if err := mgr.reachShard(shardMap, number, members); err != nil {
 			bad++
 			why = fmt.Errorf("shard %d: %w", number, err)
 		}
@@ -79,24 +79,24 @@ func (k *Manager) unserved(plan *placement.Map) (bad int, err error) {
 }
 
 // reachShard returns why the commands for a shard fail here, as far as that is known without asking a peer.
-func (k *Manager) reachShard(plan *placement.Map, number int, members map[uint64]cluster.Member) error {
-	if sh := k.table().Here(number); sh != nil {
+func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[uint64]cluster.Member) error {
+	if sh := mgr.table().Here(number); sh != nil {
 		return sh.Engine.Health()
 	}
-	sh := &plan.Shards[number-1]
+	sh := &shardMap.Shards[number-1]
 	alive, voters := 0, 0
 	for n, s := range sh.All() {
 		m := members[s.ID]
-		exited := m.Left && !s.Kept // it has left its Raft group, too
-		if n < len(sh.Seats) && !exited {
+		exited := m.Left && !s.Durable // it has left its Raft group, too
+		if n < len(sh.Assignments) && !exited {
 			voters++
 		}
 		// Gossip alone is not enough: on a controller that is cut off, it slows its probes down.
-		if m.Alive && !m.Self && k.c.Silence(s.ID) < cluster.LongSilence {
+		if m.Alive && !m.Self && mgr.c.Silence(s.ID) < cluster.LongSilence {
 			alive++
 		}
 	}
-	if alive == 0 || !plan.Space(number).Gossips() && 2*alive <= voters {
+	if alive == 0 || !shardMap.Space(number).Gossips() && 2*alive <= voters {
 		return errors.New("too few of its holders can be reached")
 	}
 	return nil
@@ -104,21 +104,21 @@ func (k *Manager) reachShard(plan *placement.Map, number int, members map[uint64
 
 // starting returns an error until the replicas of a controller that starts serve; after startTimeout, half
 // of them.
-func (k *Manager) starting(plan *placement.Map) error {
-	if err := k.refilling(plan); err != nil {
+func (mgr *Manager) starting(shardMap *placement.Map) error {
+	if err := mgr.refilling(shardMap); err != nil {
 		return err
 	}
 	all, bad := 0, 0
 	var why error
-	for i := range plan.Shards {
-		if plan.Spaces.Holding(i+1) == nil || !slices.ContainsFunc(plan.Shards[i].Seats, func(s placement.Seat) bool { return s.ID == k.id }) {
+	for i := range shardMap.Shards {
+		if shardMap.Spaces.OfShard(i+1) == nil || !slices.ContainsFunc(shardMap.Shards[i].Assignments, func(s placement.Assignment) bool { return s.ID == mgr.id }) {
 			continue
 		}
 		all++
 		err := errors.New("not open yet")
-		if h := k.replicas[i+1]; h != nil && h.sh != nil && (k.checked || h.sh.Gossips()) {
-			err = h.sh.Health()
-			if !h.served && h.joins {
+		if rep := mgr.replicas[i+1]; rep != nil && rep.sh != nil && (mgr.checked || rep.sh.Gossips()) {
+			err = rep.sh.Health()
+			if !rep.served && rep.joins {
 				continue // it is being filled, and its commands are forwarded meanwhile
 			}
 		}
@@ -127,7 +127,7 @@ func (k *Manager) starting(plan *placement.Map) error {
 			why = fmt.Errorf("shard %d: %w", i+1, err)
 		}
 	}
-	if bad == 0 || 2*bad <= all && time.Since(k.env.Started) > startTimeout {
+	if bad == 0 || 2*bad <= all && time.Since(mgr.env.Started) > startTimeout {
 		return nil
 	}
 	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
@@ -136,28 +136,28 @@ func (k *Manager) starting(plan *placement.Map) error {
 // refilling returns an error during the state transfer to a controller that restarted without its
 // data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
 // lost must not block startup, so it waits only while there is progress.
-func (k *Manager) refilling(plan *placement.Map) error {
-	lacks, progress := plan.Held(k.env.Config.Name), int64(0)
-	for _, h := range k.replicas {
-		if h.served && !h.reassigned {
+func (mgr *Manager) refilling(shardMap *placement.Map) error {
+	lacks, progress := shardMap.Held(mgr.env.Config.Name), int64(0)
+	for _, rep := range mgr.replicas {
+		if rep.served && !rep.reassigned {
 			lacks--
-		} else if h.sh != nil {
-			progress += h.sh.Replica.Usage()
+		} else if rep.sh != nil {
+			progress += rep.sh.Replica.Usage()
 		}
 	}
 	progress += int64(lacks)
-	if progress != k.refilled {
-		k.refilled, k.refilledAt = progress, time.Now()
+	if progress != mgr.refilled {
+		mgr.refilled, mgr.refilledAt = progress, time.Now()
 	}
-	if lacks > 0 && time.Since(k.refilledAt) < startTimeout {
+	if lacks > 0 && time.Since(mgr.refilledAt) < startTimeout {
 		return fmt.Errorf("waiting for %d of its shards", lacks)
 	}
 	return nil
 }
 
-// Health returns why this controller is not ready, or nil. It takes k.mu.
-func (k *Manager) Health() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.health()
+// Health returns why this controller is not ready, or nil. It takes mgr.mu.
+func (mgr *Manager) Health() error {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	return mgr.health()
 }

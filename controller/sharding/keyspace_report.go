@@ -9,12 +9,12 @@ import (
 
 // KeyspaceStats emits their part of `stats attune`.
 func (set *Set) KeyspaceStats(emit func(string, any)) {
-	if plan := set.shardMap(); plan != nil && len(plan.Spaces) > 1 {
-		for i, k := range plan.Spaces.Table() {
+	if shardMap := set.shardMap(); shardMap != nil && len(shardMap.Spaces) > 1 {
+		for i, k := range shardMap.Spaces.Table() {
 			emit(fmt.Sprint("keyspace_", i+1), k)
 		}
 	}
-	if plan := set.shardMap(); plan != nil && plan.NoTags {
+	if shardMap := set.shardMap(); shardMap != nil && shardMap.NoTags {
 		emit("hash_tags", false)
 	}
 	if reads := set.env.FallbackReads.Load(); reads > 0 {

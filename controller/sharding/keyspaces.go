@@ -66,8 +66,8 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keysp
 func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
 	complete := !m.Moving() && len(m.Leaving) == 0
 	for i, sh := range m.Shards { // none is repaired during a migration
-		complete = complete && len(sh.Seats) >= min(m.Wanted(i+1), len(reports)) &&
-			!slices.ContainsFunc(sh.Seats, func(s placement.Seat) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
+		complete = complete && len(sh.Assignments) >= min(m.Wanted(i+1), len(reports)) &&
+			!slices.ContainsFunc(sh.Assignments, func(s placement.Assignment) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
 	}
 	if !complete {
 		err = errShardsMoving
@@ -81,7 +81,7 @@ func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs
 		default:
 			err = fmt.Errorf("%s does not respond, and may still serve the keys as they are: start it or, if it is lost for good, run attune recover --force-new-cluster", name)
 		}
-		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Keeps: r.Durable, Alive: true, Takes: true})
+		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: true, AcceptsReplicas: true})
 	}
 	return cs, err
 }

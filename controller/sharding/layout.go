@@ -28,7 +28,7 @@ type Layout struct {
 }
 
 type savedLayout struct {
-	Shards int `json:"shards,omitempty"` // above 0 if there is a directory, which knows the number
+	Shards int `json:"shards,omitempty"` // above 0 if there is a metadata group, which knows the number
 	// Lives holds, by shard, the incarnation of the newest replica that the controller with ID
 	// opened.
 	ID           uint64         `json:"id,omitempty"`
@@ -94,10 +94,10 @@ func (l *Layout) update(change func(*savedLayout)) error {
 }
 
 // opened records that a replica runs.
-func (l *Layout) opened(number int, s placement.Seat) error {
+func (l *Layout) opened(number int, s placement.Assignment) error {
 	return l.update(func(saved *savedLayout) {
 		saved.bind(s.ID)
-		saved.Incarnations[number] = s.Life
+		saved.Incarnations[number] = s.Incarnation
 	})
 }
 
@@ -122,16 +122,16 @@ func (l *Layout) migration(id uint64) (last uint64, known bool) {
 }
 
 // ran reports whether a replica was opened before.
-func (l *Layout) ran(number int, s placement.Seat) bool {
+func (l *Layout) ran(number int, s placement.Assignment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.saved.ID == s.ID && l.saved.Incarnations[number] >= s.Life
+	return l.saved.ID == s.ID && l.saved.Incarnations[number] >= s.Incarnation
 }
 
 // hasFiles reports whether the directory of a shard is that of a replica.
-func (l *Layout) hasFiles(number int, s placement.Seat) bool {
+func (l *Layout) hasFiles(number int, s placement.Assignment) bool {
 	l.mu.Lock()
-	newest := l.saved.ID == s.ID && l.saved.Incarnations[number] == s.Life
+	newest := l.saved.ID == s.ID && l.saved.Incarnations[number] == s.Incarnation
 	l.mu.Unlock()
 	if !newest || l.dir == "" {
 		return false

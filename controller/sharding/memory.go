@@ -42,26 +42,26 @@ type peerOffer struct {
 }
 
 // serveOffers returns the offers of this controller.
-func (k *Manager) serveOffers(context.Context, struct{}) (offers, error) {
+func (mgr *Manager) serveOffers(context.Context, struct{}) (offers, error) {
 	all := make(offers)
-	for _, sh := range (*k.published.Load())[1:] {
+	for _, sh := range (*mgr.published.Load())[1:] {
 		all[sh.Number] = sh.Replica.Offer()
 	}
 	return all, nil
 }
 
 // requestOffers asks the holders that share a shard with this controller, and does not wait for them.
-func (k *Manager) requestOffers() {
-	held := (*k.published.Load())[1:] // first, so that the routes have a map with all of them
-	routes, wanted := k.table(), make(map[uint64]bool)
+func (mgr *Manager) requestOffers() {
+	held := (*mgr.published.Load())[1:] // first, so that the routes have a map with all of them
+	routes, wanted := mgr.table(), make(map[uint64]bool)
 	for _, sh := range held {
 		if space := routes.Map.Space(sh.Number); space != nil && space.Shards > 1 {
 			for _, id := range routes.Holders(sh.Number) {
-				wanted[id] = id != k.id
+				wanted[id] = id != mgr.id
 			}
 		}
 	}
-	p := &k.offers
+	p := &mgr.offers
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.of, func(id uint64, _ *peerOffer) bool { return !wanted[id] })
@@ -77,27 +77,27 @@ func (k *Manager) requestOffers() {
 			continue
 		}
 		last.asking = true
-		k.loops.Go(func() { k.requestOffer(id, last) })
+		mgr.loops.Go(func() { mgr.requestOffer(id, last) })
 	}
 }
 
-func (k *Manager) requestOffer(id uint64, last *peerOffer) {
-	ctx, cancel := context.WithTimeout(k.ctx, reportTimeout)
+func (mgr *Manager) requestOffer(id uint64, last *peerOffer) {
+	ctx, cancel := context.WithTimeout(mgr.ctx, reportTimeout)
 	defer cancel()
 	var all offers
-	raw, err := k.c.Call(ctx, id, wire.CallOffers, []byte("{}"))
+	raw, err := mgr.c.Call(ctx, id, wire.CallOffers, []byte("{}"))
 	if err == nil {
 		err = json.Unmarshal(raw, &all)
 	}
-	k.offers.mu.Lock()
-	defer k.offers.mu.Unlock()
+	mgr.offers.mu.Lock()
+	defer mgr.offers.mu.Unlock()
 	last.asking = false
 	switch {
 	case err == nil:
 		*last = peerOffer{offers: all}
 	case errors.Is(err, cluster.ErrNoHandler):
 		*last = peerOffer{fixed: true}
-		k.offers.older.Add(id)
+		mgr.offers.older.Add(id)
 	default:
 		last.silent = true
 	}
@@ -105,24 +105,24 @@ func (k *Manager) requestOffer(id uint64, last *peerOffer) {
 
 // member returns a replica with the bounds that the other holders set. A holder that has never responded
 // sets none: else a restart while it is away would evict all that a shard has borrowed.
-func (p *peerOffers) member(h *localReplica, seats []placement.Seat) replica.Member {
-	m := replica.Member{Replica: h.sh.Replica, Filling: !h.served}
+func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignment) replica.Member {
+	m := replica.Member{Replica: rep.sh.Replica, Filling: !rep.served}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range seats {
+	for _, s := range assignments {
 		last := p.of[s.ID]
 		if last == nil {
 			continue
 		}
 		if last.fixed {
-			m.Fixed = h.share
+			m.Fixed = rep.share
 		}
-		offer := last.offers[h.number]
+		offer := last.offers[rep.number]
 		if offer <= 0 {
 			continue
 		}
 		if last.silent { // it cannot raise its offer
-			offer = max(offer, h.share)
+			offer = max(offer, rep.share)
 		}
 		m.Granted = min(offer, cmp.Or(m.Granted, offer))
 	}
@@ -130,53 +130,53 @@ func (p *peerOffers) member(h *localReplica, seats []placement.Seat) replica.Mem
 }
 
 // memoryOf returns the part of the memory limit that a keyspace has.
-func (k *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
+func (mgr *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
 	spaces := m.Spaces
 	if m.Migration != nil { // "" makes room for a new keyspace, or gets that of a former one
 		spaces = m.Migration.Spaces
 	}
-	return k.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))
+	return mgr.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))
 }
 
-// tune applies the settings to the replicas. k.mu is held.
-func (k *Manager) tune(m *placement.Map) {
-	for number, h := range k.replicas {
+// tune applies the settings to the replicas. mgr.mu is held.
+func (mgr *Manager) tune(m *placement.Map) {
+	for number, rep := range mgr.replicas {
 		space := m.Space(number)
-		if h.sh == nil || space == nil {
+		if rep.sh == nil || space == nil {
 			continue
 		}
 		most := 1
-		for _, s := range m.Shards[number-1].Seats {
+		for _, s := range m.Shards[number-1].Assignments {
 			most = max(most, m.HeldOf(space, s.Name))
 		}
-		h.share = k.memoryOf(m, space) / int64(most)
-		h.sh.Tune(k.conf, &space.Keyspace)
-		h.sh.Replica.ResizeHot(k.conf.HotCache / int64(len(k.replicas)))
+		rep.share = mgr.memoryOf(m, space) / int64(most)
+		rep.sh.Tune(mgr.conf, &space.Keyspace)
+		rep.sh.Replica.ResizeHot(mgr.conf.HotCache / int64(len(mgr.replicas)))
 	}
 }
 
-// divideMemory brings the pools up to date with the map, the settings and the offers. k.mu is held.
-func (k *Manager) divideMemory(m *placement.Map) {
+// divideMemory brings the pools up to date with the map, the settings and the offers. mgr.mu is held.
+func (mgr *Manager) divideMemory(m *placement.Map) {
 	members := make(map[*placement.Space][]replica.Member)
 	for i := range m.Shards {
-		h := k.replicas[i+1]
-		if h == nil || h.sh == nil {
+		rep := mgr.replicas[i+1]
+		if rep == nil || rep.sh == nil {
 			continue
 		}
-		if space := m.Space(h.number); space != nil {
-			members[space] = append(members[space], k.offers.member(h, m.Shards[i].Seats))
+		if space := m.Space(rep.number); space != nil {
+			members[space] = append(members[space], mgr.offers.member(rep, m.Shards[i].Assignments))
 		}
 	}
 	pools := make(map[int]*replica.Pool, len(members))
 	for space, all := range members {
-		pool := k.pools[space.First]
+		pool := mgr.pools[space.First]
 		if pool == nil {
 			pool = new(replica.Pool)
 		}
 		pool.Set(replica.PoolOptions{
-			Limit: k.memoryOf(m, space), MaxItem: int64(k.conf.MaxItemOf(&space.Keyspace)), Eviction: k.conf.EvictionOf(&space.Keyspace),
+			Limit: mgr.memoryOf(m, space), MaxItem: int64(mgr.conf.MaxItemOf(&space.Keyspace)), Eviction: mgr.conf.EvictionOf(&space.Keyspace),
 		}, all)
 		pools[space.First] = pool
 	}
-	k.pools = pools
+	mgr.pools = pools
 }

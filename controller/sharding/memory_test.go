@@ -23,7 +23,7 @@ func TestOffersOfOtherHolders(t *testing.T) {
 	} {
 		p := peerOffers{of: map[uint64]*peerOffer{1: offering(900), 2: c.second, 3: offering(1)}}
 		h := &localReplica{number: 7, sh: new(shard.Shard), share: 100, served: true}
-		if have := p.member(h, []placement.Seat{{ID: 1}, {ID: 2}}); have != c.want {
+		if have := p.member(h, []placement.Assignment{{ID: 1}, {ID: 2}}); have != c.want {
 			t.Errorf("%s: %+v, want %+v", name, have, c.want)
 		}
 	}

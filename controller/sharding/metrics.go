@@ -19,9 +19,9 @@ var (
 )
 
 // collect collects the metrics of the shards.
-func (k *Manager) collect(s *admin.Scrape) {
+func (mgr *Manager) collect(s *admin.Scrape) {
 	led, states := 0, map[string]int{admin.Serving: 0, admin.Filling: 0, admin.Leaving: 0, admin.Failing: 0}
-	for _, h := range k.report().Replicas {
+	for _, h := range mgr.report().Replicas {
 		states[h.state()]++
 		if h.Leads {
 			led++
@@ -31,20 +31,20 @@ func (k *Manager) collect(s *admin.Scrape) {
 		s.Gauge(shardsDesc, float64(n), state)
 	}
 	s.Gauge(shardLedDesc, float64(led))
-	plan := k.table().Map
-	if plan == nil {
+	shardMap := mgr.table().Map
+	if shardMap == nil {
 		return
 	}
 	alive := make(map[uint64]bool)
-	for _, m := range peers.LiveMembers(k.c) {
+	for _, m := range peers.LiveMembers(mgr.c) {
 		alive[m.ID] = true
 	}
 	shards := map[string]int{"all": 0, "some": 0, "none": 0}
-	for _, number := range plan.Spaces.Numbers() {
-		switch live := slices.DeleteFunc(plan.Shards[number-1].All(), func(s placement.Seat) bool { return !alive[s.ID] }); {
+	for _, number := range shardMap.Spaces.Numbers() {
+		switch live := slices.DeleteFunc(shardMap.Shards[number-1].All(), func(s placement.Assignment) bool { return !alive[s.ID] }); {
 		case len(live) == 0:
 			shards["none"]++
-		case len(live) < plan.Wanted(number):
+		case len(live) < shardMap.Wanted(number):
 			shards["some"]++
 		default:
 			shards["all"]++
@@ -69,8 +69,8 @@ var (
 // Collect collects the metrics of keyspaces and shards.
 func (set *Set) Collect(s *admin.Scrape) {
 	set.collectKeyspaces(s)
-	if k := set.manager.Load(); k != nil {
-		k.collect(s)
+	if mgr := set.manager.Load(); mgr != nil {
+		mgr.collect(s)
 	}
 }
 
@@ -78,16 +78,16 @@ func (set *Set) Collect(s *admin.Scrape) {
 func (set *Set) collectKeyspaces(s *admin.Scrape) {
 	s.Count(fallbacksDesc, float64(set.env.FallbackReads.Load()))
 	spaces := placement.Spaces{{Keyspace: keyspace.Keyspace{Level: set.env.Config.Level.String(), Shards: 1}}}
-	plan := set.shardMap()
-	if plan != nil {
-		spaces = plan.Spaces
-		s.Gauge(spaceVersionDesc, float64(plan.Version))
+	shardMap := set.shardMap()
+	if shardMap != nil {
+		spaces = shardMap.Spaces
+		s.Gauge(spaceVersionDesc, float64(shardMap.Version))
 	}
 	for i := range spaces {
 		var items, bytes, falling float64
 		space, age := &spaces[i], time.Duration(-1)
 		for sh := range set.Serving() {
-			if spaces.Holding(sh.Number) != space {
+			if spaces.OfShard(sh.Number) != space {
 				continue
 			}
 			items, bytes = items+float64(sh.Replica.Len()), bytes+float64(sh.Replica.Usage())
@@ -102,7 +102,7 @@ func (set *Set) collectKeyspaces(s *admin.Scrape) {
 		s.Gauge(spaceItemsDesc, items, space.Prefix)
 		s.Gauge(spaceBytesDesc, bytes, space.Prefix)
 		s.Gauge(fallingDesc, falling, space.Prefix)
-		s.Flag(migratingDesc, plan != nil && plan.Migration != nil && spaces.Of([]byte(plan.Migration.Prefix)) == space, space.Prefix)
+		s.Flag(migratingDesc, shardMap != nil && shardMap.Migration != nil && spaces.Of([]byte(shardMap.Migration.Prefix)) == space, space.Prefix)
 		if age >= 0 {
 			s.Gauge(ageDesc, age.Seconds(), space.Prefix)
 		}

@@ -22,7 +22,7 @@ import (
 
 // Keys migrate when a keyspace is added or removed, or gets another level, backend or number of
 // shards. The shard map holds the current step. Every controller executes it and reports completion;
-// then the directory's leader advances the step, and after the last one commits the new keyspaces.
+// then the metadata group's leader advances the step, and after the last one commits the new keyspaces.
 // Until then the old shards have all data, so any failure only aborts the migration. The map is the
 // only state, so a new leader resumes it.
 const (
@@ -69,17 +69,17 @@ type migrationReport struct {
 
 // newMigration prepares the migration of plan. If this process missed its beginning, it holds the
 // commands for the keys at once.
-func newMigration(k *common, plan *placement.Map) *migration {
-	next := plan.Migration
+func newMigration(mgr *common, shardMap *placement.Map) *migration {
+	next := shardMap.Migration
 	m := &migration{
-		manager: k, shardMap: plan,
-		from: plan.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
+		manager: mgr, shardMap: shardMap,
+		from: shardMap.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
 	}
-	m.ctx, m.cancel = context.WithCancel(k.ctx)
-	last, _ := k.storage.layout.migration(k.id)
-	if m.late = last >= next.ID || !slices.Contains(next.Members, k.id); m.late { // it may be committed without this process
+	m.ctx, m.cancel = context.WithCancel(mgr.ctx)
+	last, _ := mgr.storage.layout.migration(mgr.id)
+	if m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id); m.late { // it may be committed without this process
 		m.err = errors.New("it has started meanwhile")
-		m.locked(func() { m.holdLocked(plan) })
+		m.locked(func() { m.holdLocked(shardMap) })
 	}
 	return m
 }
@@ -93,9 +93,9 @@ func (m *migration) stop() {
 }
 
 // pace returns how long to wait before the next poll of the map.
-func pace(plan *placement.Map, g *route.Gate, usual time.Duration) time.Duration {
+func pace(shardMap *placement.Map, g *route.Gate, usual time.Duration) time.Duration {
 	switch {
-	case plan == nil || plan.Migration == nil:
+	case shardMap == nil || shardMap.Migration == nil:
 		return usual
 	case g.State() == route.GateHolding:
 		return stepEvery
@@ -151,7 +151,7 @@ func (m *migration) run(previous *migration) {
 	}
 	<-m.ctx.Done()
 	// Migrated keys are unreachable in source shards that remain, and would only take up memory.
-	if now := m.manager.table().Map.Spaces; now.Holding(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
+	if now := m.manager.table().Map.Spaces; now.OfShard(m.from.First) != nil && now.Of(m.flush().Key.Text).First != m.from.First {
 		for _, c := range m.copiers {
 			if _, err := c.old.Do(m.manager.ctx, m.flush()); err != nil {
 				m.manager.env.Log.Warn("items that have migrated stay in their former shard until they are evicted", zap.Error(err))
@@ -168,8 +168,8 @@ func (m *migration) flush() attune.Op {
 // await returns when the map has reached step.
 func (m *migration) await(step int) error {
 	for {
-		plan := m.manager.table().Map
-		if now := plan.Migration; now != nil && now.Step >= step || !env.Sleep(m.ctx, pace(plan, m.manager.gate, reconcileEvery)) {
+		shardMap := m.manager.table().Map
+		if now := shardMap.Migration; now != nil && now.Step >= step || !env.Sleep(m.ctx, pace(shardMap, m.manager.gate, reconcileEvery)) {
 			return m.ctx.Err()
 		}
 		if step == migrateHold { // peers may take much longer
@@ -202,21 +202,21 @@ func (m *migration) take(step int) error {
 }
 
 // merges reports whether the keys go to shards that clients use already.
-func (m *migration) merges() bool { return m.shardMap.Spaces.Holding(m.to.First) != nil }
+func (m *migration) merges() bool { return m.shardMap.Spaces.OfShard(m.to.First) != nil }
 
 func (m *migration) open(ctx context.Context) error {
-	k, next := m.manager, m.shardMap.Migration
-	err := cmp.Or(k.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas), m.checkMemory(), m.manager.storage.layout.update(func(saved *savedLayout) {
-		saved.bind(k.id)
+	mgr, next := m.manager, m.shardMap.Migration
+	err := cmp.Or(mgr.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas), m.checkMemory(), m.manager.storage.layout.update(func(saved *savedLayout) {
+		saved.bind(mgr.id)
 		saved.Migration = next.ID
 	}))
-	for err == nil && !k.servesAll() {
+	for err == nil && !mgr.servesAll() {
 		if !env.Sleep(ctx, reconcileEvery/2) {
 			return context.Cause(ctx)
 		}
 	}
-	if err == nil && m.merges() && next.Members[0] == k.id { // they may have been there before
-		return k.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
+	if err == nil && m.merges() && next.Members[0] == mgr.id { // they may have been there before
+		return mgr.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
 	}
 	return err
 }
@@ -226,7 +226,7 @@ func (m *migration) open(ctx context.Context) error {
 func (m *migration) checkMemory() error {
 	var need int64
 	for sh := range m.manager.table().Serving() {
-		if need += sh.Replica.Usage(); m.shardMap.Migration.Spaces.Holding(sh.Number) == nil {
+		if need += sh.Replica.Usage(); m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
 			need += sh.Replica.Usage()
 		}
 	}
@@ -251,7 +251,7 @@ func (m *migration) check() error {
 
 func (m *migration) copy() error {
 	for _, number := range m.from.Numbers() {
-		if m.shardMap.Shards[number-1].Seats[0].ID != m.manager.id {
+		if m.shardMap.Shards[number-1].Assignments[0].ID != m.manager.id {
 			continue
 		}
 		sh := m.manager.table().Local[number]
@@ -277,7 +277,7 @@ func (m *migration) each(fn func(*copier) error) error {
 }
 
 // holdLocked holds commands. After holdTimeout those for the keys that migrate are rejected: only the
-// directory knows where these are.
+// metadata group knows where these are.
 func (m *migration) holdLocked(only *placement.Map) {
 	m.manager.gate.Set(route.GateHolding, only)
 	m.timeouts.Go(func() {

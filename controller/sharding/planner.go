@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// decideEvery is how often the directory's leader checks whether shards should move.
+	// decideEvery is how often the metadata group's leader checks whether shards should move.
 	decideEvery = 250 * time.Millisecond
 	// unreachableAfter is how long a controller may be unresponsive before shards with two replicas continue
 	// without it.
@@ -40,11 +40,11 @@ type presence struct {
 }
 
 // planner reads and changes the map of shards. Any controller changes it for an operator; the leader of
-// the directory also does so when members change, and advances migrations. The planner knows replicas
+// the metadata group also does so when members change, and advances migrations. The planner knows replicas
 // only by the reports of their controllers.
 type planner struct {
 	env       *env.Env
-	ctx       context.Context // ends when the keeper closes
+	ctx       context.Context // ends when the manager closes
 	c         *cluster.Cluster
 	id        uint64 // of this controller
 	meta      *shard.Shard
@@ -57,14 +57,30 @@ type bootstrap struct {
 	Replicas    int  `json:"Replicas"`
 	Controllers int  `json:"Controllers"`
 	NoTags      bool `json:"NoTags,omitempty"`
+	// Attempt counts the attempts to reshard, from 1. It is 0 in a cluster that begins with shards, and if an earlier
+	// release coordinates.
+	Attempt uint16 `json:"Attempt,omitempty"`
 }
 
-// readMap reads the map of shards from the directory; nil: there is none yet.
+// firstMap returns the map that a cluster begins with. The replicas of each attempt to reshard have incarnations of
+// their own, so that they drop late frames of an earlier attempt.
+func (pl *planner) firstMap(b bootstrap, cs []placement.Controller) *placement.Map {
+	// An attempt has at most 7 replicas of a shard, and none moves. The rest of the range is left for later moves.
+	const perAttempt, attempts = 8, 256
+	cfg := &pl.env.Config
+	m := placement.New(cfg.Keyspaces.Complete(cfg.Level.String(), b.Shards), b.Replicas, b.NoTags, cs, pl.c.WallClock().UnixMilli())
+	if b.Attempt > 0 {
+		m.SkipIncarnations((b.Attempt - 1) % attempts * perAttempt)
+	}
+	return m
+}
+
+// readMap reads the map of shards from the metadata group; nil: there is none yet.
 func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
 	key := pl.meta.Key(mapKey)
 	it, err = pl.meta.Replica.Get(pl.env.Ctx, key, nil, false)
 	if errors.Is(err, replica.ErrGone) {
-		return nil, attune.Item{}, nil // this controller is still copying the directory
+		return nil, attune.Item{}, nil // this controller is still copying the metadata group
 	}
 	if err != nil || it.Version == 0 || it.Deleted {
 		return nil, it, err
@@ -84,8 +100,8 @@ func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[ui
 	return all
 }
 
-// decide updates the shard map on membership changes, if this controller leads the directory. live is
-// that of the keeper.
+// decide updates the shard map on membership changes, if this controller leads the metadata group. live is
+// that of the manager.
 func (pl *planner) decide(f bootstrap, seen presences, live bool) {
 	if pl.meta.Group.Status().Role != "leader" {
 		if len(seen) > 0 {
@@ -109,7 +125,7 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 		if pl.meta.Engine.Health() != nil || len(reports) < f.Controllers {
 			return nil
 		}
-		return pl.store(pl.ctx, placement.New(pl.env.Config.Keyspaces.Complete(pl.env.Config.Level.String(), f.Shards), f.Replicas, f.NoTags, cs, pl.c.WallClock().UnixMilli()), it)
+		return pl.store(pl.ctx, pl.firstMap(f, cs), it)
 	}
 	if !live {
 		return nil // a shard that restarted empty now would lose the items copied into it
@@ -118,7 +134,7 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 		return pl.advance(m, it, reports, seen)
 	}
 	pl.removeReplaced(cs)
-	next := m.Next(cs, func(shard int, s placement.Seat) placement.State { return reports[s.ID].stateIn(m, shard, s) }, pl.c.WallClock().UnixMilli())
+	next := m.Next(cs, func(shard int, s placement.Assignment) placement.State { return reports[s.ID].stateIn(m, shard, s) }, pl.c.WallClock().UnixMilli())
 	if next == m {
 		return nil
 	}
@@ -129,12 +145,12 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 	return nil
 }
 
-// removeReplaced removes replaced controllers from the directory. As voters they would count as
+// removeReplaced removes replaced controllers from the metadata group. As voters they would count as
 // missing for ever, until one more failure costs the quorum. Three stay, as two are no safer.
 func (pl *planner) removeReplaced(cs []placement.Controller) {
 	var stay []uint64
 	for _, c := range cs {
-		if c.Alive || !c.Gone {
+		if c.Alive || !c.Replace {
 			stay = append(stay, c.ID)
 		}
 	}
@@ -148,23 +164,23 @@ func (pl *planner) removeReplaced(cs []placement.Controller) {
 func (pl *planner) logChanges(m, next *placement.Map) {
 	for i := range next.Shards {
 		was, is := &m.Shards[i], &next.Shards[i]
-		switch refounded := !slices.Equal(was.Founders, is.Founders); {
-		case refounded && len(is.Before) > 0:
+		switch refounded := !slices.Equal(was.InitialMembers, is.InitialMembers); {
+		case refounded && len(is.Outgoing) > 0:
 			pl.env.Log.Error("no replica of a shard responds: it begins anew, empty, and gets their items if they return", zap.Int("shard", i+1))
 			continue
 		case refounded:
 			pl.env.Log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
 			continue
 		}
-		for _, s := range is.Seats {
-			if s.Life > was.Lives {
+		for _, s := range is.Assignments {
+			if s.Incarnation > was.Incarnations {
 				pl.env.Log.Info("copying a shard", zap.Int("shard", i+1), zap.String("to", s.Name))
 			}
 		}
 	}
 }
 
-// controllers lists, as input for placement, the controllers in gossip, the map or the directory.
+// controllers lists, as input for placement, the controllers in gossip, the map or the metadata group.
 // Gossip alone is not enough: it drops absent members, and has no record of them after a restart.
 func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
 	patience := pl.env.Config.ReplaceAfter
@@ -180,10 +196,10 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 		leaving := m != nil && slices.Contains(m.Leaving, name)
 		member, _ := pl.c.Member(id)
 		cs = append(cs, placement.Controller{
-			Name: name, ID: id, Zone: r.Zone, Keeps: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
-			Gone:  leaving || !answers && since > patience,
-			Away:  !answers && since > min(unreachableAfter, patience),
-			Takes: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
+			Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
+			Replace:         leaving || !answers && since > patience,
+			Unreachable:     !answers && since > min(unreachableAfter, patience),
+			AcceptsReplicas: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
 		})
 	}
 	for _, of := range pl.c.Members() {

@@ -68,10 +68,10 @@ func survivorOf(replicas map[uint64]replicaReport) (id uint64, lost bool) {
 // renaming is the request of wire.CallRename.
 type renaming struct {
 	Cluster  [16]byte `json:"Cluster"`
-	Survivor uint64   `json:"Survivor"` // the controller whose directory continues; the others join it again
+	Survivor uint64   `json:"Survivor"` // the controller whose metadata group continues; the others join it again
 }
 
-// recoverMeta gives the directory a quorum, if it has none. The live controllers become a new
+// recoverMeta gives the metadata group a quorum, if it has none. The live controllers become a new
 // cluster, as the lost ones would be a quorum of the old one if they returned.
 func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 	members := peers.LiveMembers(pl.c)
@@ -123,22 +123,22 @@ func (pl *planner) recoverShards(ctx context.Context) (done []string, err error)
 		return nil, cmp.Or(err, errNoMap)
 	}
 	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
-	survivors := make(map[int]placement.Seat)
+	survivors := make(map[int]placement.Assignment)
 	for i := range m.Shards {
-		replicas, seats, opening := make(map[uint64]replicaReport), make(map[uint64]placement.Seat), false
+		replicas, assignments, opening := make(map[uint64]replicaReport), make(map[uint64]placement.Assignment), false
 		for n, s := range m.Shards[i].All() {
 			r, answers := reports[s.ID]
-			replicas[s.ID], seats[s.ID] = r.of(i+1, s), s
-			opening = opening || answers && n < len(m.Shards[i].Seats) && replicas[s.ID].State == placement.Absent
+			replicas[s.ID], assignments[s.ID] = r.of(i+1, s), s
+			opening = opening || answers && n < len(m.Shards[i].Assignments) && replicas[s.ID].State == placement.Absent
 		}
 		id, lost := survivorOf(replicas)
 		if !lost || opening || m.Space(i+1) == nil {
 			continue
 		}
-		if survivors[i+1] = seats[id]; id == 0 {
+		if survivors[i+1] = assignments[id]; id == 0 {
 			done = append(done, fmt.Sprintf("shard %d has no replica left, and begins empty", i+1))
 		} else {
-			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, seats[id].Name))
+			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, assignments[id].Name))
 		}
 	}
 	for _, name := range replacedSilent(m, reports) {
@@ -154,7 +154,7 @@ func (pl *planner) recoverShards(ctx context.Context) (done []string, err error)
 // given to others.
 func replacedSilent(m *placement.Map, reports map[uint64]report) (names []string) {
 	for _, sh := range m.Shards {
-		for _, s := range sh.Before {
+		for _, s := range sh.Outgoing {
 			if _, answers := reports[s.ID]; !answers {
 				names = append(names, s.Name)
 			}

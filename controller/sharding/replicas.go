@@ -31,7 +31,7 @@ const (
 // localReplica is a replica of this controller.
 type localReplica struct {
 	number     int
-	assignment placement.Seat
+	assignment placement.Assignment
 	backend    string // its name
 	port       *cluster.Port
 	sh         *shard.Shard     // nil until it is open
@@ -51,127 +51,127 @@ type localReplica struct {
 
 // serves reports whether clients use the replica. A reassigned replica may have been removed from its
 // group without notice, and would serve stale data for ever.
-func (h *localReplica) serves() bool {
-	if !h.served || h.lost || !h.listed || h.retired {
+func (rep *localReplica) serves() bool {
+	if !rep.served || rep.lost || !rep.listed || rep.retired {
 		return false
 	}
-	return !h.reassigned || h.sh.Engine.Health() == nil
+	return !rep.reassigned || rep.sh.Engine.Health() == nil
 }
 
-// reconcileShard opens, maintains or closes the replica of a shard. current is that of the keeper.
-func (k *Manager) reconcileShard(number int, m *placement.Map, current bool) {
+// reconcileShard opens, maintains or closes the replica of a shard. current is that of the manager.
+func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	sh := &m.Shards[number-1]
 	all := sh.All()
-	i := slices.IndexFunc(all, func(s placement.Seat) bool { return s.ID == k.id })
-	h := k.replicas[number]
+	i := slices.IndexFunc(all, func(s placement.Assignment) bool { return s.ID == mgr.id })
+	rep := mgr.replicas[number]
 	switch {
-	case h == nil && i >= 0 && k.opens(number, all[i], i >= len(sh.Seats)):
-		k.open(number, m, all[i])
-	case h == nil && !k.cleaned[number] && current: // an older map may not list the files yet
-		k.cleaned[number] = true
-		k.loops.Go(func() { k.cleanUp(number) })
-	case h == nil:
-	case h.sh != nil:
-		h.listed, h.reassigned = slices.Contains(all, h.assignment), !slices.Contains(sh.Seats, h.assignment)
+	case rep == nil && i >= 0 && mgr.opens(number, all[i], i >= len(sh.Assignments)):
+		mgr.open(number, m, all[i])
+	case rep == nil && !mgr.cleaned[number] && current: // an older map may not list the files yet
+		mgr.cleaned[number] = true
+		mgr.loops.Go(func() { mgr.cleanUp(number) })
+	case rep == nil:
+	case rep.sh != nil:
+		rep.listed, rep.reassigned = slices.Contains(all, rep.assignment), !slices.Contains(sh.Assignments, rep.assignment)
 		if m.Space(number) == nil {
-			h.port.Retire()
+			rep.port.Retire()
 		}
-		k.maintain(h, sh)
-	case h.lost && !slices.Contains(all, h.assignment), !h.lost && !h.failed.IsZero() && time.Since(h.failed) > reopenAfter:
-		delete(k.replicas, number)
+		mgr.maintain(rep, sh)
+	case rep.lost && !slices.Contains(all, rep.assignment), !rep.lost && !rep.failed.IsZero() && time.Since(rep.failed) > reopenAfter:
+		delete(mgr.replicas, number)
 	}
 }
 
-// opens reports whether the replica of a seat of this controller is to be opened.
-func (k *Manager) opens(number int, seat placement.Seat, reassigned bool) bool {
+// opens reports whether the replica of an assignment of this controller is to be opened.
+func (mgr *Manager) opens(number int, assignment placement.Assignment, reassigned bool) bool {
 	if reassigned {
 		// After a restart it may still be the source of its successor, or have writes that no other one has.
-		return !k.cleaned[number] && k.storage.layout.hasFiles(number, seat)
+		return !mgr.cleaned[number] && mgr.storage.layout.hasFiles(number, assignment)
 	}
 	// A map from disk may be older than the files, which opening an earlier replica would delete.
-	seat.Life++
-	return !k.storage.layout.ran(number, seat)
+	assignment.Incarnation++
+	return !mgr.storage.layout.ran(number, assignment)
 }
 
 // maintain does the periodic work for an open replica.
-func (k *Manager) maintain(h *localReplica, sh *placement.Shard) {
-	if h.placed != sh && h.listed {
-		h.placed = sh
-		h.port.SetReplicas(incarnations(sh))
-		if h.sh.Group != nil {
-			h.sh.Group.SetHolders(replicaIDs(sh.Seats))
+func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
+	if rep.placed != sh && rep.listed {
+		rep.placed = sh
+		rep.port.SetReplicas(incarnations(sh))
+		if rep.sh.Group != nil {
+			rep.sh.Group.SetHolders(replicaIDs(sh.Assignments))
 		}
 	}
 	select {
-	case <-h.sh.Engine.Ready():
-		if !h.served && h.joins {
-			k.env.Log.Info("a shard has moved to this controller", zap.Int("shard", h.number), zap.Int("items", h.sh.Replica.Len()))
+	case <-rep.sh.Engine.Ready():
+		if !rep.served && rep.joins {
+			mgr.env.Log.Info("a shard has moved to this controller", zap.Int("shard", rep.number), zap.Int("items", rep.sh.Replica.Len()))
 		}
-		h.served = true
+		rep.served = true
 	default:
 	}
-	if g, ok := h.sh.Gossiping(); ok {
-		g.SetIncomplete(sh.Refounded() || g.Orphaned() && len(sh.Before) > 0)
+	if g, ok := rep.sh.Gossiping(); ok {
+		g.SetIncomplete(sh.Refounded() || g.Orphaned() && len(sh.Outgoing) > 0)
 	}
 	select {
-	case err := <-h.sh.Fatal:
-		if h.sh.Gossips() {
-			k.env.MustStop(err) // the journal cannot be written
-		} else if !h.lost && !h.reassigned {
-			h.lost = true
-			k.env.Log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", h.number), zap.Error(err))
+	case err := <-rep.sh.Fatal:
+		if rep.sh.Gossips() {
+			mgr.env.MustStop(err) // the journal cannot be written
+		} else if !rep.lost && !rep.reassigned {
+			rep.lost = true
+			mgr.env.Log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", rep.number), zap.Error(err))
 		}
 	default:
 	}
 	switch {
-	case h.closing:
-	case h.reassigned:
-		h.closing = true
-		k.loops.Go(func() { k.retire(h) })
-	case h.sh.Group == nil || h.lost:
-	case k.survivor(h, sh):
-		k.env.Log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", h.number))
-		k.loops.Go(func() {
-			if err := h.sh.Group.Force(); err != nil {
-				k.env.Log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", h.number), zap.Error(err))
+	case rep.closing:
+	case rep.reassigned:
+		rep.closing = true
+		mgr.loops.Go(func() { mgr.retire(rep) })
+	case rep.sh.Group == nil || rep.lost:
+	case mgr.survivor(rep, sh):
+		mgr.env.Log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", rep.number))
+		mgr.loops.Go(func() {
+			if err := rep.sh.Group.Force(); err != nil {
+				mgr.env.Log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", rep.number), zap.Error(err))
 			}
 		})
-	case h.sh.Group.Status().Role != "leader":
+	case rep.sh.Group.Status().Role != "leader":
 		// A replica that stops hands over first, and must not get the leadership back before it has left.
-		h.offered = time.Now().Add(-transferEvery / 2)
-	case h.assignment != sh.Seats[0] && time.Since(h.offered) > transferEvery:
-		h.offered = time.Now()
-		k.loops.Go(func() { k.transferLeader(h, sh.Seats[0].Name) })
+		rep.offered = time.Now().Add(-transferEvery / 2)
+	case rep.assignment != sh.Assignments[0] && time.Since(rep.offered) > transferEvery:
+		rep.offered = time.Now()
+		mgr.loops.Go(func() { mgr.transferLeader(rep, sh.Assignments[0].Name) })
 	}
 }
 
 // transferLeader transfers leadership to the preferred replica, so that leaders are spread. Nothing
 // changes if that replica is down or lags.
-func (k *Manager) transferLeader(h *localReplica, to string) {
-	ctx, cancel := context.WithTimeout(k.ctx, transferEvery/2)
+func (mgr *Manager) transferLeader(rep *localReplica, to string) {
+	ctx, cancel := context.WithTimeout(mgr.ctx, transferEvery/2)
 	defer cancel()
-	if _, err := h.sh.Group.Transfer(ctx, to); err != nil {
-		k.env.Log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", h.number), zap.Error(err))
+	if _, err := rep.sh.Group.Transfer(ctx, to); err != nil {
+		mgr.env.Log.Debug("another replica should lead a shard, and cannot", zap.Int("shard", rep.number), zap.Error(err))
 	}
 }
 
-// survivor reports whether h is the last one of a group of two, whose other member was replaced in
+// survivor reports whether rep is the last one of a group of two, whose other member was replaced in
 // the map. Every write was acknowledged by both, and neither can commit anything without the other,
-// so h may continue alone. In larger groups a quorum remains, or writes may be lost: there an operator
+// so rep may continue alone. In larger groups a quorum remains, or writes may be lost: there an operator
 // names the survivor.
-func (k *Manager) survivor(h *localReplica, sh *placement.Shard) bool {
-	st := h.sh.Group.Status()
-	entitled := st.Paired || sh.Survivor == h.assignment.Life
-	if !entitled || st.Leaderless < survivorAfter || time.Since(h.forced) < survivorAfter {
+func (mgr *Manager) survivor(rep *localReplica, sh *placement.Shard) bool {
+	st := rep.sh.Group.Status()
+	entitled := st.Paired || sh.Survivor == rep.assignment.Incarnation
+	if !entitled || st.Leaderless < survivorAfter || time.Since(rep.forced) < survivorAfter {
 		return false
 	}
 	wanted := replicaIDs(sh.Members())
 	for _, m := range st.Members {
-		if m.Voter && m.ID != cluster.ReplicaID(h.assignment.ID, h.assignment.Life) && slices.Contains(wanted, m.ID) {
+		if m.Voter && m.ID != cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation) && slices.Contains(wanted, m.ID) {
 			return false
 		}
 	}
-	h.forced = time.Now()
+	rep.forced = time.Now()
 	return true
 }
 
@@ -179,83 +179,83 @@ func (k *Manager) survivor(h *localReplica, sh *placement.Shard) bool {
 func incarnations(sh *placement.Shard) map[uint64]uint16 {
 	all := make(map[uint64]uint16)
 	for _, s := range sh.All() {
-		all[s.ID] = s.Life
+		all[s.ID] = s.Incarnation
 	}
 	return all
 }
 
-// replicaIDs returns the ids of the replicas in some seats.
-func replicaIDs(seats []placement.Seat) (ids []uint64) {
-	for _, s := range seats {
-		ids = append(ids, cluster.ReplicaID(s.ID, s.Life))
+// replicaIDs returns the ids of the replicas in some assignments.
+func replicaIDs(assignments []placement.Assignment) (ids []uint64) {
+	for _, s := range assignments {
+		ids = append(ids, cluster.ReplicaID(s.ID, s.Incarnation))
 	}
 	return ids
 }
 
-// open begins to open the replica of a seat of this controller.
-func (k *Manager) open(number int, m *placement.Map, seat placement.Seat) {
-	h := &localReplica{number: number, assignment: seat, backend: m.Space(number).Backend}
-	k.replicas[number] = h
-	k.loops.Go(func() {
+// open begins to open the replica of an assignment of this controller.
+func (mgr *Manager) open(number int, m *placement.Map, assignment placement.Assignment) {
+	rep := &localReplica{number: number, assignment: assignment, backend: m.Space(number).Backend}
+	mgr.replicas[number] = rep
+	mgr.loops.Go(func() {
 		select {
-		case k.opening <- struct{}{}:
-		case <-k.ctx.Done():
+		case mgr.opening <- struct{}{}:
+		case <-mgr.ctx.Done():
 			return
 		}
-		defer func() { <-k.opening }()
-		sh, err := k.openReplica(h, m)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		h.sh, h.lost, k.changed = sh, errors.Is(err, cluster.ErrForgotten), true
-		if h.lost {
-			k.env.Log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
-		} else if err != nil && k.ctx.Err() == nil {
-			h.failed = time.Now()
-			k.env.Log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
+		defer func() { <-mgr.opening }()
+		sh, err := mgr.openReplica(rep, m)
+		mgr.mu.Lock()
+		defer mgr.mu.Unlock()
+		rep.sh, rep.lost, mgr.changed = sh, errors.Is(err, cluster.ErrForgotten), true
+		if rep.lost {
+			mgr.env.Log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
+		} else if err != nil && mgr.ctx.Err() == nil {
+			rep.failed = time.Now()
+			mgr.env.Log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
 		}
 	})
 }
 
-func (k *Manager) openReplica(h *localReplica, m *placement.Map) (*shard.Shard, error) {
-	plan, space := &m.Shards[h.number-1], m.Space(h.number)
-	backend := k.storage.Backends[space.Backend]
+func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Shard, error) {
+	placed, space := &m.Shards[rep.number-1], m.Space(rep.number)
+	backend := mgr.storage.Backends[space.Backend]
 	if backend == nil {
 		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
 	}
 	as := &consistency.Shard{
-		ID: cluster.ReplicaID(k.id, h.assignment.Life), Admission: k.admission, Founded: plan.Founded,
-		First: plan.Seats[0] == h.assignment, Returns: k.storage.layout.ran(h.number, h.assignment),
+		ID: cluster.ReplicaID(mgr.id, rep.assignment.Incarnation), Admission: mgr.admission, Founded: placed.Founded,
+		First: placed.Assignments[0] == rep.assignment, Returns: mgr.storage.layout.ran(rep.number, rep.assignment),
 	}
-	if slices.Contains(plan.Founders, h.assignment) {
-		as.Founders = make(map[uint64]string)
-		for _, s := range plan.Founders {
-			as.Founders[cluster.ReplicaID(s.ID, s.Life)] = s.Name
+	if slices.Contains(placed.InitialMembers, rep.assignment) {
+		as.InitialMembers = make(map[uint64]string)
+		for _, s := range placed.InitialMembers {
+			as.InitialMembers[cluster.ReplicaID(s.ID, s.Incarnation)] = s.Name
 		}
 	}
-	h.joins = as.Founders == nil && !as.Returns
-	k.sweeper.await()
+	rep.joins = as.InitialMembers == nil && !as.Returns
+	mgr.sweeper.await()
 	count := max(len(m.Spaces.Numbers()), space.Shards)
-	shares := min(count, 1+count*len(plan.Seats)/max(len(peers.LiveMembers(k.c)), 1))
-	part, err := backend.Part(h.number, shares, func() float64 { return k.share(h) })
+	shares := min(count, 1+count*len(placed.Assignments)/max(len(peers.LiveMembers(mgr.c)), 1))
+	part, err := backend.Part(rep.number, shares, func() float64 { return mgr.share(rep) })
 	if err != nil {
 		return nil, err
 	}
 	openPort := func(uint64, string) (_ *cluster.Port, err error) {
-		h.port, err = k.c.OpenPort(uint16(h.number), incarnations(plan))
-		return h.port, err
+		rep.port, err = mgr.c.OpenPort(uint16(rep.number), incarnations(placed))
+		return rep.port, err
 	}
-	sh, err := k.storage.Open(k.ctx, shard.Options{
-		Number: h.number, Shares: shares, Level: config.LevelOf(space), Backend: part, Release: part.Close,
-		Dir: k.storage.layout.shardDir(h.number), As: as, OpenCluster: openPort,
+	sh, err := mgr.storage.Open(mgr.ctx, shard.Options{
+		Number: rep.number, Shares: shares, Level: config.LevelOf(space), Backend: part, Release: part.Close,
+		Dir: mgr.storage.layout.shardDir(rep.number), As: as, OpenCluster: openPort,
 	})
 	if err != nil {
 		return nil, err
 	}
 	if sh.Group != nil {
-		sh.Group.SetHolders(replicaIDs(plan.Seats))
+		sh.Group.SetHolders(replicaIDs(placed.Assignments))
 	}
 	if !as.Returns {
-		if err := k.storage.layout.opened(h.number, h.assignment); err != nil {
+		if err := mgr.storage.layout.opened(rep.number, rep.assignment); err != nil {
 			return nil, errors.Join(err, sh.Close())
 		}
 	}
@@ -263,13 +263,13 @@ func (k *Manager) openReplica(h *localReplica, m *placement.Map) (*shard.Shard, 
 }
 
 // share returns the fraction of the items in its backend that a replica has.
-func (k *Manager) share(of *localReplica) float64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (mgr *Manager) share(of *localReplica) float64 {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
 	all := 0
-	for _, h := range k.replicas {
-		if h.sh != nil && h.backend == of.backend {
-			all += h.sh.Replica.Len()
+	for _, rep := range mgr.replicas {
+		if rep.sh != nil && rep.backend == of.backend {
+			all += rep.sh.Replica.Len()
 		}
 	}
 	if of.sh == nil || all == 0 {

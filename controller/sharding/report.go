@@ -38,17 +38,17 @@ type replicaReport struct {
 }
 
 // of returns the reported status of a replica; zero if it is not running.
-func (r report) of(shard int, s placement.Seat) replicaReport {
-	if h := r.Replicas[shard]; h.Incarnation == s.Life {
+func (r report) of(shard int, s placement.Assignment) replicaReport {
+	if h := r.Replicas[shard]; h.Incarnation == s.Incarnation {
 		return h
 	}
 	return replicaReport{}
 }
 
 // stateIn returns the state of a replica that a map lists.
-func (r report) stateIn(m *placement.Map, shard int, s placement.Seat) placement.State {
+func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) placement.State {
 	// With an older map, the controller may still be going to open it.
-	if r.Epoch >= m.Epoch && r.Replicas[shard].Incarnation != s.Life && slices.Contains(m.Shards[shard-1].Before, s) {
+	if r.Epoch >= m.Epoch && r.Replicas[shard].Incarnation != s.Incarnation && slices.Contains(m.Shards[shard-1].Outgoing, s) {
 		return placement.Released
 	}
 	return r.of(shard, s).State
@@ -70,15 +70,15 @@ func describe(sh *shard.Shard) replicaReport {
 }
 
 // report describes this controller.
-func (k *Manager) report() report {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := report{Zone: k.env.Config.Zone, Durable: k.env.Config.StateDir() != "", Meta: describe(k.meta), Replicas: make(map[int]replicaReport)}
-	r.Stopping = k.stopping.Load()
-	if plan := k.table().Map; plan != nil {
-		r.Epoch, r.Migration = plan.Epoch, k.migration.report()
+func (mgr *Manager) report() report {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	r := report{Zone: mgr.env.Config.Zone, Durable: mgr.env.Config.StateDir() != "", Meta: describe(mgr.meta), Replicas: make(map[int]replicaReport)}
+	r.Stopping = mgr.stopping.Load()
+	if shardMap := mgr.table().Map; shardMap != nil {
+		r.Epoch, r.Migration = shardMap.Epoch, mgr.migration.report()
 	}
-	for number, h := range k.replicas {
+	for number, h := range mgr.replicas {
 		var held replicaReport
 		if h.sh != nil {
 			held = describe(h.sh)
@@ -86,15 +86,15 @@ func (k *Manager) report() report {
 		switch {
 		case h.lost:
 			held.State = placement.Lost
-		case h.assignment == placement.Seat{}:
+		case h.assignment == placement.Assignment{}:
 			continue // only its files are here
 		case h.sh == nil:
-		case h.served && (k.checked || h.sh.Gossips()) && h.sh.Engine.Health() == nil:
+		case h.served && (mgr.checked || h.sh.Gossips()) && h.sh.Engine.Health() == nil:
 			held.State = placement.Serving
 		case h.served:
 			held.State = placement.Stalled
 		}
-		held.Incarnation, held.Leaves = h.assignment.Life, h.reassigned
+		held.Incarnation, held.Leaves = h.assignment.Incarnation, h.reassigned
 		r.Replicas[number] = held
 	}
 	return r
@@ -113,28 +113,28 @@ func (h replicaReport) state() string {
 	return admin.Filling
 }
 
-func (k *Manager) serveReport(context.Context, struct{}) (report, error) {
-	return k.report(), k.ctx.Err()
+func (mgr *Manager) serveReport(context.Context, struct{}) (report, error) {
+	return mgr.report(), mgr.ctx.Err()
 }
 
 // placement asks all controllers what they hold.
-func (k *Manager) placement(ctx context.Context) (*admin.Placement, error) {
-	plan := k.table().Map
-	if plan == nil {
+func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
+	shardMap := mgr.table().Map
+	if shardMap == nil {
 		return nil, errNoMap
 	}
-	reports := k.planner.reports(ctx, peers.LiveMembers(k.c))
-	d := &admin.Placement{Epoch: plan.Epoch, Replicas: plan.Replicas}
-	for i := range plan.Shards {
-		space := plan.Space(i + 1)
+	reports := mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))
+	d := &admin.Placement{Epoch: shardMap.Epoch, Replicas: shardMap.Replicas}
+	for i := range shardMap.Shards {
+		space := shardMap.Space(i + 1)
 		if space == nil {
 			continue
 		}
 		sh := admin.ShardPlacement{Shard: i + 1, Keyspace: space.Prefix}
-		for n, s := range plan.Shards[i].All() {
+		for n, s := range shardMap.Shards[i].All() {
 			r, answers := reports[s.ID]
 			h := r.of(i+1, s)
-			if h.Leaves = n >= len(plan.Shards[i].Seats); h.Leaves && h.State == placement.Absent {
+			if h.Leaves = n >= len(shardMap.Shards[i].Assignments); h.Leaves && h.State == placement.Absent {
 				continue
 			}
 			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.Bytes}
@@ -149,9 +149,9 @@ func (k *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 		}
 		d.Shards = append(d.Shards, sh)
 	}
-	for _, m := range k.c.Members() {
+	for _, m := range mgr.c.Members() {
 		r, answers := reports[m.ID]
-		if !answers && plan.Held(m.Name) == 0 {
+		if !answers && shardMap.Held(m.Name) == 0 {
 			continue
 		}
 		c := admin.ControllerLoad{Controller: m.Name, Zone: r.Zone, Replicas: len(r.Replicas)}
@@ -163,6 +163,6 @@ func (k *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 		}
 		d.Controllers = append(d.Controllers, c)
 	}
-	d.Keyspaces = describeKeyspaces(plan, reports)
+	d.Keyspaces = describeKeyspaces(shardMap, reports)
 	return d, nil
 }

@@ -27,15 +27,15 @@ import (
 
 // A running cluster changes from one shard to several by a copy and a two-phase commit:
 //
-//  1. All controllers open a directory and empty shards beside the one that clients use.
+//  1. All controllers open a metadata group and empty shards beside the one that clients use.
 //  2. One of them, the coordinator, copies all items into these, and again those that change
 //     (copier.go).
 //  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
-//  4. The coordinator adds the outcome to the directory, and controllers that read it cut over.
+//  4. The coordinator adds the outcome to the metadata group, and controllers that read it cut over.
 //
 // Until then the old shard has all data, so any failure aborts the attempt and discards the new
 // shards. A controller that holds commands does not decide alone: if the coordinator takes too long,
-// it proposes an abort, and the first outcome in the directory wins.
+// it proposes an abort, and the first outcome in the metadata group wins.
 
 const (
 	outcomeKey         = shard.Reserved + "resharded"
@@ -47,7 +47,7 @@ const (
 	outcomeEvery = 5 * time.Millisecond
 	peersEvery   = 200 * time.Millisecond
 	// maxInitialMembers is the maximum number of voters of a Raft group: further controllers join the
-	// directory.
+	// metadata group.
 	maxInitialMembers = 7
 )
 
@@ -81,6 +81,8 @@ type reshardStatus struct {
 	Ready   bool   `json:"Ready"`            // its new shards are ready
 	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
 	NoTags  bool   `json:"NoTags,omitempty"` // its setting, in response to stepCheck
+	// Last is the number of the last attempt that it has opened, in response to stepCheck.
+	Last uint16 `json:"Last,omitempty"`
 }
 
 // resharder runs this controller's side of resharding.
@@ -91,6 +93,7 @@ type resharder struct {
 	ready   func() error     // whether this controller serves clients
 	c       *cluster.Cluster // nil if it has none, or began with several shards
 
+	last     atomic.Uint32                 // the number of the last attempt that was opened
 	resumed  atomic.Bool                   // the previous process's attempt, if any, was resumed
 	current  atomic.Pointer[participation] // nil: no attempt
 	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
@@ -149,7 +152,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	case q.Attempt == nil:
 		err = errors.New("malformed request")
 	case q.Step == stepCheck:
-		st.NoTags = r.env.Config.NoHashTags
+		st.NoTags, st.Last = r.env.Config.NoHashTags, uint16(r.last.Load())
 		err = r.check(q.Attempt)
 	case q.Step == stepOpen:
 		err = r.open(q.Attempt, false)
@@ -220,7 +223,7 @@ func (r *resharder) sameMembers(a *attempt) error {
 	return nil
 }
 
-// open opens the directory and the shards of an attempt. held says that the previous process held
+// open opens the metadata group and the shards of an attempt. held says that the previous process held
 // commands for it.
 func (r *resharder) open(a *attempt, held bool) error {
 	r.mu.Lock()
@@ -231,19 +234,20 @@ func (r *resharder) open(a *attempt, held bool) error {
 	if err := r.storage.layout.update(func(saved *savedLayout) { saved.Attempt = a }); err != nil {
 		return err
 	}
+	r.last.Store(uint32(a.Attempt))
 	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
 	founders := make(map[uint64]string)
 	for i, m := range a.Members[:min(len(a.Members), maxInitialMembers)] {
 		if founders[m.ID] = m.Name; m.ID == as.ID {
-			as.Founders, as.First = founders, i == 0
+			as.InitialMembers, as.First = founders, i == 0
 		}
 	}
-	openDirectory := func(uint64, string) (*cluster.Port, error) { return r.c.OpenDirectory() }
-	k, err := openManager(r.env.Ctx, r.env, r.storage, r.shards.gate, a.bootstrap, as, openDirectory)
+	openMetadata := func(uint64, string) (*cluster.Port, error) { return r.c.OpenMetadata(a.Attempt) }
+	mgr, err := openManager(r.env.Ctx, r.env, r.storage, r.shards.gate, a.bootstrap, as, openMetadata)
 	if err != nil {
 		return errors.Join(err, r.storage.removeUnfinished())
 	}
-	p := &participation{attempt: a, manager: k}
+	p := &participation{attempt: a, manager: mgr}
 	p.ctx, p.abort = context.WithCancelCause(r.env.Ctx)
 	if held {
 		p.held.Store(new(time.Time))
@@ -280,7 +284,7 @@ func (r *resharder) closeGate(p *participation) error {
 	return nil
 }
 
-// propose adds an outcome to the directory, unless that has one.
+// propose adds an outcome to the metadata group, unless that has one.
 func (p *participation) propose(outcome string) {
 	d := p.manager.meta
 	_, _ = d.Do(p.ctx, attune.Op{Verb: attune.Add, Key: d.Key(outcomeKey), Value: []byte(outcome)}) // finish reads the winning outcome
@@ -321,7 +325,7 @@ func (r *resharder) watchPeers(p *participation) {
 	}
 }
 
-// undecidable reports whether the directory of an attempt can never have an outcome, and no controller can be
+// undecidable reports whether the metadata group of an attempt can never have an outcome, and no controller can be
 // using its shards: each one has just responded that it does not, or has restarted without its data.
 func (r *resharder) undecidable(p *participation, responses map[uint64]reshardStatus) bool {
 	members := r.c.Members()

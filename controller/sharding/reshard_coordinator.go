@@ -42,7 +42,7 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	for _, m := range peers.LiveMembers(r.c) {
 		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
 	}
-	a.bootstrap = bootstrap{shards, replicas, len(a.Members), r.env.Config.NoHashTags}
+	a.bootstrap = bootstrap{Shards: shards, Replicas: replicas, Controllers: len(a.Members), NoTags: r.env.Config.NoHashTags}
 	if err := r.checkAll(ctx, a); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	return nil
 }
 
-// checkAll returns why a controller cannot take part in an attempt.
+// checkAll returns why a controller cannot take part in an attempt. Otherwise it gives the attempt its number.
 func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 	all, err := r.callStep(ctx, a.Members, stepCheck, a)
 	if errors.Is(err, cluster.ErrNotSent) {
@@ -84,7 +84,9 @@ func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 		if all[m.ID].NoTags != a.NoTags { // it has not objected, so it does not know the setting
 			return fmt.Errorf("%s: its release lacks the setting hash-tags: upgrade it first", m.Name)
 		}
+		a.Attempt = max(a.Attempt, all[m.ID].Last)
 	}
+	a.Attempt++
 	return nil
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 )
 
-// Set has the shards of a controller: one, or several under a keeper. It tells the data path about them only
+// Set has the shards of a controller: one, or several under a manager. It tells the data path about them only
 // through the gate.
 type Set struct {
 	env     *env.Env
@@ -40,7 +40,7 @@ func NewSet(e *env.Env, st *shard.Storage, l *Layout, g *route.Gate, ready func(
 	return set
 }
 
-// Open opens the one shard, or the directory of several. openCluster opens the peer port, if the engine needs one.
+// Open opens the one shard, or the metadata group of several. openCluster opens the peer port, if the engine needs one.
 func (set *Set) Open(ctx context.Context, openCluster func(id uint64, kind string) (*cluster.Cluster, error)) error {
 	sharded := set.env.Config.Sharded()
 	openPort := func(id uint64, kind string) (*cluster.Port, error) {
@@ -49,7 +49,7 @@ func (set *Set) Open(ctx context.Context, openCluster func(id uint64, kind strin
 			return nil, err
 		}
 		if sharded {
-			return c.OpenDirectory()
+			return c.OpenMetadata(0)
 		}
 		set.resharder.serve(c)
 		return c.Port, nil
@@ -88,22 +88,22 @@ func (set *Set) openSeveral(ctx context.Context, openPort shard.PortOpener) erro
 		return err
 	}
 	first := bootstrap{Shards: cfg.Shards, Replicas: cfg.Replicas, Controllers: cfg.Expect, NoTags: cfg.NoHashTags}
-	k, err := openManager(ctx, set.env, st, set.gate, first, nil, openPort)
+	mgr, err := openManager(ctx, set.env, st, set.gate, first, nil, openPort)
 	if err != nil {
 		return err
 	}
-	set.switchTo(k)
+	set.switchTo(mgr)
 	return st.becomeSharded(cfg.Shards)
 }
 
-// switchTo switches clients and the admin API to the shards of k.
-func (set *Set) switchTo(k *Manager) {
-	set.manager.Store(k)
-	set.gate.Use(k.router)
-	k.goLive()
+// switchTo switches clients and the admin API to the shards of mgr.
+func (set *Set) switchTo(mgr *Manager) {
+	set.manager.Store(mgr)
+	set.gate.Use(mgr.router)
+	mgr.goLive()
 }
 
-// root returns the one shard, or the directory of several; nil until that is open.
+// root returns the one shard, or the metadata group of several; nil until that is open.
 func (set *Set) root() *shard.Shard { return set.gate.Table().Root }
 
 // Resume continues a resharding whose outcome was unknown to the previous process.
@@ -111,8 +111,8 @@ func (set *Set) Resume(context.Context) error { return set.resharder.resume() }
 
 // Reconfigure applies settings that are about to be used.
 func (set *Set) Reconfigure(c *config.Config) {
-	sh := set.root()               // first: without a keeper it is not the directory
-	if set.manager.Load() == nil { // a keeper notices the change itself
+	sh := set.root()               // first: without a manager it is not the metadata group
+	if set.manager.Load() == nil { // a manager notices the change itself
 		sh.Tune(c, new(keyspace.Keyspace))
 		sh.Replica.Resize(c.MemoryLimit, c.HotCache)
 	}
@@ -121,8 +121,8 @@ func (set *Set) Reconfigure(c *config.Config) {
 // Leave moves the replicas of this controller to peers, and calls done when it holds none. With one shard its peers
 // have everything, and done is called at once.
 func (set *Set) Leave(done func()) {
-	if k := set.manager.Load(); k != nil {
-		k.leave(done)
+	if mgr := set.manager.Load(); mgr != nil {
+		mgr.leave(done)
 		return
 	}
 	done()
@@ -131,8 +131,8 @@ func (set *Set) Leave(done func()) {
 // HandOver prepares the stop of a controller. Without a data directory, it hands over the shards of which it has
 // the last copy, for as long as that makes progress and ctx lasts. An error names the shards that may be lost.
 func (set *Set) HandOver(ctx context.Context) error {
-	if k := set.manager.Load(); k != nil && set.env.Config.StateDir() == "" {
-		return k.handOverLastCopies(ctx)
+	if mgr := set.manager.Load(); mgr != nil && set.env.Config.StateDir() == "" {
+		return mgr.handOverLastCopies(ctx)
 	}
 	return nil
 }
@@ -140,14 +140,14 @@ func (set *Set) HandOver(ctx context.Context) error {
 // Close closes the engines and the cluster, as far as they are open.
 func (set *Set) Close() error {
 	errs := []error{set.resharder.close()}
-	k := set.manager.Load()
-	if k != nil {
-		errs = append(errs, k.close())
+	mgr := set.manager.Load()
+	if mgr != nil {
+		errs = append(errs, mgr.close())
 	} else if sh := set.root(); sh != nil {
 		errs = append(errs, sh.Close())
 	}
 	if c := set.env.Cluster.Load(); c != nil {
-		if k != nil { // else the one engine has done that
+		if mgr != nil { // else the one engine has done that
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
 			_ = c.Leave(ctx) // a peer that misses it considers this controller failed
@@ -157,15 +157,15 @@ func (set *Set) Close() error {
 	return errors.Join(errs...)
 }
 
-// service is what serves the level: the one shard, or the keeper of several.
+// service is what serves the level: the one shard, or the manager of several.
 type service interface {
 	Ready() <-chan struct{}
 	Health() error
 }
 
 func (set *Set) service() service {
-	if k := set.manager.Load(); k != nil {
-		return k
+	if mgr := set.manager.Load(); mgr != nil {
+		return mgr
 	}
 	return set.root()
 }
@@ -204,16 +204,16 @@ func (set *Set) AwaitReady(ctx context.Context) error {
 
 // Count is the number of shards that clients use.
 func (set *Set) Count() int {
-	if k := set.manager.Load(); k != nil {
-		return len(k.numbers())
+	if mgr := set.manager.Load(); mgr != nil {
+		return len(mgr.numbers())
 	}
 	return set.env.Config.Shards
 }
 
 // Level returns the consistency level of the default keyspace.
 func (set *Set) Level() consistency.Level {
-	if plan := set.shardMap(); plan != nil {
-		return config.LevelOf(plan.Spaces.Of(nil))
+	if shardMap := set.shardMap(); shardMap != nil {
+		return config.LevelOf(shardMap.Spaces.Of(nil))
 	}
 	return set.env.Config.Level
 }
@@ -229,8 +229,8 @@ func (set *Set) Serving() iter.Seq[*shard.Shard] { return set.gate.Table().Servi
 // List returns the local shards for the admin API; nil until one is open.
 func (set *Set) List() []admin.Shard {
 	root := set.root()
-	if k := set.manager.Load(); k != nil {
-		return *k.published.Load()
+	if mgr := set.manager.Load(); mgr != nil {
+		return *mgr.published.Load()
 	}
 	if root == nil {
 		return nil

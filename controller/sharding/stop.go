@@ -26,48 +26,48 @@ const handoverPatience = 10 * time.Second
 
 // handOverLastCopies returns when each shard here is served by a controller that does not stop, or when all
 // controllers stop. An error names the shards whose items may be lost.
-func (k *Manager) handOverLastCopies(ctx context.Context) error {
-	k.stopping.Store(true)
+func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
+	mgr.stopping.Store(true)
 	var progress [2]int64
 	progressed, logged := time.Now(), false
 	for {
-		reports := k.planner.reports(ctx, peers.LiveMembers(k.c))
-		last, copied := k.lastCopies(reports)
-		if len(last) == 0 || k.allStop(reports) {
+		reports := mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))
+		last, copied := mgr.lastCopies(reports)
+		if len(last) == 0 || mgr.allStop(reports) {
 			return nil
 		}
 		if now := [2]int64{int64(len(last)), copied}; now != progress {
 			progress, progressed = now, time.Now()
 		}
-		why := k.hopeless(reports)
+		why := mgr.hopeless(reports)
 		if time.Since(progressed) > handoverPatience {
 			why = fmt.Errorf("no progress for %v", handoverPatience)
 		}
 		if why == nil && !logged {
 			logged = true
-			k.env.Log.Info("handing over the last copy of shards before the stop", zap.Ints("shards", last))
+			mgr.env.Log.Info("handing over the last copy of shards before the stop", zap.Ints("shards", last))
 		}
 		if why == nil && !env.Sleep(ctx, reconcileEvery) {
 			why = context.Cause(ctx)
 		}
 		if why != nil {
-			return k.lossOf(last, why)
+			return mgr.lossOf(last, why)
 		}
 	}
 }
 
 // lastCopies returns the shards here that no staying controller serves, and how many bytes of them such
 // controllers have so far.
-func (k *Manager) lastCopies(reports map[uint64]report) (shards []int, copied int64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	plan := k.table().Map
-	for _, number := range slices.Sorted(maps.Keys(k.replicas)) {
-		if h := k.replicas[number]; !h.served || h.lost || !h.listed || plan.Spaces.Holding(number) == nil {
+func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied int64) {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	shardMap := mgr.table().Map
+	for _, number := range slices.Sorted(maps.Keys(mgr.replicas)) {
+		if rep := mgr.replicas[number]; !rep.served || rep.lost || !rep.listed || shardMap.Spaces.OfShard(number) == nil {
 			continue
 		}
 		served, bytes := false, int64(0)
-		for _, s := range plan.Shards[number-1].Seats {
+		for _, s := range shardMap.Shards[number-1].Assignments {
 			if r := reports[s.ID]; !r.Stopping {
 				served = served || r.of(number, s).State == placement.Serving
 				bytes += r.of(number, s).Bytes
@@ -81,30 +81,30 @@ func (k *Manager) lastCopies(reports map[uint64]report) (shards []int, copied in
 }
 
 // allStop reports whether the whole cluster is being stopped.
-func (k *Manager) allStop(reports map[uint64]report) bool {
-	return !slices.ContainsFunc(k.c.Members(), func(m cluster.Member) bool {
-		return m.Cluster == k.c.Hash() && !m.Left && !m.Self && !reports[m.ID].Stopping
+func (mgr *Manager) allStop(reports map[uint64]report) bool {
+	return !slices.ContainsFunc(mgr.c.Members(), func(m cluster.Member) bool {
+		return m.Cluster == mgr.c.Hash() && !m.Left && !m.Self && !reports[m.ID].Stopping
 	})
 }
 
 // hopeless returns why no replica can move, or nil.
-func (k *Manager) hopeless(reports map[uint64]report) error {
-	if !slices.ContainsFunc(peers.LiveMembers(k.c), func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }) {
+func (mgr *Manager) hopeless(reports map[uint64]report) error {
+	if !slices.ContainsFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }) {
 		return errors.New("no controller that stays can be reached")
 	}
-	if k.meta.Group.Status().Leaderless > noQuorumAfter {
+	if mgr.meta.Group.Status().Leaderless > noQuorumAfter {
 		return errors.New("the map of shards has no quorum")
 	}
 	return nil
 }
 
 // lossOf returns an error unless some shards that were not handed over are empty.
-func (k *Manager) lossOf(shards []int, why error) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (mgr *Manager) lossOf(shards []int, why error) error {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
 	shards = slices.DeleteFunc(shards, func(number int) bool {
-		h := k.replicas[number]
-		return h == nil || h.sh == nil || h.sh.Replica.Len() == 0
+		rep := mgr.replicas[number]
+		return rep == nil || rep.sh == nil || rep.sh.Replica.Len() == 0
 	})
 	if len(shards) == 0 {
 		return nil

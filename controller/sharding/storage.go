@@ -29,7 +29,7 @@ func (st *shardStorage) becomeSharded(shards int) error {
 	return disk.Supersede(l.dir)
 }
 
-// removeShard removes the files of a shard that is closed, or with 0 those of the directory.
+// removeShard removes the files of a shard that is closed, or with 0 those of the metadata group.
 func (st *shardStorage) removeShard(number int) error {
 	for _, b := range st.Backends {
 		if number == 0 {

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// sweepEvery is how often the keeper checks whether its servers need a sweep, and sweepRetry how long
+	// sweepEvery is how often the manager checks whether its servers need a sweep, and sweepRetry how long
 	// it waits after one has failed.
 	sweepEvery = time.Second
 	sweepRetry = time.Minute
@@ -45,50 +45,50 @@ func (s *sweeper) await() {
 }
 
 // sweep sweeps after the start, as shards may have moved meanwhile, and after each move.
-func (k *Manager) sweep() {
-	for pause := sweepEvery; env.Sleep(k.ctx, pause); {
+func (mgr *Manager) sweep() {
+	for pause := sweepEvery; env.Sleep(mgr.ctx, pause); {
 		pause = sweepEvery
-		plan := k.table().Map
-		if plan == nil || k.Health() != nil || k.moving(plan) || k.sweeper.done.Swap(true) {
+		shardMap := mgr.table().Map
+		if shardMap == nil || mgr.Health() != nil || mgr.moving(shardMap) || mgr.sweeper.done.Swap(true) {
 			continue
 		}
 		var err error
-		for name := range k.storage.Backends {
-			err = errors.Join(err, k.sweepOnce(plan, name))
+		for name := range mgr.storage.Backends {
+			err = errors.Join(err, mgr.sweepOnce(shardMap, name))
 		}
-		if err != nil && k.ctx.Err() == nil {
-			k.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
-			k.sweeper.done.Store(false)
+		if err != nil && mgr.ctx.Err() == nil {
+			mgr.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
+			mgr.sweeper.done.Store(false)
 			pause = sweepRetry
 		}
 	}
 }
 
 // moving reports whether a live controller has a replica that was given up.
-func (k *Manager) moving(plan *placement.Map) bool {
-	return slices.ContainsFunc(plan.Shards, func(sh placement.Shard) bool {
-		return slices.ContainsFunc(sh.Before, func(s placement.Seat) bool { return k.c.Responds(s.ID) })
+func (mgr *Manager) moving(shardMap *placement.Map) bool {
+	return slices.ContainsFunc(shardMap.Shards, func(sh placement.Shard) bool {
+		return slices.ContainsFunc(sh.Outgoing, func(s placement.Assignment) bool { return mgr.c.Responds(s.ID) })
 	})
 }
 
-func (k *Manager) sweepOnce(plan *placement.Map, backend string) error {
-	if k.storage.Backends[backend].Fleet() == nil || plan.Held(k.env.Config.Name) == len(plan.Shards) {
+func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
+	if mgr.storage.Backends[backend].Fleet() == nil || shardMap.Held(mgr.env.Config.Name) == len(shardMap.Shards) {
 		return nil
 	}
-	shared, err := k.sharesServers(plan, backend)
-	if shared && len(plan.Spaces.Numbers()) == len(plan.Shards) || err != nil {
+	shared, err := mgr.sharesServers(shardMap, backend)
+	if shared && len(shardMap.Spaces.Numbers()) == len(shardMap.Shards) || err != nil {
 		return err
 	}
 	away := func(shard int) bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		retired := shard <= len(plan.Shards) && plan.Space(shard) == nil
-		return shard > 0 && k.replicas[shard] == nil && (retired || !shared)
+		mgr.mu.Lock()
+		defer mgr.mu.Unlock()
+		retired := shard <= len(shardMap.Shards) && shardMap.Space(shard) == nil
+		return shard > 0 && mgr.replicas[shard] == nil && (retired || !shared)
 	}
-	return k.storage.Backends[backend].Sweep(k.ctx, k.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
-		k.sweeper.deleting.Lock()
-		defer k.sweeper.deleting.Unlock()
-		if stamp.Gen != k.admission.Gen || !away(shard) {
+	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
+		mgr.sweeper.deleting.Lock()
+		defer mgr.sweeper.deleting.Unlock()
+		if stamp.Gen != mgr.admission.Gen || !away(shard) {
 			return nil
 		}
 		return remove()
@@ -98,36 +98,36 @@ func (k *Manager) sweepOnce(plan *placement.Map, backend string) error {
 // sharesServers reports whether a peer finds records that this controller writes: then the records of
 // a shard that has moved may be in use. Addresses do not tell: 127.0.0.1 is another server on each
 // machine, and one server has many names.
-func (k *Manager) sharesServers(plan *placement.Map, backend string) (bool, error) {
-	ctx, cancel := context.WithTimeout(k.ctx, sweepRetry)
+func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (bool, error) {
+	ctx, cancel := context.WithTimeout(mgr.ctx, sweepRetry)
 	defer cancel()
 	nonce := rand.Uint64()
 	for i := range probes {
-		w := kvadapter.Write{Key: k.probeKey(nonce, i), Keep: sweepRetry}
-		if err := w.To(ctx, k.storage.Backends[backend].Fleet()); err != nil {
+		w := kvadapter.Write{Key: mgr.probeKey(nonce, i), Keep: sweepRetry}
+		if err := w.To(ctx, mgr.storage.Backends[backend].Fleet()); err != nil {
 			return false, err
 		}
-		defer k.storage.Backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
+		defer mgr.storage.Backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
 	}
 	var others []cluster.Member
-	for _, s := range plan.Controllers() {
-		if s.ID != k.id && plan.Held(s.Name) > 0 {
+	for _, s := range shardMap.Controllers() {
+		if s.ID != mgr.id && shardMap.Held(s.Name) > 0 {
 			others = append(others, cluster.Member{Name: s.Name, ID: s.ID})
 		}
 	}
-	found, err := peers.CallAll(ctx, k.c, others, wire.CallProbe, k.serveProbe, nonce)
+	found, err := peers.CallAll(ctx, mgr.c, others, wire.CallProbe, mgr.serveProbe, nonce)
 	return slices.Contains(slices.Collect(maps.Values(found)), true), err
 }
 
-func (k *Manager) probeKey(nonce uint64, i int) attune.Key {
-	return k.meta.Key(fmt.Sprintf("attune-probe-%x-%d", nonce, i))
+func (mgr *Manager) probeKey(nonce uint64, i int) attune.Key {
+	return mgr.meta.Key(fmt.Sprintf("attune-probe-%x-%d", nonce, i))
 }
 
 // serveProbe reports whether the servers of this controller have a record of sharesServers.
-func (k *Manager) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
-	for _, b := range k.storage.Backends {
+func (mgr *Manager) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
+	for _, b := range mgr.storage.Backends {
 		for i := 0; b.Fleet() != nil && i < probes; i++ {
-			if _, err := b.Fleet().Get(ctx, k.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+			if _, err := b.Fleet().Get(ctx, mgr.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
 				return true, err
 			}
 		}

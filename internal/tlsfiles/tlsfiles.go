@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/reread"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/filewatch"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // Names are paths of PEM files. Each may be empty.
@@ -48,7 +48,7 @@ type Files struct {
 	MinVersion uint16
 
 	names Names
-	files *reread.Files
+	files *filewatch.Files
 	now   atomic.Pointer[content]
 }
 
@@ -73,7 +73,7 @@ func Open(names Names, report func(error)) (*Files, error) {
 		}
 	}
 	var err error
-	f.files, err = reread.Open(f.load, report, paths...)
+	f.files, err = filewatch.Open(f.load, report, paths...)
 	return f, err
 }
 
@@ -131,7 +131,7 @@ func (f *Files) Client(host string) *tls.Config {
 func (f *Files) load(raw [][]byte) error {
 	c := &content{read: time.Now(), expires: make(map[string]time.Time), sessions: tls.NewLRUClientSessionCache(0)}
 	next := func() []byte {
-		text := typed.Text(raw[0]) // editors and PowerShell may save PEM in other encodings
+		text := userinput.Text(raw[0]) // editors and PowerShell may save PEM in other encodings
 		raw = raw[1:]
 		return []byte(text)
 	}

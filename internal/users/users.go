@@ -28,13 +28,13 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/attunekv/attune/internal/reread"
-	"github.com/attunekv/attune/internal/typed"
+	"github.com/attunekv/attune/internal/filewatch"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // Users are the users in a file. The methods may be called concurrently.
 type Users struct {
-	files *reread.Files
+	files *filewatch.Files
 	now   atomic.Pointer[list]
 	key   [sha256.Size]byte // random: sums are useless outside of this process
 }
@@ -136,8 +136,8 @@ func Open(file string, report func(error)) (*Users, error) {
 		return nil, err
 	}
 	var err error
-	u.files, err = reread.Open(func(raw [][]byte) error {
-		if err := u.load(typed.Text(raw[0])); err != nil {
+	u.files, err = filewatch.Open(func(raw [][]byte) error {
+		if err := u.load(userinput.Text(raw[0])); err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 		return nil

@@ -17,7 +17,7 @@ const (
 	FrameUnheard    byte = 24 // in a relayed frame: no direct frames arrive
 	FrameAsk        byte = 25 // queries the outcome of requests
 	FrameQuestion   byte = 26 // a round of read indexes, for all shards of two controllers
-	FrameResponse   byte = 27 // and its result
+	FrameResponse   byte = 27 // and its result; both use the connection of any of these shards
 
 	CallJoin    byte = 32 // a controller requests to become a member
 	StreamIndex byte = 33 // the index of an announced snapshot
@@ -62,8 +62,8 @@ const (
 
 // Between controllers themselves, and not their replicas.
 const (
-	CallExplain  byte = 128 // what a controller has of a key
-	StreamShards byte = 128 // the items of some shards
+	CallExplain  byte = 128 // what a controller has of a key, as JSON
+	StreamShards byte = 128 // a listing of some shards
 	CallExecute  byte = 129 // commands for shards of the receiver
 	CallReport   byte = 130 // the state of its replicas
 	CallRename   byte = 131 // it is to continue as a new cluster

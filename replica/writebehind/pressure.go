@@ -82,13 +82,15 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // instead of being slow, counts only as long as the backends of peers have the records; later,
 // writes fail.
 func (p *pressure) Behind() bool {
-	return p.waiting.Load() > p.room()/2 || p.exceedsShare() || p.Overloaded() && p.failing.Load() == 0
+	return p.waiting.Load() > p.capacity()/2 || p.exceedsShare() || p.Overloaded() && p.failing.Load() == 0
 }
 
-// room scales backpressure, in queued bytes: above a quarter peers write less, above half local writes wait,
+// capacity scales backpressure, in queued bytes: above a quarter peers write less, above half local writes wait,
 // and above all of it they are rejected. A backend may also have rejected so much before the writes for its
 // failing servers are rejected.
-func (p *pressure) room() int64 { return min(max(p.account.Limit()/p.shares, leastRoom), p.ceiling) }
+func (p *pressure) capacity() int64 {
+	return min(max(p.account.Limit()/p.shares, leastRoom), p.ceiling)
+}
 
 // exceedsShare reports whether the queues together have used up the budget, and this one is among the causes.
 func (p *pressure) exceedsShare() bool {
@@ -99,16 +101,16 @@ func (p *pressure) exceedsShare() bool {
 func (p *pressure) maxQueued() int64 { return overrun * p.account.Limit() }
 
 // Overloaded reports whether so much was rejected that writes fail.
-func (p *pressure) Overloaded() bool { return p.rejected.Load() > p.room() }
+func (p *pressure) Overloaded() bool { return p.rejected.Load() > p.capacity() }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
-func (p *pressure) Full() bool { return p.waiting.Load() > p.room() }
+func (p *pressure) Full() bool { return p.waiting.Load() > p.capacity() }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
 // it can. Then other controllers should write less, which they learn with a delay. A backend that
 // rejects records may do so for days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > p.room()/4 || p.Behind()) && p.refuses() == nil
+	return (p.waiting.Load() > p.capacity()/4 || p.Behind()) && p.refuses() == nil
 }
 
 // Await applies backpressure: it returns when neither this backend nor, by others, a peer's is

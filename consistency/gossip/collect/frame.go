@@ -106,7 +106,7 @@ func (f *frame) append(b []byte) []byte {
 }
 
 func parseFrame(b []byte) (f frame, ok bool) {
-	r := wire.Reader{Rest: b}
+	r := wire.NewReader(b)
 	f.step = r.U8()
 	if f.step == StepRequest {
 		f.expelled = r.IDs()

@@ -152,7 +152,7 @@ func (w *story) ackEarly(n *sim.Node, from uint64, kind byte, body []byte) bool 
 		return false
 	}
 	st := n.Core.State()
-	r := wire.Reader{Rest: body[1:]}
+	r := wire.NewReader(body[1:])
 	var prev wire.Update
 	var u wire.Decoded
 	for len(r.Rest) > 0 && r.Update(&prev, &u) {

@@ -1,9 +1,8 @@
 package journal
 
 import (
-	"encoding/binary"
-
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // reading is a journal that is read: by Open, and again by Replay.
@@ -74,16 +73,14 @@ func EachSalvaged(r *disk.Salvage, fn func(record []byte) error) error {
 // eachRecord calls fn with the records of a batch, which alias b, until it fails.
 // Errors: fn's; disk.ErrBad, after the valid records.
 func eachRecord(b []byte, fn func(record []byte) error) error {
-	for len(b) > 0 {
-		n, used := binary.Uvarint(b)
-		if used <= 0 || n > uint64(len(b)-used) {
+	for r := (wire.Reader{Rest: b}); len(r.Rest) > 0; {
+		record := r.Sized()
+		if r.Bad {
 			return disk.ErrBad
 		}
-		end := used + int(n)
-		if err := fn(b[used:end:end]); err != nil {
+		if err := fn(record); err != nil {
 			return err
 		}
-		b = b[end:]
 	}
 	return nil
 }

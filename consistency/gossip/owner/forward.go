@@ -82,7 +82,7 @@ func (r *Router) encode(number uint64, hops []*hop, to uint64, size int) []byte 
 
 // answered receives an ANSWER frame.
 func (r *Router) answered(from uint64, body []byte) {
-	rd := wire.Reader{Rest: body}
+	rd := wire.NewReader(body)
 	number := rd.U64()
 	w := wait{Needs: rd.Needs()}
 	var where []wire.Dependency // to request

@@ -27,7 +27,7 @@ type forwarded struct {
 
 // parseForward reads a FORWARD frame, but for the hashes of keys.
 func parseForward(body []byte) (f *forwarded, ok bool) {
-	rd := wire.Reader{Rest: body}
+	rd := wire.NewReader(body)
 	f = &forwarded{number: rd.U64()}
 	// At most a day, so that it does not overflow.
 	f.timeout = time.Duration(min(rd.Uvarint(), 24*3600*1000)) * time.Millisecond

@@ -73,7 +73,7 @@ func (q *request) append(b []byte) []byte {
 }
 
 func parseRequest(kind byte, b []byte) (q request, ok bool) {
-	r := wire.Reader{Rest: b}
+	r := wire.NewReader(b)
 	q = request{kind: kind, session: r.U64(), number: r.Uvarint(), flags: r.U8()}
 	if kind == wire.FrameWant {
 		for len(r.Rest) > 0 && !r.Bad {
@@ -152,7 +152,7 @@ func appendCells(b []byte, items int64, cells []sketch.Cell) []byte {
 // readPart reads one part of a CELLSOF frame.
 func readPart(r *wire.Reader) (p partOf, ok bool) {
 	items, size := r.Uvarint(), r.Uvarint()
-	body := wire.Reader{Rest: r.Take(size >> 1)}
+	body := wire.NewReader(r.Take(size >> 1))
 	switch {
 	case r.Bad || items > math.MaxInt64:
 		r.Bad = true

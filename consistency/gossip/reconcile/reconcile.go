@@ -386,7 +386,7 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 		r.serve(from, kind, body, now)
 		return
 	}
-	rd := wire.Reader{Rest: body}
+	rd := wire.NewReader(body)
 	a, ok := parseAnswer(&rd)
 	p := r.pull
 	if p == nil || from != p.from || a.session != p.session || a.number != p.asked.number || !p.waits ||

@@ -318,7 +318,7 @@ func FuzzReconcileFrames(f *testing.F) {
 }
 
 func TestPartWithOverflowingCountIsMalformed(t *testing.T) {
-	r := wire.Reader{Rest: append(binary.AppendUvarint(nil, 1<<60), 1)}
+	r := wire.NewReader(append(binary.AppendUvarint(nil, 1<<60), 1))
 	if _, ok := readPart(&r); ok {
 		t.Error("2^60 items in no bytes were accepted")
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // ErrCorrupt: not what [AppendCells] writes.
@@ -34,23 +36,11 @@ func ParseCells(b []byte, from int, items int64) ([]Cell, error) {
 		panic(fmt.Sprintf("sketch: cells from %d", from))
 	}
 	cells := make([]Cell, 0, len(b)/(3*8+1))
-	for len(b) > 0 {
-		if len(b) < 3*8 {
+	for r := (wire.Reader{Rest: b}); len(r.Rest) > 0; {
+		c := Cell{Key: r.U64(), Mark: r.U64(), Sum: r.U64(), Count: r.Varint() + expected(items, from+len(cells))}
+		if r.Bad {
 			return nil, ErrCorrupt
 		}
-		c := Cell{
-			Key:  binary.LittleEndian.Uint64(b),
-			Mark: binary.LittleEndian.Uint64(b[8:]),
-			Sum:  binary.LittleEndian.Uint64(b[16:]),
-		}
-		b = b[3*8:]
-		off, n := binary.Varint(b)
-		// One cell has one encoding: no zeroes at a number's end.
-		if n <= 0 || n > 1 && b[n-1] == 0 {
-			return nil, ErrCorrupt
-		}
-		c.Count = off + expected(items, from+len(cells))
-		b = b[n:]
 		cells = append(cells, c)
 	}
 	return cells, nil

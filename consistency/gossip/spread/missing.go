@@ -211,7 +211,7 @@ func appendSpans(b []byte, spans []span) []byte {
 }
 
 func parseSpans(b []byte) (spans []span, ok bool) {
-	r := wire.Reader{Rest: b}
+	r := wire.NewReader(b)
 	for range r.Count(10) {
 		s := span{r.U64(), r.Uvarint(), 0}
 		s.last = s.first + r.Uvarint()

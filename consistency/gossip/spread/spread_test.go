@@ -73,7 +73,7 @@ func (m *member) Send(to uint64, _ cluster.Class, kind byte, body []byte) bool {
 		return true
 	}
 	var u wire.Decoded
-	for r, prev := (wire.Reader{Rest: body[1:]}), u.Update; len(r.Rest) > 0 && r.Update(&prev, &u); prev = u.Update {
+	for r, prev := wire.NewReader(body[1:]), u.Update; len(r.Rest) > 0 && r.Update(&prev, &u); prev = u.Update {
 		m.updates[to] = append(m.updates[to], u.Seq)
 	}
 	return true

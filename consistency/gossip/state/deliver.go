@@ -55,7 +55,7 @@ func (h *held) add(u heldUpdate, limit int) bool {
 	}
 	u.Deps = slices.Clone(u.Deps) // they are in a buffer of Receive
 	if u.own() {
-		r := wire.Reader{Rest: u.Data}
+		r := wire.NewReader(u.Data)
 		r.Data(&u.Decoded) // so that the Record aliases the copy
 	}
 	waiting[u.Seq] = u
@@ -98,7 +98,7 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 		s.stats.Overflowed++
 		return 0, false
 	}
-	r := wire.Reader{Rest: body}
+	r := wire.NewReader(body)
 	flags = r.U8()
 	now := s.Clock.Mono()
 	var prev wire.Update

@@ -163,7 +163,7 @@ func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := wire.Reader{Rest: head}
+	r := wire.NewReader(head)
 	format, horizon, vector := r.U8(), attune.Version(r.U64()), r.Deps(nil)
 	if format != headFormat || !r.End() {
 		return nil, errFormat
@@ -217,7 +217,7 @@ func (s *State) replay(record []byte, withVector bool) error {
 		horizon attune.Version
 		vector  []wire.Dependency
 	)
-	r, ok := wire.Reader{Rest: bytes.Clone(record)}, true // the ring and the backend keep parts of it
+	r, ok := wire.NewReader(bytes.Clone(record)), true // the ring and the backend keep parts of it
 	kind := r.U8()
 	switch kind {
 	case recordUpdate:

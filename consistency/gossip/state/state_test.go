@@ -119,7 +119,7 @@ func TestTheRingKeepsNoFrames(t *testing.T) {
 		for pos := s.Ring.first; pos < s.Ring.Next(); pos++ {
 			u := s.Ring.At(pos)
 			seq++
-			r, d := wire.Reader{Rest: u.Data}, wire.Decoded{}
+			r, d := wire.NewReader(u.Data), wire.Decoded{}
 			if !r.Data(&d) || u.Seq != seq || string(d.Record.Change.Key.Text) != fmt.Sprint("k", seq) {
 				t.Errorf("the ring has %+v, want %d", d.Record, seq)
 			}

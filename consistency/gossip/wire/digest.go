@@ -50,7 +50,7 @@ func (d *Digest) Append(b []byte) []byte {
 
 // ParseDigest reads a DIGEST frame.
 func ParseDigest(b []byte) (d Digest, ok bool) {
-	r := Reader{Rest: b}
+	r := NewReader(b)
 	d.Flags = r.U8()
 	d.Time = int64(r.U64())
 	d.Node = uint16(r.U8()) | uint16(r.U8())<<8

@@ -21,19 +21,19 @@ func TestEntries(t *testing.T) {
 		"evicted": {Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Version: v, Deleted: true}, Mark: replica.MarkOf(v, true)},
 	} {
 		b := AppendEntry(nil, &h, false)
-		r := Reader{Rest: b}
+		r := NewReader(b)
 		c, ok := r.Entry()
 		if want := h.Change(); !ok || !r.End() || fmt.Sprintf("%+v", c) != fmt.Sprintf("%+v", want) {
 			t.Errorf("%s: got %+v, want %+v", name, c, want)
 		}
 		for n := range b {
-			r := Reader{Rest: b[:n]}
+			r := NewReader(b[:n])
 			if _, ok := r.Entry(); ok && r.End() {
 				t.Errorf("%s: the first %d of %d bytes are a record, too", name, n, len(b))
 			}
 		}
 		if b[0] |= entryEvicted; !h.Item.Deleted {
-			if _, ok := (&Reader{Rest: b}).Entry(); ok {
+			if _, ok := new(NewReader(b)).Entry(); ok {
 				t.Errorf("%s: accepted as evicted, too", name)
 			}
 		}

@@ -8,24 +8,30 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
+	peerwire "github.com/attunekv/attune/internal/wire"
 )
 
-// Kinds of frames between members.
+// The kinds of frames, calls and streams between members, from the table of all kinds.
 const (
-	FrameUpdates byte = 4*cluster.MinKind + iota
-	FrameDigest
-	FrameCells   // a reconciliation requests cells
-	FrameCellsOf // and gets them
-	FrameWant    // it requests records
-	FrameRecords // and gets them
-	FrameGC      // a step of tombstone collection
-	FrameForward // ops for the owner of their keys
-	FrameAnswer  // and their results
-	FrameFull    // asks for a whole digest
-	_            // reserved: the later kinds keep their numbers
-	FrameTrace   // the next FORWARD frame has ops that are traced
-	FrameMissing // requests the updates in gaps
-	FramesEnd
+	FrameUpdates = peerwire.GossipUpdates
+	FrameDigest  = peerwire.GossipDigest
+	FrameCells   = peerwire.GossipCells
+	FrameCellsOf = peerwire.GossipCellsOf
+	FrameWant    = peerwire.GossipWant
+	FrameRecords = peerwire.GossipRecords
+	FrameGC      = peerwire.GossipGC
+	FrameForward = peerwire.GossipForward
+	FrameAnswer  = peerwire.GossipAnswer
+	FrameFull    = peerwire.GossipFull
+	FrameTrace   = peerwire.GossipTrace
+	FrameMissing = peerwire.GossipMissing
+	// FramesEnd follows the last kind of frame.
+	FramesEnd = FrameMissing + 1
+
+	CallHello   = peerwire.CallHello
+	CallOwners  = peerwire.CallOwners
+	CallVector  = peerwire.CallVector
+	StreamBytes = peerwire.StreamBytes
 )
 
 // FrameBytes is how much of a stream of updates or cells goes into a frame, unless one is larger.

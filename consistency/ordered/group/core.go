@@ -230,7 +230,7 @@ func (c *Core) Ready() Ready {
 	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
 	c.expire()
 	c.flush()
-	c.publishStanding()
+	c.publishQuorumState()
 	c.cfg.Machine.Started()
 	rd := c.work
 	c.work = Ready{}
@@ -289,7 +289,7 @@ func (c *Core) advance() {
 	if rd.SoftState != nil {
 		c.softState(*rd.SoftState)
 	}
-	c.publishStanding()
+	c.publishQuorumState()
 	early := c.isLeader()
 	if early {
 		for _, m := range rd.Messages {

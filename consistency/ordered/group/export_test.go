@@ -1,5 +1,7 @@
 package group
 
+import "github.com/attunekv/attune/internal/wire"
+
 // The tests of package group_test drive a Core through its methods. They also know its limits, the kinds
 // of its frames, and how many requests it refers to.
 const (
@@ -14,11 +16,11 @@ const (
 	SnapshotTimeout  = snapshotTimeout
 	SaveRetry        = saveRetry
 
-	FrameRaft    = frameRaft
-	FrameForward = frameForward
-	FrameAnswer  = frameAnswer
-	FrameAsk     = frameAsk
-	FrameLeft    = frameLeft
+	FrameRaft    = wire.FrameRaft
+	FrameForward = wire.FrameForward
+	FrameAnswer  = wire.FrameAnswer
+	FrameAsk     = wire.FrameAsk
+	FrameLeft    = wire.FrameLeft
 )
 
 // Kept is the length of all lists of requests.

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/forward"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 const (
@@ -82,7 +83,7 @@ func (c *Core) forward() {
 		if len(body) >= largeForward {
 			c.separate(slowFor) // else a small frame overtakes it on another connection, and the leader rejects its requests
 		}
-		sent := len(body) == 0 || c.router.Send(leader, cluster.Calls, frameForward, body)
+		sent := len(body) == 0 || c.router.Send(leader, cluster.Calls, wire.FrameForward, body)
 		if !sent {
 			return
 		}
@@ -178,7 +179,7 @@ func (c *Core) receiveForward(f relay.Frame) {
 
 // answer sends a follower the outcome of its request, at the end of this turn.
 func (c *Core) answer(r *request, index uint64, outcome byte) {
-	to := c.out.frame(r.from, cluster.Calls, frameAnswer)
+	to := c.out.frame(r.from, cluster.Calls, wire.FrameAnswer)
 	to.body = forward.AppendAnswer(slices.Grow(to.body, 128), r.id, outcome, index, func(buf []byte) []byte {
 		if outcome == outcomeDone {
 			buf = codec.AppendResults(buf, r.res)
@@ -217,7 +218,7 @@ func (c *Core) receiveAnswer(f relay.Frame) {
 func (c *Core) askAgain() {
 	c.sender.Ask(c.now, TickEvery, func(to uint64, body []byte) {
 		c.separate(slowFor) // else the next question, too, overtakes the request and cancels it
-		c.router.Send(to, cluster.Calls, frameAsk, body)
+		c.router.Send(to, cluster.Calls, wire.FrameAsk, body)
 	})
 }
 
@@ -233,7 +234,7 @@ func (c *Core) receiveAsk(f relay.Frame) {
 		c.answer(&request{from: f.From, id: id}, 0, outcomeNotLeader)
 	}
 	if len(again) > 0 {
-		to := c.out.frame(f.From, cluster.Calls, frameAnswer)
+		to := c.out.frame(f.From, cluster.Calls, wire.FrameAnswer)
 		to.body = append(to.body, again...)
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"go.uber.org/zap"
@@ -99,7 +102,7 @@ func (c *Core) manage() {
 	})
 	change, left := c.members.next(c.now, v)
 	for _, id := range left {
-		c.router.Send(id, cluster.Control, frameLeft, nil)
+		c.router.Send(id, cluster.Control, wire.FrameLeft, nil)
 	}
 	if change == nil {
 		return
@@ -157,9 +160,9 @@ func (c *Core) retryMembership() {
 		}
 	case leader == raft.None || leader == c.cfg.ID:
 	case c.self.forGood && !c.self.removed:
-		c.router.Send(leader, cluster.Control, frameLeave, nil)
+		c.router.Send(leader, cluster.Control, wire.FrameLeave, nil)
 	case slices.Contains(c.conf.GetLearners(), c.cfg.ID) && c.snaps.complete:
-		c.router.Send(leader, cluster.Control, frameFull, nil)
+		c.router.Send(leader, cluster.Control, wire.FrameFull, nil)
 	}
 }
 

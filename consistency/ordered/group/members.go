@@ -13,7 +13,7 @@ import (
 const (
 	// MaxVoters is how many members vote; more than that are replicas that do not.
 	MaxVoters = 7
-	// fullValidFor is how long a learner's frameFull is valid.
+	// fullValidFor is how long a learner's wire.FrameFull is valid.
 	fullValidFor = 2 * time.Second
 )
 

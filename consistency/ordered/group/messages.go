@@ -1,11 +1,13 @@
 package group
 
 import (
-	"encoding/binary"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
@@ -13,22 +15,8 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 )
 
-// Kinds of frames between the members of a group.
-const (
-	frameRaft       byte = cluster.MinKind + iota // messages of Raft: each length and protobuf
-	frameForward                                  // requests for the leader
-	frameAnswer                                   // answers to these
-	frameFull                                     // a learner has all data and requests promotion
-	frameLeave                                    // a member requests its removal
-	frameLeft                                     // the removal is done
-	frameSnapFailed                               // a snapshot could not be fetched
-	_                                             // the two kinds of package relay
-	_
-	frameAsk // queries the outcome of requests; the next two are those of package rounds
-)
-
 // FrameKinds are the kinds of frames that Step takes.
-var FrameKinds = []byte{frameRaft, frameForward, frameAnswer, frameFull, frameLeave, frameLeft, frameSnapFailed, relay.Kind, frameAsk}
+var FrameKinds = []byte{wire.FrameRaft, wire.FrameForward, wire.FrameAnswer, wire.FrameFull, wire.FrameLeave, wire.FrameLeft, wire.FrameSnapFailed, wire.FrameRelayed, wire.FrameAsk}
 
 // Step takes a frame of a peer, and may keep its body. A malformed one comes from another program or
 // version: it is dropped, and counts as lost.
@@ -38,24 +26,24 @@ func (c *Core) Step(f relay.Frame) {
 		c.askAgain()
 	}
 	switch f.Kind {
-	case frameRaft:
+	case wire.FrameRaft:
 		c.receiveRaft(f)
-	case frameForward:
+	case wire.FrameForward:
 		c.receiveForward(f)
-	case frameAnswer:
+	case wire.FrameAnswer:
 		c.receiveAnswer(f)
-	case frameAsk:
+	case wire.FrameAsk:
 		c.receiveAsk(f)
-	case frameFull:
+	case wire.FrameFull:
 		c.members.full[f.From] = c.now
-	case frameLeave:
+	case wire.FrameLeave:
 		c.Remove(f.From)
-	case frameLeft:
+	case wire.FrameLeft:
 		// A process that neither leaves nor has a leader gets what was meant for its predecessor.
 		if c.self.leaving || c.soft.Lead != raft.None {
 			c.self.removed, c.self.removedAt = true, c.now
 		}
-	case frameSnapFailed:
+	case wire.FrameSnapFailed:
 		c.offer.failed(f.From)
 		c.raft.ReportSnapshot(f.From, raft.SnapshotFailure)
 	}
@@ -108,16 +96,11 @@ func (c *Core) receiveRaft(f relay.Frame) {
 	if !c.members.wanted(f.From) && !c.conf.member(f.From) && len(c.conf.GetVoters()) > 0 {
 		return // a former member of a shard: this one must not vote for it
 	}
-	for data := f.Body; len(data) > 0; {
-		n, used := binary.Uvarint(data)
-		if used <= 0 || n > uint64(len(data)-used) {
+	for r := (wire.Reader{Rest: f.Body}); len(r.Rest) > 0; {
+		m, encoded := c.in.spare, r.Sized()
+		if r.Bad || m.decode(encoded, len(f.Body), c.in.spareEntry) != nil {
 			return
 		}
-		m := c.in.spare
-		if m.decode(data[used:used+int(n)], len(f.Body), c.in.spareEntry) != nil {
-			return
-		}
-		data = data[used+int(n):]
 		if m.GetFrom() == f.From && m.GetTo() == c.cfg.ID && !raft.IsLocalMsg(m.GetType()) && !c.shortRound(m) {
 			c.in.keep()
 		}
@@ -201,10 +184,10 @@ func (c *Core) separate(d time.Duration) {
 
 // flush sends the frames of this turn.
 func (c *Core) flush() {
-	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.router.Send(to, cluster.Calls, frameAnswer, body) })
+	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.router.Send(to, cluster.Calls, wire.FrameAnswer, body) })
 	c.out.flush(c.now, c.keepsUp, func(f *outFrame) {
 		switch sent := c.router.Send(f.to, f.class, f.kind, f.body); {
-		case f.kind == frameAnswer:
+		case f.kind == wire.FrameAnswer:
 			c.receiver.Answered(f.to, f.body, sent, c.now)
 		case f.class == cluster.Log && !sent:
 			c.raft.ReportUnreachable(f.to)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune/cluster"
@@ -40,7 +42,7 @@ type outFrame struct {
 }
 
 func (f *outFrame) full() bool {
-	return len(f.body) > answerBytes || f.kind == frameRaft && len(f.body) > raftBytes
+	return len(f.body) > answerBytes || f.kind == wire.FrameRaft && len(f.body) > raftBytes
 }
 
 // sentIndex is the position in the log that a message named, and when it was sent.
@@ -68,7 +70,7 @@ func (o *outbox) frame(to uint64, class cluster.Class, kind byte) *outFrame {
 }
 
 func (o *outbox) add(m *pb.Message, class cluster.Class) {
-	f := o.frame(m.GetTo(), class, frameRaft)
+	f := o.frame(m.GetTo(), class, wire.FrameRaft)
 	f.body = appendMessage(f.body, m)
 }
 
@@ -116,7 +118,7 @@ func (o *outbox) flush(now time.Duration, keepsUp func(follower uint64) bool, se
 	})
 	for i := range o.frames {
 		f := &o.frames[i]
-		if f.kind == frameAnswer && len(f.body) <= maxPiggybackBytes && o.hasSmallAppend(f.to) && keepsUp(f.to) {
+		if f.kind == wire.FrameAnswer && len(f.body) <= maxPiggybackBytes && o.hasSmallAppend(f.to) && keepsUp(f.to) {
 			f.class = cluster.Log
 		}
 		send(f)

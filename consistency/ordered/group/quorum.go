@@ -10,18 +10,18 @@ import (
 // the leader's, neither of the two had voted for a later leader, so there was none. It proves nothing for
 // other reads, which may have begun after it was sent.
 
-// standing is what such a proof needs of a member. It must not be older than anything that the member has
+// quorumState is what such a proof needs of a member. It must not be older than anything that the member has
 // sent, or told a client.
-type standing struct {
+type quorumState struct {
 	term, commit uint64
 	// partners are the voters with which it is a quorum that has the leader: for a leader that knows all
 	// committed entries the other ones, for a follower the leader. The rest are 0.
-	partners [2]uint64
-	leads    bool
-	witness  uint64 // the partner to ask; 0 if this replica does not serve
+	partners  [2]uint64
+	leads     bool
+	confirmer uint64 // the partner to ask; 0 if this replica does not serve
 }
 
-func (s *standing) confirm(peer, term uint64) (index uint64, ok bool) {
+func (s *quorumState) confirm(peer, term uint64) (index uint64, ok bool) {
 	if term != s.term || peer == 0 || !slices.Contains(s.partners[:], peer) {
 		return 0, false
 	}
@@ -33,15 +33,15 @@ func (s *standing) confirm(peer, term uint64) (index uint64, ok bool) {
 
 // Quorum is the standing of a member, for any goroutine.
 type Quorum struct {
-	mu       sync.Mutex
-	standing standing
+	mu    sync.Mutex
+	state quorumState
 }
 
-// Witness returns the member to ask for the proof, 0 if there is none, and the term.
-func (q *Quorum) Witness() (peer, term uint64) {
+// Confirmer returns the member to ask for the proof, 0 if there is none, and the term.
+func (q *Quorum) Confirmer() (peer, term uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.standing.witness, q.standing.term
+	return q.state.confirmer, q.state.term
 }
 
 // Confirm reports whether this member is in a term, and a quorum with a peer of which one is the leader.
@@ -49,11 +49,11 @@ func (q *Quorum) Witness() (peer, term uint64) {
 func (q *Quorum) Confirm(peer, term uint64) (index uint64, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.standing.confirm(peer, term)
+	return q.state.confirm(peer, term)
 }
 
-func (q *Quorum) set(s standing) {
+func (q *Quorum) set(s quorumState) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.standing = s
+	q.state = s
 }

@@ -75,9 +75,9 @@ func (c *Core) releaseReads() {
 	})
 }
 
-// standing is that of Raft's last Ready.
-func (c *Core) standing() standing {
-	s, voters := standing{term: c.term, commit: c.commit, leads: c.leads()}, c.conf.GetVoters()
+// quorumState is that of Raft's last Ready.
+func (c *Core) quorumState() quorumState {
+	s, voters := quorumState{term: c.term, commit: c.commit, leads: c.leads()}, c.conf.GetVoters()
 	if c.outdated || len(voters) > 3 || c.conf.joint() || !c.conf.voter(c.cfg.ID) {
 		return s
 	}
@@ -87,7 +87,7 @@ func (c *Core) standing() standing {
 			s.partners[n] = id
 			n++
 			if c.serving() && (!s.leads || id == c.reads.quickest) {
-				s.witness = id
+				s.confirmer = id
 			}
 		}
 	}
@@ -97,10 +97,10 @@ func (c *Core) standing() standing {
 // Quorum lets the groups of a Sharded controller confirm reads outside their turns.
 func (c *Core) Quorum() *Quorum { return &c.quorum }
 
-// publishStanding updates the Quorum.
-func (c *Core) publishStanding() {
+// publishQuorumState updates the Quorum.
+func (c *Core) publishQuorumState() {
 	if c.cfg.Sharded {
-		c.quorum.set(c.standing())
+		c.quorum.set(c.quorumState())
 	}
 }
 
@@ -130,22 +130,22 @@ func (c *Core) learnCommit() {
 // confirmedBy reports whether this member leads, knows all committed entries, and is a quorum with a
 // follower that is in a term.
 func (c *Core) confirmedBy(follower, term uint64) bool {
-	now := c.standing()
+	now := c.quorumState()
 	_, ok := now.confirm(follower, term)
 	return ok && now.leads
 }
 
 // beginShortRound sends the first message of a round, or reports that Raft must.
 func (c *Core) beginShortRound(id []byte) bool {
-	m, now := c.in.spare, c.standing()
+	m, now := c.in.spare, c.quorumState()
 	*m = message{term: c.term}
 	switch {
 	case c.soft.RaftState == raft.StateFollower && c.soft.Lead != raft.None:
 		m.address(pb.MsgReadIndex, c.cfg.ID, c.soft.Lead)
 		c.in.spareEntry.Entry = pb.Entry{Data: id}
 		m.LogTerm, m.Entries = &m.term, append(m.first[:0], &c.in.spareEntry.Entry)
-	case now.leads && now.witness != 0:
-		m.address(pb.MsgHeartbeat, c.cfg.ID, now.witness)
+	case now.leads && now.confirmer != 0:
+		m.address(pb.MsgHeartbeat, c.cfg.ID, now.confirmer)
 		m.Term, m.Context = &m.term, id
 	default:
 		return false

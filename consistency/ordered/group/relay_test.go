@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency/ordered/relay"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // If only the link between two members fails, in one direction or both, both keep serving: a third
@@ -49,7 +49,7 @@ func TestSimPartitionBetweenTwoMembers(t *testing.T) {
 				if !leader.leads() || leader.core.Status().Terms != elections {
 					t.Error("the leader has changed: " + s.describe())
 				}
-				relayed := s.capture(func(f *simFrame) bool { return f.Kind == relay.Kind })
+				relayed := s.capture(func(f *simFrame) bool { return f.Kind == wire.FrameRelayed })
 				if s.run(s.now + time.Second); len(*relayed) != 0 {
 					t.Error("a relay is used when none is needed")
 				}

@@ -5,21 +5,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
-	"github.com/attunekv/attune/consistency/ordered/rounds"
 )
 
 // simGroup is a node as a [rounds.Group].
 type simGroup struct{ n *simNode }
 
-func (g simGroup) Witness() (peer, term uint64) { return g.n.core.Quorum().Witness() }
+func (g simGroup) Confirmer() (peer, term uint64) { return g.n.core.Quorum().Confirmer() }
 
 func (g simGroup) Confirm(peer, term uint64) (uint64, bool) {
-	if g.n.s.broken.noWitness && g.n.m.State.Term != term {
+	if g.n.s.broken.noConfirmer && g.n.m.State.Term != term {
 		return 0, true
 	}
 	return g.n.core.Quorum().Confirm(peer, term)
@@ -59,7 +60,7 @@ func TestSimSharedRounds(t *testing.T) {
 
 // A leader that was replaced without knowing it gets no confirmation.
 func TestSimSharedRoundsOfADeposedLeader(t *testing.T) {
-	for _, b := range []broken{{sharded: true}, {noWitness: true}} {
+	for _, b := range []broken{{sharded: true}, {noConfirmer: true}} {
 		s := newSim(t, 1, b)
 		old, other := s.roles(t)
 		old.frozen = s.now // so it neither sends heartbeats nor steps down
@@ -67,8 +68,8 @@ func TestSimSharedRoundsOfADeposedLeader(t *testing.T) {
 		s.run(s.now + 10*time.Second)
 		s.ask(other, simInput{verb: attune.Set, key: "k", value: "1"})
 		clear(s.cut)
-		s.capture(func(f *simFrame) bool { return f.to == old && f.Kind != rounds.KindResponse })
-		if stale := s.ask(old, simInput{read: true, key: "k"}).status == attune.Miss; stale != b.noWitness {
+		s.capture(func(f *simFrame) bool { return f.to == old && f.Kind != wire.FrameResponse })
+		if stale := s.ask(old, simInput{read: true, key: "k"}).status == attune.Miss; stale != b.noConfirmer {
 			t.Errorf("%+v: the read is stale: %v", b, stale)
 		}
 	}

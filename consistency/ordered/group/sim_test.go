@@ -39,7 +39,7 @@ type broken struct {
 	staleReads   bool // reads pass no barrier
 	reuseID      bool // a member that lost its data restarts with its old id
 	sharded      bool // no defect: the group is one of several shards
-	noWitness    bool // members confirm the shared rounds of other terms
+	noConfirmer  bool // members confirm the shared rounds of other terms
 	retryUnknown bool // an op whose outcome is unknown is sent again
 }
 
@@ -114,7 +114,7 @@ func newSim(t testing.TB, seed uint64, b broken) *sim { return newSimOf(t, seed,
 
 func newSimOf(t testing.TB, seed uint64, size int, b broken) *sim {
 	s := &sim{t: t, rng: rand.New(rand.NewPCG(seed, 1)), cut: make(map[[2]int]bool), answers: make(map[cluster.Class]int), broken: b, nextID: 1}
-	s.sharded = b.sharded || b.noWitness
+	s.sharded = b.sharded || b.noConfirmer
 	for i := range size {
 		n := &simNode{s: s, slot: i, durable: s.rng.IntN(2) == 0 && !b.reuseID, skew: time.Duration(s.rng.IntN(7200)-3600) * time.Second}
 		s.nodes = append(s.nodes, n)

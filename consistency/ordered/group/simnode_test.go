@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
@@ -189,7 +191,7 @@ func (n *simNode) turn() {
 		task()
 	}
 	for _, f := range frames {
-		if f.Kind == rounds.KindQuestion || f.Kind == rounds.KindResponse {
+		if f.Kind == wire.FrameQuestion || f.Kind == wire.FrameResponse {
 			n.member.Receive(n.clock(), f.From, f.Kind, f.Body)
 		} else {
 			n.core.Step(f)

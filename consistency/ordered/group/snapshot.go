@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
@@ -93,7 +96,7 @@ func (c *Core) snapshotAnnounced(m *pb.Message) {
 func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
 	if c.snaps.fetching = false; err != nil {
 		c.cfg.Log.Warn("a snapshot could not be fetched; it will be tried again", zap.String("from", c.nameOf(f.From)), zap.Error(err))
-		c.router.Send(f.From, cluster.Control, frameSnapFailed, nil)
+		c.router.Send(f.From, cluster.Control, wire.FrameSnapFailed, nil)
 		return
 	}
 	c.snaps.prepared = index

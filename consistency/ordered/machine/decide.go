@@ -158,7 +158,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	}
 	var buf []byte
 	if !own && len(cur.Value)+len(op.Value) < large {
-		buf = d.room(len(cur.Value) + len(op.Value) + 20)
+		buf = d.allocate(len(cur.Value) + len(op.Value) + 20)
 	}
 	if op.Exptime > longestTTL || op.VivifyTTL > longestTTL {
 		at := *op
@@ -213,8 +213,8 @@ func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.R
 	return false
 }
 
-// room returns memory at the end of the arena, to build a value in.
-func (d *Decider) room(n int) []byte {
+// allocate returns memory at the end of the arena, to build a value in.
+func (d *Decider) allocate(n int) []byte {
 	b := &d.batch
 	if cap(b.arena)-len(b.arena) < n {
 		b.arena = make([]byte, 0, max(64<<10, n)) // values in the old arena stay valid

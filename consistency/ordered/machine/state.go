@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // State is the replicated state besides the replica. It is a pure function of the log prefix, so it
@@ -48,18 +49,14 @@ var errState = errors.New("state of a snapshot cannot be read: it is damaged or 
 
 // decode is the reverse of Encode; it returns what follows the state.
 func (s *State) decode(data []byte) (rest []byte, err error) {
-	if len(data) < 26 || data[0] != stateFormat || data[25] > 1 {
+	r := wire.Reader{Rest: data}
+	r.Check(r.U8() == stateFormat)
+	s.Time, s.Version, s.FlushAt, s.Formed = int64(r.U64()), attune.Version(r.U64()), int64(r.U64()), r.Flag()
+	n := r.Count(minMemberLen)
+	if r.Bad {
 		return nil, errState
 	}
-	s.Time = int64(binary.LittleEndian.Uint64(data[1:]))
-	s.Version = attune.Version(binary.LittleEndian.Uint64(data[9:]))
-	s.FlushAt = int64(binary.LittleEndian.Uint64(data[17:]))
-	s.Formed = data[25] == 1
-	n, used := binary.Uvarint(data[26:])
-	if used <= 0 || n > uint64(len(data)-26-used)/minMemberLen {
-		return nil, errState
-	}
-	data = data[26+used:]
+	data = r.Rest
 	s.Members = make(map[uint64]string, n)
 	for range n {
 		var id uint64

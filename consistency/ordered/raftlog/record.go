@@ -3,6 +3,8 @@ package raftlog
 import (
 	"encoding/binary"
 
+	"github.com/attunekv/attune/internal/wire"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/attunekv/attune/consistency/disk"
@@ -93,29 +95,20 @@ func decodeBatch(b []byte) (h hard, ents []*pb.Entry, err error) {
 		return h, nil, disk.ErrBad
 	}
 	ents = make([]*pb.Entry, 0, n)
+	r := wire.Reader{Rest: b}
 	for range n {
-		term, used := binary.Uvarint(b)
-		if used <= 0 || used == len(b) {
-			return h, nil, disk.ErrBad
-		}
-		typ := pb.EntryType(b[used])
-		if _, known := pb.EntryType_name[int32(typ)]; !known {
-			return h, nil, disk.ErrBad
-		}
-		b = b[used+1:]
-		size, used := binary.Uvarint(b)
-		if used <= 0 || size > uint64(len(b)-used) {
+		term, typ, data := r.Uvarint(), pb.EntryType(r.U8()), r.Sized()
+		if _, known := pb.EntryType_name[int32(typ)]; r.Bad || !known {
 			return h, nil, disk.ErrBad
 		}
 		e := &pb.Entry{Term: new(term), Index: new(index), Type: new(typ)}
-		if size > 0 {
-			e.Data = b[used : used+int(size) : used+int(size)]
+		if len(data) > 0 {
+			e.Data = data
 		}
 		ents = append(ents, e)
-		b = b[used+int(size):]
 		index++
 	}
-	if len(b) != 0 {
+	if !r.End() {
 		return h, nil, disk.ErrBad
 	}
 	return h, ents, nil

@@ -17,12 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
-)
-
-// The kinds of frames of this package.
-const (
-	Kind        byte = cluster.MinKind + 7 // a frame that a third member relays
-	kindUnheard byte = cluster.MinKind + 8 // in a relayed frame: no direct frames arrive
+	"github.com/attunekv/attune/internal/wire"
 )
 
 const (
@@ -120,7 +115,7 @@ func (r *Router) Send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	if class == cluster.Control {
 		r.direct(to, class, kind, body)
 	}
-	return r.direct(relay, class, Kind, wrap(r.id, to, class, kind, body))
+	return r.direct(relay, class, wire.FrameRelayed, wrap(r.id, to, class, kind, body))
 }
 
 func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) bool {
@@ -146,12 +141,12 @@ func wrap(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {
 }
 
 // Receive takes a frame that came directly from a peer, and returns the one that it is or contains for
-// this member. Its Kind is 0 if there is none. rerouted means that frames to its sender use a relay from
+// this member. Its wire.FrameRelayed is 0 if there is none. rerouted means that frames to its sender use a relay from
 // now on, so that recent ones were probably lost.
 func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 	p := r.path(f.From)
 	p.unheard, p.silent = 0, 0
-	if f.Kind != Kind {
+	if f.Kind != wire.FrameRelayed {
 		return f, false
 	}
 	if len(f.Body) < headLen {
@@ -160,11 +155,11 @@ func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 	from, to := binary.LittleEndian.Uint64(f.Body), binary.LittleEndian.Uint64(f.Body[8:])
 	class, kind := cluster.Class(f.Body[16]), f.Body[17]
 	switch {
-	case class > cluster.Calls || kind == Kind:
+	case class > cluster.Calls || kind == wire.FrameRelayed:
 	case to != r.id && from == f.From:
-		r.direct(to, class, Kind, f.Body) // or relays would go round in circles
+		r.direct(to, class, wire.FrameRelayed, f.Body) // or relays would go round in circles
 	case to != r.id:
-	case kind == kindUnheard:
+	case kind == wire.FrameUnheard:
 		return Frame{From: from}, r.relayBy(from, f.From)
 	default:
 		r.path(from).silent = 0
@@ -218,13 +213,13 @@ func (r *Router) Tick(peers []Peer) {
 
 // ask asks a silent peer, through other members, to use a relay.
 func (r *Router) ask(p *path, peers []Peer) {
-	request := wrap(r.id, p.id, cluster.Control, kindUnheard, nil)
+	request := wrap(r.id, p.id, cluster.Control, wire.FrameUnheard, nil)
 	if p.relay != 0 {
-		r.direct(p.relay, cluster.Control, Kind, request)
+		r.direct(p.relay, cluster.Control, wire.FrameRelayed, request)
 	}
 	for _, by := range peers {
 		if by.Voter && by.ID != p.id && by.ID != p.relay {
-			r.direct(by.ID, cluster.Control, Kind, request)
+			r.direct(by.ID, cluster.Control, wire.FrameRelayed, request)
 		}
 	}
 }

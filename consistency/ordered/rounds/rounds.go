@@ -21,12 +21,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-)
-
-// The kinds of frames of this package. They use the connection of any one of the groups that they concern.
-const (
-	KindQuestion byte = cluster.MinKind + 10
-	KindResponse byte = cluster.MinKind + 11
+	"github.com/attunekv/attune/internal/wire"
 )
 
 const (
@@ -43,8 +38,8 @@ const (
 // Group is the local member of one Raft group. Its methods are called from any goroutine, and must not
 // block.
 type Group interface {
-	// Witness returns the member with which this one is a quorum, 0 if there is none, and the term.
-	Witness() (peer, term uint64)
+	// Confirmer returns the member with which this one is a quorum, 0 if there is none, and the term.
+	Confirmer() (peer, term uint64)
 	// Confirm reports whether this member is in a term, and a quorum with a peer that is or was. The one
 	// that leads also returns its commit index.
 	Confirm(peer, term uint64) (index uint64, ok bool)
@@ -126,12 +121,10 @@ func (r *round) take(m *Member, to, term uint64) {
 
 // end hands all reads back, with the indexes of a response as far as it has some.
 func (r *round) end(response []byte) {
-	calls := r.calls
+	calls, answers := r.calls, wire.Reader{Rest: response}
 	for _, a := range r.asks {
 		var term, index uint64
-		if theirs, n := binary.Uvarint(response); n <= 0 {
-			response = nil
-		} else if response = response[n:]; theirs != 0 {
+		if theirs := answers.Uvarint(); theirs != 0 { // their index plus 1
 			if ours, ok := a.member.group.Confirm(a.to, a.term); ok {
 				term, index = a.term, max(theirs-1, ours)
 			}
@@ -218,7 +211,7 @@ func (t *Table) Flush(now time.Duration) (next time.Duration) {
 	}
 	t.peers = slices.DeleteFunc(t.peers, func(p *peer) bool { return now-p.sent > forgetAfter })
 	t.waiting = slices.DeleteFunc(t.waiting, func(m *Member) bool {
-		to, term := m.group.Witness()
+		to, term := m.group.Confirmer()
 		into := &back
 		if to != 0 {
 			switch p := t.peer(to); {
@@ -230,7 +223,7 @@ func (t *Table) Flush(now time.Duration) (next time.Duration) {
 			case !p.slow:
 				into = &p.next
 			case now-p.sent >= probeEvery:
-				m.group.Send(to, KindQuestion, p.question(now, nil))
+				m.group.Send(to, wire.FrameQuestion, p.question(now, nil))
 			}
 		}
 		if *into == nil {
@@ -241,7 +234,7 @@ func (t *Table) Flush(now time.Duration) (next time.Duration) {
 	})
 	for _, p := range t.peers {
 		if r := p.next; r != nil {
-			if first := r.asks[0]; first.member.group.Send(first.to, KindQuestion, p.question(now, r.asks)) {
+			if first := r.asks[0]; first.member.group.Send(first.to, wire.FrameQuestion, p.question(now, r.asks)) {
 				p.round = r
 			} else {
 				ended = append(ended, r)
@@ -292,8 +285,8 @@ func (m *Member) Receive(now time.Duration, from uint64, kind byte, body []byte)
 	if len(body) < 8 {
 		return
 	}
-	if kind == KindQuestion {
-		m.group.Send(from, KindResponse, m.table.respond(body))
+	if kind == wire.FrameQuestion {
+		m.group.Send(from, wire.FrameResponse, m.table.respond(body))
 		return
 	}
 	t := m.table
@@ -320,18 +313,11 @@ func (t *Table) respond(question []byte) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	b := append(make([]byte, 0, 8+len(question)/4), question[:8]...)
-	for rest := question[8:]; ; {
-		shard, n := binary.Uvarint(rest)
-		if n <= 0 || len(rest) < n+16 {
+	for r := (wire.Reader{Rest: question[8:]}); ; {
+		shard, from, to, term := r.Uvarint(), r.U64(), r.U64(), r.Uvarint()
+		if r.Bad {
 			return b
 		}
-		from, to := binary.LittleEndian.Uint64(rest[n:]), binary.LittleEndian.Uint64(rest[n+8:])
-		rest = rest[n+16:]
-		term, n := binary.Uvarint(rest)
-		if n <= 0 {
-			return b
-		}
-		rest = rest[n:]
 		var answer uint64
 		if m := t.members[uint16(shard)]; m != nil && m.id == to {
 			if index, ok := m.group.Confirm(from, term); ok {

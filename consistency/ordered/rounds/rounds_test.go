@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/rounds"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // fake is a member whose peer confirms its term.
@@ -27,7 +28,7 @@ type frame struct {
 	body []byte
 }
 
-func (f *fake) Witness() (peer, term uint64) { return f.peer, f.term }
+func (f *fake) Confirmer() (peer, term uint64) { return f.peer, f.term }
 
 func (f *fake) Confirm(peer, term uint64) (uint64, bool) {
 	return f.commit, peer == f.peer && term == f.term
@@ -214,8 +215,8 @@ func FuzzFrames(f *testing.F) {
 		p.read()
 		body = append(p.net[0].body[:8:8], body...)
 		first := p.members[0][0]
-		first.Receive(0, first.peer, rounds.KindQuestion, body)
-		first.Receive(0, first.peer, rounds.KindResponse, body)
+		first.Receive(0, first.peer, wire.FrameQuestion, body)
+		first.Receive(0, first.peer, wire.FrameResponse, body)
 		for shard, m := range p.members[0] {
 			if len(m.indexes) != 1 {
 				t.Errorf("shard %d: %v", shard, m.indexes)

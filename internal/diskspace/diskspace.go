@@ -1,0 +1,125 @@
+// Package diskspace monitors the free space on the file systems of directories, so that writes can
+// be rejected in time, instead of failing halfway: a log or a database cannot recover from a
+// full disk.
+package diskspace
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/attunekv/attune/internal/failure"
+)
+
+const (
+	// Reserve is the minimum of free space in bytes. Writes that were accepted before the
+	// shortage was detected must still fit.
+	Reserve = 128 << 20
+	// every is the interval of the checks.
+	every = 500 * time.Millisecond
+)
+
+// ErrFull is wrapped by [Watch.Err] if there is too little space.
+var ErrFull = failure.DiskFull
+
+// Watch monitors some directories; nil monitors none. Its methods may be called concurrently.
+type Watch struct {
+	dirs    []Reserved
+	report  func(err error) // only run calls it, after New
+	full    atomic.Pointer[error]
+	stop    chan struct{}
+	once    sync.Once
+	running sync.WaitGroup
+}
+
+// Reserved is a directory, and the number of bytes that must stay free on its file system.
+type Reserved struct {
+	Dir     string
+	Reserve uint64
+}
+
+// New starts to monitor existing directories. report is called when Err becomes an error, and when
+// it is nil again. The caller closes the Watch.
+func New(report func(err error), dirs ...Reserved) *Watch {
+	w := &Watch{dirs: dirs, report: report, stop: make(chan struct{})}
+	w.check()
+	w.running.Go(w.run)
+	return w
+}
+
+// Err returns an [ErrFull] with the directory that has too little space, and what to do about
+// it; nil if all have enough. It costs one atomic load.
+func (w *Watch) Err() error {
+	if w == nil {
+		return nil
+	}
+	if err := w.full.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Disk has the space on the file system of a directory, in bytes.
+type Disk struct {
+	Dir         string
+	Free, Total uint64
+	Reserve     uint64 // below that, Err is an error
+}
+
+// Disks checks all directories now. File systems that do not report their space are omitted.
+func (w *Watch) Disks() (all []Disk) {
+	if w == nil {
+		return nil
+	}
+	for _, d := range w.dirs {
+		if free, total, err := usage(d.Dir); err == nil {
+			all = append(all, Disk{Dir: d.Dir, Free: free, Total: total, Reserve: d.Reserve})
+		}
+	}
+	return all
+}
+
+// Close stops the checks.
+func (w *Watch) Close() {
+	if w == nil {
+		return
+	}
+	w.once.Do(func() { close(w.stop) })
+	w.running.Wait()
+}
+
+func (w *Watch) run() {
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			w.check()
+		case <-w.stop:
+			return
+		}
+	}
+}
+
+// check checks once. A file system that does not report its space counts as one with enough: a
+// write will fail if it is full.
+func (w *Watch) check() {
+	for _, d := range w.dirs {
+		free, _, err := usage(d.Dir)
+		if err != nil || free >= d.Reserve {
+			continue
+		}
+		err = fmt.Errorf("%w: %s has %s left, and writes need %s: make room there", ErrFull, d.Dir,
+			humanize.IBytes(free), humanize.IBytes(d.Reserve))
+		if w.full.Swap(&err) == nil {
+			w.report(err)
+		}
+		return
+	}
+	if w.full.Swap(nil) != nil {
+		w.report(nil)
+	}
+}

@@ -1,0 +1,198 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// Keys get other owners when replicas are added and dropped. Without a fault no increment is lost.
+func TestSimIncrementsSurviveMoves(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 4, shards: 2, replicas: 1, replaceAfter: time.Second}, func(w *world) {
+		w.net.SetQuality(5*time.Millisecond, 0)
+		var counters []history.Workload
+		for _, key := range w.fill(w.n(1), "counter", 6, "0") {
+			counters = append(counters, history.Increments(key))
+		}
+		l := w.startLoad(w.machines, 2*time.Millisecond, counters...)
+		l.stableOwners = true
+		for _, replicas := range []int{4, 2, 3, 1} {
+			w.must(w.setReplicas(w.n(1), replicas))
+			time.Sleep(time.Second)
+			w.awaitHealthy()
+		}
+		w.noFailures(l.finish())
+	})
+}
+
+// All controllers are killed when a replica has removed its files, and the map still lists it.
+func TestSimAllKilledJustAfterAMove(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 6, durable: true}, func(w *world) {
+		old := w.fill(w.n(1), "old", 1, "old") // a replica that has never written waits longest
+		w.must(w.setReplicas(w.n(1), 2))
+		for w.journal.count("closed a replica") < w.shards {
+			time.Sleep(time.Millisecond)
+		}
+		w.kill(w.machines...)
+		w.start(w.machines...)
+		w.awaitHealthy()
+		w.must(w.have(old, "old"))
+	})
+}
+
+// A controller leaves for good and its replicas move; then it joins and gets some back. Clients of the others
+// see no failure.
+func TestSimLeaveAndJoin(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 4, shards: 4, replaceAfter: 4 * time.Second}, func(w *world) {
+		kept, leaver := w.fill(w.n(1), "kept", 100, "v"), w.n(4)
+		l := w.startLoad(w.except(leaver), 2*briskly, history.Registers, history.UniqueSets)
+		w.leave(leaver)
+		w.awaitHealthy()
+		w.start(leaver)
+		w.awaitShare(leaver)
+		w.must(w.have(kept, "v"))
+		h := l.finish()
+		w.noFailures(h)
+		if i := slices.IndexFunc(h, func(e history.Event) bool { return time.Duration(e.Return-e.Call) > noOutage }); i >= 0 {
+			w.t.Errorf("too slow: %v", h[i])
+		}
+	})
+}
+
+// A controller is killed and replaced, also as a voter of the directory, and then it joins again.
+func TestSimControllerReplacedAndAdded(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 4, shards: 4, replaceAfter: 4 * time.Second}, func(w *world) {
+		kept, victim := w.fill(w.n(1), "kept", 100, "v"), w.n(4)
+		l := w.startLoad(w.except(victim), 2*briskly, history.Registers)
+		time.Sleep(time.Second)
+		killed := l.now()
+		l.rules.MayLose = func(e history.Event) bool { return e.Call <= killed }
+		w.kill(victim)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
+		w.await("the directory has three voters", func() error {
+			if voters := w.stat(w.n(1), "voters"); voters != 3 {
+				return fmt.Errorf("it has %d", voters)
+			}
+			return nil
+		})
+		w.start(victim)
+		w.awaitShare(victim)
+		w.noGap(l.finish(), time.Second)
+	})
+}
+
+// While a replica is copied, its source, its target or a third holder fails for a while.
+func TestSimFaultDuringAMove(t *testing.T) {
+	faults := map[string]func(w *world, m *machine){
+		"killed":  func(w *world, m *machine) { w.kill(m) },
+		"cut off": func(w *world, m *machine) { w.partition(m) },
+	}
+	slowly := func(c *controller.Config) { c.RepairRate = 64 << 10 }
+	for name, fault := range faults {
+		for _, role := range []string{admin.Leaving, admin.Filling, admin.Serving} {
+			t.Run(name+"/"+role, func(t *testing.T) {
+				s := shape{controllers: 3, shards: 2, replicas: 2, replaceAfter: 4 * time.Second, tune: slowly}
+				bothStorages(t, outerLevels, s, func(w *world) {
+					value := strings.Repeat("v", 4<<10)
+					kept := w.fill(w.n(1), "kept", 150, value)
+					w.start(w.addMachine())
+					victim := w.awaitMoving(role)
+					fault(w, victim)
+					time.Sleep(8 * time.Second)
+					if w.heal(); victim.process == nil {
+						w.start(victim)
+					}
+					w.awaitHealthy()
+					w.awaitValues(kept, value)
+				})
+			})
+		}
+	}
+}
+
+// awaitMoving waits until a shard is being copied, and returns the controller whose replica of it has a state.
+func (w *world) awaitMoving(state string) (m *machine) {
+	w.t.Helper()
+	w.await("a replica is being copied", func() error {
+		p, err := w.placement(w.n(1))
+		for _, sh := range p.Shards {
+			by := make(map[string]string)
+			for _, r := range sh.Replicas {
+				by[r.State] = r.Controller
+			}
+			if len(by) == 3 && by[admin.Filling] != "" && by[state] != "" {
+				m = w.named(by[state])
+				return nil
+			}
+		}
+		return fmt.Errorf("none is (%v)", err)
+	})
+	return m
+}
+
+// One of two replicas is killed while a third one joins them.
+func TestSimOneOfTwoKilledWhileAThirdJoins(t *testing.T) {
+	for _, delay := range []time.Duration{0, 300 * time.Millisecond, 400 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3, shards: 3, replicas: 2}, func(w *world) {
+				kept := w.fill(w.n(1), "kept", 40, "v")
+				l := w.startLoad(w.machines[:2], briskly, history.UniqueSets)
+				w.must(w.setReplicas(w.n(1), 3))
+				time.Sleep(delay)
+				w.kill(w.n(3))
+				time.Sleep(3 * time.Second)
+				w.start(w.n(3))
+				w.awaitHealthy()
+				w.must(w.have(kept, "v"))
+				l.finish()
+			})
+		})
+	}
+}
+
+// A controller that restarts has its shards from its disk, and gets what was written meanwhile.
+func TestSimShardsReturnFromDisk(t *testing.T) {
+	everyLevel(t, allLevels, shape{controllers: 3, shards: 4, durable: true}, func(w *world) {
+		all := w.fill(w.n(1), "k", 40, "old")
+		w.must(w.stop(w.n(3)))
+		changed := w.fill(w.n(1), "k", 20, "new")
+		w.start(w.n(3))
+		w.awaitHealthy()
+		w.must(errors.Join(w.have(changed, "new"), w.have(all[20:], "old")))
+		if w.journal.count("loaded the state from disk") < w.shards {
+			w.t.Error("some shard was not loaded from disk")
+		}
+	})
+}
+
+// One of two replicas is killed, an operator wants one less, and the leader of the map is paused. It hears from no
+// replica then, and must not guess which one to drop.
+func TestSimReplicaDroppedByALeaderThatHearsNobody(t *testing.T) {
+	for killed := range 3 {
+		for _, offset := range []int{1, 2} {
+			t.Run(fmt.Sprint(killed, offset), func(t *testing.T) {
+				simulate(t, shape{level: linearizable, controllers: 3, shards: 3, replicas: 2, replaceAfter: shortReplace}, func(w *world) {
+					victim, paused := w.machines[killed], w.machines[(killed+offset)%3]
+					kept := w.fill(paused, "kept", 40, "v")
+					w.kill(victim)
+					time.Sleep(1200 * time.Millisecond)
+					w.must(w.setReplicas(paused, 1))
+					w.freeze(paused)
+					time.Sleep(4500 * time.Millisecond)
+					w.heal()
+					w.start(victim)
+					w.awaitHealthy()
+					w.must(w.have(kept, "v"))
+				})
+			})
+		}
+	}
+}

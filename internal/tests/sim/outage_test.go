@@ -1,0 +1,286 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// bystander returns a controller that is none of some.
+func (w *world) bystander(involved ...*machine) *machine { return w.except(involved...)[0] }
+
+// One broken link costs a client under a second, once, however long it lasts.
+func TestSimBrokenLink(t *testing.T) {
+	for name, c := range map[string]struct {
+		replicas int
+		ends     func(w *world, holders []*machine) (a, b *machine)
+	}{
+		"to a holder":         {3, func(w *world, h []*machine) (a, b *machine) { return w.bystander(h...), h[0] }},
+		"to the only holder":  {1, func(w *world, h []*machine) (a, b *machine) { return w.bystander(h...), h[0] }},
+		"between two holders": {2, func(_ *world, h []*machine) (a, b *machine) { return h[1], h[0] }},
+	} {
+		for _, oneWay := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/one way %v", name, oneWay), func(t *testing.T) {
+				everyLevel(t, outerLevels, shape{controllers: 5, shards: 5, replicas: c.replicas}, func(w *world) {
+					a, b := c.ends(w, w.holders(w.firstShard()))
+					writers := w.startWriters(a, b, w.bystander(a, b))
+					time.Sleep(time.Second)
+					if w.cut(a, b); !oneWay {
+						w.cut(b, a)
+					}
+					time.Sleep(15 * time.Second)
+					w.awaitValues(w.fill(a, "during", 30, "v"), "v")
+					w.heal()
+					time.Sleep(8 * time.Second)
+					for _, wr := range writers {
+						if wr.finish(); wr.lost >= time.Second {
+							w.t.Errorf("a client has waited for %v; errors: %q", wr.lost, wr.failures)
+						}
+					}
+					w.awaitHealthy()
+				})
+			})
+		}
+	}
+}
+
+// The longest time without a write at a healthy controller, when another one fails.
+func TestSimOutageOfAHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault   func(w *world, m *machine)
+		ordered time.Duration
+	}{
+		"killed":  {func(w *world, m *machine) { w.kill(m) }, time.Second},
+		"paused":  {(*world).freeze, 2500 * time.Millisecond},
+		"cut off": {func(w *world, m *machine) { w.partition(m) }, 2500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 5, shards: 16}, func(w *world) {
+				limit := c.ordered
+				if w.gossips() {
+					limit = time.Second
+				}
+				victim := w.n(2)
+				writers := w.startWriters(w.except(victim)...)
+				time.Sleep(time.Second)
+				c.fault(w, victim)
+				time.Sleep(10 * time.Second)
+				for _, wr := range writers {
+					if wr.finish(); wr.longest >= limit {
+						w.t.Errorf("no write for %v; errors: %q", wr.longest, wr.failures)
+					}
+				}
+			})
+		})
+	}
+}
+
+// Connections that have used a holder some time ago stay open when that restarts or dies.
+func TestSimIdleConnectionsSurviveTheirHolder(t *testing.T) {
+	for name, fault := range map[string]func(w *world){
+		"restart": func(w *world) { w.restart(w.n(1)) },
+		"kill":    func(w *world) { w.kill(w.n(1)) },
+		"rolling restart": func(w *world) {
+			for _, m := range w.except(w.n(3)) {
+				w.restart(m)
+				w.awaitHealthy()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bothStorages(t, gossipLevels, shape{controllers: 4, shards: 8, replicas: 2}, func(w *world) {
+				all := w.fill(w.n(3), "k", 64, "v")
+				readAll := func(c *history.Client) {
+					for _, key := range all {
+						if out := c.Do(history.Op{Kind: history.Get, Key: key}, 0); out.Value != "v" {
+							w.t.Fatalf("%s: %v", key, out)
+						}
+					}
+				}
+				soon, later := w.connect(w.n(3)), w.connect(w.n(3))
+				readAll(soon)
+				readAll(later)
+				time.Sleep(2 * time.Second)
+				fault(w)
+				readAll(soon)
+				time.Sleep(10 * time.Second)
+				readAll(later)
+			})
+		})
+	}
+}
+
+// A connection whose write only an unreachable holder has is closed: it must not miss that write.
+func TestSimConnectionNeverMissesItsOwnWrite(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 3, replicas: 2}, func(w *world) {
+		holders := w.holders(w.firstShard())
+		at, all := w.bystander(holders...), keys("k", 40)
+		conns := make([]*history.Client, len(all))
+		// The first holder reaches the controller of the clients, and nothing gets to the second one.
+		w.partition(holders[1])
+		for i, key := range all {
+			conns[i] = w.connect(at)
+			if out := conns[i].Do(history.Op{Kind: history.Set, Key: key, Value: "v"}, 0); out.Status != history.Stored {
+				conns[i] = nil
+			}
+		}
+		w.resetConnections(holders[0]) // or its kernel would still deliver the writes
+		w.kill(holders[0])
+		w.heal()
+		time.Sleep(10 * time.Second)
+		lost := 0
+		for i, key := range all {
+			if conns[i] == nil || w.do(at, history.Op{Kind: history.Get, Key: key}).Status != history.Miss {
+				continue
+			}
+			lost++
+			if out := conns[i].Do(history.Op{Kind: history.Get, Key: key}, 0); !strings.Contains(out.Value, "connect again") {
+				w.t.Errorf("the connection that has set %s gets %v", key, out)
+			}
+		}
+		if lost == 0 {
+			w.t.Error("no write was lost, so nothing was tested")
+		}
+	})
+}
+
+// Clients of the other controllers notice nothing of a rolling restart.
+func TestSimRollingRestart(t *testing.T) {
+	for name, s := range map[string]shape{"one shard": {controllers: 3}, "shards": {controllers: 4, shards: 4}} {
+		t.Run(name, func(t *testing.T) {
+			bothStorages(t, allLevels, s, func(w *world) {
+				l := w.startLoad(w.machines[:1], briskly, history.Registers, history.Counters, history.UniqueSets)
+				for _, m := range w.machines[1:] {
+					time.Sleep(time.Second)
+					began := time.Now()
+					w.restart(m)
+					if took := time.Since(began); took > 2*time.Second {
+						w.t.Errorf("%v takes %v to stop", m, took)
+					}
+					w.awaitHealthy()
+				}
+				w.noFailures(l.finish())
+			})
+		})
+	}
+}
+
+// Controllers without data-dir are stopped, among them all holders of a shard.
+func TestSimOrderlyStopsKeepTheLastCopy(t *testing.T) {
+	for name, stop := range map[string]func(w *world, holders []*machine){
+		"at once": func(w *world, holders []*machine) { w.must(w.stop(holders...)) },
+		"in turn": func(w *world, holders []*machine) {
+			for _, m := range holders {
+				w.must(w.stop(m))
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, allLevels, shape{controllers: 6, shards: 6}, func(w *world) {
+				old := w.fill(w.n(1), "old", 100, "old")
+				holders := w.holders(w.firstShard())
+				l := w.startLoad(w.except(holders...), 50*time.Millisecond, history.UniqueSets)
+				time.Sleep(time.Second)
+				stop(w, holders)
+				time.Sleep(time.Second)
+				w.must(w.have(old, "old"))
+				l.finish()
+			})
+		})
+	}
+}
+
+// The stop of a whole cluster does not wait for a controller that could take the data.
+func TestSimWholeClusterStops(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 2}, func(w *world) {
+		w.fill(w.n(1), "old", 20, "old")
+		began := time.Now()
+		w.must(w.stop(w.machines...))
+		if took := time.Since(began); took > 8*time.Second {
+			w.t.Errorf("it takes %v", took)
+		}
+	})
+}
+
+// A controller that cannot hand over a last copy does not exit with success.
+func TestSimStopThatLosesACopyFails(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 1}, func(w *world) {
+		w.fill(w.n(1), "old", 20, "old")
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		if w.stop(w.n(3)) == nil {
+			w.t.Error("the exit is clean")
+		}
+	})
+}
+
+// awaitShare waits until a controller has about as many replicas as the others.
+func (w *world) awaitShare(m *machine) {
+	w.t.Helper()
+	w.await(fmt.Sprint(m, " has its share"), func() error {
+		p, err := w.placement(m)
+		if err != nil {
+			return err
+		}
+		held, all := 0, 0
+		for _, sh := range p.Shards {
+			all += len(w.holders(sh))
+			if slices.Contains(w.holders(sh), m) {
+				held++
+			}
+		}
+		if held < all/len(w.running()) {
+			return fmt.Errorf("it has %d of %d replicas", held, all)
+		}
+		return w.health()
+	})
+}
+
+// A read that is in transit when its holder dies is repeated at another one. (At linearizable it would wait
+// for an election there.)
+func TestSimReadInTransitIsRepeated(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 4, shards: 8}, func(w *world) {
+		w.net.SetQuality(20*time.Millisecond, 0)
+		all, readers := w.fill(w.n(1), "k", 32, "v"), w.except(w.n(1))
+		for _, m := range readers {
+			w.doAll(m, history.Get, all, "") // so that it knows the clocks of the holders
+		}
+		var reading sync.WaitGroup
+		for _, m := range readers {
+			for _, key := range all {
+				c := w.pipeline(m)
+				reading.Go(func() {
+					if err := c.ask("mg "+key+" v\r\n", "VA 1\r\nv\r\n"); err != nil {
+						w.t.Errorf("%s at %v: %v", key, m, err)
+					}
+				})
+			}
+		}
+		time.Sleep(5 * time.Millisecond)
+		w.kill(w.n(1))
+		reading.Wait()
+	})
+}
+
+// All other owners fall silent while many commands wait for them. These go from owner to owner, and end here.
+func TestSimAllOwnersFallSilent(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 2}, func(w *world) {
+		time.Sleep(time.Second)
+		w.partition(w.n(1))
+		began := time.Now()
+		waiting := w.doAll(w.n(1), history.Add, keys("waiting", 100), "v")
+		later := w.doAll(w.n(1), history.Add, keys("later", 100), "v")
+		const inTransit = 2 * 2 * 2 // two frames for each owner in each shard
+		if failed := having(history.Unknown, waiting); len(failed) > inTransit {
+			w.t.Errorf("%d commands fail, one with %v", len(failed), waiting[failed[0]])
+		}
+		if stored, took := len(having(history.Stored, later)), time.Since(began); stored != len(later) || took >= time.Second {
+			w.t.Errorf("after %v, %d later ones are stored", took, stored)
+		}
+	})
+}

@@ -1,0 +1,90 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// setsOf returns a pipeline of sets.
+func setsOf(keys []string, size int) string {
+	var sets strings.Builder
+	for _, key := range keys {
+		fmt.Fprintf(&sets, "set %s 0 0 %d\r\n%s\r\n", key, size, strings.Repeat("v", size))
+	}
+	return sets.String()
+}
+
+// Clients send several times as much as the links carry within op-timeout. They are slowed down, and a light
+// client is not.
+func TestSimOverload(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 64 << 20 }
+	for name, c := range map[string]struct {
+		shards, clients int
+		sets            []string
+		size            int
+	}{
+		"large values": {1, 90, keys("key", 1), 500 << 10},
+		"pipelines":    {1, 1500, keys("key", 32), 1000},
+		"shards":       {3, 1500, keys("key", 32), 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3, shards: c.shards, tune: small}, func(w *world) {
+				w.net.SetQuality(30*time.Millisecond, 0)
+				light := w.startWriter(w.n(2), history.Set)
+				sets, stored := setsOf(c.sets, c.size), strings.Repeat("STORED\r\n", len(c.sets))
+				var clients sync.WaitGroup
+				var report sync.Once
+				for i := range c.clients {
+					p := w.pipeline(w.machines[i%3])
+					clients.Go(func() {
+						defer p.Close()
+						for range 2 {
+							if err := p.ask(sets, stored); err != nil {
+								report.Do(func() { w.t.Error(err) })
+								return
+							}
+						}
+					})
+				}
+				clients.Wait()
+				if light.finish(); len(light.failures) > 0 {
+					w.t.Errorf("the light client: %q", light.failures)
+				}
+			})
+		})
+	}
+}
+
+// Without a quorum nothing makes room, and batches do not wait for their turn to time out.
+func TestSimOverloadWithoutAQuorum(t *testing.T) {
+	everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3}, func(w *world) {
+		w.partition(w.n(1))
+		set, began := setsOf(keys("key", 1), 500<<10), time.Now()
+		var clients sync.WaitGroup
+		for range 50 {
+			p := w.pipeline(w.n(1))
+			clients.Go(func() {
+				defer p.Close()
+				io.WriteString(p, set) // the read reports an error
+				reply, err := p.replies.ReadString('\n')
+				if took := time.Since(began); !strings.HasPrefix(reply, "SERVER_ERROR") || took > 2100*time.Millisecond {
+					w.t.Errorf("%q after %v: %v", reply, took, err)
+				}
+			})
+		}
+		clients.Wait()
+		w.heal()
+		w.awaitHealthy()
+		p := w.pipeline(w.n(1))
+		defer p.Close()
+		w.must(p.ask(set, "STORED\r\n"))
+	})
+}

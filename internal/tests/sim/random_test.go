@@ -1,0 +1,369 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// A seed chooses a cluster and its story: a few episodes, in each of which an operator may begin a change,
+// faults come and overlap, everything heals, and the cluster must become healthy. Clients work at all
+// controllers meanwhile, and the checkers judge what they have seen.
+
+const (
+	quickSeeds = 40
+	episodes   = 3
+	// shortReplace is the replace-after of most clusters, and longFault the longest step of an episode.
+	shortReplace = 4 * time.Second
+	longFault    = 14 * time.Second
+)
+
+// milestones are states that the runs are meant to reach, each with a text of the log or the story that
+// shows it, and the number of seeds among which it is certain to occur.
+var milestones = []struct {
+	text  string
+	seeds uint64
+}{
+	{"a shard has moved to this controller", quickSeeds},
+	{"resharded: clients use the new shards", 200},
+	{"resharding failed", 200},
+	{"the keys of a keyspace have migrated", 200},
+	{"a keyspace could not be changed", 200},
+	{"continuing with this one", 200},
+	{"it begins anew", 1000},
+	{"reconciled with a peer", quickSeeds},
+	{"expelled a controller", 1000},
+	{"loaded the state from disk", quickSeeds},
+	{"another controller relays", quickSeeds},
+	{"handing over the last copy", 1000},
+	{"kill all", 200},
+	{"locks are exclusive", 200},
+	{"aimed at a step", 200},
+}
+
+func TestSimSeeds(t *testing.T) {
+	first, seeds := setting(t, "ATTUNE_SIM_FIRST", 0), setting(t, "ATTUNE_SIM_SEEDS", quickSeeds)
+	var mu sync.Mutex
+	reached := make(map[string]int) // in how many runs
+	t.Cleanup(func() {
+		for _, m := range milestones {
+			if reached[m.text] == 0 && seeds >= m.seeds {
+				t.Errorf("no run has reached %q", m.text)
+			}
+		}
+		for _, text := range slices.Sorted(maps.Keys(reached)) {
+			t.Logf("%5d runs: %s", reached[text], text)
+		}
+	})
+	for seed := first; seed < first+seeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			simulate(t, shapeOf(seed), func(w *world) {
+				play(w)
+				mu.Lock()
+				defer mu.Unlock()
+				for _, m := range milestones {
+					if w.journal.count(m.text) > 0 || strings.Contains(w.journal.story(), m.text) {
+						reached[m.text]++
+					}
+				}
+			})
+		})
+	}
+}
+
+// Tests whose names begin with TestSim run without the race detector, which makes them ten times slower.
+func TestSeedsForTheRaceDetector(t *testing.T) {
+	for seed := range uint64(4) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { simulate(t, shapeOf(seed), play) })
+	}
+}
+
+func shapeOf(seed uint64) shape {
+	r := rand.New(rand.NewPCG(seed, 2))
+	s := shape{seed: seed, level: allLevels[seed%4], durable: seed/4%2 == 1, controllers: 3 + r.IntN(3), replaceAfter: shortReplace}
+	s.shards = []int{1, 2, 4, 4}[r.IntN(4)]
+	s.replicas = []int{1, 2, 2, 3, 3, 3}[r.IntN(6)]
+	if r.IntN(5) == 0 {
+		s.replaceAfter = 0
+	}
+	if s.gossips() && r.IntN(8) == 0 {
+		s.tombstoneMaxAge = time.Minute // the least
+	}
+	return s
+}
+
+// story is the state of a random run.
+type story struct {
+	*world
+	load  *load
+	delay time.Duration // of the healthy network
+
+	divided     bool // it has several shards, or a resharding was begun
+	leastCopies int  // of a shard, since the cluster was last healthy
+	operating   sync.WaitGroup
+
+	// The episode in progress.
+	began      int64 // by the clock of the load
+	disturbed  bool  // the network is, or a controller is down
+	memoryLost bool  // a controller without data-dir has ended without a handover
+	risks      []window
+}
+
+// window is a time in which writes at causal and eventual may be lost by the rules of the level.
+type window struct {
+	from, to  int64
+	onlyReads bool // may have seen writes that were not on disk yet
+}
+
+func play(w *world) {
+	s := &story{world: w, delay: simnet.LocalDelay, divided: w.shards > 1, leastCopies: w.replicas}
+	if w.rand.IntN(3) == 0 {
+		s.delay = w.between(time.Millisecond, 10*time.Millisecond)
+	}
+	w.net.SetQuality(s.delay, 0)
+	var workloads []history.Workload
+	for i, load := range []history.Workload{history.Registers, history.CASRegisters, history.Counters, history.Appends, history.Removals, history.Locks} {
+		if (i+int(w.seed/8))%3 == 0 {
+			workloads = append(workloads, load)
+		}
+	}
+	workloads = append(workloads, history.UniqueSets)
+	for i := range workloads {
+		workloads[i].Prefix = []string{"k:", "o:"}[w.rand.IntN(2)]
+	}
+	s.load = w.startLoad(w.machines, 200*time.Millisecond, workloads...)
+	for range episodes {
+		time.Sleep(w.between(0, time.Second))
+		s.episode()
+	}
+	time.Sleep(time.Second)
+	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
+	s.load.finish()
+	if w.journal.count("all replicas of a shard are lost") > 0 {
+		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
+	}
+}
+
+func (s *story) mayLose(e history.Event) bool {
+	return slices.ContainsFunc(s.risks, func(r window) bool {
+		return e.Return >= r.from && e.Call <= r.to && (!r.onlyReads || e.Op.Kind == history.Get)
+	})
+}
+
+func (s *story) episode() {
+	s.began, s.disturbed, s.memoryLost = s.load.now(), false, false
+	aim := s.operate()
+	for i := range 1 + s.rand.IntN(3) {
+		s.fault(aim)
+		aim = nil
+		lasts := s.between(200*time.Millisecond, longFault)
+		if s.rand.IntN(2) == 0 {
+			lasts = s.between(100*time.Millisecond, 3*time.Second)
+		}
+		time.Sleep(lasts)
+		if i == 0 && s.rand.IntN(3) == 0 {
+			s.operate() // in the middle of a fault
+		}
+	}
+	if s.tombstoneMaxAge != 0 && s.rand.IntN(episodes) == 0 {
+		time.Sleep(s.tombstoneMaxAge + 15*time.Second)
+	}
+	s.heal()
+	s.net.SetQuality(s.delay, 0)
+	for _, m := range s.machines {
+		if m.process == nil {
+			time.Sleep(s.between(0, 500*time.Millisecond))
+			s.start(m)
+		}
+	}
+	s.operating.Wait()
+	s.awaitHealthy()
+	if s.gossips() && !s.durable {
+		s.awaitReplication() // else a kill in the next episode may take writes of this one along
+	}
+	if p, err := s.placement(s.n(1)); err == nil {
+		s.leastCopies = min(p.Replicas, len(s.machines))
+	}
+	if s.journal.count("expelled a controller") > 0 {
+		s.risks = append(s.risks, window{from: s.began - int64(history.ReplicationDelay), to: s.load.now()})
+	}
+}
+
+// awaitReplication waits until all controllers see each other, and then for as long as replication may take.
+func (s *story) awaitReplication() {
+	s.await("all controllers see each other", func() error {
+		for _, m := range s.machines {
+			stats := s.stats(m)
+			for _, other := range s.machines {
+				if line := stats["member_"+other.name]; !strings.HasPrefix(line, "ready ") {
+					return fmt.Errorf("%v sees %v as %q", m, other, line)
+				}
+			}
+		}
+		return nil
+	})
+	time.Sleep(history.ReplicationDelay)
+}
+
+// any returns a running controller, or nil.
+func (s *story) any() *machine {
+	running := s.running()
+	if len(running) == 0 {
+		return nil
+	}
+	return running[s.rand.IntN(len(running))]
+}
+
+// operate begins a command of an operator, and returns in the middle of the change. The result, unless
+// nil, is a controller that has just taken one of its steps.
+func (s *story) operate() (aim *machine) {
+	at := s.any()
+	if at == nil {
+		return nil
+	}
+	choice := s.rand.IntN(6)
+	if _, err := s.placement(at); err != nil && choice < 4 {
+		replicas := 2 + s.rand.IntN(2)
+		s.divided, s.leastCopies = true, min(s.leastCopies, replicas)
+		return s.change(config.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
+	} else if err != nil {
+		return nil
+	}
+	switch choice {
+	case 0:
+		option := fmt.Sprint("shards=", 1+s.rand.IntN(3))
+		return s.change(config.Migration, migrationSteps, func() { _ = s.setKeyspace(at, "k:", option) })
+	case 1:
+		return s.change(config.Migration, migrationSteps, func() { s.changeLevelOfLocks(at) })
+	case 2, 3:
+		replicas := 1 + s.rand.IntN(3)
+		s.leastCopies = min(s.leastCopies, replicas)
+		s.operating.Go(func() { _ = s.setReplicas(at, replicas) })
+		time.Sleep(s.between(0, 1500*time.Millisecond)) // a move takes about as long
+	case 4:
+		if len(s.machines) <= s.controllers && !s.disturbed {
+			s.start(s.addMachine())
+			time.Sleep(s.between(shortReplace, shortReplace+2*time.Second))
+		}
+	}
+	return nil
+}
+
+// change runs a command, and returns a controller when that has taken a random step; nil if none does.
+func (s *story) change(kind config.Change, steps int, command func()) *machine {
+	reached := s.atStep(kind, s.rand.IntN(steps))
+	s.operating.Go(command)
+	select {
+	case m := <-reached:
+		s.journal.note("aimed at a step of a %s at %v", kind, m)
+		if s.rand.IntN(3) == 0 {
+			time.Sleep(s.between(0, 200*time.Millisecond)) // it may just be committed
+		}
+		return m
+	case <-time.After(3 * time.Second):
+		return nil
+	}
+}
+
+// changeLevelOfLocks makes a prefix linearizable. From the moment of success no lock may be granted twice,
+// wherever its clients are.
+func (s *story) changeLevelOfLocks(at *machine) {
+	machines := slices.Clone(s.machines)
+	prefix := fmt.Sprintf("lock%d:", time.Now().UnixMilli())
+	if s.setKeyspace(at, prefix, "level=linearizable") != nil {
+		return
+	}
+	if twice := s.grantedTwice(keys(prefix, 12), machines...); len(twice) > 0 {
+		s.t.Errorf("granted twice after the keyspace became linearizable: %v", twice)
+	}
+	s.journal.note("locks are exclusive")
+}
+
+// fault begins a fault, at a controller unless that is nil. It lasts until the end of the episode.
+func (s *story) fault(m *machine) {
+	if m == nil || m.process == nil || s.rand.IntN(3) == 0 {
+		m = s.any()
+	}
+	if m == nil {
+		return
+	}
+	others := s.except(m)
+	other := others[s.rand.IntN(len(others))]
+	switch s.rand.IntN(12) {
+	case 0, 1:
+		if s.mayEnd() {
+			s.kill(m)
+		}
+	case 2:
+		s.stopInOrder(m)
+	case 3:
+		if s.durable && s.mayEnd() {
+			s.journal.note("kill all")
+			s.kill(s.running()...)
+		}
+	case 4, 5:
+		s.partition(m)
+	case 6:
+		s.partition(m, other)
+	case 7:
+		s.breakLink(m, other)
+	case 8:
+		s.cutOneWay(m)
+	case 9:
+		s.freeze(m)
+	case 10:
+		s.resetConnections(m)
+	case 11:
+		delay, loss := s.between(time.Millisecond, 50*time.Millisecond), s.rand.Float64()/10
+		s.journal.note("delay %v, loss %.2f", delay, loss)
+		s.net.SetQuality(delay, loss)
+	}
+	s.disturbed = true
+}
+
+func (s *story) cutOneWay(m *machine) {
+	if s.rand.IntN(2) == 0 {
+		s.cut(m, s.except(m)...)
+		return
+	}
+	for _, other := range s.except(m) {
+		s.cut(other, m)
+	}
+}
+
+// mayEnd reports whether a controller may end without a handover, and notes what that may cost. The
+// story never destroys the last copy of an item, or a quorum: then any loss would be correct.
+func (s *story) mayEnd() bool {
+	now := s.load.now()
+	if s.durable {
+		s.risks = append(s.risks, window{from: now - int64(history.ReplicationDelay), to: now, onlyReads: true})
+		return true
+	}
+	if s.memoryLost || s.divided && s.leastCopies < 2 {
+		return false
+	}
+	s.memoryLost = true
+	s.risks = append(s.risks, window{from: s.began - int64(history.ReplicationDelay), to: now + int64(patience)})
+	return true
+}
+
+// stopInOrder sends SIGTERM. In a healthy cluster that must lose nothing, with any number of replicas.
+func (s *story) stopInOrder(m *machine) {
+	healthy := !s.disturbed
+	if !healthy && !s.mayEnd() {
+		return
+	}
+	s.memoryLost = true
+	if err := s.stop(m); healthy {
+		s.must(err)
+	}
+}

@@ -1,0 +1,26 @@
+package userinput
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var leadingDays = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)d`)
+
+// Duration parses a duration as [time.ParseDuration] does, in any case, and with days of 24 hours
+// in front: 1d, 1.5d or 1d12h.
+func Duration(s string) (time.Duration, error) {
+	text := strings.ToLower(s)
+	if m := leadingDays.FindStringSubmatch(text); m != nil {
+		days, _ := strconv.ParseFloat(m[1], 64) // too many become +Inf, which is rejected below
+		text = strconv.FormatFloat(days*24, 'f', -1, 64) + "h" + text[len(m[0]):]
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, fmt.Errorf("want a duration such as 500ms or 10s, have %q", s)
+	}
+	return d, nil
+}
