@@ -66,7 +66,7 @@ func (op *Op) Blind() bool { return op.Verb == Set && !op.Mode.Has(IfCAS) }
 // Decide panics on Flush, which does not concern a single key: engines execute it themselves.
 func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 	var item *Item // cur, or nil if it counts as absent
-	if !op.Blind() && (cur.Live(now) || op.Fills() && cur.Claim()) {
+	if !op.Blind() && (cur.Live(now) || (op.Fills() && cur.Claim())) {
 		item = cur
 	}
 	changes := false
@@ -357,7 +357,7 @@ func decimal(v []byte) (n uint64, ok bool) {
 		i++
 	}
 	negative := i < len(v) && v[i] == '-'
-	if negative || i < len(v) && v[i] == '+' {
+	if negative || (i < len(v) && v[i] == '+') {
 		i++
 	}
 	first := i
@@ -368,7 +368,7 @@ func decimal(v []byte) (n uint64, ok bool) {
 		}
 		n = n*10 + digit
 	}
-	if i == first || i < len(v) && v[i] != 0 && !blank(v[i]) {
+	if i == first || (i < len(v) && v[i] != 0 && !blank(v[i])) {
 		return 0, false
 	}
 	if negative {
@@ -378,4 +378,4 @@ func decimal(v []byte) (n uint64, ok bool) {
 	return n, true
 }
 
-func blank(c byte) bool { return c == ' ' || '\t' <= c && c <= '\r' }
+func blank(c byte) bool { return c == ' ' || ('\t' <= c && c <= '\r') }

@@ -282,7 +282,7 @@ func TestMemcachedStories(t *testing.T) {
 		for _, line := range s.lines {
 			waits = waits || strings.HasPrefix(line[0], "wait")
 		}
-		if waits || old && strings.HasSuffix(s.name, "(new)") {
+		if waits || (old && strings.HasSuffix(s.name, "(new)")) {
 			continue
 		}
 		ran++
@@ -401,7 +401,7 @@ func (d *decider) send(t *testing.T, line string) string {
 		res.Stamped(&change)
 	}
 	if it, ok := d.items[key]; ok { // as a replica records uses
-		it.Fetched = op.Verb == Get || it.Fetched && change.Item.Stored != change.Item.Version
+		it.Fetched = op.Verb == Get || (it.Fetched && change.Item.Stored != change.Item.Version)
 		it.Accessed = d.now / 1000
 		d.items[key] = it
 	}

@@ -196,7 +196,7 @@ func TestDecideFill(t *testing.T) {
 		if !claimed.Absent || cur.Live(now) || !cur.Claim() {
 			t.Fatalf("claimed: %+v, the item is %+v", claimed, cur)
 		}
-		if res := do(between.op); res.Status == Hit && !res.Absent || res.Status == Deleted {
+		if res := do(between.op); (res.Status == Hit && !res.Absent) || res.Status == Deleted {
 			t.Errorf("%s: it found the claim: %+v", name, res)
 		}
 		if res := do(fill(claimed.Item.CAS)); res.Status != between.want {

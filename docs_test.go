@@ -24,13 +24,13 @@ func TestLinks(t *testing.T) {
 	anchors := make(map[string]map[string]bool) // by page
 	found := 0
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() && strings.HasPrefix(d.Name(), ".") && file != "." || d.Name() == "testdata" {
+		if err != nil || (d.IsDir() && strings.HasPrefix(d.Name(), ".") && file != ".") || d.Name() == "testdata" {
 			if err == nil {
 				err = fs.SkipDir
 			}
 			return err
 		}
-		if ext := path.Ext(file); d.IsDir() || ext != ".md" && !strings.HasPrefix(filepath.ToSlash(file), "deploy/") {
+		if ext := path.Ext(file); d.IsDir() || (ext != ".md" && !strings.HasPrefix(filepath.ToSlash(file), "deploy/")) {
 			return nil
 		}
 		raw, err := os.ReadFile(file)
@@ -57,7 +57,7 @@ func TestLinks(t *testing.T) {
 				there = anchorsOf(name)
 				anchors[name] = there
 			}
-			if there == nil || anchor != "" && !there[anchor] {
+			if there == nil || (anchor != "" && !there[anchor]) {
 				t.Errorf("%s links to %s, which is not there", file, target)
 			}
 		}

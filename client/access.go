@@ -63,7 +63,7 @@ func (a *Access) dial(ctx context.Context, dial func(ctx context.Context, networ
 	}
 	network, address := endpoint(plain)
 	nc, err := dial(ctx, network, address)
-	if err != nil || !secure && a.User == "" {
+	if err != nil || (!secure && a.User == "") {
 		return nc, err
 	}
 	raw := nc
@@ -96,7 +96,8 @@ func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address stri
 	host := "localhost"
 	if network != "unix" {
 		var err error
-		if host, _, err = net.SplitHostPort(address); err != nil {
+		host, _, err = net.SplitHostPort(address)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -217,7 +217,8 @@ func (c *Cluster) read(conn *socket, h hello) error {
 		path.received()
 		to, from, size := c.Port, h.from, n
 		if kind == kindAddressed {
-			if to, from, kind, n, err = c.readAddress(r, h.from, n); err != nil {
+			to, from, kind, n, err = c.readAddress(r, h.from, n)
+			if err != nil {
 				return err
 			}
 		}

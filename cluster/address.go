@@ -36,7 +36,7 @@ func (d *discovery) followAddress(m *addressState) (moved bool) {
 	}
 	if chosen {
 		now, _, err := d.transport.FinalAdvertiseAddr("", 0)
-		if err != nil || !m.closed && now.Equal(old) {
+		if err != nil || (!m.closed && now.Equal(old)) {
 			return false // the machine has no new address yet
 		}
 		if !now.Equal(old) {

@@ -53,7 +53,8 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 	c := p.cluster
 	var logged time.Time
 	for {
-		if founded, err = c.AwaitBootstrap(ctx); err != nil {
+		founded, err = c.AwaitBootstrap(ctx)
+		if err != nil {
 			return a, false, err
 		}
 		if founded {

@@ -41,7 +41,7 @@ func (d *discovery) resolveConflict(peer endpoint, gossip string) {
 		return // another controller has that address now, or it is this one
 	}
 	age := d.self.age()
-	if age > other.age || age == other.age && d.self.nonce > other.nonce {
+	if age > other.age || (age == other.age && d.self.nonce > other.nonce) {
 		d.self.warnings.error(peer.addr, "another controller uses this controller's name: stop it, or start it with another --name", zap.String("name", d.self.o.Name))
 		return
 	}

@@ -22,7 +22,8 @@ func TestCongested(t *testing.T) {
 	for range cap(blocked) {
 		send(t, a, b.o.ID, Log, testKind, body)
 	}
-	if receive(t, "the first frame", blocked); !a.Congested(b.o.ID) {
+	receive(t, "the first frame", blocked)
+	if !a.Congested(b.o.ID) {
 		t.Error("not congested with 16 MiB unread")
 	}
 	resume()

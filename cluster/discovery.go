@@ -81,7 +81,8 @@ func (d *discovery) openGossip() error {
 	conf.AdvertisePort = conf.BindPort
 	d.bound = net.TCPAddr{IP: net.ParseIP(host), Port: conf.BindPort}
 	if d.self.o.GossipAdvertise != "" {
-		if conf.AdvertiseAddr, conf.AdvertisePort, err = hostPort(d.self.o.GossipAdvertise); err == nil && conf.AdvertiseAddr == anyHost {
+		conf.AdvertiseAddr, conf.AdvertisePort, err = hostPort(d.self.o.GossipAdvertise)
+		if err == nil && conf.AdvertiseAddr == anyHost {
 			err = errors.New("name one address")
 		}
 		if conf.AdvertisePort == 0 {
@@ -101,7 +102,8 @@ func (d *discovery) openGossip() error {
 	}
 	conf.AdvertiseAddr = ip.String()
 	at := &advertised{ip: ip, gossip: net.JoinHostPort(conf.AdvertiseAddr, strconv.Itoa(conf.AdvertisePort))}
-	if at.peer, err = d.advertisedPeer(conf.AdvertiseAddr); err != nil {
+	at.peer, err = d.advertisedPeer(conf.AdvertiseAddr)
+	if err != nil {
 		transport.Shutdown()
 		return fmt.Errorf("the announced peer address: %w", err)
 	}

@@ -87,7 +87,7 @@ func (f *Fault) partitions() bool { return f.Kind == FaultPartition || f.Kind ==
 
 // loses reports whether the next message that f affects is dropped.
 func (f *Fault) loses() bool {
-	return f.partitions() || f.Kind == FaultDrop && rand.IntN(100) < f.Percent
+	return f.partitions() || (f.Kind == FaultDrop && rand.IntN(100) < f.Percent)
 }
 
 // Inject starts a fault that lasts up to [MaxFault]. It returns f with ID and Until. Start
@@ -305,7 +305,7 @@ func (fs *faults) applyIn(r *bufio.Reader, name string, class Class, kind byte, 
 		fs.life.sleep(hold)
 	}
 	switch {
-	case !gone || kind == kindResponse && !fs.partitioned(name):
+	case !gone || (kind == kindResponse && !fs.partitioned(name)):
 		return false, nil
 	case class == Calls && !fs.silent(name):
 		return true, errFault
@@ -323,7 +323,7 @@ func (fs *faults) gossipLost(addr string, anyPort bool) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	lost, _ := fs.fate(fs.members.nameAt(func(name, gossip string) bool {
 		at, _, _ := net.SplitHostPort(gossip)
-		return gossip == addr || anyPort && at == host && fs.partitioned(name)
+		return gossip == addr || (anyPort && at == host && fs.partitioned(name))
 	}))
 	return lost
 }

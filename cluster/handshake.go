@@ -52,7 +52,8 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout + s.o.slack))
 	if at.tls && s.o.TLS.Files != nil {
-		if err = s.startTLS(ctx, conn); err != nil {
+		err = s.startTLS(ctx, conn)
+		if err != nil {
 			return nil, w, err
 		}
 	}
@@ -60,7 +61,8 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 		class: class, cluster: s.hash.Load(), from: s.o.ID, to: id,
 		name: s.o.Name, kind: s.kind(), peer: s.advertised.Load().peer,
 	}
-	if _, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil))); err != nil {
+	_, err = conn.Write(appendFrame([]byte{byte(class)}, kindHello, nil, h.append(nil)))
+	if err != nil {
 		return nil, w, explainTLS(err)
 	}
 	kind, body, err := readSmall(conn)
@@ -72,11 +74,13 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 	case kind != kindWelcome:
 		return nil, w, protocolError("invalid response to HELLO")
 	}
-	if w, err = parseWelcome(body); err != nil {
+	w, err = parseWelcome(body)
+	if err != nil {
 		return nil, w, err
 	}
 	if conn.tls != nil {
-		if err = verifyCert(conn.tls, w.name, at.addr); err != nil {
+		err = verifyCert(conn.tls, w.name, at.addr)
+		if err != nil {
 			return nil, w, err
 		}
 	}

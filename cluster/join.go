@@ -60,7 +60,7 @@ func (s *seeds) addConflict(one, other *memberlist.Node) {
 func (s *seeds) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.resolved || s.hasPeers && !s.reached
+	return !s.resolved || (s.hasPeers && !s.reached)
 }
 
 // join searches for peers until Close: the seeds, and members that died. memberlist does
@@ -235,7 +235,8 @@ func (d *discovery) lookup(ctx context.Context, seed string) ([]string, error) {
 	host, port, err := net.SplitHostPort(seed)
 	if err != nil {
 		_, own, _ := net.SplitHostPort(d.self.advertised.Load().gossip)
-		if host, port, err = net.SplitHostPort(net.JoinHostPort(seed, own)); err != nil {
+		host, port, err = net.SplitHostPort(net.JoinHostPort(seed, own))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -270,7 +271,7 @@ func (d *discovery) isSelf(addr string) bool {
 		return ip.IsLoopback() || isLocal(ip)
 	}
 	// The name localhost mostly has two addresses, only one of which has a listener.
-	return ip.Equal(d.bound.IP) || localhost(ip) && localhost(d.bound.IP)
+	return ip.Equal(d.bound.IP) || (localhost(ip) && localhost(d.bound.IP))
 }
 
 // localhost reports whether the name localhost resolves to an address.

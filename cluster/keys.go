@@ -30,7 +30,8 @@ const plainKey = "plain"
 func ParseGossipKeys(text string) (k GossipKeys, err error) {
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		if strings.EqualFold(line, plainKey) {
@@ -67,7 +68,8 @@ func (g *gossipKeys) open(k GossipKeys) { g.changed, g.current = make(chan struc
 func (g *gossipKeys) configure(conf *memberlist.Config) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ring = nil; len(g.current.Keys) > 0 {
+	g.ring = nil
+	if len(g.current.Keys) > 0 {
 		g.ring, _ = memberlist.NewKeyring(g.current.Keys, g.current.Keys[0]) // ParseGossipKeys validated them
 		conf.Keyring = g.ring
 	}

@@ -49,7 +49,8 @@ func (m *members) markLeft(id uint64, at time.Time) {
 	if r == nil || r.left() || !at.After(r.leftAt) {
 		return
 	}
-	if r.leftAt = at; r.left() {
+	r.leftAt = at
+	if r.left() {
 		m.changedLocked()
 	}
 }

@@ -240,7 +240,8 @@ func (l *link) applyFaults(batch []frame) []frame {
 	for _, f := range batch {
 		gone, hold := l.links.faults.fate(name)
 		gone = gone && (l.class != Calls || f.call != nil || l.links.faults.partitioned(name))
-		if longest = max(longest, hold); gone {
+		longest = max(longest, hold)
+		if gone {
 			if f.call != nil && l.links.faults.silent(name) {
 				f.call.state.CompareAndSwap(callQueued, callSent)
 			} else if f.call != nil {

@@ -151,7 +151,8 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 
 	piece, sent := make([]byte, 1<<20), 0
 	for a.Send(b.o.ID, Log, testKind, piece) {
-		if sent++; sent > 200 {
+		sent++
+		if sent > 200 {
 			t.Fatal("the queue is unbounded")
 		}
 		if sent == 15 {
@@ -319,7 +320,8 @@ func BenchmarkSend(b *testing.B) {
 			done := make(chan struct{}, 1)
 			n := 0
 			y.Handle(testKind, func(uint64, []byte) {
-				if n++; n == b.N {
+				n++
+				if n == b.N {
 					done <- struct{}{}
 				}
 			})

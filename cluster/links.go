@@ -48,7 +48,8 @@ func (ls *links) to(id uint64, class Class) *link {
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if l = ls.byKey[key]; l != nil {
+	l = ls.byKey[key]
+	if l != nil {
 		return l
 	}
 	l = &link{links: ls, stats: &ls.stats[class], id: id, path: ls.paths.to(id), class: class, wakeup: make(chan struct{}, 1)}
@@ -143,7 +144,7 @@ func (ls *links) respondWhenRoom(ctx context.Context, to, id uint64, status byte
 	}
 	f := frame{kind: kindResponse, body: body}
 	putResponse(&f, id, status)
-	for l.full(f) || !l.send(f) && l.full(f) { // another response may have taken the room
+	for l.full(f) || (!l.send(f) && l.full(f)) { // another response may have taken the room
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():

@@ -129,10 +129,11 @@ func Reachable(addr, peer string) string {
 		return "tls:" + Reachable(plain, peer)
 	}
 	host, port, err := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err != nil || host != "" && (ip == nil || !ip.IsUnspecified()) {
+	if ip := net.ParseIP(host); err != nil || (host != "" && (ip == nil || !ip.IsUnspecified())) {
 		return addr // unix sockets are among these
 	}
-	if host, _, err = net.SplitHostPort(peer); err != nil {
+	host, _, err = net.SplitHostPort(peer)
+	if err != nil {
 		return addr
 	}
 	return net.JoinHostPort(host, port)

@@ -22,7 +22,8 @@ func TestNothingStartsAfterTheEnd(t *testing.T) {
 		if life.start(func() { t.Error("runs after the end") }) {
 			t.Error("starts after the end")
 		}
-		if life.wg.Wait(); time.Since(began) != 0 {
+		life.wg.Wait()
+		if time.Since(began) != 0 {
 			t.Error("sleeps beyond the end")
 		}
 	})
@@ -58,11 +59,13 @@ func TestFaultEndsOnTime(t *testing.T) {
 		if _, err := fs.start(Fault{Kind: FaultPause}, MaxFault); err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(MaxFault - time.Nanosecond); !fs.partitioned("b") {
+		time.Sleep(MaxFault - time.Nanosecond)
+		if !fs.partitioned("b") {
 			t.Error("it ended early")
 		}
 		time.Sleep(time.Nanosecond)
-		if synctest.Wait(); fs.active.Load() != nil {
+		synctest.Wait()
+		if fs.active.Load() != nil {
 			t.Error("it goes on")
 		}
 		life.end()
@@ -96,11 +99,13 @@ func TestConnsAreBoundedAndClosed(t *testing.T) {
 		t.Error("one too many is open")
 	}
 	cs.identify(&all[0], connPeer{from: 7})
-	if cs.closeIf(func(p connPeer) bool { return p.from == 7 }); !all[0].closed || all[1].closed {
+	cs.closeIf(func(p connPeer) bool { return p.from == 7 })
+	if !all[0].closed || all[1].closed {
 		t.Error("closed the wrong one")
 	}
 	cs.remove(&all[0])
-	if cs.close(); cs.add(late) || slices.ContainsFunc(all, func(c closable) bool { return !c.closed }) {
+	cs.close()
+	if cs.add(late) || slices.ContainsFunc(all, func(c closable) bool { return !c.closed }) {
 		t.Error("one is open after close")
 	}
 }

@@ -40,7 +40,8 @@ func TestAddSeed(t *testing.T) {
 	if len(settle(t, a)) != 1 {
 		t.Error("did not bootstrap")
 	}
-	if answered, err = a.AddSeed(within(t), b.GossipAddr()); err != nil || len(answered) != 1 { // repeated
+	answered, err = a.AddSeed(within(t), b.GossipAddr())
+	if err != nil || len(answered) != 1 { // repeated
 		t.Errorf("%v, %v", answered, err)
 	}
 	a.Close()

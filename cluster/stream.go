@@ -288,11 +288,13 @@ func (w *chunkWriter) send(b []byte) {
 	if w.err != nil {
 		return
 	}
-	if w.err = w.streams.faults.apply(w.to); w.err != nil {
+	w.err = w.streams.faults.apply(w.to)
+	if w.err != nil {
 		return
 	}
 	w.conn.SetWriteDeadline(time.Now().Add(stuckAfter))
-	if _, w.err = w.conn.Write(b); w.err != nil {
+	_, w.err = w.conn.Write(b)
+	if w.err != nil {
 		return
 	}
 	st := w.streams.stats

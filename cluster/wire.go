@@ -199,7 +199,8 @@ func readBody(r io.Reader, n int) ([]byte, error) {
 		if _, err := io.ReadFull(r, b[have:]); err != nil {
 			return nil, unexpectedEOF(err)
 		}
-		if have = len(b); have == n {
+		have = len(b)
+		if have == n {
 			return b, nil
 		}
 		grown := make([]byte, min(n, 2*have))

@@ -165,7 +165,8 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		sync := disk.None
 		if o.DataDir != "" {
 			var err error
-			if sync, err = disk.ParseSync(o.Sync); err != nil {
+			sync, err = disk.ParseSync(o.Sync)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -188,7 +189,8 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		if o.DataDir != "" {
 			var err error
-			if g.Sync, err = disk.ParseSync(o.Sync); err != nil {
+			g.Sync, err = disk.ParseSync(o.Sync)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -28,7 +28,8 @@ func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged
 	s := new(Salvaged)
 	rest, err := disk.OpenSalvage(dir, disk.Raft)
 	if errors.Is(err, disk.ErrFormat) {
-		if rest, err = disk.OpenSalvage(dir, disk.Journal); err != nil {
+		rest, err = disk.OpenSalvage(dir, disk.Journal)
+		if err != nil {
 			return nil, err
 		}
 		rest.Beyond = true
@@ -37,7 +38,8 @@ func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged
 		s.Replica, err = gossip.Salvage(rest, into)
 	} else if err == nil {
 		rest.Beyond = true
-		if s.Time, err = rest.Written(); err == nil {
+		s.Time, err = rest.Written()
+		if err == nil {
 			s.Replica, s.Clock, err = ordered.Salvage(rest, into)
 		}
 	}

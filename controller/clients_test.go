@@ -123,7 +123,8 @@ func TestGomemcache(t *testing.T) {
 		_, err = c.Decrement("nothing", 1)
 		refused(err, memcache.ErrCacheMiss)
 		ok(c.Set(&memcache.Item{Key: "text", Value: []byte("text")}))
-		if _, err = c.Increment("text", 1); err == nil || !strings.Contains(err.Error(), "non-numeric") {
+		_, err = c.Increment("text", 1)
+		if err == nil || !strings.Contains(err.Error(), "non-numeric") {
 			t.Errorf("Increment of a text: %v", err)
 		}
 

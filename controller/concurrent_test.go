@@ -122,7 +122,8 @@ func TestEveryAppendIsKept(t *testing.T) {
 			for j := range each {
 				word := fmt.Sprintf("%d.%d,", i, j)
 				verb := []string{"append", "prepend"}[i%2]
-				if c.tell("%s log 0 0 %d\r\n%s\r\n", verb, len(word), word); c.reply() != "STORED" {
+				c.tell("%s log 0 0 %d\r\n%s\r\n", verb, len(word), word)
+				if c.reply() != "STORED" {
 					c.t.Error("not stored")
 				}
 			}
@@ -200,7 +201,8 @@ func TestReadersSeeWholeValues(t *testing.T) {
 				buf := make([]byte, size)
 				for range 15 {
 					if i < 2 {
-						if c.tell("set k 0 0 %d\r\n%s\r\n", size, value); c.reply() != "STORED" {
+						c.tell("set k 0 0 %d\r\n%s\r\n", size, value)
+						if c.reply() != "STORED" {
 							c.t.Error("not stored")
 						}
 						continue

@@ -213,7 +213,7 @@ var differences = []difference{
 		name: "touch with a value",
 		why:  "memcached does not look for a value behind the key of touch and gat, and takes it for the next packet; attune refuses the packet",
 		match: packetWhere(func(h header) bool {
-			return (0x1c <= h.opcode && h.opcode <= 0x1e || h.opcode == 0x23 || h.opcode == 0x24) && h.body > h.extras+h.key
+			return ((0x1c <= h.opcode && h.opcode <= 0x1e) || h.opcode == 0x23 || h.opcode == 0x24) && h.body > h.extras+h.key
 		}),
 	},
 }
@@ -349,7 +349,7 @@ func wrongLengths(h header) bool {
 		extras = 4
 	case 0x00, 0x04, 0x09, 0x0c, 0x0d, 0x0e, 0x0f, 0x14, 0x19, 0x1a: // get, delete, append, prepend
 	case 0x08, 0x18: // flush
-		return h.key > 0 || h.extras != h.body || h.extras != 0 && h.extras != 4
+		return h.key > 0 || h.extras != h.body || (h.extras != 0 && h.extras != 4)
 	case 0x07, 0x0a, 0x0b, 0x17: // quit, noop, version
 		return h.body > 0
 	default:
@@ -428,7 +428,8 @@ func fixed(p pair, s script, memcached, attune []byte) string {
 		if d.fix == nil || firstMatch(p, d, s) == nil {
 			continue
 		}
-		if memcached, attune = d.fix(memcached, attune); bytes.Equal(memcached, attune) {
+		memcached, attune = d.fix(memcached, attune)
+		if bytes.Equal(memcached, attune) {
 			return d.name
 		}
 	}

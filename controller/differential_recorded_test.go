@@ -65,7 +65,8 @@ func readRecorded(t *testing.T, file string) (all []recordedScript) {
 		}
 		n, err := strconv.Atoi(first)
 		text, err2 := strconv.Unquote(rest)
-		if err = errors.Join(err, err2); err != nil {
+		err = errors.Join(err, err2)
+		if err != nil {
 			t.Fatalf("%s: %q: %v", file, line, err)
 		}
 		r := &all[len(all)-1]
@@ -115,7 +116,8 @@ func TestLikeRecordedMemcached(t *testing.T) {
 				var got []byte
 				for try := 0; ; try++ {
 					var err error
-					if got, err = replies(addr, s, 0); err != nil {
+					got, err = replies(addr, s, 0)
+					if err != nil {
 						t.Fatal(err)
 					}
 					if fixed(pair{}, s, r.replies, got) != "" {

@@ -85,7 +85,7 @@ func (c *canon) text(reply []byte) []byte {
 			}
 			words := bytes.Split(line, []byte(" "))
 			for i, w := range words {
-				if i == 0 || len(w) < 2 || i == 1 && block >= 0 {
+				if i == 0 || len(w) < 2 || (i == 1 && block >= 0) {
 					continue
 				}
 				switch digits := string(w[1:]); w[0] {

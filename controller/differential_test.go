@@ -61,7 +61,8 @@ func replies(addr string, s script, pause time.Duration) ([]byte, error) {
 
 // both runs a script at both servers.
 func (p pair) both(s script, pause time.Duration) (memcached, attune []byte, err error) {
-	if memcached, err = replies(p.memcached, s, pause); err == nil {
+	memcached, err = replies(p.memcached, s, pause)
+	if err == nil {
 		attune, err = replies(p.attune, s, pause)
 	}
 	return memcached, attune, err
@@ -80,7 +81,8 @@ func (p pair) compare(s script) (why string, err error) {
 	if err != nil || bytes.Equal(memcached, attune) {
 		return alike, err
 	}
-	if why, _ = explain(p, s, memcached, attune); why == "" {
+	why, _ = explain(p, s, memcached, attune)
+	if why == "" {
 		why = unlike
 	}
 	return why, nil
@@ -150,7 +152,8 @@ func TestLikeMemcached(t *testing.T) {
 						// Once more on servers of its own: an earlier difference, or a
 						// second that just ended, is not this script's.
 						p2 := startPair(t, later)
-						if why, err = p2.compare(s); err != nil {
+						why, err = p2.compare(s)
+						if err != nil {
 							t.Fatal(err)
 						}
 						if why != unlike {
@@ -164,7 +167,8 @@ func TestLikeMemcached(t *testing.T) {
 							continue
 						}
 						t.Errorf("ATTUNE_TEST_SEED=%d\n%.3000q\n%s", seed, s, firstDifference(memcached, attune))
-						if failures++; failures == 5 {
+						failures++
+						if failures == 5 {
 							t.FailNow()
 						}
 					}
@@ -206,7 +210,8 @@ func shrink(p pair, s script) script {
 				shorter = append(shorter[:i:i], shorter[i+1:]...)
 			}
 			if differs(shorter) {
-				if s = shorter; i >= len(s) {
+				s = shorter
+				if i >= len(s) {
 					break
 				}
 			}

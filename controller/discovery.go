@@ -126,7 +126,7 @@ func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.
 // elsewhere, at which it was reached.
 func reached(addr, elsewhere string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+	if ip := net.ParseIP(host); err == nil && (host == "" || (ip != nil && ip.IsUnspecified())) {
 		host, _, err = net.SplitHostPort(elsewhere)
 	}
 	return host, port, err

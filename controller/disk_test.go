@@ -39,7 +39,7 @@ func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
 			}
 			found := false
 			for _, m := range metrics(t, n)["attune_disk_reserve_bytes"].GetMetric() {
-				found = found || m.GetLabel()[0].GetValue() == dir && m.GetGauge().GetValue() == 1<<50
+				found = found || (m.GetLabel()[0].GetValue() == dir && m.GetGauge().GetValue() == 1<<50)
 			}
 			if !found {
 				t.Error("no alert could go by the metrics of the disk")
@@ -82,7 +82,8 @@ func TestAFollowerThatCannotFollowIsNotReady(t *testing.T) {
 			}
 			i := 34
 			attunetest.Eventually(t, "it says so", func() bool {
-				if i++; i < 100 {
+				i++
+				if i < 100 {
 					set(i)
 				}
 				code, text := httpGet(t, stuck, "/readyz")

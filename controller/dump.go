@@ -20,7 +20,8 @@ func (n *Node) dump(r server.Inspection) {
 	case "cachedump": // the parser has checked that these are numbers
 		class, _ := strconv.ParseUint(string(r.Args[1]), 10, 32)
 		most, _ := strconv.ParseUint(string(r.Args[2]), 10, 32)
-		if form, begin = appendCachedump, ""; class != 1 {
+		form, begin = appendCachedump, ""
+		if class != 1 {
 			limit = 0
 		} else if most > 0 {
 			limit = int(most)

@@ -75,10 +75,12 @@ func TestExplain(t *testing.T) {
 			if level >= consistency.Causal {
 				gone = replica.Deleted
 			}
-			if x = everywhere(t, nodes[0], "k", gone); x.Get != "miss" {
+			x = everywhere(t, nodes[0], "k", gone)
+			if x.Get != "miss" {
 				t.Errorf("%+v", x)
 			}
-			if x = explain(t, nodes[0], "with blank \x00"); x.Get != "miss" || x.Why == "" {
+			x = explain(t, nodes[0], "with blank \x00")
+			if x.Get != "miss" || x.Why == "" {
 				t.Errorf("%+v", x)
 			}
 

@@ -194,7 +194,7 @@ func TestGatewayLosesNoUpdate(t *testing.T) {
 				read := h.want(200, "GET", "n", "")
 				number, _ := strconv.Atoi(read.body)
 				r := h.do("PUT", "n", strconv.Itoa(number+1), "If-Match: "+read.Get("ETag"))
-				if r.status != 200 && r.status != 412 || r.Get("Attune-Controller") != n.env.Config.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
+				if (r.status != 200 && r.status != 412) || r.Get("Attune-Controller") != n.env.Config.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
 					t.Errorf("at %s, shard %d: %v", n.env.Config.Name, explained.Shard, r)
 				} else if r.status == 200 {
 					done++
@@ -233,7 +233,8 @@ func TestGatewayAccess(t *testing.T) {
 				h.want(status, "PUT", "k", "v", header)
 				h.want(status, "GET", "k", "", header)
 			}
-			if h.base = strings.TrimSuffix(h.base, "keys/"); c.tokens {
+			h.base = strings.TrimSuffix(h.base, "keys/")
+			if c.tokens {
 				h.want(401, "GET", "snapshot", "", basicAuth("ann", "pw"))
 			}
 		})

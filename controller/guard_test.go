@@ -98,7 +98,8 @@ func TestAdminToken(t *testing.T) {
 	cfg := testConfig()
 	cfg.Admin, cfg.AdminTokenFile, cfg.Pprof = "127.0.0.1:0", file, true
 	for _, bad := range []string{"", " \n", "two words\n", "gr\u00fc\u00df\n"} {
-		if write(bad); cfg.Validate() == nil || !strings.HasPrefix(cfg.Validate().Error(), "admin-token-file: ") {
+		write(bad)
+		if cfg.Validate() == nil || !strings.HasPrefix(cfg.Validate().Error(), "admin-token-file: ") {
 			t.Errorf("%q: %v", bad, cfg.Validate())
 		}
 	}

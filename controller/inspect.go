@@ -43,7 +43,7 @@ func (n *Node) shutdown(r server.Inspection) {
 		r.RespondText("SERVER_ERROR: shutdown not enabled")
 		return
 	}
-	if len(r.Args) > 1 || len(r.Args) == 1 && string(r.Args[0]) != "graceful" { // which every stop is
+	if len(r.Args) > 1 || (len(r.Args) == 1 && string(r.Args[0]) != "graceful") { // which every stop is
 		r.RespondText("CLIENT_ERROR invalid shutdown mode")
 		return
 	}

@@ -104,7 +104,7 @@ func TestMigrationKeepsItems(t *testing.T) {
 	change(t, n, "a:", "backend=fleet")
 	for flushed, lost := false, false; !flushed || !lost; { // a watch reports the cleanup, and the gap
 		ev := next()
-		flushed, lost = flushed || ev.Verb == "flush" && ev.Key == "a:", lost || ev.Verb == ""
+		flushed, lost = flushed || (ev.Verb == "flush" && ev.Key == "a:"), lost || ev.Verb == ""
 	}
 	c.ask("md a:deleted\r\n", "HD\r\n")
 	check()
@@ -151,7 +151,7 @@ func TestOneShardThenKeyspace(t *testing.T) {
 			c.set("a:new", []byte("1"))
 			c.set(n.env.Config.Name+"-marker", []byte("1"))
 			for ev := watches[i](); ev.Key != n.env.Config.Name+"-marker"; ev = watches[i]() {
-				lost, followed = lost || ev.Verb == "", followed || ev.Key == "a:new" && ev.Shard > 1
+				lost, followed = lost || ev.Verb == "", followed || (ev.Key == "a:new" && ev.Shard > 1)
 			}
 			return lost && followed
 		})
@@ -242,7 +242,8 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 		c.send(step.command + "\r\nmg t:k t\r\n")
 		c.line()
 		var ttl int
-		if fmt.Sscanf(c.line(), "HD t%d", &ttl); ttl > step.ttl || ttl < step.ttl-200 {
+		fmt.Sscanf(c.line(), "HD t%d", &ttl)
+		if ttl > step.ttl || ttl < step.ttl-200 {
 			t.Errorf("after %q: %d s, want %d", step.command, ttl, step.ttl)
 		}
 	}

@@ -165,7 +165,8 @@ func TestSlowReadersAreBounded(t *testing.T) {
 		for worst, i := time.Duration(0), 0; i < 200; i++ {
 			began := time.Now()
 			c.ask("get none\r\nset x 0 0 1\r\nx\r\n", "END\r\nSTORED\r\n")
-			if worst = max(worst, time.Since(began)); worst > stuck {
+			worst = max(worst, time.Since(began))
+			if worst > stuck {
 				t.Fatalf("others waited %v", worst)
 			}
 		}
@@ -232,7 +233,7 @@ func TestIdleTimeout(t *testing.T) {
 		setTimeout(time.Hour)
 		used.Close()
 		// The deaf one may fail as a writer, and the one in use may have timed out by now.
-		if kicks, _ := strconv.Atoi(dial(t, n).stats("")["idle_kicks"]); kicks < 2+late || kicks > 3+late && time.Since(lastUse) < timeout/2 {
+		if kicks, _ := strconv.Atoi(dial(t, n).stats("")["idle_kicks"]); kicks < 2+late || (kicks > 3+late && time.Since(lastUse) < timeout/2) {
 			t.Errorf("idle_kicks is %d, of which %d were late", kicks, late)
 		}
 	})

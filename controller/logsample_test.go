@@ -63,7 +63,8 @@ func TestLogSample(t *testing.T) {
 			t.Fatal(err)
 		}
 		message := fmt.Sprint("rule ", c.rule)
-		if flood(message); written(message) < c.min || written(message) > c.most || written(message+", badly") != 30 {
+		flood(message)
+		if written(message) < c.min || written(message) > c.most || written(message+", badly") != 30 {
 			t.Errorf("%v: %d lines, %d errors", c.rule, written(message), written(message+", badly"))
 		}
 	}

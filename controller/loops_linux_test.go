@@ -18,7 +18,8 @@ func TestLoopWithOneThread(t *testing.T) {
 	c.set("n", []byte("0"))
 	time.Sleep(150 * time.Millisecond)
 	for i := 1; i <= 100; i++ {
-		if c.ask("incr n 1\r\n", fmt.Sprint(i, "\r\n")); i%25 == 0 {
+		c.ask("incr n 1\r\n", fmt.Sprint(i, "\r\n"))
+		if i%25 == 0 {
 			runtime.GC()
 		}
 	}

@@ -41,7 +41,8 @@ func TestMetricsWhileLookingForTheCluster(t *testing.T) {
 					strings.Contains(string(body), "\nattune_info{level=\""+level.String()+"\",name=\"n1\"")
 			})
 			stopped := errors.New("stopped")
-			if cancel(stopped); !errors.Is(<-opened, stopped) {
+			cancel(stopped)
+			if !errors.Is(<-opened, stopped) {
 				t.Error("it does not stop")
 			}
 		})

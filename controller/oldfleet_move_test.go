@@ -207,7 +207,8 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 			for key, want := range last[w] {
 				got := ""
 				for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-					if got = string(c.get(key)); got == want || time.Now().After(end) || len(m.faults) > 0 {
+					got = string(c.get(key))
+					if got == want || time.Now().After(end) || len(m.faults) > 0 {
 						break
 					}
 				}
@@ -267,7 +268,7 @@ func TestMoveUnderLoad(t *testing.T) {
 				// A copy lives longer by as long as it took, and each TTL is as old as its read was slow.
 				slack := 2 + int(2*time.Duration(o.slowest.Load())/time.Second)
 				if got.head != want.head || got.value != want.value || want.ttl < 0 != (got.ttl < 0) ||
-					want.ttl > 0 && (got.ttl < want.ttl-passed-slack || got.ttl > want.ttl-passed+slack) {
+					(want.ttl > 0 && (got.ttl < want.ttl-passed-slack || got.ttl > want.ttl-passed+slack)) {
 					t.Errorf("%s: %+v, was %+v %d s ago", key, got, want, passed)
 				}
 			}

@@ -31,7 +31,7 @@ func matchesJSON(got, want any) bool {
 	}
 	_, number := got.(float64)
 	text, _ := got.(string)
-	return got == want || want == -1.0 && number || want == "*" && text != ""
+	return got == want || (want == -1.0 && number) || (want == "*" && text != "")
 }
 
 // awaitJSON waits until the response to a route matches pattern.

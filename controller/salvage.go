@@ -74,7 +74,8 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 // locate returns the directory of the index, and that of the pebble store with the values, or "".
 func locate(dir, spec string) (index, values string, err error) {
 	if spec != "" {
-		if values, _ = kvadapter.PebbleDir(spec); values == "" {
+		values, _ = kvadapter.PebbleDir(spec)
+		if values == "" {
 			return "", "", fmt.Errorf("backend %q: want pebble:///dir", spec)
 		}
 	}

@@ -165,12 +165,13 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 			if c.line() == "EN" {
 				continue
 			}
-			if left++; c.line() != want {
+			left++
+			if c.line() != want {
 				t.Errorf("%s is another", key)
 			}
 		}
 		// With pebble the damaged part may have only entries that the log has, too.
-		if dir, _ := kvadapter.PebbleDir(cfg.Backend); dir == "" && left == len(all) || left < len(all)/4 {
+		if dir, _ := kvadapter.PebbleDir(cfg.Backend); (dir == "" && left == len(all)) || left < len(all)/4 {
 			t.Errorf("%d of %d items are there, and a part of the state is damaged", left, len(all))
 		}
 	})

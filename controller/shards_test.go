@@ -187,7 +187,7 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 			}
 			n.Close(t.Context())
 		}
-		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+		if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("from %d shards to %d: %v", c.was, c.is, err)
 		}
 	}
@@ -319,7 +319,8 @@ func TestMovesKeepTheRate(t *testing.T) {
 				c.ask("delete {one}\r\n", "DELETED\r\n")
 			}
 			began := time.Now()
-			if setReplicas(t, nodes[0], 2); time.Since(began) < 3*time.Second {
+			setReplicas(t, nodes[0], 2)
+			if time.Since(began) < 3*time.Second {
 				t.Errorf("700 kB at 200 kB/s took %v", time.Since(began))
 			}
 		})

@@ -31,7 +31,8 @@ func askSnapshot(t testing.TB, n *Node) (*client, *http.Response) {
 
 // readSnapshot reads one to its end.
 func readSnapshot(from io.Reader) (items map[string]snapshot.Record, in *snapshot.Reader, err error) {
-	if in, err = snapshot.NewReader(from); err != nil {
+	in, err = snapshot.NewReader(from)
+	if err != nil {
 		return nil, nil, err
 	}
 	items = make(map[string]snapshot.Record)
@@ -99,7 +100,7 @@ func TestSnapshotHasEverything(t *testing.T) {
 				if !ok || !bytes.Equal(got.Value, want.Value) || got.Flags != want.Flags || got.Stale != want.Stale || got.Leased {
 					t.Errorf("%q is saved (%v) as %.200v", key, ok, got)
 				}
-				if left := h.Left(&got, h.Time); key == "mortal" && (left <= 0 || left > 101_000) || key != "mortal" && got.Expires != 0 {
+				if left := h.Left(&got, h.Time); (key == "mortal" && (left <= 0 || left > 101_000)) || (key != "mortal" && got.Expires != 0) {
 					t.Errorf("%q expires at %d, the clock is %d", key, got.Expires, h.Clock)
 				}
 			}
@@ -276,7 +277,7 @@ func TestSnapshotOfStores(t *testing.T) {
 			}
 			for i := range 100 {
 				got, ok := items[fmt.Sprint("k", i)]
-				if ok == lost[i] || ok && !bytes.Equal(got.Value, pattern(i, i)) {
+				if ok == lost[i] || (ok && !bytes.Equal(got.Value, pattern(i, i))) {
 					t.Errorf("k%d is saved (%v) as %.100q", i, ok, got.Value)
 				}
 			}

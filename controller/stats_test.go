@@ -226,7 +226,8 @@ func TestDumpWhileOthersWork(t *testing.T) {
 				if len(words) != 8 || !strings.HasPrefix(words[0], "key=") || seen[words[0]] {
 					t.Fatalf("metadump: %q (twice: %v)", line, seen[words[0]])
 				}
-				if seen[words[0]] = true; len(seen)%1000 == 0 {
+				seen[words[0]] = true
+				if len(seen)%1000 == 0 {
 					other.ask("get none\r\nset other 0 0 1\r\nx\r\n", "END\r\nSTORED\r\n")
 				}
 			}

@@ -228,7 +228,7 @@ func TestClientCertificates(t *testing.T) {
 		d := p.dial(t, n, conf)
 		io.WriteString(d, "mn\r\n")
 		line, err := d.r.ReadString('\n')
-		if ok := line == "MN\r\n"; ok != c.ok || !ok && !strings.Contains(err.Error(), "remote error: tls: ") {
+		if ok := line == "MN\r\n"; ok != c.ok || (!ok && !strings.Contains(err.Error(), "remote error: tls: ")) {
 			t.Errorf("%d at %s with %s: %q, %v; want %v", c.clients, c.at, filepath.Base(c.show.Cert), line, err, c.ok)
 		}
 		n.Close(context.Background())

@@ -119,7 +119,8 @@ func (c *otelCollector) root(t *testing.T, node, name string, controllers int) (
 			nodes := make(map[string]bool)
 			root = nil
 			for _, s := range spans {
-				if nodes[s.node] = true; s.ParentSpanID == "" && s.Name == name && s.node == node {
+				nodes[s.node] = true
+				if s.ParentSpanID == "" && s.Name == name && s.node == node {
 					root = s
 				}
 			}
@@ -422,7 +423,8 @@ func TestTraceOfOneThatAloneExports(t *testing.T) {
 	c := newOtelCollector(t)
 	var first string
 	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
-		if cfg.TraceSample = 1; i == 0 {
+		cfg.TraceSample = 1
+		if i == 0 {
 			cfg.TraceEndpoint, first = c.URL, cfg.Name
 		}
 	})

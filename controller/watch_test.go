@@ -75,7 +75,7 @@ func TestWatch(t *testing.T) {
 					t.Errorf("TTL %d", ev.TTL)
 				}
 				// A touch and an append are decided by their key's owner, where there is one.
-				if leader != "" && ev.By != leader || leader == "" && ev.By == "" || leader == "" && ev.Verb == "delete" && ev.By != "n1" {
+				if (leader != "" && ev.By != leader) || (leader == "" && ev.By == "") || (leader == "" && ev.Verb == "delete" && ev.By != "n1") {
 					t.Errorf("%+v was decided by another controller", ev)
 				}
 			}
@@ -136,11 +136,13 @@ func TestWatcherThatDoesNotRead(t *testing.T) {
 		if err := json.Unmarshal([]byte(data), &ev); err != nil {
 			t.Fatal(err)
 		}
-		if lost += ev.Lost; ev.Lost == 0 {
+		lost += ev.Lost
+		if ev.Lost == 0 {
 			told++
 		}
 		if ev.Key == "end" {
-			if all += ev.Size; told+lost != all {
+			all += ev.Size
+			if told+lost != all {
 				t.Errorf("%d told, %d lost, want %d together", told, lost, all)
 			}
 			break

@@ -73,7 +73,7 @@ func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 						if i == 0 {
 							first = out
 						}
-						if out.Status != first.Status || out.Status == history.Hit && out.Value != value {
+						if out.Status != first.Status || (out.Status == history.Hit && out.Value != value) {
 							s.t.Errorf("%s is %v at %s and %v at %s", key, first, s.Nodes[0].Name, out, n.Name)
 							return
 						}

@@ -46,7 +46,7 @@ func TestClientsFailOver(t *testing.T) {
 				all += n
 			}
 			// If the rounds take long, clients time out, and in some round try the killed controller again.
-			if len(failed) != 40 || failed[38] > 0 && failed[39] > 0 {
+			if len(failed) != 40 || (failed[38] > 0 && failed[39] > 0) {
 				t.Errorf("%d errors in %d rounds", all, len(failed))
 			} else if all > 10 || failed[39] > 0 {
 				slow(t, "%d errors in %d rounds, %d in the last", all, len(failed), failed[39])

@@ -89,10 +89,12 @@ func TestKeyspacesChangeUnderFaults(t *testing.T) {
 	go func() { changed <- changeKeyspaces(ctx, t, o.Binary, local.Nodes[0].Admin, run.Time) }()
 	report, err := verify.Run(t.Context(), run)
 	changes := <-changed
-	if err = errors.Join(err, local.Cluster.Close()); err != nil {
+	err = errors.Join(err, local.Cluster.Close())
+	if err != nil {
 		t.Fatalf("%v\nlogs are in %s", err, local.Dir())
 	}
-	if t.Logf("%d changes; %s", changes, report.Summary()); report.Verdict != verify.Held || changes == 0 {
+	t.Logf("%d changes; %s", changes, report.Summary())
+	if report.Verdict != verify.Held || changes == 0 {
 		t.Fatalf("%s\n%v\nlogs are in %s", report.Reasons(), report.Faults, local.Dir())
 	}
 	os.RemoveAll(local.Dir())

@@ -57,7 +57,8 @@ func pausedLeader(s *stage, key, level string) bool {
 	stored := false
 	for range 20 {
 		out := s.rec.Do(target(fresh), set(key, key+".2;"))
-		if stored = out.Status == history.Stored; stored {
+		stored = out.Status == history.Stored
+		if stored {
 			break
 		}
 		time.Sleep(50 * time.Millisecond)

@@ -128,7 +128,7 @@ func (s *stage) spread(n *attunetest.Controller, values map[string]string) {
 	attunetest.Eventually(s.t, n.Name+" has what another was given", func() bool {
 		read, err := history.ReadAll(target(n), keys)
 		for key, value := range values {
-			if out := read[key]; value == "" && out.Status != history.Miss || value != "" && out.Value != value {
+			if out := read[key]; (value == "" && out.Status != history.Miss) || (value != "" && out.Value != value) {
 				return false
 			}
 		}

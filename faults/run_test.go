@@ -126,7 +126,8 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 	seed := rand.Uint64()
 	if v := os.Getenv("ATTUNE_FAULTS_SEED"); v != "" {
 		var err error
-		if seed, err = strconv.ParseUint(v, 10, 64); err != nil {
+		seed, err = strconv.ParseUint(v, 10, 64)
+		if err != nil {
 			t.Fatal("ATTUNE_FAULTS_SEED: ", err)
 		}
 	}
@@ -320,7 +321,7 @@ func (s *stage) retry(few int, try func() error) error {
 	s.t.Helper()
 	for tries, began := 1, time.Now(); ; tries++ {
 		err := try()
-		if err == nil || time.Since(began) > attunetest.Patience || tries >= few && s.t.Failed() {
+		if err == nil || time.Since(began) > attunetest.Patience || (tries >= few && s.t.Failed()) {
 			return err
 		}
 		if tries == few {
@@ -334,7 +335,8 @@ func (s *stage) retry(few int, try func() error) error {
 func (s *stage) do(n *attunetest.Controller, op history.Op) (out history.Outcome) {
 	s.t.Helper()
 	err := s.retry(10, func() error {
-		if out = ask(n, op); out.Status == history.Unknown {
+		out = ask(n, op)
+		if out.Status == history.Unknown {
 			return fmt.Errorf("%s does not answer: %v: %v", n.Name, op, out)
 		}
 		return nil
@@ -398,7 +400,7 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 			s.spread(n, map[string]string{key: value})
 			continue
 		}
-		if value == "" && out.Status != history.Miss || value != "" && (out.Status != history.Hit || out.Value != value) {
+		if (value == "" && out.Status != history.Miss) || (value != "" && (out.Status != history.Hit || out.Value != value)) {
 			s.t.Errorf("%s at %s: %v; want %q", key, n.Name, out, value)
 			return
 		}

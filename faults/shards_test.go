@@ -46,7 +46,8 @@ func (s *stage) attune(n *attunetest.Controller, args ...string) (string, error)
 func (s *stage) placed(n *attunetest.Controller, what string, cond func(*admin.ShardPlacement) bool) (d admin.Placement) {
 	s.t.Helper()
 	for began := time.Now(); time.Since(began) < 2*attunetest.Patience; time.Sleep(testbed.Backoff(began)) {
-		if d = placementAt(n); len(d.Shards) > 0 && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool { return !cond(&sh) }) {
+		d = placementAt(n)
+		if len(d.Shards) > 0 && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool { return !cond(&sh) }) {
 			return d
 		}
 	}
@@ -147,7 +148,8 @@ func TestShardsRejectTheRelease(t *testing.T) {
 			cancel()
 			_ = cmd.Wait() // it has failed, or was killed
 		}
-		if n.Start(); s.WaitReady(n) {
+		n.Start()
+		if s.WaitReady(n) {
 			s.replicated(n, 2)
 			s.reads(n, values)
 		}

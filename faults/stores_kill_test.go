@@ -205,7 +205,7 @@ func (w *watcher) get(whose int) bool {
 	case err != nil || end != "END\r\n":
 		w.dropped.add("%s: in the middle of an answer: %q %q %v", w.key, value, end, err)
 		return false
-	case bad != nil || n < least || other == w && n > w.tried:
+	case bad != nil || n < least || (other == w && n > w.tried):
 		w.stale.add("%s reads %s as %q, at least %d", w.key, other.key, value, least)
 		return true
 	}

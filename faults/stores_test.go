@@ -32,7 +32,8 @@ func (s *stage) failed(h history.History, from, to int64) {
 	n := 0
 	for _, e := range h {
 		if e.Out.Status == history.Unknown && e.Call >= from && e.Return != history.Forever && e.Return <= to {
-			if n++; n <= 5 {
+			n++
+			if n <= 5 {
 				s.t.Errorf("at %s: %v failed: %v", s.rec.Time(e.Call).Format("15:04:05.000"), e, e.Out.Value)
 			}
 		}

@@ -81,7 +81,8 @@ func (s *Indexed) audit() error {
 			if len(chunks) != 1+int(sp.parts) || sp.large != (len(s.larges[h]) >= Large) {
 				return fmt.Errorf("record %#x has %d chunks and %d bytes outside, want %+v", h, len(chunks), len(s.larges[h]), sp)
 			}
-			if larges += largeCost(s.larges[h]); sp.large {
+			larges += largeCost(s.larges[h])
+			if sp.large {
 				largeRecords++
 			}
 		}

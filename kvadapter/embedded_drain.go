@@ -126,7 +126,8 @@ func (a *arena) move(c uint8, chunk Handle, h *Handle) {
 	case 0:
 	case chunk:
 		_, size, _ := fields(a.chunk(chunk))
-		if *h = a.relocate(c, chunk); size == Large {
+		*h = a.relocate(c, chunk)
+		if size == Large {
 			a.swapLarge(*h, a.swapLarge(chunk, nil))
 		}
 	default:

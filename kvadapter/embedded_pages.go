@@ -153,8 +153,11 @@ func (p *pool) alloc(c, kind uint8, name []byte) Handle {
 	var n uint32
 	if cl.nonEmpty != 0 {
 		n = cl.bands[bits.Len16(cl.nonEmpty)-1]
-	} else if n = p.newPage(c); n == 0 {
-		return 0
+	} else {
+		n = p.newPage(c)
+		if n == 0 {
+			return 0
+		}
 	}
 	pg := p.page(n)
 	var slot int
@@ -238,8 +241,11 @@ func (cl *class) unlink(p *pool, pg *page) {
 	}
 	if pg.prev != 0 {
 		p.page(pg.prev).next = pg.next
-	} else if cl.bands[pg.band] = pg.next; pg.next == 0 {
-		cl.nonEmpty &^= 1 << pg.band
+	} else {
+		cl.bands[pg.band] = pg.next
+		if pg.next == 0 {
+			cl.nonEmpty &^= 1 << pg.band
+		}
 	}
 }
 
@@ -309,7 +315,8 @@ func (p *pool) freePage(n uint32) {
 	buf := lf.pages[slot].buf
 	lf.pages[slot] = page{}
 	lf.free[slot/64] |= 1 << (slot % 64)
-	if lf.used--; lf.used == 0 && i != 0 {
+	lf.used--
+	if lf.used == 0 && i != 0 {
 		p.top[i].Store(nil)
 	}
 	p.first = min(p.first, i)

@@ -92,7 +92,8 @@ func (a *arena) Read(h Handle, buf []byte) []byte {
 	_, size, body := fields(a.chunk(h))
 	switch {
 	case size <= len(body):
-		if buf = append(buf[:0], body[:size]...); buf == nil {
+		buf = append(buf[:0], body[:size]...)
+		if buf == nil {
 			buf = []byte{} // an empty value is a value
 		}
 	case size == Large:

@@ -122,7 +122,8 @@ func (m *memcached) Reconfigure(spec string) error {
 // newFleet reuses old's unchanged servers.
 func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
-	if scheme += "://"; scheme != memcachedScheme && scheme != memcachedTLSScheme {
+	scheme += "://"
+	if scheme != memcachedScheme && scheme != memcachedTLSScheme {
 		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", WithoutPassword(spec))
 	}
 	u, err := parseServers(rest)
@@ -135,7 +136,8 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 	}
 	access := memcachedAccess{user: options.user, passwordFile: options.passwordFile}
 	if options.tls {
-		if access.tls, err = m.tlsFiles(options.files); err != nil {
+		access.tls, err = m.tlsFiles(options.files)
+		if err != nil {
 			return nil, fmt.Errorf("backend %s: %w", WithoutPassword(spec), err)
 		}
 	}
@@ -179,7 +181,8 @@ func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error)
 	if err != nil {
 		return o, err
 	}
-	if o.maxIdle, err = strconv.Atoi(maxIdle); err != nil || o.maxIdle < 1 {
+	o.maxIdle, err = strconv.Atoi(maxIdle)
+	if err != nil || o.maxIdle < 1 {
 		return o, fmt.Errorf("max_idle=%s: want a number of connections, 1 or more", maxIdle)
 	}
 	if (o.user == "") != (o.passwordFile == "") {

@@ -43,12 +43,14 @@ func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, e
 	}
 	in := nc
 	if s.access.tls != nil {
-		if in, err = s.secure(ctx, nc); err != nil {
+		in, err = s.secure(ctx, nc)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if s.access.user != "" {
-		if err = s.authenticate(in); err != nil {
+		err = s.authenticate(in)
+		if err != nil {
 			return nil, err
 		}
 		in = newBinaryConn(in)

@@ -148,7 +148,8 @@ func (c *binaryConn) Read(p []byte) (int, error) {
 		return n, nil
 	}
 	n, err := c.in.Read(p[:min(len(p), c.value)])
-	if c.value -= n; c.value == 0 && n > 0 {
+	c.value -= n
+	if c.value == 0 && n > 0 {
 		c.text = append(c.text[:0], lineEnd...)
 	}
 	return n, err

@@ -159,7 +159,8 @@ func TestMemcachedRestart(t *testing.T) {
 			var err error
 			switch (i + round) % 3 {
 			case 0:
-				if _, err = b.Get(t.Context(), mkey("k"), nil); errors.Is(err, kvadapter.ErrNotFound) {
+				_, err = b.Get(t.Context(), mkey("k"), nil)
+				if errors.Is(err, kvadapter.ErrNotFound) {
 					err = nil
 				}
 			case 1:
@@ -192,7 +193,7 @@ func callHung(t *testing.T, b kvadapter.Backend, stuck, fine string) (wait func(
 				errs[i] = b.Put(t.Context(), mkey(stuck), mrec(2, "v"))
 			case 2:
 				recs, both := multi(t.Context(), b, stuck, fine)
-				if recs[0].Value != nil || fine != stuck && (both[1] != nil || string(recs[1].Value) != "v") {
+				if recs[0].Value != nil || (fine != stuck && (both[1] != nil || string(recs[1].Value) != "v")) {
 					t.Errorf("multi: got %q, %q, %v", recs[0].Value, recs[1].Value, both[1])
 				}
 				errs[i] = both[0]
@@ -346,7 +347,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 					return
 				}
 				// It may be sought on another server by now.
-				if got, err := b.Get(t.Context(), key, nil); err != nil && !errors.Is(err, kvadapter.ErrNotFound) || err == nil && string(got.Value) != value {
+				if got, err := b.Get(t.Context(), key, nil); (err != nil && !errors.Is(err, kvadapter.ErrNotFound)) || (err == nil && string(got.Value) != value) {
 					t.Errorf("%d bytes, %v", len(got.Value), err)
 					return
 				}

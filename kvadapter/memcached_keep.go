@@ -29,7 +29,8 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	if clock <= 0 {
 		return 0
 	}
-	if seconds += clock + int64(time.Since(s.made)/time.Second); seconds > math.MaxInt32 {
+	seconds += clock + int64(time.Since(s.made)/time.Second)
+	if seconds > math.MaxInt32 {
 		return 0
 	}
 	return int32(seconds)

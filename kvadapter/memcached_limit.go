@@ -34,7 +34,7 @@ type memcachedLimit struct {
 // memcached's default.
 func (l *memcachedLimit) fits(size int) bool {
 	most := l.most.Load()
-	return int64(size) <= most || most == 0 && size <= memcachedItemSize
+	return int64(size) <= most || (most == 0 && size <= memcachedItemSize)
 }
 
 // learn starts a background query of the server's limit and time, unless one runs.

@@ -181,11 +181,12 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	if err == nil {
 		place := claim{server: s}
 		for {
-			if rest, err = p.exchange(rest); len(rest) == 0 {
+			rest, err = p.exchange(rest)
+			if len(rest) == 0 {
 				err = nil // each has its outcome
 			}
 			tooManyConns := errors.Is(err, errTooManyConns)
-			if !tooManyConns && !diedIdle(err) || time.Since(start) >= s.timeout {
+			if (!tooManyConns && !diedIdle(err)) || time.Since(start) >= s.timeout {
 				break
 			}
 			if tooManyConns {
@@ -228,7 +229,8 @@ func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrit
 	if err := p.out.Flush(); err != nil {
 		return batch, err
 	}
-	if rest, err = p.server.readOutcomes(p.in, batch); err == nil && p.in.Buffered() > 0 {
+	rest, err = p.server.readOutcomes(p.in, batch)
+	if err == nil && p.in.Buffered() > 0 {
 		p.disconnect() // extra data would be mistaken for the next responses
 	}
 	return rest, err
@@ -245,7 +247,8 @@ func (p *memcachedPipe) connect() error {
 	if err != nil {
 		return err
 	}
-	if p.nc = nc; p.in == nil {
+	p.nc = nc
+	if p.in == nil {
 		size := pipeBuffer
 		if p.server.access.tls != nil {
 			size = pipeTLSBuffer

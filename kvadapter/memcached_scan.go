@@ -88,7 +88,7 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 // Sift implements Expirer.
 func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.scan(ctx, &memcachedScan{wanted: wanted, each: func(key []byte, stamp Stamp, size int) bool {
-		return wanted != nil && !wanted(key) || fn(key, stamp, size) // a hashed key was not filtered yet
+		return (wanted != nil && !wanted(key)) || fn(key, stamp, size) // a hashed key was not filtered yet
 	}})
 }
 
@@ -293,7 +293,8 @@ func (l *memcachedList) add(name []byte, size uint32) {
 		kept := l.entries[:0]
 		for rest := l.entries; len(rest) > 0; {
 			var entry []byte
-			if entry, rest = cutListEntry(rest); l.has(entry[listHead:]) {
+			entry, rest = cutListEntry(rest)
+			if l.has(entry[listHead:]) {
 				kept = append(kept, entry...)
 			}
 		}
@@ -478,7 +479,8 @@ func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err 
 		if bytes.Equal(line, tooManyConns) {
 			return errTooManyConns
 		}
-		if more, err = fn(line); err != nil {
+		more, err = fn(line)
+		if err != nil {
 			return err
 		}
 	}

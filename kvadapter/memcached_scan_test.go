@@ -185,7 +185,8 @@ func TestMemcachedScanAcrossRestart(t *testing.T) {
 	}
 	n := 0
 	err := b.(kvadapter.Scanner).Scan(t.Context(), func([]byte, kvadapter.Stamp, int) bool {
-		if n++; n == 50 {
+		n++
+		if n == 50 {
 			server.Kill()
 			server.Start()
 			mustPut(t, b, "new", mrec(1, "v"))
@@ -201,7 +202,8 @@ func TestMemcachedScanAcrossRestart(t *testing.T) {
 	}
 	n = 0
 	err = b.(kvadapter.Scanner).Scan(t.Context(), func([]byte, kvadapter.Stamp, int) bool {
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			server.Kill()
 		}
 		return true

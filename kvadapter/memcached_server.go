@@ -134,7 +134,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	if noAnswer(err) {
 		s.timedOut.Add(int64(n))
 	}
-	if noAnswer(err) && !lives || s.retired.Load() {
+	if (noAnswer(err) && !lives) || s.retired.Load() {
 		s.dropIdle()
 	}
 	if err == nil || errors.Is(err, memcache.ErrCacheMiss) {
@@ -394,7 +394,8 @@ func (c *memcachedConn) restart() {
 }
 
 func (c *memcachedConn) progress(n int) {
-	if c.moved += n; c.moved >= memcachedStride {
+	c.moved += n
+	if c.moved >= memcachedStride {
 		c.restart()
 	}
 }

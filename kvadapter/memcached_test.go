@@ -220,7 +220,8 @@ func TestMemcachedGetFillsTheBuffer(t *testing.T) {
 		t.Fatalf("got %q, %v, in the buffer: %v", got.Value, err, &got.Value[0] == &buf[0])
 	}
 	mustPut(t, b, "empty", mrec(2, ""))
-	if got, err = b.Get(t.Context(), mkey("empty"), nil); err != nil || got.Value == nil || len(got.Value) != 0 {
+	got, err = b.Get(t.Context(), mkey("empty"), nil)
+	if err != nil || got.Value == nil || len(got.Value) != 0 {
 		t.Fatalf("empty value: got %#v, %v", got.Value, err)
 	}
 }
@@ -316,7 +317,7 @@ func TestMemcachedGetMulti(t *testing.T) {
 	recs, errs := multi(t.Context(), b, keys...)
 	for i, got := range recs {
 		w, ok := want[i]
-		if ok && errs[i] != nil || !ok && !errors.Is(errs[i], kvadapter.ErrNotFound) || got.Stamp != w.Stamp || !bytes.Equal(got.Value, w.Value) {
+		if (ok && errs[i] != nil) || (!ok && !errors.Is(errs[i], kvadapter.ErrNotFound)) || got.Stamp != w.Stamp || !bytes.Equal(got.Value, w.Value) {
 			t.Errorf("%q: got %v %q %v, want %v %q", keys[i], got.Stamp, got.Value, errs[i], w.Stamp, w.Value)
 		}
 	}
@@ -342,7 +343,8 @@ func TestMemcachedFull(t *testing.T) {
 	b := openMemcached(t, addr, "?timeout=2m")
 	var err error
 	for i := range 1000 {
-		if err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, strings.Repeat("x", 100<<10))); err != nil {
+		err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, strings.Repeat("x", 100<<10)))
+		if err != nil {
 			break
 		}
 	}
@@ -456,8 +458,8 @@ func TestMemcachedConcurrent(t *testing.T) {
 				if i%20 == 0 {
 					recs, errs := multi(t.Context(), b, "0", "1")
 					for k, got := range recs {
-						if errs[k] == nil && !bytes.Equal(got.Value, value(k, got.Stamp.Version)) ||
-							errs[k] != nil && !errors.Is(errs[k], kvadapter.ErrNotFound) {
+						if (errs[k] == nil && !bytes.Equal(got.Value, value(k, got.Stamp.Version))) ||
+							(errs[k] != nil && !errors.Is(errs[k], kvadapter.ErrNotFound)) {
 							t.Errorf("key %d: bytes of another record, or %v", k, errs[k])
 						}
 					}

@@ -49,7 +49,8 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if spec = strings.TrimSpace(spec); spec == "embedded" {
+	spec = strings.TrimSpace(spec)
+	if spec == "embedded" {
 		return new(embedded), nil
 	}
 	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {

@@ -133,7 +133,8 @@ func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	if err := rebuild(o, log); err != nil {
 		return nil, err
 	}
-	if s, err = startPebble(o, log); err != nil {
+	s, err = startPebble(o, log)
+	if err != nil {
 		return nil, err
 	}
 	s.aside.Add(1)
@@ -194,7 +195,8 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	}
 	s.fs = opts.FS
 	var err error
-	if s.lock, err = checkSeal(o.fs, o.dir); err == nil {
+	s.lock, err = checkSeal(o.fs, o.dir)
+	if err == nil {
 		opts.Lock = s.lock
 		s.db, err = pebble.Open(o.dir, opts)
 	}
@@ -267,7 +269,7 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 	}
 	defer closer.Close()
 	stamp, was, value, ok := decodePebble(raw)
-	if !ok || key.Text != nil && string(key.Text) != string(was) {
+	if !ok || (key.Text != nil && string(key.Text) != string(was)) {
 		return buf[:0], Record{}, ErrNotFound
 	}
 	text = buf[:0]
@@ -392,12 +394,14 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 			return s.classify(err)
 		}
 		for ok := it.First(); ok; ok = it.Next() {
-			if more = len(entries) == pebbleScan; more {
+			more = len(entries) == pebbleScan
+			if more {
 				from = append(from[:0], it.Key()...)
 				break
 			}
 			var raw []byte
-			if raw, err = it.ValueAndErr(); err != nil {
+			raw, err = it.ValueAndErr()
+			if err != nil {
 				break
 			}
 			if stamp, key, value, ok := decodePebble(raw); ok {

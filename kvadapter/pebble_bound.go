@@ -168,7 +168,7 @@ func (s *pebbleStore) compactRound(from uint64, whole bool) uint64 {
 	b := &s.bound
 	before, written := s.measure(), b.written.Load()
 	for _, span := range hashRanges(from, before/min(b.gap()/2+1, compactStep)+1) {
-		if s.isClosing() || s.measure() <= b.softMark() && !whole {
+		if s.isClosing() || (s.measure() <= b.softMark() && !whole) {
 			return span.from
 		}
 		if err := s.compactRange(context.Background(), span); err != nil {

@@ -141,7 +141,8 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	end := append(d.last, 0) // an excised range excludes its end
 	least := (hashHead(end)-hashHead(d.first))>>14 + 1
 	records, dropped, err := whole(d.first, end, least, w.Set, s.readRange)
-	if err = errors.Join(err, w.Close()); err != nil || !dropped {
+	err = errors.Join(err, w.Close())
+	if err != nil || !dropped {
 		return false, err
 	}
 	span := pebble.KeyRange{Start: d.first, End: end}
@@ -163,7 +164,8 @@ func whole(first, end []byte, least uint64, fn func(key, value []byte) error, re
 	var failed error // fn's
 	for step := least; ; step += step/2 + 1 {
 		err := read(from, end, func(key, value []byte) error {
-			if failed = fn(key, value); failed == nil {
+			failed = fn(key, value)
+			if failed == nil {
 				n, step = n+1, least
 				from = append(append(from[:0], key...), 0)
 			}

@@ -45,7 +45,8 @@ func rebuild(o pebbleOptions, log *zap.Logger) error {
 	next := o
 	next.dir = filepath.Join(parent, rebuildingName)
 	records, missing, err := copySalvaged(o, next, log)
-	if err = errors.Join(err, lock.Close()); err != nil {
+	err = errors.Join(err, lock.Close())
+	if err != nil {
 		return fmt.Errorf("recovering the values of %s, whose files are damaged: %w", o.dir, err)
 	}
 	if err := o.fs.Rename(next.dir, filepath.Join(parent, rebuiltName)); err != nil {
@@ -65,7 +66,8 @@ func takePlace(o pebbleOptions) (aside string, err error) {
 	if _, err := o.fs.Stat(rebuilt); errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
-	if _, err = o.fs.Stat(o.dir); err == nil {
+	_, err = o.fs.Stat(o.dir)
+	if err == nil {
 		aside, err = setAside(o)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -135,7 +137,8 @@ func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing [
 			}
 			return nil
 		})
-		if missing = append(missing, damages...); err != nil && !errors.Is(err, os.ErrNotExist) {
+		missing = append(missing, damages...)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return missing, err
 		}
 	}

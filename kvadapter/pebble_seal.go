@@ -48,7 +48,8 @@ func readSeal(fs vfs.FS, dir string) (*seal, error) {
 		return nil, err
 	}
 	raw, err := io.ReadAll(io.LimitReader(f, 1<<10))
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return nil, err
 	}
 	s, sum := new(seal), uint32(0)
@@ -70,7 +71,8 @@ func (s *seal) write(fs vfs.FS, dir string) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return err
 	}
 	if err := fs.Rename(tmp, fs.PathJoin(dir, sealName)); err != nil {
@@ -141,7 +143,8 @@ func compareSeal(fs vfs.FS, dir string) error {
 	if err == nil {
 		err = is.extend(f, min(info.Size(), was.size))
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return err
 	}
 	if is != *was {
@@ -180,7 +183,8 @@ func restoreSmall(fs vfs.FS, dir string, was *seal) error {
 		if is == "" {
 			err = marker.Move(value)
 		}
-		if err = errors.Join(err, marker.Close()); err != nil {
+		err = errors.Join(err, marker.Close())
+		if err != nil {
 			return err
 		}
 	}
@@ -217,7 +221,8 @@ func (s *pebbleStore) sealFiles() error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil || is == s.sealed {
+	err = errors.Join(err, f.Close())
+	if err != nil || is == s.sealed {
 		return err
 	}
 	if err := is.write(s.fs, s.dir); err != nil {

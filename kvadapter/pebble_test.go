@@ -396,7 +396,7 @@ func TestPebbleRecoversWhatItsTablesHave(t *testing.T) {
 					there++
 				}
 			}
-			if there < test.least || test.least < n && there == n {
+			if there < test.least || (test.least < n && there == n) {
 				t.Errorf("%d of %d records are there, want %d", there, n, test.least)
 			}
 			if test.told != "" {
@@ -546,7 +546,8 @@ func TestPebbleSealIsNoReasonToFail(t *testing.T) {
 			if what == "an older" {
 				err = os.WriteFile(file, older, 0o600)
 			}
-			if err = errors.Join(err, damage(file)); err != nil {
+			err = errors.Join(err, damage(file))
+			if err != nil {
 				t.Fatal(err)
 			}
 			s, logs := openPebble(t, dir, "")

@@ -76,11 +76,13 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 				return o, fmt.Errorf("option size: want at least 64MiB, have %q", vs[0])
 			}
 		case "cache":
-			if o.cache = size; size < 1<<20 {
+			o.cache = size
+			if size < 1<<20 {
 				return o, fmt.Errorf("option cache: want at least 1MiB, have %q", vs[0])
 			}
 		case "reserve":
-			if o.reserve = size; size < pebbleReserve {
+			o.reserve = size
+			if size < pebbleReserve {
 				return o, fmt.Errorf("option reserve: want at least 16MiB, have %q", vs[0])
 			}
 		default:

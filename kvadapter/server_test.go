@@ -28,7 +28,8 @@ func TestServerGoesDownAndUp(t *testing.T) {
 			responds.Store(false)
 			s.failed(downAfter-1, why)
 			s.answered(time.Now())
-			if s.failed(downAfter-1, why); s.refused(1) != nil {
+			s.failed(downAfter-1, why)
+			if s.refused(1) != nil {
 				t.Fatal("down without enough failures in a row")
 			}
 			s.failed(1, why)

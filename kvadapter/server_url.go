@@ -47,7 +47,8 @@ func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*
 		case len(values) > 1:
 			return o, fmt.Errorf("option %s is given twice", name)
 		case name == "timeout":
-			if o.timeout, err = time.ParseDuration(value); err != nil || o.timeout <= 0 {
+			o.timeout, err = time.ParseDuration(value)
+			if err != nil || o.timeout <= 0 {
 				return o, fmt.Errorf("timeout=%s: want a duration above 0, such as 500ms", value)
 			}
 		case name == "password_file":

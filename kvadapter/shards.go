@@ -40,7 +40,8 @@ func OpenShards(spec string, opts ...Option) (*Shards, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.servers, _ = b.(servers); s.servers == nil {
+	s.servers, _ = b.(servers)
+	if s.servers == nil {
 		return s, b.Close()
 	}
 	return s, nil
@@ -57,7 +58,8 @@ func (s *Shards) Whole() (b Backend, closer func() error, err error) {
 	if s.servers != nil {
 		return s.servers, func() error { return nil }, nil
 	}
-	if b, err = Open(s.spec, s.opts...); err != nil {
+	b, err = Open(s.spec, s.opts...)
+	if err != nil {
 		return nil, nil, err
 	}
 	return b, b.Close, nil

@@ -141,7 +141,8 @@ func (v *valkeyStore) GetMulti(ctx context.Context, keys []attune.Key, recs []Re
 		return commands
 	})
 	for i := range keys {
-		if recs[i], errs[i] = (Record{}), err; err == nil {
+		recs[i], errs[i] = (Record{}), err
+		if err == nil {
 			recs[i], errs[i] = s.record(ctx, &results[i])
 		}
 	}
@@ -191,7 +192,8 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 	s := v.site.Load()
 	size, sent := 0, make([]int, 0, len(writes))
 	for i := range writes {
-		if errs[i] = nil; !writes[i].nothing() {
+		errs[i] = nil
+		if !writes[i].nothing() {
 			size += len(writes[i].Record.Value)
 			sent = append(sent, i)
 		}
@@ -212,7 +214,8 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 		return commands
 	})
 	for n, i := range sent {
-		if errs[i] = err; err != nil {
+		errs[i] = err
+		if err != nil {
 			continue
 		}
 		if failed := results[n].Error(); failed != nil {
@@ -295,7 +298,8 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	s.latency.add(len(results), took)
 	silent, demoted := 0, false
 	for i := range results {
-		if err = results[i].NonValkeyError(); err != nil {
+		err = results[i].NonValkeyError()
+		if err != nil {
 			silent++
 		} else if reply := results[i].Error(); reply != nil && !valkey.IsValkeyNil(reply) && !notText(reply) {
 			s.errors.Add(1)

@@ -139,7 +139,8 @@ func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, mark 
 	}
 	c := &valkeyConn{nc, s, s.options.login()}
 	if mark == sentinelMark {
-		if c.login, err = s.sentinelLogin(nc); err != nil {
+		c.login, err = s.sentinelLogin(nc)
+		if err != nil {
 			nc.Close()
 			return nil, err
 		}

@@ -43,7 +43,8 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 			if notText(err) {
 				continue
 			}
-			if err = cmp.Or(err, failed); err != nil {
+			err = cmp.Or(err, failed)
+			if err != nil {
 				return false, s.explain(ctx, err)
 			}
 			text, rec, ok := parseMemcachedRecord(head)
@@ -125,7 +126,8 @@ func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, seen map[uin
 			if more, err := fn(l.client, names); !more || err != nil {
 				return false, err
 			}
-			if cursor = page.Cursor; cursor == 0 {
+			cursor = page.Cursor
+			if cursor == 0 {
 				break
 			}
 		}

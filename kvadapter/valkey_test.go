@@ -179,7 +179,8 @@ func TestValkeyComesBack(t *testing.T) {
 	}
 	up()
 	eventuallyGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
-	if items(); b.(kvadapter.Expirer).Restarts() != 1 {
+	items()
+	if b.(kvadapter.Expirer).Restarts() != 1 {
 		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Expirer).Restarts())
 	}
 	if err := server.Pause(); err != nil {

@@ -55,11 +55,13 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 		"sentinel_user": &o.sentinel.user, "sentinel_password_file": &o.sentinel.passwordFile,
 	}
 	const valid = "master, sentinel_user, sentinel_password_file, prefix, timeout"
-	if o.serverOptions, err = parseServerOptions(u, secure, "valkeys://", own, valid); err != nil {
+	o.serverOptions, err = parseServerOptions(u, secure, "valkeys://", own, valid)
+	if err != nil {
 		return fail("%v", err)
 	}
 	if number := strings.Trim(u.Path, "/"); number != "" {
-		if o.database, err = strconv.Atoi(number); err != nil || o.database < 0 {
+		o.database, err = strconv.Atoi(number)
+		if err != nil || o.database < 0 {
 			return fail("database %q: want a number, as in valkey://host:port/1", number)
 		}
 	}

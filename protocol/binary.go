@@ -170,7 +170,7 @@ func binFlush(quiet bool) binCommand {
 
 // fits reports whether the lengths of a packet's parts are valid for c.
 func (c *binCommand) fits(extras, key, value int) bool {
-	return (extras == c.extras || extras == 0 && c.optional) &&
+	return (extras == c.extras || (extras == 0 && c.optional)) &&
 		(key > 0 || c.key != binWith) && (key == 0 || c.key != binWithout) &&
 		(value == 0 || c.value)
 }

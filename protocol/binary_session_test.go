@@ -49,7 +49,8 @@ func (s *binSession) feed(data []byte) {
 	for !s.closed {
 		drop := min(s.skip, int64(len(s.in)))
 		s.in = s.in[drop:]
-		if s.skip -= drop; s.skip > 0 || len(s.in) == 0 {
+		s.skip -= drop
+		if s.skip > 0 || len(s.in) == 0 {
 			return
 		}
 		r := &s.r

@@ -181,8 +181,11 @@ func binPacket(t testing.TB, text string, opaque uint32, uniques *binUniques) []
 		if err != nil {
 			value, _, _ = strings.Cut(after, " ")
 			fields[field] = value
-		} else if fields[field], err = strconv.Unquote(value); err != nil {
-			t.Fatalf("%q: %v", text, err)
+		} else {
+			fields[field], err = strconv.Unquote(value)
+			if err != nil {
+				t.Fatalf("%q: %v", text, err)
+			}
 		}
 		rest = after[len(value):]
 	}

@@ -128,7 +128,7 @@ func (r *Request) AppendLogin(dst []byte, accepted bool) []byte {
 func (p *Parser) sasl(buf []byte, r *Request, extras, key int, body int64) (n int, err error) {
 	list := r.binaryWire.opcode == binSASLMechanisms
 	switch value := body - int64(key); {
-	case extras > 0 || list != (key == 0) || list && body > 0:
+	case extras > 0 || list != (key == 0) || (list && body > 0):
 		r.rejectBinary(binInvalid, 0)
 		return binHeader, ErrClose
 	case list:

@@ -29,12 +29,14 @@ func (s *loginSession) feed(t testing.TB, data []byte) {
 	var r protocol.Request
 	for !s.closed {
 		drop := min(s.skip, int64(len(s.in)))
-		if s.in, s.skip = s.in[drop:], s.skip-drop; len(s.in) == 0 {
+		s.in, s.skip = s.in[drop:], s.skip-drop
+		if len(s.in) == 0 {
 			return
 		}
 		locked := s.p.Locked()
 		n, err := s.p.Next(s.in, &r)
-		if s.closed = err != nil; s.closed {
+		s.closed = err != nil
+		if s.closed {
 			if r.Kind == protocol.Reply {
 				s.out = r.AppendReply(s.out)
 			}
@@ -54,7 +56,8 @@ func (s *loginSession) feed(t testing.TB, data []byte) {
 		switch r.Kind {
 		case protocol.Login:
 			ok := string(r.User) == "user" && string(r.Password) == "pass word"
-			if s.out = r.AppendLogin(s.out, ok); ok {
+			s.out = r.AppendLogin(s.out, ok)
+			if ok {
 				s.p.LoggedIn()
 			}
 		case protocol.Reply:

@@ -84,7 +84,8 @@ func (f *metaFlags) parse(flags []byte, r *Request) (errText string) {
 			wrong = badInitial
 		case 'M':
 			// Only the first letter counts. An M without letter is an invalid mode.
-			if f.mode = ' '; len(token) > 0 {
+			f.mode = ' '
+			if len(token) > 0 {
 				f.mode = token[0]
 			}
 		default:
@@ -179,7 +180,7 @@ func countFlags(flags []byte) (n int, plain bool) {
 	for _, c := range flags {
 		if before == ' ' && c != ' ' {
 			n++
-			plain = plain && (c > '@' && c <= 'z' || c >= '0' && c <= '9')
+			plain = plain && ((c > '@' && c <= 'z') || (c >= '0' && c <= '9'))
 		}
 		before = c
 	}
@@ -284,7 +285,8 @@ func (f *metaFlags) arithmetic(op *attune.Op) (errText string) {
 	default:
 		return badCountMode
 	}
-	if op.Delta = 1; f.has('D') {
+	op.Delta = 1
+	if f.has('D') {
 		op.Delta = f.delta
 	}
 	op.Initial = f.initial
@@ -346,7 +348,7 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 		return r.appendDebug(dst, res, done, now), nil
 	}
 	// q suppresses the normal response: a miss of mg, the success of the others.
-	if r.quiet && (res.Status == attune.Miss || done && r.verb != 'g') {
+	if r.quiet && (res.Status == attune.Miss || (done && r.verb != 'g')) {
 		return dst, nil
 	}
 	var memory [20]byte
@@ -356,7 +358,8 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 	case r.verb == 'a' && r.wants('v'):
 		digits = strconv.AppendUint(memory[:0], res.Number, 10)
 	case r.verb == 'g' && r.Op.Mode.Has(attune.WantValue) && !r.matches(res):
-		if value = res.Item.Value; value == nil {
+		value = res.Item.Value
+		if value == nil {
 			value = empty
 		}
 	}
@@ -388,7 +391,8 @@ func (r *Request) matches(res *attune.Result) bool {
 func (r *Request) wants(c byte) bool {
 	for rest := r.flags; ; {
 		var w []byte
-		if w, rest = cutWord(rest); len(w) == 0 {
+		w, rest = cutWord(rest)
+		if len(w) == 0 {
 			return false
 		}
 		if w[0] == c {
@@ -405,7 +409,8 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 	expires := res.Before
 	for rest := r.flags; ; {
 		var w []byte
-		if w, rest = cutWord(rest); len(w) == 0 {
+		w, rest = cutWord(rest)
+		if len(w) == 0 {
 			break
 		}
 		c := w[0]
@@ -424,7 +429,8 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 			continue
 		case 'k':
 			dst = append(dst, " k"...)
-			if dst = r.appendKey(dst); r.base64 {
+			dst = r.appendKey(dst)
+			if r.base64 {
 				dst = append(dst, " b"...)
 			}
 			continue

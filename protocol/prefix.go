@@ -11,7 +11,7 @@ func (p *Parser) flushPrefix(args []byte, r *Request) {
 	prefix, rest := cutWord(args)
 	r.quiet = asksNoReply(rest)
 	words := len(splitWords(rest))
-	p.setPrefix(r, prefix, words == 0 || words == 1 && r.quiet)
+	p.setPrefix(r, prefix, words == 0 || (words == 1 && r.quiet))
 }
 
 // deletePrefix turns a client's delete of a key that begins with [attune.FlushKey] into a flush.

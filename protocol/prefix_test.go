@@ -74,7 +74,7 @@ func FuzzFlushPrefix(f *testing.F) {
 		text := strings.TrimSuffix(string(line), "\r")
 		word, _, _ := strings.Cut(strings.TrimLeft(text, " "), " ")
 		for _, command := range []string{"flush_prefix ", "delete " + attune.FlushKey, "md " + attune.FlushKey} {
-			if got, _ := flushOf(t, protocol.Parser{}, command+string(args)+"\n"); got != "" && got != word || len(got) > attune.MaxPrefix {
+			if got, _ := flushOf(t, protocol.Parser{}, command+string(args)+"\n"); (got != "" && got != word) || len(got) > attune.MaxPrefix {
 				t.Errorf("%s%q flushes %q", command, args, got)
 			}
 		}

@@ -66,7 +66,8 @@ func scan(buf []byte, at, max int) (start, stop int, f scanResult) {
 		case ' ':
 			stop, f = at, word
 		case '\n':
-			if stop, f = at, word; stop > start && buf[stop-1] == '\r' {
+			stop, f = at, word
+			if stop > start && buf[stop-1] == '\r' {
 				stop--
 			}
 			if stop == start {
@@ -99,7 +100,8 @@ func (p *Parser) firstKey(buf []byte, at int, read reading, r *Request) (n int, 
 			return p.noKey(buf, end, f, r)
 		}
 		valid := false
-		if read.exptime, valid = seconds(buf[start:stop]); !valid {
+		read.exptime, valid = seconds(buf[start:stop])
+		if !valid {
 			r.setReply(badExptime)
 			return p.skipLine(buf, stop), nil
 		}

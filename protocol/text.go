@@ -228,7 +228,7 @@ func (p *Parser) keyed(args []byte, verb attune.Verb, need int, r *Request) {
 	arg, rest := cutWord(rest)
 	_, rest = cutWord(rest) // noreply, or ignored
 	surplus, _ := cutWord(rest)
-	if len(key) == 0 || need == 2 && len(arg) == 0 {
+	if len(key) == 0 || (need == 2 && len(arg) == 0) {
 		r.setReply(badFormat)
 		return
 	}
@@ -266,7 +266,7 @@ func (p *Parser) flush(args []byte, r *Request) {
 	}
 	r.Op.Verb = attune.Flush
 	w, rest := cutWord(args)
-	if len(w) == 0 || r.quiet && len(lastWord(rest)) == 0 {
+	if len(w) == 0 || (r.quiet && len(lastWord(rest)) == 0) {
 		return
 	}
 	v, valid := seconds(w)
@@ -391,7 +391,8 @@ func (r *Request) outcome(res *attune.Result) attune.Status {
 
 // appendValue appends a VALUE line.
 func (r *Request) appendValue(dst []byte, it *attune.Item) (out, value []byte) {
-	if value = it.Value; value == nil {
+	value = it.Value
+	if value == nil {
 		value = empty
 	}
 	dst = append(dst, "VALUE "...)

@@ -53,7 +53,8 @@ func exchange(p *protocol.Parser, r *protocol.Request, data, out []byte, res *at
 			continue
 		}
 		var value []byte
-		if out, value = r.AppendHead(out, res, textNow); value != nil {
+		out, value = r.AppendHead(out, res, textNow)
+		if value != nil {
 			out = r.AppendTail(append(out, value...))
 		}
 	}

@@ -93,7 +93,8 @@ func (s *textSession) execute(r *protocol.Request) {
 		res := s.result(&r.Op)
 		s.failed = r.OfRead() && res.Status == attune.Failed
 		head, value := r.AppendHead(nil, &res, textNow)
-		if out = head; value != nil {
+		out = head
+		if value != nil {
 			out = r.AppendTail(append(out, value...))
 		}
 	case protocol.Version:
@@ -109,7 +110,8 @@ func (s *textSession) execute(r *protocol.Request) {
 		s.note(describe(r))
 		out = r.AppendText(nil, "controller's")
 	default:
-		if out = r.AppendReply(nil); len(out) == 0 && r.Kind == protocol.Reply && r.Skip == 0 {
+		out = r.AppendReply(nil)
+		if len(out) == 0 && r.Kind == protocol.Reply && r.Skip == 0 {
 			return // only skipped bytes, in parts that depend on the packets
 		}
 		s.note(describe(r))

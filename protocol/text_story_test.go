@@ -69,7 +69,8 @@ func parseResult(t *testing.T, line string) (res attune.Result) {
 	t.Helper()
 	words := strings.Fields(line)
 	var known bool
-	if res.Status, known = statusNames[words[0]]; !known {
+	res.Status, known = statusNames[words[0]]
+	if !known {
 		t.Fatalf("no status %q", words[0])
 	}
 	it := &res.Item

@@ -239,7 +239,8 @@ func (r *Request) AppendError(dst []byte, msg string) []byte {
 func (r *Request) setReply(reply string) {
 	r.Kind = Reply
 	r.Body, r.Trailer = -1, 0
-	if r.reply = reply; r.dialect == text && r.quiet {
+	r.reply = reply
+	if r.dialect == text && r.quiet {
 		r.reply = ""
 	}
 }

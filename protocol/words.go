@@ -112,7 +112,7 @@ const (
 
 // number parses an unsigned decimal up to max.
 func number(w []byte, max uint64) (v uint64, valid bool) {
-	if len(w) > digits64 || len(w) > digits32 && max <= math.MaxUint32 {
+	if len(w) > digits64 || (len(w) > digits32 && max <= math.MaxUint32) {
 		return 0, false
 	}
 	return digits(w, max)

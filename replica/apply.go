@@ -23,7 +23,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 		}
 		guarded = &under
 	}
-	if !holds(guarded, e, attune.Version(r.floor.Load())) || e == nil && r.superseded(c) {
+	if !holds(guarded, e, attune.Version(r.floor.Load())) || (e == nil && r.superseded(c)) {
 		return false, nil
 	}
 	if isRule(&c.Item) {

@@ -112,7 +112,7 @@ func (r *Replica) carries(it *attune.Item) bool {
 		return it.Stored == it.Version
 	}
 	// A peer may have the entry without the bytes; and it may send the bytes along with a touch.
-	return it.Value != nil || it.Size == 0 && it.Stored == it.Version
+	return it.Value != nil || (it.Size == 0 && it.Stored == it.Version)
 }
 
 // needs reports whether the index names a record that the backend rejected.

@@ -30,7 +30,7 @@ func TestFreedIsExpired(t *testing.T) {
 				t.Errorf("freed %d again", n)
 			}
 			st := r.Stats()
-			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Digest() != digest || r.memory != nil && r.Usage() >= used {
+			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Digest() != digest || (r.memory != nil && r.Usage() >= used) {
 				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Digest(), r.Usage(), digest, used)
 			}
 			items, errs := make([]attune.Item, 2), make([]error, 2)
@@ -51,7 +51,7 @@ func TestFreedIsExpired(t *testing.T) {
 					t.Errorf("held is %+v, want %+v", h.Item, want)
 				}
 			})
-			if err := r.Restore(context.Background(), key, c.Item); err != nil || r.memory != nil && r.Usage() >= used {
+			if err := r.Restore(context.Background(), key, c.Item); err != nil || (r.memory != nil && r.Usage() >= used) {
 				t.Error("freed bytes were restored:", err)
 			}
 			// This touch was decided before the bytes were freed, and would keep missing bytes.
@@ -254,7 +254,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 			t.Errorf("steps of %d: dropped %d, %d are left", step, len(told), r.Len())
 		}
 		for i := range n {
-			if m := told[keyOf(r, fmt.Sprint(i)).Hash]; i%4 == 1 && m != MarkOf(at(10, i), true) || i%4 == 3 && m != 0 {
+			if m := told[keyOf(r, fmt.Sprint(i)).Hash]; (i%4 == 1 && m != MarkOf(at(10, i), true)) || (i%4 == 3 && m != 0) {
 				t.Fatalf("%d: %x", i, m)
 			}
 		}

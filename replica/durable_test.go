@@ -210,7 +210,8 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 		t.Error("deleted before the index was persisted")
 	}
 	cancel()
-	if <-done; logs.Len() > 0 {
+	<-done
+	if logs.Len() > 0 {
 		t.Error(logs.All())
 	}
 }

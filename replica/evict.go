@@ -166,7 +166,7 @@ func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
 	}
 	at, floor := since(now), r.Floor()
 	r.cycle(&r.sweep, n, func(_ *segment, e *entry, _ uint32) {
-		if e.expired(at) && !e.claims(at) || e.version <= floor {
+		if (e.expired(at) && !e.claims(at)) || e.version <= floor {
 			out = append(out, removal(e.hash, e.version))
 		}
 	})

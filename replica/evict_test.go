@@ -170,7 +170,8 @@ func BenchmarkPeek(b *testing.B) {
 	i := 0
 	for b.Loop() {
 		r.Peek(keys[i], true)
-		if i += 7919; i >= len(keys) {
+		i += 7919
+		if i >= len(keys) {
 			i -= len(keys)
 		}
 	}
@@ -187,7 +188,8 @@ func BenchmarkApply(b *testing.B) {
 		c.Key, c.Item = keys[i], attune.Item{}
 		c.Stamp(v)
 		_, _ = r.Apply(&c)
-		if i += 7919; i >= len(keys) {
+		i += 7919
+		if i >= len(keys) {
 			i -= len(keys)
 		}
 	}

@@ -70,7 +70,8 @@ func (r *Replica) export(ctx context.Context, w io.Writer, list func(each func(t
 	if failed == nil {
 		failed = x.flush()
 	}
-	if err = cmp.Or(err, failed); err != nil {
+	err = cmp.Or(err, failed)
+	if err != nil {
 		return err
 	}
 	return x.out.end()

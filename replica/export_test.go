@@ -249,7 +249,8 @@ func TestSimImportOfCorruptStreams(t *testing.T) {
 			if errors.Is(err, ErrGone) {
 				continue
 			}
-			if found++; err != nil || string(it.Value) != fmt.Sprint("value", i) {
+			found++
+			if err != nil || string(it.Value) != fmt.Sprint("value", i) {
 				t.Fatalf("%s %d: key %d is %q, %v", what, i, i, it.Value, err)
 			}
 		}
@@ -408,7 +409,8 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 		err = snap.WriteState(t.Context(), &state)
 		snap.Close()
 		b := Open(Options{Backend: backend(), Gen: 1})
-		if err = errors.Join(err, b.ReadState(t.Context(), &state)); err != nil || state.Len() > 0 {
+		err = errors.Join(err, b.ReadState(t.Context(), &state))
+		if err != nil || state.Len() > 0 {
 			t.Fatal(name, err, state.Len())
 		}
 		if a.Digest() != b.Digest() {

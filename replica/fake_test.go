@@ -97,7 +97,8 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 	}
 	for i, key := range keys {
 		var ok bool
-		if items[i], ok, errs[i] = r.TryGet(key, &got[i], bump); !ok { // written meanwhile
+		items[i], ok, errs[i] = r.TryGet(key, &got[i], bump)
+		if !ok { // written meanwhile
 			items[i], errs[i] = r.Get(ctx, key, nil, bump)
 		}
 	}
@@ -247,7 +248,8 @@ func (f *remote) GetMulti(ctx context.Context, keys []attune.Key, recs []kvadapt
 	f.multis.Add(1)
 	err, _ := f.call()
 	for i, key := range keys {
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			recs[i], errs[i] = f.store.Get(ctx, key, nil)
 		}
 	}

@@ -186,7 +186,8 @@ func (x *index) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err e
 	if err := src.read(b[:4]); err != nil {
 		return 0, err
 	}
-	if n = le.Uint32(b); n > blockLen {
+	n = le.Uint32(b)
+	if n > blockLen {
 		return 0, fmt.Errorf("%w: block of %d entries, at most %d are allowed", ErrCorrupt, n, blockLen)
 	}
 	if err := src.read(b[:n*entryLen]); err != nil {

@@ -381,7 +381,8 @@ func BenchmarkApplyUnderSnapshot(b *testing.B) {
 		c.Key, c.Item = keys[i], attune.Item{}
 		c.Stamp(v)
 		_, _ = r.Apply(&c)
-		if i += 7919; i >= len(keys) {
+		i += 7919
+		if i >= len(keys) {
 			i -= len(keys)
 		}
 	}

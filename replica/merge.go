@@ -104,7 +104,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		}
 		guarded = &under
 	}
-	if !r.wins(guarded, is, e, was, guard) || e == nil && r.superseded(c) {
+	if !r.wins(guarded, is, e, was, guard) || (e == nil && r.superseded(c)) {
 		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
 			// A touch of it has won, which arrived earlier.
 			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
@@ -142,7 +142,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		bare = e.bare()
 		r.countSize(s, e, -1)
 		if had && !keeps {
-			s.end(e, r.dead(e, now) || ruled && r.rules.hides(s, e, c.Key.Text), is.Evicted())
+			s.end(e, r.dead(e, now) || (ruled && r.rules.hides(s, e, c.Key.Text)), is.Evicted())
 		}
 		if had {
 			footprint = r.footprint(e)

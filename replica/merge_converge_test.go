@@ -59,7 +59,7 @@ func TestMergingConverges(t *testing.T) {
 			one := rng.IntN(len(mine))
 			for i := range mine[:one] {
 				_, _, applied, err := r.Merge(&mine[i], false, 0)
-				if err != nil || applied && r.AwaitStored(context.Background(), &mine[i]) != nil {
+				if err != nil || (applied && r.AwaitStored(context.Background(), &mine[i]) != nil) {
 					t.Fatal(err)
 				}
 				if rng.IntN(5) == 0 {
@@ -380,7 +380,8 @@ func BenchmarkMerge(b *testing.B) {
 		c.Key, c.Item = keys[i], attune.Item{Value: value, Size: len(value)}
 		c.Stamp(v)
 		_, _, _, _ = r.Merge(&c, false, 0)
-		if i += 7919; i >= len(keys) {
+		i += 7919
+		if i >= len(keys) {
 			i -= len(keys)
 		}
 	}
@@ -400,7 +401,8 @@ func BenchmarkFetch(b *testing.B) {
 	i, n := 0, 0
 	for b.Loop() {
 		buf = r.Fetch(keys[i], buf, func(h Held) { n += len(h.Item.Value) })
-		if i += 7919; i >= len(keys) {
+		i += 7919
+		if i >= len(keys) {
 			i -= len(keys)
 		}
 	}

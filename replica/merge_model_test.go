@@ -39,7 +39,7 @@ func (g *grave) live(text string) *known {
 
 func (k *known) collectable(horizon attune.Version) bool {
 	x := k.item.Expires
-	return k.item.Version <= horizon && (k.item.Deleted || x != 0 && x-epoch <= int64(horizon>>timeShift))
+	return k.item.Version <= horizon && (k.item.Deleted || (x != 0 && x-epoch <= int64(horizon>>timeShift)))
 }
 
 func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, applied bool) {
@@ -75,7 +75,7 @@ func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, 
 	next.item.Value = nil
 	if !c.Item.Deleted {
 		raw := g.keys[text]
-		next.bytes = !touch || raw != nil && raw.bytes && raw.item.Stored == c.Item.Stored
+		next.bytes = !touch || (raw != nil && raw.bytes && raw.item.Stored == c.Item.Stored)
 	}
 	g.keys[text] = next
 	return was, to, true
@@ -191,7 +191,8 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 				if i != next || was != wantWas || is != wantIs || ok != want || err != nil {
 					t.Fatalf("change %d: %x, %x, %v, %v; want %d: %x, %x, %v", i, was, is, ok, err, next, wantWas, wantIs, want)
 				}
-				if next++; ok {
+				next++
+				if ok {
 					applied = append(applied, i)
 				}
 			})
@@ -268,7 +269,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			refused := k.collectable(g.horizon)
 			_, is, applied, _ := r.Merge(&c, true, 0)
-			if applied == refused || applied && is != MarkOf(k.item.Version, true) {
+			if applied == refused || (applied && is != MarkOf(k.item.Version, true)) {
 				t.Fatalf("evicted: %v, %x; %+v", applied, is, k)
 			}
 			if applied {
@@ -290,7 +291,8 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	if k != nil {
 		mark = k.mark
 		freed = k.freed
-		if want = k.item; want.Deleted {
+		want = k.item
+		if want.Deleted {
 			want = attune.Item{}
 		}
 	}
@@ -313,7 +315,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 			t.Fatalf("%q: got %+v, %v for a tombstone", text, got, err)
 		}
 	case err == nil:
-		if !bytes.Equal(got.Value, valueOf(text, want.Stored)) || g.memory && !k.bytes {
+		if !bytes.Equal(got.Value, valueOf(text, want.Stored)) || (g.memory && !k.bytes) {
 			t.Fatalf("%q: got %q of %+v", text, got.Value, k)
 		}
 	case !errors.Is(err, ErrGone) || k.bytes:
@@ -333,7 +335,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 			t.Fatalf("%q is held as %+v, want %+v", text, h, item)
 		}
 		has := k.bytes && !k.freed && g.memory
-		if has != (h.Item.Value != nil) || has && (string(h.Key.Text) != text || !bytes.Equal(h.Item.Value, valueOf(text, item.Stored))) {
+		if has != (h.Item.Value != nil) || (has && (string(h.Key.Text) != text || !bytes.Equal(h.Item.Value, valueOf(text, item.Stored)))) {
 			t.Fatalf("%q is held with %q = %q, of %+v", text, h.Key.Text, h.Item.Value, k)
 		}
 	})
@@ -343,7 +345,8 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	entries := 0
 	for i := range Segments {
 		r.Each(i, func(h attune.KeyHash, m Mark) {
-			if entries++; m != r.segs[i].marked(h) {
+			entries++
+			if m != r.segs[i].marked(h) {
 				t.Fatalf("%x: %x", h, m)
 			}
 		})

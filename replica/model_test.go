@@ -30,10 +30,11 @@ func (m *model) apply(c *attune.Change) bool {
 	have := m.get(text).Version
 	raw := m.items[text].Version
 	exact := c.Item.Deleted && raw != 0 && c.Prior == raw
-	if c.Item.Version <= m.floor || c.Item.Version <= raw || !exact && c.Prior != attune.AnyVersion && c.Prior != have {
+	if c.Item.Version <= m.floor || c.Item.Version <= raw || (!exact && c.Prior != attune.AnyVersion && c.Prior != have) {
 		return false
 	}
-	if delete(m.items, text); !c.Item.Deleted {
+	delete(m.items, text)
+	if !c.Item.Deleted {
 		m.items[text] = c.Item
 	}
 	return true

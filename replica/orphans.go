@@ -102,7 +102,7 @@ func (c *cleaner) stored(h attune.KeyHash) {
 
 // count counts an orphaned record that an Expirer keeps until that time.
 func (c *cleaner) count(until uint64) {
-	if until == 0 || until != forever && until < c.clock.reached()+orphanMinTTL {
+	if until == 0 || (until != forever && until < c.clock.reached()+orphanMinTTL) {
 		return
 	}
 	if c.orphans.Add(1) >= max(minOrphans, c.index.items.Load()/orphanShare) {
@@ -251,7 +251,8 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 		if unnamed(text) && isOrphan(stamp) {
 			batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: c.index.Hash(text)})
 		}
-		if seen++; seen%sweepChunk == 0 {
+		seen++
+		if seen%sweepChunk == 0 {
 			flush()
 			sleep(ctx, sweepPause)
 		}
@@ -287,7 +288,8 @@ func (c *cleaner) delete(ctx context.Context, keys []attune.Key, permit func(con
 		s.mu.Unlock()
 	}
 	err := all.wait(ctx, func(err error) {
-		if failed = cmp.Or(failed, err); err == nil {
+		failed = cmp.Or(failed, err)
+		if err == nil {
 			n++
 		}
 	})

@@ -33,7 +33,8 @@ func TestIndexAlone(t *testing.T) {
 		t.Error("a tombstone is an item, or has no mark")
 	}
 	_, i := s.find(item.hash)
-	if x.remove(s, i); x.Len() != 0 || x.Expiring() != 0 || s.bytes != 0 || x.lookup(s, item.hash) != nil {
+	x.remove(s, i)
+	if x.Len() != 0 || x.Expiring() != 0 || s.bytes != 0 || x.lookup(s, item.hash) != nil {
 		t.Errorf("after the removal: %d items of %d bytes, %d expiring", x.Len(), s.bytes, x.Expiring())
 	}
 }
@@ -89,8 +90,11 @@ func TestRecordsAreReadAsWritten(t *testing.T) {
 			}
 			if value := make([]byte, size); skip {
 				err = r.skip(size)
-			} else if err = r.value(value); bytes.Count(value, []byte{byte(i)}) != size {
-				t.Errorf("record %d has another value", i)
+			} else {
+				err = r.value(value)
+				if bytes.Count(value, []byte{byte(i)}) != size {
+					t.Errorf("record %d has another value", i)
+				}
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -51,7 +51,8 @@ func (x *index) cycle(p *pass, n int, visit visitor) {
 	p.Lock()
 	defer p.Unlock()
 	for passed := 0; n > 0 && passed < segments; {
-		if n -= x.walk(p, n, visit); p.pos == 0 {
+		n -= x.walk(p, n, visit)
+		if p.pos == 0 {
 			p.segment %= segments
 			passed++
 		}

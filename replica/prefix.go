@@ -73,7 +73,8 @@ func (t *ruleSet) remove(h attune.KeyHash) {
 		return
 	}
 	delete(t.all, h)
-	if t.counts[old.length]--; t.counts[old.length] == 0 {
+	t.counts[old.length]--
+	if t.counts[old.length] == 0 {
 		t.lengths = slices.DeleteFunc(t.lengths, func(n uint8) bool { return n == old.length })
 	}
 	if len(t.all) == 0 {
@@ -127,7 +128,8 @@ func (t *rules) add(e *entry, length uint32) {
 func (t *rules) drop(h attune.KeyHash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.remove(h); t.all == nil {
+	t.remove(h)
+	if t.all == nil {
 		t.newest.Store(0)
 	}
 }

@@ -82,7 +82,8 @@ func (p *prefixed) flush(prefix string) {
 
 // step is one of the Purge, after a new horizon.
 func (p *prefixed) step() {
-	if p.next(); p.tombs {
+	p.next()
+	if p.tombs {
 		p.SetCollected(p.next())
 		p.Collect(p.Collected(), 1<<30, func(attune.KeyHash, Mark) {})
 	}
@@ -150,11 +151,13 @@ func TestSimFlushedPrefixesAgreeWithAMap(t *testing.T) {
 				case dice < 70:
 					c = p.decide(attune.Touch, key, "")
 				case dice < 100:
-					if c = p.decide(attune.Append, key, value); old != "" {
+					c = p.decide(attune.Append, key, value)
+					if old != "" {
 						model[key] += value
 					}
 				default:
-					if c = p.decide(attune.Add, key, value); old == "" {
+					c = p.decide(attune.Add, key, value)
+					if old == "" {
 						model[key] = value
 					}
 				}
@@ -208,7 +211,8 @@ func TestATouchThatArrivesAfterThePurgeKeepsTheRule(t *testing.T) {
 	if !p.HasPrefixes() {
 		t.Error("the rule is removed before the peers have the second removal")
 	}
-	if p.step(); p.HasPrefixes() || p.Len() != 0 {
+	p.step()
+	if p.HasPrefixes() || p.Len() != 0 {
 		t.Errorf("left: %+v", p.Stats())
 	}
 }

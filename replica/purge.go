@@ -76,7 +76,8 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 		if err := p.Step(ctx); err != nil && ctx.Err() == nil {
 			log.Warn("cannot list the keys of the backend: items of flushed prefixes keep their memory; retrying", zap.Error(err))
 		}
-		if took, rest = time.Since(began), min(2*rest, maxPurgePause); p.clean >= newest {
+		took, rest = time.Since(began), min(2*rest, maxPurgePause)
+		if p.clean >= newest {
 			rest = minPurgePause
 		}
 	}
@@ -90,7 +91,8 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 	p.recheck()
 	if newest := attune.Version(r.rules.newest.Load()); p.clean < newest {
 		var listed []uint64
-		if listed, err = p.removeItems(ctx); err == nil {
+		listed, err = p.removeItems(ctx)
+		if err == nil {
 			p.clean = max(p.clean, p.verify(ctx, listed, newest))
 			p.recheck()
 		}
@@ -186,7 +188,8 @@ func (p *Purge) remove(ctx context.Context, removals []attune.Change) {
 		if ctx.Err() != nil || !p.Active() {
 			return
 		}
-		if p.Remove(ctx, batch); len(batch) == purgeBatch {
+		p.Remove(ctx, batch)
+		if len(batch) == purgeBatch {
 			time.Sleep(time.Millisecond)
 		}
 	}

@@ -45,7 +45,8 @@ func (k *expirer) Write(ctx context.Context, w *kvadapter.Write) error {
 			return err
 		}
 	}
-	if k.until[w.Key.Hash] = k.now() + w.Keep.Milliseconds(); w.Keep == 0 {
+	k.until[w.Key.Hash] = k.now() + w.Keep.Milliseconds()
+	if w.Keep == 0 {
 		k.until[w.Key.Hash] = 1 << 62
 	}
 	return nil
@@ -155,7 +156,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 				is = 1 << 61
 			}
 			longest[key.Hash] = max(longest[key.Hash], is+max((is-now)/2, 8000)+1)
-			if until < is || is < 1<<61 && longest[key.Hash] < 1<<61 && until > longest[key.Hash] {
+			if until < is || (is < 1<<61 && longest[key.Hash] < 1<<61 && until > longest[key.Hash]) {
 				t.Fatalf("tombstones %t, step %d: an item that lives %d ms is kept for %d ms", tombs, i, is-now, until-now)
 			}
 		}

@@ -235,7 +235,8 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 		return attune.Item{}, true, nil
 	}
 	it = s.item(e)
-	switch it.Value = r.queue.Value(key.Hash, it.Stored); {
+	it.Value = r.queue.Value(key.Hash, it.Stored)
+	switch {
 	case e.bare(), r.renewer.forgotten(e):
 		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see segment.item
 	case it.Value != nil:
@@ -267,7 +268,8 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 // isHot sets it's Value if it is in the hot cache.
 func (r *Replica) isHot(it *attune.Item, h attune.KeyHash) bool {
 	rec, ok := r.hot.Load().get(h)
-	if ok = ok && r.wrote(it, &rec); ok {
+	ok = ok && r.wrote(it, &rec)
+	if ok {
 		it.Value = notNil(rec.Value)
 	}
 	return ok

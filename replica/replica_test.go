@@ -142,7 +142,7 @@ func TestApplyComparesVersions(t *testing.T) {
 				t.Errorf("%+v: applied twice", st)
 			}
 			switch {
-			case got && deleted || !got && st.have <= floor:
+			case (got && deleted) || (!got && st.have <= floor):
 				mustMiss(t, r, key)
 			case got:
 				mustGet(t, r, key, "new")

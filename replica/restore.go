@@ -74,7 +74,8 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 		s.mu.Unlock()
 	}
 	for n, err := range r.probe(ctx, recs) {
-		if in[of[n]] = err == nil; !errors.Is(err, kvadapter.ErrNotFound) {
+		in[of[n]] = err == nil
+		if !errors.Is(err, kvadapter.ErrNotFound) {
 			failed = cmp.Or(failed, err)
 		}
 	}
@@ -90,7 +91,8 @@ func (r *Replica) probe(ctx context.Context, recs []content) []error {
 	}
 	errs := make([]error, len(recs))
 	for i, found := range r.queue.Fetch(ctx, keys) {
-		if errs[i] = found.Err; found.Err == nil && !r.wrote(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
+		errs[i] = found.Err
+		if found.Err == nil && !r.wrote(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
 			errs[i] = kvadapter.ErrNotFound
 		}
 	}

@@ -36,7 +36,8 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 		n, err := in.readBlock(src, b, r.now())
 		more = n > 0
 		// After damage, a 0 may be anything.
-		if damaged = damaged || missing(err); missing(err) || damaged && n == 0 && err == nil && !in.valuesFollow(t.buf) {
+		damaged = damaged || missing(err)
+		if missing(err) || (damaged && n == 0 && err == nil && !in.valuesFollow(t.buf)) {
 			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
 				more = in.blockAt(b)
 				return more || in.recordAt(b)
@@ -68,7 +69,7 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 func (x *index) valuesFollow(buf *bufio.Reader) bool {
 	const rest = 8 + 4
 	b, _ := buf.Peek(rest + recordHead + maxKey)
-	return len(b) == rest || len(b) > rest && x.recordAt(b[rest:])
+	return len(b) == rest || (len(b) > rest && x.recordAt(b[rest:]))
 }
 
 // RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
@@ -84,7 +85,8 @@ func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 		if r.memory == nil {
 			it := s.full(e)
 			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
-			if has = err == nil && r.wrote(&it, &found); !errors.Is(err, kvadapter.ErrNotFound) {
+			has = err == nil && r.wrote(&it, &found)
+			if !errors.Is(err, kvadapter.ErrNotFound) {
 				failed = err
 			}
 		}

@@ -69,7 +69,8 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 			if it.Version == 0 {
 				continue
 			}
-			if there++; string(it.Value) != value(i) || it.Flags != uint32(i) {
+			there++
+			if string(it.Value) != value(i) || it.Flags != uint32(i) {
 				t.Fatalf("%d is %q with flags %d", i, it.Value, it.Flags)
 			}
 		}

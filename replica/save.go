@@ -229,7 +229,8 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 	var buf []byte
 	var failed error
 	err := sv.scanner.Scan(ctx, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if failed = sv.emitCopies(fn); failed != nil {
+		failed = sv.emitCopies(fn)
+		if failed != nil {
 			return false
 		}
 		key := attune.Key{Text: text, Hash: r.Hash(text)}
@@ -238,10 +239,11 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 			return true
 		}
 		rec, err := r.backend.Get(ctx, key, buf)
-		if errors.Is(err, kvadapter.ErrNotFound) || err == nil && !r.wrote(&it, &rec) {
+		if errors.Is(err, kvadapter.ErrNotFound) || (err == nil && !r.wrote(&it, &rec)) {
 			return true // overwritten, after it was copied
 		}
-		if failed = err; failed != nil {
+		failed = err
+		if failed != nil {
 			return false
 		}
 		if len(rec.Value) < kvadapter.Large {

@@ -276,7 +276,7 @@ func TestSaveWhileOthersWrite(t *testing.T) {
 			first := saved["0"]
 			for i := range keys {
 				n, ok := saved[fmt.Sprint(i)]
-				if !ok || n != first && n != first-1 || n == first && i > 0 && saved[fmt.Sprint(i-1)] != first {
+				if !ok || (n != first && n != first-1) || (n == first && i > 0 && saved[fmt.Sprint(i-1)] != first) {
 					t.Fatalf("key %d is %d (saved: %v), key 0 is %d", i, n, ok, first)
 				}
 			}

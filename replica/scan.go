@@ -67,7 +67,8 @@ func (r *Replica) Expected() (n int64, steady bool) {
 			if e.bare() {
 				continue
 			}
-			if all++; !e.expired(now) && e.version > r.Floor() {
+			all++
+			if !e.expired(now) && e.version > r.Floor() {
 				live++
 			}
 		}

@@ -114,7 +114,8 @@ func (s *segment) remove(i uint32) {
 			s.origins[moved.flagsOrOrigin].owner = i
 		}
 	}
-	if s.n--; s.table.sparse(s.n) {
+	s.n--
+	if s.table.sparse(s.n) {
 		s.rehash()
 	}
 	if s.ghosts.oversized(int(s.n)) {

@@ -243,7 +243,8 @@ func TestCutIsOneMoment(t *testing.T) {
 		out := &meanwhile{}
 		out.do = func() {
 			h.steps(t, between)
-			if replaced--; replaced == 0 {
+			replaced--
+			if replaced == 0 {
 				other := Open(Options{Backend: newMemory(), Gen: 3})
 				for i := range h.log {
 					h.log[i].replay(t, other)
@@ -397,10 +398,12 @@ func TestSnapshotLifecycle(t *testing.T) {
 	out := &meanwhile{}
 	writes := 0
 	out.do = func() {
-		if writes++; writes == 2 {
+		writes++
+		if writes == 2 {
 			h.steps(t, 100)
 			c.Close()
-			if later, err = h.r.IndexSnapshot(); err != nil {
+			later, err = h.r.IndexSnapshot()
+			if err != nil {
 				t.Fatal(err)
 			}
 			h.steps(t, 100)

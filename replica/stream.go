@@ -162,7 +162,8 @@ func (r *recordReader) head() (text []byte, stored attune.Version, size int, err
 	if err := r.read(r.buf[1 : recordHead+int(r.buf[0])]); err != nil {
 		return nil, 0, 0, err
 	}
-	if text, stored, size = parseRecordHead(r.buf[:]); text == nil {
+	text, stored, size = parseRecordHead(r.buf[:])
+	if text == nil {
 		return nil, 0, 0, fmt.Errorf("%w: value of more than %d bytes", ErrCorrupt, maxValue)
 	}
 	r.n++

@@ -37,7 +37,8 @@ func (t table) sparse(n uint32) bool { return int(n)*3 < len(t) && len(t) > minS
 func (t table) home(hash uint64) int { return int(uint64(uint32(hash)) * uint64(len(t)) >> 32) }
 
 func (t table) after(slot int) int {
-	if slot++; slot == len(t) {
+	slot++
+	if slot == len(t) {
 		return 0
 	}
 	return slot

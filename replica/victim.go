@@ -86,18 +86,21 @@ func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash
 	if r.few() && evicts {
 		v.live = v.live[:0] // all items are compared anew, the expired ones included
 	} else {
-		if c, ok = r.takeCandidate(&v.dead.found, spare); ok {
+		c, ok = r.takeCandidate(&v.dead.found, spare)
+		if ok {
 			return c, true
 		}
 		r.searchDead(now, satisfied)
-		if c, ok = r.takeCandidate(&v.dead.found, spare); ok || !evicts {
+		c, ok = r.takeCandidate(&v.dead.found, spare)
+		if ok || !evicts {
 			return c, ok
 		}
 	}
 	if satisfied() {
 		return c, false
 	}
-	if c, ok = r.takeCandidate(&v.live, spare); ok {
+	c, ok = r.takeCandidate(&v.live, spare)
+	if ok {
 		return c, true
 	}
 	r.selectLive(spare, eligible, now)

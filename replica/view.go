@@ -42,7 +42,8 @@ func (v *view) take(i uint32) {
 // entries move only that way: none is missed, but one that is not taken may be returned again.
 func (v *view) next() (*entry, uint32) {
 	for v.pos > 0 {
-		if v.pos--; v.pending(v.pos) {
+		v.pos--
+		if v.pending(v.pos) {
 			v.of.prefetch(v.pos - pageLen)
 			return v.of.at(v.pos), v.pos
 		}

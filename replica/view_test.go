@@ -40,7 +40,8 @@ func TestViewYieldsEachEntryOnce(t *testing.T) {
 		for k := range views {
 			v, skipped := &views[k], map[entry]bool{}
 			for e, i := v.next(); e != nil; e, i = v.next() {
-				if skipped[*e] = rnd.IntN(5) == 0; !skipped[*e] {
+				skipped[*e] = rnd.IntN(5) == 0
+				if !skipped[*e] {
 					v.take(i)
 					got[k][*e]++
 				}
@@ -51,7 +52,8 @@ func TestViewYieldsEachEntryOnce(t *testing.T) {
 					got[k][*s.at(i)]++
 				}
 			}
-			if s.close(v); !maps.Equal(got[k], want[k]) {
+			s.close(v)
+			if !maps.Equal(got[k], want[k]) {
 				t.Fatalf("seed %d: view %d yields %d entries that differ from the %d of its moment", seed, k, len(got[k]), len(want[k]))
 			}
 		}

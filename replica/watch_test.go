@@ -149,7 +149,8 @@ func TestWatchCountsEverything(t *testing.T) {
 			ended, done = true, nil
 		}
 	}
-	if lost += w.Lost(); got+lost != writers*each {
+	lost += w.Lost()
+	if got+lost != writers*each {
 		t.Errorf("%d delivered and %d lost, want %d together", got, lost, writers*each)
 	}
 }

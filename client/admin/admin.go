@@ -136,7 +136,8 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	var secure *tls.Config // nil is plain text
 	scheme := "http://"
 	if c.TLS.CA != "" {
-		if secure, err = c.TLS.Config(name); err != nil {
+		secure, err = c.TLS.Config(name)
+		if err != nil {
 			return nil, err
 		}
 		scheme = "https://"
@@ -180,7 +181,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if errors.As(err, &plain) {
 		// The certificates may be those of the client port, which has the same flags. Within
 		// this machine the connection cannot be intercepted.
-		if ip, bad := netip.ParseAddr(name); name == "localhost" || bad == nil && ip.IsLoopback() {
+		if ip, bad := netip.ParseAddr(name); name == "localhost" || (bad == nil && ip.IsLoopback()) {
 			local := *c
 			local.TLS = TLS{}
 			return local.do(ctx, method, path, kind, body)
@@ -257,7 +258,7 @@ func Reach(addr, server, name string) (string, error) {
 		return "", fmt.Errorf("%s reports the admin address %q: %w", name, addr, err)
 	}
 	ip, err := netip.ParseAddr(host)
-	if host != "" && (err != nil || !ip.IsUnspecified() && !ip.IsLoopback()) {
+	if host != "" && (err != nil || (!ip.IsUnspecified() && !ip.IsLoopback())) {
 		return addr, nil
 	}
 	serverHost, _, err := net.SplitHostPort(server)
@@ -266,7 +267,7 @@ func Reach(addr, server, name string) (string, error) {
 	}
 	at, atErr := netip.ParseAddr(serverHost)
 	if host == "" || ip.IsUnspecified() {
-		if serverHost == "" || atErr == nil && at.IsUnspecified() {
+		if serverHost == "" || (atErr == nil && at.IsUnspecified()) {
 			return "", fmt.Errorf("%s reports the admin address %s, which means all addresses of its machine: give a reachable one with --admin", name, addr)
 		}
 		return net.JoinHostPort(serverHost, port), nil

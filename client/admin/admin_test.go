@@ -99,10 +99,10 @@ func TestRefusals(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var v struct{}
 			_, err := c.at.GetJSON(t.Context(), "/p", url.Values{"k": {"v"}}, &v)
-			if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), c.at.Addr) && c.at.TokenFile == "" && c.at.Addr != "off" {
+			if err == nil || !strings.Contains(err.Error(), c.want) || (!strings.Contains(err.Error(), c.at.Addr) && c.at.TokenFile == "" && c.at.Addr != "off") {
 				t.Errorf("%v, want %s", err, c.want)
 			}
-			if refused, ok := errors.AsType[*Refused](err); ok != (c.status != 0) || ok && refused.Status != c.status {
+			if refused, ok := errors.AsType[*Refused](err); ok != (c.status != 0) || (ok && refused.Status != c.status) {
 				t.Errorf("%#v", err)
 			}
 		})

@@ -52,7 +52,8 @@ func (sh *shell) admin() (*admin.Client, error) {
 	}
 	server = sh.client.Controller()
 	at.Controller = its.name
-	if at.Addr, err = admin.Reach(its.admin, server, its.name); err != nil || its.peers == "" || its.peers == at.Addr {
+	at.Addr, err = admin.Reach(its.admin, server, its.name)
+	if err != nil || its.peers == "" || its.peers == at.Addr {
 		return at, err
 	}
 	// At the host of the client address, another controller may have that port: containers

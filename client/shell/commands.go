@@ -328,7 +328,8 @@ func (sh *shell) count(in input) error {
 	}
 	delta := uint64(1)
 	if len(in.args) > 1 {
-		if delta, err = strconv.ParseUint(in.args[1].text, 10, 64); err != nil {
+		delta, err = strconv.ParseUint(in.args[1].text, 10, 64)
+		if err != nil {
 			return usageError("DELTA must be a number from 0 to 18446744073709551615, not " + strconv.Quote(in.args[1].text))
 		}
 	}
@@ -470,7 +471,8 @@ func (sh *shell) metaRequest(in input) (line string, value []byte, err error) {
 	if in.block == nil {
 		return in.line, nil, nil
 	}
-	if value, err = sh.value(*in.block); err != nil {
+	value, err = sh.value(*in.block)
+	if err != nil {
 		return "", nil, err
 	}
 	fields := strings.Fields(in.line)

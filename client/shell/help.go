@@ -98,7 +98,7 @@ func Complete(line string) []string {
 		last, before = verb, ""
 	}
 	for _, c := range commands() {
-		if !argument || cmd.name == "help" || cmd.name == "trace" && !c.local {
+		if !argument || cmd.name == "help" || (cmd.name == "trace" && !c.local) {
 			candidates = append(candidates, c.name)
 		}
 	}

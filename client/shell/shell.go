@@ -307,7 +307,7 @@ func isHelp(word string) bool { return word == "--help" || word == "-h" }
 // of a value is always a value. Operators' commands and traced ones do this themselves. valid:
 // the command has a valid number of arguments.
 func (c command) requestsHelp(words []word, valid bool) bool {
-	if c.operator || c.name == "trace" && len(words) > 1 || valid && strings.Contains(c.args, "VALUE") {
+	if c.operator || (c.name == "trace" && len(words) > 1) || (valid && strings.Contains(c.args, "VALUE")) {
 		return false
 	}
 	return slices.ContainsFunc(words, func(w word) bool { return isHelp(w.text) && w.bare(len(w.text)) })
@@ -332,7 +332,8 @@ func (in *input) parse(cmd command, words []word) error {
 			continue
 		}
 		if !given {
-			if i++; i == len(words) {
+			i++
+			if i == len(words) {
 				return usageError(name + " requires a number")
 			}
 			value = words[i].text
@@ -342,7 +343,8 @@ func (in *input) parse(cmd command, words []word) error {
 			in.ttl, err = ttlOf(value)
 		} else {
 			var flags uint64
-			if flags, err = strconv.ParseUint(value, 10, 32); err != nil {
+			flags, err = strconv.ParseUint(value, 10, 32)
+			if err != nil {
 				err = usageError("--flags must be a number from 0 to 4294967295, not " + strconv.Quote(value))
 			}
 			in.flags = uint32(flags)

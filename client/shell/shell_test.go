@@ -205,7 +205,8 @@ func TestCommandsAndExitCodes(t *testing.T) {
 	if got.code != ExitOK || !strings.Contains(got.out, "\ncurr_items ") || strings.Contains(got.out, "STAT") || strings.Contains(got.out, "END") {
 		t.Errorf("stats: %+v", got)
 	}
-	if got = run(t, server, "", false, "version"); !strings.HasPrefix(got.out, "1.") {
+	got = run(t, server, "", false, "version")
+	if !strings.HasPrefix(got.out, "1.") {
 		t.Errorf("version: %+v", got)
 	}
 

@@ -103,7 +103,8 @@ func quotedWord(line string, plain int) (w word, rest string, err error) {
 		case open != 0 && ch == open:
 			open, closed = 0, ch
 		case ch == '\\' && open != '\'':
-			if ch, n, err = unescape(rest); err != nil {
+			ch, n, err = unescape(rest)
+			if err != nil {
 				return w, "", err
 			}
 			text = append(text, ch)
@@ -137,7 +138,8 @@ func bareWord(line string) (w word, rest string, err error) {
 		case '\'', '"':
 			return asTyped, line[end:], nil
 		case '\\':
-			if ch, n, err = unescape(rest); err != nil {
+			ch, n, err = unescape(rest)
+			if err != nil {
 				return asTyped, line[end:], nil
 			}
 			if !w.quoted {

@@ -73,7 +73,8 @@ func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 	o := shell.Options{Servers: list(server.Value.String())}
 	o.Token, o.TLS = access(f)
 	var err error
-	if o.Access, err = clientAccess(f, o.Servers); err != nil {
+	o.Access, err = clientAccess(f, o.Servers)
+	if err != nil {
 		return err
 	}
 	its, err := shell.FindAdmin(ctx, o)
@@ -117,7 +118,7 @@ func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 		}
 	}
 	// A password is sent over TLS if the controller supports it.
-	if len(plain) == 0 || len(secure) > 0 && f.Lookup("user").Value.String() != "" {
+	if len(plain) == 0 || (len(secure) > 0 && f.Lookup("user").Value.String() != "") {
 		return secure, nil
 	}
 	return plain, nil
@@ -130,10 +131,11 @@ func beside(addr, its string) string {
 	if err != nil || strings.HasPrefix(addr, "unix:") {
 		return addr
 	}
-	if ip, err := netip.ParseAddr(host); host != "" && (err != nil || !ip.IsUnspecified() && !ip.IsLoopback()) {
+	if ip, err := netip.ParseAddr(host); host != "" && (err != nil || (!ip.IsUnspecified() && !ip.IsLoopback())) {
 		return addr
 	}
-	if host, _, err = net.SplitHostPort(its); err != nil || strings.HasPrefix(its, "unix:") || host == "" {
+	host, _, err = net.SplitHostPort(its)
+	if err != nil || strings.HasPrefix(its, "unix:") || host == "" {
 		host = "127.0.0.1"
 	}
 	return net.JoinHostPort(host, port)

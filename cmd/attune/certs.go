@@ -143,7 +143,8 @@ func (o *certsFlags) openCA(out io.Writer) (*tlsfiles.CA, error) {
 			return nil, err
 		}
 		_, err = file.Write(f.text)
-		if err = errors.Join(err, file.Close()); err != nil {
+		err = errors.Join(err, file.Close())
+		if err != nil {
 			return nil, err
 		}
 		fmt.Fprintln(out, "created", path)
@@ -160,7 +161,8 @@ func (o *certsFlags) issue(out io.Writer, name string, make func(old []string) (
 	var hosts []string
 	old, err := os.ReadFile(certFile)
 	if err == nil {
-		if hosts, err = tlsfiles.Hosts(old); err != nil {
+		hosts, err = tlsfiles.Hosts(old)
+		if err != nil {
 			return fmt.Errorf("%s: %w", certFile, err)
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {

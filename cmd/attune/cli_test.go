@@ -47,7 +47,7 @@ func TestShellCommandsAlone(t *testing.T) {
 	} {
 		words := strings.Fields(strings.ReplaceAll(c.args, "S", "--server "+p.addr))
 		out, errs, code := run(t, "", words...)
-		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(errs, c.errs) || c.out == "" && out != "" || c.errs == "" && errs != "" {
+		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(errs, c.errs) || (c.out == "" && out != "") || (c.errs == "" && errs != "") {
 			t.Errorf("attune %s: exit %d, %q, %q; want %d, %q, %q", c.args, code, out, errs, c.code, c.out, c.errs)
 		}
 	}
@@ -134,7 +134,8 @@ func completions(t *testing.T, expected bool, words ...string) (all []string) {
 	t.Helper()
 	attunetest.Eventually(t, fmt.Sprintf("%q has completions", words), func() bool {
 		out, _, code := run(t, "", append([]string{cobra.ShellCompNoDescRequestCmd}, words...)...)
-		if all = strings.Fields(out); code != 0 || len(all) == 0 {
+		all = strings.Fields(out)
+		if code != 0 || len(all) == 0 {
 			t.Fatalf("%q: exit %d, %s", words, code, out)
 		}
 		all = all[:len(all)-1] // the last one is a directive for the shell

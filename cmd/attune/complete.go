@@ -139,7 +139,8 @@ func completeList(values func(cmd *cobra.Command) []string) cobra.CompletionFunc
 			if slices.Contains(strings.Split(before, ","), v) || !strings.HasPrefix(before+v, begun) {
 				continue
 			}
-			if all = append(all, before+v); strings.HasSuffix(v, "/") { // an address follows
+			all = append(all, before+v)
+			if strings.HasSuffix(v, "/") { // an address follows
 				how |= cobra.ShellCompDirectiveNoSpace
 			}
 		}

@@ -81,7 +81,8 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.ListenTLS.CA = v; return nil }},
 	{"admin", "127.0.0.1:9090", "HTTP address of the web page, metrics, health checks and the admin API; off disables it",
 		func(s *settings, v string) error {
-			if s.Admin = v; v == "off" {
+			s.Admin = v
+			if v == "off" {
 				s.Admin = ""
 			}
 			return nil
@@ -173,7 +174,8 @@ var allSettings = []setting{
 				s.WriteAcks = consistency.AllAcks
 				return nil
 			}
-			if s.WriteAcks, err = strconv.Atoi(v); err != nil {
+			s.WriteAcks, err = strconv.Atoi(v)
+			if err != nil {
 				err = fmt.Errorf("want a whole number or all, have %q", v)
 			}
 			return err
@@ -219,7 +221,8 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.DrainIdle, err = userinput.Duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)",
 		func(s *settings, v string) error {
-			if s.waits = v == "wait"; !s.waits && v != "exit" {
+			s.waits = v == "wait"
+			if !s.waits && v != "exit" {
 				return fmt.Errorf("want exit or wait, have %q", v)
 			}
 			return nil
@@ -238,7 +241,8 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.TraceEndpoint = v; return nil }},
 	{"trace-sample", "0.001", "fraction of commands to trace, 0 to 1, decided by the controller that receives the command",
 		func(s *settings, v string) (err error) {
-			if s.TraceSample, err = strconv.ParseFloat(v, 64); err != nil {
+			s.TraceSample, err = strconv.ParseFloat(v, 64)
+			if err != nil {
 				err = fmt.Errorf("want a fraction such as 0.001, have %q", v)
 			}
 			return err
@@ -361,18 +365,22 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 		return s, err
 	}
 	file := v.GetString("config")
-	if s.file = file; file != "" {
+	s.file = file
+	if file != "" {
 		var err error
-		if s.raw, err = os.ReadFile(file); err != nil {
+		s.raw, err = os.ReadFile(file)
+		if err != nil {
 			return s, fmt.Errorf("config: %w", err)
 		}
 		text := userinput.Text(s.raw)
 		s.ended = strings.HasSuffix(text, "\n")
 		var values map[string]any
-		if s.lines, values, err = parse(file, text); err != nil {
+		s.lines, values, err = parse(file, text)
+		if err != nil {
 			return s, err
 		}
-		if err = v.MergeConfigMap(values); err != nil {
+		err = v.MergeConfigMap(values)
+		if err != nil {
 			return s, fmt.Errorf("%s: %w", file, err)
 		}
 	}
@@ -393,7 +401,8 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 	}
 	for _, key := range clientKeys {
 		s.from[key] = origin(key, fs, env, file, s.lines)
-		if s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true); err != nil {
+		s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true)
+		if err != nil {
 			return s, fmt.Errorf("%s: %w", s.source(key), err)
 		}
 	}
@@ -404,7 +413,8 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 func (s *settings) valueOf(st *setting, text string, comments bool) (value string, err error) {
 	whole := st.clean(text)
 	if comments {
-		if text, err = st.withoutComment(text); err != nil {
+		text, err = st.withoutComment(text)
+		if err != nil {
 			return "", err
 		}
 	}
@@ -515,7 +525,8 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 		}
 		if line[0] == '#' || line[0] == ';' {
 			key, _, found := strings.Cut(strings.TrimLeft(line, "#; \t"), "=")
-			if key = strings.TrimSpace(key); found && lines[key] == 0 && slices.Contains(valid, key) {
+			key = strings.TrimSpace(key)
+			if found && lines[key] == 0 && slices.Contains(valid, key) {
 				lines[key] = -i - 1
 			}
 			continue

@@ -54,7 +54,7 @@ func TestMemcachedDaemonKeepsItsItems(t *testing.T) {
 			for _, command := range [][]string{{"set", "k", "kept", "-s", addr}, {"get", "k", "-s", addr}} {
 				stop := daemonOf(t, addr, args...)
 				out, errs, code := run(t, "", command...)
-				if code != 0 || command[0] == "get" && !strings.Contains(out, "kept") {
+				if code != 0 || (command[0] == "get" && !strings.Contains(out, "kept")) {
 					t.Errorf("%s: %s%s", command, out, errs)
 				}
 				stop()

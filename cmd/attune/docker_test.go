@@ -102,7 +102,8 @@ func TestComposeValkey(t *testing.T) {
 		}
 		run("down", "-v", "-t", "5")
 	})
-	if run("up", "-d", "attune1", "attune2", "attune3"); t.Failed() {
+	run("up", "-d", "attune1", "attune2", "attune3")
+	if t.Failed() {
 		return
 	}
 	attunetest.Eventually(t, "a value goes to Valkey", func() bool {

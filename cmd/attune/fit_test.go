@@ -56,10 +56,12 @@ func TestMemoryFitsTheContainer(t *testing.T) {
 
 func TestMaxConnsFitsTheDescriptors(t *testing.T) {
 	s := settingsOf(t, "--threads 64 --backend pebble:///data")
-	if s.fitConns(16384); s.MaxConns != 10000 || len(s.warnings) > 0 {
+	s.fitConns(16384)
+	if s.MaxConns != 10000 || len(s.warnings) > 0 {
 		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
 	}
-	if s.fitConns(4096); s.MaxConns != 2336 || s.values["max-conns"] != "2336" || len(s.warnings) != 1 {
+	s.fitConns(4096)
+	if s.MaxConns != 2336 || s.values["max-conns"] != "2336" || len(s.warnings) != 1 {
 		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
 	}
 }

@@ -209,7 +209,7 @@ func (n *newController) address(like string, of func(m *addresses) string) strin
 		}
 		return like
 	}
-	if ip := net.ParseIP(host); !n.sameMachine() && (host == "" || ip != nil && ip.IsUnspecified()) {
+	if ip := net.ParseIP(host); !n.sameMachine() && (host == "" || (ip != nil && ip.IsUnspecified())) {
 		return like
 	}
 	if !n.sameMachine() {

@@ -220,7 +220,8 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 	if err := cluster[2].Process.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
-	if <-cluster[2].ended; cluster[2].ProcessState.ExitCode() != 0 {
+	<-cluster[2].ended
+	if cluster[2].ProcessState.ExitCode() != 0 {
 		t.Errorf("%v\n%s", cluster[2].ProcessState, cluster[2].logged())
 	}
 	if _, errs, code := run(t, "", "leave", "--controller", "n1", "--admin", cluster[1].admin); code != 2 || !strings.Contains(errs, "this is n2") {
@@ -231,7 +232,8 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 	if out, errs, code := run(t, "", "leave", "--admin", cluster[1].admin); code != 0 || out != "n2 has left\n" {
 		t.Errorf("%d %s%s", code, out, errs)
 	}
-	if <-cluster[1].ended; cluster[1].ProcessState.ExitCode() != 0 {
+	<-cluster[1].ended
+	if cluster[1].ProcessState.ExitCode() != 0 {
 		t.Errorf("%v\n%s", cluster[1].ProcessState, cluster[1].logged())
 	}
 	select {

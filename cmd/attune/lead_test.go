@@ -51,7 +51,7 @@ func TestShellOfACluster(t *testing.T) {
 	}
 	cli(1, "explain", "none")
 	if out := cli(0, "show"); !strings.HasPrefix(out, "linearizable, as n2 sees it: ok") ||
-		leads(cluster[0]) != 1 && !strings.Contains(out, "LAG is known only to the leader, "+names[leads(cluster[0])]+": attune show -s "+cluster[leads(cluster[0])].addr+"\n") {
+		(leads(cluster[0]) != 1 && !strings.Contains(out, "LAG is known only to the leader, "+names[leads(cluster[0])]+": attune show -s "+cluster[leads(cluster[0])].addr+"\n")) {
 		t.Error(out)
 	}
 	if out := cli(0, "leader"); out != names[leads(cluster[0])]+" is the leader\n" {
@@ -68,7 +68,7 @@ func TestShellOfACluster(t *testing.T) {
 		t.Error(out)
 	}
 	cli(3, "snapshot", "inspect", saved+"-")
-	if out := cli(0, "trace", "get", "k"); !strings.HasPrefix(out, "v\n") || !strings.Contains(out, "a quorum has confirmed") && !strings.Contains(out, "answered") {
+	if out := cli(0, "trace", "get", "k"); !strings.HasPrefix(out, "v\n") || (!strings.Contains(out, "a quorum has confirmed") && !strings.Contains(out, "answered")) {
 		t.Error(out)
 	}
 

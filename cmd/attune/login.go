@@ -32,7 +32,8 @@ func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err erro
 	case strings.ContainsAny(a.User, " \r\n"):
 		return a, fmt.Errorf("--user %q: want a name without blanks", a.User)
 	case file != "":
-		if password, err = userinput.Word(file); err != nil {
+		password, err = userinput.Word(file)
+		if err != nil {
 			return a, fmt.Errorf("--password-file: %w", err)
 		}
 	}

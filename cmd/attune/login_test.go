@@ -50,7 +50,8 @@ func TestCommandsLogIn(t *testing.T) {
 		{[]string{"bench", "--server", secure, "--ops", "100", "--keys", "10", "--conns", "2", "--warmup", "0s", "--verify"}, " 0 errors"},
 		{[]string{"bench", "--server", secure, "--protocol", "binary", "--ops", "100", "--keys", "10", "--conns", "2", "--warmup", "0s"}, " 0 errors"},
 	} {
-		if c.args = append(c.args, login...); c.args[0] != "bench" { // bench needs no admin address
+		c.args = append(c.args, login...)
+		if c.args[0] != "bench" { // bench needs no admin address
 			c.args = append(c.args, "--admin-token-file", token)
 		}
 		if out, errs, code := run(t, "", c.args...); code != 0 || !strings.Contains(out, c.want) {

@@ -67,7 +67,7 @@ func TestMain(m *testing.M) {
 func onlyFuzzes() bool {
 	flag.Parse()
 	value := func(name string) string { return flag.Lookup(name).Value.String() }
-	return value("test.fuzzworker") == "true" || value("test.fuzz") != "" && value("test.run") == "^$"
+	return value("test.fuzzworker") == "true" || (value("test.fuzz") != "" && value("test.run") == "^$")
 }
 
 // run runs attune to its end.

@@ -277,7 +277,8 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 		run["eviction"] = "none"
 	}
 	if fs.Changed("enable-sasl") && run["auth-file"] == "" {
-		if run["auth-file"] = os.Getenv("MEMCACHED_SASL_PWDB"); run["auth-file"] == "" {
+		run["auth-file"] = os.Getenv("MEMCACHED_SASL_PWDB")
+		if run["auth-file"] == "" {
 			return nil, nil, errors.New("-S: use -Y FILE, whose users can also log in by SASL; a database of saslpasswd2 cannot be read")
 		}
 	}
@@ -364,7 +365,8 @@ func legacyArgs(args []string) []string {
 		case "-cli":
 			given[args[i]] = "yes"
 		case "-cons", "-kvh", "-kvp", "-i", "-p":
-			if i++; i == len(args) {
+			i++
+			if i == len(args) {
 				return args
 			}
 			given[args[i-1]] = args[i]

@@ -63,10 +63,12 @@ Listing keys needs memcached 1.6.9 or newer with its crawler enabled.`,
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
 			var err error
-			if m.servers, err = findServers(ctx, cmd.Flags(), m.servers); err != nil {
+			m.servers, err = findServers(ctx, cmd.Flags(), m.servers)
+			if err != nil {
 				return err
 			}
-			if m.access, err = clientAccess(cmd.Flags(), m.servers); err != nil {
+			m.access, err = clientAccess(cmd.Flags(), m.servers)
+			if err != nil {
 				return err
 			}
 			return m.run(ctx, cmd.OutOrStdout(), cmd.ErrOrStderr())
@@ -118,7 +120,8 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 					astray++
 					return true
 				}
-				if b.test(key); len(b.ends) == restoreBatch {
+				b.test(key)
+				if len(b.ends) == restoreBatch {
 					stopped = send(b)
 					b = &batch{}
 				}
@@ -406,11 +409,12 @@ func (e *exporter) copy(ctx context.Context, from io.Reader) error {
 		}
 		ttl := int64(0)
 		if rec.Expires != 0 {
-			if ttl = (in.Header.Left(&rec, time.Now().UnixMilli()) + 999) / 1000; ttl > longestTTL {
+			ttl = (in.Header.Left(&rec, time.Now().UnixMilli()) + 999) / 1000
+			if ttl > longestTTL {
 				ttl = min(time.Now().Unix()+ttl, math.MaxInt32)
 			}
 		}
-		if rec.Expires != 0 && ttl <= 0 || rec.Stale || rec.Leased && len(rec.Value) == 0 {
+		if (rec.Expires != 0 && ttl <= 0) || rec.Stale || (rec.Leased && len(rec.Value) == 0) {
 			e.left++
 			continue
 		}
@@ -432,7 +436,8 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 		for i := range batch {
 			switch r := &batch[i]; {
 			case errors.Is(r.Err, oldfleet.ErrRefused):
-				if e.refused++; e.refused <= maxListed {
+				e.refused++
+				if e.refused <= maxListed {
 					fmt.Fprintf(e.errs, "rejected: %q: %v\n", r.Key, r.Err)
 				}
 			case r.Err != nil:

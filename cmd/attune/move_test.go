@@ -36,7 +36,8 @@ func TestImportAndExport(t *testing.T) {
 		t.Errorf("import without old servers: %d %q %q", code, out, errs)
 	}
 	wrong := startServe(t, "--warm-from", addrs[0]+"modula")
-	if out, errs, code = run(t, "", "import", "--server", wrong.addr); code != 2 || !strings.Contains(errs, "warm-from has the wrong hash") {
+	out, errs, code = run(t, "", "import", "--server", wrong.addr)
+	if code != 2 || !strings.Contains(errs, "warm-from has the wrong hash") {
 		t.Errorf("import with another hash: %d %q %q", code, out, errs)
 	}
 
@@ -75,7 +76,7 @@ func TestImportAndExport(t *testing.T) {
 		if want == "" && err == memcache.ErrCacheMiss {
 			continue
 		}
-		if err != nil || string(it.Value) != want || want != "new" && fmt.Sprint(it.Flags) != want {
+		if err != nil || string(it.Value) != want || (want != "new" && fmt.Sprint(it.Flags) != want) {
 			t.Errorf("%s: %+v, %v; want %q", key, it, err, want)
 		}
 	}

@@ -121,7 +121,7 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 		var lacks, source bool // a shard without a source must not keep clients from the others
 		for _, r := range shard.Replicas {
 			has := r.State == "serving" || r.State == "leaving"
-			lacks, source = lacks || !has && r.Controller == node.Name, source || has
+			lacks, source = lacks || (!has && r.Controller == node.Name), source || has
 		}
 		if lacks && source {
 			return fmt.Errorf("shard %d is being copied to %s", shard.Shard, node.Name)

@@ -194,7 +194,7 @@ func compareReleased(t *testing.T, name, addr string, items []releasedItem, rest
 			want = fmt.Sprintf("VA %d f%d %s", it.Length, it.Flags, ttl)
 		}
 		line = strings.TrimSuffix(line, "\r\n")
-		if !strings.HasPrefix(line, want) || it.TTL && strings.HasPrefix(line, want+"-1") || it.Stale && !restored && !strings.Contains(line, " X") {
+		if !strings.HasPrefix(line, want) || (it.TTL && strings.HasPrefix(line, want+"-1")) || (it.Stale && !restored && !strings.Contains(line, " X")) {
 			t.Errorf("%s: %.40q is %q, want %q", name, key, line, want)
 		}
 		if !strings.HasPrefix(line, "VA ") {
@@ -253,7 +253,8 @@ func unpack(archive, dir string) error {
 			err = os.MkdirAll(to, 0o700)
 		default:
 			var out *os.File
-			if err = os.MkdirAll(filepath.Dir(to), 0o700); err == nil {
+			err = os.MkdirAll(filepath.Dir(to), 0o700)
+			if err == nil {
 				out, err = os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
 			}
 			if err == nil {

@@ -37,7 +37,8 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 		next = fitted(next)
 		merged, err = applySettings(node, merged, &next)
 	}
-	if node.Reloaded(err); err != nil {
+	node.Reloaded(err)
+	if err != nil {
 		node.Log().Error("settings were not reloaded; the previous ones stay in use", zap.Error(err))
 	}
 	return merged
@@ -183,10 +184,12 @@ func find(path string) (now found) {
 		return found{}
 	}
 	defer f.Close()
-	if now.in, err = f.Stat(); err != nil {
+	now.in, err = f.Stat()
+	if err != nil {
 		return found{}
 	}
-	if now.raw, err = io.ReadAll(f); err != nil {
+	now.raw, err = io.ReadAll(f)
+	if err != nil {
 		return found{}
 	}
 	return now
@@ -210,7 +213,8 @@ func (w *watched) check() (news edit, ok bool) {
 		return news, false
 	}
 	news = edit{now.raw, now.in != nil && w.was.in != nil && !os.SameFile(now.in, w.was.in)}
-	if w.was.raw = now.raw; now.in != nil {
+	w.was.raw = now.raw
+	if now.in != nil {
 		w.was.in = now.in
 	}
 	return news, true

@@ -311,7 +311,7 @@ func TestMissingSettings(t *testing.T) {
 		next := mustResolve(t, []string{"--config", path})
 		for whole, want := range map[bool]string{false: c.inPlace, true: c.whole} {
 			err := inUse.missing(&next, whole)
-			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 				t.Errorf("%s, whole %v: %v, want %q", c.name, whole, err, want)
 			}
 		}
@@ -353,7 +353,7 @@ func TestWatchWaitsForTheWhole(t *testing.T) {
 			}
 		}
 		got, ok := w.check()
-		if ok != step.news || ok && (!same(got.raw, want) || step.text == "c" != got.replaced && step.text != "b") {
+		if ok != step.news || (ok && (!same(got.raw, want) || (step.text == "c" != got.replaced && step.text != "b"))) {
 			t.Errorf("look %d at %q: %v, %q, replaced: %v", i, step.text, ok, got.raw, got.replaced)
 		}
 	}

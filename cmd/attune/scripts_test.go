@@ -53,7 +53,7 @@ func clone(t *testing.T) string {
 			return nil
 		}
 		if d.IsDir() {
-			if rel == "bin" || rel == "run" || name == "testdata" || name == "docs" || rel != "." && name[0] == '.' {
+			if rel == "bin" || rel == "run" || name == "testdata" || name == "docs" || (rel != "." && name[0] == '.') {
 				return filepath.SkipDir
 			}
 			return os.MkdirAll(filepath.Join(dir, rel), 0o755)
@@ -94,7 +94,7 @@ func script(t *testing.T, dir, name string, environ ...string) (output string, c
 	err = cmd.Run()
 	raw, readErr := os.ReadFile(out)
 	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) || readErr != nil {
+	if (err != nil && !errors.As(err, &exit)) || readErr != nil {
 		t.Fatal(err, readErr)
 	}
 	return string(raw), cmd.ProcessState.ExitCode()
@@ -296,7 +296,8 @@ func TestStartupKeepsData(t *testing.T) {
 	get := func(want string) (out string) {
 		// At some levels the last controller receives the value a little later.
 		for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-			if out, _, _ = run(t, "", "cli", "--server", ports.listen(2), "get", "k"); out == want || want == "" {
+			out, _, _ = run(t, "", "cli", "--server", ports.listen(2), "get", "k")
+			if out == want || want == "" {
 				break
 			}
 		}

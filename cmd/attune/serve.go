@@ -137,7 +137,8 @@ func serve(s settings, read func() (settings, error)) error {
 		case <-hangups:
 			s, stopping = reload(node, s, true, read), false
 		case news := <-edits:
-			if stopping = false; !same(news.raw, s.raw) { // else SIGHUP has already reloaded it
+			stopping = false
+			if !same(news.raw, s.raw) { // else SIGHUP has already reloaded it
 				s = reload(node, s, news.replaced, read)
 			}
 		case sig := <-signals:

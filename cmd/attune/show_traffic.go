@@ -62,7 +62,8 @@ func (r *rates) since(ctx context.Context, s *shown, addr string, login client.A
 	for i := range all {
 		wait.Go(func() {
 			var err error
-			if now[i], err = count(ctx, addrs[i], login); err != nil {
+			now[i], err = count(ctx, addrs[i], login)
+			if err != nil {
 				all[i].Error = err.Error()
 			}
 		})

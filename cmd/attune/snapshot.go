@@ -65,7 +65,8 @@ be able to list its keys: all can, except memcached before 1.6.9.`,
 			var perSecond int64
 			if rate != "" {
 				var err error
-				if perSecond, err = userinput.Size(rate); err != nil {
+				perSecond, err = userinput.Size(rate)
+				if err != nil {
 					return fmt.Errorf("--rate: %w", err)
 				}
 				if perSecond < minRate {
@@ -132,7 +133,8 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*con
 	if err == nil && sum.missing > 0 {
 		target = incomplete
 	}
-	if err = errors.Join(err, temp.Close()); err == nil {
+	err = errors.Join(err, temp.Close())
+	if err == nil {
 		err = os.Rename(temp.Name(), target)
 	}
 	if err != nil {

@@ -77,10 +77,12 @@ It is 1 as well if the snapshot itself lacks items.`,
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
 			var err error
-			if r.servers, err = findServers(ctx, cmd.Flags(), r.servers); err != nil {
+			r.servers, err = findServers(ctx, cmd.Flags(), r.servers)
+			if err != nil {
 				return err
 			}
-			if r.access, err = clientAccess(cmd.Flags(), r.servers); err != nil {
+			r.access, err = clientAccess(cmd.Flags(), r.servers)
+			if err != nil {
 				return err
 			}
 			return withSnapshot(cmd, args[0], func(in *snapshot.Reader, file *os.File) error {
@@ -109,7 +111,8 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 			return err
 		}
 		var err error
-		if in, err = snapshot.NewReader(file); err != nil {
+		in, err = snapshot.NewReader(file)
+		if err != nil {
 			return err
 		}
 	}
@@ -321,7 +324,7 @@ func (b *batch) send(ctx context.Context, c *client.Client, count func(key, repl
 
 // isTemporary reports whether line is a temporary error.
 func isTemporary(line string) bool {
-	return strings.HasPrefix(line, "SERVER_ERROR") && !strings.Contains(line, "too large") && !strings.Contains(line, "out of memory") ||
+	return (strings.HasPrefix(line, "SERVER_ERROR") && !strings.Contains(line, "too large") && !strings.Contains(line, "out of memory")) ||
 		strings.HasPrefix(line, "ERROR Too many")
 }
 
@@ -329,7 +332,7 @@ func isTemporary(line string) bool {
 func temporary(err error) bool {
 	var lost *client.LostError
 	line, refused := client.ErrorLine(err)
-	return refused && isTemporary(line) || errors.As(err, &lost) || errors.Is(err, client.ErrUnreachable)
+	return (refused && isTemporary(line)) || errors.As(err, &lost) || errors.Is(err, client.ErrUnreachable)
 }
 
 // count counts the response to the request for a key.

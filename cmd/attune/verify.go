@@ -190,7 +190,8 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		if len(o.local.Faults) == 1 && o.local.Faults[0] == "none" {
 			o.local.Faults = nil
 		}
-		if o.local.Binary, err = os.Executable(); err != nil {
+		o.local.Binary, err = os.Executable()
+		if err != nil {
 			return err
 		}
 		o.local.Seed = o.Seed
@@ -211,7 +212,8 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		if o.shards > 1 || len(o.keyspaces) > 0 {
 			o.local.Args = append(o.local.Args, "--shards", strconv.Itoa(o.shards), "--replicas", strconv.Itoa(o.replicas), "--replace-after", "5s")
 		}
-		if o.Local, err = verify.Start(ctx, o.local); err != nil {
+		o.Local, err = verify.Start(ctx, o.local)
+		if err != nil {
 			return fmt.Errorf("start a cluster: %w", err)
 		}
 		o.Targets, o.StableMembers = o.Local.Targets(), true
@@ -219,14 +221,20 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 			clear()
 			fmt.Fprintln(out, f)
 		}
-	} else if o.servers, err = findServers(ctx, cmd.Flags(), o.servers); err != nil {
-		return err
-	} else if login, err := clientAccess(cmd.Flags(), o.servers); err != nil {
-		return err
-	} else if o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login); err != nil {
-		return err
-	} else if err := o.runningKeyspaces(); err != nil {
-		return err
+	} else {
+		o.servers, err = findServers(ctx, cmd.Flags(), o.servers)
+		if err != nil {
+			return err
+		} else if login, err := clientAccess(cmd.Flags(), o.servers); err != nil {
+			return err
+		} else {
+			o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login)
+			if err != nil {
+				return err
+			} else if err := o.runningKeyspaces(); err != nil {
+				return err
+			}
+		}
 	}
 	fmt.Fprintf(out, "%s, %d controllers, seed %d\n", o.Levels(), len(o.Targets), o.Seed)
 	report, err := verify.Run(ctx, o.Options)

@@ -19,7 +19,7 @@ func TestVerifyChoosesKeyspaces(t *testing.T) {
 		"b: level=strong":       "want one of",
 	} {
 		o := verifyOptions{Options: verify.Defaults(), keyspaces: []string{spec}, local: verify.LocalOptions{Nodes: 3, Level: "sequential", Faults: []string{"all"}}}
-		if err := o.localKeyspaces(); err == nil && o.Levels() != want || err != nil && !strings.Contains(err.Error(), want) {
+		if err := o.localKeyspaces(); (err == nil && o.Levels() != want) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %q, %v; want %q", spec, o.Levels(), err, want)
 		}
 	}

@@ -79,7 +79,8 @@ func BenchmarkOps(b *testing.B) {
 		into := make([]attune.Op, 0, len(ops))
 		for b.Loop() {
 			var err error
-			if into, err = codec.DecodeOps(data, into[:0]); err != nil {
+			into, err = codec.DecodeOps(data, into[:0])
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -153,7 +153,7 @@ func TestEntriesComeBack(t *testing.T) {
 		if err != nil || gotHeader != h {
 			t.Fatalf("header %+v, error %v, want %+v", gotHeader, err, h)
 		}
-		if len(got) != len(recs) || len(recs) > 0 && !reflect.DeepEqual(got, recs) {
+		if len(got) != len(recs) || (len(recs) > 0 && !reflect.DeepEqual(got, recs)) {
 			t.Fatalf("got  %+v\nwant %+v", got, recs)
 		}
 		b.Begin(codec.Header{Batch: 1, Time: now, Base: base})
@@ -183,7 +183,7 @@ func TestOpsComeBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(into) != len(ops) || len(ops) > 0 && !reflect.DeepEqual(into, ops) {
+		if len(into) != len(ops) || (len(ops) > 0 && !reflect.DeepEqual(into, ops)) {
 			t.Fatalf("got  %+v\nwant %+v", into, ops)
 		}
 		for n := range len(data) {
@@ -217,7 +217,7 @@ func TestResultsComeBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range res {
-			if (got[i].Err == nil) != (res[i].Err == nil) || got[i].Err != nil && got[i].Err.Error() != res[i].Err.Error() {
+			if (got[i].Err == nil) != (res[i].Err == nil) || (got[i].Err != nil && got[i].Err.Error() != res[i].Err.Error()) {
 				t.Fatalf("error %v, want %v", got[i].Err, res[i].Err)
 			}
 			got[i].Err, res[i].Err = nil, nil

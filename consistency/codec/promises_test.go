@@ -57,7 +57,8 @@ func TestSizes(t *testing.T) {
 	} {
 		var b codec.Builder
 		b.Begin(codec.Header{Batch: 1000, Time: now, Base: base})
-		if b.Change(c.change); b.Len() != c.bytes {
+		b.Change(c.change)
+		if b.Len() != c.bytes {
 			t.Errorf("entry, %s: %d bytes, want %d", c.name, b.Len(), c.bytes)
 		}
 	}

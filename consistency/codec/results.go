@@ -110,11 +110,13 @@ func (d *decoder) result(r *attune.Result) {
 	it.Version = attune.Version(d.nonzero(fields&resVersion != 0))
 	it.Flags = d.u32(d.nonzero(fields&resFlags != 0))
 	it.Expires = unzigzag(d.nonzero(fields&resExpires != 0))
-	if it.Stored = it.Version; fields&resStored != 0 {
+	it.Stored = it.Version
+	if fields&resStored != 0 {
 		it.Stored = attune.Version(d.Uvarint())
 		d.Check(it.Stored != it.Version)
 	}
-	if it.CAS = uint64(it.Stored); fields&resCAS != 0 {
+	it.CAS = uint64(it.Stored)
+	if fields&resCAS != 0 {
 		it.CAS = d.Uvarint()
 		d.Check(it.CAS != uint64(it.Stored))
 	}

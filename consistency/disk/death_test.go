@@ -77,7 +77,8 @@ func TestDeathWhileOpening(t *testing.T) {
 				image := disktest.CopyDir(t, dir)
 				changes, dead := 0, errors.New("dead")
 				w, err := open(format, disk.Options{Dir: image, Sync: c.is, BootID: "boot1", Hook: func(op, name string) error {
-					if changes++; changes > n {
+					changes++
+					if changes > n {
 						return dead
 					}
 					return nil

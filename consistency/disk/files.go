@@ -130,7 +130,8 @@ func take(o Options) (*files, error) {
 	}
 	if f.BootID == "" {
 		var err error
-		if f.BootID, err = bootID(); err != nil && f.Sync == OS {
+		f.BootID, err = bootID()
+		if err != nil && f.Sync == OS {
 			return nil, err
 		}
 	}
@@ -147,7 +148,8 @@ func take(o Options) (*files, error) {
 	}
 	var err error
 	// Opening the lock file for writing checks for write access.
-	if f.lock, err = os.OpenFile(f.path(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+	f.lock, err = os.OpenFile(f.path(lockName), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
 		return nil, err
 	}
 	if err := lockFile(f.lock); err != nil {

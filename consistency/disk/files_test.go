@@ -146,7 +146,8 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 			}
 			return nil
 		})
-		if err = errors.Join(err, f.publishState(2)); err != nil {
+		err = errors.Join(err, f.publishState(2))
+		if err != nil {
 			t.Fatal(err)
 		}
 		r, err := f.openState(1, 2)
@@ -177,7 +178,8 @@ func TestStateThatIsDamaged(t *testing.T) {
 			_, err := io.WriteString(w, strings.Repeat("x", 3*chunkLen))
 			return err
 		})
-		if err = errors.Join(err, f.publishState(n)); err != nil {
+		err = errors.Join(err, f.publishState(n))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -228,7 +230,8 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 		}
 		var want []string
 		for d := dir; ; d = filepath.Dir(d) {
-			if want = append(want, d); d == c.fails || d == filepath.Dir(d) {
+			want = append(want, d)
+			if d == c.fails || d == filepath.Dir(d) {
 				break
 			}
 		}
@@ -275,7 +278,8 @@ func TestWhatIsWholeOfADamagedState(t *testing.T) {
 		}
 		return nil
 	})
-	if err = errors.Join(err, f.publishState(1)); err != nil {
+	err = errors.Join(err, f.publishState(1))
+	if err != nil {
 		t.Fatal(err)
 	}
 	whole, err := os.ReadFile(f.path(stateName(1)))

@@ -144,7 +144,8 @@ func (c *Manifest) decode(b []byte, format Format) error {
 	if len(b) < 1 {
 		return ErrBad
 	}
-	if c.Format = Format(b[0]); c.Format != format {
+	c.Format = Format(b[0])
+	if c.Format != format {
 		return ErrFormat
 	}
 	if len(b) < manifestLen {
@@ -163,19 +164,22 @@ func (c *Manifest) decode(b []byte, format Format) error {
 		b = b[closedLen:]
 	}
 	var ok bool
-	if c.boot, b, ok = cutString(b); !ok || len(b) < idLen {
+	c.boot, b, ok = cutString(b)
+	if !ok || len(b) < idLen {
 		return ErrBad
 	}
 	if end, sealed := strings.CutPrefix(c.boot, sealedAt); sealed && format == Raft && c.Sync == Always {
 		var err error
-		if c.End, err = strconv.ParseUint(end, 16, 63); err != nil {
+		c.End, err = strconv.ParseUint(end, 16, 63)
+		if err != nil {
 			return ErrBad
 		}
 		c.Closed = true
 	}
 	c.ID = Identity{ID: le.Uint64(b), Gen: le.Uint32(b[24:]), Seed: le.Uint64(b[28:])}
 	copy(c.ID.Cluster[:], b[8:])
-	if c.ID.Name, b, ok = cutString(b[idLen:]); !ok || len(b) > 0 || c.ID.Validate() != nil {
+	c.ID.Name, b, ok = cutString(b[idLen:])
+	if !ok || len(b) > 0 || c.ID.Validate() != nil {
 		return ErrBad
 	}
 	return nil

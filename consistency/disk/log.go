@@ -80,7 +80,8 @@ func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, er
 	}
 	l := &Log{files: f, format: format, head: head}
 	if err := l.recover(c); err != nil {
-		if err = errors.Join(l.active.close(), f.quarantine(err)); err != nil {
+		err = errors.Join(l.active.close(), f.quarantine(err))
+		if err != nil {
 			return nil, fmt.Errorf("data-dir %s: %w", o.Dir, advise(errors.Join(err, f.release())))
 		}
 		l = &Log{files: f, format: format, head: head}
@@ -145,7 +146,8 @@ func (l *Log) Start(id Identity) error {
 
 // start writes the identity file last: without it the other files are invalid.
 func (l *Log) start(id Identity) error {
-	if l.manifest.ID = id; l.files == nil {
+	l.manifest.ID = id
+	if l.files == nil {
 		return nil
 	}
 	l.manifest = l.found(l.format, id)
@@ -160,7 +162,8 @@ func (l *Log) start(id Identity) error {
 		l.end.Store(first)
 	}
 	var err error
-	if l.active, err = l.newSegment(l.manifest.Nonce, first, l.own()); err == nil {
+	l.active, err = l.newSegment(l.manifest.Nonce, first, l.own())
+	if err == nil {
 		err = l.writeManifest(&l.manifest)
 	}
 	if err != nil {
@@ -187,7 +190,8 @@ func (l *Log) Rename(id Identity) error {
 	if err == nil && c.ID.ID != id.ID {
 		err = fmt.Errorf("%x cannot become %x: a new ID needs a new log, see Start", c.ID.ID, id.ID)
 	}
-	if c.ID = id; err == nil && l.files != nil {
+	c.ID = id
+	if err == nil && l.files != nil {
 		err = l.writeManifest(&c)
 	}
 	if err != nil {

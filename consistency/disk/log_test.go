@@ -247,7 +247,8 @@ func TestAnotherBoot(t *testing.T) {
 				if _, known := w.Identity(); !known {
 					err = w.Start(me)
 				}
-				if err = errors.Join(err, w.put(fmt.Sprint("word", i))); err != nil {
+				err = errors.Join(err, w.put(fmt.Sprint("word", i)))
+				if err != nil {
 					t.Fatal(err)
 				}
 				want = view(t, w)
@@ -594,7 +595,8 @@ func TestOutgrown(t *testing.T) {
 				t.Errorf("due after %d bytes, want %d", n, want)
 			}
 			disktest.Kill(t, w.Log)
-			if w = k.Open(t, dir, s); !w.Outgrown() {
+			w = k.Open(t, dir, s)
+			if !w.Outgrown() {
 				t.Error("not due any more after a restart")
 			}
 			if err := w.save(strings.Repeat("s", state)); err != nil || w.Outgrown() {

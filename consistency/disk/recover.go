@@ -67,13 +67,14 @@ func (l *Log) recover(c Contents) error {
 	newest := l.closed[len(run)-1]
 	l.closed = l.closed[:len(run)-1]
 	// Releases that do not know the seal of a Raft log may have appended after it.
-	if end := l.format.end(newest.number, size); manifest.Closed && (end < manifest.End || end > manifest.End && l.format == Journal) {
+	if end := l.format.end(newest.number, size); manifest.Closed && (end < manifest.End || (end > manifest.End && l.format == Journal)) {
 		return Damaged("the log ends at %x, and was closed at %x", end, manifest.End)
 	}
 	if err := c.Complete(); err != nil {
 		return err
 	}
-	if l.active, err = l.resume(manifest.Nonce, newest.number, size); err != nil {
+	l.active, err = l.resume(manifest.Nonce, newest.number, size)
+	if err != nil {
 		return err
 	}
 	l.end.Store(newest.end)

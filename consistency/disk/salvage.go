@@ -37,7 +37,8 @@ func OpenSalvage(dir string, format Format) (*Salvage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.list, err = r.files.list(); err != nil {
+	r.list, err = r.files.list()
+	if err != nil {
 		return nil, err
 	}
 	r.Manifest, err = r.files.readManifest(identityName, format)
@@ -98,7 +99,8 @@ func (r *Salvage) Records(fn func(typ byte, payload []byte) error) error {
 			return err
 		}
 		whole, err := r.segment(file, n, fn)
-		if err = errors.Join(err, file.Close()); err != nil {
+		err = errors.Join(err, file.Close())
+		if err != nil {
 			return err
 		}
 		if !whole && !r.Beyond {
@@ -135,7 +137,8 @@ func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []b
 				in.seek(file, next) // the head holds no data
 				continue
 			}
-			if whole = false; !r.Beyond {
+			whole = false
+			if !r.Beyond {
 				next = size
 			}
 			r.missing(segmentName(n), bad.at, next-bad.at)
@@ -223,7 +226,8 @@ func (f *files) dropTakeover() error {
 // setAside moves all files into a directory of their own, and notes its name for Salvage.
 // Nothing here ever removes that directory.
 func (f *files) setAside(l *listing, kind string) (to string, err error) {
-	if f.aside, err = f.newAside(kind); err != nil {
+	f.aside, err = f.newAside(kind)
+	if err != nil {
 		return "", err
 	}
 	if err := os.WriteFile(f.path(takeoverName), []byte(f.aside), 0o600); err != nil {
@@ -256,7 +260,8 @@ func (f *files) interrupted(l *listing) (bool, error) {
 			return false, err
 		}
 	}
-	if l.tmps = nil; len(l.names()) == 0 {
+	l.tmps = nil
+	if len(l.names()) == 0 {
 		return true, nil
 	}
 	to, err := f.newAside(unprovenPrefix)

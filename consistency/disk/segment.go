@@ -30,7 +30,8 @@ func (f *files) newSegment(nonce, n uint64, own []byte) (*active, error) {
 	a := &active{number: n, files: f, file: file, seed: seedOf(nonce, 'l', n)}
 	b := le.AppendUint64(make([]byte, HeadLen, plainHead+len(own)), nonce)
 	b = append(le.AppendUint64(b, n), own...)
-	if err = a.append(TypeHead, b); err == nil {
+	err = a.append(TypeHead, b)
+	if err == nil {
 		err = f.durableNames()
 	}
 	if err != nil {

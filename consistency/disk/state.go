@@ -204,7 +204,8 @@ func (r *StateReader) Next() bool {
 	}
 	at := r.recs.at
 	next, err := headFrom(r.file, at+1, r.recs.size, r.seed)
-	if r.err = err; err != nil {
+	r.err = err
+	if err != nil {
 		return true // the next Read fails
 	}
 	r.missing(at, next-at)

@@ -62,7 +62,8 @@ type found struct {
 }
 
 func (f *found) State(n uint64, head []byte) error {
-	if f.state = n; string(head) != "head" {
+	f.state = n
+	if string(head) != "head" {
 		return disk.ErrBad
 	}
 	return nil
@@ -72,7 +73,7 @@ func (f *found) Segment(n uint64, head []byte) (uint64, error) {
 	if f.format == disk.Raft {
 		n = binary.LittleEndian.Uint64(head)
 	}
-	if f.begun && n != f.end || !f.begun && n > f.state {
+	if (f.begun && n != f.end) || (!f.begun && n > f.state) {
 		return 0, disk.Damaged("words up to %d are missing", n)
 	}
 	f.begun, f.end = true, n

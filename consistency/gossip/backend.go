@@ -155,7 +155,7 @@ func (e *Engine) fetchAwaited() {
 				if !errors.Is(err, replica.ErrGone) {
 					continue // it has arrived, or is gone
 				}
-				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || a.Value == nil && !a.Sure {
+				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || (a.Value == nil && !a.Sure) {
 					e.replica.Await(keys[i])
 				}
 			}

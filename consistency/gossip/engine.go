@@ -118,7 +118,8 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		}
 	} else {
 		var err error
-		if e.replica, err = o.OpenReplica(replica.Options{Gen: rand.Uint32(), Seed: rand.Uint64()}); err != nil {
+		e.replica, err = o.OpenReplica(replica.Options{Gen: rand.Uint32(), Seed: rand.Uint64()})
+		if err != nil {
 			return nil, err
 		}
 		e.clock = hlc.System(xxh3.HashString(o.Node), start)
@@ -208,7 +209,7 @@ func (e *Engine) waits(ops []attune.Op) bool {
 		return false
 	}
 	for i := range ops {
-		if ops[i].NeedsValue() || e.alone() && ops[i].Verb != attune.Flush {
+		if ops[i].NeedsValue() || (e.alone() && ops[i].Verb != attune.Flush) {
 			return true
 		}
 	}

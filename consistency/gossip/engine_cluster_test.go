@@ -237,7 +237,8 @@ func TestOldBytes(t *testing.T) {
 		a, b := g.list[0], g.list[1]
 		stored := func(value string) (rec kvadapter.Record) {
 			soon(t, func() (err error) {
-				if rec, err = b.backend.Get(context.Background(), b.key("k"), nil); err == nil && string(rec.Value) != value {
+				rec, err = b.backend.Get(context.Background(), b.key("k"), nil)
+				if err == nil && string(rec.Value) != value {
 					err = fmt.Errorf("%q in the backend, want %q", rec.Value, value)
 				}
 				return err

@@ -67,7 +67,7 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 	if it, err := find(time.Now()); !errors.Is(err, timeout) {
 		t.Errorf("found %+v, %v at the deadline", it, err)
 	}
-	if it, err := find(time.Time{}); it.Live(a.Now()) || forgets && err != nil || !forgets && !errors.Is(err, repair.ErrSilent) {
+	if it, err := find(time.Time{}); it.Live(a.Now()) || (forgets && err != nil) || (!forgets && !errors.Is(err, repair.ErrSilent)) {
 		t.Errorf("found %+v, %v although no controller is sure", it, err)
 	}
 	// The owner of the key is either the requesting controller, or the one whose backend does not

@@ -92,7 +92,8 @@ func (f *Freshness) await(r freshRead) bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.next = append(f.next, r); !f.running {
+	f.next = append(f.next, r)
+	if !f.running {
 		f.running = true
 		go f.run() // a read may begin during Close, which ends it at once
 	}
@@ -112,10 +113,11 @@ func (f *Freshness) run() {
 		t, err := f.round()
 		reads = slices.DeleteFunc(reads, func(r freshRead) bool {
 			quorum := r.quorum(t)
-			if r.Err = err; t.responded < quorum {
+			r.Err = err
+			if t.responded < quorum {
 				r.Err = errUnreachable
 			}
-			over := r.Err == nil || t.alive < quorum || f.e.ctx.Err() != nil || !r.Deadline.IsZero() && time.Now().After(r.Deadline)
+			over := r.Err == nil || t.alive < quorum || f.e.ctx.Err() != nil || (!r.Deadline.IsZero() && time.Now().After(r.Deadline))
 			if over {
 				r.Done()
 			}

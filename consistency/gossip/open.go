@@ -89,7 +89,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return err
 	}
 	id := e.ident.ID
-	if e.cluster, err = e.o.OpenCluster(id); err != nil {
+	e.cluster, err = e.o.OpenCluster(id)
+	if err != nil {
 		return err
 	}
 	e.cluster.HandleCall(wire.CallHello, func(context.Context, uint64, []byte) ([]byte, error) {
@@ -104,8 +105,11 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		var a cluster.Admission
 		if sh := e.o.Shard; sh != nil {
 			a, founded = sh.Admission, sh.InitialMembers != nil
-		} else if a, founded, err = e.cluster.Enter(ctx, wire.CallHello, nil); err != nil {
-			return err
+		} else {
+			a, founded, err = e.cluster.Enter(ctx, wire.CallHello, nil)
+			if err != nil {
+				return err
+			}
 		}
 		e.ident.Cluster, e.ident.Gen, e.ident.Seed = a.Cluster, a.Gen, a.Seed
 		if founded && e.o.Shard == nil {
@@ -113,7 +117,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 			rest = e.salvageable()
 		}
 		if e.journal != nil {
-			if err = e.journal.Start(e.ident); err != nil {
+			err = e.journal.Start(e.ident)
+			if err != nil {
 				return err
 			}
 		}
@@ -141,7 +146,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	exchange := usage.New(e.cluster, e.replica, e.log)
 	e.uninformed.Store(true)
 	if e.journal != nil {
-		if err = e.core.Load(e.ctx, e.journal, queue, rest); err != nil {
+		err = e.core.Load(e.ctx, e.journal, queue, rest)
+		if err != nil {
 			queue.Close()
 			return err
 		}
@@ -196,7 +202,8 @@ func (e *Engine) openJournal() (known bool, err error) {
 		if e.o.DataDir == "" {
 			return false, nil
 		}
-		if e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log}); err != nil {
+		e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log})
+		if err != nil {
 			return false, err
 		}
 		was, known := e.journal.Identity()
@@ -418,10 +425,11 @@ func (e *Engine) leave() {
 // or up to maxLeaveDelay later while a peer is catching up.
 func awaitReplicated(end time.Time, unreplicated func() uint64) uint64 {
 	left, moved := unreplicated(), time.Time{}
-	for left > 0 && (time.Since(end) < 0 || time.Since(moved) < leaveTimeout && time.Since(end) < maxLeaveDelay) {
+	for left > 0 && (time.Since(end) < 0 || (time.Since(moved) < leaveTimeout && time.Since(end) < maxLeaveDelay)) {
 		time.Sleep(owner.HandoverPoll)
 		was := left
-		if left = unreplicated(); left < was {
+		left = unreplicated()
+		if left < was {
 			moved = time.Now()
 		}
 	}

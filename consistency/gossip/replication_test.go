@@ -130,7 +130,8 @@ func TestBackpressureOfPeers(t *testing.T) {
 			resume()
 			backpressure(false)
 			for _, x := range s.nodes {
-				if x.want("slow", "v"); x.replica.Digest() != a.replica.Digest() {
+				x.want("slow", "v")
+				if x.replica.Digest() != a.replica.Digest() {
 					t.Errorf("member %d differs", x.at)
 				}
 			}

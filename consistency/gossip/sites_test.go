@@ -266,7 +266,8 @@ func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(attunetest.Pa
 func (s *site) patiently(op attune.Op) (res attune.Result) {
 	s.t.Helper()
 	soon(s.t, func() error {
-		if res = s.do(op)[0]; res.Err != nil && strings.Contains(res.Err.Error(), repair.ErrSilent.Error()) {
+		res = s.do(op)[0]
+		if res.Err != nil && strings.Contains(res.Err.Error(), repair.ErrSilent.Error()) {
 			return res.Err
 		}
 		return nil
@@ -340,7 +341,8 @@ func soon(t testing.TB, cond func() error) {
 	var err error
 	// The pauses grow, so that polling does not slow down what it waits for.
 	for began := time.Now(); time.Since(began) < attunetest.Patience; time.Sleep(2*time.Millisecond + time.Since(began)/20) {
-		if err = cond(); err == nil {
+		err = cond()
+		if err == nil {
 			return
 		}
 	}
@@ -397,7 +399,8 @@ func BenchmarkSetInACluster(b *testing.B) {
 	c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1)}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i = (i + 7919) % len(ops) {
-		if c.Ops = ops[i : i+1]; !s.Write(c) || c.Res[0].Status != attune.Stored {
+		c.Ops = ops[i : i+1]
+		if !s.Write(c) || c.Res[0].Status != attune.Stored {
 			b.Fatal(c.Res[0])
 		}
 	}

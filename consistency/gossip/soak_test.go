@@ -238,7 +238,8 @@ func (c *soaker) show(key string, res *attune.Result) answered {
 		c.distort(key, &res.Item)
 	}
 	var err error
-	if out.value, err = number(res.Item.Value); err != nil || len(res.Item.Value) != res.Item.Size {
+	out.value, err = number(res.Item.Value)
+	if err != nil || len(res.Item.Value) != res.Item.Size {
 		c.t.Errorf("%s = %.40q, size %d", key, res.Item.Value, res.Item.Size)
 	}
 	c.seen[key] = res.Item
@@ -373,7 +374,8 @@ func TestSoakSeesStaleReads(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		old := last[key]
-		if last[key] = *it; old.Version != 0 && rand.N(50) == 0 {
+		last[key] = *it
+		if old.Version != 0 && rand.N(50) == 0 {
 			*it = old
 		}
 	}}

@@ -80,7 +80,7 @@ func (st *Status) Add(o Status) {
 	st.Refused += o.Refused
 	st.Unknown += o.Unknown
 	st.Waits = cmp.Or(st.Waits, o.Waits)
-	if st.Collected.IsZero() || !o.Collected.IsZero() && o.Collected.Before(st.Collected) {
+	if st.Collected.IsZero() || (!o.Collected.IsZero() && o.Collected.Before(st.Collected)) {
 		st.Collected = o.Collected
 	}
 	if o.Skew.Abs() > st.Skew.Abs() {

@@ -117,7 +117,7 @@ func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []
 // decide decides one op until the decision holds when it is applied. Every failure
 // to apply means that another op on the key succeeded, so this ends.
 func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, now int64) {
-	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
+	bump := op.Verb == attune.Touch || (op.Verb == attune.Get && !op.Mode.Has(attune.NoBump))
 	if e.clock.Skewed() {
 		*res = attune.Result{Status: attune.Failed, Err: core.ErrSkewed}
 		return
@@ -144,7 +144,8 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		var cur attune.Item
 		if !op.Blind() {
 			var err error
-			if cur, err = e.read(ctx, op, bump, s); err != nil {
+			cur, err = e.read(ctx, op, bump, s)
+			if err != nil {
 				*res = attune.Result{Status: attune.Failed, Err: err}
 				return
 			}
@@ -220,7 +221,7 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 		buf = nil
 	}
 	it, err := e.replica.Get(ctx, op.Key, buf, bump)
-	if missing, gone := repair.Missing(err); gone || missing && !e.alone() {
+	if missing, gone := repair.Missing(err); gone || (missing && !e.alone()) {
 		key := attune.Key{Text: append([]byte(nil), op.Key.Text...), Hash: op.Key.Hash}
 		return e.recoverItem(ctx, key, it)
 	}
@@ -252,7 +253,8 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 // for an external backend, as there is no other copy.
 func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, now int64) (applied bool, err error) {
 	c.Stamp(e.clock.Next(now, c.Prior))
-	if applied, err = e.replica.Apply(c); applied && err == nil {
+	applied, err = e.replica.Apply(c)
+	if applied && err == nil {
 		err = e.replica.AwaitStored(ctx, c)
 	}
 	return applied, err
@@ -299,7 +301,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 			applied, err = e.core.Commit(c, e.owners.After(h))
 		}
 		if err == core.ErrBound {
-			if err = e.core.Renew(); err == nil {
+			err = e.core.Renew()
+			if err == nil {
 				applied, err = e.core.Commit(c, e.owners.After(h))
 			}
 		}

@@ -168,7 +168,8 @@ func TestCASHasOneWinner(t *testing.T) {
 				})
 			}
 			wait.Wait()
-			if unique = next.Load(); unique == 0 {
+			unique = next.Load()
+			if unique == 0 {
 				t.Fatal("no winner")
 			}
 		}
@@ -273,7 +274,8 @@ func TestWriteHonoursItsContext(t *testing.T) {
 	cancel(late)
 	res := make([]attune.Result, 1)
 	n.run(ctx, []attune.Op{n.op(attune.Set, "k", "v")}, res)
-	if n.wantStatus(res[0], attune.Failed); !errors.Is(res[0].Err, late) {
+	n.wantStatus(res[0], attune.Failed)
+	if !errors.Is(res[0].Err, late) {
 		t.Error(res[0].Err)
 	}
 	n.wantMiss("k")
@@ -421,7 +423,8 @@ func BenchmarkWrite(b *testing.B) {
 			i := 0
 			for b.Loop() {
 				n.run(ctx, ops[i:i+1], res[i:i+1])
-				if i += 7919; i >= keys {
+				i += 7919
+				if i >= keys {
 					i -= keys
 				}
 			}
@@ -445,7 +448,8 @@ func BenchmarkGet(b *testing.B) {
 		if it, err := n.replica.Get(context.Background(), all[i], buf, true); err != nil || len(it.Value) != 100 {
 			b.Fatal(it, err)
 		}
-		if i += 7919; i >= keys {
+		i += 7919
+		if i >= keys {
 			i -= keys
 		}
 	}

@@ -76,7 +76,7 @@ func (k *Keyspace) Name() string { return cmp.Or(k.Prefix, `""`) }
 // MayWrite reports whether a user may change items; "" is a client without a login.
 func (k *Keyspace) MayWrite(user string) bool {
 	for name := range strings.SplitSeq(k.ReadOnly, ",") {
-		if name == "*" || name == user && name != "" {
+		if name == "*" || (name == user && name != "") {
 			return false
 		}
 	}
@@ -98,7 +98,8 @@ func field[T comparable](name string, at *T, format func(T) string, parse func(s
 		}
 		return format(*at)
 	}, func(text string) (err error) {
-		if *at = zero; text != "" {
+		*at = zero
+		if text != "" {
 			*at, err = parse(text)
 		}
 		return err
@@ -187,7 +188,8 @@ func (k *Keyspace) options() []option {
 func set(options []option, name, value string) error {
 	var names []string
 	for _, o := range options {
-		if names = append(names, o.name); strings.EqualFold(o.name, name) {
+		names = append(names, o.name)
+		if strings.EqualFold(o.name, name) {
 			return o.set(value)
 		}
 	}

@@ -28,7 +28,8 @@ func ParseTable(text string) (t Table, err error) {
 		if t.Find(k.Prefix) != nil {
 			return nil, fmt.Errorf("keyspace %s is named twice", k.Name())
 		}
-		if t = t.With(k); len(t) > MaxKeyspaces {
+		t = t.With(k)
+		if len(t) > MaxKeyspaces {
 			break
 		}
 	}
@@ -100,7 +101,8 @@ func (t Table) Share(k *Keyspace) int {
 func (t Table) Check() error {
 	shards := 0
 	for _, k := range t {
-		switch shards += k.Shards; {
+		shards += k.Shards
+		switch {
 		case k.Prefix == "" && k.Memory != 0:
 			return errors.New(`keyspace "": memory: it has what the others leave`)
 		case k.MaxTTL != 0 && k.TTL > k.MaxTTL:

@@ -78,7 +78,8 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	eventually(t, a.Health0)
 	call := &attune.Call{Deadline: time.Now().Add(300 * time.Millisecond)}
-	if wait(call, a.Barrier); call.Err == nil {
+	wait(call, a.Barrier)
+	if call.Err == nil {
 		t.Error("read without a quorum")
 	}
 	eventually(t, a.ForceNewCluster)
@@ -113,7 +114,8 @@ func TestForceNewClusterKeepsItsLog(t *testing.T) {
 	}
 	op := a.op(attune.Set, "k", "w")
 	call := &attune.Call{Ops: []attune.Op{op}, Res: make([]attune.Result, 1), Deadline: time.Now().Add(300 * time.Millisecond)}
-	if wait(call, a.Write); call.Res[0].Status == attune.Stored {
+	wait(call, a.Write)
+	if call.Res[0].Status == attune.Stored {
 		t.Fatal("stored without a quorum")
 	}
 	eventually(t, a.ForceNewCluster)

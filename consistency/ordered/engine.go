@@ -163,7 +163,8 @@ func (e *Engine) submit(r group.Request) bool {
 // await submits a request, and waits for its end.
 func (e *Engine) await(r group.Request) error {
 	done := make(chan struct{})
-	if r.Call.Done = func() { close(done) }; !e.submit(r) {
+	r.Call.Done = func() { close(done) }
+	if !e.submit(r) {
 		<-done
 	}
 	return r.Call.Err
@@ -198,7 +199,8 @@ func (e *Engine) turned(rd *group.Ready) {
 		}
 		e.status.Store(st)
 		healthy := e.Health() == nil
-		if e.cluster.SetReady(healthy); healthy {
+		e.cluster.SetReady(healthy)
+		if healthy {
 			select {
 			case <-e.ready:
 			default:
@@ -334,7 +336,7 @@ func (e *Engine) leave() {
 			e.gone = e.forGood.Load() && removed
 			return done
 		})
-		if left || !e.forGood.Load() && len(e.peers()) == 0 {
+		if left || (!e.forGood.Load() && len(e.peers()) == 0) {
 			break
 		}
 		if time.Now().After(end) {

@@ -80,7 +80,8 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 		}
 		m.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
 			var err error
-			if m.backend, err = kvadapter.Open("embedded"); err != nil {
+			m.backend, err = kvadapter.Open("embedded")
+			if err != nil {
 				return nil, err
 			}
 			o.Backend, o.MemoryLimit = m.backend, m.limit
@@ -170,7 +171,8 @@ func (m *member) op(verb attune.Verb, key, value string) attune.Op {
 // get reads after a barrier.
 func (m *member) get(key string) (attune.Item, error) {
 	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4)}
-	if wait(c, m.Barrier); c.Err != nil {
+	wait(c, m.Barrier)
+	if c.Err != nil {
 		return attune.Item{}, c.Err
 	}
 	it, err := m.replica.Get(context.Background(), m.key(key), nil, true)
@@ -211,7 +213,8 @@ func eventually(t testing.TB, cond func() error) {
 	t.Helper()
 	var err error
 	for end := time.Now().Add(attunetest.Patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		if err = cond(); err == nil {
+		err = cond()
+		if err == nil {
 			return
 		}
 	}
@@ -414,7 +417,8 @@ func TestLevelsInOneCluster(t *testing.T) {
 	rounds := seq.rounds()
 	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
 	for range 10 {
-		if wait(c, seq.Barrier); c.Err != nil {
+		wait(c, seq.Barrier)
+		if c.Err != nil {
 			t.Fatal(c.Err)
 		}
 	}
@@ -462,7 +466,7 @@ func BenchmarkThree(b *testing.B) {
 			if !fn(c) {
 				<-done
 			}
-			if c.Err != nil || len(ops) > 0 && c.Res[0].Status == attune.Failed {
+			if c.Err != nil || (len(ops) > 0 && c.Res[0].Status == attune.Failed) {
 				b.Error(c.Err, c.Res)
 			}
 		}

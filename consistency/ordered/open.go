@@ -64,7 +64,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if e.cluster, err = e.o.OpenCluster(e.ident.ID); err != nil {
+	e.cluster, err = e.o.OpenCluster(e.ident.ID)
+	if err != nil {
 		return err
 	}
 	e.start = e.cluster.Cluster().Opened()
@@ -72,7 +73,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	var founders map[uint64]string // nil: the group exists already
 	var rest *raftlog.Salvage
 	if !known {
-		if founders, err = e.enter(ctx); err != nil {
+		founders, err = e.enter(ctx)
+		if err != nil {
 			return err
 		}
 		if founders != nil {
@@ -82,7 +84,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if e.replica, err = e.o.OpenReplica(replica.Options{Gen: e.ident.Gen, Seed: e.ident.Seed}); err != nil {
+	e.replica, err = e.o.OpenReplica(replica.Options{Gen: e.ident.Gen, Seed: e.ident.Seed})
+	if err != nil {
 		return err
 	}
 	e.machine = machine.New(e.replica, e.log)
@@ -98,11 +101,12 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if e.core, err = group.New(e.config(known || founders != nil), time.Since(e.start)); err != nil {
+	e.core, err = group.New(e.config(known || founders != nil), time.Since(e.start))
+	if err != nil {
 		return err
 	}
 	e.serve()
-	if len(founders) == 1 || founders != nil && e.o.Shard.First {
+	if len(founders) == 1 || (founders != nil && e.o.Shard.First) {
 		if err := e.core.Campaign(); err != nil {
 			return err
 		}
@@ -187,7 +191,8 @@ func (e *Engine) found(founders map[uint64]string, rest *raftlog.Salvage) error 
 			return err
 		}
 	}
-	if st.Formed = e.o.Shard != nil; st.Formed {
+	st.Formed = e.o.Shard != nil
+	if st.Formed {
 		st.Time = max(e.o.Shard.Founded, machine.Epoch)
 	}
 	meta, err := group.Found(e.store, e.machine, founders)
@@ -244,7 +249,8 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 		a, founders = sh.Admission, sh.InitialMembers
 	} else {
 		var founded bool
-		if a, founded, err = e.cluster.Enter(ctx, wire.CallJoin, e.joinRequest()); err != nil {
+		a, founded, err = e.cluster.Enter(ctx, wire.CallJoin, e.joinRequest())
+		if err != nil {
 			return nil, err
 		}
 		if founded {
@@ -309,7 +315,8 @@ func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, e
 	var leader uint64
 	admission, err := ask(ctx, e, func(c *group.Core) []byte {
 		var admitted bool
-		if admitted, leader = c.Admit(from, id, name); !admitted {
+		admitted, leader = c.Admit(from, id, name)
+		if !admitted {
 			return nil
 		}
 		return e.Admission().Append(nil)

@@ -59,7 +59,8 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	a, err := e.fetcher.FetchPatiently(ctx, w.Key, it)
 	v := machine.Value{Stored: w.Stored, Value: a.Value, Err: err}
 	if err == nil && a.Value == nil {
-		if v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure); v.Gone {
+		v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure)
+		if v.Gone {
 			e.fetcher.Evicted()
 		}
 	}

@@ -137,7 +137,8 @@ func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 	}
 	// Shorter than the timeout for one peer.
 	c := &attune.Call{Deadline: time.Now().Add(20 * time.Millisecond), Res: make([]attune.Result, 1)}
-	if wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key("n"), it) }); !errors.Is(c.Err, group.ErrFetching) {
+	wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key("n"), it) })
+	if !errors.Is(c.Err, group.ErrFetching) {
 		t.Errorf("recovered %+v, %v", c.Res[0].Item, c.Err)
 	}
 }

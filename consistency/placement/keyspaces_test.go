@@ -44,14 +44,16 @@ func TestChangesOfKeyspaces(t *testing.T) {
 		if err != nil || (next.Migration != nil) != c.copies {
 			t.Fatalf("%s: %+v, %v", c.table, next, err)
 		}
-		if m = next; c.copies {
+		m = next
+		if c.copies {
 			if !m.Migrates([]byte("ac")) || m.Migrates([]byte("abc")) || m.Migrates([]byte("b")) {
 				t.Errorf("%s: the wrong keys migrate", c.table)
 			}
 			m = m.End(c.failed)
 		}
 		f.fill(m)
-		if m, _ = f.settle(t, m); !slices.Equal(m.Spaces.Numbers(), c.numbers) {
+		m, _ = f.settle(t, m)
+		if !slices.Equal(m.Spaces.Numbers(), c.numbers) {
 			t.Errorf("%s: shards %v", c.table, m.Spaces.Numbers())
 		}
 		for i, sh := range m.Shards {

@@ -174,7 +174,8 @@ func TestSimBounds(t *testing.T) {
 			has := make(map[replica]bool)
 			for i, sh := range m.Shards {
 				for _, s := range sh.Assignments {
-					if has[replica{i, s}] = true; gave[replica{i, s}] {
+					has[replica{i, s}] = true
+					if gave[replica{i, s}] {
 						t.Fatalf("seed %d: %v of shard %d has returned", seed, s, i+1)
 					}
 				}
@@ -300,11 +301,13 @@ func TestSilentAssignmentsStayListed(t *testing.T) {
 		last := &f.cs[len(f.cs)-1]
 		last.Alive, last.Replace, last.Unreachable, last.AcceptsReplicas = false, true, true, false
 		f.join(fmt.Sprint("m", silent), "")
-		if m, _ = f.settle(t, m); len(m.Shards[0].Outgoing) != min(silent, maxOutgoing) {
+		m, _ = f.settle(t, m)
+		if len(m.Shards[0].Outgoing) != min(silent, maxOutgoing) {
 			t.Fatalf("%d controllers are silent: %+v", silent, m.Shards[0])
 		}
 	}
-	if m = m.Recover(nil, f.cs, 0); m.Moving() {
+	m = m.Recover(nil, f.cs, 0)
+	if m.Moving() {
 		t.Errorf("an operator has declared them lost: %+v", m.Shards[0])
 	}
 }

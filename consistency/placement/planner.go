@@ -82,7 +82,7 @@ func (p *planner) destroyed(i int, s Assignment) bool {
 		return c.Alive // else this may be news of an earlier process
 	}
 	state := p.stateOf(i+1, s)
-	return state == Lost || state == Released || c.Exited && !s.Durable
+	return state == Lost || state == Released || (c.Exited && !s.Durable)
 }
 
 // forget drops the assignments that were given up and have no data any more.
@@ -177,7 +177,7 @@ func (p *planner) restore() {
 				if p.filling[s.Name] < concurrent && !c.Stopping {
 					p.put(sh, n, c)
 				}
-			case c == nil || c.Replace || c.Unreachable && pair:
+			case c == nil || c.Replace || (c.Unreachable && pair):
 				to, leaving := p.best(sh, n), c != nil && c.Alive
 				switch {
 				case leaving && !settled:
@@ -301,7 +301,7 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
 			continue
 		}
-		if best == nil || fresh(c) && !fresh(best) || fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name] {
+		if best == nil || (fresh(c) && !fresh(best)) || (fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name]) {
 			best = c
 		}
 	}

@@ -189,7 +189,7 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	// It may hold many records from before this cluster, which the index does not name: so a
 	// drop in the count matters more than the count.
 	expected, steady := f.replica.Expected()
-	is = is || held+slack < expected || steady && held+slack < last.held
+	is = is || held+slack < expected || (steady && held+slack < last.held)
 	// The number falls when servers are replaced in the settings, which calls for a pass, too.
 	if n := f.replica.Restarts(); n != last.restarts {
 		last.restarts, last.restarted = n, true
@@ -291,7 +291,8 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 		if err != nil {
 			return fmt.Errorf("keys of a peer: %w", err)
 		}
-		if done = len(text) == 0; !done {
+		done = len(text) == 0
+		if !done {
 			keys = append(keys, attune.Key{Text: text, Hash: r.Hash(text)})
 		}
 		if len(keys) < backfillBatch && !done {
@@ -335,7 +336,8 @@ func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Wri
 		_, failed = out.Write(buf)
 		return failed == nil
 	})
-	if err = errors.Join(err, failed); err != nil {
+	err = errors.Join(err, failed)
+	if err != nil {
 		return err
 	}
 	if err := out.WriteByte(0); err != nil {

@@ -70,7 +70,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 		}
 	}
 	st := a.filler.Status()
-	if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || st.Looked != 602 && st.Looked != 603 {
+	if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || (st.Looked != 602 && st.Looked != 603) {
 		t.Errorf("status %+v", st)
 	}
 }

@@ -211,7 +211,8 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 		v, text := attune.Version(binary.LittleEndian.Uint64(question)), question[9:9+int(question[8])]
 		question = question[9+len(text):]
 		key := attune.Key{Text: text, Hash: f.replica.Hash(text)}
-		if answer = append(answer, 0); !f.progress.Behind(position, key, v) {
+		answer = append(answer, 0)
+		if !f.progress.Behind(position, key, v) {
 			keys, stored, of = append(keys, key), append(stored, v), append(of, len(answer)-1)
 		}
 	}

@@ -249,7 +249,7 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 			c.put(t, "k", 7, "seven")
 			attunetest.Eventually(t, "the next peer responds in time", func() bool {
 				value, found, sure := a.fetch(t, "k", it)
-				if found != sure || found && value != "seven" {
+				if found != sure || (found && value != "seven") {
 					t.Fatalf("then fetched %q, found %v, sure %v", value, found, sure)
 				}
 				return found

@@ -51,7 +51,7 @@ func TestGivenUpIfAnotherStoreHasIt(t *testing.T) {
 		t.Errorf("what no store has was given up: %v", err)
 	}
 	for _, p := range []*peer{a, b} {
-		if st := repair.StatusOf(p.Queue(), p.fetcher, p.filler); p == a && st.Lost != 2 || st.Waiting == 0 {
+		if st := repair.StatusOf(p.Queue(), p.fetcher, p.filler); (p == a && st.Lost != 2) || st.Waiting == 0 {
 			t.Errorf("%+v", st)
 		}
 	}

@@ -30,10 +30,12 @@ func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(
 				if err != nil {
 					return err
 				}
-				if it.Value = a.Value; a.Value == nil {
+				it.Value = a.Value
+				if a.Value == nil {
 					continue
 				}
-				if fnErr = save.Emit(key, it, fn); fnErr != nil {
+				fnErr = save.Emit(key, it, fn)
+				if fnErr != nil {
 					return fnErr
 				}
 				found++

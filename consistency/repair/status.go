@@ -39,7 +39,7 @@ func (st *Status) Add(o Status) {
 	st.Found += o.Found
 	st.Evicted += o.Evicted
 	st.Fill.From = cmp.Or(st.Fill.From, o.Fill.From)
-	if st.Fill.Blocked == "" || st.Fill.NoStats && o.Fill.Blocked != "" { // a reason that can be mended comes first
+	if st.Fill.Blocked == "" || (st.Fill.NoStats && o.Fill.Blocked != "") { // a reason that can be mended comes first
 		st.Fill.Blocked, st.Fill.NoStats = o.Fill.Blocked, o.Fill.NoStats
 	}
 	st.Fill.Looked += o.Fill.Looked

@@ -94,7 +94,8 @@ func (a *Server) collectCluster(s *Scrape) {
 	}
 	states := map[string]int{stateReady: 0, stateAlive: 0, stateFailed: 0, stateLeft: 0}
 	for _, m := range a.members() {
-		if states[m.State]++; m.State != stateLeft {
+		states[m.State]++
+		if m.State != stateLeft {
 			s.Flag(aliveDesc, m.State != stateFailed, m.Name)
 		}
 	}

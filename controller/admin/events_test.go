@@ -45,7 +45,8 @@ func TestEventsAreTheNewestLines(t *testing.T) {
 	for range 5 {
 		log.Warn("again and again")
 	}
-	if all = e.List(); all[0].Times != 5 || all[0].Text != "again and again" || all[1].Text != "went on; part a" || all[1].Times != 1 {
+	all = e.List()
+	if all[0].Times != 5 || all[0].Text != "again and again" || all[1].Text != "went on; part a" || all[1].Times != 1 {
 		t.Errorf("%+v", all[:2])
 	}
 	log.Warn(strings.Repeat("ä", maxEventText))

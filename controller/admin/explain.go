@@ -272,7 +272,8 @@ func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
 	case c.Bytes == replica.Unknown:
 		return "refused", fmt.Sprintf("%s is current; %s, and no other controller has it", version, lack)
 	case silent != "":
-		if get = "refused"; forgets {
+		get = "refused"
+		if forgets {
 			get = "miss"
 		}
 		return get, fmt.Sprintf("%s is current; %s, as did the controllers that respond; %s may have it", version, lack, silent)

@@ -37,7 +37,8 @@ func TestJudge(t *testing.T) {
 	} {
 		c.own.Controller, c.other.Controller = "n1", "n2"
 		x := Explanation{Controller: "n1", Copies: []Copy{c.own, c.other}, forgets: c.forgets}
-		if x.judge(c.refused); x.Get != c.get || !strings.Contains(x.Why, c.why) {
+		x.judge(c.refused)
+		if x.Get != c.get || !strings.Contains(x.Why, c.why) {
 			t.Errorf("%s: %s, %q", name, x.Get, x.Why)
 		}
 	}

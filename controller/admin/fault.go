@@ -59,21 +59,25 @@ func parseFault(r *http.Request) (f cluster.Fault, lasts time.Duration, err erro
 		f.Peers = strings.Split(peers, ",")
 	}
 	if v := r.PostFormValue("percent"); v != "" {
-		if f.Percent, err = strconv.Atoi(v); err != nil {
+		f.Percent, err = strconv.Atoi(v)
+		if err != nil {
 			return f, 0, fmt.Errorf("percent: want 1 to 100, have %q", v)
 		}
 	}
 	if v := r.PostFormValue("delay"); v != "" {
-		if f.Delay, err = time.ParseDuration(v); err != nil {
+		f.Delay, err = time.ParseDuration(v)
+		if err != nil {
 			return f, 0, fmt.Errorf("delay: want a duration such as 100ms, have %q", v)
 		}
 	}
 	if v := r.PostFormValue("offset"); v != "" {
-		if f.Offset, err = time.ParseDuration(v); err != nil {
+		f.Offset, err = time.ParseDuration(v)
+		if err != nil {
 			return f, 0, fmt.Errorf("offset: want how far the clock is ahead, such as 1h or -1h; have %q", v)
 		}
 	}
-	if lasts, err = time.ParseDuration(r.PostFormValue("for")); err != nil {
+	lasts, err = time.ParseDuration(r.PostFormValue("for"))
+	if err != nil {
 		err = fmt.Errorf("for: want a duration such as 30s, and at most %v; have %q", cluster.MaxFault, r.PostFormValue("for"))
 	}
 	return f, lasts, err

@@ -119,7 +119,8 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 		if err != nil {
 			return err
 		}
-		if reply, err = parseMetaReply(raw); err != nil {
+		reply, err = parseMetaReply(raw)
+		if err != nil {
 			return err
 		}
 		if reply.status != "EX" {

@@ -51,18 +51,21 @@ func parseKeyRequest(r *http.Request, maxValue func(key []byte) int, now time.Ti
 	if query.Has("format") && !q.json && query.Get("format") != "raw" {
 		return nil, badRequest("format: want raw or json")
 	}
-	if q.Key, err = decodeKey(strings.TrimPrefix(r.URL.Path, keysPath), query.Get("key-encoding")); err != nil {
+	q.Key, err = decodeKey(strings.TrimPrefix(r.URL.Path, keysPath), query.Get("key-encoding"))
+	if err != nil {
 		return nil, err
 	}
 	for name, to := range map[string]*string{"If-Match": &q.ifMatch, "If-None-Match": &q.ifNoneMatch} {
 		values := r.Header.Values(name)
-		if *to = strings.Join(values, ","); *to == "" && len(values) > 0 {
+		*to = strings.Join(values, ",")
+		if *to == "" && len(values) > 0 {
 			return nil, badRequest("%s is empty", name)
 		}
 	}
 	switch r.Method {
 	case http.MethodPut:
-		if err = q.put(query, now); err == nil {
+		err = q.put(query, now)
+		if err == nil {
 			q.Value, err = readValue(r, q.json, maxValue(q.Key))
 		}
 	case http.MethodDelete:
@@ -100,7 +103,8 @@ func decodeKey(text, encoding string) (key []byte, err error) {
 	case "":
 		key = []byte(text)
 	case "base64url":
-		if key, err = base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "=")); err != nil {
+		key, err = base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+		if err != nil {
 			return nil, badRequest("key: %w", err)
 		}
 	default:

@@ -95,7 +95,8 @@ func TestKeyRequestsAreBounded(t *testing.T) {
 		return []byte("EN\r\n"), nil
 	})
 	for round := 1; round <= 2; round++ {
-		if send("GET", "k", "", ""); statuses[503] != round || statuses[404] != round*(maxKeyRequests-1) {
+		send("GET", "k", "", "")
+		if statuses[503] != round || statuses[404] != round*(maxKeyRequests-1) {
 			t.Fatalf("round %d: %v", round, statuses)
 		}
 	}

@@ -23,7 +23,8 @@ func TestAdminAnswersToNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a.guard(ok, at).ServeHTTP(got, req); got.status != want {
+		a.guard(ok, at).ServeHTTP(got, req)
+		if got.status != want {
 			t.Errorf("%s: %d, want %d", address, got.status, want)
 		}
 	}

@@ -74,7 +74,7 @@ func (a *Server) postKeyspaces(w http.ResponseWriter, r *http.Request) {
 		err = errors.New(noKeyspaces)
 	case action == "cancel":
 		err = s.CancelMigration(r.Context())
-	case err != nil || !r.PostForm.Has("prefix") || action != "set" && action != "remove":
+	case err != nil || !r.PostForm.Has("prefix") || (action != "set" && action != "remove"):
 		status, err = http.StatusBadRequest, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
 	case action == "set":
 		isNew := a.keyspace([]byte(k.Prefix)).Prefix != k.Prefix
@@ -105,7 +105,8 @@ func (a *Server) postFlush(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	switch t.End(""); {
+	t.End("")
+	switch {
 	case reply == "OK\r\n":
 		answerJSON(w, map[string]string{"flushed": prefix})
 	case strings.HasPrefix(reply, "SERVER_ERROR"):

@@ -121,7 +121,7 @@ func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read fu
 // hidden reports whether clients cannot reach an item of a replica: it is internal, or a copy made by
 // a migration.
 func (a *Server) hidden(sh *Shard, key []byte) bool {
-	return a.o.Internal(key) || sh.Number > 0 && a.c.Sharding().Number(key) != sh.Number
+	return a.o.Internal(key) || (sh.Number > 0 && a.c.Sharding().Number(key) != sh.Number)
 }
 
 // listed is an item without its value.

@@ -57,7 +57,8 @@ func TestOpenAPIDescribesTheGateway(t *testing.T) {
 				names = append(names, p["name"].(string))
 			}
 		}
-		if slices.Sort(names); !slices.Equal(names, slices.Sorted(slices.Values(want))) {
+		slices.Sort(names)
+		if !slices.Equal(names, slices.Sorted(slices.Values(want))) {
 			t.Errorf("%s: parameters %v, want %v", method, names, want)
 		}
 		unseen := maps.Clone(d.at(operation, "responses"))

@@ -77,7 +77,8 @@ func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
 	var numbers [2]int
 	for i, name := range []string{"shards", "replicas"} {
 		text := r.PostFormValue(name)
-		if numbers[i], _ = strconv.Atoi(text); numbers[i] < 1 && text != "" {
+		numbers[i], _ = strconv.Atoi(text)
+		if numbers[i] < 1 && text != "" {
 			http.Error(w, fmt.Sprintf("%s: want a number from 1, have %q", name, text), http.StatusBadRequest)
 			return
 		}

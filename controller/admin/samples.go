@@ -103,7 +103,8 @@ type observed struct {
 
 // becomes sets the state, and returns the previous one.
 func (o *observed) becomes(state string) (was string) {
-	if was = o.state; state != was || o.since.IsZero() {
+	was = o.state
+	if state != was || o.since.IsZero() {
 		*o = observed{state, time.Now()}
 	}
 	return was
@@ -135,7 +136,8 @@ func (a *Server) count(now time.Time) counted {
 // before was reset: the server of the backend was replaced.
 func (l Latencies) since(before Latencies) (diff Latencies, n uint64) {
 	for b := range l {
-		if diff[b] = l[b]; l[b] >= before[b] {
+		diff[b] = l[b]
+		if l[b] >= before[b] {
 			diff[b] -= before[b]
 		}
 		n += diff[b]

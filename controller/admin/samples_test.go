@@ -93,7 +93,7 @@ func TestSamplesAreBounded(t *testing.T) {
 	if len(figures) != int(numFigures) || reads[0] != figure(maxSamples+7) || reads[maxSamples-1] != figure(2*maxSamples+6) {
 		t.Errorf("%v", figures)
 	}
-	if raw, err := json.Marshal([]figure{none, 0, 12345.678, .00012345}); err != nil || string(raw) != "[null,0,1.235e+04,0.0001234]" && string(raw) != "[null,0,1.235e+04,0.0001235]" {
+	if raw, err := json.Marshal([]figure{none, 0, 12345.678, .00012345}); err != nil || (string(raw) != "[null,0,1.235e+04,0.0001234]" && string(raw) != "[null,0,1.235e+04,0.0001235]") {
 		t.Errorf("%s, %v", raw, err)
 	}
 }

@@ -20,7 +20,7 @@ func TestRoutesWithoutAnEngine(t *testing.T) {
 		"/readyz": 503, "/snapshot": 503, "/explain?key=k": 503, "/watch": 503, "/trace": 503, "/leave": 503, "/leader/transfer": 503, "/recover": 503,
 	} {
 		resp, body := get(t, url+path)
-		if resp.StatusCode != want || want == 503 && body != "looking for peers\n" {
+		if resp.StatusCode != want || (want == 503 && body != "looking for peers\n") {
 			t.Errorf("%s: %s %q, want %d", path, resp.Status, body, want)
 		}
 	}

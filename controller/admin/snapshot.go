@@ -76,7 +76,8 @@ func (a *Server) saveShards(ctx context.Context, w io.Writer) error {
 	err = a.eachShard(ctx, a.c.Sharding(), listItems, func(r io.Reader) error {
 		in, err := snapshot.NewReader(r)
 		for rec := new(snapshot.Record); err == nil; {
-			if err = in.Next(rec); err == io.EOF {
+			err = in.Next(rec)
+			if err == io.EOF {
 				missing += in.Summary().Missing
 				return nil
 			}
@@ -125,7 +126,8 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 			Stale: it.Stale, Leased: it.Leased,
 		})
 	}
-	if err = save.Each(ctx, add); err == nil {
+	err = save.Each(ctx, add)
+	if err == nil {
 		err = a.repair(ctx, sh.Engine, save, add)
 	}
 	if err != nil {

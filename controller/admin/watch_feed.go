@@ -160,7 +160,8 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 		err = f.a.list(ctx, holder, l, func(r *bufio.Reader) (err error) {
 			for in := gob.NewDecoder(r); err == nil; {
 				var w watchMessage
-				if err = in.Decode(&w); err == nil {
+				err = in.Decode(&w)
+				if err == nil {
 					err = send(w, false)
 				}
 			}

@@ -238,7 +238,7 @@ func (s *samples) observations(v *View) {
 	v.HealthSince = s.health.millis()
 	for i := range v.Members {
 		m := &v.Members[i]
-		if o := s.known[m.Name]; o.state == m.State || o.state == stateLeft && m.State == stateFailed {
+		if o := s.known[m.Name]; o.state == m.State || (o.state == stateLeft && m.State == stateFailed) {
 			m.Since = o.millis()
 		}
 	}

@@ -93,7 +93,8 @@ func TestViewsAreCompressed(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if body, err = io.ReadAll(r); err != nil {
+				body, err = io.ReadAll(r)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -168,7 +169,7 @@ func TestAskingMembers(t *testing.T) {
 
 func TestAdminOf(t *testing.T) {
 	for admin, reached := range map[string]bool{"10.0.0.2:9090": true, "host.example:1": true, "": false, "unix:/run/a.sock": false} {
-		if got, err := adminOf(cluster.Member{Admin: admin}); (err == nil) != reached || reached && got != admin {
+		if got, err := adminOf(cluster.Member{Admin: admin}); (err == nil) != reached || (reached && got != admin) {
 			t.Errorf("%s: %s, %v", admin, got, err)
 		}
 	}

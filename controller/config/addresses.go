@@ -57,7 +57,8 @@ func checkAddr(a string) error {
 func SplitTLS(addr string) (plain string, secure bool) {
 	addr, _ = readrule.SplitOptions(addr)
 	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
-		if plain, secure = strings.CutPrefix(addr, prefix); secure {
+		plain, secure = strings.CutPrefix(addr, prefix)
+		if secure {
 			break
 		}
 	}

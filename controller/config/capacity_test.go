@@ -29,7 +29,8 @@ func TestHeapLimitIsBelowThatOfTheContainer(t *testing.T) {
 			t.Errorf("memory-limit %d: a heap of %d MiB", c.MemoryLimit, got>>20)
 		}
 	}
-	if c.MemoryLimit = 0; c.HeapLimit(0) != math.MaxInt64 {
+	c.MemoryLimit = 0
+	if c.HeapLimit(0) != math.MaxInt64 {
 		t.Error("a heap limit without any limit")
 	}
 }

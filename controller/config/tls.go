@@ -81,7 +81,7 @@ func (c *Config) Unprotected(plainGossip bool) string {
 func onlyLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // TLSClients says whether clients need a certificate.

@@ -63,7 +63,8 @@ func (e *Later) Write(c *attune.Call) bool {
 
 func (e *Later) Barrier(c *attune.Call) bool {
 	return e.answer(c, func(failed error) {
-		if c.Err = failed; failed == nil {
+		c.Err = failed
+		if failed == nil {
 			e.Engine.Barrier(c)
 		}
 	})
@@ -71,7 +72,8 @@ func (e *Later) Barrier(c *attune.Call) bool {
 
 func (e *Later) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	return e.answer(c, func(failed error) {
-		if c.Err = failed; failed == nil {
+		c.Err = failed
+		if failed == nil {
 			e.Engine.ReadRepair(c, key, lost)
 		}
 	})

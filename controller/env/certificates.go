@@ -116,7 +116,8 @@ func (c *Certificates) Close() {
 // SecureCluster configures the encryption of the peer and gossip ports.
 func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	if c.cfg.PeerTLS.On() {
-		if o.TLS.Files, err = c.OfPort(c.cfg.PeerTLS.Files); err != nil {
+		o.TLS.Files, err = c.OfPort(c.cfg.PeerTLS.Files)
+		if err != nil {
 			return err
 		}
 		o.TLS.Required = !c.cfg.PeerTLS.Plain()

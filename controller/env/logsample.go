@@ -21,7 +21,8 @@ func (l *logSample) set(rule config.LogSample) {
 	if rule == l.in {
 		return // keep the counts of this second
 	}
-	if l.in = rule; rule == (config.LogSample{}) {
+	l.in = rule
+	if rule == (config.LogSample{}) {
 		l.sampler.Store(nil)
 		return
 	}

@@ -139,7 +139,8 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 func (srv *Server) releaseHost(host string) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	if srv.hosts[host]--; srv.hosts[host] == 0 {
+	srv.hosts[host]--
+	if srv.hosts[host] == 0 {
 		delete(srv.hosts, host)
 	}
 }

@@ -44,7 +44,8 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		var err error
 		waited := s.work == nil
 		if waited {
-			if got, err = c.Read(first[:]); got > 0 {
+			got, err = c.Read(first[:])
+			if got > 0 {
 				copy(s.space(), first[:got])
 			}
 		} else {
@@ -54,7 +55,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		start := time.Now()
 		if got > 0 {
 			s.received(got)
-			s.unread = s.unread || waited && got == firstRead
+			s.unread = s.unread || (waited && got == firstRead)
 			info.active.Store(start.Unix())
 			s.tally.add(BytesRead, got)
 			if !s.pump(c, answered) {
@@ -71,7 +72,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !srv.env.Draining.Load() {
 			srv.counts.idle.Add(1)
 		}
-		if !errors.Is(err, os.ErrDeadlineExceeded) || !srv.env.Draining.Load() || last && now.After(srv.drainDeadline()) {
+		if !errors.Is(err, os.ErrDeadlineExceeded) || !srv.env.Draining.Load() || (last && now.After(srv.drainDeadline())) {
 			return
 		}
 		if s.leaving && s.idle() && !now.Before(s.until) {

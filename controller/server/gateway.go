@@ -59,14 +59,16 @@ func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User)
 	s.remote, s.http = remote, true
 	s.parser.LoggedIn()
 	s.enter(user)
-	if s.configure(); s.closing { // the user was deleted while the value was received
+	s.configure()
+	if s.closing { // the user was deleted while the value was received
 		return nil, admin.ErrLogin
 	}
 	if err := s.submit(c); err != nil {
 		return nil, err
 	}
 	var reply captured
-	if s.pump(&reply, answered); reply.Len() == 0 {
+	s.pump(&reply, answered)
+	if reply.Len() == 0 {
 		return nil, errors.New("outcome unknown: the session has ended")
 	}
 	s.tally.flush(s.counts, time.Since(began))

@@ -202,7 +202,7 @@ func (l *loop) send(lc *loopConn) bool {
 			return false
 		}
 		lc.s.tally.add(BytesWritten, n)
-		for n > 0 || len(lc.unsent) > 0 && len(lc.unsent[0]) == 0 {
+		for n > 0 || (len(lc.unsent) > 0 && len(lc.unsent[0]) == 0) {
 			if n < len(lc.unsent[0]) {
 				lc.unsent[0] = lc.unsent[0][n:]
 				break

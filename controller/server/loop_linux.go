@@ -69,8 +69,10 @@ func newLoops(srv *Server, alone bool) ([]*loop, error) {
 			events: make([]unix.EpollEvent, maxTurn), done: make(chan struct{}), turn: srv.newTurn(), mayBlock: alone && runtime.GOMAXPROCS(0) == 1,
 		}
 		var err error
-		if l.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err == nil {
-			if l.wakefd, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err == nil {
+		l.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+		if err == nil {
+			l.wakefd, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+			if err == nil {
 				err = l.ctl(unix.EPOLL_CTL_ADD, l.wakefd, unix.EPOLLIN|unix.EPOLLET) // so it need not be read
 			}
 		}
@@ -97,7 +99,8 @@ func (l *loop) adopt() (err error) {
 		return err
 	}
 	l.poll = os.NewFile(uintptr(l.epfd), "epoll")
-	if l.ready, err = l.poll.SyscallConn(); err == nil {
+	l.ready, err = l.poll.SyscallConn()
+	if err == nil {
 		err = l.poll.SetReadDeadline(time.Time{}) // fails if there was no room in the poller
 	}
 	if err != nil {
@@ -199,7 +202,8 @@ func (l *loop) run() {
 			return false
 		}
 		var errno syscall.Errno
-		if l.found, errno = rawio.Wait(int(fd), l.events, l.pollTimeout()); errno == unix.EINTR {
+		l.found, errno = rawio.Wait(int(fd), l.events, l.pollTimeout())
+		if errno == unix.EINTR {
 			l.found = 0
 		} else if errno != 0 {
 			panic("epoll_wait: " + errno.Error()) // only a bug here can cause it
@@ -215,7 +219,8 @@ func (l *loop) run() {
 			panic("waiting in epoll: " + err.Error()) // likewise
 		}
 		l.env.AwaitResume()
-		if l.now = time.Now(); l.yielded {
+		l.now = time.Now()
+		if l.yielded {
 			l.lastYield = l.now
 		}
 		l.serve(l.events[:l.found])

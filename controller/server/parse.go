@@ -20,7 +20,8 @@ func (s *session) parse() (more bool, err error) {
 		if s.skip > 0 {
 			drop := min(s.skip, int64(s.end-s.start))
 			s.start += int(drop)
-			if s.skip -= drop; s.skip > 0 {
+			s.skip -= drop
+			if s.skip > 0 {
 				return false, nil
 			}
 		}
@@ -37,7 +38,7 @@ func (s *session) parse() (more bool, err error) {
 			return false, err
 		}
 		if used == 0 {
-			if len(buf) >= InputSize || s.end < len(s.work.in) && s.parser.Endless(buf) {
+			if len(buf) >= InputSize || (s.end < len(s.work.in) && s.parser.Endless(buf)) {
 				return false, errLongCommand
 			}
 			return false, nil

@@ -182,7 +182,7 @@ func (q *queue) tick() {
 	if overdue() && q.stalled != nil {
 		q.stalled()
 	}
-	for overdue() || failing && len(q.waiting) > 0 {
+	for overdue() || (failing && len(q.waiting) > 0) {
 		q.continueLocked(outcomeRefused, now)
 	}
 	q.ticking = false

@@ -29,7 +29,8 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 		if s.failed {
 			return
 		}
-		if s.failed = res.Status == attune.Failed; s.failed {
+		s.failed = res.Status == attune.Failed
+		if s.failed {
 			s.out.undo(s.reply)
 		}
 	}

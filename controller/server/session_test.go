@@ -105,7 +105,8 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 			cfg.TraceSample = 1 // without an endpoint it costs nothing
 			b := newBench(t, cfg)
 			b.feed(r.before)
-			if b.feed(r.in); r.reply != "" && string(b.out) != r.reply {
+			b.feed(r.in)
+			if r.reply != "" && string(b.out) != r.reply {
 				t.Fatalf("%q, want %q", b.out, r.reply)
 			}
 			b.feed(r.in)
@@ -139,7 +140,8 @@ func TestLeavingSessionRefuses(t *testing.T) {
 				n := copy(b.s.space(), in)
 				in = in[n:]
 				b.s.received(n)
-				if w = b.s.step(b.now); w == wantClose && len(in) > 0 {
+				w = b.s.step(b.now)
+				if w == wantClose && len(in) > 0 {
 					t.Fatalf("it closes with %d bytes to come", len(in))
 				}
 				for _, seg := range b.s.out.take() {

@@ -154,7 +154,8 @@ func TestClockIsReadBehindTheBarrierAtOnce(t *testing.T) {
 	b.feed("set k 0 100 1\r\nx\r\n")
 	engine.leap = 40_000
 	for _, want := range []string{"VALUE k 0 1\r\nx\r\nEND\r\n", "VALUE k 0 1\r\nx\r\nEND\r\n", "END\r\n"} {
-		if b.feed("get k\r\n"); string(b.out) != want {
+		b.feed("get k\r\n")
+		if string(b.out) != want {
 			t.Errorf("%q, want %q", b.out, want)
 		}
 	}

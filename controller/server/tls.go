@@ -61,7 +61,8 @@ func (b *boundary) Read(p []byte) (int, error) {
 		return b.Conn.Read(p)
 	}
 	n := copy(p, b.in)
-	if b.in = b.in[n:]; n == 0 {
+	b.in = b.in[n:]
+	if n == 0 {
 		b.in = nil
 		return 0, errWouldBlock
 	}

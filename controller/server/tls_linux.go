@@ -37,7 +37,8 @@ func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno)
 	}
 	lc.since = l.now
 	lc.s.tally.add(BytesRead, n)
-	if lc.tls.at.in = b[:n:n]; !l.decrypt(lc) {
+	lc.tls.at.in = b[:n:n]
+	if !l.decrypt(lc) {
 		return false
 	}
 	lc.keepCipherIn()
@@ -92,7 +93,8 @@ func (l *loop) encrypt(lc *loopConn) {
 	lc.s.out.release()
 	lc.tls.reply[0] = at.out
 	lc.unsent = lc.tls.reply[:]
-	if l.cipherOut, at.out = at.out[:0], nil; cap(l.cipherOut) > keepBuffer {
+	l.cipherOut, at.out = at.out[:0], nil
+	if cap(l.cipherOut) > keepBuffer {
 		l.cipherOut = nil
 	}
 }
@@ -115,7 +117,8 @@ func (s sealer) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	_, err := s.w.Write(s.t.at.out)
-	if s.t.at.out = s.t.at.out[:0]; err != nil {
+	s.t.at.out = s.t.at.out[:0]
+	if err != nil {
 		return 0, err
 	}
 	return len(b), nil

@@ -70,7 +70,7 @@ func (t *turn) close() {
 func (l *loop) serve(events []unix.EpollEvent) {
 	t := &l.turn
 	// One event of wakefd may stand for many connections.
-	t.open = t.batch != nil && (len(events) > 1 || len(events) == 1 && int(events[0].Fd) == l.wakefd)
+	t.open = t.batch != nil && (len(events) > 1 || (len(events) == 1 && int(events[0].Fd) == l.wakefd))
 	if t.open {
 		l.readAhead(events)
 	}
@@ -173,7 +173,7 @@ func (l *loop) prefetchAnswered(answers []*loopConn) {
 // reports whether it did. If lc sends more after all, flush runs first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
-	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || lc.tls != nil && (lc.tls.more || lc.tls.ended) {
+	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || (lc.tls != nil && (lc.tls.more || lc.tls.ended)) {
 		return false
 	}
 	if len(t.sends) == maxTurn {

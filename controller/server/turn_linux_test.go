@@ -28,7 +28,8 @@ func newTurning(t *testing.T, clients int) *turning {
 	}
 	t.Cleanup(w.turn.close)
 	var err error
-	if w.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	w.epfd, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Close(w.epfd) })
@@ -127,7 +128,7 @@ func TestATurnAnswersAllClients(t *testing.T) {
 			case 2:
 				w.want(i, "STORED\r\n")
 			case 3:
-				if got := w.got(i); !strings.HasPrefix(got, "VERSION ") || !strings.HasSuffix(got, "END\r\nMN\r\n") || round > 0 && !strings.Contains(got, big) {
+				if got := w.got(i); !strings.HasPrefix(got, "VERSION ") || !strings.HasSuffix(got, "END\r\nMN\r\n") || (round > 0 && !strings.Contains(got, big)) {
 					t.Errorf("client %d got %.60q", i, got)
 				}
 			}
@@ -150,7 +151,8 @@ func TestAFullSocketInATurn(t *testing.T) {
 	filled := 0
 	for errno := error(nil); errno == nil; {
 		var n int
-		if n, errno = unix.Write(w.conns[1].fd, make([]byte, 1000)); n > 0 {
+		n, errno = unix.Write(w.conns[1].fd, make([]byte, 1000))
+		if n > 0 {
 			filled += n
 		}
 	}

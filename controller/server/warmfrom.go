@@ -38,7 +38,7 @@ func (s *session) readThrough(claimed bool) bool {
 		if !shard.IsRead(&r.Op) {
 			break
 		}
-		if i == s.next || o.asked&(1<<i) == 0 && !s.old.Has(r.Op.Key) {
+		if i == s.next || (o.asked&(1<<i) == 0 && !s.old.Has(r.Op.Key)) {
 			keys = append(keys, r.Op.Key)
 			o.asked |= 1 << i
 		}

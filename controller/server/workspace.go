@@ -112,7 +112,7 @@ func (s *session) spaceFor(n int) []byte {
 
 // hasRoom reports whether spaceFor has n bytes, which are less than inSize.
 func (s *session) hasRoom(n int) bool {
-	return s.work == nil || s.big == nil && len(s.work.in)-(s.end-s.start) >= n
+	return s.work == nil || (s.big == nil && len(s.work.in)-(s.end-s.start) >= n)
 }
 
 // cramped reports whether a small workspace has ended the batch. more is the result of parse.
@@ -198,5 +198,5 @@ func (s *session) leaveCommands() {
 
 // mustWrite reports whether the gathered responses are to be written before the next command is executed.
 func (s *session) mustWrite() bool {
-	return s.out.size >= lowWater && (s.out.size >= highWater || s.queues != nil && s.env.Budget.Replies.Free() < 0)
+	return s.out.size >= lowWater && (s.out.size >= highWater || (s.queues != nil && s.env.Budget.Replies.Free() < 0))
 }

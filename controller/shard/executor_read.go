@@ -105,7 +105,7 @@ func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *att
 	default:
 		err = x.loadLocal(op, bump, item)
 	}
-	if err != nil && x.repairable(err) || item.Expires > x.Now && x.overdue(item) {
+	if (err != nil && x.repairable(err)) || (item.Expires > x.Now && x.overdue(item)) {
 		*item, err = x.readRepair(op, *item)
 	}
 	return err

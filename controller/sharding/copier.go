@@ -130,7 +130,8 @@ func (c *copier) raiseVersions() error {
 // rate it runs unthrottled.
 func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
 	group, ctx := errgroup.WithContext(c.ctx)
-	if group.SetLimit(copiers); rate != nil && !c.old.Remote {
+	group.SetLimit(copiers)
+	if rate != nil && !c.old.Remote {
 		group.SetLimit(1) // more would only take the CPU from clients
 	}
 	var keys []attune.Key
@@ -146,7 +147,8 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 		}
 		key := c.old.Key(string(text))
 		c.texts[key.Hash] = string(text)
-		if keys = append(keys, key); len(keys) == copyKeys {
+		keys = append(keys, key)
+		if len(keys) == copyKeys {
 			send()
 		}
 		return ctx.Err() == nil
@@ -186,7 +188,8 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	it, err := c.old.Replica.Get(ctx, key, nil, false)
 	if errors.Is(err, replica.ErrGone) {
 		call := &attune.Call{Res: make([]attune.Result, 1)}
-		if err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.ReadRepair(call, key, it) }); err == nil {
+		err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.ReadRepair(call, key, it) })
+		if err == nil {
 			it, err = call.Res[0].Item, call.Err
 		}
 	}
@@ -245,7 +248,8 @@ func (c *changes) run(selects func([]byte) bool) {
 	defer close(c.responses)
 	all := noChanges()
 	note := func(ev replica.Event) {
-		if all.lost = all.lost || ev.Lost > 0; ev.Verb == replica.VerbFlush {
+		all.lost = all.lost || ev.Lost > 0
+		if ev.Verb == replica.VerbFlush {
 			all.flushed[ev.Key] = true
 		} else if ev.Key == "" || selects([]byte(ev.Key)) {
 			all.keys[ev.Hash] = cmp.Or(ev.Key, all.keys[ev.Hash])

@@ -30,7 +30,7 @@ func (mgr *Manager) announce() {
 // health is Health with mgr.mu held.
 func (mgr *Manager) health() error {
 	shardMap := mgr.table().Map
-	if shardMap == nil || mgr.refused != nil || !mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
+	if shardMap == nil || mgr.refused != nil || (!mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() })) {
 		return errNoMap
 	}
 	select {
@@ -96,7 +96,7 @@ func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[
 			alive++
 		}
 	}
-	if alive == 0 || !shardMap.Space(number).Gossips() && 2*alive <= voters {
+	if alive == 0 || (!shardMap.Space(number).Gossips() && 2*alive <= voters) {
 		return errors.New("too few of its holders can be reached")
 	}
 	return nil
@@ -127,7 +127,7 @@ func (mgr *Manager) starting(shardMap *placement.Map) error {
 			why = fmt.Errorf("shard %d: %w", i+1, err)
 		}
 	}
-	if bad == 0 || 2*bad <= all && time.Since(mgr.env.Started) > startTimeout {
+	if bad == 0 || (2*bad <= all && time.Since(mgr.env.Started) > startTimeout) {
 		return nil
 	}
 	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)

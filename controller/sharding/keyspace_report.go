@@ -29,7 +29,8 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 		d.Last = admin.KeyspaceChange{ID: m.Migration.ID, Prefix: m.Migration.Prefix}
 	}
 	for _, r := range reports {
-		if d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch); r.Migration.ID == d.Last.ID {
+		d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch)
+		if r.Migration.ID == d.Last.ID {
 			d.Last.Copied += r.Migration.Copied
 			d.Last.Skipped += r.Migration.Skipped
 		}

@@ -254,7 +254,8 @@ func (mgr *Manager) publishShards() {
 	all[0].Common = &admin.Common{Past: mgr.past}
 	for _, name := range slices.Sorted(maps.Keys(mgr.storage.Backends)) {
 		d, b := all[0].Common, mgr.storage.Backends[name]
-		if d.External = d.External || b.External(); b.Fleet() != nil {
+		d.External = d.External || b.External()
+		if b.Fleet() != nil {
 			d.Fleets = append(d.Fleets, b.Fleet())
 		}
 	}

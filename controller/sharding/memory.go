@@ -73,7 +73,7 @@ func (mgr *Manager) requestOffers() {
 			p.of[id] = new(peerOffer)
 		}
 		last := p.of[id]
-		if last.asking || last.fixed && p.older.Has(id) {
+		if last.asking || (last.fixed && p.older.Has(id)) {
 			continue
 		}
 		last.asking = true

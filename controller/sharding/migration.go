@@ -77,7 +77,8 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 	}
 	m.ctx, m.cancel = context.WithCancel(mgr.ctx)
 	last, _ := mgr.storage.layout.migration(mgr.id)
-	if m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id); m.late { // it may be committed without this process
+	m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id)
+	if m.late { // it may be committed without this process
 		m.err = errors.New("it has started meanwhile")
 		m.locked(func() { m.holdLocked(shardMap) })
 	}
@@ -138,7 +139,8 @@ func (m *migration) run(previous *migration) {
 	}
 	var err error
 	for step := 0; step < migrateSteps && err == nil; step++ {
-		if err = m.await(step); err == nil {
+		err = m.await(step)
+		if err == nil {
 			err = m.take(step)
 		}
 		if err == nil {
@@ -169,7 +171,7 @@ func (m *migration) flush() attune.Op {
 func (m *migration) await(step int) error {
 	for {
 		shardMap := m.manager.table().Map
-		if now := shardMap.Migration; now != nil && now.Step >= step || !env.Sleep(m.ctx, pace(shardMap, m.manager.gate, reconcileEvery)) {
+		if now := shardMap.Migration; (now != nil && now.Step >= step) || !env.Sleep(m.ctx, pace(shardMap, m.manager.gate, reconcileEvery)) {
 			return m.ctx.Err()
 		}
 		if step == migrateHold { // peers may take much longer
@@ -226,7 +228,8 @@ func (m *migration) open(ctx context.Context) error {
 func (m *migration) checkMemory() error {
 	var need int64
 	for sh := range m.manager.table().Serving() {
-		if need += sh.Replica.Usage(); m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
+		need += sh.Replica.Usage()
+		if m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
 			need += sh.Replica.Usage()
 		}
 	}

@@ -197,7 +197,7 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 		member, _ := pl.c.Member(id)
 		cs = append(cs, placement.Controller{
 			Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
-			Replace:         leaving || !answers && since > patience,
+			Replace:         leaving || (!answers && since > patience),
 			Unreachable:     !answers && since > min(unreachableAfter, patience),
 			AcceptsReplicas: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
 		})
@@ -237,7 +237,8 @@ func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*place
 		if err != nil || m == nil {
 			return cmp.Or(err, errNoMap)
 		}
-		if m, err = edit(m); err != nil {
+		m, err = edit(m)
+		if err != nil {
 			return err
 		}
 		if err := pl.store(ctx, m, it); !errors.Is(err, errMapChanged) {

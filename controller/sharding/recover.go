@@ -129,13 +129,14 @@ func (pl *planner) recoverShards(ctx context.Context) (done []string, err error)
 		for n, s := range m.Shards[i].All() {
 			r, answers := reports[s.ID]
 			replicas[s.ID], assignments[s.ID] = r.of(i+1, s), s
-			opening = opening || answers && n < len(m.Shards[i].Assignments) && replicas[s.ID].State == placement.Absent
+			opening = opening || (answers && n < len(m.Shards[i].Assignments) && replicas[s.ID].State == placement.Absent)
 		}
 		id, lost := survivorOf(replicas)
 		if !lost || opening || m.Space(i+1) == nil {
 			continue
 		}
-		if survivors[i+1] = assignments[id]; id == 0 {
+		survivors[i+1] = assignments[id]
+		if id == 0 {
 			done = append(done, fmt.Sprintf("shard %d has no replica left, and begins empty", i+1))
 		} else {
 			done = append(done, fmt.Sprintf("shard %d continues with the data of %s", i+1, assignments[id].Name))

@@ -111,7 +111,7 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 	default:
 	}
 	if g, ok := rep.sh.Gossiping(); ok {
-		g.SetIncomplete(sh.Refounded() || g.Orphaned() && len(sh.Outgoing) > 0)
+		g.SetIncomplete(sh.Refounded() || (g.Orphaned() && len(sh.Outgoing) > 0))
 	}
 	select {
 	case err := <-rep.sh.Fatal:

@@ -134,7 +134,8 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 		for n, s := range shardMap.Shards[i].All() {
 			r, answers := reports[s.ID]
 			h := r.of(i+1, s)
-			if h.Leaves = n >= len(shardMap.Shards[i].Assignments); h.Leaves && h.State == placement.Absent {
+			h.Leaves = n >= len(shardMap.Shards[i].Assignments)
+			if h.Leaves && h.State == placement.Absent {
 				continue
 			}
 			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.Bytes}

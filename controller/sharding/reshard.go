@@ -146,7 +146,8 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	p := r.current.Load()
 	switch {
 	case q.Step == stepStatus:
-		if st.Sharded = r.c.Sharded(); p != nil {
+		st.Sharded = r.c.Sharded()
+		if p != nil {
 			st.Attempt, st.Ready = p.ID, p.manager.servesAll()
 		}
 	case q.Attempt == nil:
@@ -162,7 +163,8 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 		err = r.hold(ctx, p)
 	case q.Step == stepSyncOld:
 		old := r.shards.root()
-		if err = old.Sync(ctx); err == nil && old.Leaver.FlushPending() {
+		err = old.Sync(ctx)
+		if err == nil && old.Leaver.FlushPending() {
 			err = errFlushPending
 		}
 	case q.Step == stepSyncShards:
@@ -238,7 +240,8 @@ func (r *resharder) open(a *attempt, held bool) error {
 	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
 	founders := make(map[uint64]string)
 	for i, m := range a.Members[:min(len(a.Members), maxInitialMembers)] {
-		if founders[m.ID] = m.Name; m.ID == as.ID {
+		founders[m.ID] = m.Name
+		if m.ID == as.ID {
 			as.InitialMembers, as.First = founders, i == 0
 		}
 	}

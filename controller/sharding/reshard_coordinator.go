@@ -99,7 +99,8 @@ func (r *resharder) status() *admin.Resharding {
 	st := &admin.Resharding{Items: p.items, Copied: p.copied.Load()}
 	select {
 	case <-p.ended:
-		if st.Ended = true; p.err != nil {
+		st.Ended = true
+		if p.err != nil {
 			st.Error = p.err.Error()
 		}
 	default:

@@ -41,7 +41,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	if complete {
 		complete = mgr.await(rep, mgr.leftGroup)
 	}
-	if mgr.ctx.Err() != nil || !complete && mgr.kept(rep) {
+	if mgr.ctx.Err() != nil || (!complete && mgr.kept(rep)) {
 		return
 	}
 	err := rep.sh.Close()

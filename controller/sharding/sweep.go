@@ -76,7 +76,7 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 		return nil
 	}
 	shared, err := mgr.sharesServers(shardMap, backend)
-	if shared && len(shardMap.Spaces.Numbers()) == len(shardMap.Shards) || err != nil {
+	if (shared && len(shardMap.Spaces.Numbers()) == len(shardMap.Shards)) || err != nil {
 		return err
 	}
 	away := func(shard int) bool {

@@ -66,7 +66,8 @@ func Open(ctx context.Context, e *env.Env, sh *shard.Shard) (_ *Fleet, err error
 	if e.Config.WarmFrom == "" {
 		return nil, o.retireAll(ctx)
 	}
-	if o.fleet, err = oldfleet.Open(e.Config.WarmFrom); err != nil {
+	o.fleet, err = oldfleet.Open(e.Config.WarmFrom)
+	if err != nil {
 		return nil, err
 	}
 	for _, s := range o.fleet.Servers {
@@ -374,7 +375,7 @@ func (o *Fleet) prepare(ops []attune.Op) (removed uint32, err error) {
 	var needed []attune.Key
 	for i := range ops {
 		op := &ops[i]
-		if op.Blind() || op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == 0 {
+		if op.Blind() || (op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == 0) {
 			continue
 		}
 		if !o.sh.Has(op.Key, false) {
@@ -407,7 +408,8 @@ func (o *Fleet) prepare(ops []attune.Op) (removed uint32, err error) {
 			requests[left], of[left] = *r, of[i]
 			left++
 		}
-		if requests = requests[:left]; left == 0 || o.env.Ctx.Err() != nil {
+		requests = requests[:left]
+		if left == 0 || o.env.Ctx.Err() != nil {
 			return removed, context.Cause(o.env.Ctx)
 		}
 	}

@@ -120,7 +120,7 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 	with, err := kubernetes.Render("shop", "cache", all)
 	check(t, err)
 	for name, field := range specSchema(t)["properties"].(values) {
-		if d, ok := field.(values)["default"]; defaults[name] == nil || ok && d != defaults[name] {
+		if d, ok := field.(values)["default"]; defaults[name] == nil || (ok && d != defaults[name]) {
 			t.Errorf("%s is %v in the chart, and %v in the resource", name, defaults[name], d)
 		}
 		rest := maps.Clone(all)
@@ -158,7 +158,8 @@ func TestSettingsThatNeedARestartReplacePods(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(before[last], after[last]) {
 			continue
 		}
-		if reloaded++; row[2] != "yes" {
+		reloaded++
+		if row[2] != "yes" {
 			t.Errorf("%s needs a restart, but leaves the %s as it is", row[1], after[last].GetKind())
 		}
 	}

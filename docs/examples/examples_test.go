@@ -26,7 +26,8 @@ var programs string
 func TestMain(m *testing.M) {
 	code := func() int {
 		var err error
-		if programs, err = os.MkdirTemp("", "attune-examples-"); err != nil {
+		programs, err = os.MkdirTemp("", "attune-examples-")
+		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}

@@ -99,7 +99,8 @@ func (f *Files) check() (changed bool, err error) {
 }
 
 func (f *Files) use(raw [][]byte, sum [sha256.Size]byte, err error) {
-	if f.tried = sum; err == nil {
+	f.tried = sum
+	if err == nil {
 		err = f.load(raw)
 	}
 	f.err = err

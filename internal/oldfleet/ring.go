@@ -94,7 +94,8 @@ func newRing(addrs []string, hash, prefix string) (*ring, error) {
 			digest = "md5"
 		}
 	}
-	if r.digest = digests[digest]; r.digest == nil {
+	r.digest = digests[digest]
+	if r.digest == nil {
 		return nil, fmt.Errorf("hash=%s:%s: want default, md5, crc, fnv1_32, fnv1a_32, fnv1_64 or fnv1a_64 after the colon", hash, digest)
 	}
 	switch hash {

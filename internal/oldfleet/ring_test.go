@@ -199,7 +199,7 @@ func TestOpenRefusesWhatMakesNoSense(t *testing.T) {
 		if err == nil {
 			f.Close()
 		}
-		if got := fmt.Sprint(err); want == "" && err != nil || !strings.Contains(got, want) && want != "" {
+		if got := fmt.Sprint(err); (want == "" && err != nil) || (!strings.Contains(got, want) && want != "") {
 			t.Errorf("%s: %v, want %q", spec, err, want)
 		}
 	}

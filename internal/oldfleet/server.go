@@ -96,7 +96,7 @@ func (s *Server) add(r *Request) {
 		return
 	}
 	s.waiting = append(s.waiting, r)
-	if s.trips == 0 || s.trips < maxTrips && len(s.waiting) >= s.trips*tripRequests {
+	if s.trips == 0 || (s.trips < maxTrips && len(s.waiting) >= s.trips*tripRequests) {
 		s.trips++
 		s.running.Go(s.run)
 	}
@@ -106,7 +106,8 @@ func (s *Server) add(r *Request) {
 func (s *Server) run() {
 	var batch []*Request
 	for {
-		if batch = s.take(batch[:0]); len(batch) == 0 {
+		batch = s.take(batch[:0])
+		if len(batch) == 0 {
 			return
 		}
 		err := s.exchange(batch)
@@ -128,7 +129,7 @@ func (s *Server) take(batch []*Request) []*Request {
 	size := 0
 	for _, r := range s.waiting {
 		size += len(r.Key) + len(r.Item.Value) + 64
-		if n := len(batch); n == tripRequests || n > 0 && size > tripBytes {
+		if n := len(batch); n == tripRequests || (n > 0 && size > tripBytes) {
 			break
 		}
 		batch = append(batch, r)
@@ -181,7 +182,8 @@ func (s *Server) probe() {
 		if err != nil {
 			continue
 		}
-		if err = c.ping(s.timeout); err != nil {
+		err = c.ping(s.timeout)
+		if err != nil {
 			c.Close()
 			continue
 		}
@@ -210,7 +212,8 @@ func (s *Server) exchange(batch []*Request) (err error) {
 		c := s.get()
 		used := c != nil
 		if c == nil {
-			if c, err = s.connect(); err != nil {
+			c, err = s.connect()
+			if err != nil {
 				break
 			}
 		}
@@ -225,7 +228,7 @@ func (s *Server) exchange(batch []*Request) (err error) {
 		}
 		c.Close()
 		var timeout net.Error
-		if !used || errors.As(err, &timeout) && timeout.Timeout() || time.Since(now) > s.timeout || s.ctx.Err() != nil {
+		if !used || (errors.As(err, &timeout) && timeout.Timeout()) || time.Since(now) > s.timeout || s.ctx.Err() != nil {
 			break
 		}
 		// The connection broke while it was idle. All requests may be sent twice.
@@ -316,7 +319,8 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 		if err != nil {
 			return i, err
 		}
-		if moved += n; moved > stride {
+		moved += n
+		if moved > stride {
 			moved = 0
 			if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
 				return i + 1, err

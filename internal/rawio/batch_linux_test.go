@@ -92,7 +92,7 @@ func TestBatchTellsEachResult(t *testing.T) {
 	got = all(4 << 20)
 	b.Write(got)
 	for i, want := range []syscall.Errno{0, unix.EPIPE, unix.EAGAIN, 0, unix.EBADF, 0} {
-		if got[i].Errno != want || want == 0 && (got[i].N <= 0 || got[i].N == len(got[i].B)) {
+		if got[i].Errno != want || (want == 0 && (got[i].N <= 0 || got[i].N == len(got[i].B))) {
 			t.Errorf("write %d: %d, %v; want a part, or %v", i, got[i].N, got[i].Errno, want)
 		}
 	}

@@ -34,7 +34,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	line := make([]byte, len(firstLine))
 	if err := in.read(line); err != nil {
 		line = line[:in.at]
-		if !errors.Is(err, ErrCutOff) || len(line) > 0 && bytes.HasPrefix([]byte(firstLine), line) {
+		if !errors.Is(err, ErrCutOff) || (len(line) > 0 && bytes.HasPrefix([]byte(firstLine), line)) {
 			return nil, err
 		}
 	}
@@ -65,7 +65,8 @@ func (r *Reader) Next(rec *Record) error {
 		if r.err != nil {
 			return r.err
 		}
-		if r.err = r.advance(); r.err != nil {
+		r.err = r.advance()
+		if r.err != nil {
 			return r.err
 		}
 	}
@@ -119,7 +120,7 @@ func (r *Reader) next() (kind byte, err error) {
 		return 0, err
 	}
 	kind, size := head[0], le.Uint32(head[1:])
-	if size > maxBlock || kind != kindRecords && size > maxText {
+	if size > maxBlock || (kind != kindRecords && size > maxText) {
 		return 0, r.corrupt("a block of kind %q and %d bytes", kind, size)
 	}
 	r.block = r.block[:0]

@@ -59,7 +59,8 @@ func write(t testing.TB, all []Record) []byte {
 
 // read returns the records that can be read, and the error that ended it.
 func read(in io.Reader) (all []Record, r *Reader, err error) {
-	if r, err = NewReader(in); err != nil {
+	r, err = NewReader(in)
+	if err != nil {
 		return nil, nil, err
 	}
 	for {

@@ -200,7 +200,8 @@ func pair(cert, key []byte) (tls.Certificate, error) {
 func certificates(text []byte) (all []*x509.Certificate, err error) {
 	for {
 		var block *pem.Block
-		if block, text = pem.Decode(text); block == nil {
+		block, text = pem.Decode(text)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

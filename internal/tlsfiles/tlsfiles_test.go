@@ -92,7 +92,8 @@ func shake(t *testing.T, client, server *tls.Config) (seen tls.ConnectionState, 
 		}
 		defer c.Close()
 		s := tls.Server(c, server)
-		if _, err = io.ReadFull(s, make([]byte, 1)); err == nil {
+		_, err = io.ReadFull(s, make([]byte, 1))
+		if err == nil {
 			_, err = s.Write([]byte{1})
 		}
 		done <- err
@@ -103,7 +104,8 @@ func shake(t *testing.T, client, server *tls.Config) (seen tls.ConnectionState, 
 	}
 	defer raw.Close()
 	c := tls.Client(raw, client)
-	if _, clientErr = c.Write([]byte{1}); clientErr == nil {
+	_, clientErr = c.Write([]byte{1})
+	if clientErr == nil {
 		_, clientErr = io.ReadFull(c, make([]byte, 1)) // session tickets arrive with it
 	}
 	raw.Close()
@@ -112,7 +114,7 @@ func shake(t *testing.T, client, server *tls.Config) (seen tls.ConnectionState, 
 
 func expect(t *testing.T, what string, err error, want string) {
 	t.Helper()
-	if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+	if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 		t.Errorf("%s: %v, want %q", what, err, want)
 	}
 }

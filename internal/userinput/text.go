@@ -21,7 +21,8 @@ func utf8(r io.Reader) *bufio.Reader {
 	case len(head) < 2:
 		return br
 	case head[0] == 0xef && head[1] == 0xbb:
-		if head, _ = br.Peek(3); string(head) == "\ufeff" {
+		head, _ = br.Peek(3)
+		if string(head) == "\ufeff" {
 			_, _ = br.Discard(len(head)) // they are buffered
 		}
 		return br

@@ -52,10 +52,10 @@ func TestPasswords(t *testing.T) {
 		{"", "", false, false},
 	} {
 		quick, sure := u.Quick([]byte(c.name), []byte(c.password))
-		if sure != c.sure || sure && (quick != nil) != c.ok {
+		if sure != c.sure || (sure && (quick != nil) != c.ok) {
 			t.Errorf("Quick(%q, %q) = %v, %v; want sure %v", c.name, c.password, quick, sure, c.sure)
 		}
-		if user := u.Slow([]byte(c.name), []byte(c.password)); (user != nil) != c.ok || user != nil && user.Name != c.name {
+		if user := u.Slow([]byte(c.name), []byte(c.password)); (user != nil) != c.ok || (user != nil && user.Name != c.name) {
 			t.Errorf("Slow(%q, %q) = %v, want %v", c.name, c.password, user, c.ok)
 		}
 	}
@@ -186,7 +186,7 @@ func FuzzFile(f *testing.F) {
 		}
 		for name, all := range u.now.Load().byName {
 			for _, user := range all {
-				if name == "" || user.Name != name || len(user.hash) == 0 && user.sum.Load() == nil {
+				if name == "" || user.Name != name || (len(user.hash) == 0 && user.sum.Load() == nil) {
 					t.Fatalf("%+v", user)
 				}
 			}

@@ -136,7 +136,8 @@ func (s *suite) scan() {
 		}
 		delete(want, string(key))
 		// A caller may act on what it sees.
-		if seen++; seen%100 == 0 {
+		seen++
+		if seen%100 == 0 {
 			if err := s.b.Delete(s.Context(), Key(string(key))); err != nil {
 				s.Error(err)
 			}
@@ -215,7 +216,7 @@ func (s *suite) load() {
 			if got.Value == nil {
 				s.Errorf("%q: an empty value is loaded as none", key.Text)
 			}
-			if room >= len(key.Text)+n && (&text[0] != &buf[0] || 0 < n && n < kvadapter.Large && &got.Value[0] != &buf[len(text)]) {
+			if room >= len(key.Text)+n && (&text[0] != &buf[0] || (0 < n && n < kvadapter.Large && &got.Value[0] != &buf[len(text)])) {
 				s.Errorf("%q is not in the buffer of %d", key.Text, room)
 			}
 			clear(text)

@@ -82,7 +82,7 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // instead of being slow, counts only as long as the backends of peers have the records; later,
 // writes fail.
 func (p *pressure) Behind() bool {
-	return p.waiting.Load() > p.capacity()/2 || p.exceedsShare() || p.Overloaded() && p.failing.Load() == 0
+	return p.waiting.Load() > p.capacity()/2 || p.exceedsShare() || (p.Overloaded() && p.failing.Load() == 0)
 }
 
 // capacity scales backpressure, in queued bytes: above a quarter peers write less, above half local writes wait,
@@ -120,7 +120,8 @@ func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	for began := time.Now(); ; {
 		pause := poll
 		if !q.Behind() {
-			if pause = peersPoll; !others() {
+			pause = peersPoll
+			if !others() {
 				return nil
 			}
 		}

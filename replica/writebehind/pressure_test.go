@@ -191,7 +191,8 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 			}
 			full.Store(false)
 		}()
-		if q.AwaitRoom(); time.Since(began) < time.Minute {
+		q.AwaitRoom()
+		if time.Since(began) < time.Minute {
 			t.Error("there was no room")
 		}
 		if err := q.Drain(t.Context()); err != nil || len(s.records) != n || q.Bytes() != 0 || q.Stuck() != nil {

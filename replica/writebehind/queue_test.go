@@ -239,7 +239,7 @@ func TestOutcomes(t *testing.T) {
 		answer <- nil
 		writers.Wait()
 		for v, err := range outcomes {
-			if failed := errors.Is(err, kvadapter.ErrUnavailable); failed != (v == 1) || !failed && err != nil {
+			if failed := errors.Is(err, kvadapter.ErrUnavailable); failed != (v == 1) || (!failed && err != nil) {
 				t.Errorf("version %d: %v", v, err)
 			}
 		}
@@ -308,7 +308,7 @@ func TestRejectedRecordsAreSentAgain(t *testing.T) {
 			t.Errorf("%d entries with %d bytes are left, %d were lost, %d servers fail", q.Len(), q.Bytes(), q.Lost(), q.failing.Load())
 		}
 		for i := range keys {
-			if v := s.has(fmt.Sprint("k", i)); v != 2 && i > 1 || v != 0 && i < 2 {
+			if v := s.has(fmt.Sprint("k", i)); (v != 2 && i > 1) || (v != 0 && i < 2) {
 				t.Fatalf("the backend has version %d of k%d", v, i)
 			}
 		}

@@ -84,7 +84,7 @@ func (q *Queue) Get(r *Read) {
 		l := q.serverQueue(r.Keys[i])
 		l.readers.Lock()
 		l.wanted = append(l.wanted, wanted{r, i})
-		start := l.inFlight == 0 || l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys
+		start := l.inFlight == 0 || (l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys)
 		if start {
 			l.inFlight++
 		}
@@ -132,7 +132,7 @@ func (r *reading) next(t *readBatch) bool {
 	for _, w := range r.wanted {
 		got := &w.of.Got[w.i]
 		size += got.Size
-		if n := len(t.all); n == readKeys || n > 0 && size > readBytes {
+		if n := len(t.all); n == readKeys || (n > 0 && size > readBytes) {
 			break
 		}
 		t.all, t.keys, t.got = append(t.all, w), append(t.keys, w.of.Keys[w.i]), append(t.got, got)

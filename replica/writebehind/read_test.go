@@ -119,7 +119,8 @@ func TestRoundTripsAreBounded(t *testing.T) {
 			_, done := request(q, 1, time.Time{}, fmt.Sprint(i, "x"))
 			dones = append(dones, done)
 		}
-		if synctest.Wait(); len(b.trips) != maxReadsInFlight {
+		synctest.Wait()
+		if len(b.trips) != maxReadsInFlight {
 			t.Errorf("%d round trips are under way, want %d", len(b.trips), maxReadsInFlight)
 		}
 		close(hold)

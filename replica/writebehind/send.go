@@ -92,7 +92,7 @@ func (q *Queue) serve(l *serverQueue) {
 		now := time.Now()
 		l.mu.Lock()
 		fresh, rejected := l.fresh, len(l.rejected)
-		if len(fresh) == 0 && rejected == 0 || q.ctx.Err() != nil {
+		if (len(fresh) == 0 && rejected == 0) || q.ctx.Err() != nil {
 			l.running = false
 			l.mu.Unlock()
 			return
@@ -141,7 +141,8 @@ func (q *Queue) retry(l *serverQueue) {
 		n := min(len(all), batchLen)
 		stored, err := q.send(l, all[:n], true)
 		all = all[n:]
-		if why = nil; stored == 0 && err != nil {
+		why = nil
+		if stored == 0 && err != nil {
 			why = err
 			break
 		}
@@ -212,7 +213,7 @@ func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version
 	if !again {
 		e.listed = false
 	}
-	if e.gone || e.sending || again && !e.rejected {
+	if e.gone || e.sending || (again && !e.rejected) {
 		s.mu.Unlock()
 		return w, 0, false
 	}

@@ -49,7 +49,8 @@ func (k Memory[M]) Death(t *testing.T, s disk.Sync, story []Step[M]) (views []st
 		n := 0
 		k.Log(m).Hook = func(op, name string) error {
 			p.see(op, name)
-			if n++; n > c {
+			n++
+			if n > c {
 				p.last.op = ""
 				return errors.New("dead")
 			}

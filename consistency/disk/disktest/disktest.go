@@ -206,8 +206,11 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 			damaged := bytes.Clone(whole)
 			if i < len(whole) {
 				damaged[i] ^= []byte{1 << (i / 2 % 8), 0xff}[i%2]
-			} else if damaged = damaged[:i-len(whole)]; name == last && !closed {
-				continue // that is a torn write
+			} else {
+				damaged = damaged[:i-len(whole)]
+				if name == last && !closed {
+					continue // that is a torn write
+				}
 			}
 			write(t, name, damaged)
 			got := k.Reopened(t, dir, s)

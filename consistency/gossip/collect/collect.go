@@ -383,7 +383,7 @@ func (c *Collector) catchUp(now time.Duration) {
 // pull reconciles with p, then calls done. It does nothing if a reconciliation is in progress
 // or has just ended.
 func (c *Collector) pull(p *peers.Peer, now time.Duration, done func(error)) {
-	if now < c.pulled || c.pulling != 0 && now < c.pulled+pullTimeout {
+	if now < c.pulled || (c.pulling != 0 && now < c.pulled+pullTimeout) {
 		return
 	}
 	c.stats.Pulls++
@@ -484,7 +484,7 @@ func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 		return refuseUnsynced
 	case c.behind || f.base != c.state.Replica.Collected() || f.horizon <= f.base:
 		return refuseBehind
-	case c.collecting() || v != nil && (v.coordinator != from || f.horizon < v.horizon):
+	case c.collecting() || (v != nil && (v.coordinator != from || f.horizon < v.horizon)):
 		return refuseBusy
 	case party != f.participants:
 		return refuseMembers

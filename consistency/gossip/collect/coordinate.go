@@ -73,7 +73,7 @@ func (c *Collector) coordinator() uint64 {
 func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why string) {
 	party := c.known
 	for _, id := range c.peers.Order {
-		if p := c.peers.ByID[id]; id == c.state.ID || p != nil && p.Alive {
+		if p := c.peers.ByID[id]; id == c.state.ID || (p != nil && p.Alive) {
 			if p != nil && p.LastDigest != 0 && p.Neighbour && now-p.LastDigest > silentFor {
 				return f, p.Name + " is silent" // and joining members would wait in vain
 			}
@@ -83,7 +83,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 		party ^= wire.Mix(id, 1)
 	}
 	n, here := len(c.peers.Order), len(c.peers.Order)-len(f.expelled)
-	majority := 2*here > n || 2*here == n && !slices.Contains(f.expelled, c.peers.Order[0])
+	majority := 2*here > n || (2*here == n && !slices.Contains(f.expelled, c.peers.Order[0]))
 	upTo := c.state.Clock.Now()
 	if c.Sharded {
 		// Former replicas are members, too, so the members that are here may be few on the larger side.
@@ -260,7 +260,8 @@ func (c *Collector) drive(now time.Duration) {
 		if now-r.sentAt < gcResendAfter {
 			return
 		}
-		if r.commitsSent++; r.commitsSent > commits {
+		r.commitsSent++
+		if r.commitsSent > commits {
 			c.run, c.due = nil, now+c.interval()
 			return
 		}

@@ -49,7 +49,7 @@ type absence struct {
 func (a *absence) absent() bool {
 	now := a.state.Clock.Mono()
 	ticked := time.Duration(a.ticked.Load())
-	return now < time.Duration(a.until.Load()) || ticked != 0 && now-ticked > absentAfter
+	return now < time.Duration(a.until.Load()) || (ticked != 0 && now-ticked > absentAfter)
 }
 
 // onDigest detects an absence of this member when a digest of a serving peer arrives:

@@ -51,7 +51,7 @@ func TestSimSkewedMayNotWrite(t *testing.T) {
 				if got, want := n.Clock.Skewed(), i == 2 && skew > 0; got != want {
 					t.Errorf("%v, jumps %v: %s skewed: %v", skew, jumps, n.Name, got)
 				}
-				if got, want := n.Clock.Now()-s.Nodes[0].Clock.Now(), skew.Milliseconds(); i != 2 && got != 0 || i == 2 && got != max(want, 0) {
+				if got, want := n.Clock.Now()-s.Nodes[0].Clock.Now(), skew.Milliseconds(); (i != 2 && got != 0) || (i == 2 && got != max(want, 0)) {
 					t.Errorf("%v, jumps %v: the clock of %s is %d ms ahead", skew, jumps, n.Name, got)
 				}
 				if n.Clock.Corrected() != 0 {
@@ -122,7 +122,8 @@ func TestSimLateDigestsAreNoSkew(t *testing.T) {
 		return true
 	}
 	for range 600 {
-		if s.Run(100 * time.Millisecond); busy.Clock.Skewed() {
+		s.Run(100 * time.Millisecond)
+		if busy.Clock.Skewed() {
 			t.Fatal("taken for skewed")
 		}
 	}

@@ -25,7 +25,8 @@ type gcNet struct {
 func newGCNet(t testing.TB, c sim.Config, tune func(o *core.Options)) *gcNet {
 	c.MaxSkew = time.Second
 	c.Boot = func(_ *sim.Node, o *core.Options) {
-		if o.Collect.Every = time.Second; tune != nil {
+		o.Collect.Every = time.Second
+		if tune != nil {
 			tune(o)
 		}
 	}
@@ -60,7 +61,8 @@ func (n *gcNet) set(slot int, key, value string) attune.Version {
 
 func (n *gcNet) mustRun(d time.Duration) {
 	n.t.Helper()
-	if n.Run(d); n.wrong != "" {
+	n.Run(d)
+	if n.wrong != "" {
 		n.t.Fatal(n.wrong)
 	}
 }

@@ -34,7 +34,7 @@ func TestSimAllCollectTombstones(t *testing.T) {
 			}
 			n.eventually(20*time.Second, "nothing dead is left", n.forgotten)
 			for _, m := range n.Nodes {
-				if st := m.Replica.Stats(); st.Items != 1 || count > 500 && st.IndexBytes > full/2 {
+				if st := m.Replica.Stats(); st.Items != 1 || (count > 500 && st.IndexBytes > full/2) {
 					t.Errorf("%d items, %d bytes of index, and %d when it was full", st.Items, st.IndexBytes, full)
 				}
 				if m.Core.Status().Collect.Aborted > 0 {
@@ -331,7 +331,7 @@ func TestSimCoordinatorDiesHalfway(t *testing.T) {
 					if died && from == first.ID && !heals {
 						return true
 					}
-					if kind != wire.FrameGC || body[0] != step || died || from != first.ID && m != first {
+					if kind != wire.FrameGC || body[0] != step || died || (from != first.ID && m != first) {
 						return false
 					}
 					died = true // the peers' frames of this step are dropped

@@ -14,7 +14,8 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 		// A floor may be ahead of this clock, and nothing below it ever takes effect.
 		newest := max(after, k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(),
 			k.replica.PrefixFloor(c.Key.Text))
-		if v = k.clock.Stamp(now, newest); k.disk.beyond(v) {
+		v = k.clock.Stamp(now, newest)
+		if k.disk.beyond(v) {
 			return false, ErrBound
 		}
 	} else if v <= k.gc.Promised() {
@@ -32,7 +33,8 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	defer k.mu.Unlock()
 	if v == attune.AnyVersion {
 		m := k.replica.MarkOf(key.Hash)
-		if v = m.Version(); m == 0 || m.Evicted() {
+		v = m.Version()
+		if m == 0 || m.Evicted() {
 			return false
 		}
 	}

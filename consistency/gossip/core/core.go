@@ -198,7 +198,7 @@ func (k *Core) Tick() {
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
 	rejoined := k.away.tick(now)
-	if wait := now - k.digested; rejoined || wait >= peers.IdleEvery || wait >= peers.DigestEvery && k.hasUnreported() {
+	if wait := now - k.digested; rejoined || wait >= peers.IdleEvery || (wait >= peers.DigestEvery && k.hasUnreported()) {
 		k.digests(now)
 	}
 	if now-k.corrected >= correctEvery {

@@ -131,10 +131,12 @@ func TestReadyAndFlush(t *testing.T) {
 	if n := l.Flush(); n != 2 || len(l.sent[wire.FrameUpdates]) != 0 {
 		t.Errorf("%d updates, %d frames to a peer that has sent no digest", n, len(l.sent[wire.FrameUpdates]))
 	}
-	if l.acknowledge(0); len(l.Ready()) != 1 {
+	l.acknowledge(0)
+	if len(l.Ready()) != 1 {
 		t.Fatal("not ready after the first digest")
 	}
-	if l.Flush(); len(l.sent[wire.FrameUpdates]) != 1 {
+	l.Flush()
+	if len(l.sent[wire.FrameUpdates]) != 1 {
 		t.Errorf("%d frames", len(l.sent[wire.FrameUpdates]))
 	}
 }
@@ -147,7 +149,7 @@ func fuzzed(t *testing.T, causal bool, input func(k *core.Core)) {
 	l.Tick()
 	l.Flush()
 	st := l.Status()
-	if st.State.HeldBytes > state.HeldBytes || st.State.Held == 0 && st.State.HeldBytes != 0 {
+	if st.State.HeldBytes > state.HeldBytes || (st.State.Held == 0 && st.State.HeldBytes != 0) {
 		t.Errorf("%d bytes of %d changes are held back", st.State.HeldBytes, st.State.Held)
 	}
 	if st.Written != 0 || st.State.RingBytes > state.RingBytes+cluster.MaxFrame {

@@ -102,7 +102,7 @@ func (k *Core) missesPeer() bool {
 			return false
 		}
 		moved := k.state.Moved(p.ID)
-		return p.Alive || moved != 0 && now-moved < spread.RelayFor
+		return p.Alive || (moved != 0 && now-moved < spread.RelayFor)
 	})
 }
 

@@ -22,7 +22,7 @@ func (k *Core) Owners() []uint64 {
 		ids = append(ids, k.id)
 	}
 	for id, p := range k.peers.ByID {
-		if p.Alive && (!p.Neighbour || p.Ready && now-p.LastDigest < peers.Silence) {
+		if p.Alive && (!p.Neighbour || (p.Ready && now-p.LastDigest < peers.Silence)) {
 			ids = append(ids, id)
 		}
 	}

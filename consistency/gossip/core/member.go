@@ -52,11 +52,11 @@ func (k *Core) Orphaned(waited time.Duration) bool {
 	silent, lowest := false, true
 	for _, p := range k.peers.ByID {
 		if p.Alive {
-			silent = silent || p.Neighbour && p.LastDigest == 0
+			silent = silent || (p.Neighbour && p.LastDigest == 0)
 			lowest = lowest && p.ID > k.id
 		}
 	}
-	return k.state.Written() > 0 && waited > peerWait && !silent || waited > orphanedAfter && lowest
+	return (k.state.Written() > 0 && waited > peerWait && !silent) || (waited > orphanedAfter && lowest)
 }
 
 // Readiness reports whether the initial sync is complete, and whether clients may be served.

@@ -211,7 +211,8 @@ func TestNothingAcknowledgedIsMissingAfterACrash(t *testing.T) {
 				default:
 					writing.Lock()
 					err := l.Persist()
-					if writing.Unlock(); err != nil {
+					writing.Unlock()
+					if err != nil {
 						t.Error(err)
 					}
 				}
@@ -377,7 +378,8 @@ func TestAFlushAfterARestartKillsAll(t *testing.T) {
 	}
 	err := next.FlushAll()
 	if errors.Is(err, core.ErrBound) {
-		if err = next.Renew(); err == nil {
+		err = next.Renew()
+		if err == nil {
 			err = next.FlushAll()
 		}
 	}

@@ -78,7 +78,7 @@ func TestSimPullCostsWhatDiffers(t *testing.T) {
 				t.Fatalf("%d differing keys: they do not agree; pulls %d, failed %d", d, b.Core.Status().Reconcile.Done, b.Core.Status().Reconcile.Failed)
 			}
 			t.Logf("d=%d: %d bytes to compare, %d to fetch, in %v, %d pulls", d, compared(s), fetched(s), b.Core.Status().Reconcile.Took, b.Core.Status().Reconcile.Done)
-			if n := compared(s); n > most[d] || d > 0 && n < uint64(d)*cellBytes {
+			if n := compared(s); n > most[d] || (d > 0 && n < uint64(d)*cellBytes) {
 				t.Errorf("%d differing keys took %d bytes to compare, want at most %d", d, n, most[d])
 			}
 			if n := fetched(s); n > uint64(d)*80+200 {

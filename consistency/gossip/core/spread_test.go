@@ -148,7 +148,8 @@ func TestSimDigestsAreLost(t *testing.T) {
 	}
 	// A corrupted copy of the peer's vector is repaired, too.
 	wrong := wire.Digest{Flags: wire.DigestReady, Time: b.Clock.Now(), Hash: b.Core.Hash() ^ wire.Mix(99, 9), Entries: []wire.Dependency{{Origin: 99, Seq: 9}}}
-	if a.Core.Step(b.ID, wire.FrameDigest, wrong.Append(nil)); a.Core.Status().Peers[0].Behind != 9 {
+	a.Core.Step(b.ID, wire.FrameDigest, wrong.Append(nil))
+	if a.Core.Status().Peers[0].Behind != 9 {
 		t.Fatal("it was not corrupted")
 	}
 	s.Run(2 * peers.IdleEvery)
@@ -218,7 +219,8 @@ func TestSimResendingWhereMostIsLost(t *testing.T) {
 				made := from.Core.Written()
 				for _, to := range s.Nodes {
 					for seqOf(to.Core, from.ID) < made {
-						if write(10 * time.Millisecond); s.Now-began > 20*time.Second {
+						write(10 * time.Millisecond)
+						if s.Now-began > 20*time.Second {
 							t.Fatalf("seed %d: it does not come", seed)
 						}
 					}

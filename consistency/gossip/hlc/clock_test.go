@@ -32,7 +32,7 @@ func TestVersionsOnlyGrow(t *testing.T) {
 			prior = attune.AnyVersion
 		}
 		v := c.Next(now, prior)
-		if v <= last || prior != attune.AnyVersion && v <= prior {
+		if v <= last || (prior != attune.AnyVersion && v <= prior) {
 			t.Fatalf("%d after %d, over %d", v, last, prior)
 		}
 		if uint64(v)&(1<<NodeBits-1) != c.Node {
@@ -99,7 +99,7 @@ func TestVersionsAreUnique(t *testing.T) {
 	seen := map[attune.Version]bool{}
 	for _, list := range lists {
 		for i, v := range list {
-			if seen[v] || i > 0 && v <= list[i-1] {
+			if seen[v] || (i > 0 && v <= list[i-1]) {
 				t.Fatalf("version %d again", v)
 			}
 			seen[v] = true

@@ -129,7 +129,7 @@ func (c *Clock) median(offsets []int64, maxSkew time.Duration) int64 {
 	if c.wallWasSetBack(low, maxSkew) {
 		return low
 	}
-	if wall := c.Wall() - c.Now(); abs(high) < abs(low) || high > 0 && 2*wall > low+high {
+	if wall := c.Wall() - c.Now(); abs(high) < abs(low) || (high > 0 && 2*wall > low+high) {
 		return high
 	}
 	return low

@@ -212,7 +212,8 @@ func TestReplayEndsWithItsCallersError(t *testing.T) {
 	}
 	n, broken := 0, errors.New("broken")
 	err := j.Replay(func(r []byte) error {
-		if n++; string(r) == "b" {
+		n++
+		if string(r) == "b" {
 			return broken
 		}
 		return nil

@@ -25,7 +25,8 @@ func child() {
 		err = j.Start(me)
 	}
 	for i := 1; err == nil; i++ {
-		if err = put(j, fmt.Sprint(i)); err == nil {
+		err = put(j, fmt.Sprint(i))
+		if err == nil {
 			fmt.Println(i)
 		}
 		if err == nil && i%1000 == 0 {
@@ -83,7 +84,7 @@ func TestKilledProcess(t *testing.T) {
 			return nil
 		}))
 		// One more may have been appended than printed.
-		if err != nil || got != acknowledged && got != acknowledged+1 {
+		if err != nil || (got != acknowledged && got != acknowledged+1) {
 			t.Errorf("%d were acknowledged, and %d are there: %v", acknowledged, got, err)
 		}
 		kill(t, j)

@@ -25,7 +25,7 @@ func FuzzBatch(f *testing.F) {
 			return
 		}
 		again := appendBatch(nil, records)
-		if len(again) > len(b) || len(again) == len(b) && !bytes.Equal(again, b) {
+		if len(again) > len(b) || (len(again) == len(b) && !bytes.Equal(again, b)) {
 			t.Fatalf("%x was written again as %x", b, again)
 		}
 		was := records

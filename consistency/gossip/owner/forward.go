@@ -181,11 +181,13 @@ func (r *Router) visible(from uint64, w *wait, where []wire.Dependency, until ti
 	came := false
 	for timeout := spread.FetchAfter; !came && r.ctx.Err() == nil; timeout *= 2 {
 		if !until.IsZero() {
-			if timeout = min(timeout, time.Until(until)); timeout <= 0 {
+			timeout = min(timeout, time.Until(until))
+			if timeout <= 0 {
 				break
 			}
 		}
-		if came = r.await(w, timeout); !came {
+		came = r.await(w, timeout)
+		if !came {
 			if r.Causal {
 				where = w.Deps
 			}

@@ -177,7 +177,8 @@ func (r *Router) fail(p *hop, err error) {
 func (r *Router) arrived(p *hop) {
 	t := p.routed
 	p.done = true
-	if t.open--; t.open == 0 {
+	t.open--
+	if t.open == 0 {
 		r.over = append(r.over, t)
 	}
 }

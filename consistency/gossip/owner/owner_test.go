@@ -183,7 +183,8 @@ func TestAFrameIsExecutedOnce(t *testing.T) {
 		for n := range next {
 			m.Step(peerID, wire.FrameForward, next[:n])
 		}
-		if synctest.Wait(); m.executed.Load() != 1 || m.answers.Load() != 1 {
+		synctest.Wait()
+		if m.executed.Load() != 1 || m.answers.Load() != 1 {
 			t.Errorf("executed %d times, answered %d times", m.executed.Load(), m.answers.Load())
 		}
 	})
@@ -196,14 +197,17 @@ func TestALateOpOfAnEarlierRelease(t *testing.T) {
 		m := newMember(t)
 		m.digest()
 		m.Step(peerID, wire.FrameForward, forwardFrame(1, m.incr()))
-		if synctest.Wait(); m.executed.Load() != 1 {
+		synctest.Wait()
+		if m.executed.Load() != 1 {
 			t.Error("an op that was in time was not executed")
 		}
-		if m.run(2 * peers.IdleEvery); m.disconnected.Load() != peerID {
+		m.run(2 * peers.IdleEvery)
+		if m.disconnected.Load() != peerID {
 			t.Errorf("disconnected: %d", m.disconnected.Load())
 		}
 		m.Step(peerID, wire.FrameForward, forwardFrame(2, m.incr()))
-		if m.run(3 * time.Second); m.executed.Load() != 1 {
+		m.run(3 * time.Second)
+		if m.executed.Load() != 1 {
 			t.Error("the late op was executed")
 		}
 	})
@@ -222,17 +226,20 @@ func TestTimedOutCallsLeaveNothing(t *testing.T) {
 			c.Done = func() { map[error]*atomic.Int32{ErrUnknown: &unknown, ErrNotDone: &notDone}[c.Res[0].Err].Add(1) }
 			m.Write(c)
 		}
-		if m.run(500 * time.Millisecond); unknown.Load() != maxFlights || notDone.Load() != 10-maxFlights {
+		m.run(500 * time.Millisecond)
+		if unknown.Load() != maxFlights || notDone.Load() != 10-maxFlights {
 			t.Errorf("%d outcomes are unknown, %d ops were not executed", unknown.Load(), notDone.Load())
 		}
 		if n := m.sender.Len(peerID); n != 0 || len(m.queues[peerID]) != 0 {
 			t.Errorf("%d frames in flight without a waiter, %d calls", n, len(m.queues[peerID]))
 		}
-		if m.run(2 * doubtMargin); m.After(op.Key.Hash) == 0 {
+		m.run(2 * doubtMargin)
+		if m.After(op.Key.Hash) == 0 {
 			t.Error("no doubt, although the owner is silent")
 		}
 		m.digest()
-		if m.run(2 * resolveEvery); m.After(op.Key.Hash) != 0 || len(m.doubts.keys) != 0 {
+		m.run(2 * resolveEvery)
+		if m.After(op.Key.Hash) != 0 || len(m.doubts.keys) != 0 {
 			t.Error("in doubt, although all is here")
 		}
 	})
@@ -251,7 +258,7 @@ func FuzzForward(f *testing.F) {
 			for _, hop := range in.hops {
 				n += hop
 			}
-			if n != len(in.ops) || len(in.needs.Marks) != 0 && len(in.needs.Marks) != n {
+			if n != len(in.ops) || (len(in.needs.Marks) != 0 && len(in.needs.Marks) != n) {
 				t.Errorf("%+v", in)
 			}
 		}

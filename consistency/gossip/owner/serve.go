@@ -48,7 +48,8 @@ func parseForward(body []byte) (f *forwarded, ok bool) {
 		return nil, false
 	}
 	var err error
-	if f.ops, err = codec.DecodeOps(rd.Rest, nil); err != nil || len(f.ops) != left || left == 0 {
+	f.ops, err = codec.DecodeOps(rd.Rest, nil)
+	if err != nil || len(f.ops) != left || left == 0 {
 		return nil, false
 	}
 	for i := range f.ops {
@@ -138,7 +139,8 @@ func (r *Router) executeForwarded(from uint64, f *forwarded) {
 		}
 	}
 	r.mu.Lock()
-	if r.busy[from]--; r.busy[from] == 0 {
+	r.busy[from]--
+	if r.busy[from] == 0 {
 		delete(r.busy, from)
 	}
 	r.stats.Served += uint64(len(c.Ops))

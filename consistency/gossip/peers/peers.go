@@ -117,7 +117,8 @@ type Table struct {
 // Set sets the other members. If all is not nil, it is the Order, which Set keeps and does not
 // modify, and members may be the neighbours alone: thousands of tables of one simulation share it.
 func (t *Table) Set(members []Member, all []uint64) {
-	if t.Order = all; all == nil {
+	t.Order = all
+	if all == nil {
 		t.Order = []uint64{t.Self}
 		for _, m := range members {
 			t.Order = append(t.Order, m.ID)
@@ -133,7 +134,8 @@ func (t *Table) Set(members []Member, all []uint64) {
 		}
 		p.WantsFull = p.WantsFull || p.Alive != m.Alive
 		p.Member, t.ByID[m.ID] = m, p
-		if p.Neighbour = t.Adjacent(t.Self, m.ID); p.Neighbour {
+		p.Neighbour = t.Adjacent(t.Self, m.ID)
+		if p.Neighbour {
 			t.Near = append(t.Near, p)
 		}
 	}

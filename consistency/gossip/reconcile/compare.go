@@ -187,7 +187,7 @@ func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 		own, known := here[it.Key]
 		delete(here, it.Key)
 		// Without a local entry, a version up to the horizon would be rejected.
-		if m.Version() > floor && (known && m.Newer(own) || !known && m.Version() > ownHorizon) {
+		if m.Version() > floor && ((known && m.Newer(own)) || (!known && m.Version() > ownHorizon)) {
 			p.wants = append(p.wants, it.Key)
 		}
 	}

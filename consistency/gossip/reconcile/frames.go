@@ -158,7 +158,8 @@ func readPart(r *wire.Reader) (p partOf, ok bool) {
 		r.Bad = true
 	case size&1 == 0:
 		var err error
-		if p.cells, err = sketch.ParseCells(body.Rest, 0, int64(items)); err != nil || len(p.cells) == 0 {
+		p.cells, err = sketch.ParseCells(body.Rest, 0, int64(items))
+		if err != nil || len(p.cells) == 0 {
 			r.Bad = true
 		}
 	case len(body.Rest)%16 != 0 || uint64(len(body.Rest)/16) != items:

@@ -34,7 +34,7 @@ func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
 			r.missing(p.asked.keys[n], horizon)
 		}
 	}
-	if !rd.End() || n == 0 && len(p.asked.keys) > 0 {
+	if !rd.End() || (n == 0 && len(p.asked.keys) > 0) {
 		return false
 	}
 	p.wants = p.wants[n:]
@@ -143,7 +143,8 @@ func (r *Reconciler) succeed(now time.Duration) {
 	r.stats.Done++
 	r.stats.Differing = uint64(p.differing)
 	r.stats.Repaired += uint64(p.applied)
-	if r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff); p.moved || p.applied > 0 {
+	r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff)
+	if p.moved || p.applied > 0 {
 		r.backoff = 0
 		r.state.Log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
 			zap.Int("records", p.applied), zap.Duration("in", r.stats.Took))

@@ -214,11 +214,12 @@ func (r *Reconciler) Sync(p *peers.Peer, done func(error)) {
 // OnDigest processes a digest of p: equal vectors with different sketches or floors, twice
 // in a row, mean that the replicas have diverged.
 func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
-	if !r.state.Synced || p.ReportedHash != r.state.Hash() || p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell() || !r.Collector.SameHorizon(p) {
+	if !r.state.Synced || p.ReportedHash != r.state.Hash() || (p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell()) || !r.Collector.SameHorizon(p) {
 		delete(r.unequal, p.ID)
 		return
 	}
-	if r.unequal[p.ID]++; r.unequal[p.ID] >= 2 {
+	r.unequal[p.ID]++
+	if r.unequal[p.ID] >= 2 {
 		r.plan(p, now)
 	}
 }
@@ -292,7 +293,8 @@ func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration
 // nextRound computes the difference again.
 func (r *Reconciler) nextRound(now time.Duration) {
 	p := r.pull
-	if p.round++; p.round > maxRounds {
+	p.round++
+	if p.round > maxRounds {
 		r.fail(errPeerAhead, now)
 		return
 	}
@@ -354,7 +356,8 @@ func (r *Reconciler) wait(now time.Duration) {
 	case source == nil || !source.Alive:
 		r.fail(errPeerGone, now)
 	case p.paused:
-		if p.paused = r.rate.Take(0) > peers.DigestEvery; !p.paused {
+		p.paused = r.rate.Take(0) > peers.DigestEvery
+		if !p.paused {
 			r.askNext(now)
 		}
 	case !p.waits:
@@ -425,7 +428,8 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 		r.fail(errPeerFrame, now)
 		return
 	}
-	if p.paused = p.done != nil && r.rate.Take(len(body)) > peers.DigestEvery; !p.paused {
+	p.paused = p.done != nil && r.rate.Take(len(body)) > peers.DigestEvery
+	if !p.paused {
 		r.askNext(now)
 	}
 }

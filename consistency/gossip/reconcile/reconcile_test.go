@@ -262,7 +262,8 @@ func TestSimPullTakesAnotherRound(t *testing.T) {
 	rounds, later := 0, 0
 	s.intercept = func(kind byte, body []byte) bool {
 		p := s.puller.pull
-		if rounds = max(rounds, p.round); p.round > 1 && kind == wire.FrameRecords {
+		rounds = max(rounds, p.round)
+		if p.round > 1 && kind == wire.FrameRecords {
 			later += len(body)
 		}
 		if kind == wire.FrameWant && p.round == 1 {
@@ -276,7 +277,8 @@ func TestSimPullTakesAnotherRound(t *testing.T) {
 	}
 	st := s.puller.state
 	cells := slices.Clone(st.Cells())
-	if st.Rescan(); !slices.Equal(cells, st.Cells()) || st.Hash() != s.source.state.Hash() || st.Replica.Digest() != s.source.state.Replica.Digest() {
+	st.Rescan()
+	if !slices.Equal(cells, st.Cells()) || st.Hash() != s.source.state.Hash() || st.Replica.Digest() != s.source.state.Replica.Digest() {
 		t.Error("the sketch is not that of the index, or vector or index are not the source's")
 	}
 }

@@ -82,7 +82,7 @@ func (r *Reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 	a := answer{session: q.session, number: q.number, floor: r.state.Replica.Floor(), horizon: r.state.Replica.Collected()}
 	// A member that is copying the data of a causal cluster has parts of different times, and
 	// one that was absent may have deleted items. Neither may be a source.
-	if !r.admit(q.session, now) || r.state.Causal && !r.state.Synced || r.Collector.Lagging() {
+	if !r.admit(q.session, now) || (r.state.Causal && !r.state.Synced) || r.Collector.Lagging() {
 		a.flags = isBusy
 		r.send(from, to, a.append(nil))
 		return
@@ -91,7 +91,8 @@ func (r *Reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 		// Some records may be of changes that are not in the journal yet, which this member
 		// would lose in a crash. So the vector does not include them; at the causal level the
 		// receiver waits for their updates.
-		if a.flags, a.vector = hasVector, r.state.Reported(); kind == wire.FrameWant {
+		a.flags, a.vector = hasVector, r.state.Reported()
+		if kind == wire.FrameWant {
 			a.vector = r.state.Vector()
 		}
 	}

@@ -468,7 +468,7 @@ func (n *Node) Get(key string) (value []byte, v attune.Version) {
 	k := attune.Key{Text: []byte(key)}
 	k.Hash = n.Replica.Hash(k.Text)
 	it, err := n.Replica.Get(context.Background(), k, nil, false)
-	if err != nil || it.Expires != 0 && it.Expires <= n.Clock.Now() {
+	if err != nil || (it.Expires != 0 && it.Expires <= n.Clock.Now()) {
 		return nil, 0
 	}
 	return it.Value, it.Version

@@ -299,7 +299,8 @@ func (m *meter) stored(n *Node, v attune.Version) {
 	}
 	after := m.s.Now - w.at
 	m.toEach.add(after)
-	if w.lack--; w.lack == 0 && !w.done {
+	w.lack--
+	if w.lack == 0 && !w.done {
 		w.done = true
 		m.rep.Complete++
 		m.toAll.add(after)
@@ -322,7 +323,8 @@ func (m *meter) kill(slot int) {
 		switch {
 		case w.done, !m.lacks(n, i):
 		default:
-			if w.lack--; w.lack == 0 {
+			w.lack--
+			if w.lack == 0 {
 				w.done = true
 				m.rep.Complete++
 				m.toAll.add(m.s.Now - w.at)
@@ -393,7 +395,8 @@ func (m *meter) counted(d time.Duration) (per []Traffic, busiest, total float64)
 func (m *meter) report() Report {
 	r := &m.rep
 	r.Nodes, r.Seed, r.Writes = m.o.Nodes, m.o.Seed, len(m.writes)
-	if r.Level = "eventual"; m.o.Causal {
+	r.Level = "eventual"
+	if m.o.Causal {
 		r.Level = "causal"
 	}
 	for i := range m.writes {
@@ -451,7 +454,8 @@ func (t *times) quantiles() Quantiles {
 	at := func(q float64) time.Duration {
 		need, sum := uint64(math.Ceil(q*float64(t.n))), uint64(0)
 		for i, n := range t.buckets {
-			if sum += n; sum >= need && n > 0 {
+			sum += n
+			if sum >= need && n > 0 {
 				return min(upTo(i), t.longest)
 			}
 		}
@@ -464,7 +468,8 @@ func (t *times) quantiles() Quantiles {
 func (t *times) curve(all int) (points []Point) {
 	sum := uint64(0)
 	for i, n := range t.buckets {
-		if sum += n; n > 0 {
+		sum += n
+		if n > 0 {
 			points = append(points, Point{min(upTo(i), t.longest), min(float64(sum)/float64(all), 1)})
 		}
 	}

@@ -108,7 +108,7 @@ func (d *Decoder) add(ours, theirs []Cell) (bool, error) {
 func (d *Decoder) peel(i int) error {
 	one := d.cells[i]
 	it := Item{one.Key, one.Mark}
-	if one.Count != 1 && one.Count != -1 || d.secret.sum(it) != one.Sum {
+	if (one.Count != 1 && one.Count != -1) || d.secret.sum(it) != one.Sum {
 		return nil
 	}
 	// With valid input an emptied cell stays empty; otherwise two items can restore each

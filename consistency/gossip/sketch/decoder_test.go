@@ -43,7 +43,8 @@ func TestDecodeIsTheSymmetricDifference(t *testing.T) {
 				t.Fatalf("%d differences, not decoded from %d cells", len(ours)+len(theirs), cells)
 			}
 			var err error
-			if done, err = d.Add(kept[0].Cells()[from:to], kept[1].Cells()[from:to]); err != nil {
+			done, err = d.Add(kept[0].Cells()[from:to], kept[1].Cells()[from:to])
+			if err != nil {
 				t.Fatal(err)
 			}
 			if d.Len() != to {

@@ -40,7 +40,8 @@ func TestGoldenPlaces(t *testing.T) {
 			t.Errorf("%#x %#x is not in cell 0", g.secret, g.it)
 		}
 		for _, want := range g.at {
-			if w = w.next(); w.at != want {
+			w = w.next()
+			if w.at != want {
 				t.Errorf("%#x %#x: cell %d, want %d", g.secret, g.it, w.at, want)
 			}
 		}
@@ -81,7 +82,7 @@ func TestAnItemIsInCellIWithItsProbability(t *testing.T) {
 			got += hits[i]
 			want += items / (1 + float64(i)/2)
 		}
-		if off := math.Abs(got/want - 1); off > 0.05 || lo >= 8 && off > 0.01 {
+		if off := math.Abs(got/want - 1); off > 0.05 || (lo >= 8 && off > 0.01) {
 			t.Errorf("cells %d to %d: %.0f items, want %.0f", lo, 2*lo, got, want)
 		}
 	}
@@ -132,13 +133,15 @@ func TestWalkNeverStandsStill(t *testing.T) {
 	// The largest random number, of which u is 1, and the next that is not.
 	for _, r := range []uint64{math.MaxUint64, math.MaxUint64 &^ (1<<12 - 1)} {
 		w := walk{state: before(r)}
-		if w = w.next(); w.at != 1 {
+		w = w.next()
+		if w.at != 1 {
 			t.Errorf("at the random number %#x: cell %d", r, w.at)
 		}
 	}
 	// And the smallest: as far as it goes.
 	w := walk{at: MaxCells, state: before(0)}
-	if w = w.next(); w.at < 1<<54 || w.at > 1<<55 {
+	w = w.next()
+	if w.at < 1<<54 || w.at > 1<<55 {
 		t.Errorf("at the smallest u: cell %d", w.at)
 	}
 }

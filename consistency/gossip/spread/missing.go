@@ -118,7 +118,7 @@ func (s *Spreader) Request(from uint64, deps []wire.Dependency) {
 	var spans []span
 	for _, d := range deps {
 		g, last := s.gap(d.Origin), s.state.Seq(d.Origin)
-		if last >= d.Seq || now-s.state.Moved(d.Origin) < FetchAfter || last < g.probe && now-g.probed < probeEvery {
+		if last >= d.Seq || now-s.state.Moved(d.Origin) < FetchAfter || (last < g.probe && now-g.probed < probeEvery) {
 			continue
 		}
 		g.probe, g.probed = d.Seq, now
@@ -191,7 +191,8 @@ func (s *Spreader) Step(from uint64, body []byte) {
 	}
 	for sent := 0; sent < missingBytes; {
 		var frame []byte
-		if frame, pos = s.encode(pos, 0, isWanted); frame == nil || !s.send(from, frame) {
+		frame, pos = s.encode(pos, 0, isWanted)
+		if frame == nil || !s.send(from, frame) {
 			return // if some are left, it asks again
 		}
 		sent += len(frame)

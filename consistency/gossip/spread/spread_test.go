@@ -101,17 +101,21 @@ func (m *member) run(d time.Duration, acked uint64) {
 func TestRelay(t *testing.T) {
 	m := newMember(t)
 	m.receive(1, 2)
-	if m.run(StuckAfter, 0); len(m.updates) != 0 {
+	m.run(StuckAfter, 0)
+	if len(m.updates) != 0 {
 		t.Errorf("relayed too early: %v", m.updates)
 	}
-	if m.run(2*peers.DigestEvery, 0); !slices.Equal(m.updates[2], []uint64{1, 2}) || len(m.updates[3]) != 0 {
+	m.run(2*peers.DigestEvery, 0)
+	if !slices.Equal(m.updates[2], []uint64{1, 2}) || len(m.updates[3]) != 0 {
 		t.Errorf("relayed: %v", m.updates)
 	}
 	m.receive(3)
-	if m.run(peers.DigestEvery, 2); !slices.Equal(m.updates[2], []uint64{1, 2, 3}) {
+	m.run(peers.DigestEvery, 2)
+	if !slices.Equal(m.updates[2], []uint64{1, 2, 3}) {
 		t.Errorf("the next update was not relayed at once: %v", m.updates)
 	}
-	if m.run(RelayFor+StuckAfter, 3); len(m.links[m.peers.ByID[2]].resend) > 0 {
+	m.run(RelayFor+StuckAfter, 3)
+	if len(m.links[m.peers.ByID[2]].resend) > 0 {
 		t.Error("still relayed, though all is acknowledged")
 	}
 }

@@ -33,7 +33,8 @@ type heldUpdate struct {
 // own has u keep its own bytes alone in memory, unless they are most of a frame. It
 // reports whether they were copied.
 func (u *heldUpdate) own() (copied bool) {
-	if copied = len(u.Data) < u.frame/2; copied {
+	copied = len(u.Data) < u.frame/2
+	if copied {
 		u.Data = bytes.Clone(u.Data)
 	}
 	u.frame = 0
@@ -75,7 +76,8 @@ func (h *held) remove(origin, seq uint64) {
 		return
 	}
 	h.bytes -= cost(len(u.Data))
-	if delete(waiting, seq); len(waiting) == 0 {
+	delete(waiting, seq)
+	if len(waiting) == 0 {
 		delete(h.origin, origin)
 	}
 }
@@ -109,7 +111,8 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 			batch = batch[:len(batch)+1]
 			used = max(used, len(batch))
 			u, n := &batch[len(batch)-1], len(deps)
-			if u.Deps = deps[n:]; !r.Update(&prev, &u.Decoded) {
+			u.Deps = deps[n:]
+			if !r.Update(&prev, &u.Decoded) {
 				r.Bad = true
 				batch = batch[:len(batch)-1]
 				break

@@ -67,7 +67,8 @@ func (s *State) Durable() bool { return s.backlog != nil }
 // Otherwise they could overwrite bytes that the index names after a crash, losing both the new change
 // and the old bytes.
 func (s *State) HoldBytes() {
-	if s.holdsBytes = s.Replica.Durable(); s.holdsBytes {
+	s.holdsBytes = s.Replica.Durable()
+	if s.holdsBytes {
 		s.Replica.HoldBytes()
 	}
 }

@@ -113,11 +113,13 @@ func (r *Ring) store(u wire.Update) place {
 	}
 	if !r.filling || chunkSize-len(r.chunk(r.fill).data) < len(u.Data) {
 		data := r.spare
-		if r.spare = nil; data == nil {
+		r.spare = nil
+		if data == nil {
 			data = make([]byte, 0, chunkSize)
 		}
 		full, was := r.fill, r.filling
-		if r.fill, r.filling = r.push(chunk{data: data, shared: true}), true; was {
+		r.fill, r.filling = r.push(chunk{data: data, shared: true}), true
+		if was {
 			r.release(full)
 		}
 	}
@@ -139,7 +141,7 @@ func (r *Ring) chunk(number uint32) *chunk { return &r.chunks[number-r.chunk0] }
 // release frees an empty chunk, unless it is being filled.
 func (r *Ring) release(number uint32) {
 	c := r.chunk(number)
-	if c.live > 0 || r.filling && number == r.fill {
+	if c.live > 0 || (r.filling && number == r.fill) {
 		return
 	}
 	if c.shared {

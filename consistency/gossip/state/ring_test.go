@@ -45,7 +45,8 @@ func TestRingIsBounded(t *testing.T) {
 		t.Errorf("kept %d to %d, want %d", r.first, r.Next(), r.keep)
 	}
 	r.keep = r.Next()
-	if r.add(wire.Update{Origin: 1, Seq: 3103, Data: bytesOf(100)}); r.bytes > 1<<10 {
+	r.add(wire.Update{Origin: 1, Seq: 3103, Data: bytesOf(100)})
+	if r.bytes > 1<<10 {
 		t.Errorf("%d bytes after they were written", r.bytes)
 	}
 }
@@ -98,14 +99,17 @@ func TestTheRingKeepsUnsentUpdates(t *testing.T) {
 			r.add(wire.Update{Origin: 1, Seq: r.Next() + 1, Data: make([]byte, 100)})
 		}
 	}
-	if add(25); r.First() != 5 {
+	add(25)
+	if r.First() != 5 {
 		t.Errorf("the ring begins at %d", r.First())
 	}
-	if add(25); r.bytes != r.Most {
+	add(25)
+	if r.bytes != r.Most {
 		t.Errorf("the ring has %d bytes", r.bytes)
 	}
 	r.Unsent = r.Next()
-	if r.trim(); r.bytes != r.Limit {
+	r.trim()
+	if r.bytes != r.Limit {
 		t.Errorf("the ring has %d bytes after all was sent", r.bytes)
 	}
 }

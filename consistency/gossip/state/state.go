@@ -161,7 +161,8 @@ func (s *State) appendOwn(now time.Duration) {
 	s.build.Release()
 	s.advance(s.own, s.own.seq+1, now)
 	s.Ring.add(wire.Update{Origin: s.ID, Seq: s.own.seq, Data: data})
-	if s.data = data; len(data) >= ringOwn {
+	s.data = data
+	if len(data) >= ringOwn {
 		s.data = nil // the ring owns it
 	}
 	s.Wake()

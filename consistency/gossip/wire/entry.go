@@ -97,7 +97,8 @@ func (r *Reader) Entry() (c attune.Change, ok bool) {
 	it.Size = r.Limited(math.MaxInt32)
 	it.Stale, it.Leased = head&entryStale != 0, head&entryLeased != 0
 	if head&entryValue != 0 {
-		if it.Value = r.Take(uint64(it.Size)); it.Value == nil {
+		it.Value = r.Take(uint64(it.Size))
+		if it.Value == nil {
 			it.Value = []byte{}
 		}
 		r.Bad = r.Bad || head&entryText == 0

@@ -32,7 +32,8 @@ func TestEntries(t *testing.T) {
 				t.Errorf("%s: the first %d of %d bytes are a record, too", name, n, len(b))
 			}
 		}
-		if b[0] |= entryEvicted; !h.Item.Deleted {
+		b[0] |= entryEvicted
+		if !h.Item.Deleted {
 			if _, ok := new(NewReader(b)).Entry(); ok {
 				t.Errorf("%s: accepted as evicted, too", name)
 			}

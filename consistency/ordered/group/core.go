@@ -202,7 +202,8 @@ func (c *Core) Tick(now time.Duration) {
 	if now < c.nextTick {
 		return
 	}
-	if c.nextTick = now + TickEvery; c.cfg.Sharded {
+	c.nextTick = now + TickEvery
+	if c.cfg.Sharded {
 		c.nextTick = c.nextTick.Round(TickEvery) // so that the heartbeats of all groups share writes
 	}
 	c.separate(0) // this keeps the connection open whose end shows that a peer has died
@@ -349,8 +350,11 @@ func (c *Core) apply(e *pb.Entry) {
 		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), nil)
 		c.applyConfChange(e)
 		c.noteLeader() // whose name may not have been known before
-	} else if c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), data); len(data) > 0 && !c.isLeader() {
-		c.pace.observe(c.st.Time, c.mono())
+	} else {
+		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), data)
+		if len(data) > 0 && !c.isLeader() {
+			c.pace.observe(c.st.Time, c.mono())
+		}
 	}
 	c.completeProposals(e)
 }

@@ -74,7 +74,8 @@ func TestSimOneHeartbeatOfATurnIsAnswered(t *testing.T) {
 	n, leader := s.roles(t)
 	_, _, err := n.core.Transfer(leader.name()) // so that there was a term before
 	s.must(err)
-	if s.run(s.now + time.Second); !s.led() || !leader.leads() {
+	s.run(s.now + time.Second)
+	if !s.led() || !leader.leads() {
 		t.Fatal(s.describe())
 	}
 	var beats []*pb.Message
@@ -104,7 +105,8 @@ func TestSimAForwardedRequestEndsWithItsSender(t *testing.T) {
 	s.ask(n, simInput{verb: attune.Set, key: "k", value: "1"})
 	leader.choked = true
 	late := n.submit(group.Write, opTimeout, n.op(attune.Incr, "k", ""))
-	if s.run(s.now + 100*time.Millisecond); leader.core.Status().Pending != 1 {
+	s.run(s.now + 100*time.Millisecond)
+	if leader.core.Status().Pending != 1 {
 		t.Fatalf("%d wait at the leader", leader.core.Status().Pending)
 	}
 	s.run(s.now + 2*opTimeout)
@@ -126,7 +128,8 @@ func TestSimExpiredRequestIsNotExecuted(t *testing.T) {
 		call := n.submit(group.Write, 100*time.Millisecond, n.op(attune.Set, "k", "v"))
 		s.run(s.now + 150*time.Millisecond)
 		n.paused = false
-		if n.turn(); !refuses(call.Res[0].Err) {
+		n.turn()
+		if !refuses(call.Res[0].Err) {
 			t.Errorf("%s: answered with %v", n.name(), call.Err)
 		}
 		s.run(s.now + 5*time.Second)
@@ -156,7 +159,7 @@ func TestSimAnnouncedTraces(t *testing.T) {
 		traced, plain := n.submit(group.Write, 0, n.op(attune.Set, "a", "1")), n.submit(group.Write, 0, n.op(attune.Set, "b", "2"))
 		traced.Trace = attune.NewTrace("set", func(*attune.Trace) {})
 		s.run(s.now + time.Second)
-		if old && len(begun) != 0 || !old && (len(begun) != 1 || begun[0].Trace != traced.Trace.ID.Trace || begun[0].Span == attune.SpanID{}) {
+		if (old && len(begun) != 0) || (!old && (len(begun) != 1 || begun[0].Trace != traced.Trace.ID.Trace || begun[0].Span == attune.SpanID{})) {
 			t.Errorf("old %v: traced under %v, want one span of %v", old, begun, traced.Trace.ID)
 		}
 		if traced.Err != nil || plain.Err != nil || ended != len(begun) || n.core.Kept()+leader.core.Kept() != 0 {

@@ -47,7 +47,7 @@ type departure struct {
 // or has known no leader for a while, and may have been removed while it was down. Its log is complete,
 // so its id is still valid.
 func (c *Core) WantsToJoin() bool {
-	if c.self.leaving || c.self.removed && !c.cfg.Rejoins {
+	if c.self.leaving || (c.self.removed && !c.cfg.Rejoins) {
 		return false
 	}
 	longLeaderless := c.soft.Lead == raft.None && c.now-c.since > lostAfter
@@ -109,7 +109,8 @@ func (c *Core) manage() {
 	}
 	// If it is dropped during a leader transfer, the next tick retries: a member that stops waits briefly.
 	if err := c.raft.ProposeConfChange(change); !errors.Is(err, raft.ErrProposalDropped) {
-		if c.members.until = c.now + confChangeTimeout; err != nil {
+		c.members.until = c.now + confChangeTimeout
+		if err != nil {
 			c.cfg.Log.Warn("membership change rejected", zap.Error(err))
 		}
 	}
@@ -172,7 +173,7 @@ func (c *Core) Leave(forGood bool) (done, removed bool) {
 	c.self.leaving, c.self.forGood = true, forGood
 	// A learner beside one voter waits: it may be about to become the second, without which there is no quorum.
 	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)
-	return alone || !c.isLeader() && (!forGood || c.self.removed), c.self.removed
+	return alone || (!c.isLeader() && (!forGood || c.self.removed)), c.self.removed
 }
 
 // Stay takes Leave back. A request that has reached the leader may still take effect.

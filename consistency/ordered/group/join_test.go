@@ -22,7 +22,8 @@ func TestSimFormerLeaderDropsMembershipRequests(t *testing.T) {
 		_, _, err := from.core.Transfer(to.name())
 		s.must(err)
 		from.turn()
-		if s.run(s.now + 2*time.Second); !to.leads() || !s.led() {
+		s.run(s.now + 2*time.Second)
+		if !to.leads() || !s.led() {
 			t.Fatal("no leader transfer: " + s.describe())
 		}
 	}
@@ -44,7 +45,8 @@ func TestSimMemberWithoutALeaderIgnoresAnOldConfirmation(t *testing.T) {
 	s.isolate(other) // until it knows no leader, as after a restart
 	s.run(s.now + 3*time.Second)
 	other.core.Step(relay.Frame{From: leader.id, Kind: group.FrameLeft})
-	if s.run(s.now + time.Second); !other.core.Serving() {
+	s.run(s.now + time.Second)
+	if !other.core.Serving() {
 		t.Error("it takes itself for removed: " + s.describe())
 	}
 }

@@ -58,7 +58,8 @@ func (c *Core) campaignEarly() {
 // Transfer begins to transfer leadership to the voter named to, or if that is empty to the one with the
 // longest log, and returns that. Only the leader can do it. Errors say what to do.
 func (c *Core) Transfer(to string) (id uint64, name string, err error) {
-	if id, err = c.successor(to); err == nil && id != c.cfg.ID {
+	id, err = c.successor(to)
+	if err == nil && id != c.cfg.ID {
 		c.raft.TransferLeader(id)
 	}
 	return id, c.nameOf(id), err

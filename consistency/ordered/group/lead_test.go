@@ -42,7 +42,7 @@ func TestSimKilledLeaderIsDetectedAtOnce(t *testing.T) {
 					t.Fatal("no leader: " + s.describe())
 				}
 				for _, n := range s.nodes {
-					led = led || n.core != nil && n.leads()
+					led = led || (n.core != nil && n.leads())
 				}
 			}
 		})
@@ -78,7 +78,8 @@ func TestSimAnEntryIsAcknowledgedOnce(t *testing.T) {
 			t.Fatal("a write completed although all acknowledgements were dropped")
 		}
 		clear(s.cut)
-		if s.run(s.now + 2*group.TickEvery); leader.core.Status().Pending > 0 || !applied() {
+		s.run(s.now + 2*group.TickEvery)
+		if leader.core.Status().Pending > 0 || !applied() {
 			t.Fatalf("write %d is not done two heartbeats after the answers got lost: %s", i, s.describe())
 		}
 	}
@@ -96,7 +97,8 @@ func TestSimCommitIndexIsPiggybacked(t *testing.T) {
 			if out.unknown || out.refused {
 				t.Errorf("a write at %s: %+v", n.name(), out)
 			}
-			if left--; left > 0 {
+			left--
+			if left > 0 {
 				n.do(simInput{verb: attune.Set, key: "k", value: "v"}, next)
 			}
 		}
@@ -127,7 +129,8 @@ func TestSimCommitIndexIsPiggybacked(t *testing.T) {
 	other.full = true // so it drops appends
 	write(leader)
 	before = maps.Clone(s.answers)
-	if write(other); s.answers[cluster.Log] != before[cluster.Log] {
+	write(other)
+	if s.answers[cluster.Log] != before[cluster.Log] {
 		t.Errorf("%s lacks %d entries, and its answers wait for them", other.name(), writes)
 	}
 }

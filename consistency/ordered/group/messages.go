@@ -202,7 +202,7 @@ const maxPiggybackLag = 8
 func (c *Core) keepsUp(id uint64) (does bool) {
 	last := c.lastIndex()
 	c.raft.WithProgress(func(other uint64, _ raft.ProgressType, pr tracker.Progress) {
-		does = does || other == id && pr.Match+maxPiggybackLag >= last
+		does = does || (other == id && pr.Match+maxPiggybackLag >= last)
 	})
 	return does
 }
@@ -212,7 +212,7 @@ func (c *Core) keepsUp(id uint64) (does bool) {
 func (c *Core) peers() (peers []relay.Peer) {
 	for _, id := range c.conf.all() {
 		if voter := c.conf.voter(id); id != c.cfg.ID {
-			expected := c.isLeader() || id == c.soft.Lead || c.soft.Lead == raft.None && voter
+			expected := c.isLeader() || id == c.soft.Lead || (c.soft.Lead == raft.None && voter)
 			peers = append(peers, relay.Peer{ID: id, Voter: voter, Expected: expected})
 		}
 	}
@@ -252,7 +252,8 @@ func (c *Core) repeatAppends(id uint64, _ raft.ProgressType, pr tracker.Progress
 	if upTo == 0 {
 		return
 	}
-	if c.separate(slowFor); c.router.Congested(id) {
+	c.separate(slowFor)
+	if c.router.Congested(id) {
 		return
 	}
 	limit := f.nextLimit()
@@ -261,7 +262,7 @@ func (c *Core) repeatAppends(id uint64, _ raft.ProgressType, pr tracker.Progress
 		return // it needs a snapshot
 	}
 	entries, err := c.cfg.Store.Entries(pr.Match+1, upTo+1, limit)
-	if err != nil || len(entries) == 0 || len(entries) == 1 && len(entries[0].GetData()) > int(limit) {
+	if err != nil || len(entries) == 0 || (len(entries) == 1 && len(entries[0].GetData()) > int(limit)) {
 		return
 	}
 	c.out.add(&pb.Message{

@@ -42,7 +42,7 @@ type outFrame struct {
 }
 
 func (f *outFrame) full() bool {
-	return len(f.body) > answerBytes || f.kind == wire.FrameRaft && len(f.body) > raftBytes
+	return len(f.body) > answerBytes || (f.kind == wire.FrameRaft && len(f.body) > raftBytes)
 }
 
 // sentIndex is the position in the log that a message named, and when it was sent.

@@ -35,7 +35,8 @@ func TestSimPartlyCommittedBatchIsNotRepeated(t *testing.T) {
 	s.want(other, "k", "1")
 	clear(s.cut)
 	s.run(s.now + 5*time.Second)
-	if s.want(other, "k", "1"); !errors.Is(call.Err, group.ErrUnknown) {
+	s.want(other, "k", "1")
+	if !errors.Is(call.Err, group.ErrUnknown) {
 		t.Errorf("answered with %v", call.Err)
 	}
 }

@@ -126,7 +126,8 @@ func (m *message) decode(b []byte, frame int, spare *entry) error {
 	m.Entries = m.first[:0]
 	for rest := b; len(rest) > 0; {
 		tag, number, data, next := field(rest)
-		switch rest = next; tag {
+		rest = next
+		switch tag {
 		case tagType:
 			m.Type, m.kind = &m.kind, pb.MessageType(number)
 		case tagTo:
@@ -162,7 +163,8 @@ func (e *entry) decode(b []byte, frame int) error {
 	*e = entry{}
 	for rest := b; len(rest) > 0; {
 		tag, number, data, next := field(rest)
-		switch rest = next; tag {
+		rest = next
+		switch tag {
 		case tagType:
 			e.Type, e.kind = &e.kind, pb.EntryType(number)
 		case tagEntryTerm:
@@ -170,7 +172,8 @@ func (e *entry) decode(b []byte, frame int) error {
 		case tagEntryIndex:
 			e.Index, e.index = &e.index, number
 		case tagEntryData:
-			if e.Data = data; frame-len(data) > maxPinned {
+			e.Data = data
+			if frame-len(data) > maxPinned {
 				e.Data = bytes.Clone(data)
 			}
 		default:

@@ -40,7 +40,7 @@ func FuzzMessage(f *testing.F) {
 			t.Fatal(err)
 		}
 		err, wantErr := got.decode(b, len(b), &spare), proto.Unmarshal(b, &want)
-		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(&got.Message, &want) {
+		if (err == nil) != (wantErr == nil) || (err == nil && !proto.Equal(&got.Message, &want)) {
 			t.Errorf("%v, %v; want %v, %v", &got.Message, err, &want, wantErr)
 		}
 		if err != nil {
@@ -61,7 +61,8 @@ func TestAnEntryDoesNotPinALongerFrame(t *testing.T) {
 		if err := m.decode(b, len(b)+others, new(entry)); err != nil {
 			t.Fatal(err)
 		}
-		if clear(b); m.Entries[0].Data[0] != want {
+		clear(b)
+		if m.Entries[0].Data[0] != want {
 			t.Errorf("with %d other bytes the entry is %v after the frame was cleared", others, m.Entries[0].Data)
 		}
 	}

@@ -40,7 +40,8 @@ func TestSimResponseToAPreviousProcessIsIgnored(t *testing.T) {
 	}
 	n.crash(false)
 	n.restart()
-	if s.run(s.now + 5*time.Second); len(responses) != 5 || !s.led() {
+	s.run(s.now + 5*time.Second)
+	if len(responses) != 5 || !s.led() {
 		t.Fatalf("%d responses: %s", len(responses), s.describe())
 	}
 	s.isolate(n) // this read gets no response
@@ -49,7 +50,8 @@ func TestSimResponseToAPreviousProcessIsIgnored(t *testing.T) {
 	for _, f := range responses {
 		f.deliver()
 	}
-	if s.run(s.now + time.Second/100); call.Err != errPending || n.core.Status().Rounds != 1 {
+	s.run(s.now + time.Second/100)
+	if call.Err != errPending || n.core.Status().Rounds != 1 {
 		t.Errorf("after the stale responses: %v, %d rounds", call.Err, n.core.Status().Rounds)
 	}
 }
@@ -80,7 +82,8 @@ func TestSimUnanchoredConnectionReadsLocally(t *testing.T) {
 	if ahead.Err != errPending {
 		t.Error("served an older state than the connection has seen")
 	}
-	if s.run(s.now + time.Second); !errors.Is(ahead.Err, group.ErrNoQuorum) {
+	s.run(s.now + time.Second)
+	if !errors.Is(ahead.Err, group.ErrNoQuorum) {
 		t.Errorf("answered %v", ahead.Err)
 	}
 }
@@ -100,7 +103,8 @@ func TestSimReadDoesNotJoinTheRoundInFlight(t *testing.T) {
 		if first.Err != nil || second.Err != nil || late.Err != errPending || later.Err != errPending {
 			t.Errorf("%s after one round: %v, %v, %v, %v", n.name(), first.Err, second.Err, late.Err, later.Err)
 		}
-		if s.run(s.now + time.Second); late.Err != nil || later.Err != nil || n.core.Status().Rounds != 2 {
+		s.run(s.now + time.Second)
+		if late.Err != nil || later.Err != nil || n.core.Status().Rounds != 2 {
 			t.Errorf("%s after %d rounds: %v, %v", n.name(), n.core.Status().Rounds, late.Err, later.Err)
 		}
 	}
@@ -121,7 +125,8 @@ func TestSimLostRoundIsRetried(t *testing.T) {
 		n.do(simInput{read: true, key: "k0"}, func(out simOutput) { answered = out.status == attune.Miss })
 		s.run(s.now + 50*time.Millisecond)
 		clear(s.cut)
-		if s.run(s.now + 2*group.ReadRetry + group.TickEvery); !answered {
+		s.run(s.now + 2*group.ReadRetry + group.TickEvery)
+		if !answered {
 			t.Errorf("%s: not answered", n.name())
 		}
 	}
@@ -163,7 +168,8 @@ func TestSimARequestProvesOnlyAQuorumOfTwo(t *testing.T) {
 			t.Errorf("in term %d, a request of term %d is answered at once: %v", term, of, got)
 		}
 		// Otherwise Raft takes it, as in a release without short rounds, and ignores the term.
-		if s.run(s.now + time.Second); len(*answers) != 1 {
+		s.run(s.now + time.Second)
+		if len(*answers) != 1 {
 			t.Errorf("%d answers to a request of term %d", len(*answers), of)
 		}
 	}
@@ -187,7 +193,8 @@ func TestSimADeposedLeaderCannotRead(t *testing.T) {
 		return f.to != old || has(pb.MsgHeartbeatResp)(f) // nothing tells it of the new term
 	}
 	call := old.submit(group.Barrier, opTimeout)
-	if s.run(s.now + 2*opTimeout); wrote.status != attune.Stored || !old.leads() || asked != 1 {
+	s.run(s.now + 2*opTimeout)
+	if wrote.status != attune.Stored || !old.leads() || asked != 1 {
 		t.Fatalf("wrote %+v, and %d followers were asked: %s", wrote, asked, s.describe())
 	}
 	if call.Err != errPending {
@@ -203,7 +210,8 @@ func TestSimRaftAnswersShortRounds(t *testing.T) {
 	s.run(s.now + time.Millisecond)
 	sent := s.capture(has(pb.MsgHeartbeat))
 	call := leader.submit(group.Barrier, opTimeout)
-	if leader.turn(); len(*sent) != 1 {
+	leader.turn()
+	if len(*sent) != 1 {
 		t.Fatalf("%d followers were asked", len(*sent))
 	}
 	f := (*sent)[0]
@@ -213,7 +221,8 @@ func TestSimRaftAnswersShortRounds(t *testing.T) {
 	})
 	s.must(err)
 	s.must(plain.Step(f.messages()[0]))
-	if leader.receive(plain.Ready().Messages...); call.Err != nil {
+	leader.receive(plain.Ready().Messages...)
+	if call.Err != nil {
 		t.Errorf("answered with %v", call.Err)
 	}
 }

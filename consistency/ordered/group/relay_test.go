@@ -43,14 +43,16 @@ func TestSimPartitionBetweenTwoMembers(t *testing.T) {
 				s.run(s.now + 10*time.Second)
 				cut(false)
 				s.run(s.now + 3*time.Second)
-				if longest = max(longest, s.now-last); longest > 700*time.Millisecond || failed > 1 {
+				longest = max(longest, s.now-last)
+				if longest > 700*time.Millisecond || failed > 1 {
 					t.Errorf("%s went %v without an answer, and failed %d times: %s", other.name(), longest, failed, s.describe())
 				}
 				if !leader.leads() || leader.core.Status().Terms != elections {
 					t.Error("the leader has changed: " + s.describe())
 				}
 				relayed := s.capture(func(f *simFrame) bool { return f.Kind == wire.FrameRelayed })
-				if s.run(s.now + time.Second); len(*relayed) != 0 {
+				s.run(s.now + time.Second)
+				if len(*relayed) != 0 {
 					t.Error("a relay is used when none is needed")
 				}
 			})

@@ -120,7 +120,8 @@ func (c *Core) Submit(in Request) {
 		r.trace.Ended("queue", "taken from the queue")
 	}
 	if limit := c.now + AnchorTimeout; r.Kind == Anchor {
-		if r.last = r.Deadline; r.Deadline == 0 || r.Deadline > limit {
+		r.last = r.Deadline
+		if r.Deadline == 0 || r.Deadline > limit {
 			r.Deadline = limit
 		}
 	}
@@ -249,7 +250,8 @@ func (c *Core) expire() {
 			// are applied.
 			c.counts.Unanchored++
 			r.Call.Session.Anchored = true // it is not tried again
-			if r.Kind, r.Deadline = Seen, r.last; r.Deadline != 0 {
+			r.Kind, r.Deadline = Seen, r.last
+			if r.Deadline != 0 {
 				kept = append(kept, r)
 			}
 			c.reads.add(r)

@@ -48,7 +48,8 @@ func TestSimReadsThatAreAnsweredDoNotWaitForTheirIndex(t *testing.T) {
 	if st := n.core.Status(); st.Pending != 100 || st.Rounds != 100 {
 		t.Fatalf("%d reads wait, after %d rounds", st.Pending, st.Rounds)
 	}
-	if s.run(s.now + 2*opTimeout); n.core.Kept() != 0 || n.core.Status().Pending != 0 {
+	s.run(s.now + 2*opTimeout)
+	if n.core.Kept() != 0 || n.core.Status().Pending != 0 {
 		t.Errorf("%d requests are kept, %d are pending", n.core.Kept(), n.core.Status().Pending)
 	}
 }
@@ -84,7 +85,8 @@ func TestSimAdmissionControl(t *testing.T) {
 			n.submit(group.Write, 0)
 		}
 		call := n.submit(group.Write, 0, c.ops...)
-		if n.turn(); !errors.Is(call.Err, cmp.Or(c.want, errPending)) {
+		n.turn()
+		if !errors.Is(call.Err, cmp.Or(c.want, errPending)) {
 			t.Errorf("%v, full %v, %d pending: %v", c.ops, c.full, c.pending, call.Err)
 		}
 	}

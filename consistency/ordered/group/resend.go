@@ -72,7 +72,8 @@ func (r *resender) duplicate(m *pb.Message, now time.Duration, congested func(to
 // entries are overdue, or 0.
 func (f *follower) tick(match, last uint64, responds bool) uint64 {
 	overdue, sent := match == f.match && f.sent > match && responds, f.sent
-	if f.match, f.sent = match, last; !overdue {
+	f.match, f.sent = match, last
+	if !overdue {
 		f.stalled = 0
 		return 0
 	}
@@ -81,7 +82,8 @@ func (f *follower) tick(match, last uint64, responds bool) uint64 {
 
 // nextLimit returns how many bytes of overdue entries are resent now.
 func (f *follower) nextLimit() uint64 {
-	if f.stalled++; f.stalled > 1 && bits.OnesCount(uint(f.stalled)) == 1 {
+	f.stalled++
+	if f.stalled > 1 && bits.OnesCount(uint(f.stalled)) == 1 {
 		return repeatBytes
 	}
 	return cheapBytes

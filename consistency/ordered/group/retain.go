@@ -49,7 +49,7 @@ func (c *Core) trimLog() {
 	if bytes <= briefly {
 		r.grace = 0
 	}
-	if bytes > briefly || bytes > share && r.old >= first {
+	if bytes > briefly || (bytes > share && r.old >= first) {
 		// An eighth less than is allowed, so that the next turns have nothing to do.
 		c.dropThrough(max(store.IndexFor(briefly-briefly/8), min(store.IndexFor(share-share/8), r.old)))
 	}

@@ -44,7 +44,7 @@ func TestSimSharedRounds(t *testing.T) {
 	leader, _ := s.roles(t)
 	s.tap = func(f *simFrame) bool {
 		return !slices.ContainsFunc(f.messages(), func(m *pb.Message) bool {
-			return m.GetType() == pb.MsgApp && len(m.Entries) == 0 || m.GetType() == pb.MsgHeartbeat
+			return (m.GetType() == pb.MsgApp && len(m.Entries) == 0) || m.GetType() == pb.MsgHeartbeat
 		})
 	}
 	for _, n := range s.nodes {
@@ -52,7 +52,8 @@ func TestSimSharedRounds(t *testing.T) {
 		leader.do(simInput{verb: attune.Set, key: "k", value: n.name()}, func(simOutput) {
 			n.do(simInput{read: true, key: "k"}, func(out simOutput) { read = out })
 		})
-		if s.run(s.now + 5*time.Millisecond); read.value != n.name() || n.core.Status().Rounds != 0 {
+		s.run(s.now + 5*time.Millisecond)
+		if read.value != n.name() || n.core.Status().Rounds != 0 {
 			t.Errorf("%s read %+v, with %d rounds of its own", n.name(), read, n.core.Status().Rounds)
 		}
 	}

@@ -59,7 +59,8 @@ func TestSimulationOfMoves(t *testing.T) {
 			moved += s.moved
 		})
 	}
-	if t.Logf("%d moves", moved); moved < int(count) {
+	t.Logf("%d moves", moved)
+	if moved < int(count) {
 		t.Error("too few")
 	}
 }

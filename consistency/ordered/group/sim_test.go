@@ -83,7 +83,7 @@ type eventHeap []event
 
 func (h eventHeap) Len() int { return len(h) }
 func (h eventHeap) Less(i, j int) bool {
-	return h[i].at < h[j].at || h[i].at == h[j].at && h[i].seq < h[j].seq
+	return h[i].at < h[j].at || (h[i].at == h[j].at && h[i].seq < h[j].seq)
 }
 func (h eventHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *eventHeap) Push(x any)   { *h = append(*h, x.(event)) }
@@ -263,7 +263,7 @@ func (s *sim) judge(t testing.TB, seed uint64) error {
 func (s *sim) led() bool {
 	leader := s.nodes[0].core.Leader()
 	for _, n := range s.nodes {
-		if n.core.Leader() != leader || n.id == leader && !n.leads() {
+		if n.core.Leader() != leader || (n.id == leader && !n.leads()) {
 			return false
 		}
 	}
@@ -293,7 +293,7 @@ func (s *sim) story() string {
 		})
 		text := ""
 		for i, op := range part {
-			if i > n-12 && i <= n || i > n && op.Call < part[min(n, len(part)-1)].Return {
+			if (i > n-12 && i <= n) || (i > n && op.Call < part[min(n, len(part)-1)].Return) {
 				text += fmt.Sprintf("\n  %v to %v client %d: %s", time.Duration(op.Call), time.Duration(op.Return), op.ClientId, simModel.DescribeOperation(op.Input, op.Output))
 			}
 		}

@@ -68,7 +68,7 @@ func (n *simNode) find(id uint64) *simNode {
 func (n *simNode) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
 	s := n.s
 	o := n.find(to)
-	if o == nil || o == n || s.room > 0 && n.queued[to] > 0 && n.queued[to]+len(body) > s.room {
+	if o == nil || o == n || (s.room > 0 && n.queued[to] > 0 && n.queued[to]+len(body) > s.room) {
 		return false
 	}
 	f := &simFrame{relay.Frame{From: n.id, Kind: kind, Body: body}, o, class}
@@ -78,7 +78,7 @@ func (n *simNode) Send(to uint64, class cluster.Class, kind byte, body []byte) b
 	case group.FrameAnswer:
 		s.answers[class]++
 	}
-	if s.tap != nil && !s.tap(f) || s.cut[[2]int{n.slot, o.slot}] || s.rng.Float64() < s.drop {
+	if (s.tap != nil && !s.tap(f)) || s.cut[[2]int{n.slot, o.slot}] || s.rng.Float64() < s.drop {
 		return true // lost
 	}
 	copies := 1
@@ -97,7 +97,8 @@ func (n *simNode) Send(to uint64, class cluster.Class, kind byte, body []byte) b
 		queued := n.queued
 		queued[to] += len(body)
 		s.after(delay, func() {
-			if queued[to] -= len(body); o.core != nil && o.id == to {
+			queued[to] -= len(body)
+			if o.core != nil && o.id == to {
 				f.deliver()
 			}
 		})
@@ -124,11 +125,11 @@ func (n *simNode) keepsWord(f *simFrame) {
 			}
 		case pb.MsgAppResp:
 			n.s.acks++
-			kept = m.GetReject() || m.GetIndex() <= last && m.GetTerm() <= hard.GetTerm()
+			kept = m.GetReject() || (m.GetIndex() <= last && m.GetTerm() <= hard.GetTerm())
 		case pb.MsgVoteResp:
-			kept = m.GetReject() || m.GetTerm() < hard.GetTerm() || m.GetTerm() == hard.GetTerm() && hard.GetVote() == m.GetTo()
+			kept = m.GetReject() || m.GetTerm() < hard.GetTerm() || (m.GetTerm() == hard.GetTerm() && hard.GetVote() == m.GetTo())
 		case pb.MsgVote:
-			kept = m.GetTerm() < hard.GetTerm() || m.GetTerm() == hard.GetTerm() && hard.GetVote() == n.id
+			kept = m.GetTerm() < hard.GetTerm() || (m.GetTerm() == hard.GetTerm() && hard.GetVote() == n.id)
 		}
 		if !kept {
 			n.s.t.Errorf("%s sends %v, and has %v and entries to %d", n.name(), m, hard, last)

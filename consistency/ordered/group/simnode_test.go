@@ -95,7 +95,8 @@ func (n *simNode) boot(found bool) {
 		s.nextID++
 	}
 	var err error
-	if n.store, err = raftlog.Open(disk.Options{Log: zap.NewNop()}); err != nil {
+	n.store, err = raftlog.Open(disk.Options{Log: zap.NewNop()})
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	n.disk = nil
@@ -110,13 +111,15 @@ func (n *simNode) boot(found bool) {
 			n.disk = n.write(&group.Save{Meta: meta, State: n.m.State.Encode(nil), Index: index})()
 		}
 	}
-	if n.start(found); !found {
+	n.start(found)
+	if !found {
 		n.join()
 	}
 }
 
 func (s *sim) must(err error) {
-	if s.t.Helper(); err != nil {
+	s.t.Helper()
+	if err != nil {
 		s.t.Fatal(err)
 	}
 }

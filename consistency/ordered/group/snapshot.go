@@ -94,7 +94,8 @@ func (c *Core) snapshotAnnounced(m *pb.Message) {
 
 // IndexFetched takes the result of f.
 func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
-	if c.snaps.fetching = false; err != nil {
+	c.snaps.fetching = false
+	if err != nil {
 		c.cfg.Log.Warn("a snapshot could not be fetched; it will be tried again", zap.String("from", c.nameOf(f.From)), zap.Error(err))
 		c.router.Send(f.From, cluster.Control, wire.FrameSnapFailed, nil)
 		return

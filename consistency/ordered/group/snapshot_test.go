@@ -36,7 +36,8 @@ func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 	kept := weak.Make(index)
 	n.core.IndexFetched(fetch, index, nil)
 	n.turn()
-	if runtime.GC(); kept.Value() != nil {
+	runtime.GC()
+	if kept.Value() != nil {
 		t.Error("the index is kept")
 	}
 	s.want(n, "k", "v")
@@ -53,15 +54,18 @@ func TestSimAMemberWithoutItsValuesIsNoVoter(t *testing.T) {
 	n.boot(false)
 	s.run(s.now + 5*time.Second)
 	n.core.ValuesReceived(installed - 1)
-	if s.run(s.now + 5*time.Second); installed == 0 || n.votes() || n.core.Serving() {
+	s.run(s.now + 5*time.Second)
+	if installed == 0 || n.votes() || n.core.Serving() {
 		t.Fatalf("installed %d: %s", installed, s.describe())
 	}
 	call := n.submit(group.Barrier, opTimeout)
-	if n.turn(); !errors.Is(call.Err, group.ErrNotReady) {
+	n.turn()
+	if !errors.Is(call.Err, group.ErrNotReady) {
 		t.Errorf("a read returned %v", call.Err)
 	}
 	n.starved = false
-	if s.run(s.now + 5*time.Second); !s.whole() {
+	s.run(s.now + 5*time.Second)
+	if !s.whole() {
 		t.Error("not promoted to voter: " + s.describe())
 	}
 }
@@ -77,7 +81,8 @@ func TestSimProposalsBehindASnapshotAreUnknown(t *testing.T) {
 	s.run(s.now + 5*time.Second)
 	s.outgrow(other)
 	clear(s.cut)
-	if s.run(s.now + 5*time.Second); !errors.Is(call.Err, group.ErrUnknown) {
+	s.run(s.now + 5*time.Second)
+	if !errors.Is(call.Err, group.ErrUnknown) {
 		t.Errorf("answered with %v", call.Err)
 	}
 	s.want(old, "k", "1")
@@ -91,12 +96,14 @@ func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
 	n.crash(true)
 	announced := s.capture(has(pb.MsgSnap))
 	n.boot(false)
-	if s.run(s.now + time.Second); len(*announced) == 0 {
+	s.run(s.now + time.Second)
+	if len(*announced) == 0 {
 		t.Fatal("no snapshot was announced")
 	}
 	n.crash(true)
 	at := leader.m.State.Applied
-	if s.outgrow(leader); leader.store.Bytes() < 2*simLogBudget {
+	s.outgrow(leader)
+	if leader.store.Bytes() < 2*simLogBudget {
 		t.Fatalf("%d bytes of log are too few for this test", leader.store.Bytes())
 	}
 	if first, _ := leader.store.FirstIndex(); first > at+1 {
@@ -104,7 +111,8 @@ func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
 	}
 	// A snapshot that no follower fetches times out.
 	s.run(s.now + group.SnapshotTimeout)
-	if s.outgrow(leader); leader.store.Bytes() > 2*simLogBudget {
+	s.outgrow(leader)
+	if leader.store.Bytes() > 2*simLogBudget {
 		t.Errorf("%d bytes of log are kept", leader.store.Bytes())
 	}
 	index, err := leader.rep.IndexSnapshot() // one can be open at a time
@@ -120,7 +128,8 @@ func TestSimStateThatCannotBeSaved(t *testing.T) {
 	n := s.nodes[slices.IndexFunc(s.nodes, func(n *simNode) bool { return n.durable })]
 	n.disk = nil
 	n.core.Saved(errors.New("no space left on device"))
-	if s.run(s.now + group.SaveRetry + time.Second); n.disk == nil {
+	s.run(s.now + group.SaveRetry + time.Second)
+	if n.disk == nil {
 		t.Error("the save is not retried")
 	}
 	err := mayPanic(func() error {

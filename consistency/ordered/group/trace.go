@@ -16,7 +16,8 @@ import (
 func (r *request) spanOf() (span attune.SpanContext) {
 	if r.trace != nil {
 		span = r.trace.NewSpan()
-		if r.sent = span.Span; !r.trace.Kept() {
+		r.sent = span.Span
+		if !r.trace.Kept() {
 			span = attune.SpanContext{}
 		}
 	}

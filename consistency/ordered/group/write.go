@@ -36,7 +36,8 @@ type Fetch struct {
 // Fetched resumes the request that waited for f.
 func (c *Core) Fetched(f Fetch, got machine.Values) {
 	r := f.request
-	if r.fetching, r.fetched = false, got; !r.done {
+	r.fetching, r.fetched = false, got
+	if !r.done {
 		c.writes = append(c.writes, r)
 	}
 }
@@ -68,7 +69,8 @@ func (c *Core) formable() bool { return !c.decider.Formed() && c.conf.reaches(c.
 // decide decides the queued writes, in order of arrival, and proposes their changes.
 func (c *Core) decide() {
 	d := c.decider
-	if d.Begin(c.leaderTime()); c.formable() {
+	d.Begin(c.leaderTime())
+	if c.formable() {
 		d.Form()
 	}
 	var waiters []*request
@@ -121,8 +123,11 @@ func (c *Core) fetchFirst(r *request) bool {
 	missing, err := c.decider.Missing(r.ops, r.fetched)
 	if err != nil {
 		c.fail(r, fmt.Errorf("%w: %w", ErrNoValue, err)) // none of r's ops was decided
-	} else if r.fetching = missing != nil; r.fetching {
-		c.work.Fetches = append(c.work.Fetches, Fetch{missing, r.Deadline, r})
+	} else {
+		r.fetching = missing != nil
+		if r.fetching {
+			c.work.Fetches = append(c.work.Fetches, Fetch{missing, r.Deadline, r})
+		}
 	}
 	return r.done || r.fetching
 }

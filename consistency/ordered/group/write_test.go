@@ -30,7 +30,8 @@ func TestSimProposalsOfAnEarlierTermAreDecidedAgain(t *testing.T) {
 		if (first.Err == nil) != (timeout == 0) || second.Err != nil {
 			t.Errorf("answered with %v and %v", first.Err, second.Err)
 		}
-		if s.want(other, "k", "1"); first.Err == nil {
+		s.want(other, "k", "1")
+		if first.Err == nil {
 			s.want(other, "first", "v")
 		}
 	}
@@ -45,10 +46,12 @@ func TestSimDroppedProposalsAreRepeated(t *testing.T) {
 	_, _, err := leader.core.Transfer(other.name())
 	s.must(err)
 	call := leader.submit(group.Write, 0, leader.op(attune.Incr, "k", ""), attune.Op{Verb: attune.Flush})
-	if s.run(s.now + group.TickEvery); call.Err != errPending {
+	s.run(s.now + group.TickEvery)
+	if call.Err != errPending {
 		t.Fatalf("answered during the transfer: %v", call.Err)
 	}
-	if s.run(s.now + 5*time.Second); call.Err != nil || call.Res[0].Number != 2 {
+	s.run(s.now + 5*time.Second)
+	if call.Err != nil || call.Res[0].Number != 2 {
 		t.Errorf("%v, %+v", call.Err, call.Res)
 	}
 	s.want(leader, "k", "")

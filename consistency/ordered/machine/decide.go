@@ -28,7 +28,7 @@ func (d *Decider) current(key attune.Key, bump bool) (it attune.Item, from int) 
 	} else {
 		it = d.replica.Peek(key, bump)
 	}
-	if it.Version <= d.floor || d.hasPrefixes() && !it.Deleted && it.Stored <= d.prefixFloor(key.Text) {
+	if it.Version <= d.floor || (d.hasPrefixes() && !it.Deleted && it.Stored <= d.prefixFloor(key.Text)) {
 		return attune.Item{}, -1
 	}
 	return it, from
@@ -134,7 +134,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	if op.Mode.Has(attune.Copy) {
 		d.issued = max(d.issued, attune.Version(min(op.Compare, math.MaxInt64))) // no overflow
 	}
-	bump := op.Verb == attune.Touch || op.Verb == attune.Get && !op.Mode.Has(attune.NoBump)
+	bump := op.Verb == attune.Touch || (op.Verb == attune.Get && !op.Mode.Has(attune.NoBump))
 	var cur attune.Item
 	from := -1
 	if !op.Blind() {
@@ -145,10 +145,13 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 				// find an item which this op reports as missing.
 				d.Evict(attune.Key{Hash: op.Key.Hash}, cur.Version)
 				cur = attune.Item{}
-			} else if cur.Value, ok = d.value(fetched, op.Key, &cur, from); !ok {
-				// An earlier op of this request changed the item, which Missing did not foresee.
-				*res = attune.Result{Status: attune.Failed, Err: replica.ErrBusy}
-				return
+			} else {
+				cur.Value, ok = d.value(fetched, op.Key, &cur, from)
+				if !ok {
+					// An earlier op of this request changed the item, which Missing did not foresee.
+					*res = attune.Result{Status: attune.Failed, Err: replica.ErrBusy}
+					return
+				}
 			}
 		}
 	}

@@ -163,7 +163,7 @@ func (d *Decider) Begin(now int64) {
 
 // Full reports whether further ops should wait for the next batch.
 func (d *Decider) Full() bool {
-	return d.batch.size > maxBatchBytes || d.MaxBatch > 0 && d.batch.size > d.MaxBatch
+	return d.batch.size > maxBatchBytes || (d.MaxBatch > 0 && d.batch.size > d.MaxBatch)
 }
 
 // Formed reports whether the end of the bootstrap is decided.

@@ -107,7 +107,8 @@ func (m *Machine) applyRecords(data []byte, gaps bool) error {
 		for len(recs) < Lookahead {
 			recs = recs[:len(recs)+1]
 			rec := &recs[len(recs)-1]
-			if more = rd.Next(rec); !more {
+			more = rd.Next(rec)
+			if !more {
 				recs = recs[:len(recs)-1]
 				break
 			}

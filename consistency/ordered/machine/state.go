@@ -61,7 +61,8 @@ func (s *State) decode(data []byte) (rest []byte, err error) {
 	for range n {
 		var id uint64
 		var name string
-		if id, name, data, err = CutMember(data); err != nil {
+		id, name, data, err = CutMember(data)
+		if err != nil {
 			return nil, err
 		}
 		s.Members[id] = name

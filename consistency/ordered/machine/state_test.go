@@ -36,7 +36,8 @@ func FuzzState(f *testing.F) {
 		if len(rest) > len(data) || len(st.Members) > len(data) {
 			t.Fatalf("%d bytes made %d members and left %d bytes", len(data), len(st.Members), len(rest))
 		}
-		if rest, err = again.decode(st.Encode(nil)); err != nil || len(rest) > 0 || !reflect.DeepEqual(again, st) {
+		rest, err = again.decode(st.Encode(nil))
+		if err != nil || len(rest) > 0 || !reflect.DeepEqual(again, st) {
 			t.Fatalf("%+v was read back as %+v: %v", st, again, err)
 		}
 	})

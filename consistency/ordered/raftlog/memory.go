@@ -87,7 +87,8 @@ func (m *memory) put(ents []*pb.Entry) {
 		}
 		end += entrySize(e)
 		m.blocks[p/blockLen][p%blockLen] = slot{e, end}
-		if m.last++; m.newestFrom == 0 || m.newestFrom >= m.last || e.GetTerm() != m.newestTerm {
+		m.last++
+		if m.newestFrom == 0 || m.newestFrom >= m.last || e.GetTerm() != m.newestTerm {
 			m.newestFrom, m.newestTerm = m.last, e.GetTerm()
 		}
 	}

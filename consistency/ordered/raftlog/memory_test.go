@@ -125,7 +125,8 @@ func same(t *rapid.T, l *Log, own *raft.MemoryStorage) {
 	want, sum := last, int64(0)
 	for ; want >= first; want-- {
 		e, _ := l.Entries(want, want+1, 0)
-		if sum += int64(proto.Size(e[0])) + entryOverhead; sum > budget {
+		sum += int64(proto.Size(e[0])) + entryOverhead
+		if sum > budget {
 			break
 		}
 	}

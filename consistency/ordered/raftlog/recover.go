@@ -20,7 +20,8 @@ type replay struct {
 }
 
 func (r *replay) State(index uint64, head []byte) (err error) {
-	if r.meta, err = decodeMeta(index, head); err == nil {
+	r.meta, err = decodeMeta(index, head)
+	if err == nil {
 		r.reset(index, r.meta.GetTerm())
 	}
 	return err
@@ -95,7 +96,8 @@ func (r *replay) batch(payload []byte) error {
 
 // restart replays one Install.
 func (r *replay) restart(payload []byte) (err error) {
-	if r.at, err = decodePosition(payload); err != nil {
+	r.at, err = decodePosition(payload)
+	if err != nil {
 		return err
 	}
 	r.reset(r.base, r.baseTerm)

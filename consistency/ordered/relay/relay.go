@@ -129,7 +129,7 @@ func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) 
 // some append goes to each peer all the time, and shares its system call and its wakeup.
 func SendShared(net Network, to uint64, class cluster.Class, kind byte, body []byte) bool {
 	shares := class != cluster.Log && len(body)+net.Backlog(to, cluster.Log) <= smallBacklog
-	return shares && net.Send(to, cluster.Log, kind, body) || net.Send(to, class, kind, body)
+	return (shares && net.Send(to, cluster.Log, kind, body)) || net.Send(to, class, kind, body)
 }
 
 func wrap(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {
@@ -172,7 +172,8 @@ func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 // is kept as long as it works.
 func (r *Router) relayBy(id, relay uint64) (begins bool) {
 	p := r.path(id)
-	if begins = p.relay == 0; begins {
+	begins = p.relay == 0
+	if begins {
 		r.log.Warn("the connection to a peer is broken; another controller relays",
 			zap.String("peer", r.nameOf(id)), zap.String("relay", r.nameOf(relay)))
 		p.relay = relay
@@ -191,7 +192,8 @@ func (r *Router) Tick(peers []Peer) {
 	}
 	kept := r.paths[:0]
 	for _, p := range r.paths {
-		if p.left--; p.relay != 0 && p.left < 0 {
+		p.left--
+		if p.relay != 0 && p.left < 0 {
 			r.log.Info("relaying to a peer has ended", zap.String("peer", r.nameOf(p.id)))
 			p.relay = 0
 		}
@@ -203,8 +205,11 @@ func (r *Router) Tick(peers []Peer) {
 		// One that asks for a relay may be a leader that this member does not know of yet.
 		if p.relay == 0 && !peers[i].Expected {
 			p.unheard = 0
-		} else if p.unheard++; p.unheard > UnheardTicks {
-			r.ask(&p, peers)
+		} else {
+			p.unheard++
+			if p.unheard > UnheardTicks {
+				r.ask(&p, peers)
+			}
 		}
 		kept = append(kept, p)
 	}

@@ -35,7 +35,8 @@ func newTrio() *trio {
 }
 
 func (n network) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
-	if n.classes = append(n.classes, class); n.cut && n.id == 1 && to == 2 {
+	n.classes = append(n.classes, class)
+	if n.cut && n.id == 1 && to == 2 {
 		return true
 	}
 	if f, _ := n.routers[to].Receive(relay.Frame{From: n.id, Kind: kind, Body: body}); f.Kind == testKind && f.From == 1 && to == 2 {

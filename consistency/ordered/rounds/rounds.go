@@ -154,7 +154,8 @@ func (t *Table) Join(shard uint16, id uint64, g Group) *Member {
 func (m *Member) Leave() {
 	t, ended := m.table, []*round{spareRounds.Get().(*round)}
 	t.mu.Lock()
-	if m.left = true; t.members[m.shard] == m {
+	m.left = true
+	if t.members[m.shard] == m {
 		delete(t.members, m.shard)
 	}
 	t.waiting = slices.DeleteFunc(t.waiting, func(o *Member) bool { return o == m })
@@ -179,7 +180,8 @@ func (m *Member) Add(c *attune.Call) bool {
 	if m.left {
 		return false
 	}
-	if m.calls = append(m.calls, c); len(m.calls) == 1 {
+	m.calls = append(m.calls, c)
+	if len(m.calls) == 1 {
 		t.waiting = append(t.waiting, m)
 		t.Wake()
 	}
@@ -240,7 +242,8 @@ func (t *Table) Flush(now time.Duration) (next time.Duration) {
 				ended = append(ended, r)
 			}
 		}
-		if p.next = nil; p.round != nil {
+		p.next = nil
+		if p.round != nil {
 			again(p.sent + Timeout)
 		}
 	}

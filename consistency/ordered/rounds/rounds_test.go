@@ -107,7 +107,8 @@ func (p *pair) want(t *testing.T, want string) {
 
 func TestAllShardsShareTwoFrames(t *testing.T) {
 	p := newPair(4)
-	if p.read(); p.deliver() != 2 {
+	p.read()
+	if p.deliver() != 2 {
 		t.Error("not two frames")
 	}
 	p.want(t, "[[100] [101] [102] [103]]")
@@ -154,7 +155,8 @@ func TestSilentPeer(t *testing.T) {
 	p := newPair(1)
 	p.read()
 	p.now += rounds.Timeout
-	if p.read(); len(p.net) != 1 || p.tables[0].Flush(p.now) != 0 {
+	p.read()
+	if len(p.net) != 1 || p.tables[0].Flush(p.now) != 0 {
 		t.Error("it is asked again at once")
 	}
 	p.deliver() // late
@@ -180,7 +182,8 @@ func TestRoundsArePacedByTheMeanWait(t *testing.T) {
 		p.read()
 		p.deliver()
 		began := p.now
-		if p.read(); len(p.net) == 0 {
+		p.read()
+		if len(p.net) == 0 {
 			p.now = p.tables[0].Flush(p.now)
 			p.tables[0].Flush(p.now)
 		}

@@ -26,7 +26,8 @@ func newResizeCommand() *cobra.Command {
 		Short: "Change the numbers of controllers, shards and replicas, and exit",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if g.Memory = memory.Value(); min(g.Controllers, g.Shards, g.Replicas) < 0 {
+			g.Memory = memory.Value()
+			if min(g.Controllers, g.Shards, g.Replicas) < 0 {
 				return errors.New("numbers must not be negative")
 			}
 			return converge(cmd.Context(), args[0], g)
@@ -61,7 +62,8 @@ func converge(ctx context.Context, name string, g rollout.Goal) error {
 	}
 	config.Timeout = 30 * time.Second
 	c := rollout.Cluster{Namespace: namespace, Name: name}
-	if c.Client, err = client.New(config, client.Options{}); err != nil {
+	c.Client, err = client.New(config, client.Options{})
+	if err != nil {
 		return err
 	}
 	needed, last := g.Replace, ""
@@ -82,7 +84,8 @@ func converge(ctx context.Context, name string, g rollout.Goal) error {
 			return false, fmt.Errorf("%w: %s", errRefused, step.Message)
 		}
 		// Without a change of size an unhealthy cluster is not waited for: the upgrade may be its repair.
-		if needed = needed || g.Resizes(s); !needed || step.Phase == rollout.Ready {
+		needed = needed || g.Resizes(s)
+		if !needed || step.Phase == rollout.Ready {
 			log.Print("done")
 			return true, nil
 		}

@@ -39,7 +39,7 @@ func (r *Reconciler) apply(ctx context.Context, res *unstructured.Unstructured, 
 		if err := r.Client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), client.FieldOwner(name), client.ForceOwnership); err != nil {
 			return false, err
 		}
-		changed = changed || o.GetKind() == "StatefulSet" && o.GetGeneration() != old.GetGeneration()
+		changed = changed || (o.GetKind() == "StatefulSet" && o.GetGeneration() != old.GetGeneration())
 	}
 	return changed, r.prune(ctx, res, objects)
 }

@@ -68,7 +68,7 @@ func (s *State) missingReplica(except string) string {
 			}
 			serving++
 		}
-		if want := min(s.Layout.keyspace(shard.Keyspace).Replicas, len(s.Pods)); serving == 0 || except == "" && serving != want {
+		if want := min(s.Layout.keyspace(shard.Keyspace).Replicas, len(s.Pods)); serving == 0 || (except == "" && serving != want) {
 			return fmt.Sprintf("waiting for shard %d: it has %d copies instead of %d", shard.Shard, serving, want)
 		}
 	}

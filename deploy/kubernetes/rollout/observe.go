@@ -87,7 +87,8 @@ func observePod(ctx context.Context, a admin, revision string) Pod {
 		err = a.get(ctx, "/config", &config)
 	}
 	if err == nil {
-		if err = a.get(ctx, "/shards/progress", &p.Division); errors.Is(err, errNotFound) {
+		err = a.get(ctx, "/shards/progress", &p.Division)
+		if errors.Is(err, errNotFound) {
 			err = nil
 		}
 	}

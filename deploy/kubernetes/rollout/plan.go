@@ -169,7 +169,8 @@ func repair(s *State, g Goal) (Step, bool) {
 // Refusal returns why g cannot be reached without losing data, or "". It is "" as well while the
 // cluster does not report its layout.
 func Refusal(s *State, g Goal) string {
-	if g = g.complete(s); s.Layout == nil {
+	g = g.complete(s)
+	if s.Layout == nil {
 		return ""
 	}
 	if s.Shards() > 1 && g.Shards == 1 {
@@ -198,7 +199,8 @@ func Refusal(s *State, g Goal) string {
 
 // Need estimates the memory-limit that today's items would require at g. Layout must not be nil.
 func (s *State) Need(g Goal) (bytes int64) {
-	if g = g.complete(s); !s.Layout.divided() {
+	g = g.complete(s)
+	if !s.Layout.divided() {
 		for _, p := range s.Pods {
 			bytes = max(bytes, p.View.MemoryUsed)
 		}
@@ -223,7 +225,7 @@ func (s *State) Need(g Goal) (bytes int64) {
 func (g Goal) Resizes(s *State) bool {
 	g = g.complete(s)
 	return g.Controllers != len(s.Pods) || g.reshards(s) ||
-		s.Layout == nil && slices.ContainsFunc(s.Pods, func(p Pod) bool { return p.Problem == "" })
+		(s.Layout == nil && slices.ContainsFunc(s.Pods, func(p Pod) bool { return p.Problem == "" }))
 }
 
 func (g Goal) reshards(s *State) bool {

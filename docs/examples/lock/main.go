@@ -109,7 +109,7 @@ type resource struct {
 func (r *resource) use(token string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(token) < len(r.newest) || len(token) == len(r.newest) && token <= r.newest {
+	if len(token) < len(r.newest) || (len(token) == len(r.newest) && token <= r.newest) {
 		return false
 	}
 	r.newest = token

@@ -23,7 +23,8 @@ var current, released, releasedWithoutShards program
 func (p *program) path(t testing.TB, create func(dir string) error) string {
 	t.Helper()
 	p.once.Do(func() {
-		if p.dir, p.err = os.MkdirTemp("", "attune-binary-"); p.err == nil {
+		p.dir, p.err = os.MkdirTemp("", "attune-binary-")
+		if p.err == nil {
 			p.err = create(p.dir)
 		}
 	})

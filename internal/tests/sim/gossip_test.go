@@ -183,7 +183,8 @@ func TestSimDeletedItemsDoNotReturn(t *testing.T) {
 			}
 			return nil
 		})
-		if w.heal(); w.durable {
+		w.heal()
+		if w.durable {
 			w.start(w.n(3))
 		}
 		w.awaitHealthy()

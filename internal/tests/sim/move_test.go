@@ -107,7 +107,8 @@ func TestSimFaultDuringAMove(t *testing.T) {
 					victim := w.awaitMoving(role)
 					fault(w, victim)
 					time.Sleep(8 * time.Second)
-					if w.heal(); victim.process == nil {
+					w.heal()
+					if victim.process == nil {
 						w.start(victim)
 					}
 					w.awaitHealthy()

@@ -224,7 +224,8 @@ func (w *world) replication(running []*machine) error {
 	for _, m := range running {
 		var err error
 		var status *statusError
-		if p, err = w.placement(m); err != nil && !(errors.As(err, &status) && status.code == http.StatusNotFound) {
+		p, err = w.placement(m)
+		if err != nil && !(errors.As(err, &status) && status.code == http.StatusNotFound) {
 			return fmt.Errorf("%v: %w", m, err)
 		}
 		epochs[p.Epoch] = true

@@ -30,7 +30,8 @@ func TestSimBrokenLink(t *testing.T) {
 					a, b := c.ends(w, w.holders(w.firstShard()))
 					writers := w.startWriters(a, b, w.bystander(a, b))
 					time.Sleep(time.Second)
-					if w.cut(a, b); !oneWay {
+					w.cut(a, b)
+					if !oneWay {
 						w.cut(b, a)
 					}
 					time.Sleep(15 * time.Second)
@@ -38,7 +39,8 @@ func TestSimBrokenLink(t *testing.T) {
 					w.heal()
 					time.Sleep(8 * time.Second)
 					for _, wr := range writers {
-						if wr.finish(); wr.lost >= time.Second {
+						wr.finish()
+						if wr.lost >= time.Second {
 							w.t.Errorf("a client has waited for %v; errors: %q", wr.lost, wr.failures)
 						}
 					}
@@ -71,7 +73,8 @@ func TestSimOutageOfAHolder(t *testing.T) {
 				c.fault(w, victim)
 				time.Sleep(10 * time.Second)
 				for _, wr := range writers {
-					if wr.finish(); wr.longest >= limit {
+					wr.finish()
+					if wr.longest >= limit {
 						w.t.Errorf("no write for %v; errors: %q", wr.longest, wr.failures)
 					}
 				}

@@ -55,7 +55,8 @@ func TestSimOverload(t *testing.T) {
 					})
 				}
 				clients.Wait()
-				if light.finish(); len(light.failures) > 0 {
+				light.finish()
+				if len(light.failures) > 0 {
 					w.t.Errorf("the light client: %q", light.failures)
 				}
 			})

@@ -50,7 +50,7 @@ func TestSimResumedReplicaServesNoOverwrittenValue(t *testing.T) {
 		w.heal()
 		for key, out := range w.doAll(w.n(3), history.Get, all, "") {
 			overwritten := outcomes[key].Status == history.Stored
-			if out.Status == history.Miss || overwritten && out.Value == "old" {
+			if out.Status == history.Miss || (overwritten && out.Value == "old") {
 				w.t.Errorf("%s is %v after a set with %v", key, out, outcomes[key])
 			}
 		}

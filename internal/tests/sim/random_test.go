@@ -348,7 +348,7 @@ func (s *story) mayEnd() bool {
 		s.risks = append(s.risks, window{from: now - int64(history.ReplicationDelay), to: now, onlyReads: true})
 		return true
 	}
-	if s.memoryLost || s.divided && s.leastCopies < 2 {
+	if s.memoryLost || (s.divided && s.leastCopies < 2) {
 		return false
 	}
 	s.memoryLost = true

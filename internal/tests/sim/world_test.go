@@ -217,7 +217,8 @@ func (w *world) config(m *machine) controller.Config {
 	c.TombstoneMaxAge = cmp.Or(w.tombstoneMaxAge, c.TombstoneMaxAge)
 	c.EnableFaults = true
 	var err error
-	if c.Keyspaces, err = keyspace.ParseTable(w.keyspaces); err != nil {
+	c.Keyspaces, err = keyspace.ParseTable(w.keyspaces)
+	if err != nil {
 		w.t.Fatal(err)
 	}
 	if w.tune != nil {

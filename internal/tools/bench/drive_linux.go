@@ -82,7 +82,8 @@ func runEpoll(w *worker) {
 		return
 	}
 	defer q.close()
-	if q.batch, _ = rawio.NewBatch(turnMost); q.batch != nil {
+	q.batch, _ = rawio.NewBatch(turnMost)
+	if q.batch != nil {
 		defer q.batch.Close()
 	}
 
@@ -107,7 +108,8 @@ func runEpoll(w *worker) {
 }
 
 func (q *poller) open() (err error) {
-	if q.ep, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	q.ep, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		return fmt.Errorf("epoll_create: %w", err)
 	}
 	defer func() {
@@ -125,7 +127,8 @@ func (q *poller) open() (err error) {
 	}
 	if q.w.p.interval > 0 {
 		// The timeout of epoll_wait is in milliseconds, which is too coarse.
-		if q.timer, err = unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK); err != nil {
+		q.timer, err = unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
+		if err != nil {
 			return fmt.Errorf("timerfd_create: %w", err)
 		}
 		return q.control(unix.EPOLL_CTL_ADD, q.timer, unix.EPOLLIN, timerEvent)
@@ -164,7 +167,8 @@ func (q *poller) schedule(now int64) {
 			return
 		}
 		q.flush(s, now)
-		if q.turn++; q.turn == len(q.w.streams) {
+		q.turn++
+		if q.turn == len(q.w.streams) {
 			q.turn = 0
 			q.cycle++
 		}
@@ -204,9 +208,12 @@ func (q *poller) turnOf(events []unix.EpollEvent) {
 	for i, s := range q.of {
 		if err := received(s, &q.calls[i], now); err != nil {
 			q.w.drop(s, err)
-		} else if s.generate(now); len(s.pending()) > 0 {
-			q.calls[writes], q.of[writes] = rawio.Transfer{FD: q.calls[i].FD, B: s.pending()}, s
-			writes++
+		} else {
+			s.generate(now)
+			if len(s.pending()) > 0 {
+				q.calls[writes], q.of[writes] = rawio.Transfer{FD: q.calls[i].FD, B: s.pending()}, s
+				writes++
+			}
 		}
 	}
 	q.batch.Write(q.calls[:writes])

@@ -113,7 +113,8 @@ func (f *fake) act(w *bufio.Writer, verb, key string, value []byte) (got []byte,
 		f.items[key] = value
 	case "incr":
 		f.incrs.Add(1)
-		if got, found = f.items[key]; found {
+		got, found = f.items[key]
+		if found {
 			n, err := strconv.ParseUint(string(got), 10, 64)
 			if err != nil {
 				f.mu.Unlock()

@@ -134,7 +134,8 @@ func (w *worker) count(r *request, a answer, now int64) {
 	case stored:
 		w.stored++
 	case refused:
-		if w.errors++; w.firstErr == "" {
+		w.errors++
+		if w.firstErr == "" {
 			w.firstErr = string(a.text)
 		}
 		return // an error may be fast: latencies are those of successful requests

@@ -121,7 +121,8 @@ func (s *stream) start(at, now int64) {
 	}
 	s.flight[i] = r
 	s.flying++
-	if w.flying++; w.flying == 1 {
+	w.flying++
+	if w.flying == 1 {
 		w.moved = now
 	}
 }
@@ -192,7 +193,8 @@ func (s *stream) received(n int, now int64) error {
 		}
 		s.w.count(r, a, now)
 		in = in[n:]
-		if s.head++; s.head == len(s.flight) {
+		s.head++
+		if s.head == len(s.flight) {
 			s.head = 0
 		}
 		s.flying--

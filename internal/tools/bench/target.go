@@ -34,7 +34,8 @@ func newTarget(ctx context.Context, o *Options, name, server string, pids PIDs) 
 		t.driver = bestDriver
 	}
 	var err error
-	if t.dialect, err = newDialect(o.Protocol); err != nil {
+	t.dialect, err = newDialect(o.Protocol)
+	if err != nil {
 		return nil, err
 	}
 	if _, err := t.serverCPU(); err != nil {
@@ -91,7 +92,8 @@ func (t *target) probe(ctx context.Context, addr string) (version string, err er
 	if t.o.Protocol == "binary" {
 		ask = binaryVersion
 	}
-	if version, err = ask(c); err != nil {
+	version, err = ask(c)
+	if err != nil {
 		return "", fmt.Errorf("%s does not respond like a memcache server: %w", addr, err)
 	}
 	return version, nil
@@ -108,7 +110,8 @@ func (t *target) connect(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("connection %d: %w", s.id, err)
 		}
-		if s.link, err = t.driver.attach(c); err != nil {
+		s.link, err = t.driver.attach(c)
+		if err != nil {
 			return fmt.Errorf("connection %d: %w", s.id, err)
 		}
 	}

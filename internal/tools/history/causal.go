@@ -303,7 +303,7 @@ func (w *graph) join(node int) {
 	var clock []int32
 	own := false // whether clock is a copy that may be modified
 	grow := func(s int, n int32) {
-		if n == 0 || clock != nil && clock[s] >= n {
+		if n == 0 || (clock != nil && clock[s] >= n) {
 			return
 		}
 		if !own {
@@ -447,7 +447,7 @@ func (w *graph) note(i int, key string, p entry) {
 		w.merge(&e, entry{newest: i, killer: -1})
 	}
 	// It replaces the newest version it depends on, with an unknown one.
-	if p.newest >= 0 && (ev.writes() && w.version[i] == 0 || ev.absent()) {
+	if p.newest >= 0 && ((ev.writes() && w.version[i] == 0) || ev.absent()) {
 		w.merge(&e, entry{newest: -1, killer: i, below: w.version[p.newest]})
 	}
 	if ev.puts() {

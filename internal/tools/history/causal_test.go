@@ -254,14 +254,14 @@ func closure(h History, r Rules, causal bool) bool {
 		knows[i] = make([]bool, n)
 		for j := range h {
 			a, b := &h[j], &h[i]
-			knows[i][j] = a.Session == b.Session && j < i || r.Shared && a.Node == b.Node && a.Return < b.Call ||
-				causal && b.Out.Status == Hit && a.Op.Kind == Set && a.Op.Value == b.Out.Value
+			knows[i][j] = (a.Session == b.Session && j < i) || (r.Shared && a.Node == b.Node && a.Return < b.Call) ||
+				(causal && b.Out.Status == Hit && a.Op.Kind == Set && a.Op.Value == b.Out.Value)
 		}
 	}
 	for k := range h {
 		for i := range h {
 			for j := range h {
-				knows[i][j] = knows[i][j] || knows[i][k] && knows[k][j]
+				knows[i][j] = knows[i][j] || (knows[i][k] && knows[k][j])
 			}
 		}
 	}
@@ -269,7 +269,7 @@ func closure(h History, r Rules, causal bool) bool {
 		for j := range h {
 			if a, b := &h[j], &h[i]; knows[i][j] && a.Op.Key == b.Op.Key && a.Out.Version != 0 {
 				set := b.Out.Status == Stored
-				if b.Out.Version < a.Out.Version || set && b.Out.Version == a.Out.Version {
+				if b.Out.Version < a.Out.Version || (set && b.Out.Version == a.Out.Version) {
 					return false // also for a miss, whose version is 0
 				}
 			}

@@ -203,14 +203,16 @@ func (c *Client) metaAnswer(op Op, line string) (out Outcome, ok bool, err error
 		if len(flags) == 0 {
 			return out, false, nil
 		}
-		if out.Value, err = c.block(flags[0]); err != nil {
+		out.Value, err = c.block(flags[0])
+		if err != nil {
 			return out, false, err
 		}
 		flags = flags[1:]
 	}
 	for _, f := range flags {
 		if f[0] == 'c' {
-			if out.Version, err = strconv.ParseUint(f[1:], 10, 64); err != nil {
+			out.Version, err = strconv.ParseUint(f[1:], 10, 64)
+			if err != nil {
 				return out, false, nil
 			}
 		}
@@ -257,10 +259,12 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 			return out, false, nil
 		}
 		out.Status = Hit
-		if out.Version, err = strconv.ParseUint(fields[4], 10, 64); err != nil {
+		out.Version, err = strconv.ParseUint(fields[4], 10, 64)
+		if err != nil {
 			return out, false, nil
 		}
-		if out.Value, err = c.block(fields[3]); err != nil {
+		out.Value, err = c.block(fields[3])
+		if err != nil {
 			return out, false, err
 		}
 		end, err := c.line()

@@ -73,7 +73,7 @@ func TestJudge(t *testing.T) {
 				wrong++
 			}
 		}
-		if len(findings) != len(want) || wrong == 0 && level != "sequential" {
+		if len(findings) != len(want) || (wrong == 0 && level != "sequential") {
 			t.Errorf("%s: %v", level, findings)
 		}
 	}

@@ -55,7 +55,7 @@ func Brute(h History) bool {
 			out := e.Out
 			works := out.Status == Stored
 			if out.Status == Unknown {
-				works = e.Op.Kind == Set || e.Op.Kind == CAS && cur.present && cur.version == e.Op.Compare
+				works = e.Op.Kind == Set || (e.Op.Kind == CAS && cur.present && cur.version == e.Op.Compare)
 			}
 			after, ok := step(*cur, e.Op, out, values)
 			if !ok {

@@ -120,7 +120,7 @@ func TestResurrectionIsFound(t *testing.T) {
 				found++
 			}
 		}
-		if f == broken.Causal && found > 0 || f != broken.Causal && found < 8 {
+		if (f == broken.Causal && found > 0) || (f != broken.Causal && found < 8) {
 			t.Errorf("flaw %d: found in %d of 8 histories", f, found)
 		}
 	}
@@ -157,7 +157,7 @@ func TestGossipedCounters(t *testing.T) {
 				t.Errorf("lost increments are allowed: %v", err)
 			}
 		}
-		if f == broken.Causal && wrong != [2]int{} || f != broken.Causal && min(wrong[0], wrong[1]) < 6 {
+		if (f == broken.Causal && wrong != [2]int{}) || (f != broken.Causal && min(wrong[0], wrong[1]) < 6) {
 			t.Errorf("flaw %d: found in %v of 8 histories", f, wrong)
 		}
 	}

@@ -107,7 +107,7 @@ func TestSumsOfBrokenStores(t *testing.T) {
 				wrong++
 			}
 		}
-		if f == broken.Sound && wrong > 0 || f != broken.Sound && wrong < 6 {
+		if (f == broken.Sound && wrong > 0) || (f != broken.Sound && wrong < 6) {
 			t.Errorf("fault %d: found in %d of 8 histories", f, wrong)
 		}
 	}

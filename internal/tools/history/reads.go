@@ -74,7 +74,7 @@ type ReadRules struct {
 // fresh reports whether a read must return the newest version.
 func (r *ReadRules) fresh(o ReadOptions) bool {
 	level := cmp.Or(o.Level, r.Level)
-	return level == "linearizable" || Leaderless(r.Level) && level != r.Level && level != "eventual"
+	return level == "linearizable" || (Leaderless(r.Level) && level != r.Level && level != "eventual")
 }
 
 // mayLose reports whether the version of e may be lost with a killed controller: with any of them,

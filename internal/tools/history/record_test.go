@@ -195,7 +195,7 @@ func FuzzAnswers(f *testing.F) {
 		defer c.Close()
 		answers <- answer
 		out := c.Do(op, 0)
-		if out.Status == history.Hit && op.Kind != history.Get || out.Status == history.Stored && op.Kind == history.Get {
+		if (out.Status == history.Hit && op.Kind != history.Get) || (out.Status == history.Stored && op.Kind == history.Get) {
 			t.Errorf("%v -> %v", op, out)
 		}
 		_ = out.String()

@@ -169,7 +169,8 @@ func (s *sequence) walk(events []*Event) error {
 	wrong := func(e *Event, why string) error {
 		var own History
 		for _, other := range events {
-			if own = append(own, *other); other == e {
+			own = append(own, *other)
+			if other == e {
 				break
 			}
 		}
@@ -195,13 +196,13 @@ func (s *sequence) walk(events []*Event) error {
 			if s.after(key, v) <= pos {
 				return wrong(e, "a process reads an older version of a key than one it has seen")
 			}
-			if gone, ok := removed[key]; ok && v <= gone || v <= flushed {
+			if gone, ok := removed[key]; (ok && v <= gone) || v <= flushed {
 				return wrong(e, "a process reads an item that it has deleted")
 			}
 			if v > pos {
 				pos, at = v, e
 			}
-		case e.Out.Status == Miss || e.Out.Status == NotFound || e.Out.Status == NotStored && e.Op.Kind != Add:
+		case e.Out.Status == Miss || e.Out.Status == NotFound || (e.Out.Status == NotStored && e.Op.Kind != Add):
 			begin, ok := s.gap(key, pos)
 			if !ok {
 				return wrong(e, "a process misses an item that it has seen, without a delete since then")

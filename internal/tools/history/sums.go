@@ -34,7 +34,8 @@ func KeptSets(h History, final map[string]Outcome) (n Counts, err error) {
 		}
 		n.Acknowledged++
 		if !present {
-			if lost++; lost == 1 || e.Call < first.Call {
+			lost++
+			if lost == 1 || e.Call < first.Call {
 				first = e
 			}
 		}

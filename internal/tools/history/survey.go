@@ -71,7 +71,8 @@ func (s Survey) Agree() error {
 			if ok && also && one == other {
 				continue
 			}
-			if apart++; apart == 1 {
+			apart++
+			if apart == 1 {
 				first = fmt.Sprintf("%s is %v at %s and %v at %s", key, one, nodes[0], other, node)
 			}
 			break
@@ -171,7 +172,7 @@ func (w *graph) checkFinal(key string, s Survey) error {
 	}
 	for _, i := range all {
 		e := &w.h[i]
-		if e.Call >= s.Begin || e.Out.Status == Unknown && w.version[i] == 0 || w.rules.MayLose != nil && w.rules.MayLose(*e) {
+		if e.Call >= s.Begin || (e.Out.Status == Unknown && w.version[i] == 0) || (w.rules.MayLose != nil && w.rules.MayLose(*e)) {
 			continue
 		}
 		if w.version[i] != 0 && (newest < 0 || w.version[i] > w.version[newest]) {
@@ -180,7 +181,7 @@ func (w *graph) checkFinal(key string, s Survey) error {
 		if e.puts() {
 			last[w.session[i]] = i
 		}
-		if out.Status != Hit || !e.absent() && (!e.writes() || w.version[i] != 0) {
+		if out.Status != Hit || (!e.absent() && (!e.writes() || w.version[i] != 0)) {
 			continue
 		}
 		if p := w.summary(i, key, nil); out.Version <= w.shown(p) {
@@ -190,7 +191,7 @@ func (w *graph) checkFinal(key string, s Survey) error {
 			return lost("an acknowledged write is lost", i)
 		}
 	}
-	if newest < 0 && len(last) == 0 || out.Status == Miss && w.rules.Lossy {
+	if (newest < 0 && len(last) == 0) || (out.Status == Miss && w.rules.Lossy) {
 		return nil
 	}
 	if out.Status == Hit {

@@ -60,7 +60,7 @@ func FreshReads(h History) error {
 			}
 		}
 		err := ordered(known, reads, func(first, second *Event) error {
-			if second.Out.Version >= first.Out.Version || second.Out.Status == Miss && mortal {
+			if second.Out.Version >= first.Out.Version || (second.Out.Status == Miss && mortal) {
 				return nil
 			}
 			return fmt.Errorf("a read returns an older version than one known before its call:\n%v\n%v", *first, *second)

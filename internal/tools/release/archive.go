@@ -26,7 +26,8 @@ func tarOf(files []file, made time.Time) []byte {
 	there := map[string]bool{".": true}
 	var folder func(name string, mode fs.FileMode, owner int)
 	folder = func(name string, mode fs.FileMode, owner int) {
-		if name = path.Clean(name); there[name] {
+		name = path.Clean(name)
+		if there[name] {
 			return
 		}
 		folder(path.Dir(name), 0o755, 0)

@@ -66,7 +66,8 @@ func (r *release) run(targets []string) error {
 	}
 	r.made = time.Unix(seconds, 0).UTC()
 	r.version = packageVersion(r.tag, r.made)
-	if r.stage, err = os.MkdirTemp("", "attune-release-"); err != nil {
+	r.stage, err = os.MkdirTemp("", "attune-release-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(r.stage)
@@ -251,7 +252,7 @@ func (r *release) target(system, arch string) error {
 	}
 	for _, f := range list {
 		first, _, _ := strings.Cut(f.name, "/")
-		if first == "package" || first == "systemd" && system != "linux" || first == "man" && system == "windows" || first == "completions" && system == "windows" {
+		if first == "package" || (first == "systemd" && system != "linux") || (first == "man" && system == "windows") || (first == "completions" && system == "windows") {
 			continue
 		}
 		f.name = folder + "/" + f.name

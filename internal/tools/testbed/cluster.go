@@ -63,7 +63,8 @@ type Cluster struct {
 func Start(ctx context.Context, o Options) (*Cluster, error) {
 	c, err := start(ctx, o)
 	for tries := 0; errors.Is(err, syscall.EADDRINUSE) && tries < 3; tries++ { // another process took the port
-		if err = errors.Join(c.Close(), os.RemoveAll(c.dir)); err == nil {
+		err = errors.Join(c.Close(), os.RemoveAll(c.dir))
+		if err == nil {
 			c, err = start(ctx, o)
 		}
 	}
@@ -108,7 +109,8 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 				*a = net.JoinHostPort(host, fmt.Sprint(7000+j)) // a separate machine
 				continue
 			}
-			if *a, err = FreeAddr(host); err != nil {
+			*a, err = FreeAddr(host)
+			if err != nil {
 				return c, err
 			}
 		}
@@ -155,7 +157,8 @@ func (n *Controller) flags(o *Options, gossips []string) error {
 		if err != nil {
 			return err
 		}
-		if n.Memcached, err = StartMemcached(path, "", o.Memcached...); err != nil {
+		n.Memcached, err = StartMemcached(path, "", o.Memcached...)
+		if err != nil {
 			return err
 		}
 		n.Store = &n.Memcached.Daemon
@@ -170,7 +173,8 @@ func (n *Controller) flags(o *Options, gossips []string) error {
 		if err := os.Mkdir(files, 0o755); err != nil {
 			return err
 		}
-		if n.Valkey, err = StartValkey(path, "", files); err != nil {
+		n.Valkey, err = StartValkey(path, "", files)
+		if err != nil {
 			return err
 		}
 		n.Store, backend = &n.Valkey.Daemon, "valkey://"+n.Valkey.Addr

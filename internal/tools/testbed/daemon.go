@@ -25,10 +25,12 @@ func (d *Daemon) open() (err error) {
 		return d.start()
 	}
 	for range 5 { // a port may be taken meanwhile
-		if d.Addr, err = FreeAddr("127.0.0.1"); err != nil {
+		d.Addr, err = FreeAddr("127.0.0.1")
+		if err != nil {
 			return err
 		}
-		if err = d.start(); err == nil {
+		err = d.start()
+		if err == nil {
 			return nil
 		}
 	}

@@ -81,17 +81,22 @@ func FreePorts(host string, n int) (int, error) {
 		if blocks.next+n-free > blocks.end {
 			first := 10_000 + rand.IntN(20_000/blockSize)*blockSize
 			guard, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", fmt.Sprint(first)))
-			if last = err; err == nil {
+			last = err
+			if err == nil {
 				blocks.guards = append(blocks.guards, guard)
 				blocks.next, blocks.end, free = first+1, first+blockSize, 0
 			}
 			continue
 		}
 		blocks.next++
-		if last = unused(net.JoinHostPort(host, fmt.Sprint(blocks.next-1))); last != nil {
+		last = unused(net.JoinHostPort(host, fmt.Sprint(blocks.next-1)))
+		if last != nil {
 			free = 0
-		} else if free++; free == n {
-			return blocks.next - n, nil
+		} else {
+			free++
+			if free == n {
+				return blocks.next - n, nil
+			}
 		}
 	}
 	return 0, fmt.Errorf("no free port: %w", last)

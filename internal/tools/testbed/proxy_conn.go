@@ -126,7 +126,8 @@ func (n *Network) forward(ctx context.Context, cancel context.CancelCauseFunc, l
 	})
 	q := newQueue()
 	wg.Go(func() { cancel(n.write(ctx, l, q, acceptor)) })
-	if err = n.read(ctx, l, class, r, q); err == io.EOF {
+	err = n.read(ctx, l, class, r, q)
+	if err == io.EOF {
 		// Frames that the dialer sent before it closed the connection still arrive when they
 		// are due.
 		q.end()
@@ -222,10 +223,12 @@ func (n *Network) write(ctx context.Context, l link, q *queue, acceptor net.Conn
 // readHello reads the class of a connection and its first frame, and returns them with the name
 // of the sender.
 func readHello(r *bufio.Reader) (class byte, frame []byte, from string, err error) {
-	if class, err = r.ReadByte(); err != nil {
+	class, err = r.ReadByte()
+	if err != nil {
 		return 0, nil, "", err
 	}
-	if frame, err = readFrame(r, maxHello); err != nil {
+	frame, err = readFrame(r, maxHello)
+	if err != nil {
 		return 0, nil, "", err
 	}
 	// len 4, kind, "attn", version, class, cluster 8, from 8, to 8, then the name
@@ -339,7 +342,8 @@ func (q *queue) take(gone <-chan struct{}) ([]byte, bool) {
 		q.mu.Lock()
 		wait := time.Hour
 		if len(q.frames) > 0 {
-			if wait = time.Until(q.frames[0].due); wait <= 0 {
+			wait = time.Until(q.frames[0].due)
+			if wait <= 0 {
 				f := heap.Pop(&q.frames).(timed)
 				q.bytes -= len(f.b)
 				q.mu.Unlock()

@@ -24,7 +24,8 @@ type Valkey struct {
 // FindValkey returns the server to run, Valkey's or Redis's.
 func FindValkey() (path string, err error) {
 	for _, name := range []string{"valkey-server", "redis-server"} {
-		if path, err = exec.LookPath(name); err == nil {
+		path, err = exec.LookPath(name)
+		if err == nil {
 			return path, nil
 		}
 	}

@@ -204,7 +204,8 @@ func (l *Local) injectFaults(ctx context.Context, seed uint64, jobs []*job, note
 		span = min(span, time.Until(end)/6)
 	}
 	for b.planned = range plan(seed, len(l.kinds), len(l.Nodes), span) {
-		if wait(ctx, b.rest); ctx.Err() != nil {
+		wait(ctx, b.rest)
+		if ctx.Err() != nil {
 			break
 		}
 		k := l.kinds[b.kind]
@@ -254,7 +255,8 @@ func (b *injector) finish(ctx context.Context) error {
 func (l *Local) waitRecovered(ctx context.Context) (err error) {
 	filled := make(map[string]bool)
 	for began := time.Now(); ; time.Sleep(testbed.Backoff(began)) {
-		if err = l.incomplete(filled); err == nil || ctx.Err() != nil || time.Since(began) > testbed.Patience {
+		err = l.incomplete(filled)
+		if err == nil || ctx.Err() != nil || time.Since(began) > testbed.Patience {
 			return err
 		}
 	}
@@ -395,7 +397,8 @@ func (b *injector) backend(ctx context.Context) error {
 	var err error
 	if b.dice%2 == 0 {
 		b.begin("the backend of %s hangs", b.one.Name)
-		if err = m.Pause(); err == nil {
+		err = m.Pause()
+		if err == nil {
 			wait(ctx, b.lasts)
 			err = m.Resume()
 		}

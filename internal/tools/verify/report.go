@@ -128,7 +128,7 @@ func (rep *Report) judge(evicted bool) {
 			if c.Verdict == Violated && evicted && !history.Leaderless(w.Level) {
 				c.Verdict = Unknown
 			}
-			if c.Verdict == Violated || c.Verdict == Unknown && rep.Verdict == Held {
+			if c.Verdict == Violated || (c.Verdict == Unknown && rep.Verdict == Held) {
 				rep.Verdict = c.Verdict
 			}
 		}

@@ -291,7 +291,8 @@ func (r *run) prepare(ctx context.Context) error {
 			wait, cancel := context.WithTimeout(ctx, r.Settle)
 			for {
 				out, e := history.Read(wait, t, key)
-				if err = e; out.Status == history.Hit || err != nil {
+				err = e
+				if out.Status == history.Hit || err != nil {
 					break
 				}
 				time.Sleep(5 * time.Millisecond)
@@ -322,7 +323,8 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 	if r.Local != nil {
 		breaking.Go(func() {
 			var err error
-			if faults, err = r.Local.injectFaults(timed, r.Seed, r.jobs, r.Note); err != nil {
+			faults, err = r.Local.injectFaults(timed, r.Seed, r.jobs, r.Note)
+			if err != nil {
 				problems = append(problems, err.Error())
 			}
 		})
@@ -499,7 +501,8 @@ func (r *run) remove(ctx context.Context) (err error) {
 		keys = append(keys, j.h.Keys()...)
 	}
 	for _, t := range r.Targets {
-		if err = history.DeleteAll(t, keys); err == nil || ctx.Err() != nil {
+		err = history.DeleteAll(t, keys)
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
 	}

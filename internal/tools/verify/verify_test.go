@@ -278,7 +278,8 @@ func TestExpiryIsExcused(t *testing.T) {
 func TestPlan(t *testing.T) {
 	take := func(seed uint64, n int) (taken []planned) {
 		for p := range plan(seed, 6, 3, time.Second) {
-			if taken = append(taken, p); len(taken) == n {
+			taken = append(taken, p)
+			if len(taken) == n {
 				break
 			}
 		}

@@ -151,7 +151,8 @@ func (c *Gossip) step() {
 	}
 	if len(n.copy) > 0 {
 		c.merge(n, n.copy[0], c.nodes[n.peer].items[n.copy[0]])
-		if n.copy = n.copy[1:]; len(n.copy) == 0 {
+		n.copy = n.copy[1:]
+		if len(n.copy) == 0 {
 			c.merge(n, "", entry{version: c.nodes[n.peer].floor})
 			for o, seq := range n.goal {
 				n.seen[o] = max(n.seen[o], seq)

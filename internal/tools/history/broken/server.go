@@ -239,7 +239,7 @@ func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 		return op, errors.New("no command")
 	}
 	kind, ok := verbs[fields[0]]
-	if !ok || len(fields) < 2 && kind != history.Flush {
+	if !ok || (len(fields) < 2 && kind != history.Flush) {
 		return op, fmt.Errorf("unknown command: %.40q", fields)
 	}
 	op.Kind = kind

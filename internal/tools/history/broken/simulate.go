@@ -66,7 +66,8 @@ func simulate(w history.Workload, r *rand.Rand, seed uint64, clients, ops int, t
 			}
 		case 2:
 			c.e.Return = now
-			if c.wary = c.fate < 2; c.wary {
+			c.wary = c.fate < 2
+			if c.wary {
 				if c.fate == 0 && r.IntN(2) == 0 {
 					late = append(late, c.e)
 				}
