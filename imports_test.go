@@ -23,47 +23,59 @@ var allowed = map[string][]string{
 	"":                 {"internal/trace"}, // the central types: every package may import them
 	"internal/trace":   {},
 	"internal/failure": {},
+	"internal/wire":    {},
 
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
-	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget"}, // it does not depend on the content of its frames
+	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
-	"controller":          {"", "protocol", "consistency", "consistency/codec", "consistency/disk", "consistency/keyspace", "consistency/placement", "replica", "replica/writebehind", "kvadapter", "cluster", "controller/admin", "internal/limits", "internal/prefetch", "internal/rawio", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/otlp", "internal/filewatch", "internal/tlsfiles", "internal/users", "internal/oldfleet", "internal/failure", "internal/budget"},
 
-	"controller/admin": {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget"},
+	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
+	"controller":            {"", "cluster", "consistency", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica"},
+	"controller/server":     {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol"},
+	"controller/sharding":   {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica"},
+	"controller/warmfrom":   {"", "controller/admin", "controller/env", "controller/shard", "internal/oldfleet"},
+	"controller/route":      {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter"},
+	"controller/shard":      {"", "cluster", "consistency", "consistency/keyspace", "controller/admin", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind"},
+	"controller/peers":      {"cluster"},
+	"controller/env":        {"", "cluster", "controller/admin", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput"},
+	"controller/config":     {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica"},
+	"controller/readrule":   {"consistency"},
+	"controller/admin":      {"", "consistency", "consistency/keyspace", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire"},
+	"controller/enginetest": {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
-	"consistency/codec":         {"", "internal/budget"},
+	"consistency/codec":         {"", "internal/budget", "internal/wire"},
 	"consistency/forward":       {""},
-	"consistency/usage":         {"cluster", "replica"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure"},
+	"consistency/usage":         {"cluster", "replica", "internal/wire"},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure", "internal/wire"},
 	"consistency/keyspace":      {"internal/userinput"},
 	"consistency/placement":     {"consistency/keyspace"},
 	"consistency/disk":          {"internal/budget"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
-	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget"},
-	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget"},
-	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica"},
-	"consistency/ordered/raftlog": {"consistency/disk"},
-	"consistency/ordered/relay":   {"cluster"},
-	"consistency/ordered/rounds":  {"", "cluster"},
+	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire"},
+	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire"},
+	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/wire"},
+	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire"},
+	"consistency/ordered/relay":   {"cluster", "internal/wire"},
+	"consistency/ordered/rounds":  {"", "cluster", "internal/wire"},
 
 	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 	"consistency/gossip/hlc":       {""},
-	"consistency/gossip/journal":   {"consistency/disk"},
+	"consistency/gossip/journal":   {"consistency/disk", "internal/wire"},
 	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure"},
 	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
 	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
-	"consistency/gossip/sketch":    {},
+	"consistency/gossip/sketch":    {"internal/wire"},
 	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire"},
 	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget"},
-	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica"},
+	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/wire"},
 
 	// Clients share no code with the server, but for the catalogue of its errors.
 	"client":                        {"internal/failure"},
@@ -93,7 +105,7 @@ var allowed = map[string][]string{
 	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
 	"internal/tools/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},
@@ -205,8 +217,6 @@ func TestDesignPageDrawsThePackages(t *testing.T) {
 		switch pkg {
 		case "":
 			name = "attune"
-		case "cmd/attune", "internal/tools/bench", "internal/tools/history", "internal/tools/testbed", "internal/tools/verify", "internal/tests/attunetest":
-			name = pkg
 		case "client/internal/memtest": // a helper of tests
 			continue
 		case "client/shell", "kvadapter/storetest", "consistency/disk/disktest", "internal/tools/history/broken": // in the line of their parent

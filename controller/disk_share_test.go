@@ -20,7 +20,7 @@ func sized(dir string) string { return "pebble://" + dir + "?size=64MiB" }
 var largeValue = incompressible(200_000)
 
 // More is written than the size.
-func TestPebbleWithASizeEvicts(t *testing.T) {
+func TestBulkPebbleWithASizeEvicts(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		level  consistency.Level
@@ -58,7 +58,7 @@ func TestPebbleWithASizeEvicts(t *testing.T) {
 	}
 }
 
-func TestPebbleWithASizeAndNoEviction(t *testing.T) {
+func TestBulkPebbleWithASizeAndNoEviction(t *testing.T) {
 	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
 	cfg.Backend, cfg.Eviction = sized(t.TempDir()), replica.None

@@ -99,7 +99,7 @@ func watchHeap() (rise func() uint64) {
 	}
 }
 
-func TestHugeValueIsNotBufferedTwice(t *testing.T) {
+func TestBulkHugeValueIsNotBufferedTwice(t *testing.T) {
 	const size = 20 << 20
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
@@ -139,9 +139,9 @@ func TestHugeValueIsNotBufferedTwice(t *testing.T) {
 	}
 }
 
-// TestSlowReadersAreBounded: clients that ask for much and read nothing cost their reply buffers
+// TestBulkSlowReadersAreBounded: clients that ask for much and read nothing cost their reply buffers
 // and no more, and delay no other client.
-func TestSlowReadersAreBounded(t *testing.T) {
+func TestBulkSlowReadersAreBounded(t *testing.T) {
 	const slow = 20
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
@@ -239,9 +239,9 @@ func TestIdleTimeout(t *testing.T) {
 	})
 }
 
-// TestGreedyReaderHoldsUpNobody: a client that reads as fast as it is served does not starve other
+// TestBulkGreedyReaderHoldsUpNobody: a client that reads as fast as it is served does not starve other
 // clients. It never stops before them, so they would hang.
-func TestGreedyReaderHoldsUpNobody(t *testing.T) {
+func TestBulkGreedyReaderHoldsUpNobody(t *testing.T) {
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		n := start(t, cfg)
 		c := dial(t, n)

@@ -12,9 +12,9 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-// TestMemoryLimitHolds writes almost five times the limit in values of all sizes,
+// TestBulkMemoryLimitHolds writes almost five times the limit in values of all sizes,
 // while a few keys stay in use.
-func TestMemoryLimitHolds(t *testing.T) {
+func TestBulkMemoryLimitHolds(t *testing.T) {
 	const hot = 200
 	limit, written := 64<<20, 300<<20
 	if attunetest.RaceDetector { // a quarter of it is enough to look for races

@@ -112,7 +112,7 @@ func (s *stage) forget(n *attunetest.Controller) {
 }
 
 // What the store took over from the log, which forgot it, outlives all of them, too.
-func TestPebbleHasWhatTheLogForgot(t *testing.T) {
+func TestBulkPebbleHasWhatTheLogForgot(t *testing.T) {
 	beside(t)
 	for i, level := range []string{linearizable, causal} {
 		t.Run(level, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestDiskWithoutRoom(t *testing.T) {
 // Files of a stopped controller are damaged: what was in them it has from the others,
 // and alone it answers misses. If it is the list of the files, it finds all of it again in the
 // other files, without its peers.
-func TestDamagedFiles(t *testing.T) {
+func TestBulkDamagedFiles(t *testing.T) {
 	beside(t)
 	for _, test := range []struct {
 		level string

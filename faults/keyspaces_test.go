@@ -34,7 +34,7 @@ func verified(t *testing.T, args ...string) (report verify.Report) {
 
 // Keyspaces of all levels share a cluster and its faults, and clients mix the levels of their reads.
 // make test runs it without the race detector, under which its 52 workloads need the whole machine.
-func TestKeyspacesKeepTheirLevels(t *testing.T) {
+func TestBulkKeyspacesKeepTheirLevels(t *testing.T) {
 	beside(t)
 	for _, cluster := range [][]string{{"--local=3"}, {"--local=3", "--durable"}, {"--local=5"}}[:pick(1, 3)] {
 		report := verified(t, append(cluster, "--time", pick("6s", "20s"), "--conns", pick("26", "48"), "--level", sequential,

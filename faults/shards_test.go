@@ -157,7 +157,7 @@ func TestShardsRejectTheRelease(t *testing.T) {
 }
 
 // Six controllers of 64 MiB with two replicas hold more than 150 MiB, and then evict evenly.
-func TestShardsHoldMoreThanOneController(t *testing.T) {
+func TestBulkShardsHoldMoreThanOneController(t *testing.T) {
 	beside(t)
 	const size = 4 << 10
 	s := start(t, attunetest.ClusterOptions{Level: eventual, Nodes: 6, Args: sharded(12, 2, "--op-timeout", "20s", "--write-acks", "2")})

@@ -23,9 +23,9 @@ func testKey(text []byte) attune.Key {
 
 func numbered(i int) attune.Key { return testKey(fmt.Appendf(nil, "key%08d", i)) }
 
-// TestEmbeddedAgainstMap drives the backend and a map with the same calls. Bursts
+// TestBulkEmbeddedAgainstMap drives the backend and a map with the same calls. Bursts
 // of one size make the free chunks that a later burst of another needs.
-func TestEmbeddedAgainstMap(t *testing.T) {
+func TestBulkEmbeddedAgainstMap(t *testing.T) {
 	ctx := context.Background()
 	rapid.Check(t, func(t *rapid.T) {
 		s := NewIndexed()
@@ -127,10 +127,10 @@ func heap() int64 {
 	return int64(m.HeapAlloc + m.MSpanInuse)
 }
 
-// TestEmbeddedGivesMemoryBack changes what the backend is filled with, at random
+// TestBulkEmbeddedGivesMemoryBack changes what the backend is filled with, at random
 // and without a word, and holds it to what Records.Used promises: by its own
 // account after every call, and by the heap's now and then.
-func TestEmbeddedGivesMemoryBack(t *testing.T) {
+func TestBulkEmbeddedGivesMemoryBack(t *testing.T) {
 	ctx := context.Background()
 	before := heap()
 	s := NewIndexed()

@@ -47,7 +47,7 @@ func (b *bounded) put(key int) {
 	}
 }
 
-func TestPebbleStaysWithinItsSize(t *testing.T) {
+func TestBulkPebbleStaysWithinItsSize(t *testing.T) {
 	t.Parallel()
 	b := openBounded(t)
 	kept := int(b.Capacity() / (testValue + DiskOverhead))

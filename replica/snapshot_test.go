@@ -224,7 +224,7 @@ func (m *meanwhile) Write(b []byte) (int, error) {
 
 // Whatever happens to the index while an IndexSnapshot is written, it is that of its
 // moment; and the log from there on leads to where its source is.
-func TestCutIsOneMoment(t *testing.T) {
+func TestBulkCutIsOneMoment(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newHistory(rapid.Uint64().Draw(t, "seed"), rapid.IntRange(1, 3000).Draw(t, "keys"))
 		h.grow = rapid.IntRange(5, 10).Draw(t, "grow before")

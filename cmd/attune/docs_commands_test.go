@@ -30,11 +30,11 @@ var notRun = []struct{ command, why string }{
 	{"ROUNDS=9 DURATION=1s internal/tools/bench/peers/twemproxy.sh", "needs twemproxy"},
 	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},
-	{"make test", "runs this test"},
+	{"make test", "make test-all runs this test"},
 	{"go test ./internal/tests/sim", "part of make test"},
 	{"ATTUNE_SIM_FIRST=", "part of make test, with other seeds"},
 	{"make replay ", "compiles the Go runtime and all libraries again"},
-	{"go test -v ./docs/examples", "part of make test"},
+	{"go test -v ./docs/examples", "part of make test-all"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},
 }
 

@@ -305,7 +305,7 @@ func TestASetOvertakenGoesAgain(t *testing.T) {
 }
 
 // The limit holds while items of all sizes come and go, and the last acknowledged one is present.
-func TestMemoryLimitHolds(t *testing.T) {
+func TestBulkMemoryLimitHolds(t *testing.T) {
 	limit := 8 << 20
 	if attunetest.RaceDetector {
 		limit /= 2
@@ -333,7 +333,7 @@ func TestMemoryLimitHolds(t *testing.T) {
 }
 
 // The entry of a touched item takes more memory.
-func TestMemoryLimitHoldsUnderTouches(t *testing.T) {
+func TestBulkMemoryLimitHoldsUnderTouches(t *testing.T) {
 	const limit, items = 2 << 20, 20_000
 	n := open(t, embedded(t), limit)
 	for i := range items {

@@ -51,9 +51,9 @@ func TestRingIsBounded(t *testing.T) {
 	}
 }
 
-// TestTheRingKeepsWhatItIsGiven: small updates and large ones, in any order; it changes none that
+// TestBulkTheRingKeepsWhatItIsGiven: small updates and large ones, in any order; it changes none that
 // it was given, and dropped ones take no memory.
-func TestTheRingKeepsWhatItIsGiven(t *testing.T) {
+func TestBulkTheRingKeepsWhatItIsGiven(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	sizes := []int{0, 1, 100, 3000, ringOwn - 1, ringOwn, chunkSize, 2 * chunkSize}
 	for range 20 {

@@ -42,7 +42,7 @@ func TestSweepGoesOnAfterARestart(t *testing.T) {
 }
 
 // However large a batch is, the next one makes room for it.
-func TestEvictionKeepsUpWithLargeBatches(t *testing.T) {
+func TestBulkEvictionKeepsUpWithLargeBatches(t *testing.T) {
 	const limit = 4 << 20
 	for _, c := range []struct{ batch, size int }{{2000, 100}, {4, 200 << 10}} {
 		l := newLeader(t)

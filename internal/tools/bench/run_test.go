@@ -347,7 +347,7 @@ func TestVerifySeesAWrongValue(t *testing.T) {
 
 // Deep pipelines of large values must neither deadlock, although the server stops reading until
 // its responses are read, nor keep all values in memory.
-func TestLargeValuesInADeepPipeline(t *testing.T) {
+func TestBulkLargeValuesInADeepPipeline(t *testing.T) {
 	for name, d := range drivers {
 		t.Run(name, func(t *testing.T) {
 			o := small(newFake(t, nil).addr)

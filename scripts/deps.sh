@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Installs what the tests use, as root on Debian. They compare attune with a real memcached, drive it with real
+# clients, and look at the web page with a browser. Where something stays missing, the tests that need it skip and
+# say so; only the race detector does not do without a C compiler.
+set -u
+
+packages=(
+	gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
+	php-cli php-memcached ruby ruby-dalli redis-server haproxy chromium rpm
+)
+
+# need notes its first argument as missing, unless one of its arguments is a program.
+missing=()
+need() {
+	for program; do
+		command -v "$program" >/dev/null && return
+	done
+	missing+=("$1")
+}
+
+for program in cc memcached memccapable haproxy php ruby rpm; do
+	need "$program"
+done
+need chromium chromium-browser google-chrome
+need redis-server valkey-server
+/usr/bin/python3 -c 'import pymemcache, pylibmc' 2>/dev/null || missing+=(pymemcache pylibmc)
+
+if ((${#missing[@]} == 0)); then
+	exit 0
+fi
+if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
+	apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" && exit 0
+fi
+echo "missing: ${missing[*]} (Debian: apt-get install ${packages[*]})"
