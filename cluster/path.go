@@ -251,7 +251,8 @@ func (c *Cluster) relaysTo(id uint64) (relays []uint64) {
 		return nil
 	}
 	for _, m := range c.Members() {
-		if m.tunnels && !m.Self && m.ID != id && c.Responds(m.ID) && c.links.paths.to(m.ID).route.Load().via == 0 {
+		third := !m.Self && m.ID != id
+		if third && m.tunnels && c.Responds(m.ID) && c.links.paths.to(m.ID).route.Load().via == 0 {
 			relays = append(relays, m.ID)
 		}
 	}

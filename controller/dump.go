@@ -79,7 +79,7 @@ func appendMgdump(dst, key []byte, _ *attune.Item) []byte {
 // appendEscaped appends key with URL escapes, as memcached does in metadump.
 func appendEscaped(dst, key []byte) []byte {
 	for _, c := range key {
-		if c > ' ' && c < 0x7f && c != '%' && c != '=' && c != '+' && c != '&' && c != '"' {
+		if c > ' ' && c < 0x7f && !strings.ContainsRune(`%=+&"`, rune(c)) {
 			dst = append(dst, c)
 		} else {
 			const hex = "0123456789ABCDEF"

@@ -18,7 +18,11 @@ import (
 // Pebble has a checksum on each block of records.
 const (
 	pebbleFormat = 1
-	pebbleHead   = 14
+	// The offsets of the fields, and the length of all before the text.
+	pebbleGenAt     = 1
+	pebbleVersionAt = 5
+	pebbleTextLenAt = 13
+	pebbleHead      = 14
 )
 
 // pebbleKey is the key of a hash, big endian so that Scan goes by the index's order.
@@ -31,19 +35,23 @@ func pebbleKey(h attune.KeyHash) (b [16]byte) {
 // encodePebble fills b, of pebbleHead bytes and the lengths of text and value.
 func encodePebble(b []byte, rec Record, text []byte) {
 	b[0] = pebbleFormat
-	binary.LittleEndian.PutUint32(b[1:], rec.Stamp.Gen)
-	binary.LittleEndian.PutUint64(b[5:], uint64(rec.Stamp.Version))
-	b[13] = byte(len(text))
+	binary.LittleEndian.PutUint32(b[pebbleGenAt:], rec.Stamp.Gen)
+	binary.LittleEndian.PutUint64(b[pebbleVersionAt:], uint64(rec.Stamp.Version))
+	b[pebbleTextLenAt] = byte(len(text))
 	copy(b[pebbleHead:], text)
 	copy(b[pebbleHead+len(text):], rec.Value)
 }
 
 // decodePebble is the reverse, without copying. ok is false if b is no record of this format.
 func decodePebble(b []byte) (stamp Stamp, text, value []byte, ok bool) {
-	if len(b) < pebbleHead || b[0] != pebbleFormat || b[13] == 0 || b[13] > maxKey || len(b) < pebbleHead+int(b[13]) {
+	if len(b) < pebbleHead || b[0] != pebbleFormat {
 		return Stamp{}, nil, nil, false
 	}
-	stamp = Stamp{binary.LittleEndian.Uint32(b[1:]), attune.Version(binary.LittleEndian.Uint64(b[5:]))}
-	text = b[pebbleHead : pebbleHead+int(b[13])]
+	textLen := int(b[pebbleTextLenAt])
+	if textLen == 0 || textLen > maxKey || len(b) < pebbleHead+textLen {
+		return Stamp{}, nil, nil, false
+	}
+	stamp = Stamp{binary.LittleEndian.Uint32(b[pebbleGenAt:]), attune.Version(binary.LittleEndian.Uint64(b[pebbleVersionAt:]))}
+	text = b[pebbleHead : pebbleHead+textLen]
 	return stamp, text, b[pebbleHead+len(text):], true
 }

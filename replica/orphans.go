@@ -210,7 +210,8 @@ func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 		}
 		return stamp.Version <= max(c.index.Floor(), attune.Version(c.purged.Load())) || at < young
 	}, c.noSave)
-	if err != nil || n > 0 || !full || !old || shared {
+	fullOfEarlierCluster := n == 0 && full && old && !shared
+	if err != nil || !fullOfEarlierCluster {
 		return n, err
 	}
 	return c.sweep(ctx, func(stamp kvadapter.Stamp) bool {

@@ -172,10 +172,15 @@ func (r *recordReader) head() (text []byte, stored attune.Version, size int, err
 
 // parseRecordHead parses the beginning of a record. text is nil if b has none.
 func parseRecordHead(b []byte) (text []byte, stored attune.Version, size int) {
-	if len(b) < recordHead || b[0] == 0 || b[0] > maxKey || len(b) < recordHead+int(b[0]) || le.Uint32(b[9:]) > maxValue {
+	if len(b) < recordHead {
 		return nil, 0, 0
 	}
-	return b[recordHead:][:b[0]], attune.Version(le.Uint64(b[1:])), int(le.Uint32(b[9:]))
+	textLen, version, valueLen := int(b[0]), le.Uint64(b[1:]), le.Uint32(b[1+8:])
+	hasText := textLen > 0 && textLen <= maxKey && len(b) >= recordHead+textLen
+	if !hasText || valueLen > maxValue {
+		return nil, 0, 0
+	}
+	return b[recordHead:][:textLen], attune.Version(version), int(valueLen)
 }
 
 // value reads the value into b, which has its size.

@@ -123,11 +123,14 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 	}
 	f.copied = l.copied
 	c, err := f.readManifest(identityName, format)
-	if errors.Is(err, ErrBad) {
+	mayLackWrites := c.Sync == OS && !c.Closed
+	switch {
+	case errors.Is(err, ErrBad):
 		err = Damaged("the identity file: %v", err)
-	} else if err == nil && l.outdated {
+	case err != nil:
+	case l.outdated:
 		err = &Unproven{Reason: "it is an older copy, which lacks writes that this controller has acknowledged"}
-	} else if err == nil && c.Sync == OS && !c.Closed && (c.boot != f.BootID || f.writtenBefore(l, bootedAt())) {
+	case mayLackWrites && (c.boot != f.BootID || f.writtenBefore(l, bootedAt())):
 		err = &Unproven{Reason: "the machine was rebooted without an orderly stop, and with sync=os the last writes are lost"}
 	}
 	return c, l, err

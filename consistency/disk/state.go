@@ -230,8 +230,11 @@ func (r *StateReader) next() error {
 		r.rest = payload
 		r.total += uint64(len(payload))
 		return nil
-	case typ == typeEnd && len(payload) == 8 && (le.Uint64(payload) == r.total || r.missing != nil) && r.recs.at == r.recs.size:
-		return io.EOF
+	case typ == typeEnd && len(payload) == 8:
+		accountedFor := le.Uint64(payload) == r.total || r.missing != nil
+		if accountedFor && r.recs.at == r.recs.size {
+			return io.EOF
+		}
 	}
 	return &badRecord{at: r.recs.at}
 }

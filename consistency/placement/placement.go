@@ -171,7 +171,7 @@ func (m *Map) Recover(survivors map[int]Assignment, cs []Controller, now int64) 
 	p := founder(m.clone(), cs, now)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
-		sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return !p.runs(s) })
+		sh.forget(func(s Assignment) bool { return !p.runs(s) })
 		if s, lost := survivors[i+1]; lost && s == (Assignment{}) {
 			p.found(i, nil)
 		} else if lost {
@@ -188,6 +188,14 @@ func (sh *Shard) All() []Assignment { return slices.Concat(sh.Assignments, sh.Ou
 // Members returns the assignments that a group must not continue without: Assignments, and the Source.
 func (sh *Shard) Members() []Assignment {
 	return slices.DeleteFunc(sh.All(), func(s Assignment) bool { return s.Incarnation != sh.Source && slices.Contains(sh.Outgoing, s) })
+}
+
+// forget removes some outgoing assignments. If the Source is among them, there is none any more.
+func (sh *Shard) forget(which func(Assignment) bool) {
+	sh.Outgoing = slices.DeleteFunc(sh.Outgoing, which)
+	if !slices.ContainsFunc(sh.Outgoing, func(a Assignment) bool { return a.Incarnation == sh.Source }) {
+		sh.Source = 0
+	}
 }
 
 // Refounded reports whether the shard was founded anew while an earlier replica, which is still listed, was

@@ -60,6 +60,9 @@ func (f *fleet) settle(t *testing.T, m *Map) (*Map, int) {
 		if next == m {
 			return m, moves
 		}
+		if err := next.Check(); err != nil {
+			t.Fatal(err)
+		}
 		for i := range m.Shards {
 			for _, s := range next.Shards[i].Assignments {
 				if !slices.Contains(m.Shards[i].Assignments, s) {

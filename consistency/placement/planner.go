@@ -295,13 +295,18 @@ func (p *planner) best(sh *Shard, n int) *Controller {
 
 // bestOf is best among some controllers.
 func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *Controller) {
-	fresh := func(c *Controller) bool { return p.fresh(sh, n, c) }
+	better := func(c, than *Controller) bool {
+		if inNewZone := p.fresh(sh, n, c); inNewZone != p.fresh(sh, n, than) {
+			return inNewZone
+		}
+		return p.held[c.Name] < p.held[than.Name]
+	}
 	for i := range p.cs {
 		c := &p.cs[i]
 		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
 			continue
 		}
-		if best == nil || (fresh(c) && !fresh(best)) || (fresh(c) == fresh(best) && p.held[c.Name] < p.held[best.Name]) {
+		if best == nil || better(c, best) {
 			best = c
 		}
 	}
@@ -334,7 +339,7 @@ func (p *planner) add(sh *Shard) bool {
 // put gives an assignment to a controller.
 func (p *planner) put(sh *Shard, n int, c *Controller) {
 	p.release(sh, sh.Assignments[n])
-	sh.Outgoing = slices.DeleteFunc(sh.Outgoing, func(s Assignment) bool { return s.Name == c.Name }) // its data is lost
+	sh.forget(func(s Assignment) bool { return s.Name == c.Name }) // its data is lost
 	sh.Incarnations++
 	sh.Assignments[n] = Assignment{Name: c.Name, ID: c.ID, Incarnation: sh.Incarnations, Durable: c.Durable}
 	p.held[c.Name]++

@@ -173,7 +173,9 @@ func (l *loop) prefetchAnswered(answers []*loopConn) {
 // reports whether it did. If lc sends more after all, flush runs first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
-	if !t.open || lc.after != wantInput || len(lc.unsent) != 1 || len(lc.unsent[0]) > smallSend || (lc.tls != nil && (lc.tls.more || lc.tls.ended)) {
+	small := len(lc.unsent) == 1 && len(lc.unsent[0]) <= smallSend
+	moreFollows := lc.after != wantInput || (lc.tls != nil && (lc.tls.more || lc.tls.ended))
+	if !t.open || !small || moreFollows {
 		return false
 	}
 	if len(t.sends) == maxTurn {

@@ -195,11 +195,12 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 		since := time.Since(seen[id].since)
 		leaving := m != nil && slices.Contains(m.Leaving, name)
 		member, _ := pl.c.Member(id)
+		established := m == nil || m.Held(name) > 0 || since > min(newAfter, patience)
 		cs = append(cs, placement.Controller{
 			Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
 			Replace:         leaving || (!answers && since > patience),
 			Unreachable:     !answers && since > min(unreachableAfter, patience),
-			AcceptsReplicas: answers && !leaving && !r.Stopping && (m == nil || m.Held(name) > 0 || since > min(newAfter, patience)),
+			AcceptsReplicas: answers && !leaving && !r.Stopping && established,
 		})
 	}
 	for _, of := range pl.c.Members() {
@@ -249,6 +250,10 @@ func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*place
 
 // store replaces the shard map if it is unchanged since was, or adds the first one.
 func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item) error {
+	if err := m.Check(); err != nil {
+		// It is stored all the same: else no shard could be repaired any more.
+		pl.env.Log.Error("the map of shards breaks an invariant, which is a bug in attune", zap.Error(err))
+	}
 	op := attune.Op{Verb: attune.Add, Key: pl.meta.Key(mapKey), Value: m.Encode()}
 	if was.Version != 0 {
 		op.Verb, op.Mode, op.Compare = attune.Set, attune.IfCAS, was.CAS

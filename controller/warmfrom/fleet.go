@@ -254,7 +254,10 @@ func (o *Fleet) warm(keys []attune.Key) {
 // that a miss there costs no write.
 func (o *Fleet) warmClaimed(keys []attune.Key) {
 	start, most := time.Now(), o.env.InUse().OpTimeout
-	for round := 0; len(keys) > 0 && round < fillRounds && (round == 0 || most == 0 || time.Since(start) < most); round++ {
+	for round := 0; len(keys) > 0 && round < fillRounds; round++ {
+		if round > 0 && most > 0 && time.Since(start) >= most {
+			return
+		}
 		looks := make([]oldfleet.Request, len(keys))
 		for i, key := range keys {
 			looks[i] = oldfleet.Request{Verb: oldfleet.Look, Key: key.Text}

@@ -305,13 +305,18 @@ func (c *Collector) checkMembers(now time.Duration) {
 	maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
 }
 
+// onlyItemsDiffer reports whether p has the same updates and flushes as this member, and yet other items.
+func (c *Collector) onlyItemsDiffer(p *peers.Peer) bool {
+	return p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell()
+}
+
 // OnDigest is called after each digest of p.
 func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
 	c.unsure = c.unsure || c.expelled[p.ID]
 	switch own := c.state.Replica.Collected(); {
 	case p.Horizon > own:
 		c.committed(p.Horizon, now)
-	case own != 0 && c.SameHorizon(p) && p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell():
+	case own != 0 && c.SameHorizon(p) && c.onlyItemsDiffer(p):
 		// It may be an item that was deleted after the pass had visited it.
 		if now-c.swept >= resweepEvery {
 			c.resweep()

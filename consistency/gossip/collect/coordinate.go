@@ -38,7 +38,9 @@ func (c *Collector) begin(now time.Duration) {
 		return
 	}
 	worth, c.requested = worth || c.requested, false
-	if !worth || !c.state.Synced || c.behind || c.collecting() || c.promise != nil || c.state.Clock.Skewed() {
+	upToDate := c.state.Synced && !c.behind
+	busy := c.collecting() || c.promise != nil
+	if !worth || !upToDate || busy || c.state.Clock.Skewed() {
 		return
 	}
 	f, why := c.proposal(now, st.Tombstones)
@@ -60,9 +62,13 @@ func (c *Collector) begin(now time.Duration) {
 // as this member knows.
 func (c *Collector) coordinator() uint64 {
 	for _, id := range c.peers.Order {
-		if p := c.peers.ByID[id]; p != nil && p.Alive && (p.LastDigest == 0 || p.Ready || !p.Neighbour) {
-			return id
-		} else if id == c.state.ID {
+		if p := c.peers.ByID[id]; p != nil && p.Alive {
+			knownUnready := p.Neighbour && p.LastDigest != 0 && !p.Ready
+			if !knownUnready {
+				return id
+			}
+		}
+		if id == c.state.ID {
 			break
 		}
 	}

@@ -128,7 +128,9 @@ func (k *Core) DeadlineAt(to uint64, timeout time.Duration) int64 {
 	if p == nil {
 		return at
 	}
-	if !p.Neighbour && (p.LastDigest == 0 || now-p.LastDigest > hlc.OffsetTurn) && (p.Asked == 0 || now-p.Asked > peers.DigestEvery) {
+	offsetIsOld := p.LastDigest == 0 || now-p.LastDigest > hlc.OffsetTurn
+	mayAsk := p.Asked == 0 || now-p.Asked > peers.DigestEvery
+	if !p.Neighbour && offsetIsOld && mayAsk {
 		p.Asked = now
 		requestDigest(k.net, p)
 	}

@@ -56,7 +56,10 @@ func (k *Core) Orphaned(waited time.Duration) bool {
 			lowest = lowest && p.ID > k.id
 		}
 	}
-	return (k.state.Written() > 0 && waited > peerWait && !silent) || (waited > orphanedAfter && lowest)
+	if k.state.Written() > 0 && waited > peerWait && !silent {
+		return true
+	}
+	return waited > orphanedAfter && lowest
 }
 
 // Readiness reports whether the initial sync is complete, and whether clients may be served.

@@ -186,8 +186,11 @@ func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 		m := replica.Mark(it.Mark)
 		own, known := here[it.Key]
 		delete(here, it.Key)
-		// Without a local entry, a version up to the horizon would be rejected.
-		if m.Version() > floor && ((known && m.Newer(own)) || (!known && m.Version() > ownHorizon)) {
+		newer := m.Version() > ownHorizon // without a local entry, a version up to the horizon would be rejected
+		if known {
+			newer = m.Newer(own)
+		}
+		if newer && m.Version() > floor {
 			p.wants = append(p.wants, it.Key)
 		}
 	}

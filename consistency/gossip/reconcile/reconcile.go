@@ -211,10 +211,16 @@ func (r *Reconciler) Sync(p *peers.Peer, done func(error)) {
 	}
 }
 
+// sameItems reports whether the last digest of p shows the items and the flushes of this replica.
+func (r *Reconciler) sameItems(p *peers.Peer) bool {
+	return p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell()
+}
+
 // OnDigest processes a digest of p: equal vectors with different sketches or floors, twice
 // in a row, mean that the replicas have diverged.
 func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
-	if !r.state.Synced || p.ReportedHash != r.state.Hash() || (p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell()) || !r.Collector.SameHorizon(p) {
+	sameUpdates := r.state.Synced && p.ReportedHash == r.state.Hash()
+	if !sameUpdates || r.sameItems(p) || !r.Collector.SameHorizon(p) {
 		delete(r.unequal, p.ID)
 		return
 	}
@@ -243,7 +249,7 @@ func (r *Reconciler) Tick(now time.Duration) {
 	p := r.peers.ByID[r.source]
 	r.source = 0
 	// They may have converged.
-	if p != nil && r.usable(p, now) && (p.Hash != r.state.Hash() || p.Cell != r.state.Cell() || p.Floor != r.state.Replica.Floor()) {
+	if p != nil && r.usable(p, now) && (p.Hash != r.state.Hash() || !r.sameItems(p)) {
 		r.begin(p, nil, now)
 	}
 }
@@ -392,8 +398,12 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 	rd := wire.NewReader(body)
 	a, ok := parseAnswer(&rd)
 	p := r.pull
-	if p == nil || from != p.from || a.session != p.session || a.number != p.asked.number || !p.waits ||
-		(kind == wire.FrameRecords) != (p.asked.kind == wire.FrameWant) {
+	if p == nil || !p.waits || from != p.from {
+		return
+	}
+	sameRequest := a.session == p.session && a.number == p.asked.number
+	expectedKind := (kind == wire.FrameRecords) == (p.asked.kind == wire.FrameWant)
+	if !sameRequest || !expectedKind {
 		return // late, or twice
 	}
 	p.waits = false

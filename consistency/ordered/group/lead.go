@@ -110,7 +110,9 @@ func (c *Core) active(id uint64, pr tracker.Progress) bool {
 func (c *Core) best() (best uint64) {
 	var match uint64
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
-		if id != c.cfg.ID && typ == raft.ProgressTypePeer && c.active(id, pr) && pr.Match >= match && c.conf.voter(id) && !c.members.leaves[id] {
+		otherVoter := id != c.cfg.ID && typ == raft.ProgressTypePeer && c.conf.voter(id)
+		available := otherVoter && c.active(id, pr) && !c.members.leaves[id]
+		if available && pr.Match >= match {
 			best, match = id, pr.Match
 		}
 	})

@@ -112,7 +112,9 @@ func (c *Core) learnCommit() {
 		return
 	}
 	c.reads.committed = sentIndex{}
-	if term, _ := c.cfg.Store.Term(k.index); term == k.term && term == c.term && !c.isLeader() && c.soft.Lead != raft.None && !c.outdated {
+	term, _ := c.cfg.Store.Term(k.index)
+	follows := !c.isLeader() && c.soft.Lead != raft.None && !c.outdated
+	if follows && term == k.term && term == c.term {
 		_ = c.raft.Step(&pb.Message{
 			Type: pb.MsgApp.Enum(), From: new(c.soft.Lead), To: new(c.cfg.ID), Term: new(term), LogTerm: new(term), Index: new(k.index), Commit: new(k.index),
 		})

@@ -192,7 +192,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	}
 	ch.Stamp(d.nextVersion(b.now))
 	res.Stamped(&ch)
-	if stores && len(buf) == 0 && len(ch.Item.Value) > 0 && len(buf) < cap(buf) && &ch.Item.Value[0] == &buf[:1][0] {
+	if stores && builtIn(buf, ch.Item.Value) {
 		b.arena = b.arena[:len(b.arena)+len(ch.Item.Value)] // it is in the arena: keep it
 	}
 	d.addStamped(ch, from)
@@ -214,6 +214,11 @@ func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.R
 	}
 	*res = attune.Result{Status: attune.TooLarge}
 	return false
+}
+
+// builtIn reports whether a value begins in the memory of an empty buffer.
+func builtIn(buf, value []byte) bool {
+	return len(value) > 0 && cap(buf) > 0 && &value[0] == &buf[:1][0]
 }
 
 // allocate returns memory at the end of the arena, to build a value in.

@@ -148,6 +148,11 @@ func play(w *world) {
 	time.Sleep(time.Second)
 	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
 	s.load.finish()
+	for _, m := range w.machines {
+		if refused, ok := w.stats(m)["refused_changes"]; ok && refused != "0" {
+			w.t.Errorf("%s committed changes did not hold when %v applied them", refused, m)
+		}
+	}
 	if w.journal.count("all replicas of a shard are lost") > 0 {
 		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
 	}
