@@ -33,8 +33,8 @@ type Call struct {
 
 	Session Session
 	Ops     []Op
-	Res     []Result // of a Write: Res[i] is the result of Ops[i]; of a Recover: Res[0].Item
-	Err     error    // of a Barrier or a Recover
+	Res     []Result // of a Write: Res[i] is the result of Ops[i]; of a ReadRepair: Res[0].Item
+	Err     error    // of a Barrier or a ReadRepair
 
 	Trace *Trace // records the steps of this Call; nil for nearly all
 }

@@ -2,11 +2,11 @@ package cluster
 
 import "fmt"
 
-// shardedKind is announced by the controllers of a cluster with a directory, whose shards may have any
+// shardedKind is announced by the controllers of a cluster with a metadata group, whose shards may have any
 // level. Releases without shards reject it, and give that as the reason.
 const shardedKind = "sharded"
 
-// Sharded reports whether the cluster has a directory, and shards behind ports of their own.
+// Sharded reports whether the cluster has a metadata group, and shards behind ports of their own.
 func (s *identity) Sharded() bool { return s.sharded.Load() }
 
 // SetSharded announces that the cluster is sharded from now on. Peers adopt that, and so do

@@ -16,7 +16,7 @@ import (
 
 // Port connects the replicas of one shard: their frames, calls and streams have handlers of
 // their own. The Port of shard 0 is part of the [Cluster]. It serves a cluster with one shard,
-// and carries what concerns the controllers themselves. [Cluster.OpenPort] opens others.
+// and carries the calls between the controllers themselves. [Cluster.OpenPort] opens others.
 //
 // Replicas are named by their [ReplicaID], but on the Ports of shard 0 and of the metadata group by the id
 // of their controller.
@@ -26,7 +26,7 @@ type Port struct {
 	replicas           atomic.Pointer[map[uint64]uint16] // incarnations by controller; nil if incarnation is 0
 	attempt            uint16                            // see Cluster.OpenMetadata
 	retired            atomic.Bool
-	left               sync.Map // by id of a replica, when it left: time.Time
+	left               sync.Map // when a replica announced that it leaves: time.Time, by replica id
 
 	frames    [256]atomic.Pointer[frameHandler]
 	callees   [256]atomic.Pointer[callHandler]
@@ -41,9 +41,9 @@ type Port struct {
 	running sync.WaitGroup
 }
 
-// Ids of replicas. A controller that gives a shard up and receives it again has lost the writes
-// that its previous replica acknowledged, so the new replica needs another id. Its incarnation
-// number is part of that id.
+// These constants define the id of a replica. A controller that gives a shard up and receives it again has lost the
+// writes that its previous replica acknowledged, so the new replica needs another id. Its incarnation number is part of
+// that id.
 const (
 	incarnationShift = 48
 	maxIncarnation   = 1<<15 - 1
@@ -99,16 +99,16 @@ func (ps *ports) remove(p *Port) {
 	}
 }
 
-// noteID remembers the id of a controller that does not fit into those of its replicas. Data
-// directories of the first release have such ids.
+// noteID remembers a controller id that is too long to fit into a replica id. Data directories of the first release
+// have such ids.
 func (ps *ports) noteID(controller uint64) {
 	if controller > shortMask {
 		ps.longIDs.LoadOrStore(controller&shortMask, controller)
 	}
 }
 
-// OpenPort opens the Port of a replica of a shard, from 1. replicas are the incarnations of all of its
-// replicas by controller; see [Port.SetReplicas]. The caller closes it.
+// OpenPort opens the Port of the local replica of a shard, whose number is at least 1. replicas maps each controller
+// that holds the shard to the incarnation of its replica; see [Port.SetReplicas]. The caller closes the Port.
 func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, error) {
 	if incarnation := replicas[c.o.ID]; shard == 0 || shard == metadataShard || incarnation == 0 || incarnation > maxIncarnation {
 		return nil, fmt.Errorf("no replica of shard %d in incarnation %d is possible", shard, incarnation)
@@ -140,16 +140,15 @@ func newPort(c *Cluster, shard, incarnation uint16) *Port {
 // controller.
 func (p *Port) sole() bool { return p.shard == 0 && !p.cluster.Sharded() }
 
-// Obsolete reports whether the data of the engine on p is of no use to any controller: it is the
-// former shard of a cluster that has several by now, or a shard of a cluster that still has one,
-// or retired.
+// Obsolete reports whether no controller needs the data of the engine on p. That is the case for the former single
+// shard of a cluster that has been resharded, for a new shard of a cluster that has not, and for a retired shard.
 func (p *Port) Obsolete() bool { return p.retired.Load() || (p.shard == 0) == p.cluster.Sharded() }
 
 // Retire records that the shard has no keys any more, and all of its replicas are closed.
 func (p *Port) Retire() { p.retired.Store(true) }
 
-// Leave is [Cluster.Leave] in a cluster with one shard. Otherwise it notifies the other replicas
-// that this one leaves, while its controller stays.
+// Leave announces a departure. In a cluster with one shard it calls [Cluster.Leave]. Otherwise it notifies the other
+// replicas that this one leaves, while its controller stays.
 func (p *Port) Leave(ctx context.Context) error {
 	switch {
 	case p.sole():
@@ -174,8 +173,8 @@ func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, er
 	return nil, nil
 }
 
-// noteConnected takes back the announcements of a controller's replicas that they leave, as it has opened a
-// new connection: gossip may have missed its restart.
+// noteConnected clears the leave announcements of a controller's replicas, because the controller has opened a new
+// connection: gossip may have missed its restart.
 func (c *Cluster) noteConnected(controller uint64) {
 	for _, p := range c.ports.all() {
 		if incarnations := p.replicas.Load(); incarnations != nil {
@@ -187,7 +186,7 @@ func (c *Cluster) noteConnected(controller uint64) {
 }
 
 // Close stops calling handlers, and waits for running ones. The caller must unblock handlers that
-// wait for it. In a cluster with one shard it is [Cluster.Close].
+// wait for it. In a cluster with one shard it calls [Cluster.Close].
 func (p *Port) Close() error {
 	switch {
 	case p.sole():
@@ -219,8 +218,8 @@ func (p *Port) release() {
 	p.onChange.Store(nil)
 }
 
-// SetReady is [Cluster.SetReady] where the controllers have one shard. Where there are more, the
-// controller itself announces whether it serves clients.
+// SetReady calls [Cluster.SetReady] in a cluster with one shard. With several shards it does nothing, as the controller
+// itself announces whether it serves clients.
 func (p *Port) SetReady(ready bool) {
 	if p.sole() {
 		p.cluster.SetReady(ready)
@@ -241,17 +240,17 @@ func (p *Port) SetReplicas(incarnations map[uint64]uint16) {
 // Shard returns the number of the shard.
 func (p *Port) Shard() uint16 { return p.shard }
 
-// IsMetadata reports whether p is the Port of [Cluster.OpenDirectory].
+// IsMetadata reports whether p is the Port of [Cluster.OpenMetadata].
 func (p *Port) IsMetadata() bool { return p.shard == metadataShard }
 
 // Cluster returns the cluster that p belongs to.
 func (p *Port) Cluster() *Cluster { return p.cluster }
 
-// WallClock is [Cluster.WallClock].
+// WallClock returns [Cluster.WallClock].
 func (p *Port) WallClock() time.Time { return p.cluster.WallClock() }
 
-// Members returns the controllers that hold the shard, by name, including this one and dead
-// ones, each with the id of its replica. It expects no more than these.
+// Members returns the controllers that hold the shard, ordered by name, including this one and dead ones. Each has the
+// id of its replica, and its Expect is at most the number of these members.
 func (p *Port) Members() []Member {
 	all := p.cluster.Members()
 	incarnations := p.replicas.Load()
@@ -291,10 +290,10 @@ func (p *Port) Member(id uint64) (Member, bool) {
 	return m, ok
 }
 
-// Reconnect is [Cluster.Reconnect] for the controller of a replica.
+// Reconnect calls [Cluster.Reconnect] for the controller of a replica.
 func (p *Port) Reconnect(id uint64) { p.cluster.Reconnect(p.controller(id)) }
 
-// Abort is [Cluster.Abort] for the controller of a replica.
+// Abort calls [Cluster.Abort] for the controller of a replica.
 func (p *Port) Abort(id uint64) { p.cluster.Abort(p.controller(id)) }
 
 // controller returns the id of the controller that has a replica.
@@ -334,9 +333,9 @@ func (p *Port) down(controller uint64, class Class) {
 }
 
 // Send queues a frame of a kind from [MinKind] on for a peer, and never blocks. The body,
-// at most [MaxFrame] bytes, belongs to cluster from then on and must not change. False: the
-// frame will certainly not be sent, as the peer is unknown or was unreachable a moment ago,
-// or its queue is full. True guarantees nothing. Bulk is for streams only.
+// at most [MaxFrame] bytes, belongs to cluster from then on and must not change. Send returns false if the frame will
+// certainly not be sent: the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true
+// does not guarantee delivery. Bulk is for streams only.
 func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 	checkKind(kind)
 	if class >= Bulk || len(body) > MaxFrame {
@@ -491,8 +490,8 @@ func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
 	return nil
 }
 
-// bounded returns the context of a handler: p's, until a caller's timeout in milliseconds, 0 for
-// none.
+// bounded returns the context for a handler. It ends when p closes, or after the caller's timeout, which is in
+// milliseconds; 0 is no timeout.
 func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return p.ctx, func() {}
@@ -515,6 +514,6 @@ type Replica struct {
 	Returns bool
 }
 
-// ErrForgotten is why a [Replica] that Returns cannot start. Its peers rely on what it has
-// acknowledged, so the controller needs a new incarnation for the shard.
+// ErrForgotten is returned when a [Replica] with Returns set cannot start because its files are missing. Its peers rely
+// on the writes that it has acknowledged, so the controller needs a new incarnation for the shard.
 var ErrForgotten = errors.New("the files of this replica are missing or incomplete")

@@ -44,12 +44,11 @@ var ErrTimeout = failure.BackendTimeout
 
 // Engine implements a level for one shard.
 //
-// Write, Barrier and Recover store their results in the [attune.Call], and block on nothing but
-// locks: neither on peers nor on an external backend. If one returns true, the Call is complete. If
-// it returns false, it calls c.Done once when the Call is complete: from any goroutine, possibly
-// before it has returned, and with locks held, since Done neither blocks nor calls the engine. A
-// Call has one request in progress at a time; until it is complete, the caller neither modifies nor
-// reads the Call.
+// Write, Barrier and ReadRepair store their results in the [attune.Call], and block on nothing but locks: neither on
+// peers nor on an external backend. If one returns true, the Call is complete. If it returns false, it calls c.Done
+// once when the Call is complete: from any goroutine, possibly before it has returned, and with locks held, since Done
+// neither blocks nor calls the engine. A Call has one request in progress at a time; until it is complete, the caller
+// neither modifies nor reads the Call.
 //
 // An engine gives up at c.Deadline, and may do so as soon as c.Ctx ends, as the results are not
 // read any more.

@@ -21,7 +21,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// adminAdapter is the Node as package admin uses it.
+// adminAdapter implements [admin.Controller] for a Node.
 type adminAdapter struct {
 	*Node
 	admin.Keys
@@ -127,6 +127,7 @@ func (n adminAdapter) Collect(s *admin.Scrape) {
 	}
 }
 
+// unprotected lists the ports that accept plain text from other machines; see [config.Config.Unprotected].
 func (n *Node) unprotected() string {
 	return n.env.Config.Unprotected(n.env.Certificates.PlainGossip.Load())
 }

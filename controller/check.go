@@ -28,7 +28,7 @@ func Check(cfg Config) (warnings []string, err error) {
 	return all.Warnings(), nil
 }
 
-// checkFiles is Check without AuthFile.
+// checkFiles checks the settings and the files that they name, except AuthFile.
 func checkFiles(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err

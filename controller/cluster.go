@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/limits"
 )
 
-// openCluster opens the peer port for a cluster of that kind. id is that of this member.
+// openCluster opens the peer port for a cluster of that kind. id identifies this controller in it.
 func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	o := cluster.Options{
 		Sharded: n.env.Config.Sharded(),
@@ -45,7 +45,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 // Fatal delivers the reason why this node cannot continue, if there is one. Close it then.
 func (n *Node) Fatal() <-chan error { return n.env.Fatal() }
 
-// opening returns what Open waits for.
+// opening returns an error that says what Open is waiting for.
 func (n *Node) opening() error {
 	if err := n.shards.Starting(); err != nil {
 		return err

@@ -62,6 +62,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return open(ctx, cfg, l)
 }
 
+// open starts a node with a layout. It starts over if it finds that the cluster has several shards.
 func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) {
 	if err := cfg.Validate(); err != nil { // with the shards that were found
 		return nil, err
@@ -133,17 +134,17 @@ func (n *Node) Ready() error {
 // Addrs lists the client addresses, as bound.
 func (n *Node) Addrs() []string { return n.server.Addrs() }
 
-// AdminAddr is the HTTP address as bound, or "".
+// AdminAddr returns the HTTP address as bound, or "".
 func (n *Node) AdminAddr() string { return n.adminAddr }
 
-// Log is the log of this node: that of its Config, and the events of the web page.
+// Log returns the logger of this node. It writes to Config.Log, and keeps events for the web page.
 func (n *Node) Log() *zap.Logger { return n.env.Log }
 
 // Reloaded records for /config and /metrics that the settings were read again, and why the previous
 // ones stay in use, if they do.
 func (n *Node) Reloaded(err error) { n.admin.Reloaded(err) }
 
-// ShutdownAsked is closed when a client sent `shutdown`, or an operator used `attune leave`.
+// ShutdownAsked returns a channel that is closed when a client sent `shutdown`, or an operator used `attune leave`.
 func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
 func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
@@ -151,8 +152,8 @@ func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
 // Close drains the node, within DrainTimeout and until ctx ends: it accepts no more connections,
 // finishes the commands it received, rejects further ones and closes their connections, then stops
 // the admin API, the engine and the backend. Before all that, a node without a data directory
-// hands over the shards of which it has the last copy, for as long as that makes progress and ctx lasts. The
-// error says what was interrupted or lost.
+// hands over the shards of which it has the last copy, for as long as that makes progress and ctx lasts. The error says
+// what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {
 	lost := n.shards.HandOver(ctx)
 	interrupted := n.server.Drain(ctx, n.awaitForwarded)

@@ -24,7 +24,7 @@ type discovery struct {
 // that its own connection uses.
 type serverList struct{ plain, secure []protocol.Server }
 
-// add adds an address of the setting listen of a controller that is reached at elsewhere.
+// add adds a listen address of a controller. elsewhere is another address of that controller: see reached.
 func (d *serverList) add(addr, elsewhere string) {
 	addr, secure := config.SplitTLS(addr)
 	list := &d.plain
@@ -122,8 +122,8 @@ func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.
 	return append(servers, protocol.Server{Host: host, Port: port})
 }
 
-// reached splits a listen address. If that is every address of its machine, the host is that of
-// elsewhere, at which it was reached.
+// reached splits a listen address into host and port. If the host is a wildcard, it returns the host of elsewhere, an
+// address at which the controller is known to be reachable.
 func reached(addr, elsewhere string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(addr)
 	if ip := net.ParseIP(host); err == nil && (host == "" || (ip != nil && ip.IsUnspecified())) {

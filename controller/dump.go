@@ -36,7 +36,7 @@ func (n *Node) dump(r server.Inspection) {
 		}
 	}
 	r.Stream(func(line func([]byte) error) error {
-		buf := []byte(begin) // with the first line: a list that cannot be made is an error alone
+		buf := []byte(begin) // sent with the first line, so that a failed scan yields only an error
 		var failed error
 		if limit != 0 {
 			err := n.admin.Scan(n.env.Ctx, func(key []byte, it attune.Item) bool {

@@ -14,11 +14,10 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Salvage writes the readable items of an unused data directory as a snapshot by that version of
-// attune. With pebble, dir may be the directory of the backend, or a damaged store that was set
-// aside in it. spec is the URL of the backend; if it is empty, the values are searched where a
-// backend has its data directory by default. report is called with the damages, before anything is
-// written.
+// Salvage writes the readable items of an unused data directory to w as a snapshot, whose header names version as the
+// release. With pebble, dir may be the directory of the backend, or a damaged store that was set aside in it. spec is
+// the URL of the backend; if it is empty, the values are searched where a backend has its data directory by default.
+// report is called with the damages, before anything is written.
 func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report func(damages []string)) error {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
@@ -71,7 +70,8 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 	return out.Close(save.Missing())
 }
 
-// locate returns the directory of the index, and that of the pebble store with the values, or "".
+// locate returns the directory of the index, and the directory of the pebble store with the values; "" if there is no
+// such store.
 func locate(dir, spec string) (index, values string, err error) {
 	if spec != "" {
 		values, _ = kvadapter.PebbleDir(spec)

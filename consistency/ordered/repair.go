@@ -162,7 +162,7 @@ func unavailable(here error, sure bool) error {
 const dueSlack = 20
 
 // Due reports whether an item that is live by Now should have expired. Without writes the log clock
-// stands still for up to [machine.ClockGrain]; Recover advances it.
+// stands still for up to [machine.ClockGrain]; ReadRepair advances it.
 func (e *Engine) Due(expires int64) bool {
 	now := e.Now()
 	return expires > now && expires-now <= 4*machine.ClockGrain &&

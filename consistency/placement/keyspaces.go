@@ -17,7 +17,7 @@ type Space struct {
 	First int `json:"first"`
 }
 
-// Numbers returns those of the shards.
+// Numbers returns the numbers of the keyspace's shards.
 func (s *Space) Numbers() (numbers []int) {
 	for i := range s.Shards {
 		numbers = append(numbers, s.First+i)
@@ -25,7 +25,8 @@ func (s *Space) Numbers() (numbers []int) {
 	return numbers
 }
 
-// Spaces are in the order of a complete [keyspace.Table].
+// Spaces lists the keyspaces of a cluster in the order of a complete [keyspace.Table]. The last is the default
+// keyspace.
 type Spaces []Space
 
 // Of returns the keyspace of a key.
@@ -56,7 +57,7 @@ func (all Spaces) OfShard(shard int) *Space {
 	return nil
 }
 
-// Numbers returns those of all shards, in ascending order.
+// Numbers returns the numbers of all shards, in ascending order.
 func (all Spaces) Numbers() (numbers []int) {
 	for i := range all {
 		numbers = append(numbers, all[i].Numbers()...)
@@ -77,23 +78,24 @@ func (all Spaces) Table() (t keyspace.Table) {
 type Migration struct {
 	ID      uint64   `json:"id"` // the Epoch in which it began
 	Prefix  string   `json:"prefix"`
-	Spaces  Spaces   `json:"keyspaces"` // after it
+	Spaces  Spaces   `json:"keyspaces"` // the keyspaces after the migration
 	Members []uint64 `json:"members"`   // the ids of all controllers, in ascending order
-	Step    int      `json:"step"`      // that they are to take, from 0
+	Step    int      `json:"step"`      // the step that the members are to execute, from 0
 }
 
-// Outcome is the end of a change of the keyspaces.
+// Outcome is the result of a change of the keyspaces that has ended.
 type Outcome struct {
 	ID    uint64 `json:"id"`              // the Epoch in which it began
-	Error string `json:"error,omitempty"` // why it has no effect
+	Error string `json:"error,omitempty"` // why it failed; empty if it took effect
 }
 
 const (
-	maxNumber  = 16384 // of a shard
-	maxHistory = 1000
+	maxNumber  = 16384 // the highest number of a shard
+	maxHistory = 1000  // the most checksums in Map.History
 )
 
-// Space returns the keyspace that has a shard, or will after the migration; nil if it is retired.
+// Space returns the keyspace that has a shard, or that will have it after the migration. It returns nil if the shard is
+// retired.
 func (m *Map) Space(shard int) *Space {
 	s := m.Spaces.OfShard(shard)
 	if s == nil && m.Migration != nil {
@@ -110,13 +112,14 @@ func (m *Map) Wanted(shard int) int {
 	return 0
 }
 
-// Migrates reports whether the migration of m takes a key to another shard.
+// Migrates reports whether the migration of m moves a key to another shard. m must have a migration.
 func (m *Map) Migrates(key []byte) bool {
 	return m.Spaces.Of(key).First != m.Migration.Spaces.Of(key).First
 }
 
-// Change returns the Map with a complete table that differs in the keyspace with a prefix: at once or,
-// if keys need other shards for it, with a Migration. now is in unix milliseconds.
+// Change returns the Map that follows m when the keyspace with prefix changes. t is the complete new table. If keys
+// must move to other shards, the result has a Migration; otherwise the change is already in effect. now is in unix
+// milliseconds. It is an error if the cluster has used up its shard numbers.
 func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64) (*Map, error) {
 	next := m.clone()
 	next.Epoch++
@@ -155,7 +158,7 @@ func (m *Map) allot(t keyspace.Table) Spaces {
 	return all
 }
 
-// End returns the Map after its migration, which takes effect unless it has failed.
+// End returns the Map after its migration. The migration takes effect if failed is nil.
 func (m *Map) End(failed error) *Map {
 	next := m.clone()
 	next.Epoch++
@@ -173,6 +176,7 @@ func (m *Map) End(failed error) *Map {
 	return next
 }
 
+// adopt makes all the current keyspaces, and records their settings in History.
 func (m *Map) adopt(all Spaces) {
 	m.Spaces = all
 	m.Version++
@@ -181,7 +185,7 @@ func (m *Map) adopt(all Spaces) {
 			m.History = append(slices.Clip(m.History), m.checksum(setting))
 		}
 	}
-	if over := len(m.History) - maxHistory; over > 0 { // the first are likely to be in files still
+	if over := len(m.History) - maxHistory; over > 0 { // keep the oldest: configuration files may still have them
 		m.History = slices.Delete(m.History, maxHistory/2, maxHistory/2+over)
 	}
 }
@@ -206,8 +210,8 @@ func (m *Map) AdmitsTags(noTags bool) error {
 	return nil
 }
 
-// Admits returns why a controller with these settings was meant for another cluster, or nil. What the
-// cluster had earlier will do: else a change would keep controllers from restarting.
+// Admits returns an error if a controller with these settings was meant for another cluster. Settings that the cluster
+// had earlier are accepted: otherwise a change would keep controllers from restarting.
 func (m *Map) Admits(t keyspace.Table, level string, shards int) error {
 	const hint = "; attune keyspace shows and changes those of the cluster"
 	switch own, rest := t.Complete(level, shards), m.Spaces.Of(nil); {

@@ -1,10 +1,10 @@
-// Package placement decides which controllers hold which shard of a cluster. It is pure: a [Map]
-// and what is known of the controllers give the next Map. It changes as little as its bounds ask
-// for, as each replica that moves is copied over the network.
+// Package placement decides which controllers hold which shard of a cluster. It is pure: it computes the next [Map]
+// from the current one and the state of the controllers. It changes as little as its constraints require, as each
+// replica that moves is copied over the network.
 //
-// The bounds, the first the most important: no shard has two replicas on one controller; each has
+// The constraints, in order of priority: no shard has two replicas on one controller; each has
 // as many as are wanted, or one per controller if there are fewer; they are in as many zones as
-// possible; no controller holds over one more than another.
+// possible; the numbers of replicas on any two controllers differ by at most one.
 //
 // A controller that does not respond may be serving clients elsewhere. So its assignments are replaced, but they stay
 // in the Map until there is evidence that their data is gone, or was handed over.
@@ -22,21 +22,21 @@ import (
 type Map struct {
 	Epoch    uint64  `json:"epoch"`    // grows by one with each change
 	Replicas int     `json:"replicas"` // wanted of each shard, unless its keyspace sets a number
-	Shards   []Shard `json:"shards"`   // from number 1; zero where one is retired
-	// Leaving are the names of controllers that are to hold nothing any more.
+	Shards   []Shard `json:"shards"`   // shard n is at index n-1; zero if it is retired
+	// Leaving are the names of controllers whose replicas are to move to other controllers.
 	Leaving []string `json:"leaving,omitempty"`
 
 	// NoTags is set if braces in a key do not select its shard. It never changes.
 	NoTags bool `json:"no_tags,omitempty"`
 
 	Spaces    Spaces     `json:"keyspaces"`
-	Version   uint64     `json:"version"` // of Spaces, from 1
-	History   []uint32   `json:"history"` // checksums of all settings that Spaces have matched
-	Migration *Migration `json:"migration,omitempty"`
-	Last      Outcome    `json:"last,omitzero"`
+	Version   uint64     `json:"version"`             // of Spaces, from 1
+	History   []uint32   `json:"history"`             // checksums of all settings that Spaces have matched
+	Migration *Migration `json:"migration,omitempty"` // the change in progress; nil if there is none
+	Last      Outcome    `json:"last,omitzero"`       // of the last change that has ended
 }
 
-// Shard is a part of the keys.
+// Shard lists the replicas of one shard.
 type Shard struct {
 	Assignments    []Assignment `json:"seats,omitempty"`    // the first one should lead
 	InitialMembers []Assignment `json:"founders,omitempty"` // the first members of its group
@@ -45,12 +45,12 @@ type Shard struct {
 	Incarnations   uint16       `json:"lives,omitempty"`    // the newest Incarnation
 	// Survivor is the Incarnation of the assignment that continues without a quorum, by [Map.Recover]; else 0.
 	Survivor uint16 `json:"survivor,omitempty"`
-	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, and has not failed since; else 0. It
-	// still counts as a member: the other one of two does not continue without it.
+	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, and has not failed since;
+	// otherwise 0. It still counts as a member: in a group of two, the other replica does not continue without it.
 	Source uint16 `json:"source,omitempty"`
 }
 
-// Assignment is a replica.
+// Assignment places one replica of a shard on a controller.
 type Assignment struct {
 	Name        string `json:"name"` // of the controller
 	ID          uint64 `json:"id"`   // of the controller
@@ -62,14 +62,14 @@ type Assignment struct {
 type Controller struct {
 	Name  string
 	ID    uint64
-	Zone  string
-	Alive bool
-	// Replace means that its replicas are to be replaced: it has been away for long, or is leaving.
+	Zone  string // its failure domain; empty if it has none
+	Alive bool   // it responds
+	// Replace means that its replicas are to be replaced: it has been unreachable for too long, or is leaving.
 	Replace bool
-	// Unreachable means that it does not respond. Where the replicas of a shard need a quorum, the other
-	// one of two cannot continue alone, and does not wait until this controller is Gone.
+	// Unreachable means that it does not respond. Where the replicas of a shard need a quorum, the other replica of two
+	// cannot continue alone, so this controller is replaced there before Replace is set.
 	Unreachable bool
-	// Exited means that its process has announced its end. Silence does not show that.
+	// Exited means that its process has announced its exit. A lack of responses does not prove an exit.
 	Exited bool
 	// Stopping means that it is about to exit, and to lose its replicas.
 	Stopping bool
@@ -79,13 +79,13 @@ type Controller struct {
 	Durable bool
 }
 
-// State is that of a replica.
+// State is the state of a replica, as its controller reports it.
 type State uint8
 
 // The states of a replica.
 const (
 	Absent   State = iota // it does not run
-	Filling               // it does not have everything yet
+	Filling               // it does not have all data yet
 	Serving               // it answers clients
 	Stalled               // it has the data, and does not answer clients: mostly it lacks a quorum
 	Lost                  // its controller runs, and has lost its files
@@ -100,7 +100,7 @@ const (
 	maxOutgoing = 16
 )
 
-// New returns the Map of a new cluster with a complete table, over the controllers that take replicas.
+// New returns the Map of a new cluster with a complete table, over the controllers that accept replicas.
 // It has no assignments if there are none. now is in unix milliseconds.
 func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64) *Map {
 	p := founder(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
@@ -125,8 +125,8 @@ func (m *Map) SkipIncarnations(n uint16) {
 }
 
 // Next returns the Map that should follow m, or m itself. stateOf returns the state of a replica;
-// shard is a number from 1. A shard with a replica that is still being filled, or that is leaving,
-// does not change, but for replicas whose controller is gone. now is in unix milliseconds.
+// shard is a number from 1. A shard with a replica that is still being filled, or that is outgoing, does not change,
+// except that replicas of lost controllers are replaced. now is in unix milliseconds.
 func (m *Map) Next(cs []Controller, stateOf func(shard int, s Assignment) State, now int64) *Map {
 	next := m.clone()
 	p := planner{m: next, stateOf: stateOf, now: now}
@@ -182,7 +182,7 @@ func (m *Map) Recover(survivors map[int]Assignment, cs []Controller, now int64) 
 	return p.m
 }
 
-// All returns the assignments of a shard, and behind them those that were given up.
+// All returns the assignments of a shard, followed by the outgoing ones.
 func (sh *Shard) All() []Assignment { return slices.Concat(sh.Assignments, sh.Outgoing) }
 
 // Members returns the assignments that a group must not continue without: Assignments, and the Source.
@@ -198,18 +198,18 @@ func (sh *Shard) forget(which func(Assignment) bool) {
 	}
 }
 
-// Refounded reports whether the shard was founded anew while an earlier replica, which is still listed, was
+// Refounded reports whether the shard was bootstrapped again while an earlier replica, which is still listed, was
 // unreachable.
 func (sh *Shard) Refounded() bool {
 	return len(sh.InitialMembers) > 0 && slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.Incarnation < sh.InitialMembers[0].Incarnation })
 }
 
-// Moving reports whether a replica that was given up may still run.
+// Moving reports whether any shard has an outgoing replica, which may still run.
 func (m *Map) Moving() bool {
 	return slices.ContainsFunc(m.Shards, func(sh Shard) bool { return len(sh.Outgoing) > 0 })
 }
 
-// Controllers returns one assignment of each controller that has any, or has given one up.
+// Controllers returns one assignment of each controller that has any, outgoing ones included.
 func (m *Map) Controllers() (assignments []Assignment) {
 	seen := make(map[uint64]bool)
 	for i := range m.Shards {
@@ -222,10 +222,10 @@ func (m *Map) Controllers() (assignments []Assignment) {
 	return assignments
 }
 
-// Held returns how many replicas a controller has.
+// Held returns how many replicas are assigned to a controller. Outgoing ones do not count.
 func (m *Map) Held(name string) int { return held(m.Shards, name) }
 
-// HeldOf is Held of one keyspace.
+// HeldOf returns how many replicas of one keyspace are assigned to a controller.
 func (m *Map) HeldOf(s *Space, name string) int { return held(m.Shards[s.First-1:][:s.Shards], name) }
 
 func held(shards []Shard, name string) (n int) {
@@ -243,7 +243,7 @@ func held(shards []Shard, name string) (n int) {
 func (m *Map) Encode() []byte {
 	b, err := json.Marshal(m)
 	if err != nil {
-		panic(err) // it has nothing that JSON lacks
+		panic(err) // all fields of a Map can be encoded
 	}
 	return b
 }

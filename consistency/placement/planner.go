@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// planner changes a Map.
+// planner changes a Map. In its methods, i is the index of a shard in Map.Shards, and n is an index in the Assignments
+// of that shard.
 type planner struct {
 	m       *Map
 	stateOf func(shard int, s Assignment) State
 	now     int64
 	cs      []Controller
-	held    map[string]int // assignments by controller
-	filling map[string]int // those of them that do not serve yet
+	held    map[string]int // number of assignments, by the name of the controller
+	filling map[string]int // how many of these do not serve yet
 	changed bool
 }
 
@@ -23,6 +24,7 @@ func founder(m *Map, cs []Controller, now int64) *planner {
 	return p
 }
 
+// look sorts the controllers by name, and counts their assignments.
 func (p *planner) look(cs []Controller) {
 	p.cs = slices.SortedFunc(slices.Values(cs), func(a, b Controller) int { return cmp.Compare(a.Name, b.Name) })
 	p.held, p.filling = make(map[string]int), make(map[string]int)
@@ -45,7 +47,8 @@ func (p *planner) controller(name string) *Controller {
 	return nil
 }
 
-// found gives a shard its first replicas, which have no data yet. before are the assignments that stay listed.
+// found bootstraps a shard: it assigns its first replicas, which have no data yet. before becomes its list of outgoing
+// assignments.
 func (p *planner) found(i int, before []Assignment) {
 	sh := &p.m.Shards[i]
 	for _, s := range sh.Assignments {
@@ -79,7 +82,7 @@ func (p *planner) destroyed(i int, s Assignment) bool {
 	case c == nil:
 		return false
 	case c.ID != s.ID:
-		return c.Alive // else this may be news of an earlier process
+		return c.Alive // otherwise c may describe an earlier process
 	}
 	state := p.stateOf(i+1, s)
 	return state == Lost || state == Released || (c.Exited && !s.Durable)
@@ -101,7 +104,7 @@ func (p *planner) forget() {
 	}
 }
 
-// source returns the assignment that Source names, unless that is gone or its controller is away.
+// source returns the assignment that Source names, unless it is no longer listed or its controller is unreachable.
 func (p *planner) source(sh *Shard) (Assignment, bool) {
 	for _, s := range sh.Outgoing {
 		if c := p.controller(s.Name); s.Incarnation == sh.Source && c != nil && !c.Unreachable {
@@ -111,8 +114,9 @@ func (p *planner) source(sh *Shard) (Assignment, bool) {
 	return Assignment{}, false
 }
 
-// revert gives the source of a move its assignment back if it has lost its quorum, and no assignment has the data. Then it
-// may continue alone: the member that it lacks has not, as it was the Source all the time.
+// revert gives the source of a move its assignment back if it has lost its quorum and no assigned replica has the data.
+// The source may then continue alone: the missing member cannot have done so, as the source counted as a member all the
+// time.
 func (p *planner) revert(i int) {
 	sh := &p.m.Shards[i]
 	source, moving := p.source(sh)
@@ -129,7 +133,7 @@ func (p *planner) revert(i int) {
 	p.held[source.Name]++
 }
 
-// refound founds a shard anew if none of its replicas can be the source of others, and reports whether
+// refound bootstraps a shard again if none of its replicas can be the source of others, and reports whether
 // it did. With a quorum that needs evidence, as two groups would both serve. Replicas that gossip are also
 // given up after a long silence: they stay listed, and merge with the new ones if they return.
 func (p *planner) refound(i int, gossips bool) bool {
@@ -154,7 +158,7 @@ func (p *planner) refound(i int, gossips bool) bool {
 	return true
 }
 
-// restore replaces the replicas that are lost, and adds those that lack.
+// restore replaces the replicas that are lost, and adds those that are missing.
 func (p *planner) restore() {
 	for i := range p.m.Shards {
 		sh, space := &p.m.Shards[i], p.m.Space(i+1)
@@ -212,7 +216,8 @@ func (p *planner) voters(i int) (n int) {
 	return n
 }
 
-// rescue gives a replica to a controller that stays, even to a new one, if only controllers that stop have one.
+// rescue moves a replica to a controller that stays, even to a new one, if all running replicas of the shard are on
+// controllers that are stopping.
 func (p *planner) rescue(i int) {
 	sh := &p.m.Shards[i]
 	stops := func(s Assignment) bool { return p.runs(s) && p.controller(s.Name).Stopping }
@@ -249,7 +254,7 @@ func (p *planner) spreadZones() {
 	}
 }
 
-// fresh reports whether the zone of c has no replica of sh but assignment n.
+// fresh reports whether the zone of c has no replica of sh, not counting assignment n.
 func (p *planner) fresh(sh *Shard, n int, c *Controller) bool {
 	return c.Zone != "" && !slices.ContainsFunc(sh.Assignments, func(s Assignment) bool {
 		other := p.controller(s.Name)
@@ -266,7 +271,7 @@ func (p *planner) survives(i, n int) bool {
 	})
 }
 
-// most is how many replicas a shard can have now.
+// most returns how many replicas a shard can have with the current controllers.
 func (p *planner) most(i int) (n int) {
 	for _, c := range p.cs {
 		if c.AcceptsReplicas && !c.Replace {
@@ -276,8 +281,8 @@ func (p *planner) most(i int) (n int) {
 	return max(min(n, p.m.Wanted(i+1)), 1)
 }
 
-// settled reports whether all replicas of a shard serve whose controllers are alive, and none that was given
-// up runs. At least one must serve: a planner that hears from none cannot know which of them still has the data.
+// settled reports whether all replicas of a shard on live controllers serve, and no outgoing replica runs. At least one
+// must serve: without a report from any, the planner cannot know which of them still has the data.
 func (p *planner) settled(i int) bool {
 	sh := &p.m.Shards[i]
 	unready := func(s Assignment) bool {
@@ -293,7 +298,7 @@ func (p *planner) best(sh *Shard, n int) *Controller {
 	return p.bestOf(sh, n, func(c *Controller) bool { return c.AcceptsReplicas })
 }
 
-// bestOf is best among some controllers.
+// bestOf is like best, but chooses from the controllers for which among returns true.
 func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *Controller) {
 	better := func(c, than *Controller) bool {
 		if inNewZone := p.fresh(sh, n, c); inNewZone != p.fresh(sh, n, than) {
@@ -320,7 +325,7 @@ func (sh *Shard) has(c *Controller) bool {
 		slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.ID == c.ID })
 }
 
-// serves reports whether one of some assignments of a shard does.
+// serves reports whether any of the given assignments of a shard is serving.
 func (p *planner) serves(i int, assignments []Assignment) bool {
 	return slices.ContainsFunc(assignments, func(s Assignment) bool { return p.stateOf(i+1, s) == Serving })
 }
@@ -336,7 +341,7 @@ func (p *planner) add(sh *Shard) bool {
 	return true
 }
 
-// put gives an assignment to a controller.
+// put replaces assignment n by a new one on c.
 func (p *planner) put(sh *Shard, n int, c *Controller) {
 	p.release(sh, sh.Assignments[n])
 	sh.forget(func(s Assignment) bool { return s.Name == c.Name }) // its data is lost
@@ -347,13 +352,14 @@ func (p *planner) put(sh *Shard, n int, c *Controller) {
 	p.changed = true
 }
 
-// drop takes an assignment away.
+// drop removes assignment n without a replacement.
 func (p *planner) drop(sh *Shard, n int) {
 	p.release(sh, sh.Assignments[n])
 	sh.Assignments = slices.Delete(sh.Assignments, n, n+1)
 	p.changed = true
 }
 
+// release makes an assignment outgoing. It becomes the Source if it runs and there is none yet.
 func (p *planner) release(sh *Shard, s Assignment) {
 	if s == (Assignment{}) {
 		return
@@ -365,8 +371,8 @@ func (p *planner) release(sh *Shard, s Assignment) {
 	}
 }
 
-// spare returns the assignment that a shard with too many replicas needs least: one that does not run, or else
-// that on the fullest controller, and not the first.
+// spare returns the index of the assignment that a shard with too many replicas needs least: one that does not run, or
+// else the one on the fullest controller. A running first assignment is kept, as it should lead.
 func (p *planner) spare(sh *Shard) (n int) {
 	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
 		return absent
@@ -415,8 +421,8 @@ func (p *planner) move() (shard, n int, to *Controller) {
 	return 0, 0, nil
 }
 
-// unevenFirst returns the numbers of all shards, first of the keyspace of which one controller holds
-// most more than another: shards of different keyspaces differ in size.
+// unevenFirst returns the numbers of all shards, ordered by keyspace. The keyspace in which from exceeds to by the most
+// replicas comes first, because shards of different keyspaces differ in size.
 func (p *planner) unevenFirst(from, to string) (numbers []int) {
 	more := func(s Space) int { return p.m.HeldOf(&s, from) - p.m.HeldOf(&s, to) }
 	for _, s := range slices.SortedStableFunc(slices.Values(p.m.Spaces), func(a, b Space) int { return more(b) - more(a) }) {
@@ -450,8 +456,8 @@ func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 		}) >= zones(zone)
 }
 
-// spreadLeads has each controller lead about as many shards as the others, by the order of assignments,
-// which costs nothing.
+// spreadLeads has each controller lead about as many shards as the others, by reordering assignments, which copies no
+// data.
 func (p *planner) spreadLeads() {
 	leads := make(map[string]int)
 	for i := range p.m.Shards {

@@ -41,7 +41,7 @@ type Explanation struct {
 	Get        string `json:"get"`              // at the controller asked: hit, miss, refused
 	Why        string `json:"why"`
 
-	forgets bool // a lost value is a miss although a peer may have it: see gossip.Engine.Recover
+	forgets bool // a lost value is a miss although a peer may have it: see gossip.Engine.ReadRepair
 }
 
 // Copy is the state of a key on one controller, or why it is unknown.

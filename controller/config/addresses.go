@@ -35,6 +35,7 @@ func commas(a string) string {
 	return ""
 }
 
+// checkAddr returns an error unless a is host:port or unix:PATH.
 func checkAddr(a string) error {
 	network, address := SplitAddr(a)
 	if network == "unix" {
@@ -111,8 +112,8 @@ func (c *Config) SingleFamily(addr string) (network string) {
 	return "tcp6"
 }
 
-// ListenAlso is the first address of clients that speaks TLS if the first of all does not, or
-// the other way round; empty if there is none.
+// ListenAlso returns the first listen address that differs from Listen[0] in whether it uses TLS, or "" if there is
+// none.
 func (c *Config) ListenAlso() string {
 	_, first := SplitTLS(c.Listen[0])
 	for _, a := range c.Listen {

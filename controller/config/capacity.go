@@ -19,7 +19,7 @@ const (
 	peerMemory = 192 << 20
 	// codeMemory is the part of baseMemory that the Go runtime does not count.
 	codeMemory = 32 << 20
-	// overheadPercent is the memory of the process for 100 bytes of items or caches.
+	// overheadPercent is how many bytes the process uses for each 100 bytes of items or caches.
 	overheadPercent = 115
 )
 

@@ -25,7 +25,7 @@ const MemcachedVersion = "1.6.45"
 // MaxMaxItemSize is the largest value of Config.MaxItemSize.
 const MaxMaxItemSize = 128 << 20
 
-// Setting is one of the operator's choices.
+// Setting is the name and the value of a setting, as /config shows it.
 type Setting = admin.Setting
 
 // Config is the configuration of a Node. The zero value of a field is its default where the comment
@@ -40,7 +40,7 @@ type Config struct {
 	Listen []string
 	// SocketMode has the permissions of the Unix sockets in Listen; 0 leaves them to the umask.
 	SocketMode fs.FileMode
-	// ListenTLS names the files for that which differ from those of TLS, and TLSClients says
+	// ListenTLS names the TLS files for Listen, where they differ from the field TLS. TLSClients says
 	// whether clients need a certificate.
 	ListenTLS  tlsfiles.Names
 	TLSClients TLSClients
@@ -53,7 +53,7 @@ type Config struct {
 	// AdminTokenFile names the file of the token that requests to Admin need to change something,
 	// or to read keys or values; empty: none is needed.
 	AdminTokenFile string
-	// AdminHosts are host names under which Admin is reached, beyond those that it knows.
+	// AdminHosts are host names under which Admin is reached, in addition to those that the controller knows itself.
 	AdminHosts []string
 	// AdminReadTokenFile names the file of the token for all other requests to Admin but /healthz
 	// and /readyz; empty: none is needed.
@@ -126,7 +126,7 @@ type Config struct {
 	MaxItemSize int
 	// MaxConns bounds client connections; further ones receive an error and are closed.
 	MaxConns int
-	// MaxConnsPerAddress bounds those from one address; 0 is no limit.
+	// MaxConnsPerAddress bounds the client connections from one IP address; 0 is no limit.
 	MaxConnsPerAddress int
 	// Threads is the number of event loops that serve connections, on systems that have them; 0 is
 	// GOMAXPROCS, which the process may set to the same number. Fewer loops use less CPU per
@@ -154,6 +154,7 @@ type Config struct {
 	// Settings are the source of this Config, for /config.
 	Settings []Setting
 
+	// Log receives the log of the controller. It must not be nil.
 	Log *zap.Logger
 	// LogLevel, if set, can be read and changed at /loglevel on Admin.
 	LogLevel *zap.AtomicLevel
@@ -172,7 +173,7 @@ type Config struct {
 	Hooks Hooks
 }
 
-// Default is the configuration of `attune serve` without flags.
+// Default returns the configuration of `attune serve` without flags.
 func Default() Config {
 	return Config{
 		Name:            "n1",

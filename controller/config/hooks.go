@@ -14,7 +14,7 @@ type Hooks struct {
 	SocketCalls int
 	// Wrap, if set, replaces each engine.
 	Wrap func(consistency.Engine) consistency.Engine
-	// Net has all listeners, and the connections to peers.
+	// Net, if set, replaces the network for all listeners and for the connections to peers.
 	Net cluster.Network
 	// AfterStep is called after each step, counted from 0, that this controller takes as the
 	// coordinator of a resharding or as a part of a migration. The change waits until it returns.

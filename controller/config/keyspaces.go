@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Sharded reports whether the cluster has a directory, as far as that is known at the start.
+// Sharded reports whether the cluster has a metadata group, as far as that is known at the start.
 func (c *Config) Sharded() bool { return c.FoundShards || c.Shards > 1 || len(c.Keyspaces) > 0 }
 
 // Table returns the keyspaces of a new cluster.
@@ -24,7 +24,7 @@ func (c *Config) Backends() map[string]string {
 	return all
 }
 
-// EvictionOf returns the policy of a keyspace.
+// EvictionOf returns the eviction policy of a keyspace: its own, or else the controller's.
 func (c *Config) EvictionOf(k *keyspace.Keyspace) Eviction {
 	if own, err := ParseEviction(k.Eviction); err == nil {
 		return own
@@ -71,13 +71,14 @@ func (c *Config) CheckKeyspaces(t keyspace.Table, replicas int) error {
 	return nil
 }
 
+// LevelOf returns the consistency level of a keyspace.
 func LevelOf(s *placement.Space) consistency.Level {
 	level, _ := consistency.ParseLevel(s.Level) // package keyspace has checked it
 	return level
 }
 
-// DiskShare returns the fraction of its backend's size that a keyspace has. Those with the same backend divide it
-// as they divide memory.
+// DiskShare returns the fraction of its backend's size that a keyspace has. Keyspaces with the same backend divide it
+// in the ratio of their memory shares.
 func DiskShare(t keyspace.Table, k *keyspace.Keyspace) float64 {
 	own := t.Share(k)
 	all := own

@@ -7,8 +7,8 @@ import (
 	"github.com/attunekv/attune/internal/users"
 )
 
-// KeyspacesMistake returns why text, from which Keyspaces was parsed, is hardly what the operator
-// meant, or nil.
+// KeyspacesMistake returns an error if text, from which Keyspaces was parsed, is valid but probably not what the
+// operator meant. It also fails if AuthFile cannot be read.
 func (c *Config) KeyspacesMistake(text string) error {
 	isUser, err := c.knownUsers()
 	if err != nil {

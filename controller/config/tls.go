@@ -15,15 +15,16 @@ const (
 	TLSOff     = "off"
 	TLSAccept  = "accept"  // TLS and plain text, while some still use plain text
 	TLSRequire = "require" // plain text is refused
-	TLSMutual  = "mutual"  // and so are clients without a certificate: for Admin
+	TLSMutual  = "mutual"  // clients also need a certificate; only for Admin
 )
 
 // PortTLS is how one port speaks TLS.
 type PortTLS struct {
 	Mode  string         // empty is TLSOff
-	Files tlsfiles.Names // those not named are Config.TLS
+	Files tlsfiles.Names // empty names default to Config.TLS
 }
 
+// On reports whether the port accepts TLS.
 func (p *PortTLS) On() bool { return p.Mode != "" && p.Mode != TLSOff }
 
 // Plain reports whether plain text is accepted.
@@ -56,8 +57,8 @@ func (c *Config) validateTLS() error {
 	return nil
 }
 
-// Unprotected lists the ports that other machines reach and that take plain text, in a line;
-// empty: there are none. plainGossip says that the gossip keys allow plain text.
+// Unprotected lists, in one line, the ports that other machines can reach and that accept plain text. It returns "" if
+// there are none. plainGossip says that the gossip keys allow plain text.
 func (c *Config) Unprotected(plainGossip bool) string {
 	var ports []string
 	add := func(setting, addr string, plain bool) {
@@ -87,12 +88,14 @@ func onlyLocal(addr string) bool {
 // TLSClients says whether clients need a certificate.
 type TLSClients uint8
 
+// The values of TLSClients.
 const (
 	NoCertificate       TLSClients = iota // none is requested
 	OptionalCertificate                   // verified if presented
-	RequireCertificate
+	RequireCertificate                    // the handshake fails without a valid one
 )
 
+// Auth returns the corresponding policy of package tls.
 func (c TLSClients) Auth() tls.ClientAuthType {
 	return [...]tls.ClientAuthType{tls.NoClientCert, tls.VerifyClientCertIfGiven, tls.RequireAndVerifyClientCert}[c]
 }

@@ -15,23 +15,25 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-// Later is an engine that answers when it likes: at once, before its call has
-// returned, a moment after, or some time after.
+// Later wraps an engine, and completes each request at a random time: synchronously, by calling Done before the method
+// returns, from another goroutine, or after a delay.
 type Later struct {
 	consistency.Engine
-	Fails   int            // of a hundred requests
-	Delay   time.Duration  // at least
+	Fails   int            // the percentage of requests that fail with ErrMoody
+	Delay   time.Duration  // the least time until a request completes
 	waiting sync.WaitGroup // requests not answered
 	changed atomic.Bool    // a request was changed while the engine owned it
 }
 
 var (
+	// ErrMoody is the error of the requests that a Later fails on purpose.
 	ErrMoody   = errors.New("not today")
 	laterSeed  = maphash.MakeSeed()
 	laterDelay = 300 * time.Microsecond
 )
 
-// AnswerLater is a Hooks.Wrap for an engine that answers later.
+// AnswerLater returns a function for [config.Hooks.Wrap] that wraps each engine in a Later. The Later is checked when
+// the test ends.
 func AnswerLater(t testing.TB) func(consistency.Engine) consistency.Engine {
 	return func(e consistency.Engine) consistency.Engine {
 		l := &Later{Engine: e}
@@ -40,7 +42,8 @@ func AnswerLater(t testing.TB) func(consistency.Engine) consistency.Engine {
 	}
 }
 
-// Check is to be called when the node is closed.
+// Check returns a function that fails the test if a request was modified while the engine owned it. Call that function
+// after the node is closed.
 func (e *Later) Check(t testing.TB) func() {
 	return func() {
 		if e.changed.Load() {
@@ -49,6 +52,7 @@ func (e *Later) Check(t testing.TB) func() {
 	}
 }
 
+// Write executes or fails the writes of c at a random time.
 func (e *Later) Write(c *attune.Call) bool {
 	return e.answer(c, func(failed error) {
 		if failed == nil {
@@ -61,6 +65,7 @@ func (e *Later) Write(c *attune.Call) bool {
 	})
 }
 
+// Barrier passes or fails a barrier at a random time.
 func (e *Later) Barrier(c *attune.Call) bool {
 	return e.answer(c, func(failed error) {
 		c.Err = failed
@@ -70,6 +75,7 @@ func (e *Later) Barrier(c *attune.Call) bool {
 	})
 }
 
+// ReadRepair executes or fails a read repair at a random time.
 func (e *Later) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	return e.answer(c, func(failed error) {
 		c.Err = failed
@@ -125,33 +131,34 @@ func sumOf(c *attune.Call) uint64 {
 	return h.Sum64()
 }
 
+// Close waits for the requests in progress, and closes the wrapped engine.
 func (e *Later) Close() error {
 	e.waiting.Wait()
 	return e.Engine.Close()
 }
 
-// Held is an engine that answers when the test says so.
+// Held wraps an engine, and holds each request until the test completes it.
 type Held struct {
 	consistency.Engine
-	Asked     chan *HeldCall
-	Unhealthy error
-	Skew      int64 // of its clock, milliseconds
-	Mute      bool  // Close completes no call
+	Asked     chan *HeldCall // receives each request; see Next
+	Unhealthy error          // what Health returns
+	Skew      int64          // added to the clock, in milliseconds
+	Mute      bool           // Close completes no call
 
 	mu  sync.Mutex
 	due map[*HeldCall]bool // not answered; guarded by mu
 }
 
-// HeldCall is a request under way.
+// HeldCall is a request that a Held has not completed yet.
 type HeldCall struct {
 	e    *Held
 	Call *attune.Call
-	Kind string // write, barrier or recover
+	Kind string // "write", "barrier", or "recover" for ReadRepair
 	do   func()
 }
 
-// Hold has the node of cfg answer when the test says so. The engine is there once the
-// node is.
+// Hold sets the hooks of cfg so that the node's engine is wrapped in the returned Held. Its field Engine is set when
+// the node opens.
 func Hold(cfg *config.Config) *Held {
 	h := &Held{Asked: make(chan *HeldCall, 1000), due: make(map[*HeldCall]bool)}
 	cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
@@ -170,23 +177,28 @@ func (e *Held) hold(c *attune.Call, kind string, do func()) bool {
 	return false
 }
 
+// Write holds the request, with the kind "write".
 func (e *Held) Write(c *attune.Call) bool {
 	return e.hold(c, "write", func() { e.Engine.Write(c) })
 }
 
+// Barrier holds the request, with the kind "barrier".
 func (e *Held) Barrier(c *attune.Call) bool {
 	return e.hold(c, "barrier", func() { e.Engine.Barrier(c) })
 }
 
+// ReadRepair holds the request, with the kind "recover".
 func (e *Held) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	return e.hold(c, "recover", func() { e.Engine.ReadRepair(c, key, lost) })
 }
 
+// Now returns the time of the wrapped engine plus Skew, in unix milliseconds.
 func (e *Held) Now() int64 { return e.Engine.Now() + e.Skew }
 
+// Health returns Unhealthy.
 func (e *Held) Health() error { return e.Unhealthy }
 
-// Close answers what it owes, as an engine may.
+// Close fails the requests that are still held, unless Mute is set, and closes the wrapped engine.
 func (e *Held) Close() error {
 	e.mu.Lock()
 	due := e.due
@@ -200,14 +212,14 @@ func (e *Held) Close() error {
 	return e.Engine.Close()
 }
 
-// Answer carries the request out.
+// Answer executes the request on the wrapped engine, and completes it.
 func (h *HeldCall) Answer() {
 	h.do()
 	h.Call.Session.Seen++
 	h.Finish(nil)
 }
 
-// Finish says that the request was carried out, or failed.
+// Finish completes the request without executing it. Unless err is nil, the request fails with it.
 func (h *HeldCall) Finish(err error) {
 	if err != nil {
 		h.Call.Err = err
@@ -221,7 +233,7 @@ func (h *HeldCall) Finish(err error) {
 	h.Call.Done()
 }
 
-// Next is the next request the engine is asked.
+// Next waits for the next request and returns it. It fails the test if none arrives, or one of another kind.
 func (e *Held) Next(t testing.TB, kind string) *HeldCall {
 	t.Helper()
 	select {
@@ -236,7 +248,7 @@ func (e *Held) Next(t testing.TB, kind string) *HeldCall {
 	}
 }
 
-// Quiet wants the engine asked nothing more.
+// Quiet fails the test if a request has arrived that Next has not returned.
 func (e *Held) Quiet(t testing.TB) {
 	t.Helper()
 	select {
@@ -246,8 +258,11 @@ func (e *Held) Quiet(t testing.TB) {
 	}
 }
 
-// Prompt answers later, but before the call returns.
+// Prompt wraps an engine, and reports each write and barrier as asynchronous, but calls Done before it returns.
 type Prompt struct{ consistency.Engine }
 
-func (e *Prompt) Write(c *attune.Call) bool   { e.Engine.Write(c); c.Done(); return false }
+// Write executes the writes of c, calls c.Done, and returns false.
+func (e *Prompt) Write(c *attune.Call) bool { e.Engine.Write(c); c.Done(); return false }
+
+// Barrier passes a barrier, calls c.Done, and returns false.
 func (e *Prompt) Barrier(c *attune.Call) bool { e.Engine.Barrier(c); c.Done(); return false }

@@ -44,8 +44,7 @@ func (c *Certificates) Check(context.Context) error {
 	return err
 }
 
-// OfPort returns the TLS files of a port: those in own, and the shared ones for the rest. They stay
-// open until close.
+// OfPort returns the TLS files of a port: those in own, and the shared ones for the rest. They stay open until Close.
 func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	names := own.Or(c.cfg.TLS)
 	if c.cfg.PeerTLS.On() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
@@ -57,7 +56,8 @@ func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	return c.Files(names)
 }
 
-// Files is ofPort without the shared ones, for backends.
+// Files returns the TLS files with exactly these names, and opens them at the first call. Unlike OfPort it does not add
+// the shared files, so backends use it.
 func (c *Certificates) Files(names tlsfiles.Names) (*tlsfiles.Files, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,6 +102,7 @@ func (c *Certificates) Refresh() string {
 	return "OK"
 }
 
+// Close stops watching the files.
 func (c *Certificates) Close() {
 	if f := c.gossipKeys.Load(); f != nil {
 		f.Close()
@@ -126,7 +127,7 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	if c.cfg.GossipKeyFile == "" {
 		return nil
 	}
-	// watchGossipKeys reads them again when there is a cluster to use them.
+	// WatchGossipKeys reads them again when there is a cluster to use them.
 	f, err := filewatch.Open(func(raw [][]byte) (err error) {
 		o.GossipKeys, err = cluster.ParseGossipKeys(userinput.Text(raw[0]))
 		return err
@@ -138,7 +139,7 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	return nil
 }
 
-// WatchGossipKeys keeps the gossip keys of a cluster in sync with their file, until close.
+// WatchGossipKeys keeps the gossip keys of a cluster in sync with their file, until Close.
 func (c *Certificates) WatchGossipKeys(of *cluster.Cluster) error {
 	if c.cfg.GossipKeyFile == "" {
 		return nil

@@ -18,25 +18,27 @@ import (
 // Env is what all parts of a controller share: settings, log, lifetime, cluster, the budget,
 // certificates and traces. It refers to none of the parts.
 type Env struct {
-	Config  config.Config // at the start; see inUse
+	Config  config.Config // as at the start; InUse has the reloaded settings
 	Log     *zap.Logger
 	Started time.Time
-	Budget  *budget.Budget
-	// Cluster is set while the engine still joins or bootstraps it, and later.
+	Budget  *budget.Budget // bounds the memory for work in progress
+	// Cluster is set when the peer port opens, before the engine has joined or bootstrapped the cluster. It stays nil
+	// if the controller is alone.
 	Cluster atomic.Pointer[cluster.Cluster]
 
-	Ctx        context.Context // ends with the controller; commands use it
-	Cancel     context.CancelCauseFunc
-	Background sync.WaitGroup          // goroutines that end with ctx
-	Opened     atomic.Bool             // Open is done: before, only the admin address answers
+	Ctx        context.Context         // ends with the controller; commands use it
+	Cancel     context.CancelCauseFunc // ends Ctx
+	Background sync.WaitGroup          // goroutines that end with Ctx
+	Opened     atomic.Bool             // controller.Open is done: before, only the admin address answers
 	Draining   atomic.Bool             // new commands are rejected
-	abortOpen  context.CancelCauseFunc // ends Open
+	abortOpen  context.CancelCauseFunc // ends controller.Open
 
 	Certificates *Certificates
 	Tracing      tracing
-	Events       admin.Events // of log
+	Events       admin.Events // recent lines of Log, for the web page
 
-	// Keys that were read by a fallback, and reads that found an expired item.
+	// FallbackReads counts the keys that were read by a fallback, and ExpiredReads the reads that found an expired
+	// item.
 	FallbackReads, ExpiredReads atomic.Uint64
 
 	conf          atomic.Pointer[config.Config]
@@ -91,7 +93,7 @@ func (e *Env) Refresh() {
 // Fatal delivers the reason why the controller cannot continue, if there is one.
 func (e *Env) Fatal() <-chan error { return e.fatal }
 
-// InUse returns the configuration in use: that of Open, or of the last Update. It is never
+// InUse returns the configuration in use: the one passed to New, or the result of the last Update. It is never
 // modified; callers that need two values of it call this once.
 func (e *Env) InUse() *config.Config { return e.conf.Load() }
 
@@ -106,7 +108,7 @@ func (e *Env) MonitorFatal(fatal <-chan error) {
 	})
 }
 
-// MustStop delivers a reason on Fatal, and aborts Open if it is still in progress.
+// MustStop delivers a reason on Fatal, and aborts controller.Open if it is still in progress.
 func (e *Env) MustStop(err error) {
 	e.abortOpen(err)
 	select {
@@ -123,7 +125,7 @@ func (e *Env) AwaitResume() {
 	}
 }
 
-// Sleep waits, and returns false if ctx ends first.
+// Sleep waits for d, and returns false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

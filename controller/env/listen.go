@@ -12,7 +12,8 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// Listen opens the address of a setting, on the network that the controller uses.
+// Listen opens a listener at addr, on the simulated network if the hooks have one. setting is the name of the flag that
+// addr comes from, for error messages.
 func (e *Env) Listen(addr, setting string) (net.Listener, error) {
 	if e.Config.Hooks.Net != nil {
 		return e.Config.Hooks.Net.Listen(addr)
@@ -20,13 +21,14 @@ func (e *Env) Listen(addr, setting string) (net.Listener, error) {
 	return Listen(addr, setting)
 }
 
-// Listen opens an address of a setting.
+// Listen opens a listener at addr, which is host:port or unix:PATH. setting is the name of the flag that addr comes
+// from, for error messages.
 func Listen(addr, setting string) (net.Listener, error) {
 	network, address := config.SplitAddr(addr)
 	return ListenOn(network, address, setting)
 }
 
-// ListenOn is listen for the arguments of net.Listen. A unix socket on which no process answers was
+// ListenOn is like [Listen], but takes the arguments of net.Listen. A unix socket on which no process answers was
 // left by a killed one, and is replaced.
 func ListenOn(network, address, setting string) (net.Listener, error) {
 	l, err := net.Listen(network, address)
@@ -104,7 +106,7 @@ func (c *eitherConn) Read(p []byte) (int, error) {
 
 func (c *eitherConn) Write(p []byte) (int, error) { return c.inner.Write(p) }
 
-// ConnectionState is that of a tls.Conn, for the log of admin requests.
+// ConnectionState returns the TLS state for the log of admin requests. It is zero for plain text.
 func (c *eitherConn) ConnectionState() tls.ConnectionState {
 	if secure, ok := c.inner.(*tls.Conn); ok {
 		return secure.ConnectionState()

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 )
 
-// logSample is the LogSample in use.
+// logSample applies the current [config.LogSample] to the log.
 type logSample struct {
 	sampler atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
 	in      config.LogSample             // the sampler's rule; used only by the goroutine that calls set

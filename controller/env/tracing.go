@@ -19,7 +19,7 @@ import (
 type Tracer struct {
 	exporter *otlp.Exporter
 	endpoint string
-	sample   float64 // of the commands of clients
+	sample   float64 // the fraction of client commands that are traced
 }
 
 // tracing holds the tracer in use.
@@ -96,7 +96,7 @@ func (tr *tracing) Exporter() func(*attune.Trace) {
 	return nil
 }
 
-// NewTrace begins a trace.
+// NewTrace begins a trace. keep, which may be nil, is called with it when it has ended.
 func (tr *tracing) NewTrace(name string, keep func(*attune.Trace)) *attune.Trace {
 	t := attune.NewTrace(name, keep)
 	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: tr.cfg.Level.String()})
@@ -113,8 +113,8 @@ func (tr *tracing) Begin(t *Tracer, shard int, op *attune.Op, ops int) *attune.T
 	return trace
 }
 
-// aboutOps adds the attributes of a request with a number of ops to a trace. op is the first. Of
-// its key it adds only a keyed hash, as keys may contain personal data.
+// aboutOps adds the attributes of a request with a number of ops to a trace. op is the first. It adds only a keyed hash
+// of the key, as keys may contain personal data.
 func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 	t.About = append(t.About,
 		attune.Attr{Key: "attune.verb", Value: verbNames[op.Verb]},
@@ -125,7 +125,7 @@ func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 	}
 }
 
-// TraceFor begins a trace of a peer's request to a shard, under its span.
+// TraceFor begins a trace of a peer's request to a shard, under its span. It returns nil if nothing is exported.
 func (tr *tracing) TraceFor(shard int, span attune.SpanContext, ops []attune.Op) *attune.Trace {
 	keep := tr.Exporter()
 	if keep == nil || len(ops) == 0 {

@@ -66,7 +66,8 @@ func LiveMembers(c *cluster.Cluster) []cluster.Member {
 	return slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return !m.Alive || m.Cluster == 0 })
 }
 
-// Older are the peers that have recently turned out to run an earlier release. The zero value has none.
+// Older is the set of peers that were recently found to run an earlier release. The zero value is empty. It is safe for
+// concurrent use.
 type Older struct {
 	found sync.Map // time.Time, by id
 }

@@ -11,12 +11,12 @@ import (
 
 // Rule is what a port or a request demands of a read, beyond its keyspace. The zero value demands nothing.
 type Rule struct {
-	// Level replaces that of the keyspace, if HasLevel is set.
+	// Level replaces the level of the keyspace, if HasLevel is set.
 	Level    consistency.Level
 	HasLevel bool
 	// WantsAge asks for the age of the replica in the response.
 	WantsAge bool
-	// Meta is set if the response can have flags.
+	// Meta is set for a meta command, whose response can have flags.
 	Meta bool
 	// After is a cas value that the result must not be older than; 0 is none.
 	After uint64
@@ -52,8 +52,8 @@ func (r *Rule) set(name, value string) (known bool, err error) {
 	return true, err
 }
 
-// WithHint returns the rule with the options of a P token. Unknown ones may be meant for a proxy, and
-// are ignored, as memcached does.
+// WithHint returns the rule with the options of a P token. Unknown ones may be meant for a proxy, and are ignored, as
+// memcached does. An invalid value of a known option is an error.
 func (r Rule) WithHint(hint []byte) (Rule, error) {
 	for option := range strings.SplitSeq(string(hint), ",") {
 		name, value, _ := strings.Cut(option, "=")
@@ -72,7 +72,8 @@ func SplitOptions(addr string) (bare, options string) {
 	return addr, ""
 }
 
-// OfPort returns the rule of an address of the setting listen.
+// OfPort returns the rule that the options of a listen address set. Options other than read and max-staleness, and
+// invalid values, are errors.
 func OfPort(addr string) (r Rule, err error) {
 	_, options := SplitOptions(addr)
 	for option := range strings.SplitSeq(options, "&") {

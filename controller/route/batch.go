@@ -113,7 +113,7 @@ func (b *Batch) Start(end int, trace *attune.Trace) {
 // Running reports whether a round was started and not collected yet.
 func (b *Batch) Running() bool { return b.running }
 
-// answered is the Done of all sub-batches.
+// answered is the Done callback of all sub-batches.
 func (b *Batch) answered() {
 	if b.waiting.Add(-1) == 0 {
 		b.done()
@@ -149,7 +149,7 @@ func (b *Batch) Step(now time.Time) bool {
 	}
 }
 
-// blockingBatch is a Batch whose owner has a goroutine of its own.
+// blockingBatch is a Batch whose owner has a goroutine of its own, and so may block.
 type blockingBatch struct {
 	*Batch
 	again chan struct{}
@@ -222,7 +222,8 @@ func (b *Batch) Has(index int) bool {
 	return b != nil && index < len(b.slots) && b.slots[index].sub != nil
 }
 
-// Result returns the result of a command, and the time of its shard in unix milliseconds.
+// Result returns the result of a command, and the time of its shard in unix milliseconds. The result is valid until
+// ReleaseBefore releases it.
 func (b *Batch) Result(index int) (res *attune.Result, now int64) {
 	if b.Has(index) {
 		at := b.slots[index]

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 )
 
-// Gate is where the commands of clients enter. It has the router that they use, and holds them during the
+// Gate is the entry point for the commands of clients. It provides the router that they use, and holds them during the
 // cutover of their keys to other shards. A connection is inside from the first command that it executes until it
 // waits for its client: a client that does not read must not keep the gate from closing.
 type Gate struct {
@@ -25,7 +25,7 @@ type Gate struct {
 
 	mu      sync.Mutex
 	only    *placement.Map // the state is for the keys that migrate in it; nil: for all
-	waiting []func()       // continue the connections that are held
+	waiting []func()       // callbacks that continue the held connections
 }
 
 // GateState is what a gate does with commands.
@@ -45,7 +45,8 @@ func NewGate() *Gate {
 	return g
 }
 
-// Use makes clients use a router. While they are served, the gate must hold all of their commands for that.
+// Use makes clients use a router. Once clients are served, it may be called only while the gate holds all of their
+// commands.
 func (g *Gate) Use(rt *Router) { g.router.Store(rt) }
 
 // Router returns the router that clients use.
@@ -74,7 +75,8 @@ func (g *Gate) concernsLocked(op *attune.Op) bool {
 	return op != nil && (g.only == nil || op.Verb == attune.Flush || g.only.Migrates(op.Key.Text))
 }
 
-// AwaitEmpty returns when all commands that passed the gate before it closed have completed.
+// AwaitEmpty returns when all commands that passed the gate before it closed have completed. It returns the cause of
+// ctx if that ends first.
 func (g *Gate) AwaitEmpty(ctx context.Context) error {
 	for i := range g.inside {
 		for g.inside[i].connections.Load() > 0 {
@@ -93,7 +95,7 @@ type Pass struct {
 	inside  bool
 }
 
-// NewPass returns the pass of a connection. Those that one thread serves should have the same stripe.
+// NewPass returns the pass of a connection. Connections that one thread serves should have the same stripe.
 func (g *Gate) NewPass(stripe int) Pass {
 	return Pass{gate: g, counter: &g.inside[stripe%len(g.inside)].connections}
 }
@@ -102,8 +104,8 @@ func (g *Gate) NewPass(stripe int) Pass {
 func (p *Pass) Inside() bool { return p.inside }
 
 // Enter admits the commands of a pipeline from index from up to index to, and returns the end of those that may be
-// executed. If there are none, the connection stays outside and state says why. If that is gateHolding, done is
-// called when it should try again.
+// executed. If there are none, the connection stays outside and state says why. In the state GateHolding, done is
+// called when the connection should try again.
 func (p *Pass) Enter(commands shard.Pipeline, from, to int, done func()) (end int, state GateState) {
 	if !p.inside {
 		p.inside = true

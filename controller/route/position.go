@@ -8,24 +8,24 @@ import (
 	"github.com/attunekv/attune/internal/prefetch"
 )
 
-// Positions holds what a connection has seen of each shard, at the levels that need it. The zero value is that
-// of a new connection.
+// Positions holds how far a connection has read and written in each shard, at the levels that need it. The zero value
+// suits a new connection.
 type Positions struct {
 	byShard []position
 }
 
-// position is what a connection has seen of a shard.
+// position is how far a connection has read and written in one shard.
 type position struct {
-	// Session is that of the engine at linearizable and sequential.
+	// Session is the connection's session in the engine, at linearizable and sequential.
 	attune.Session
 	// At causal and eventual, holder is the controller whose replica the connection has used last, and until
-	// is a time of that replica's clock after which it has not, in unix milliseconds.
+	// is an upper bound on the time of that use, by the replica's clock in unix milliseconds.
 	holder uint64
 	until  int64
 }
 
-// usedAnother reports whether the connection has last used another replica than that of a controller. That
-// controller must first catch up, or the connection would miss its own writes.
+// usedAnother reports whether the connection last used the replica of a controller other than the given one. The given
+// controller must then catch up first, or the connection would miss its own writes.
 func (p *position) usedAnother(than uint64) bool { return p.holder != 0 && p.holder != than }
 
 func (all *Positions) of(number int) position {
@@ -53,7 +53,7 @@ func (all *Positions) Prefetch(number int) {
 }
 
 // BeginLocal reports whether a connection may execute its commands on a local replica without a Batch, and
-// returns its session in the engine of that. The connection calls EndLocal afterwards.
+// returns its session in the replica's engine. The connection calls EndLocal afterwards.
 func (rt *Router) BeginLocal(all *Positions, sh *shard.Shard) (session attune.Session, ok bool) {
 	at := all.of(sh.Number)
 	return at.Session, !at.usedAnother(rt.id)

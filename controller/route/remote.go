@@ -88,8 +88,8 @@ func (rt *Router) retry(ctx context.Context, failed uint64, sub *subBatch) {
 	}
 }
 
-// Holders returns the controllers that hold a shard, ready ones first; for a local shard, only this
-// controller.
+// Holders returns the ids of the controllers that hold a shard, ready ones first. For a local shard it returns only
+// this controller.
 func (rt *Router) Holders(number int) []uint64 {
 	table := rt.Table()
 	if table.Local[number] != nil {
@@ -194,9 +194,9 @@ func failCall(ctx context.Context, subs []*subBatch, err error) (left []*subBatc
 	return left
 }
 
-// call sends a request to a controller, and waits for the response. It stops waiting for a peer that has
-// fallen silent: at once if the sub-batches may be repeated elsewhere, else as soon as the peer would not begin to
-// execute them any more.
+// call sends a request to a controller, and waits for the response. It stops waiting for a peer that no longer
+// responds: at once if the sub-batches may be repeated elsewhere, else as soon as the peer would not begin to execute
+// them any more.
 func (rt *Router) call(ctx context.Context, to uint64, request []byte, subs []*subBatch) ([]byte, error) {
 	if to == rt.id { // the shard became local meanwhile
 		return rt.ServeExecute(ctx, to, request)

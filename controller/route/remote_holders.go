@@ -31,7 +31,7 @@ const (
 	verdictStopping
 )
 
-// stoppingFor is how long a controller that has said that it is stopping is asked last.
+// stoppingFor is how long a controller is tried after the ready ones, once it has responded that it is stopping.
 const stoppingFor = 5 * time.Second
 
 // clockAge is the age at which a clock estimate is replaced even by a worse one. At six times that
@@ -63,8 +63,8 @@ func (h *holderStates) stops(id uint64) bool {
 	return !at.IsZero() && time.Since(at) < stoppingFor
 }
 
-// holderDeadline returns the deadline of a holder, which is a fifth of the remaining time before that of
-// the sender. So the holder's own error arrives in time, and one that hangs costs less than op-timeout.
+// holderDeadline returns the deadline for a holder: the sender's deadline less a fifth of the remaining time. So the
+// holder's own error arrives in time, and a holder that hangs costs less than op-timeout.
 func holderDeadline(deadline time.Time) time.Time { return deadline.Add(-time.Until(deadline) / 5) }
 
 // appendDeadline begins a request to a controller.

@@ -14,13 +14,15 @@ import (
 // executeLimit bounds a request, in bytes. A command that exceeds the input buffer is a batch of its own.
 const executeLimit = config.MaxMaxItemSize + 1<<20
 
-// shardResponse is what serveExecute has done with one shard of a request.
+// shardResponse is the outcome of ServeExecute for one shard of a request.
 type shardResponse struct {
 	sub     *subBatch // nil if nothing is executed
 	refusal uint64    // the status in that case
 }
 
-// ServeExecute executes commands that a peer has forwarded for local shards.
+// ServeExecute executes commands that a peer has forwarded for local shards, and returns the response. It handles
+// wire.CallExecute, whose format is in remote_wire.go. It returns [ErrBadRequest] for a malformed request, and
+// failure.Timeout if ctx ends first.
 func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
 	rt.executing.Add(1)
 	defer rt.executing.Add(-1)

@@ -14,14 +14,14 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// At causal and eventual a connection may change to another replica of a shard only if that has all which
-// the connection has written or read at the former one. Its controller asks the new holder before it sends
-// the commands. If the holder cannot be sure, the connection is closed: a new one has no history.
+// At causal and eventual a connection may change to another replica of a shard only if the new replica has all data
+// that the connection has written or read at the former one. Its controller asks the new holder before it sends the
+// commands. If the holder cannot be sure, the connection is closed: a new one has no history.
 
 // switchRequest is an element of the request of wire.CallSwitch.
 type switchRequest struct {
 	Shard int `json:"shard"`
-	// From and Until are those of the connection's position.
+	// From and Until are the fields holder and until of the connection's position.
 	From  uint64 `json:"from"`
 	Until int64  `json:"until"`
 }
@@ -112,15 +112,15 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 	return verdicts, nil
 }
 
-// catchUp reports whether a local replica has all that the replica of the controller before had at a time of
-// its clock. It fetches what is missing from those that respond.
+// catchUp reports whether a local replica has all writes that the replica of the controller before had at the time
+// until, by that replica's clock. It fetches missing writes from the replicas that respond.
 func (rt *Router) catchUp(ctx context.Context, sh *shard.Shard, before uint64, until int64) bool {
 	g, _ := sh.Gossiping()
 	if g.Covers(before, until) {
 		return true
 	}
 	if m, _ := rt.c.Member(before); m.Left || rt.c.Responds(before) {
-		// The rest of op-timeout is for the other way, and for the command.
+		// The rest of op-timeout is for AwaitCover, and for the command.
 		if shard.AwaitBarrier(ctx, rt.env.InUse().OpTimeout/2, func(c *attune.Call) bool { return g.CatchUp(c, m.Name) }) == nil {
 			return true
 		}

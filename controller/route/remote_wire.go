@@ -28,7 +28,7 @@ import (
 //
 // A shard that has executed nothing ends after anchored. [holderState] explains the first line of both messages.
 //
-// A request whose sub-batches have more than batchSize ops, or an [allowance] that matters, is a bounded one. It
+// A request whose sub-batches have more than shard.BatchSize ops, or an [allowance] that matters, is a bounded one. It
 // has boundedMark before the first shard, and the allowance after the rules of each. In its response, the number of
 // results precedes their length. The first releases reject it as malformed, and execute nothing.
 
@@ -51,6 +51,8 @@ const (
 )
 
 var (
+	// ErrBadRequest is returned for a forwarded request that cannot be decoded. Nothing was executed. Senders compare
+	// its text, so that must not change.
 	ErrBadRequest  = errors.New("malformed request for commands")
 	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
 )
@@ -67,7 +69,8 @@ func needBounds(subs []*subBatch) bool {
 	})
 }
 
-// sendable returns how many ops of the sub-batch a request has. Its owner adds the others to a later round.
+// sendable returns how many ops of the sub-batch fit into a request. The owner of the batch adds the others to a later
+// round.
 func (sub *subBatch) sendable(bounded bool) int {
 	if bounded {
 		return len(sub.ops)
@@ -95,7 +98,7 @@ func (sub *subBatch) appendRequest(request []byte, to uint64, bounded bool) []by
 	return request
 }
 
-// shardRequest is what appendRequest writes.
+// shardRequest is one shard of a request, as appendRequest encodes it.
 type shardRequest struct {
 	number    int
 	session   attune.Session

@@ -30,7 +30,7 @@ type Router struct {
 	c          *cluster.Cluster
 	id         uint64 // of this controller
 	peers      holderStates
-	unbounded  peers.Older    // that reject bounded requests
+	unbounded  peers.Older    // peers that reject bounded requests
 	forwarding sync.WaitGroup // requests to peers
 	executing  atomic.Int64   // requests of peers
 }
@@ -66,7 +66,7 @@ func (rt *Router) Executing() int { return int(rt.executing.Load()) }
 func (rt *Router) Wait() { rt.forwarding.Wait() }
 
 // ExecuteAll executes writes of different keys in the shards of a keyspace, which clients need not use yet. It
-// returns an error if one fails, or takes longer than timeout. A flush and [versionKey] go to every shard.
+// returns an error if one fails, or takes longer than timeout. A flush and [shard.VersionKey] go to every shard.
 func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) error {
 	batch := rt.newBlockingBatch()
 	newest := make(map[int]*subBatch)

@@ -18,8 +18,8 @@ const (
 	reusedBytes = 128 << 10
 )
 
-// subBatch has those commands of a batch that are for one shard, in their order, and keeps the results. The
-// next op to execute is that at index len(results).
+// subBatch holds the commands of a batch that are for one shard, in their order, and keeps the results. The next op to
+// execute is at index len(results).
 type subBatch struct {
 	number     int
 	gossips    bool     // the level of the shard is causal or eventual
@@ -29,7 +29,7 @@ type subBatch struct {
 	rules      []readrule.Rule // of ops
 	allowance  allowance
 
-	local   *shard.Shard // that executes it; nil if it is forwarded
+	local   *shard.Shard // the replica that executes it; nil if it is forwarded
 	exec    shard.Executor
 	scratch shard.Scratch
 	waits   waitsFor
@@ -44,7 +44,7 @@ type subBatch struct {
 	forwarded atomic.Bool // a peer executes it; ended is set before this is cleared
 }
 
-// waitsFor is what the executor of a sub-batch has begun.
+// waitsFor is the kind of request that the executor of a sub-batch is waiting for.
 type waitsFor uint8
 
 const (
@@ -57,7 +57,7 @@ const (
 type allowance struct {
 	bounded bool
 	first   bool // the first command does not count
-	bytes   int  // that are left
+	bytes   int  // what is left of the allowance
 }
 
 var subBatches = sync.Pool{New: func() any { return new(subBatch) }}
@@ -79,7 +79,7 @@ func (sub *subBatch) add(op *attune.Op, rule readrule.Rule) {
 	sub.ops, sub.rules = append(sub.ops, *op), append(sub.rules, rule)
 }
 
-// OpAt implements Pipeline.
+// OpAt implements [shard.Pipeline].
 func (sub *subBatch) OpAt(i int) (*attune.Op, bool) {
 	if i >= len(sub.ops) {
 		return nil, false

@@ -20,7 +20,7 @@ type Table struct {
 	Local []*shard.Shard
 
 	holders [][]uint64 // of shard i+1: the controllers that may have a replica, the best first
-	limits  bool
+	limits  bool       // see HasLimits
 }
 
 // Sharded reports whether keys are divided by a map.
@@ -32,7 +32,8 @@ func (t *Table) HasLimits() bool { return t.limits }
 // Holders returns the ids of the controllers that may have a replica of a shard.
 func (t *Table) Holders(number int) []uint64 { return t.holders[number-1] }
 
-// Route returns the shard of key if it is local, and sets the hash of the key if it has none.
+// Route returns the local replica of the key's shard, or nil if there is none. It sets the hash of the key if it has
+// none.
 func (t *Table) Route(key *attune.Key) *shard.Shard {
 	t.Root.SetHash(key)
 	return t.Local[t.Number(key)]
@@ -86,8 +87,8 @@ func (t *Table) Number(key *attune.Key) int {
 	return t.numberIn(t.Map.Spaces.Of(key.Text), key)
 }
 
-// numberIn is number within a keyspace. Keys with the same text in braces are in the same shard,
-// unless the cluster has no tags.
+// numberIn returns the number of the key's shard in the keyspace s. Keys with the same text in braces are in the same
+// shard, unless the cluster has no tags.
 func (t *Table) numberIn(s *placement.Space, key *attune.Key) int {
 	t.Root.SetHash(key)
 	h := key.Hash

@@ -25,6 +25,7 @@ func (srv *Server) TryListen(context.Context) error {
 	return nil
 }
 
+// OpenListeners opens the client addresses, and starts to accept connections.
 func (srv *Server) OpenListeners(context.Context) error {
 	for _, a := range srv.env.Config.Listen {
 		l, err := srv.listenClients(a)

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Writes that wait for a quorum take the longer the more of them there are. If all were begun at once, they
+// Writes that wait for a quorum take longer as their number grows. If all were begun at once, they
 // would all time out, after their work was done. So batches are admitted up to a window of bytes, which shrinks
 // when they take too much of op-timeout.
 
@@ -23,7 +23,7 @@ const (
 	leastWindow, firstWindow = 1 << 20, 4 << 20
 )
 
-// window is a queue whose limit follows the time that batches take.
+// window is a queue whose limit adapts to the latency of batches.
 type window struct {
 	queue
 	bytes budget.Account

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Every connection may have a batch of batchSize commands, and highWater bytes of results. Where a batch
+// Every connection may have a batch of shard.BatchSize commands, and highWater bytes of results. Where a batch
 // costs a round trip to a peer, a session borrows memory for a longer one from the budget for replies. If
 // that is used up, the session takes more round trips.
 
@@ -48,7 +48,7 @@ func (s *session) repay(bytes int) {
 
 // batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch is not empty.
 func (s *session) batchesCostRoundTrips() bool {
-	if !s.routed || s.old != nil { // oldReads has room for batchSize commands
+	if !s.routed || s.old != nil { // oldReads has room for shard.BatchSize commands
 		return false
 	}
 	if table := s.gate.Table(); !table.Sharded() {

@@ -11,8 +11,7 @@ import (
 // firstRead is how much a connection reads before it takes a workspace.
 const firstRead = smallIn
 
-// serveConn does the I/O of a session on its own goroutine, on systems without epoll; otherwise see
-// loop.
+// serveConn does the I/O of a session on its own goroutine. It is used where there are no event loops: see [loop].
 func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 	s := srv.connSession(stripe)
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()

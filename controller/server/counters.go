@@ -14,7 +14,7 @@ import (
 // Counter identifies a figure that sessions count.
 type Counter uint8
 
-// The counters.
+// The counters of `stats`. [Counter.String] returns their names there.
 const (
 	CmdGet Counter = iota
 	CmdSet
@@ -94,7 +94,7 @@ func classOf(op *attune.Op) class {
 type counters struct {
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
-		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // as those of admin.Latencies
+		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bounds of admin.Latencies
 		sum     atomic.Uint64                           // nanoseconds
 	}
 	_ [64]byte
@@ -154,7 +154,7 @@ func (t *tally) flush(c *counters, took time.Duration) {
 	}
 }
 
-// flushCounts is flush without the latencies, which are unknown until the responses are written.
+// flushCounts adds the tally to the stripe, except the latencies, which are unknown until the responses are written.
 func (t *tally) flushCounts(c *counters) {
 	for t.dirty != 0 {
 		i := bits.TrailingZeros32(t.dirty)

@@ -103,7 +103,7 @@ func (s *session) refuse(r *protocol.Request, err error) {
 	s.respond(r, &attune.Result{Status: attune.Failed, Err: err})
 }
 
-// read is executeOp for a read of a local shard.
+// read implements executeOp for a read of a local shard.
 func (s *session) read(r *protocol.Request) bool {
 	sh := s.current()
 	if s.tracer != nil {
@@ -120,7 +120,7 @@ func (s *session) read(r *protocol.Request) bool {
 	return true
 }
 
-// write is executeOp for a write to a local shard. The first of consecutive writes executes all of them.
+// write implements executeOp for a write to a local shard. The first of consecutive writes executes all of them.
 func (s *session) write(r *protocol.Request) bool {
 	if s.unanswered == 0 && !s.executeWrites() {
 		return false
@@ -135,8 +135,8 @@ func (s *session) write(r *protocol.Request) bool {
 	return true
 }
 
-// executeWrites executes the writes of the batch from next on, and reports whether their results are there. Commands
-// that need no engine may be between them.
+// executeWrites executes the writes of the batch from next on, and reports whether their results are available.
+// Commands that need no engine may be between them.
 func (s *session) executeWrites() bool {
 	sh := s.current()
 	s.exec.BeginWrites(sh, shard.MaxWriteResults)

@@ -6,7 +6,7 @@ import "github.com/attunekv/attune/protocol"
 // refresh_certs.
 type Inspector func(Inspection)
 
-// Inspection is such a command, with the means to respond to it.
+// Inspection is a command for an [Inspector], with the methods to respond to it.
 type Inspection struct {
 	*protocol.Request
 	s *session

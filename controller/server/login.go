@@ -114,8 +114,8 @@ func (l *logins) quick(remote string, name, password []byte) (user *users.User, 
 	return user, true
 }
 
-// check waits for its turn, then verifies a name and password. It may block for long, but not once
-// over returns true.
+// check waits for its turn, then verifies a name and password. It may block for seconds, and stops waiting when over
+// returns true.
 func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
 	var user *users.User
 	err := l.origins.try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
@@ -139,7 +139,7 @@ func (l *logins) check(remote string, name, password []byte, over func() bool) (
 // responses.
 func (s *session) login(r *protocol.Request) {
 	l := s.logins
-	if r.User == nil { // another mechanism, or no message of this one
+	if r.User == nil { // an unsupported mechanism, or a malformed message
 		l.wrong.Add(1)
 		s.out.grew(r.AppendLogin(s.out.buf, false))
 		return

@@ -30,10 +30,10 @@ type origins struct {
 	swept time.Time
 }
 
-// origin exists once a login of it could not be accepted at once.
+// origin is the state of a user at an address. It is created when a login from there cannot be accepted at once.
 type origin struct {
 	turn   chan struct{} // full while a login is checked; the others wait in the order of their arrival
-	paused time.Time     // until then
+	paused time.Time     // logins wait until this time
 	wrong  map[users.Attempt]bool
 	used   time.Time
 }

@@ -19,10 +19,10 @@ type loopConn struct {
 	after        want     // what the session wanted when they were written
 	active       time.Time
 	since        time.Time   // when the current commands were received
-	waits        bool        // a response waits for the end of the turn
+	waits        bool        // its response is sent at the end of the turn
 	registered   bool        // fd is registered with epoll
 	parked       bool        // the engine has not responded, and the session must not be touched
-	streamFailed bool        // while detached
+	streamFailed bool        // a write failed while the connection was detached
 	interrupted  atomic.Bool // it is to be closed
 	info         *connInfo
 	onClose      func()

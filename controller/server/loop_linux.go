@@ -42,14 +42,14 @@ type loop struct {
 	yielded   bool      // the first poll found no events, or the loop gave up its thread
 	lastYield time.Time // when that last happened
 	attached  time.Time // when a connection was last attached
-	mayBlock  bool      // GOMAXPROCS is 1, and the shard is alone
+	mayBlock  bool      // GOMAXPROCS is 1, and no command waits for a peer or a backend
 	wakefd    int
 	conns     []*loopConn   // by descriptor
 	live      int           // connections, those detached included
 	done      chan struct{} // closed when run has returned
 	now       time.Time     // when the current turn began
 	served    []*loopConn   // in this turn; count flushes their tallies
-	spare     []*loopConn   // becomes answers
+	spare     []*loopConn   // reused as the next answers
 	turn      turn
 	// Buffers for received ciphertext and for ciphertext to send.
 	cipherIn, cipherOut []byte
@@ -60,7 +60,8 @@ type loop struct {
 	closed  bool        // run has ended, nothing may be added; guarded by mu
 }
 
-// newLoops starts the event loops. On error it returns those that it has started.
+// newLoops starts the event loops. alone means that no command waits for a peer or a backend. On error it returns the
+// loops that it has started.
 func newLoops(srv *Server, alone bool) ([]*loop, error) {
 	var loops []*loop
 	for i := range srv.env.Config.EventLoops() {

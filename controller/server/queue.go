@@ -17,12 +17,12 @@ import (
 const (
 	// queueTick is the interval at which a queue checks whether it has stalled.
 	queueTick = 10 * time.Millisecond
-	// memoryPatience is for how many op-timeouts, and at least seconds, a queue for memory may stand still. Its
-	// memory may be held for several round trips, or by a client that has lost packets.
+	// memoryPatience is how long a queue for memory may make no progress, in op-timeouts of at least one second each.
+	// Its memory may be held for several round trips, or by a client that has lost packets.
 	memoryPatience = 5
 )
 
-// queues are those that the connections of a server share.
+// queues are the queues that all connections of a server share.
 type queues struct {
 	commands queue // for a large workspace
 	uploads  uploads
@@ -50,8 +50,8 @@ func (qs *queues) length() int {
 type queue struct {
 	env      *env.Env
 	account  *budget.Account
-	patience func() time.Duration // for which the queue may stand still; 0 is for ever
-	stalled  func()               // is called when it has stood still for longer; may be nil
+	patience func() time.Duration // how long the queue may make no progress; 0 is no limit
+	stalled  func()               // called when patience is exceeded; may be nil
 
 	length atomic.Int64 // of waiting
 	// When a holder last made progress, and when one last timed out, by [queue.clock]. 0 is never.
@@ -62,7 +62,7 @@ type queue struct {
 	ticking bool
 }
 
-// ticket is what a session holds of a queue's account, or waits for.
+// ticket is a session's claim on the account of a queue: the bytes that it holds, or waits for.
 type ticket struct {
 	cost    int64         // in bytes; 0 if it neither holds nor waits
 	since   time.Duration // when it began to wait, or to hold
@@ -81,7 +81,7 @@ const (
 // clock converts a time to one that fits an atomic number, and is never 0.
 func (q *queue) clock(now time.Time) time.Duration { return now.Sub(q.env.Started) + time.Hour }
 
-// timeout returns the time that holders are measured by.
+// timeout returns op-timeout, or one second if there is none. Holders of tickets are slow or fast relative to it.
 func (q *queue) timeout() time.Duration { return cmp.Or(q.env.InUse().OpTimeout, time.Second) }
 
 // enter takes cost bytes, or queues t and returns false. Then done is called when the wait has ended, and the

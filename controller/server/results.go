@@ -13,8 +13,8 @@ import (
 // leastValue is the smallest size that is expected of a value.
 const leastValue = highWater / shard.BatchSize
 
-// planResults borrows memory for the results of so many commands that return values. It returns for how many
-// of them there is room, at least one unless there are none, and the allowance of each.
+// planResults borrows memory for the results of the given number of commands that return values. It returns how many of
+// these commands fit, at least one unless there are none, and the allowance of each in bytes.
 func (s *session) planResults(values int) (admitted, each int) {
 	kept := s.routedBatch.Bytes()
 	expected := max(s.valueSize, leastValue)

@@ -12,9 +12,9 @@ type sampling struct {
 	callerTrace bool        // the owner of the session has supplied one trace for all commands
 }
 
-// sample decides whether the next commands of the batch, which go to the engine in one call, are
-// traced, in one trace. op is the first of them, and number that of its shard. Repeated calls for commands that have waited have
-// no effect.
+// sample decides whether the next ops commands of the batch are traced. They go to the engine in one call, and share
+// one trace. op is the first of them, and number identifies its shard. Repeated calls for commands that have waited
+// have no effect.
 func (s *session) sample(op *attune.Op, number, ops int) {
 	if s.sampled > s.next {
 		return

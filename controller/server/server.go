@@ -34,7 +34,7 @@ type Server struct {
 	background sync.WaitGroup // connections on goroutines, detached streams
 
 	lingering  atomic.Bool  // no longer ready, but commands are executed
-	drainUntil atomic.Int64 // unix nanoseconds, set before env.draining
+	drainUntil atomic.Int64 // unix nanoseconds, set before env.Draining
 
 	queues     *queues
 	counts     connCounts
@@ -42,7 +42,7 @@ type Server struct {
 
 	mu    sync.Mutex
 	conns map[uint64]*connInfo // guarded by mu
-	hosts map[string]int       // how many connections each has; guarded by mu
+	hosts map[string]int       // number of connections by client IP address; guarded by mu
 }
 
 // connCounts count the connections of clients.
@@ -89,7 +89,7 @@ func (srv *Server) UseOldFleet(old *warmfrom.Fleet) { srv.old = old }
 // Lingering reports whether a drain has begun that still executes commands.
 func (srv *Server) Lingering() bool { return srv.lingering.Load() }
 
-// OpenLoops starts the event loops, when the gate has its shards.
+// OpenLoops starts the event loops. The gate must have its shards by then.
 func (srv *Server) OpenLoops(context.Context) (err error) {
 	if !srv.env.Config.Hooks.Goroutines && srv.env.Config.Hooks.Net == nil { // epoll needs real sockets
 		srv.loops, err = newLoops(srv, srv.gate.Table().Root.Alone)
@@ -138,7 +138,8 @@ const (
 
 // Drain returns when all connections have ended, within DrainTimeout and until ctx ends. Then it calls
 // finish, with the time at which it began to reject commands. At the deadline it cancels the context
-// of all commands, which must end finish as well.
+// of all commands, which must end finish as well. It returns an error if connections were closed with commands
+// unanswered.
 func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) error {
 	srv.drainUntil.Store(time.Now().Add(srv.env.InUse().DrainTimeout).UnixNano())
 	srv.linger(ctx)
@@ -227,7 +228,7 @@ func (srv *Server) stopAccepting() {
 
 // delayDrain makes a drain wait for srv.background.Done. It returns false if a drain has begun.
 func (srv *Server) delayDrain() bool {
-	srv.mu.Lock() // drain takes it after it has set draining, and before it waits
+	srv.mu.Lock() // Drain takes it after it has set Draining, and before it waits
 	defer srv.mu.Unlock()
 	if srv.env.Draining.Load() {
 		return false

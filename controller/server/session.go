@@ -22,7 +22,7 @@ type want uint8
 const (
 	wantInput  want = iota // all complete commands are answered
 	wantOutput             // highWater is reached: write what is gathered, then step again
-	wantAnswer             // do not touch the session until call.Done is called, then step again
+	wantAnswer             // do not touch the session until exec.Call.Done is called, then step again
 	wantDetach             // a long response follows: write what is gathered, call stream, then step again
 	wantMore               // read what has arrived, without waiting for any, then step again
 	wantClose              // write what is gathered, then close
@@ -43,14 +43,14 @@ type session struct {
 
 	local  string         // the address that the client has connected to
 	remote string         // the address of the client
-	port   readrule.Rule  // of the address that the client has connected to
+	port   readrule.Rule  // the read rule of that listen address
 	secure bool           // the connection has TLS
 	http   bool           // it executes a request of the HTTP gateway
-	conf   *config.Config // of this step
+	conf   *config.Config // the settings for the current step
 	counts *counters
 	tally  tally
 
-	user    *users.User // that has logged in; nil without auth-file
+	user    *users.User // the user that has logged in; nil without auth-file
 	limited bool        // not all commands are allowed to that user
 
 	parser  protocol.Parser
@@ -74,7 +74,7 @@ type session struct {
 	detached func(emit func(line []byte) error) error
 }
 
-// input is the state of what a session has received and not parsed.
+// input tracks the bytes that a session has received and not parsed yet.
 type input struct {
 	start, end int   // the unparsed part of work.in
 	skip       int64 // bytes to drop before the next command
@@ -87,43 +87,43 @@ type input struct {
 	bigFilled int
 }
 
-// batchState is how far a session is in its batch: the commands in work.batch that are parsed and not answered.
+// batchState is the progress of a session in its batch: the commands in work.batch that are parsed and not answered.
 // Their slices point into the input buffer, so it does not move before the batch is finished.
 type batchState struct {
-	n, next    int  // parsed, answered
+	n, next    int  // how many commands are parsed, and how many are answered
 	maxBatch   int  // how many are parsed together: one before the login, which changes the parser
 	unanswered int  // how many results of writes have no response yet
 	reply      mark // where the response to the current text read begins
 	failed     bool // the current text read was answered with an error
 }
 
-// routing is where the commands of a session are executed.
+// routing is the state that determines where the commands of a session are executed.
 type routing struct {
 	routed   bool // the controller has a cluster, so its shards may change and commands pass the gate
 	pass     route.Pass
 	rejected bool // the gate has rejected the current command
 
-	// With several shards, the commands before index placed go to the shard only, or routedBatch has their
-	// results.
+	// With several shards, the commands before index placed are routed: either all go to the local shard in the field
+	// only, or routedBatch has their results.
 	placed      int
 	only        *shard.Shard
 	routedBatch *route.Batch
 	positions   route.Positions
 }
 
-// loans is what a session holds of the budget.
+// loans tracks the memory that a session has taken from the controller's budget.
 type loans struct {
 	borrowed   int // bytes of the budget for replies
-	forResults int // of these
-	forClient  int // further bytes of it: see awaitClient
-	valueSize  int // that is expected of the next values of a routed batch
+	forResults int // the part of borrowed that is for results
+	forClient  int // further bytes of that budget: see awaitClient
+	valueSize  int // the expected size of the next values of a routed batch
 
 	queues    *queues // nil: the session has no connection, and neither waits for memory nor borrows any
 	tickets   struct{ workspace, upload, writes ticket }
 	window    *window // of tickets.writes
-	trips     int     // that the writes of the batch take
+	trips     int     // how many round trips the writes of the batch take
 	busy      bool    // a queue has refused the batch
-	interrupt func()  // has the connection closed, from any goroutine
+	interrupt func()  // closes the connection; any goroutine may call it
 }
 
 // waitKind identifies what a session waits for.
@@ -133,12 +133,12 @@ const (
 	waitNothing   waitKind = iota
 	waitRead               // the executor, for the current read
 	waitWrites             // the executor, for consecutive writes of the batch
-	waitGate               // to open
-	waitBatch              // commands for several shards, or for a remote one
-	waitAdmission          // of the batch
-	waitWorkspace          // a large one
+	waitGate               // the gate, until it opens
+	waitBatch              // the routed batch: commands for several shards, or for a remote one
+	waitAdmission          // room for the batch in a window of writes
+	waitWorkspace          // a large workspace
 	waitUpload             // memory for a value
-	waitOldWrite           // that prepares the old fleet for consecutive writes
+	waitOldWrite           // the old fleet, until it is prepared for consecutive writes
 )
 
 // newSession returns the session of a client, which counts in a stripe. It has no connection yet.
@@ -223,6 +223,7 @@ func (s *session) step(now time.Time) want {
 	return w
 }
 
+// advance implements step, except for leaving the gate and the queues.
 func (s *session) advance(now time.Time) want {
 	if s.work == nil {
 		return wantInput

@@ -30,7 +30,7 @@ func (s *session) current() *shard.Shard {
 	return s.gate.Table().Root
 }
 
-// OpAt implements Pipeline, for the commands that the current shard executes.
+// OpAt implements [shard.Pipeline], for the commands that the current shard executes.
 func (s *session) OpAt(i int) (op *attune.Op, ok bool) {
 	if i >= cmp.Or(s.placed, s.n) {
 		return nil, false
@@ -128,8 +128,8 @@ func (s *session) place(rt *route.Router, table *route.Table, end int) bool {
 	return s.startBatch(s.divide(table, values))
 }
 
-// divide adds the placed commands that have no result to the routed batch. values of them return a value. It returns
-// the end of those for whose values there is room.
+// divide adds the placed commands that have no result to the routed batch. values is how many of them return a value.
+// It returns the index of the first command whose value has no room, or the end of the placed commands.
 func (s *session) divide(table *route.Table, values int) (end int) {
 	admitted, each := s.planResults(values)
 	for i := s.next; i < s.placed; i++ {

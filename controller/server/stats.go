@@ -11,13 +11,15 @@ import (
 
 // Stats are the figures of a server. Those that count events do so since its start.
 type Stats struct {
-	Counters [numCounters]uint64
-	// Open connections, and all that were accepted, rejected, or closed by idle-timeout.
+	Counters [numCounters]uint64 // indexed by Counter
+	// Open is the number of open connections. Accepted, Rejected and IdleClosed count those that were accepted,
+	// rejected, and closed by idle-timeout.
 	Open                           int64
 	Accepted, Rejected, IdleClosed uint64
-	// TLS handshakes that were complete and not resumed, and those that failed.
+	// FullHandshakes counts the successful TLS handshakes that resumed no session, and FailedHandshakes those that
+	// failed.
 	FullHandshakes, FailedHandshakes uint64
-	// Logins that succeeded, and those that failed.
+	// Logins counts the successful logins, and FailedLogins the others.
 	Logins, FailedLogins uint64
 }
 
@@ -35,7 +37,7 @@ func (srv *Server) Stats() Stats {
 	return st
 }
 
-// Since returns st without the events that an earlier value has counted, as far as `stats reset` resets them.
+// Since returns st with the counts of earlier subtracted, for the figures that `stats reset` resets.
 func (st Stats) Since(earlier Stats) Stats {
 	for c := range st.Counters {
 		st.Counters[c] -= earlier.Counters[c]

@@ -10,14 +10,14 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// An event loop does the I/O of TLS connections like that of others. Input passes through decrypt to
+// An event loop does the I/O of TLS connections as it does for other connections. Input passes through decrypt to
 // the session, and responses pass through encrypt. They are encrypted into the loop's buffer, so an
 // idle connection holds none.
 
 // tlsReadSize is the size of an unbatched read from a socket.
 const tlsReadSize = 32 << 10
 
-// readTLS is read for a connection with TLS.
+// readTLS implements read for a connection with TLS.
 func (l *loop) readTLS(lc *loopConn) bool {
 	if l.cipherIn == nil {
 		l.cipherIn = make([]byte, tlsReadSize)
@@ -26,7 +26,7 @@ func (l *loop) readTLS(lc *loopConn) bool {
 	return l.handleReadTLS(lc, l.cipherIn, n, errno)
 }
 
-// handleReadTLS is handleRead for a connection with TLS: n bytes were read into b.
+// handleReadTLS does the work of handleRead for a connection with TLS: n bytes were read into b.
 func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno) bool {
 	switch {
 	case errno == unix.EAGAIN || errno == unix.EINTR:

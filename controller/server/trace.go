@@ -70,7 +70,7 @@ func (srv *Server) socketless(stripe int) (*session, <-chan struct{}) {
 type captured struct {
 	net.Conn // nil: pump calls only the methods below
 	bytes.Buffer
-	limit   int // of the bytes that are kept; 0 is none
+	limit   int // how many bytes are kept; 0 is no limit
 	dropped int
 }
 

@@ -43,7 +43,8 @@ type turn struct {
 	senders []*loopConn      // parallel to sends
 }
 
-// newTurn logs once if calls have to be made one by one, and why.
+// newTurn returns the buffers of a loop for batched socket calls. If the system does not support these, it logs why,
+// once for all loops.
 func (srv *Server) newTurn() turn {
 	batch, err := rawio.NewBatch(cmp.Or(srv.env.Config.Hooks.SocketCalls, maxCalls))
 	if err != nil {
@@ -152,8 +153,8 @@ func (l *loop) prefetch() {
 	clear(t.lookups) // a replica may move away
 }
 
-// prefetchAnswered is prefetch for the reads whose barrier has ended. What was prefetched before it has
-// left the cache.
+// prefetchAnswered prefetches the memory for the reads whose barrier has ended. Memory that was prefetched before the
+// barrier has left the cache by then.
 func (l *loop) prefetchAnswered(answers []*loopConn) {
 	t := &l.turn
 	t.lookups = t.lookups[:0]

@@ -14,7 +14,7 @@ type uploads struct {
 	queue
 
 	receiversMu sync.Mutex
-	receivers   map[*ticket]func() // of incomplete values: see session.interrupt
+	receivers   map[*ticket]func() // the interrupt function of each session with an incomplete value
 }
 
 // interrupt closes the connections whose values are incomplete. It is called when none of them has sent anything

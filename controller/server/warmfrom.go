@@ -10,7 +10,7 @@ import (
 // once, and once more if another controller was about to store the item.
 type oldReads struct {
 	asked, again uint32
-	// removed marks those of work.Ops whose keys existed in the old fleet.
+	// removed has a bit for each of work.Ops whose key existed in the old fleet.
 	removed uint32
 	// prepared is set when work.Ops may be executed, unless err is set.
 	prepared bool

@@ -19,7 +19,7 @@ const (
 	InputSize = kvadapter.Large + 4<<10
 	// workspaceCost is the memory of a large workspace.
 	workspaceCost = InputSize + shard.BatchSize*commandCost
-	// smallBatch and smallIn are batchSize and inSize of a small workspace.
+	// smallBatch and smallIn are the number of commands and the input bytes of a small workspace.
 	smallBatch = 4
 	smallIn    = 2 << 10
 )
@@ -56,7 +56,7 @@ var (
 	}}
 )
 
-// smallWorkspace returns one with an input buffer of at least so many bytes.
+// smallWorkspace returns a small workspace with an input buffer of at least so many bytes.
 func smallWorkspace(in int) *workspace {
 	w := smallWorkspaces.Get().(*workspace)
 	if in > smallIn {
@@ -89,7 +89,8 @@ func (s *session) crowded() bool {
 // space returns the memory for the next received bytes.
 func (s *session) space() []byte { return s.spaceFor(0) }
 
-// spaceFor is space for n bytes that were read already, after hasRoom.
+// spaceFor is like space, for n bytes that were already read into another buffer. hasRoom must have returned true for
+// them.
 func (s *session) spaceFor(n int) []byte {
 	if s.big != nil {
 		return s.big[s.bigFilled:]
@@ -110,7 +111,7 @@ func (s *session) spaceFor(n int) []byte {
 	return s.work.in[s.end:]
 }
 
-// hasRoom reports whether spaceFor has n bytes, which are less than inSize.
+// hasRoom reports whether spaceFor has room for n bytes. n is less than InputSize.
 func (s *session) hasRoom(n int) bool {
 	return s.work == nil || (s.big == nil && len(s.work.in)-(s.end-s.start) >= n)
 }
@@ -135,7 +136,8 @@ func (s *session) widen() {
 	}
 }
 
-// release is called when the session waits for input. It gives up the workspace, or as much of it as it should.
+// release is called when the session waits for input. It recycles the workspace if that is empty. Otherwise it counts
+// the workspace in the budget or, if memory is short, replaces it by a small one.
 func (s *session) release() {
 	switch rest := s.end - s.start; {
 	case s.work == nil:
@@ -189,7 +191,7 @@ func (s *session) holdForClient(bytes int) {
 	}
 }
 
-// leaveCommands ends awaitEngine.
+// leaveCommands returns the workspace's bytes to the account for commands, if the session holds any.
 func (s *session) leaveCommands() {
 	if t := &s.tickets.workspace; t.cost > 0 {
 		s.queues.commands.leave(t, s.hasFailed(), s.exec.Turn)

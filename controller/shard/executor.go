@@ -22,7 +22,7 @@ type Executor struct {
 	// Call is the request to the engine, which owns it while the executor waits. The owner sets Ctx and Done,
 	// and may set Session and Trace.
 	Call attune.Call
-	// Turn is when the owner last got the processor. Timeouts count from it.
+	// Turn is when the owner last began to run, as in a turn of an event loop. Timeouts count from it.
 	Turn time.Time
 	// Now is the time of the results, in unix milliseconds. The owner sets it before the first op, and the
 	// executor advances it after each barrier and each write.
@@ -32,7 +32,7 @@ type Executor struct {
 	Deadline time.Time
 	// Scratch must be set while ops are executed.
 	Scratch *Scratch
-	// Pipeline has the ops that follow a read, whose values are fetched together with its own.
+	// Pipeline gives access to the ops that follow a read, so that their values are fetched in the same round trip.
 	Pipeline Pipeline
 	// Fill, if set, is called for a miss; claimed tells whether a peer is about to store the item. If it
 	// returns true, it has begun to look for the item elsewhere, and calls Call.Done afterwards.
@@ -96,8 +96,8 @@ const (
 // NewExecutor returns an executor whose requests end with the controller.
 func NewExecutor(e *env.Env) Executor { return Executor{env: e, Call: attune.Call{Ctx: e.Ctx}} }
 
-// Resume takes the response that Call.Done has announced. After a Write, the results are there now. After a
-// Get, the owner calls Get again with the same op.
+// Resume processes the response after Call.Done was called. After a Write, the results are then in Scratch.Results.
+// After a Get, the owner calls Get again with the same op.
 func (x *Executor) Resume() {
 	kind := x.pending
 	x.pending = noRequest
@@ -131,20 +131,22 @@ func (x *Executor) AwaitsBarrier() bool { return x.pending == barrierRequest }
 // commands, or changes to another shard.
 func (x *Executor) ExpireBarriers() { x.barriers = barriers{} }
 
-// DropFetched forgets the values that were fetched ahead, when the indexes of the Pipeline get a new meaning.
+// DropFetched discards the values that were fetched ahead. The owner calls it when the indexes of the Pipeline begin to
+// refer to other ops.
 func (x *Executor) DropFetched() {
 	if a := x.Scratch.ahead; a != nil {
 		a.reset()
 	}
 }
 
-// Release lets go of Scratch.
+// Release drops all references to Scratch, so that the owner may recycle it.
 func (x *Executor) Release() {
 	x.Scratch, x.shard = nil, nil
 	x.Call.Ops, x.Call.Res = nil, nil // they point into it
 }
 
-// observeAgain forgets what is known of the shard, because it may have changed.
+// observeAgain discards the passed barriers and the fetched values, and reads the clock again, because the shard may
+// have changed.
 func (x *Executor) observeAgain() {
 	x.ExpireBarriers()
 	x.DropFetched()

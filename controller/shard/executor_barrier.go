@@ -37,8 +37,8 @@ func (b *barriers) ended(err error) {
 	}
 }
 
-// pass takes the executor through a barrier, unless that stays pending: then it is called again. With
-// hurry it leaves half of its time for what follows a failure.
+// pass takes the executor through a barrier. If the barrier does not end at once, pass leaves it pending, and is called
+// again after Resume. With hurry the barrier gets half of the time, which leaves the rest for a fallback.
 func (x *Executor) pass(which barrier, hurry bool) error {
 	b := &x.barriers
 	if (b.passed|b.failed)&which != which {
@@ -90,11 +90,12 @@ func (sh *Shard) barrierFor(level consistency.Level) barrier {
 // basis describes the staleness of the replica that serves a read.
 type basis struct {
 	age      time.Duration // of the replica, at most
-	fallback bool          // it is older than promised
-	marked   bool          // and the response says so
+	fallback bool          // the replica may be staler than the level allows
+	marked   bool          // the response must mark the fallback
 }
 
-// satisfy is pass for a read with a rule, or in a keyspace with a bound or a fallback.
+// satisfy chooses and passes the barrier for a read that has a rule, or whose keyspace has a staleness bound or a
+// fallback. It may leave the barrier pending.
 func (x *Executor) satisfy(key attune.Key, rule *readrule.Rule) (basis, error) {
 	fresh := &x.shard.fresh
 	policy := cmp.Or(fresh.policy.Load(), &keyspace.Reads{})
@@ -123,7 +124,8 @@ func (x *Executor) satisfy(key attune.Key, rule *readrule.Rule) (basis, error) {
 	return basis{age: age}, err
 }
 
-// barrierOfRule returns the barrier that a read needs by its level and its rule. age is that of the replica.
+// barrierOfRule returns the barrier that a read needs by its level and its rule. age is an upper bound on the replica's
+// staleness.
 func (x *Executor) barrierOfRule(key attune.Key, rule *readrule.Rule, age time.Duration) barrier {
 	sh := x.shard
 	if rule.MaxStaleness != 0 && age > rule.MaxStaleness {

@@ -10,8 +10,9 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Get executes a read on sh, and reports whether res has its result. index is that of op in the Pipeline. The
-// value in res is valid until the next call. With a rule that asks for the age of the replica, see [AgeOf].
+// Get executes a read on sh, and reports whether res has its result. If not, the owner waits for Call.Done, calls
+// Resume, and calls Get again. index is the position of op in the Pipeline. The value in res is valid until the next
+// call. With a rule that asks for the age of the replica, see [AgeOf].
 func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule, res *attune.Result) bool {
 	x.shard = sh
 	if x.completed == leaseRequest {
@@ -51,8 +52,8 @@ func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule,
 	return true
 }
 
-// AgeOf returns the age of the replica that has served a read, in milliseconds, or -1 if it is unknown. A read
-// has no number of its own, so its result carries the age there, also between controllers.
+// AgeOf returns the age of the replica that has served a read, in milliseconds, or -1 if it is unknown. A read does not
+// use Result.Number otherwise, so that field carries the age, also between controllers.
 func AgeOf(res *attune.Result) int64 { return int64(res.Number) - 1 }
 
 // lease executes a read that wins a lease or creates the item. That is a write, and is decided like one.

@@ -5,11 +5,11 @@ import "github.com/attunekv/attune"
 // MaxWriteResults is the usual bound, in bytes, on the values that writes which are executed together return.
 const MaxWriteResults = 1 << 20
 
-// writeBound bounds writes that are executed together by the values that they return or build, which their
-// own size does not tell.
+// writeBound bounds writes that are executed together by the values that they return or build. The size of a command
+// does not show the size of those values.
 type writeBound struct {
-	commands int // that return or build a value
-	bytes    int // that further ones may return; negative once there are too many
+	commands int // how many writes return or build a value
+	bytes    int // how much further writes may return; negative once there are too many
 }
 
 // BeginWrites begins to gather writes for sh, whose results may have values of so many bytes. The first write is
@@ -45,7 +45,8 @@ func (x *Executor) AddWrite(op *attune.Op) bool {
 	return true
 }
 
-// Write executes the gathered writes, and reports whether Scratch.Results has their results.
+// Write executes the gathered writes, and reports whether Scratch.Results has their results. If not, the owner waits
+// for Call.Done, and calls Resume.
 func (x *Executor) Write() bool { return x.execute(writeRequest) }
 
 // FailWrites gives the gathered writes an error as their result, instead of executing them.

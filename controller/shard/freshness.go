@@ -31,11 +31,11 @@ const (
 type freshness struct {
 	policy atomic.Pointer[keyspace.Reads] // nil: no bound, no fallback
 	recent measurement                    // for the policy, which must survive a failed peer
-	latest measurement                    // for requests, which must get what they ask for
+	latest measurement                    // for the bounds and ages that requests ask for, which are strict
 	wanted atomic.Int64                   // latest is measured until this unix second
 }
 
-// measurement is a barrier that is repeated.
+// measurement is a barrier that is repeated periodically to measure the age of a replica.
 type measurement struct {
 	at              atomic.Pointer[time.Time] // when the last success began; nil: there was none
 	failed, running atomic.Bool
@@ -59,12 +59,14 @@ func (m *measurement) age(now time.Time) time.Duration {
 	return unknownAge
 }
 
+// want records that a request needs the age, so that it is measured for wantedFor.
 func (f *freshness) want(now time.Time) {
 	if until := now.Add(wantedFor).Unix(); f.wanted.Load() != until {
 		f.wanted.Store(until)
 	}
 }
 
+// due reports whether the policy needs a new measurement.
 func (f *freshness) due(now time.Time) bool {
 	p := f.policy.Load()
 	return p != nil && f.recent.age(now) > min(cmp.Or(p.MaxStaleness/4, maxMeasureInterval), maxMeasureInterval)

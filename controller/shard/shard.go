@@ -16,17 +16,17 @@ import (
 
 // Shard is an engine and its replica.
 type Shard struct {
-	Number  int // from 1, where there are several; 0 is the metadata group
+	Number  int // from 1 if there are several; 0 is the only shard, or the metadata group
 	Shares  int // approximate number of shards that share this controller's buffers
 	Level   consistency.Level
 	fresh   freshness
 	Engine  consistency.Engine
-	Fatal   <-chan error      // of the engine; nil if it has none
-	Group   consistency.Group // the engine, if it is quorum-based; else nil
-	Leaver  consistency.Leaver
+	Fatal   <-chan error       // of the engine; nil if it has none
+	Group   consistency.Group  // the engine, if it is quorum-based; else nil
+	Leaver  consistency.Leaver // the engine, if it has peers; else nil
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	release func() error // closes backend
+	release func() error // closes Backend
 	// Remote is set if the backend is outside this process: the session waits while values that are
 	// not in memory are fetched.
 	Remote bool
@@ -37,11 +37,11 @@ type Shard struct {
 	// Both cost a tenth of a small read.
 	Alone bool
 	// due reports whether an item should have expired although it is live by the clock of the
-	// engine: then Recover returns the current state. Nil: that clock never stands still.
+	// engine: then ReadRepair returns the current state. It is nil if that clock never stands still.
 	due func(expires int64) bool
 }
 
-// setEngine completes a shard whose engine is open. wrap may be nil: see [Hooks].
+// setEngine completes a shard whose engine is open. wrap may be nil: see [config.Hooks].
 func (sh *Shard) setEngine(engine consistency.Engine, wrap func(consistency.Engine) consistency.Engine) {
 	sh.Engine, sh.Remote = engine, !sh.Replica.Immediate()
 	sh.Alone = !sh.Remote && !sh.peers && wrap == nil
@@ -64,7 +64,7 @@ func (sh *Shard) Ready() <-chan struct{} { return sh.Engine.Ready() }
 // Gossips reports whether replicas respond without coordination, and so may lag.
 func (sh *Shard) Gossips() bool { return sh.Level >= consistency.Causal }
 
-// Gossiping returns the engine of a shard whose replicas gossip.
+// Gossiping returns the engine of a shard whose replicas gossip, and false for any other shard.
 func (sh *Shard) Gossiping() (consistency.Gossiping, bool) {
 	g, ok := sh.Leaver.(consistency.Gossiping)
 	return g, ok
@@ -99,15 +99,15 @@ func (sh *Shard) SizeOf(key *attune.Key) int {
 	return sh.Replica.Peek(*key, false).Size
 }
 
-// Has reports whether a key has an item in the replica.
+// Has reports whether a key has a live item in the replica. With bump, this counts as a use of the item for eviction.
 func (sh *Shard) Has(key attune.Key, bump bool) bool {
 	sh.SetHash(&key)
 	it := sh.Replica.Peek(key, bump)
 	return it.Live(sh.Engine.Now())
 }
 
-// Await makes a request to an engine, and waits for its results. With timeout 0, only ctx limits the
-// wait.
+// Await makes a request to an engine, and waits for its results. With timeout 0, only ctx limits the wait. It returns
+// an error only if ctx ends first; the outcome of the request is in c.
 func Await(ctx context.Context, timeout time.Duration, c *attune.Call, request func(*attune.Call) bool) error {
 	answered := make(chan struct{})
 	c.Ctx, c.Done = ctx, func() { close(answered) }
@@ -146,7 +146,7 @@ func (sh *Shard) Do(ctx context.Context, op attune.Op) (attune.Status, error) {
 	return res[0].Status, res[0].Err
 }
 
-// AwaitBarrier waits for a barrier of an engine.
+// AwaitBarrier waits for a barrier of an engine, and returns its error. With timeout 0, only ctx limits the wait.
 func AwaitBarrier(ctx context.Context, timeout time.Duration, request func(*attune.Call) bool) error {
 	c := new(attune.Call)
 	if err := Await(ctx, timeout, c, request); err != nil {
@@ -155,7 +155,7 @@ func AwaitBarrier(ctx context.Context, timeout time.Duration, request func(*attu
 	return c.Err
 }
 
-// syncTimeout bounds the barrier of sync.
+// syncTimeout bounds the barrier of Sync.
 const syncTimeout = 30 * time.Second
 
 // Sync makes replicas converge: once it has returned on all of them, each has every write that was
@@ -177,7 +177,7 @@ func (sh *Shard) Sync(ctx context.Context) error {
 // SetReads sets how stale reads may be, and what they do without a quorum.
 func (sh *Shard) SetReads(r keyspace.Reads) { sh.fresh.configure(r) }
 
-// Tune applies the settings of c and of its keyspace to a shard, but for the memory.
+// Tune applies the settings of c and of its keyspace to a shard, except the memory limits.
 func (sh *Shard) Tune(c *config.Config, k *keyspace.Keyspace) {
 	sh.SetReads(k.Reads.Or(c.Reads))
 	sh.Replica.SetEviction(c.EvictionOf(k))

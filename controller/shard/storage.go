@@ -20,12 +20,12 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Storage is what the shards of a controller are opened with: its backends and its data directory.
+// Storage holds the resources that the shards of a controller share: its backends and its data directory.
 type Storage struct {
 	env *env.Env
 
-	Backends   map[string]*kvadapter.Shards // by name; "" is that of the setting backend
-	RepairRate consistency.Limiter
+	Backends   map[string]*kvadapter.Shards // by name; "" is the default backend
+	RepairRate consistency.Limiter          // limits background transfers of all shards together
 	rounds     consistency.Rounds
 	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
 }
@@ -75,7 +75,7 @@ func (st *Storage) Close() error {
 
 // Options say which shard to open, and how.
 type Options struct {
-	// Number is that of the shard, from 1. It is 0 for the one shard, and for the metadata group.
+	// Number is the number of the shard, from 1. It is 0 for the one shard, and for the metadata group.
 	Number int
 	// Shares is the approximate number of shards that share this controller's buffers.
 	Shares int
@@ -87,7 +87,8 @@ type Options struct {
 	Dir string
 	// AnySize lifts max-item-size.
 	AnySize bool
-	// As and OpenCluster are those of [consistency.Options], where As is called Shard.
+	// As identifies the replica in a cluster with several shards, and OpenCluster opens its port. They become the
+	// fields Shard and OpenCluster of [consistency.Options].
 	As          *consistency.Shard
 	OpenCluster PortOpener
 }
@@ -106,7 +107,7 @@ func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	return sh, nil
 }
 
-// engineOptions returns the options for the engine of sh. Opening the engine sets sh.replica.
+// engineOptions returns the options for the engine of sh. Opening the engine sets sh.Replica.
 func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 	c := st.env.InUse()
 	o := consistency.Options{
@@ -142,7 +143,8 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 	return o
 }
 
-// MonitorDisk watches the disks that this controller writes to.
+// MonitorDisk creates the data directory, if one is configured, and starts to watch the free space of the disks that
+// this controller writes to.
 func (st *Storage) MonitorDisk() error {
 	dir := st.env.Config.StateDir()
 	if dir == "" {

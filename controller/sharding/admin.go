@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// This file has what package admin asks of the shards.
+// This file implements the operations on shards that package admin uses.
 
 // Route returns the local replica for a key, or nil, with the number of its shard and the number of all shards.
 func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
@@ -34,8 +34,8 @@ func (set *Set) Sharding() admin.Sharding {
 	return nil
 }
 
-// Reshard begins to divide one shard into several, or changes the number of replicas of several. 0 leaves a number
-// as it is.
+// Reshard begins to divide one shard into several, or changes the number of replicas of several. An argument of 0 keeps
+// the current value.
 func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
 	c := *set.env.InUse()
 	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
@@ -60,7 +60,7 @@ func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
 // was one.
 func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
 
-// adminAdapter is the manager as package admin uses it.
+// adminAdapter implements [admin.Sharding] for a Manager.
 type adminAdapter struct{ *Manager }
 
 func (mgr adminAdapter) Numbers() []int { return mgr.numbers() }
@@ -95,7 +95,7 @@ func (mgr adminAdapter) Recover(ctx context.Context) (string, error) { return mg
 
 func (mgr adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
 	return mgr.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
-		// A new one keeps the level and the backend that its keys have.
+		// A new keyspace keeps the level and the backend that its keys have.
 		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
 		if of.Prefix != prefix {
 			of = keyspace.Keyspace{Prefix: prefix, Level: of.Level, Backend: of.Backend}

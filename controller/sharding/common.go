@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/controller/route"
 )
 
-// common is what the parts of a manager share.
+// common holds the dependencies that a Manager shares with its migrations and copiers.
 type common struct {
 	env     *env.Env
 	ctx     context.Context // ends when the manager closes

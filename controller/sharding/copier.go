@@ -39,14 +39,14 @@ const (
 // copier copies keys of a replica into other shards, by writes like those of clients.
 type copier struct {
 	router  *route.Router
-	rate    *consistency.Limiter // of the first pass
+	rate    *consistency.Limiter // limits the first pass
 	ctx     context.Context
 	old     *shard.Shard
 	to      *placement.Space
 	selects func(key []byte) bool
 	copied  *atomic.Int64
 	skipped *atomic.Int64 // keys that are not selected
-	changes *changes      // which the caller closes
+	changes *changes      // the creator of the copier closes it
 	// inUse is set if clients already use the target shards. Then a flush is executed there too,
 	// unordered with respect to the copies.
 	inUse bool
@@ -76,6 +76,7 @@ func (c *copier) catchUp() error {
 	}
 }
 
+// copyAll is the first pass: it copies all selected keys, at a limited rate.
 func (c *copier) copyAll() error {
 	if r, ok := c.old.Engine.(consistency.Repairing); ok && r.Repairs().Fill.From != "" {
 		return errors.New("the backend of this controller is being filled: retry later, or at another controller")
@@ -83,6 +84,7 @@ func (c *copier) copyAll() error {
 	return c.pass(c.rate, func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) })
 }
 
+// copyChanges copies the keys that have changed since its last call, or since the copier was created.
 func (c *copier) copyChanges() error {
 	changed := c.changes.take()
 	if changed.lost {
@@ -157,6 +159,7 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 	return cmp.Or(group.Wait(), err, context.Cause(c.ctx))
 }
 
+// copy copies the current state of keys, in requests of about copyBytes.
 func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []attune.Key) error {
 	var ops []attune.Op
 	size := 0
@@ -222,7 +225,7 @@ type changes struct {
 type changed struct {
 	keys    map[attune.KeyHash]string // "" where the text is unknown
 	flushed map[string]bool           // prefixes
-	lost    bool
+	lost    bool                      // events were dropped, so the changes are incomplete
 }
 
 func noChanges() changed {

@@ -27,7 +27,7 @@ func (mgr *Manager) announce() {
 	}
 }
 
-// health is Health with mgr.mu held.
+// health returns why this controller is not ready, or nil. mgr.mu is held.
 func (mgr *Manager) health() error {
 	shardMap := mgr.table().Map
 	if shardMap == nil || mgr.refused != nil || (!mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() })) {
@@ -44,8 +44,8 @@ func (mgr *Manager) health() error {
 }
 
 // reach returns an error if commands fail here for more than half of the shards, or for any while this controller
-// is apart from the majority. Within the majority all would be unready for the same few shards, and the clients
-// of a load balancer would lose the rest, too.
+// is partitioned from the majority. If a few shards counted within the majority too, all controllers would be unready
+// at once, and the clients of a load balancer would lose the other shards as well.
 func (mgr *Manager) reach(shardMap *placement.Map) error {
 	bad, err := mgr.unserved(shardMap)
 	if err == nil {
@@ -102,8 +102,8 @@ func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[
 	return nil
 }
 
-// starting returns an error until the replicas of a controller that starts serve; after startTimeout, half
-// of them.
+// starting returns an error until all replicas of a starting controller serve. After startTimeout, half of them
+// suffice.
 func (mgr *Manager) starting(shardMap *placement.Map) error {
 	if err := mgr.refilling(shardMap); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// KeyspaceStats emits their part of `stats attune`.
+// KeyspaceStats emits the keyspaces' part of `stats attune`.
 func (set *Set) KeyspaceStats(emit func(string, any)) {
 	if shardMap := set.shardMap(); shardMap != nil && len(shardMap.Spaces) > 1 {
 		for i, k := range shardMap.Spaces.Table() {

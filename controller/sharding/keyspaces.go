@@ -62,10 +62,10 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keysp
 	return id, err
 }
 
-// participants returns the controllers, and why no migration can begin now.
+// participants returns the controllers that would take part in a migration, and an error if none can begin now.
 func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
 	complete := !m.Moving() && len(m.Leaving) == 0
-	for i, sh := range m.Shards { // none is repaired during a migration
+	for i, sh := range m.Shards { // no shard is repaired during a migration
 		complete = complete && len(sh.Assignments) >= min(m.Wanted(i+1), len(reports)) &&
 			!slices.ContainsFunc(sh.Assignments, func(s placement.Assignment) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// layoutFile is in the data directory of a controller with several shards. Each of them has a
-// directory beside it, and so has the map of shards, as number 0.
+// layoutFile is in the data directory of a controller with several shards. Each shard has a directory beside it, and so
+// has the metadata group, as number 0.
 const layoutFile = "shards.json"
 
 // Layout is a controller's record of its shards. With a data directory it is persisted in layoutFile.
@@ -29,7 +29,7 @@ type Layout struct {
 
 type savedLayout struct {
 	Shards int `json:"shards,omitempty"` // above 0 if there is a metadata group, which knows the number
-	// Lives holds, by shard, the incarnation of the newest replica that the controller with ID
+	// Incarnations holds, by shard, the incarnation of the newest replica that the controller with ID
 	// opened.
 	ID           uint64         `json:"id,omitempty"`
 	Incarnations map[int]uint16 `json:"lives,omitempty"`
@@ -43,14 +43,14 @@ type savedLayout struct {
 }
 
 // ReadLayout reads the layout of the data directory, and records in c if it is sharded. It is an
-// error if c is sharded and the directory is not, as its items would not be found.
+// error if c is sharded and the data directory is not, as its items would not be found, or if layoutFile is damaged.
 func ReadLayout(c *config.Config) (*Layout, error) {
 	l := &Layout{dir: c.StateDir()}
 	if l.dir == "" {
 		return l, nil
 	}
 	name := filepath.Join(l.dir, layoutFile)
-	// Other errors concern the whole directory; its engine reports them.
+	// Errors of reading concern the whole data directory; its engine reports them.
 	if raw, err := os.ReadFile(name); err == nil {
 		if err := json.Unmarshal(raw, &l.saved); err != nil {
 			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
@@ -111,7 +111,8 @@ func (s *savedLayout) bind(id uint64) {
 	}
 }
 
-// migration returns Migration, and whether anything was saved under an id.
+// migration returns the id of the last migration that the controller with an id took part in. known is false if the
+// layout was not saved under that id.
 func (l *Layout) migration(id uint64) (last uint64, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,7 +129,7 @@ func (l *Layout) ran(number int, s placement.Assignment) bool {
 	return l.saved.ID == s.ID && l.saved.Incarnations[number] >= s.Incarnation
 }
 
-// hasFiles reports whether the directory of a shard is that of a replica.
+// hasFiles reports whether the directory of a shard exists, and belongs to the replica of the assignment s.
 func (l *Layout) hasFiles(number int, s placement.Assignment) bool {
 	l.mu.Lock()
 	newest := l.saved.ID == s.ID && l.saved.Incarnations[number] == s.Incarnation
@@ -140,6 +141,7 @@ func (l *Layout) hasFiles(number int, s placement.Assignment) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// attempt returns the saved attempt to reshard, or nil, and whether commands were held for it.
 func (l *Layout) attempt() (a *attempt, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -30,8 +30,7 @@ import (
 const (
 	// reconcileEvery is how often the manager compares its replicas with the shard map.
 	reconcileEvery = 50 * time.Millisecond
-	// startTimeout is how long a starting controller waits for all of its shards; after that, most of
-	// them suffice.
+	// startTimeout is how long a starting controller waits for all of its shards; after that, half of them suffice.
 	startTimeout = 10 * time.Second
 	// confirmEvery is how often the manager has a quorum confirm that its map is the newest.
 	confirmEvery = 2 * time.Second
@@ -50,7 +49,7 @@ type Manager struct {
 	meta      *shard.Shard
 	admission cluster.Admission
 	published atomic.Pointer[[]admin.Shard] // the local shards, for the admin API
-	// live is false while the shards are filled from the one that clients still use.
+	// live is false during a resharding, while clients still use the old shard.
 	live atomic.Bool
 	// current is set once the local metadata group has caught up with its leader. A map from disk may list
 	// replicas that an operator has declared lost.
@@ -60,12 +59,12 @@ type Manager struct {
 
 	mu         sync.Mutex            // guards the next group
 	version    attune.Version        // of the map that was read last
-	conf       *config.Config        // that the replicas have
+	conf       *config.Config        // the settings last applied to the replicas
 	replicas   map[int]*localReplica // by number of the shard
-	changed    bool                  // held changed since the last reconcile
+	changed    bool                  // replicas has changed since the last reconcile
 	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
 	checked    bool                  // the settings were compared with a current map
-	refused    error                 // why they do not fit
+	refused    error                 // why the settings do not fit the map
 	migration  *migration            // the newest; nil before the first
 	refilled   int64                 // see refilling
 	refilledAt time.Time
@@ -82,14 +81,15 @@ type Manager struct {
 }
 
 // openManager opens the metadata group, and then the shards that belong here. The metadata group gets its port
-// from openCluster. If this controller is a member already, the metadata group is the replica as.
+// from openCluster. If this controller is a member of the cluster already, as identifies its replica of the metadata
+// group; otherwise it is nil.
 func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gate, f bootstrap, as *cluster.Replica, openCluster shard.PortOpener) (*Manager, error) {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		return nil, err
 	}
 	sh, err := st.Open(ctx, shard.Options{
-		// The map needs a quorum at every level: two of them would have two controllers write a shard.
+		// The map needs a quorum at every level: with two divergent maps, two controllers would write a shard.
 		Level:   consistency.Sequential,
 		AnySize: true, // the map may be larger than items of clients
 		Shares:  max(f.Shards, 4), Backend: backend, Release: backend.Close, Dir: st.layout.shardDir(0),
@@ -149,7 +149,8 @@ func (mgr *Manager) goLive() {
 	mgr.loops.Go(mgr.confirm)
 }
 
-// confirm keeps the replicas that gossip informed of when their list of members was last known to be complete.
+// confirm periodically has a quorum confirm the map. It then passes the time of that check to the replicas that gossip:
+// their list of members was complete at that time.
 func (mgr *Manager) confirm() {
 	for {
 		asked := time.Now()
@@ -165,7 +166,7 @@ func (mgr *Manager) confirm() {
 	}
 }
 
-// Ready is closed when this controller first serves what the map gives it.
+// Ready returns a channel that is closed when this controller first serves the replicas that the map assigns to it.
 func (mgr *Manager) Ready() <-chan struct{} { return mgr.ready }
 
 // reconcile brings the local replicas in line with the shard map.
@@ -228,7 +229,7 @@ func (mgr *Manager) accept(m *placement.Map, current bool) bool {
 	return mgr.refused == nil
 }
 
-// follow stops and starts migrations to match the map in the routes. mgr.mu is held.
+// follow stops and starts migrations to match the map in the routing table. mgr.mu is held.
 func (mgr *Manager) follow(shardMap *placement.Map) {
 	previous, next := mgr.migration, shardMap.Migration
 	if previous != nil && next != nil && previous.shardMap.Migration.ID == next.ID {

@@ -23,12 +23,12 @@ import (
 // offersEvery is how often a holder is asked. For about that long, shards can outgrow its pool.
 const offersEvery = 100 * time.Millisecond
 
-// offers are bytes, by the number of the shard.
+// offers holds the memory that a controller offers to each of its shards, in bytes, by the number of the shard.
 type offers map[int]int64
 
 // peerOffers are the last offers of the other holders.
 type peerOffers struct {
-	older peers.Older // that have a fixed share for each shard
+	older peers.Older // peers whose release has a fixed share for each shard
 
 	mu sync.Mutex
 	of map[uint64]*peerOffer // guarded by mu; by the id of the controller
@@ -38,7 +38,7 @@ type peerOffer struct {
 	offers offers // nil before the first response; replaced, never modified
 	fixed  bool   // its release has no pools
 	silent bool   // the last request has failed
-	asking bool
+	asking bool   // a request is in progress
 }
 
 // serveOffers returns the offers of this controller.
@@ -52,7 +52,7 @@ func (mgr *Manager) serveOffers(context.Context, struct{}) (offers, error) {
 
 // requestOffers asks the holders that share a shard with this controller, and does not wait for them.
 func (mgr *Manager) requestOffers() {
-	held := (*mgr.published.Load())[1:] // first, so that the routes have a map with all of them
+	held := (*mgr.published.Load())[1:] // first, so that the routing table has a map with all of them
 	routes, wanted := mgr.table(), make(map[uint64]bool)
 	for _, sh := range held {
 		if space := routes.Map.Space(sh.Number); space != nil && space.Shards > 1 {
@@ -104,7 +104,7 @@ func (mgr *Manager) requestOffer(id uint64, last *peerOffer) {
 }
 
 // member returns a replica with the bounds that the other holders set. A holder that has never responded
-// sets none: else a restart while it is away would evict all that a shard has borrowed.
+// sets none: else a restart while it is down would evict all items for which a shard has borrowed memory.
 func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignment) replica.Member {
 	m := replica.Member{Replica: rep.sh.Replica, Filling: !rep.served}
 	p.mu.Lock()
@@ -132,7 +132,7 @@ func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignmen
 // memoryOf returns the part of the memory limit that a keyspace has.
 func (mgr *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
 	spaces := m.Spaces
-	if m.Migration != nil { // "" makes room for a new keyspace, or gets that of a former one
+	if m.Migration != nil { // "" makes room for a new keyspace, or gets the share of a removed one
 		spaces = m.Migration.Spaces
 	}
 	return mgr.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))

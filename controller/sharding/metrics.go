@@ -74,7 +74,7 @@ func (set *Set) Collect(s *admin.Scrape) {
 	}
 }
 
-// collectKeyspaces collects the metrics of the keyspaces, which without a map is the one of all keys.
+// collectKeyspaces collects the metrics of the keyspaces. Without a map, one keyspace has all keys.
 func (set *Set) collectKeyspaces(s *admin.Scrape) {
 	s.Count(fallbacksDesc, float64(set.env.FallbackReads.Load()))
 	spaces := placement.Spaces{{Keyspace: keyspace.Keyspace{Level: set.env.Config.Level.String(), Shards: 1}}}

@@ -24,41 +24,42 @@ import (
 // shards. The shard map holds the current step. Every controller executes it and reports completion;
 // then the metadata group's leader advances the step, and after the last one commits the new keyspaces.
 // Until then the old shards have all data, so any failure only aborts the migration. The map is the
-// only state, so a new leader resumes it.
+// only state, so a new leader resumes it. The comment on each step is the condition that holds after it.
 const (
 	migrateOpen       = iota // the target serves, and has none of the keys
-	migrateSyncEmpty         // on any of its replicas
+	migrateSyncEmpty         // no replica of the target has any of the keys
 	migrateCopy              // the first holder of each source shard has copied it, and follows its changes
 	migrateHold              // no command for the keys is in progress, on any controller
-	migrateSyncSource        // so all replicas of the source have all writes
-	migrateCopyRest
-	migrateSyncTarget
-	migrateSteps
+	migrateSyncSource        // all replicas of the source have all writes
+	migrateCopyRest          // the target has the last changes, and its versions are above those of the source
+	migrateSyncTarget        // all replicas of the target have all copies
+	migrateSteps             // the number of steps
 )
 
 // stepEvery is how often the map and the reports are polled while commands are held.
 const stepEvery = 2 * time.Millisecond
 
-// migration is the part of this controller in a [placement.Migration].
+// migration is this controller's part in a [placement.Migration].
 type migration struct {
 	manager *common
 
-	shardMap *placement.Map // in which it was first seen
+	shardMap *placement.Map // the map in which the migration was first seen
 	from, to *placement.Space
 	ctx      context.Context // ends under mu: see stop
 	cancel   context.CancelFunc
 	late     bool           // this process started after it began
-	timeouts sync.WaitGroup // of holdLocked
+	timeouts sync.WaitGroup // the timers of holdLocked
 	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
 	copied   atomic.Int64
 	skipped  atomic.Int64 // keys of the source that stay there
 
 	mu   sync.Mutex // guards the rest, and the changes of the gate
-	done int        // steps
+	done int        // the number of completed steps
 	err  error
 }
 
+// migrationReport is a controller's progress in a migration.
 type migrationReport struct {
 	ID      uint64 `json:"id"`
 	Done    int    `json:"done"` // steps
@@ -67,7 +68,7 @@ type migrationReport struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// newMigration prepares the migration of plan. If this process missed its beginning, it holds the
+// newMigration prepares the migration of shardMap. If this process missed its beginning, it holds the
 // commands for the keys at once.
 func newMigration(mgr *common, shardMap *placement.Map) *migration {
 	next := shardMap.Migration
@@ -85,7 +86,8 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 	return m
 }
 
-// stop opens the gate, when the routes have no migration any more, or another.
+// stop opens the gate and ends the migration. It is called when the published map has no migration any more, or
+// another one.
 func (m *migration) stop() {
 	m.locked(func() {
 		m.cancel()
@@ -182,6 +184,7 @@ func (m *migration) await(step int) error {
 	}
 }
 
+// take executes one step on this controller.
 func (m *migration) take(step int) error {
 	ctx, cancel := context.WithTimeoutCause(m.ctx, copyTimeout, errors.New("a shard does not serve: see attune show shards, and the logs"))
 	defer cancel()
@@ -217,14 +220,14 @@ func (m *migration) open(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
-	if err == nil && m.merges() && next.Members[0] == mgr.id { // they may have been there before
+	if err == nil && m.merges() && next.Members[0] == mgr.id { // the target may have old items of these keys
 		return mgr.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
 	}
 	return err
 }
 
-// checkMemory returns an error unless the memory limit has room for a second copy of the keyspace. A new one
-// has its own share from the beginning.
+// checkMemory returns an error unless the memory limit has room for a second copy of the keyspace. A new keyspace has
+// its own share from the beginning.
 func (m *migration) checkMemory() error {
 	var need int64
 	for sh := range m.manager.table().Serving() {
@@ -252,6 +255,7 @@ func (m *migration) check() error {
 	return nil
 }
 
+// copy copies the source shards whose first assignment is on this controller.
 func (m *migration) copy() error {
 	for _, number := range m.from.Numbers() {
 		if m.shardMap.Shards[number-1].Assignments[0].ID != m.manager.id {
@@ -271,6 +275,7 @@ func (m *migration) copy() error {
 	return m.each((*copier).catchUp)
 }
 
+// each calls fn for all copiers concurrently, and returns the first error.
 func (m *migration) each(fn func(*copier) error) error {
 	var all errgroup.Group
 	for _, c := range m.copiers {
@@ -279,8 +284,9 @@ func (m *migration) each(fn func(*copier) error) error {
 	return all.Wait()
 }
 
-// holdLocked holds commands. After holdTimeout those for the keys that migrate are rejected: only the
-// metadata group knows where these are.
+// holdLocked holds the commands for the keys that migrate in only, or all commands if only is nil. After holdTimeout,
+// commands for the migrating keys are rejected: only the metadata group knows which shards have these keys. m.mu is
+// held.
 func (m *migration) holdLocked(only *placement.Map) {
 	m.manager.gate.Set(route.GateHolding, only)
 	m.timeouts.Go(func() {

@@ -75,7 +75,7 @@ func (pl *planner) firstMap(b bootstrap, cs []placement.Controller) *placement.M
 	return m
 }
 
-// readMap reads the map of shards from the metadata group; nil: there is none yet.
+// readMap reads the map of shards from the metadata group. m is nil if there is none yet.
 func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
 	key := pl.meta.Key(mapKey)
 	it, err = pl.meta.Replica.Get(pl.env.Ctx, key, nil, false)
@@ -100,8 +100,8 @@ func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[ui
 	return all
 }
 
-// decide updates the shard map on membership changes, if this controller leads the metadata group. live is
-// that of the manager.
+// decide updates the shard map on membership changes, if this controller leads the metadata group. live is the value of
+// Manager.live.
 func (pl *planner) decide(f bootstrap, seen presences, live bool) {
 	if pl.meta.Group.Status().Role != "leader" {
 		if len(seen) > 0 {
@@ -248,7 +248,8 @@ func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*place
 	}
 }
 
-// store replaces the shard map if it is unchanged since was, or adds the first one.
+// store replaces the shard map if its item still has the cas value of was, or adds the first map. Otherwise it returns
+// errMapChanged.
 func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item) error {
 	if err := m.Check(); err != nil {
 		// It is stored all the same: else no shard could be repaired any more.

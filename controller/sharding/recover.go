@@ -22,14 +22,14 @@ const (
 	// noQuorumAfter is how long replicas must be leaderless before recover considers their quorum
 	// lost: longer than an election.
 	noQuorumAfter = 3 * time.Second
-	// renameAfter is when a controller changes the id of its cluster, which breaks its connections: after
-	// all have responded.
+	// renameAfter is the delay before a controller changes the id of its cluster. The change breaks its connections, so
+	// all controllers must have responded by then.
 	renameAfter = 300 * time.Millisecond
 )
 
 // recover continues without the controllers that do not respond, which an operator has declared lost.
 // Each shard without a quorum goes on with its most complete replica, or empty; the others are not
-// touched. It returns what was done.
+// touched. It returns a description of its actions for the operator.
 func (pl *planner) recover(ctx context.Context) (string, error) {
 	done, err := pl.recoverMeta(ctx)
 	if err != nil {
@@ -103,6 +103,7 @@ func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
 }
 
+// serveRename handles wire.CallRename.
 func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) {
 	time.AfterFunc(renameAfter, func() {
 		err := pl.meta.Group.Rename(r.Cluster)
@@ -114,6 +115,8 @@ func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) 
 	return struct{}{}, nil
 }
 
+// recoverShards stores a map in which the shards without a quorum continue with one replica, or empty. It returns a
+// line for each action.
 func (pl *planner) recoverShards(ctx context.Context) (done []string, err error) {
 	if err := pl.meta.Sync(ctx); err != nil {
 		return nil, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)

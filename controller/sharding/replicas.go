@@ -28,22 +28,22 @@ const (
 	maxOpening = 4
 )
 
-// localReplica is a replica of this controller.
+// localReplica is a replica of a shard on this controller, with its state in the Manager.
 type localReplica struct {
 	number     int
 	assignment placement.Assignment
-	backend    string // its name
+	backend    string // the name of its backend
 	port       *cluster.Port
 	sh         *shard.Shard     // nil until it is open
 	placed     *placement.Shard // as last passed to port and engine
-	share      int64            // of the memory, if the fullest holder divided it equally
+	share      int64            // bytes of memory, if the fullest holder divided its memory equally
 	joins      bool             // it began without data, in a group that has some
 	lost       bool             // its files are lost, so the map must give it a new incarnation
 	served     bool             // it was ready once
 	listed     bool             // the map lists it, if only as reassigned
 	reassigned bool             // the map has given it to another controller
-	closing    bool             // and it is being closed, once its successor has caught up
-	retired    bool             // and clients do not use it any more
+	closing    bool             // it is reassigned, and is closed once its successor has caught up
+	retired    bool             // it is closing, and clients do not use it any more
 	failed     time.Time        // when it could not be opened
 	forced     time.Time        // last attempt to continue alone
 	offered    time.Time        // last attempt at a leader transfer
@@ -58,7 +58,8 @@ func (rep *localReplica) serves() bool {
 	return !rep.reassigned || rep.sh.Engine.Health() == nil
 }
 
-// reconcileShard opens, maintains or closes the replica of a shard. current is that of the manager.
+// reconcileShard opens, maintains or closes the replica of a shard. current is the value of Manager.current. mgr.mu is
+// held.
 func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	sh := &m.Shards[number-1]
 	all := sh.All()
@@ -216,6 +217,7 @@ func (mgr *Manager) open(number int, m *placement.Map, assignment placement.Assi
 	})
 }
 
+// openReplica opens the backend, the port and the engine of a replica, and records it in the layout.
 func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Shard, error) {
 	placed, space := &m.Shards[rep.number-1], m.Space(rep.number)
 	backend := mgr.storage.Backends[space.Backend]

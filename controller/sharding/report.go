@@ -14,11 +14,11 @@ import (
 // report is the status that a controller sends to its peers.
 type report struct {
 	Zone      string                `json:"zone,omitempty"`
-	Durable   bool                  `json:"keeps,omitempty"`    // on disk
-	Stopping  bool                  `json:"stopping,omitempty"` // and it loses its replicas then
-	Meta      replicaReport         `json:"directory"`
-	Replicas  map[int]replicaReport `json:"holds"` // by shard
-	Epoch     uint64                `json:"epoch"` // of the map in use
+	Durable   bool                  `json:"keeps,omitempty"`    // its replicas are on disk
+	Stopping  bool                  `json:"stopping,omitempty"` // it is about to exit, and to lose its replicas
+	Meta      replicaReport         `json:"directory"`          // its replica of the metadata group
+	Replicas  map[int]replicaReport `json:"holds"`              // by shard
+	Epoch     uint64                `json:"epoch"`              // of the map in use
 	Migration migrationReport       `json:"migration,omitzero"`
 }
 
@@ -26,11 +26,11 @@ type report struct {
 type replicaReport struct {
 	Incarnation uint16          `json:"life"`
 	State       placement.State `json:"state"`
-	Leaves      bool            `json:"leaves,omitempty"`
+	Leaves      bool            `json:"leaves,omitempty"` // it is outgoing
 	Items       int64           `json:"items"`
 	Bytes       int64           `json:"bytes"`
 	Fallback    bool            `json:"fallback,omitempty"` // its reads fall back
-	// At the ordered levels. Log is the term and the index of the newest entry.
+	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
 	Leads      bool          `json:"leads,omitempty"`
 	Leaderless time.Duration `json:"leaderless,omitempty"`
 	Log        [2]uint64     `json:"log,omitzero"`
@@ -117,7 +117,7 @@ func (mgr *Manager) serveReport(context.Context, struct{}) (report, error) {
 	return mgr.report(), mgr.ctx.Err()
 }
 
-// placement asks all controllers what they hold.
+// placement asks all live controllers for their reports, and describes the replicas of all shards for operators.
 func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 	shardMap := mgr.table().Map
 	if shardMap == nil {

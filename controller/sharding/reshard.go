@@ -30,7 +30,7 @@ import (
 //  1. All controllers open a metadata group and empty shards beside the one that clients use.
 //  2. One of them, the coordinator, copies all items into these, and again those that change
 //     (copier.go).
-//  3. All controllers hold their clients' commands (gate.go), and the coordinator copies the rest.
+//  3. All controllers hold their clients' commands ([route.Gate]), and the coordinator copies the rest.
 //  4. The coordinator adds the outcome to the metadata group, and controllers that read it cut over.
 //
 // Until then the old shard has all data, so any failure aborts the attempt and discards the new
@@ -51,7 +51,7 @@ const (
 	maxInitialMembers = 7
 )
 
-// attempt describes one try to reshard. All controllers have the same.
+// attempt describes one attempt to reshard. It is identical on all controllers.
 type attempt struct {
 	ID uint64 `json:"ID"`
 	bootstrap
@@ -71,13 +71,15 @@ const (
 	stepSyncShards = "sync shards"
 )
 
+// reshardRequest is the request of wire.CallReshard.
 type reshardRequest struct {
 	Step    string   `json:"Step"`
 	Attempt *attempt `json:"Attempt"`
 }
 
+// reshardStatus is the response of wire.CallReshard.
 type reshardStatus struct {
-	Attempt uint64 `json:"Attempt"`          // that the controller takes part in; 0: none
+	Attempt uint64 `json:"Attempt"`          // the ID of the attempt that the controller takes part in; 0 for none
 	Ready   bool   `json:"Ready"`            // its new shards are ready
 	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
 	NoTags  bool   `json:"NoTags,omitempty"` // its setting, in response to stepCheck
@@ -90,8 +92,8 @@ type resharder struct {
 	env     *env.Env
 	shards  *Set
 	storage *shardStorage
-	ready   func() error     // whether this controller serves clients
-	c       *cluster.Cluster // nil if it has none, or began with several shards
+	ready   func() error     // returns why this controller does not serve clients, or nil
+	c       *cluster.Cluster // nil if the controller has no cluster, or began with several shards
 
 	last     atomic.Uint32                 // the number of the last attempt that was opened
 	resumed  atomic.Bool                   // the previous process's attempt, if any, was resumed
@@ -99,11 +101,11 @@ type resharder struct {
 	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
 
 	mu      sync.Mutex // held while current begins, holds or ends
-	busy    bool       // from the begin of an attempt until its shards are removed
+	busy    bool       // from the beginning of an attempt until its shards are removed
 	running sync.WaitGroup
 }
 
-// participation is an attempt on this controller.
+// participation is this controller's state in an attempt.
 type participation struct {
 	*attempt
 	manager *Manager
@@ -139,6 +141,7 @@ func (r *resharder) callStep(ctx context.Context, members []cluster.Member, step
 	return peers.CallAll(ctx, r.c, members, wire.CallReshard, r.step, reshardRequest{step, a})
 }
 
+// step executes one step on this controller. It handles wire.CallReshard.
 func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatus, err error) {
 	if !r.resumed.Load() {
 		return st, env.ErrOpening
@@ -273,6 +276,7 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 	return r.shards.gate.AwaitEmpty(ctx)
 }
 
+// closeGate records durably that commands are held, and then holds them.
 func (r *resharder) closeGate(p *participation) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -378,6 +382,7 @@ func (r *resharder) finish(p *participation) {
 	}
 }
 
+// changeOver switches clients to the new shards after a commit, and removes the old shard.
 func (r *resharder) changeOver(p *participation) {
 	old := r.shards.root()
 	r.mu.Lock()
@@ -390,6 +395,7 @@ func (r *resharder) changeOver(p *participation) {
 	}
 }
 
+// discard opens the gate after an abort, and removes the new shards.
 func (r *resharder) discard(p *participation) {
 	r.mu.Lock()
 	r.shards.gate.Set(route.GateOpen, nil)

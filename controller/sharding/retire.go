@@ -22,12 +22,12 @@ const (
 	// retireAfter is how long a replica stays open for requests in flight after clients stop using
 	// it.
 	retireAfter = 500 * time.Millisecond
-	// handoverRound is how long a replica waits for its successors before it looks which they are now.
+	// handoverRound is how long a replica waits for its successors before it reads them from the map again.
 	handoverRound = 2 * time.Second
 )
 
-// retire closes a reassigned replica once its successors have all of its data, and deletes it. One that the
-// map does not list any more is closed at once, and its files are left to cleanUp.
+// retire closes a reassigned replica once its successors have all of its data, and deletes it. A replica that the map
+// does not list any more is closed at once, and its files are left to cleanUp.
 func (mgr *Manager) retire(rep *localReplica) {
 	complete := mgr.await(rep, mgr.handedOver)
 	if complete {
@@ -82,7 +82,7 @@ func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	if rep.sh.Group.Withdraw(ctx) == nil {
 		return true
 	}
-	// If its peers have removed it while it was down, they do not tell it so.
+	// If its peers have removed it while it was down, they do not notify it.
 	successors, complete := mgr.successors(rep.number)
 	id := cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation)
 	for _, r := range successors {
@@ -151,8 +151,8 @@ func (mgr *Manager) cleanUp(number int) {
 	delete(mgr.replicas, number)
 }
 
-// successors returns the reports of the assigned replicas of a shard that serve, by id. complete means that all on live
-// controllers do, and that there is one.
+// successors returns the reports of the assigned replicas of a shard that serve, by id. complete means that all
+// assigned replicas on live controllers serve, and that at least one does, or that the shard is retired.
 func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, complete bool) {
 	mgr.mu.Lock() // the reconcile that started the caller publishes its map first
 	assignments := mgr.table().Map.Shards[number-1].Assignments

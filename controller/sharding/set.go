@@ -20,8 +20,8 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 )
 
-// Set has the shards of a controller: one, or several under a manager. It tells the data path about them only
-// through the gate.
+// Set holds the shards of a controller: one, or several under a [Manager]. It affects the data path only through the
+// gate and the routing tables.
 type Set struct {
 	env     *env.Env
 	storage *shardStorage
@@ -119,7 +119,7 @@ func (set *Set) Reconfigure(c *config.Config) {
 }
 
 // Leave moves the replicas of this controller to peers, and calls done when it holds none. With one shard its peers
-// have everything, and done is called at once.
+// have all keys, and done is called at once.
 func (set *Set) Leave(done func()) {
 	if mgr := set.manager.Load(); mgr != nil {
 		mgr.leave(done)
@@ -183,7 +183,7 @@ func (set *Set) Health() error {
 	return nil
 }
 
-// Starting returns what the shards of a controller that starts are waiting for, or nil.
+// Starting returns an error that says what the shards of a starting controller are waiting for, or nil.
 func (set *Set) Starting() error {
 	sh := set.root()
 	if sh == nil {
@@ -202,7 +202,7 @@ func (set *Set) AwaitReady(ctx context.Context) error {
 	}
 }
 
-// Count is the number of shards that clients use.
+// Count returns the number of shards that clients use.
 func (set *Set) Count() int {
 	if mgr := set.manager.Load(); mgr != nil {
 		return len(mgr.numbers())

@@ -98,7 +98,8 @@ func (mgr *Manager) hopeless(reports map[uint64]report) error {
 	return nil
 }
 
-// lossOf returns an error unless some shards that were not handed over are empty.
+// lossOf returns an error that names the shards that were not handed over and have items. It returns nil if all are
+// empty.
 func (mgr *Manager) lossOf(shards []int, why error) error {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()

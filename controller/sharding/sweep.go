@@ -31,14 +31,14 @@ const (
 	probes = 64
 )
 
-// sweeper deletes the records of shards that have moved away from memcached or Valkey servers. One
-// that does not evict would keep them for ever.
+// sweeper deletes the records of shards that have moved away from memcached or Valkey servers. A server that does not
+// evict would keep them for ever.
 type sweeper struct {
 	done     atomic.Bool // no shard has moved away since the last sweep
 	deleting sync.Mutex  // held from the check that a shard is not here until its record is deleted
 }
 
-// await waits for a deletion in flight, which may concern a shard that was just added to held.
+// await waits for a deletion in flight, which may concern a shard that was just added to Manager.replicas.
 func (s *sweeper) await() {
 	s.deleting.Lock()
 	defer s.deleting.Unlock()
@@ -71,6 +71,8 @@ func (mgr *Manager) moving(shardMap *placement.Map) bool {
 	})
 }
 
+// sweepOnce deletes the records of shards that are not local from one backend. If peers share its servers, it deletes
+// only the records of retired shards.
 func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 	if mgr.storage.Backends[backend].Fleet() == nil || shardMap.Held(mgr.env.Config.Name) == len(shardMap.Shards) {
 		return nil
@@ -123,7 +125,7 @@ func (mgr *Manager) probeKey(nonce uint64, i int) attune.Key {
 	return mgr.meta.Key(fmt.Sprintf("attune-probe-%x-%d", nonce, i))
 }
 
-// serveProbe reports whether the servers of this controller have a record of sharesServers.
+// serveProbe reports whether the servers of this controller have a probe record that sharesServers wrote with nonce.
 func (mgr *Manager) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
 	for _, b := range mgr.storage.Backends {
 		for i := 0; b.Fleet() != nil && i < probes; i++ {

@@ -29,7 +29,7 @@ import (
 //  3. If the delete fails, the whole cluster retires that server before the write is acknowledged,
 //     by a marker item (ended). Every read of the old fleet checks for the marker afterwards.
 //
-// Sessions are parked while they wait for it, as for an external backend.
+// Sessions are parked while they wait for the old fleet, as for an external backend.
 type Fleet struct {
 	env     *env.Env
 	sh      *shard.Shard // the only one: warm-from rules out several
@@ -38,7 +38,7 @@ type Fleet struct {
 	running sync.WaitGroup
 
 	found, missed, failed atomic.Int64 // lookups in the old fleet, by outcome
-	kept                  atomic.Int64 // of those found
+	kept                  atomic.Int64 // found items that were stored here
 }
 
 // endedServer records whether an old server is retired.
@@ -196,8 +196,8 @@ func (o *Fleet) retire(s *oldfleet.Server, why error) error {
 
 var errNotEnded = errors.New("timed out telling the other controllers that this server of the old fleet is outdated")
 
-// send sends requests to the servers in use that may have their keys, and merges the responses. An
-// Err belongs to Server; another server may have found the key.
+// send sends requests to the servers in use that may have their keys, and merges the responses. The Err of a request is
+// the error of its Server; another server may have found the key.
 func (o *Fleet) send(requests []oldfleet.Request) {
 	asked, of := make([]oldfleet.Request, 0, len(requests)), make([]int, 0, len(requests))
 	for i := range requests {
@@ -232,8 +232,8 @@ func (o *Fleet) Warm(keys []attune.Key, done func()) {
 	})
 }
 
-// Prepare readies the old fleet for up to 32 writes in the background, and calls done. Bit i of removed is set if
-// the key of ops[i] existed there. After an error the ops must not be executed.
+// Prepare readies the old fleet for up to 32 writes in the background, and calls done. Bit i of removed is set if the
+// key of ops[i] existed there. After an error the ops must not be executed.
 func (o *Fleet) Prepare(ops []attune.Op, done func(removed uint32, err error)) {
 	o.running.Go(func() { done(o.prepare(ops)) })
 }
@@ -250,8 +250,9 @@ func (o *Fleet) warm(keys []attune.Key) {
 	o.warmClaimed(keys)
 }
 
-// warmClaimed is warm for the ordered levels. Only keys that exist in the old fleet are claimed, so
-// that a miss there costs no write.
+// warmClaimed implements warm for engines that cannot issue an old version, as at the ordered levels: it claims each
+// key before it reads the value. Only keys that exist in the old fleet are claimed, so that a miss there costs no
+// write.
 func (o *Fleet) warmClaimed(keys []attune.Key) {
 	start, most := time.Now(), o.env.InUse().OpTimeout
 	for round := 0; len(keys) > 0 && round < fillRounds; round++ {
@@ -297,8 +298,9 @@ func (o *Fleet) warmClaimed(keys []attune.Key) {
 	}
 }
 
-// fill fetches values and stores each if its claim holds, or with the version before. It returns the
-// keys to retry.
+// fill fetches values from the old fleet and stores them. With uniques, which are the cas values of the keys' claims, a
+// value is stored only if its claim still holds. Otherwise it is stored with the version before. fill returns the keys
+// to retry.
 func (o *Fleet) fill(keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
 	gets := make([]oldfleet.Request, len(keys))
 	for i, key := range keys {

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// moveReads begins a round if barriers are waiting.
+// moveReads completes the barriers that this replica has reached, and begins a round if others are waiting.
 func (c *Core) moveReads() {
 	c.learnCommit()
 	c.releaseReads()
@@ -20,7 +20,7 @@ func (c *Core) moveReads() {
 	}
 }
 
-// retryReads asks again when an answer is overdue.
+// retryReads requests the read index again if the response is overdue.
 func (c *Core) retryReads() {
 	if c.soft.Lead != raft.None && c.reads.overdue(c.now) {
 		c.reads.quickest = 0
@@ -50,7 +50,7 @@ func (c *Core) askIndex() {
 	}
 }
 
-// confirmReads takes the read index of a round.
+// confirmReads records the read index of the round with an id, and completes the barriers that have reached it.
 func (c *Core) confirmReads(id []byte, index uint64) {
 	if !isRoundOf(c.cfg.ID, id) {
 		return
@@ -75,7 +75,7 @@ func (c *Core) releaseReads() {
 	})
 }
 
-// quorumState is that of Raft's last Ready.
+// quorumState returns the term, the commit index and the quorum partners as of Raft's last Ready.
 func (c *Core) quorumState() quorumState {
 	s, voters := quorumState{term: c.term, commit: c.commit, leads: c.leads()}, c.conf.GetVoters()
 	if c.outdated || len(voters) > 3 || c.conf.joint() || !c.conf.voter(c.cfg.ID) {
@@ -94,7 +94,8 @@ func (c *Core) quorumState() quorumState {
 	return s
 }
 
-// Quorum lets the groups of a Sharded controller confirm reads outside their turns.
+// Quorum returns the published quorum state, with which a sharded controller confirms reads outside the turns of the
+// group.
 func (c *Core) Quorum() *Quorum { return &c.quorum }
 
 // publishQuorumState updates the Quorum.
@@ -129,15 +130,15 @@ func (c *Core) learnCommit() {
 // The Raft of a release without short rounds responds to both: it ignores LogTerm, and returns the
 // context of a heartbeat.
 
-// confirmedBy reports whether this member leads, knows all committed entries, and is a quorum with a
-// follower that is in a term.
+// confirmedBy reports whether this member leads in the given term, knows all committed entries, and forms a quorum with
+// follower.
 func (c *Core) confirmedBy(follower, term uint64) bool {
 	now := c.quorumState()
 	_, ok := now.confirm(follower, term)
 	return ok && now.leads
 }
 
-// beginShortRound sends the first message of a round, or reports that Raft must.
+// beginShortRound sends the first message of a short round. It returns false if the round must go through Raft.
 func (c *Core) beginShortRound(id []byte) bool {
 	m, now := c.in.spare, c.quorumState()
 	*m = message{term: c.term}
@@ -156,7 +157,7 @@ func (c *Core) beginShortRound(id []byte) bool {
 	return true
 }
 
-// shortRound handles a message of a short round, or reports that it is for Raft.
+// shortRound handles a message of a short round. It returns false if the message is for Raft.
 func (c *Core) shortRound(m *message) bool {
 	kind, from := m.GetType(), m.GetFrom()
 	current := m.GetTerm() == c.term && !c.outdated

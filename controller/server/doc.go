@@ -1,0 +1,48 @@
+// Package server accepts the connections of memcache clients, parses their commands, has them executed, and writes
+// the responses. It reaches shards only through a [route.Gate], and never imports package sharding. Commands that
+// concern the whole controller, such as stats, go to an [Inspector].
+//
+// A [Server] does the I/O of connections:
+//
+//	server.go      Server, and the drain
+//	listen.go      client addresses; accept.go: new connections, and their limits
+//	loop_*.go      the I/O of many sessions on one goroutine (epoll); turn_linux.go: its batched system calls
+//	conn.go        the I/O of one session on a goroutine of its own, where there are no event loops
+//	tls.go         clients with TLS; tls_linux.go: TLS on an event loop
+//	gateway.go     commands that arrive over HTTP; trace.go: commands that an operator traces
+//	counters.go    what sessions count; stats.go, metrics.go: reports of these counts
+//
+// A session processes the commands of one connection, and does no I/O:
+//
+//	session.go          its state, and its main loop
+//	parse.go            input to a batch of commands
+//	login*.go           users, which commands they may execute, and the delay after a wrong password
+//	keyspace_limits.go  the limits of keyspaces on TTLs, sizes and writers
+//	session_route.go    the gate, and the choice between a local shard and a route.Batch
+//	execute.go          execution of a batch; inspect.go: commands for the Inspector
+//	warmfrom.go         misses and writes while there is an old fleet
+//	respond.go          results to responses; output.go: responses gathered for one write
+//	sample.go           which commands are traced
+//
+// Memory limits and backpressure:
+//
+//	workspace.go  the buffers of a session, of which an idle one has none
+//	borrow.go     memory for long batches; results.go: for the results of a routed batch
+//	upload.go     memory for values that do not fit the input buffer
+//	admission.go  the window of writes that wait for a quorum
+//	queue.go      the queues in which sessions wait for a workspace, an upload or admission
+//
+// # A request
+//
+// An event loop, or the goroutine of a connection, reads from the socket into session.space and calls session.step.
+// That parses commands into a batch. In a cluster, the commands then pass the gate. If all are for one local shard,
+// the session's [shard.Executor] serves reads from the replica after one barrier, and passes consecutive writes to
+// the engine in one call. Otherwise a [route.Batch] executes them. The session appends the responses to session.out
+// in the order of the commands. When no complete command is left, or highWater bytes are gathered, out is written in
+// one system call. A client that does not read is not read from.
+//
+// If an engine, a backend or a peer responds later, the session is parked in the middle of its batch, and step
+// returns wantAnswer. The callback Call.Done adds the session to the list of its loop and wakes the loop, or wakes
+// the connection's goroutine. The next step continues at the same command. Meanwhile the loop serves other
+// connections: a thousand connections that wait for a quorum cost their buffers, and no goroutine.
+package server
