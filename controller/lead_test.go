@@ -186,11 +186,11 @@ func TestBackAfterLeavingForGood(t *testing.T) {
 	}
 	voters(2)
 	note := filepath.Join(n.env.Config.DataDir, "left")
-	if away := Away(&n.env.Config); !strings.Contains(away, "remove "+note) || Away(&nodes[0].env.Config) != "" {
+	if away := LeftMessage(&n.env.Config); !strings.Contains(away, "remove "+note) || LeftMessage(&nodes[0].env.Config) != "" {
 		t.Errorf("%q", away)
 	}
-	if err := os.Remove(note); err != nil || Away(&n.env.Config) != "" {
-		t.Error(err, Away(&n.env.Config))
+	if err := os.Remove(note); err != nil || LeftMessage(&n.env.Config) != "" {
+		t.Error(err, LeftMessage(&n.env.Config))
 	}
 	dial(t, start(t, n.env.Config)).ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
 	voters(3)

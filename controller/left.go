@@ -35,10 +35,10 @@ func (n *Node) noteLeft() {
 	}
 }
 
-// Away returns a message if a controller with this configuration was removed from its cluster, with
+// LeftMessage returns a message if a controller with this configuration was removed from its cluster, with
 // how to rejoin; otherwise "". Do not open a removed controller. Without a data-dir, the removal is
 // not recorded beyond the process that left.
-func Away(c *Config) string {
+func LeftMessage(c *Config) string {
 	note := filepath.Join(c.StateDir(), leftNote)
 	if _, err := os.Stat(note); c.StateDir() == "" || err != nil {
 		return ""

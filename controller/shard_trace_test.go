@@ -32,3 +32,20 @@ func TestTraceOverShards(t *testing.T) {
 		t.Errorf("%d hops, want 2", len(hops))
 	}
 }
+
+// A keyspace at another level than the default shows in its traces, and in the settings that apply to it.
+func TestKeyspaceShowsItsLevel(t *testing.T) {
+	t.Parallel()
+	collector := newOtelCollector(t)
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Keyspaces = tableOf(t, "e: level=eventual")
+	exporting(collector, 1)(0, &cfg)
+	c := dial(t, start(t, cfg))
+	c.ask("mg e:k\r\n", "EN\r\n")
+	if root, _ := collector.root(t, "n1", "get", 1); attrOf(root.Attributes, "attune.level") != "eventual" {
+		t.Errorf("the trace has the level %q", attrOf(root.Attributes, "attune.level"))
+	}
+	if acks := c.stats("settings")["write_acks"]; acks != "1" {
+		t.Errorf("write_acks is %q", acks)
+	}
+}

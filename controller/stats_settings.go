@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"crypto/tls"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/replica"
 )
@@ -89,14 +91,16 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("join", cmp.Or(strings.Join(n.env.Config.Join, ","), "-"))
 	emit("expect", n.env.Config.Expect)
 	emit("shards", n.shards.Count())
-	if plan := n.gate.Table().Map; plan != nil {
-		emit("replicas", plan.Replicas)
+	gossips := n.env.Config.Level >= consistency.Causal
+	if shardMap := n.gate.Table().Map; shardMap != nil {
+		gossips = gossips || slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() })
+		emit("replicas", shardMap.Replicas)
 		emit("zone", cmp.Or(n.env.Config.Zone, "-"))
 		emit("replace_after", n.env.Config.ReplaceAfter)
 	}
 	emit("data_dir", cmp.Or(n.env.Config.DataDir, "-"))
 	emit("sync", n.env.Config.Sync)
-	if n.env.Config.Level >= consistency.Causal {
+	if gossips {
 		acks := fmt.Sprint(n.env.InUse().WriteAcks)
 		if n.env.InUse().WriteAcks == consistency.AllAcks {
 			acks = "all"

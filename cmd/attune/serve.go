@@ -119,7 +119,7 @@ func serve(s settings, read func() (settings, error)) error {
 	if s.Threads > 0 {
 		runtime.GOMAXPROCS(s.Threads)
 	}
-	if why := controller.Away(&s.Config); why != "" {
+	if why := controller.LeftMessage(&s.Config); why != "" {
 		return stayAway(s, why, signals)
 	}
 	node, err := open(s.Config, signals)
@@ -168,7 +168,7 @@ func serve(s settings, read func() (settings, error)) error {
 		if err != nil {
 			s.Log.Warn("stopped uncleanly", zap.Error(err))
 		}
-		return stayAway(s, orDefault(controller.Away(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
+		return stayAway(s, orDefault(controller.LeftMessage(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
 	}
 	if err != nil {
 		return errors.Join(failed, fmt.Errorf("stopped uncleanly: %w", err))

@@ -126,7 +126,7 @@ func (s *shown) diagnoseShards(failed []string) {
 	switch live, replicas := len(s.inState("ready"))+len(s.inState("alive")), s.number("replicas"); {
 	case filling == short:
 	case s.Stats["leader"] == "-":
-		d.Next = append(d.Next, "No copies are made while the directory of shards has no quorum: start the failed controllers.")
+		d.Next = append(d.Next, "No copies are made while the map of shards has no quorum: start the failed controllers.")
 	case live < replicas:
 		d.Next = append(d.Next, fmt.Sprintf("%d copies need as many controllers, and %d %s up: start or add one.", replicas, live, plural(live, "is", "are")))
 	case s.number("shards_waiting") > 0:

@@ -134,9 +134,9 @@ func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64
 		next.Migration.Members = append(next.Migration.Members, c.ID)
 	}
 	slices.Sort(next.Migration.Members)
-	p := founder(next, cs, now)
+	p := bootstrapPlanner(next, cs, now)
 	for i := len(m.Shards); i < len(next.Shards); i++ {
-		p.found(i, nil)
+		p.bootstrap(i, nil)
 	}
 	p.spreadLeads()
 	return next, nil

@@ -103,10 +103,10 @@ const (
 // New returns the Map of a new cluster with a complete table, over the controllers that accept replicas.
 // It has no assignments if there are none. now is in unix milliseconds.
 func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64) *Map {
-	p := founder(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
+	p := bootstrapPlanner(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
 	p.m.adopt(p.m.allot(t))
 	for i := range p.m.Shards {
-		p.found(i, nil)
+		p.bootstrap(i, nil)
 	}
 	p.spreadLeads()
 	return p.m
@@ -130,7 +130,7 @@ func (m *Map) SkipIncarnations(n uint16) {
 func (m *Map) Next(cs []Controller, stateOf func(shard int, s Assignment) State, now int64) *Map {
 	next := m.clone()
 	p := planner{m: next, stateOf: stateOf, now: now}
-	p.look(cs)
+	p.setControllers(cs)
 	p.forget()
 	p.restore()
 	p.spreadZones()
@@ -168,12 +168,12 @@ func (m *Map) clone() *Map {
 // that were given up are forgotten. survivors has, by the number of each shard without a quorum, the assignment to
 // continue with alone, or the zero Assignment if the shard is to begin empty. now is in unix milliseconds.
 func (m *Map) Recover(survivors map[int]Assignment, cs []Controller, now int64) *Map {
-	p := founder(m.clone(), cs, now)
+	p := bootstrapPlanner(m.clone(), cs, now)
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
 		sh.forget(func(s Assignment) bool { return !p.runs(s) })
 		if s, lost := survivors[i+1]; lost && s == (Assignment{}) {
-			p.found(i, nil)
+			p.bootstrap(i, nil)
 		} else if lost {
 			sh.Assignments, sh.Outgoing, sh.Survivor, sh.Source = []Assignment{s}, nil, s.Incarnation, 0
 		}
@@ -227,6 +227,15 @@ func (m *Map) Held(name string) int { return held(m.Shards, name) }
 
 // HeldOf returns how many replicas of one keyspace are assigned to a controller.
 func (m *Map) HeldOf(s *Space, name string) int { return held(m.Shards[s.First-1:][:s.Shards], name) }
+
+// MostHeld returns how many replicas of a shard's keyspace the fullest of its holders has, and at least 1.
+func (m *Map) MostHeld(shard int) int {
+	most, space := 1, m.Space(shard)
+	for _, a := range m.Shards[shard-1].Assignments {
+		most = max(most, m.HeldOf(space, a.Name))
+	}
+	return most
+}
 
 func held(shards []Shard, name string) (n int) {
 	for i := range shards {

@@ -17,15 +17,15 @@ type planner struct {
 	changed bool
 }
 
-// founder returns a planner for new shards, which wait for no copy.
-func founder(m *Map, cs []Controller, now int64) *planner {
+// bootstrapPlanner returns a planner for new shards, which wait for no copy.
+func bootstrapPlanner(m *Map, cs []Controller, now int64) *planner {
 	p := &planner{m: m, stateOf: func(int, Assignment) State { return Serving }, now: now}
-	p.look(cs)
+	p.setControllers(cs)
 	return p
 }
 
-// look sorts the controllers by name, and counts their assignments.
-func (p *planner) look(cs []Controller) {
+// setControllers sorts the controllers by name, and counts their assignments.
+func (p *planner) setControllers(cs []Controller) {
 	p.cs = slices.SortedFunc(slices.Values(cs), func(a, b Controller) int { return cmp.Compare(a.Name, b.Name) })
 	p.held, p.filling = make(map[string]int), make(map[string]int)
 	for i := range p.m.Shards {
@@ -47,9 +47,9 @@ func (p *planner) controller(name string) *Controller {
 	return nil
 }
 
-// found bootstraps a shard: it assigns its first replicas, which have no data yet. before becomes its list of outgoing
+// bootstrap gives a shard its first replicas, which have no data yet. before becomes its list of outgoing
 // assignments.
-func (p *planner) found(i int, before []Assignment) {
+func (p *planner) bootstrap(i int, before []Assignment) {
 	sh := &p.m.Shards[i]
 	for _, s := range sh.Assignments {
 		p.held[s.Name]--
@@ -154,7 +154,7 @@ func (p *planner) refound(i int, gossips bool) bool {
 	if p.best(&Shard{Outgoing: before}, -1) == nil {
 		return false
 	}
-	p.found(i, before)
+	p.bootstrap(i, before)
 	return true
 }
 
@@ -247,15 +247,15 @@ func (p *planner) spreadZones() {
 				other := p.controller(s.Name)
 				return s != sh.Assignments[n] && other != nil && other.Zone == c.Zone
 			})
-			if to := p.best(sh, n); shares && to != nil && p.fresh(sh, n, to) {
+			if to := p.best(sh, n); shares && to != nil && p.inNewZone(sh, n, to) {
 				p.put(sh, n, to)
 			}
 		}
 	}
 }
 
-// fresh reports whether the zone of c has no replica of sh, not counting assignment n.
-func (p *planner) fresh(sh *Shard, n int, c *Controller) bool {
+// inNewZone reports whether the zone of c has no replica of sh, not counting assignment n.
+func (p *planner) inNewZone(sh *Shard, n int, c *Controller) bool {
 	return c.Zone != "" && !slices.ContainsFunc(sh.Assignments, func(s Assignment) bool {
 		other := p.controller(s.Name)
 		return (n < 0 || s != sh.Assignments[n]) && other != nil && other.Zone == c.Zone
@@ -301,8 +301,8 @@ func (p *planner) best(sh *Shard, n int) *Controller {
 // bestOf is like best, but chooses from the controllers for which among returns true.
 func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *Controller) {
 	better := func(c, than *Controller) bool {
-		if inNewZone := p.fresh(sh, n, c); inNewZone != p.fresh(sh, n, than) {
-			return inNewZone
+		if spreads := p.inNewZone(sh, n, c); spreads != p.inNewZone(sh, n, than) {
+			return spreads
 		}
 		return p.held[c.Name] < p.held[than.Name]
 	}

@@ -153,7 +153,7 @@ type Held struct {
 type HeldCall struct {
 	e    *Held
 	Call *attune.Call
-	Kind string // "write", "barrier", or "recover" for ReadRepair
+	Kind string // "write", "barrier", or "repair" for ReadRepair
 	do   func()
 }
 
@@ -187,9 +187,9 @@ func (e *Held) Barrier(c *attune.Call) bool {
 	return e.hold(c, "barrier", func() { e.Engine.Barrier(c) })
 }
 
-// ReadRepair holds the request, with the kind "recover".
+// ReadRepair holds the request, with the kind "repair".
 func (e *Held) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
-	return e.hold(c, "recover", func() { e.Engine.ReadRepair(c, key, lost) })
+	return e.hold(c, "repair", func() { e.Engine.ReadRepair(c, key, lost) })
 }
 
 // Now returns the time of the wrapped engine plus Skew, in unix milliseconds.

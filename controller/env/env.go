@@ -34,7 +34,7 @@ type Env struct {
 	abortOpen  context.CancelCauseFunc // ends controller.Open
 
 	Certificates *Certificates
-	Tracing      tracing
+	Tracing      Tracing
 	Events       admin.Events // recent lines of Log, for the web page
 
 	// FallbackReads counts the keys that were read by a fallback, and ExpiredReads the reads that found an expired
@@ -56,7 +56,7 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.logSample.set(cfg.LogSample)
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.thin), zap.WrapCore(e.Events.Keep))
 	e.Certificates = NewCertificates(&e.Config, e.Log)
-	e.Tracing = tracing{cfg: &e.Config, log: e.Log}
+	e.Tracing = Tracing{cfg: &e.Config, log: e.Log}
 	e.Tracing.configure(&e.Config)
 	return e
 }

@@ -22,8 +22,8 @@ type Tracer struct {
 	sample   float64 // the fraction of client commands that are traced
 }
 
-// tracing holds the tracer in use.
-type tracing struct {
+// Tracing holds the tracer in use.
+type Tracing struct {
 	cfg *config.Config
 	log *zap.Logger
 
@@ -33,7 +33,7 @@ type tracing struct {
 }
 
 // configure replaces the tracer by the one that c describes.
-func (tr *tracing) configure(c *config.Config) {
+func (tr *Tracing) configure(c *config.Config) {
 	was := tr.tracer.Load()
 	var next *Tracer
 	switch {
@@ -51,14 +51,14 @@ func (tr *tracing) configure(c *config.Config) {
 }
 
 // close sends the remaining traces.
-func (tr *tracing) close() {
+func (tr *Tracing) close() {
 	if t := tr.tracer.Swap(nil); t != nil {
 		t.exporter.Close()
 	}
 	tr.closing.Wait()
 }
 
-func (tr *tracing) newExporter(url string) *otlp.Exporter {
+func (tr *Tracing) newExporter(url string) *otlp.Exporter {
 	return otlp.New(otlp.Options{
 		Endpoint: url,
 		About: []attune.Attr{
@@ -89,26 +89,26 @@ func (t *Tracer) Picks(commands int) bool {
 }
 
 // Exporter returns the function that exports an ended trace; nil without a collector.
-func (tr *tracing) Exporter() func(*attune.Trace) {
+func (tr *Tracing) Exporter() func(*attune.Trace) {
 	if t := tr.tracer.Load(); t != nil {
 		return t.exporter.Add
 	}
 	return nil
 }
 
-// NewTrace begins a trace. keep, which may be nil, is called with it when it has ended.
-func (tr *tracing) NewTrace(name string, keep func(*attune.Trace)) *attune.Trace {
+// NewTrace begins a trace of commands at a level. keep, which may be nil, is called with it when it has ended.
+func (tr *Tracing) NewTrace(name, level string, keep func(*attune.Trace)) *attune.Trace {
 	t := attune.NewTrace(name, keep)
-	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: tr.cfg.Level.String()})
+	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: level})
 	return t
 }
 
 // Current returns the tracer in use, or nil if nothing is exported.
-func (tr *tracing) Current() *Tracer { return tr.tracer.Load() }
+func (tr *Tracing) Current() *Tracer { return tr.tracer.Load() }
 
 // Begin begins the trace of so many ops for a shard, which t exports. op is the first of them.
-func (tr *tracing) Begin(t *Tracer, shard int, op *attune.Op, ops int) *attune.Trace {
-	trace := tr.NewTrace(verbNames[op.Verb], t.exporter.Add)
+func (tr *Tracing) Begin(t *Tracer, shard int, level string, op *attune.Op, ops int) *attune.Trace {
+	trace := tr.NewTrace(verbNames[op.Verb], level, t.exporter.Add)
 	aboutOps(trace, shard, op, ops)
 	return trace
 }
@@ -126,12 +126,12 @@ func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 }
 
 // TraceFor begins a trace of a peer's request to a shard, under its span. It returns nil if nothing is exported.
-func (tr *tracing) TraceFor(shard int, span attune.SpanContext, ops []attune.Op) *attune.Trace {
+func (tr *Tracing) TraceFor(shard int, level string, span attune.SpanContext, ops []attune.Op) *attune.Trace {
 	keep := tr.Exporter()
 	if keep == nil || len(ops) == 0 {
 		return nil
 	}
-	t := tr.NewTrace("forwarded "+verbNames[ops[0].Verb], keep)
+	t := tr.NewTrace("forwarded "+verbNames[ops[0].Verb], level, keep)
 	t.Under(span)
 	aboutOps(t, shard, &ops[0], len(ops))
 	return t

@@ -10,11 +10,11 @@ func TestOlderPeerMayHaveBeenUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var older Older
 		older.Add(1)
-		time.Sleep(upgradeCheck - 1)
+		time.Sleep(upgradeCheck - time.Second)
 		if !older.Has(1) || older.Has(2) {
 			t.Error("the wrong peer counts as older")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Second)
 		if older.Has(1) {
 			t.Error("a peer is never asked again")
 		}

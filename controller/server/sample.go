@@ -23,7 +23,11 @@ func (s *session) sample(op *attune.Op, number, ops int) {
 	if s.exec.Call.Trace != nil || !s.tracer.Picks(ops) {
 		return
 	}
-	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, op, ops)
+	level := s.env.Config.Level.String()
+	if table := s.gate.Table(); table.Sharded() {
+		level = table.Map.Spaces.Of(op.Key.Text).Level
+	}
+	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, level, op, ops)
 }
 
 // traced ends the trace of the current commands after the last of them.

@@ -35,8 +35,8 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 		{"a flush", "get a\r\nflush_all\r\nget a\r\n", "barrier, write flush, barrier", a + "END\r\nOK\r\nEND\r\n"},
 		{"writes around a flush", "set b 0 0 1\r\nx\r\nflush_all\r\nadd a 0 0 1\r\n1\r\n", "write set, write flush, write add",
 			"STORED\r\nOK\r\nSTORED\r\n"},
-		{"lost bytes", "get lost a\r\n", "barrier, recover", a + "END\r\n"},
-		{"lost bytes and a lease", "mg lost v N30\r\nmg a v\r\n", "barrier, recover, write get, barrier", "VA 0 W\r\n\r\nVA 1\r\n1\r\n"},
+		{"lost bytes", "get lost a\r\n", "barrier, repair", a + "END\r\n"},
+		{"lost bytes and a lease", "mg lost v N30\r\nmg a v\r\n", "barrier, repair, write get, barrier", "VA 0 W\r\n\r\nVA 1\r\n1\r\n"},
 		{"nothing to ask", "mn\r\nversion\r\n", "", "MN\r\nVERSION " + config.MemcachedVersion + "\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

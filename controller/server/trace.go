@@ -31,7 +31,7 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 	}
 	s.received(copy(s.space(), commands))
 	c := &captured{limit: s.conf.MaxItemSize + highWater}
-	begun := srv.env.Tracing.NewTrace("trace", srv.env.Tracing.Exporter())
+	begun := srv.env.Tracing.NewTrace("trace", srv.env.Config.Level.String(), srv.env.Tracing.Exporter())
 	s.exec.Call.Trace, s.callerTrace = begun, true
 	defer func() {
 		if err != nil {

@@ -124,7 +124,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		RepairRate: &st.RepairRate,
 		Rounds:     &st.rounds,
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
-			return st.env.Tracing.TraceFor(sh.Number, span, ops)
+			return st.env.Tracing.TraceFor(sh.Number, sh.Level.String(), span, ops)
 		},
 		Log: st.env.Log,
 	}

@@ -18,10 +18,6 @@ func (mgr *Manager) divideDisks(m *placement.Map) {
 		if disk == nil {
 			continue
 		}
-		most := 1
-		for _, s := range m.Shards[number-1].Assignments {
-			most = max(most, m.HeldOf(space, s.Name))
-		}
-		disk.SetShare(config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(most))
+		disk.SetShare(config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(m.MostHeld(number)))
 	}
 }

@@ -145,11 +145,7 @@ func (mgr *Manager) tune(m *placement.Map) {
 		if rep.sh == nil || space == nil {
 			continue
 		}
-		most := 1
-		for _, s := range m.Shards[number-1].Assignments {
-			most = max(most, m.HeldOf(space, s.Name))
-		}
-		rep.share = mgr.memoryOf(m, space) / int64(most)
+		rep.share = mgr.memoryOf(m, space) / int64(m.MostHeld(number))
 		rep.sh.Tune(mgr.conf, &space.Keyspace)
 		rep.sh.Replica.ResizeHot(mgr.conf.HotCache / int64(len(mgr.replicas)))
 	}

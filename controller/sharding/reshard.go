@@ -241,11 +241,11 @@ func (r *resharder) open(a *attempt, held bool) error {
 	}
 	r.last.Store(uint32(a.Attempt))
 	as := &cluster.Replica{ID: r.c.ID(), Admission: a.Admission, Founded: a.Founded, Returns: held}
-	founders := make(map[uint64]string)
+	initial := make(map[uint64]string)
 	for i, m := range a.Members[:min(len(a.Members), maxInitialMembers)] {
-		founders[m.ID] = m.Name
+		initial[m.ID] = m.Name
 		if m.ID == as.ID {
-			as.InitialMembers, as.First = founders, i == 0
+			as.InitialMembers, as.First = initial, i == 0
 		}
 	}
 	openMetadata := func(uint64, string) (*cluster.Port, error) { return r.c.OpenMetadata(a.Attempt) }

@@ -5,8 +5,6 @@ import (
 	"time"
 )
 
-// Package controller tests the move from real memcached servers.
-
 func TestLongTTLBecomesATime(t *testing.T) {
 	const month = 30 * 24 * 60 * 60
 	now := time.Unix(2_000_000_000, 0)
