@@ -65,6 +65,13 @@ func (op *Op) Blind() bool { return op.Verb == Set && !op.Mode.Has(IfCAS) }
 //
 // Decide panics on Flush, which does not concern a single key: engines execute it themselves.
 func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
+	op.DecideInto(cur, now, buf, &c, &r)
+	return c, r
+}
+
+// DecideInto is [Op.Decide] with its results in c and r, which must be zero. That saves copying them, which
+// is a tenth of the cost of a small read.
+func (op *Op) DecideInto(cur *Item, now int64, buf []byte, c *Change, r *Result) {
 	var item *Item // cur, or nil if it counts as absent
 	if !op.Blind() && (cur.Live(now) || (op.Fills() && cur.Claim())) {
 		item = cur
@@ -73,21 +80,21 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 	switch op.Verb {
 	case Get:
 		if item == nil && op.Claims() && cur.Claim() {
-			r = Result{Status: Hit, Item: *cur, Absent: true} // one claim serves all callers
+			*r = Result{Status: Hit, Item: *cur, Absent: true} // one claim serves all callers
 			break
 		}
-		changes = op.get(item, now, &c.Item, &r)
+		changes = op.get(item, now, &c.Item, r)
 	case Set, Add, Replace:
-		changes = op.store(item, now, &c.Item, &r)
+		changes = op.store(item, now, &c.Item, r)
 	case Append, Prepend:
-		changes = op.extend(item, now, buf, &c.Item, &r)
+		changes = op.extend(item, now, buf, &c.Item, r)
 	case Delete:
-		changes = op.remove(item, now, &c.Item, &r)
+		changes = op.remove(item, now, &c.Item, r)
 		if item == nil && cur.Claim() {
 			c.Item, changes = Item{Deleted: true}, true // the item for which the claim was made must not be stored
 		}
 	case Incr, Decr:
-		changes = op.count(item, now, buf, &c.Item, &r)
+		changes = op.count(item, now, buf, &c.Item, r)
 	case Touch:
 		if item == nil {
 			r.Status = NotFound
@@ -101,7 +108,7 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 		panic("attune: Decide: not a verb for a single key: " + strconv.Itoa(int(op.Verb)))
 	}
 	if !changes {
-		return c, r
+		return
 	}
 	c.Key = op.Key
 	switch {
@@ -114,7 +121,6 @@ func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
 		r.Item = c.Item
 		r.Item.Value = nil
 	}
-	return c, r
 }
 
 // metadata returns the item for a Change that writes no bytes: without Value, and without the

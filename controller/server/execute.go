@@ -110,9 +110,8 @@ func (s *session) read(r *protocol.Request) bool {
 		sh.SetHash(&r.Op.Key)
 		s.sample(&r.Op, sh.Number, 1)
 	}
-	rule := s.rule(r)
 	var res attune.Result
-	if !s.exec.Get(sh, &r.Op, s.next, &rule, &res) {
+	if !s.exec.Get(sh, &r.Op, s.next, s.rule(r), &res) {
 		s.pending = waitRead
 		return false
 	}
@@ -190,11 +189,12 @@ func (s *session) prefetch() {
 	shard.PrefetchAll(lookups)
 }
 
-// rule returns the read rule of a command.
-func (s *session) rule(r *protocol.Request) readrule.Rule {
-	rule := s.port
+// rule returns the read rule of a command. It is valid until the next call, which saves a copy for each read.
+func (s *session) rule(r *protocol.Request) *readrule.Rule {
+	rule := &s.port
 	if r.Hint != nil {
-		rule, _ = rule.WithHint(r.Hint) // it has passed checkHint
+		rule = &s.hinted
+		*rule, _ = s.port.WithHint(r.Hint) // it has passed checkHint
 	}
 	rule.Meta = r.Meta()
 	return rule

@@ -44,6 +44,7 @@ type session struct {
 	local  string         // the address that the client has connected to
 	remote string         // the address of the client
 	port   readrule.Rule  // the read rule of that listen address
+	hinted readrule.Rule  // port, with the options of the current command
 	secure bool           // the connection has TLS
 	http   bool           // it executes a request of the HTTP gateway
 	conf   *config.Config // the settings for the current step

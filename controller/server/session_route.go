@@ -144,7 +144,7 @@ func (s *session) divide(table *route.Table, values int) (end int) {
 			}
 			admitted, bytes = admitted-1, each
 		}
-		s.routedBatch.Add(i, table.Number(&r.Op.Key), &r.Op, s.rule(r), bytes)
+		s.routedBatch.Add(i, table.Number(&r.Op.Key), &r.Op, *s.rule(r), bytes)
 	}
 	return s.placed
 }

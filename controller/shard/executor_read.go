@@ -10,9 +10,9 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Get executes a read on sh, and reports whether res has its result. If not, the owner waits for Call.Done, calls
-// Resume, and calls Get again. index is the position of op in the Pipeline. The value in res is valid until the next
-// call. With a rule that asks for the age of the replica, see [AgeOf].
+// Get executes a read on sh, and reports whether res, which must be zero, has its result. If not, the owner waits
+// for Call.Done, calls Resume, and calls Get again. index is the position of op in the Pipeline. The value in res is
+// valid until the next call. With a rule that asks for the age of the replica, see [AgeOf].
 func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule, res *attune.Result) bool {
 	x.shard = sh
 	if x.completed == leaseRequest {
@@ -38,7 +38,7 @@ func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule,
 		x.fallBack(op, &item)
 	}
 	var change attune.Change
-	change, *res = op.Decide(&item, x.Now, nil)
+	op.DecideInto(&item, x.Now, nil, &change, res)
 	if !change.None() {
 		return x.lease(op, &item, res)
 	}

@@ -71,7 +71,10 @@ func TestReadIsResumed(t *testing.T) {
 	engine := enginetest.Hold(&cfg)
 	x, sh := newExecutor(t, cfg)
 	var res attune.Result
-	get := func() bool { return x.Get(sh, op(attune.Get, attune.WantValue, "k"), 0, new(readrule.Rule), &res) }
+	get := func() bool {
+		res = attune.Result{}
+		return x.Get(sh, op(attune.Get, attune.WantValue, "k"), 0, new(readrule.Rule), &res)
+	}
 	for range 2 {
 		if get() || !x.AwaitsBarrier() {
 			t.Fatal("the read does not wait for a barrier")
