@@ -161,3 +161,38 @@ func TestSimMigrationCancelled(t *testing.T) {
 		w.must(w.have(kept, "v"))
 	})
 }
+
+// A partition makes an attempt to reshard fail, and the next one begins at once. Frames of the first one are still on
+// their way then, as the controllers have changed between direct and relayed connections.
+func TestSimReshardingRightAfterAFailedOne(t *testing.T) {
+	for step := 3; step < reshardSteps; step++ {
+		for seed := range uint64(3) {
+			t.Run(fmt.Sprint(step, seed), func(t *testing.T) {
+				simulate(t, shape{level: eventual, controllers: 4, shards: 1, seed: seed}, func(w *world) {
+					kept := w.fill(w.n(1), "kept", 40, "v")
+					reached := w.atStep(config.Resharding, step)
+					w.must(w.reshard(w.n(3), 3, 3))
+					<-reached
+					w.partition(w.n(1), w.n(2))
+					time.Sleep(2750 * time.Millisecond)
+					w.resetConnections(w.n(4))
+					time.Sleep(530 * time.Millisecond)
+					w.heal()
+					time.Sleep(w.between(100*time.Millisecond, 550*time.Millisecond))
+					w.await("the next attempt begins, or the first has succeeded", func() error {
+						if _, err := w.placement(w.n(3)); err == nil {
+							return nil
+						}
+						return w.reshard(w.n(3), 3, 3)
+					})
+					w.await("the cluster has shards", func() error {
+						_, err := w.placement(w.n(3))
+						return err
+					})
+					w.awaitHealthy()
+					w.must(w.have(kept, "v"))
+				})
+			})
+		}
+	}
+}
