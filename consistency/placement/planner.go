@@ -222,7 +222,7 @@ func (p *planner) rescue(i int) {
 	sh := &p.m.Shards[i]
 	stops := func(s Assignment) bool { return p.runs(s) && p.controller(s.Name).Stopping }
 	stays := func(s Assignment) bool { return p.runs(s) && !stops(s) }
-	n := slices.IndexFunc(sh.Assignments, stops)
+	n := slices.IndexFunc(sh.All(), stops) // if only an outgoing one stops, all assigned ones are absent
 	if n < 0 || slices.ContainsFunc(sh.Assignments, stays) {
 		return
 	}
@@ -371,11 +371,15 @@ func (p *planner) release(sh *Shard, s Assignment) {
 	}
 }
 
-// spare returns the index of the assignment that a shard with too many replicas needs least: one that does not run, or
-// else the one on the fullest controller. A running first assignment is kept, as it should lead.
+// spare returns the index of the assignment that a shard with too many replicas needs least: one that does not run or
+// is stopping, or else the one on the fullest controller. The first assignment is kept then, as it should lead.
 func (p *planner) spare(sh *Shard) (n int) {
 	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
 		return absent
+	}
+	stops := func(s Assignment) bool { return p.controller(s.Name).Stopping }
+	if stopping := slices.IndexFunc(sh.Assignments, stops); stopping >= 0 {
+		return stopping
 	}
 	n = len(sh.Assignments) - 1
 	for i := n - 1; i > 0; i-- {

@@ -56,6 +56,8 @@ type Manager struct {
 	current atomic.Bool
 	// stopping is set when the controller is about to exit without keeping its replicas.
 	stopping atomic.Bool
+	// exiting is set when it relies on the replicas of others, and hands nothing over any more.
+	exiting atomic.Bool
 
 	mu         sync.Mutex            // guards the next group
 	version    attune.Version        // of the map that was read last

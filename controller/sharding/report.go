@@ -16,6 +16,7 @@ type report struct {
 	Zone      string                `json:"zone,omitempty"`
 	Durable   bool                  `json:"keeps,omitempty"`    // its replicas are on disk
 	Stopping  bool                  `json:"stopping,omitempty"` // it is about to exit, and to lose its replicas
+	Exiting   bool                  `json:"exiting,omitempty"`  // and it hands nothing over any more
 	Meta      replicaReport         `json:"directory"`          // its replica of the metadata group
 	Replicas  map[int]replicaReport `json:"holds"`              // by shard
 	Epoch     uint64                `json:"epoch"`              // of the map in use
@@ -74,7 +75,7 @@ func (mgr *Manager) report() report {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	r := report{Zone: mgr.env.Config.Zone, Durable: mgr.env.Config.StateDir() != "", Meta: describe(mgr.meta), Replicas: make(map[int]replicaReport)}
-	r.Stopping = mgr.stopping.Load()
+	r.Stopping, r.Exiting = mgr.stopping.Load(), mgr.exiting.Load()
 	if shardMap := mgr.table().Map; shardMap != nil {
 		r.Epoch, r.Migration = shardMap.Epoch, mgr.migration.report()
 	}

@@ -165,6 +165,7 @@ func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, co
 	for _, s := range assignments {
 		r, answers := reports[s.ID]
 		switch m, ok := mgr.c.Member(s.ID); {
+		case r.Exiting: // it counts as gone
 		case answers && r.of(number, s).State == placement.Serving:
 			serving[cluster.ReplicaID(s.ID, s.Incarnation)] = r.of(number, s)
 		case ok && m.Alive:

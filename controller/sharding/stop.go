@@ -20,6 +20,10 @@ import (
 // stopping, and then asks its peers: of several that stop at the same time, at least the last one sees
 // that the others do. If no controller that stays has a shard, the map moves a replica to one, while this
 // controller goes on serving.
+//
+// The map may meanwhile drop the replica that this controller relies on, which would hand over to this one. So the
+// controller reports that it is exiting before it asks for the last time, and a dropped replica reports that it leaves
+// before it asks its successors. At least one of them sees the other, and keeps the data.
 
 // handoverPatience is how long a stopping controller waits without progress.
 const handoverPatience = 10 * time.Second
@@ -33,8 +37,15 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 	for {
 		reports := mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))
 		last, copied := mgr.lastCopies(reports)
-		if len(last) == 0 || mgr.allStop(reports) {
+		if mgr.allStop(reports) {
 			return nil
+		}
+		wasExiting := mgr.exiting.Swap(len(last) == 0)
+		if len(last) == 0 && wasExiting {
+			return nil
+		}
+		if len(last) == 0 {
+			continue // the reports must be newer than the flag
 		}
 		if now := [2]int64{int64(len(last)), copied}; now != progress {
 			progress, progressed = now, time.Now()
@@ -68,7 +79,7 @@ func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied 
 		}
 		served, bytes := false, int64(0)
 		for _, s := range shardMap.Shards[number-1].Assignments {
-			if r := reports[s.ID]; !r.Stopping {
+			if r := reports[s.ID]; !r.Stopping && !r.of(number, s).Leaves {
 				served = served || r.of(number, s).State == placement.Serving
 				bytes += r.of(number, s).Bytes
 			}

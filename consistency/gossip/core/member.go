@@ -44,8 +44,8 @@ const (
 )
 
 // Orphaned reports whether this member, which has found no serving peer for so long, continues with
-// its own data: if it has written before and has a digest of every live neighbour; or later, if it
-// is the live member with the lowest id.
+// its own data: if it has written before and has a digest of every live neighbour; later, if it
+// is the live member with the lowest id; or later still, if that one has not begun to serve either.
 func (k *Core) Orphaned(waited time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -59,7 +59,8 @@ func (k *Core) Orphaned(waited time.Duration) bool {
 	if k.state.Written() > 0 && waited > peerWait && !silent {
 		return true
 	}
-	return waited > orphanedAfter && lowest
+	// The lowest one may never serve, for example a replica that has resigned and waits for its successor.
+	return (waited > orphanedAfter && lowest) || (waited > 2*orphanedAfter && !silent)
 }
 
 // Readiness reports whether the initial sync is complete, and whether clients may be served.

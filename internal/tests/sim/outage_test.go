@@ -287,3 +287,42 @@ func TestSimAllOwnersFallSilent(t *testing.T) {
 		}
 	})
 }
+
+// One of two holders stops in order just when the map drops the other. They must not rely on each other.
+func TestSimStopWhileTheOtherReplicaIsDropped(t *testing.T) {
+	for delay := time.Duration(0); delay <= 300*time.Millisecond; delay += 75 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 2}, func(w *world) {
+				kept := w.fill(w.n(1), "kept", 40, "v")
+				w.must(w.setReplicas(w.n(1), 1))
+				time.Sleep(delay)
+				w.must(w.stop(w.n(2)))
+				time.Sleep(3 * time.Second)
+				w.start(w.n(2))
+				w.awaitHealthy()
+				w.must(w.have(kept, "v"))
+			})
+		})
+	}
+}
+
+// The only assigned replica is killed just when its predecessor has given up its keys, and still has the items. The
+// next replica gets them from there, although no peer serves.
+func TestSimSuccessorKilledAtTheEndOfAHandover(t *testing.T) {
+	for delay := 500 * time.Millisecond; delay <= 1100*time.Millisecond; delay += 75 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			simulate(t, shape{level: causal, controllers: 3, shards: 3, replicas: 2}, func(w *world) {
+				kept := w.fill(w.n(1), "kept", 40, "v")
+				w.must(w.setReplicas(w.n(1), 1))
+				time.Sleep(delay)
+				w.kill(w.n(2))
+				time.Sleep(3 * time.Second)
+				w.start(w.n(2))
+				w.awaitHealthy()
+				if tooLate := w.journal.count("all replicas of a shard are lost") > 0; !tooLate {
+					w.awaitValues(kept, "v")
+				}
+			})
+		})
+	}
+}
