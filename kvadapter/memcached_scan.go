@@ -430,6 +430,9 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 		defer stop()
 		err = exchange(&deadlineConn{nc, timeout}, command, fn)
 	}
+	if deadline, ok := ctx.Deadline(); ok && err != nil && !time.Now().Before(deadline) {
+		<-ctx.Done() // a dial sees the deadline before the context does, and the server is not to blame
+	}
 	var op *net.OpError
 	switch {
 	case err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, errListBusy):

@@ -330,3 +330,18 @@ func BenchmarkMemcachedScan(b *testing.B) {
 		}
 	}
 }
+
+// lateTimer is a context whose deadline has passed a while before it ends, as on a busy machine.
+type lateTimer struct{ context.Context }
+
+func (lateTimer) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
+
+func TestMemcachedScanBlamesNoServerForTheDeadlineOfItsCaller(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	lister := openMemcached(t, answering(t, "END\r\n"), "?timeout=2m").(kvadapter.Lister)
+	if err := lister.Keys(lateTimer{ctx}, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("want the error of the context: %v", err)
+	}
+}
