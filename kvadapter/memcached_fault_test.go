@@ -70,8 +70,10 @@ func TestMemcachedEachErrorNamesItsServer(t *testing.T) {
 
 // A request that timed out before the server's kernel had all of it never gets
 // there: it was answered with a failure, and newer ones may be acknowledged.
+//
+// It does not run in parallel: while another test starts a process, that has a copy of the socket, and closing
+// it resets nothing.
 func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
-	t.Parallel()
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		return errors.Join(c.Control(func(fd uintptr) {
 			err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 4096)
