@@ -16,7 +16,7 @@
 //
 //	session.go          its state, and its main loop
 //	parse.go            input to a batch of commands
-//	login*.go           users, which commands they may execute, and the delay after a wrong password
+//	login.go            users, and which commands they may execute
 //	keyspace_limits.go  the limits of keyspaces on TTLs, sizes and writers
 //	session_route.go    the gate, and the choice between a local shard and a route.Batch
 //	execute.go          execution of a batch; inspect.go: commands for the Inspector

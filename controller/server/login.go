@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
 )
@@ -24,7 +25,7 @@ type logins struct {
 	users     *users.Users  // nil: authentication is disabled
 	hashing   chan struct{} // semaphore that bounds concurrent hashing
 	ok, wrong atomic.Uint64
-	origins   origins
+	throttle  users.Throttle
 }
 
 // OpenUsers reads the auth-file, if there is one, and again whenever it changes.
@@ -84,7 +85,7 @@ func (l *logins) failed(remote string, name []byte) {
 	l.audit.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
 }
 
-// origin returns the key in l.origins of a user at a client's address.
+// origin returns the key in l.throttle of a user at a client's address.
 func (l *logins) origin(remote string, name []byte) string {
 	if i := strings.LastIndexByte(remote, ':'); i >= 0 {
 		remote = remote[:i]
@@ -98,7 +99,7 @@ func (l *logins) origin(remote string, name []byte) string {
 // quick checks a name and password if that takes no time. Otherwise sure is false: call check.
 func (l *logins) quick(remote string, name, password []byte) (user *users.User, sure bool) {
 	from := l.origin(remote, name)
-	if l.origins.pause(from) > 0 {
+	if l.throttle.Pause(from) > 0 {
 		return nil, false
 	}
 	attempt := l.users.Attempt(name, password) // first: the file may change
@@ -106,10 +107,10 @@ func (l *logins) quick(remote string, name, password []byte) (user *users.User, 
 	switch {
 	case user != nil:
 		l.ok.Add(1)
-	case !sure || l.origins.repeats(from, attempt):
+	case !sure || l.throttle.Repeats(from, attempt):
 		return nil, false
 	default:
-		l.origins.fail(from, attempt)
+		l.throttle.Fail(from, attempt)
 		l.failed(remote, name)
 	}
 	return user, true
@@ -119,15 +120,15 @@ func (l *logins) quick(remote string, name, password []byte) (user *users.User, 
 // returns true.
 func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
 	var user *users.User
-	err := l.origins.try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
+	stopped := l.throttle.Try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
 		l.hashing <- struct{}{}
 		defer func() { <-l.hashing }()
 		user = l.users.Slow(name, password)
 		return user != nil
 	})
 	switch {
-	case err != nil:
-		return nil, err
+	case stopped:
+		return nil, failure.Draining
 	case user == nil:
 		l.failed(remote, name)
 	default:

@@ -138,7 +138,7 @@ const (
 	waitWrites             // the executor, for consecutive writes of the batch
 	waitGate               // the gate, until it opens
 	waitBatch              // the routed batch: commands for several shards, or for a remote one
-	waitAdmission          // room for the batch in a window of writes
+	waitAdmission          // its turn in a window of writes
 	waitWorkspace          // a large workspace
 	waitUpload             // memory for a value
 	waitOldWrite           // the old fleet, until it is prepared for consecutive writes

@@ -130,7 +130,7 @@ func (s *session) place(rt *route.Router, table *route.Table, end int) bool {
 }
 
 // divide adds the placed commands that have no result to the routed batch. values is how many of them return a value.
-// It returns the index of the first command whose value has no room, or the end of the placed commands.
+// It returns the index of the first command whose value does not fit, or the end of the placed commands.
 func (s *session) divide(table *route.Table, values int) (end int) {
 	admitted, each := s.planResults(values)
 	for i := s.next; i < s.placed; i++ {

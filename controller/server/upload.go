@@ -7,7 +7,7 @@ import (
 )
 
 // A value that does not fit the input buffer is received into memory of its own, which counts from its first
-// byte until its command is answered. Without room, the rest of the value stays in the socket.
+// byte until its command is answered. Without memory, the rest of the value stays in the socket.
 
 // uploads is the queue for that memory.
 type uploads struct {

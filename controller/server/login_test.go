@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/users"
 )
 
 // openLogins returns a function that logs in as a, from one address.
@@ -96,7 +98,7 @@ func TestGuessesAreSlow(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if most := int64(time.Since(began)/loginPause) + 4; guesses.Load() > most {
+		if most := int64(time.Since(began)/users.LoginPause) + 4; guesses.Load() > most {
 			t.Errorf("%d guesses in %v", guesses.Load(), time.Since(began))
 		}
 	})
@@ -119,7 +121,7 @@ func TestFailedLoginsWait(t *testing.T) {
 			{"here:1", "a", "wrong", false, 0},
 			{"here:2", "b", "x", true, 0},
 			{"there:1", "a", "x", true, 0},
-			{"here:3", "a", "x", true, loginPause},
+			{"here:3", "a", "x", true, users.LoginPause},
 			{"here:4", "a", "x", true, 0},
 		} {
 			began := time.Now()
