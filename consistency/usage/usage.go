@@ -1,7 +1,7 @@
 // Package usage carries the reads of each replica of a shard to the others, so that eviction, wherever
 // it is decided, knows which items are in use.
 //
-// Nothing is sent while the replicas have plenty of room. One that becomes nearly full requests the use
+// Nothing is sent while the replicas are far from full. One that becomes nearly full requests the use
 // of all items from its peers, once; that also serves a replica that has restarted or moved. From then
 // on each sends the reads that it counts. Nothing is acknowledged: a lost read is made up for by the
 // next one of that item. Controllers of a release without this package drop the frames.
@@ -21,7 +21,6 @@ import (
 )
 
 const (
-
 	// sendEvery is the shortest time between two frames to a peer.
 	sendEvery = 10 * time.Millisecond
 	// maxBacklog is the bytes queued for a peer above which it gets no reads, as these would delay calls.
