@@ -52,17 +52,12 @@ func tryChange(t *testing.T, n *Node, prefix string, options ...string) string {
 	return d.Keyspaces.Last.Error
 }
 
-// change is tryChange until it succeeds, which on a busy machine may not be at once.
+// change is tryChange that must succeed.
 func change(t *testing.T, n *Node, prefix string, options ...string) {
 	t.Helper()
-	attunetest.Eventually(t, fmt.Sprint("keyspace ", prefix, options), func() bool {
-		why := tryChange(t, n, prefix, options...)
-		if why != "" {
-			t.Log(why)
-			time.Sleep(time.Second)
-		}
-		return why == ""
-	})
+	if why := tryChange(t, n, prefix, options...); why != "" {
+		t.Fatalf("keyspace %q %v: %s", prefix, options, why)
+	}
 }
 
 // dumped returns the keys of the cluster, in order.
@@ -133,7 +128,9 @@ func TestOneShardThenKeyspace(t *testing.T) {
 	if code, body := post(t, nodes[0], "/keyspaces", url.Values{"action": {"set"}, "prefix": {"a:"}}); code != 409 || !strings.Contains(body, "attune shards 1") {
 		t.Fatalf("before resharding: %d %s", code, body)
 	}
-	attunetest.Eventually(t, "the cluster is resharded", func() bool { return reshard(t, nodes[0], 1, 3) == "" })
+	if why := reshard(t, nodes[0], 1, 3); why != "" {
+		t.Fatal(why)
+	}
 	var watches []func() admin.WatchEvent
 	for _, n := range nodes {
 		awaitJSON(t, n, "/keyspaces", `{"all": [{"prefix": "", "shards": 1}]}`)

@@ -70,7 +70,7 @@ func testConfig() Config {
 	cfg := config.Default()
 	cfg.Listen = []string{"127.0.0.1:0"}
 	cfg.Admin = ""
-	cfg.OpTimeout, cfg.DrainTimeout = patience, stuck
+	cfg.OpTimeout, cfg.DrainTimeout, cfg.Hooks.HoldTimeout = patience, stuck, patience
 	return cfg
 }
 

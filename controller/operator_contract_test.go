@@ -78,13 +78,13 @@ func TestOperatorContract(t *testing.T) {
 		}
 	}
 
-	attunetest.Eventually(t, "the cluster is resharded", func() bool { // an attempt may time out
-		if code, _ := post(t, n, "/shards", url.Values{"shards": {"2"}, "replicas": {"1"}}); code != 200 {
-			return false
-		}
-		awaitJSON(t, n, "/shards/progress", `{"items": -1, "copied": -1, "ended": true}`)
-		return n.shards.Resharding().Error == ""
-	})
+	if code, body := post(t, n, "/shards", url.Values{"shards": {"2"}, "replicas": {"1"}}); code != 200 {
+		t.Fatalf("resharding: %d %s", code, body)
+	}
+	awaitJSON(t, n, "/shards/progress", `{"items": -1, "copied": -1, "ended": true}`)
+	if why := n.shards.Resharding().Error; why != "" {
+		t.Fatal(why)
+	}
 	awaitJSON(t, n, "/api/node", node)
 	awaitJSON(t, n, "/shards", `{"replicas": 1,
 		"shards": [{"shard": 1, "keyspace": "", "bytes": -1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 2}],

@@ -95,14 +95,12 @@ func TestReshardUnderLoad(t *testing.T) {
 	}
 }
 
-// reshard is `attune shards`, again if the attempt is given up, as on a machine that is too busy.
+// reshard is `attune shards`.
 func (s *stage) reshard(n *attunetest.Controller, shards, replicas int) {
 	s.t.Helper()
-	attunetest.Eventually(s.t, "the cluster is resharded", func() bool {
-		out, err := s.attune(n, "shards", fmt.Sprint(shards), "--replicas", fmt.Sprint(replicas))
-		s.t.Log(strings.TrimSpace(out))
-		return err == nil
-	})
+	if out, err := s.attune(n, "shards", fmt.Sprint(shards), "--replicas", fmt.Sprint(replicas)); err != nil {
+		s.t.Errorf("attune shards: %v: %s", err, out)
+	}
 }
 
 // A cluster of a release without shards is upgraded and resharded. That release then neither opens its data

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"time"
+
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 )
@@ -16,6 +18,8 @@ type Hooks struct {
 	Wrap func(consistency.Engine) consistency.Engine
 	// Net, if set, replaces the network for all listeners and for the connections to peers.
 	Net cluster.Network
+	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
+	HoldTimeout time.Duration
 	// AfterStep is called after each step, counted from 0, that this controller takes as the
 	// coordinator of a resharding or as a part of a migration. The change waits until it returns.
 	AfterStep func(change Change, step int)

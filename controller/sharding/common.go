@@ -1,9 +1,11 @@
 package sharding
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
@@ -57,3 +59,6 @@ func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	}
 	return errors.Join(errs...)
 }
+
+// holdTimeout returns how long a cutover holds commands before it is aborted.
+func holdTimeout(e *env.Env) time.Duration { return cmp.Or(e.Config.Hooks.HoldTimeout, 3*time.Second) }

@@ -25,9 +25,8 @@ const (
 	copyKeys  = 256
 	copyBytes = 512 << 10
 	// Commands are held for the final pass once a pass has taken less than shortPass or, after
-	// maxPasses, less than longPass.
+	// maxPasses, less than a quarter of the time for which commands may be held.
 	shortPass = 100 * time.Millisecond
-	longPass  = holdTimeout / 4
 	maxPasses = 20
 	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
 	// ends the attempt.
@@ -40,6 +39,7 @@ const (
 type copier struct {
 	router  *route.Router
 	rate    *consistency.Limiter // limits the first pass
+	hold    time.Duration        // see holdTimeout
 	ctx     context.Context
 	old     *shard.Shard
 	to      *placement.Space
@@ -58,7 +58,7 @@ func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement
 	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
 	return &copier{
 		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
-		changes: watchChanges(old.Replica, events, selects), texts: make(map[attune.KeyHash]string),
+		changes: watchChanges(old.Replica, events, selects), texts: make(map[attune.KeyHash]string), hold: holdTimeout(mgr.env),
 	}
 }
 
@@ -68,7 +68,7 @@ func (c *copier) catchUp() error {
 		began := time.Now()
 		err := c.copyChanges()
 		switch took := time.Since(began); {
-		case err != nil, took < shortPass, pass >= maxPasses && took < longPass:
+		case err != nil, took < shortPass, pass >= maxPasses && took < c.hold/4:
 			return err
 		case pass >= maxPasses:
 			return errors.New("clients write faster than items are copied: retry at a quieter time")
@@ -120,7 +120,7 @@ func (c *copier) copyChanges() error {
 func (c *copier) raiseVersions() error {
 	key := c.old.Key(shard.VersionKey)
 	ops := []attune.Op{{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}}, {Verb: attune.Delete, Key: key}}
-	res, err := c.old.Write(c.ctx, holdTimeout, ops...)
+	res, err := c.old.Write(c.ctx, c.hold, ops...)
 	if err != nil || res[0].Status != attune.Stored {
 		return errors.Join(errors.New("cannot read the newest version of the old shard"), err)
 	}

@@ -290,9 +290,10 @@ func (m *migration) each(fn func(*copier) error) error {
 func (m *migration) holdLocked(only *placement.Map) {
 	m.manager.gate.Set(route.GateHolding, only)
 	m.timeouts.Go(func() {
-		env.Sleep(m.ctx, holdTimeout)
+		timeout := holdTimeout(m.manager.env)
+		env.Sleep(m.ctx, timeout)
 		m.locked(func() {
-			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", holdTimeout))
+			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", timeout))
 			m.manager.gate.Set(route.GateRejecting, m.shardMap)
 		})
 	})

@@ -40,8 +40,6 @@ import (
 const (
 	outcomeKey         = shard.Reserved + "resharded"
 	committed, aborted = "yes", "no"
-	// holdTimeout is how long commands are held before the attempt is aborted.
-	holdTimeout = 3 * time.Second
 	// outcomeEvery is how often a controller polls for the outcome, and peersEvery how often it
 	// checks whether a peer has aborted.
 	outcomeEvery = 5 * time.Millisecond
@@ -274,7 +272,7 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 	if err := r.closeGate(p); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout(r.env))
 	defer cancel()
 	return r.shards.gate.AwaitEmpty(ctx)
 }
@@ -319,7 +317,7 @@ func (r *resharder) watchPeers(p *participation) {
 			}
 		}
 		r.mu.Lock()
-		late := held != nil && time.Since(*held) > holdTimeout
+		late := held != nil && time.Since(*held) > holdTimeout(r.env)
 		if late && r.shards.gate.State() == route.GateHolding {
 			r.shards.gate.Set(route.GateRejecting, nil)
 		}
@@ -373,7 +371,7 @@ func (r *resharder) finish(p *participation) {
 		case committed:
 			r.c.SetSharded()
 		case aborted:
-			p.abort(fmt.Errorf("the last step took longer than %v", holdTimeout))
+			p.abort(fmt.Errorf("the last step took longer than %v", holdTimeout(r.env)))
 		}
 	}
 	switch {
