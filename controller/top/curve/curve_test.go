@@ -147,11 +147,11 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// All keys fit all simulated caches here, which takes the most memory.
+// The keys just fill the cache here, which takes the most memory.
 func TestSampleShrinksToItsMemoryAndRateAndGrowsAgain(t *testing.T) {
 	const memory = 4 << 20
 	before := heap()
-	m, footprint, now := NewSimulator([]string{""}, memory), footprintOf(1<<40), start
+	m, footprint, now := NewSimulator([]string{""}, memory), footprintOf(200_000*100), start
 	random, selection := rand.New(rand.NewPCG(1, 1)), Everything
 	second := func(accesses int, hash func() uint64) (recorded int) {
 		for range 10 {
@@ -172,6 +172,14 @@ func TestSampleShrinksToItsMemoryAndRateAndGrowsAgain(t *testing.T) {
 	}
 	if used := heap() - before; used > memory || used > m.Memory() || selection.Keys > AllKeys/20 {
 		t.Errorf("it takes %d bytes and counts %d, with a share of %v", used, m.Memory(), selection.Keys.share())
+	}
+
+	m, footprint, selection = NewSimulator([]string{""}, 1<<30), footprintOf(1<<40), Everything
+	for range 10 {
+		second(20_000, random.Uint64)
+	}
+	if m.Memory() > 5<<19 {
+		t.Errorf("it takes %d bytes for a cache that is nearly empty", m.Memory())
 	}
 
 	m, selection = NewSimulator([]string{""}, memory), Everything

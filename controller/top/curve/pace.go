@@ -41,7 +41,7 @@ func (s *simulation) allow(perSecond float64, now int64) {
 		return
 	}
 	s.dropUncached(now)
-	if len(s.numbers) < s.maxKeys/4 {
+	if len(s.numbers) < s.keyLimit()/4 {
 		s.threshold = min(2*s.threshold+1, AllKeys)
 		s.resize()
 	}

@@ -245,13 +245,24 @@ func (s *simulation) add(hash uint64) int {
 	return number
 }
 
+// keyLimit returns how many keys the sample may have now. It grows as the cache fills, so that an empty cache does not
+// pay for a large sample, which would have to shrink later anyway.
+func (s *simulation) keyLimit() int {
+	used, limit := s.caches[present].Fill()
+	if used >= limit {
+		return s.maxKeys
+	}
+	return max(int(float64(s.maxKeys)*float64(used)/float64(limit)), min(s.maxKeys, minKeyLimit))
+}
+
 // reserve frees memory for a key. It drops those that no cache has, and then shrinks the sample.
 func (s *simulation) reserve(now int64) {
-	if len(s.numbers) < s.maxKeys {
+	limit := s.keyLimit()
+	if len(s.numbers) < limit {
 		return
 	}
 	s.dropUncached(now)
-	for len(s.numbers) > s.maxKeys/8*7 {
+	for len(s.numbers) > limit/8*7 {
 		s.shrink(7.0/8, now)
 	}
 }

@@ -13,8 +13,9 @@ import (
 const (
 	// MaxKeyspaces is how many keyspaces are simulated: the first that have an access.
 	MaxKeyspaces = 16
-	// maxKeys bounds the sampled keys of a keyspace, whatever the memory.
-	maxKeys = 32 << 10
+	// maxKeys bounds the sampled keys of a keyspace, whatever the memory. A nearly empty cache has minKeyLimit.
+	maxKeys     = 32 << 10
+	minKeyLimit = 4 << 10
 	// accessRate is how many accesses are replayed per second for each controller, for up to ratedControllers.
 	accessRate       = 4096
 	ratedControllers = 4
