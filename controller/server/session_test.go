@@ -20,7 +20,9 @@ type bench struct {
 	s   *session
 	t   testing.TB
 	out []byte
-	now time.Time // as a loop reads it, once for many sessions
+	// writes counts how often a driver would have written to the socket.
+	writes int
+	now    time.Time // as a loop reads it, once for many sessions
 	// answer is called when the session waits for the engine, and has it answer.
 	answer func()
 }
@@ -48,6 +50,7 @@ func (b *bench) feed(in string) {
 					b.out = append(b.out, seg...)
 				}
 				b.s.out.release()
+				b.writes++
 			}
 			if w == wantInput {
 				break
@@ -115,6 +118,20 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 				t.Errorf("%v allocations per request", n)
 			}
 		})
+	}
+}
+
+func TestLargeValueAndItsEndAreOneWrite(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, testConfig())
+	value := strings.Repeat("v", 2*highWater)
+	b.feed(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
+	for request, writes := range map[string]int{"get k\r\n": 1, "mg k v q\r\nmn\r\n": 1, "get k k k\r\n": 3} {
+		b.writes = 0
+		b.feed(request)
+		if b.writes != writes || strings.Count(string(b.out), value) != writes {
+			t.Errorf("%q: %d bytes in %d writes", request, len(b.out), b.writes)
+		}
 	}
 }
 

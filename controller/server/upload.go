@@ -1,7 +1,9 @@
 package server
 
 import (
+	"strings"
 	"sync"
+	"unsafe"
 
 	"github.com/attunekv/attune/protocol"
 )
@@ -50,7 +52,7 @@ func (s *session) beginUpload(r *protocol.Request, head []byte) {
 		s.queues.uploads.setReceiving(t, s.interrupt)
 		s.queues.uploads.advanced(s.exec.Turn)
 	}
-	s.big = make([]byte, size)
+	s.big = uncleared(size)
 	s.bigFilled = copy(s.big, head)
 	s.start, s.unread = s.end, false
 }
@@ -84,4 +86,14 @@ func (s *session) leaveUpload() {
 		s.queues.uploads.setReceiving(t, nil)
 		s.queues.uploads.leave(t, s.hasFailed(), s.exec.Turn)
 	}
+}
+
+// uncleared returns new memory with arbitrary content. Clearing it, as make does, would cost a fifth of a large set, and
+// none of it is used before all is overwritten. A strings.Builder is the only allocator of the standard library that does
+// not clear; nothing keeps its string.
+func uncleared(size int) []byte {
+	var b strings.Builder
+	b.Grow(size)
+	b.WriteByte(0) // an empty string need not point to the buffer
+	return unsafe.Slice(unsafe.StringData(b.String()), size)
 }

@@ -204,5 +204,8 @@ func (s *session) mustWrite() bool {
 	if s.out.size < lowWater {
 		return false
 	}
+	if next := s.work.batch[s.next].Kind; next == protocol.End || next == protocol.Noop {
+		return false // its few bytes would be a packet of their own
+	}
 	return s.out.size >= highWater || (s.queues != nil && s.env.Budget.Replies.Free() < 0)
 }
