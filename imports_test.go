@@ -30,7 +30,7 @@ var allowed = map[string][]string{
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
-	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire"}, // it does not depend on the content of its frames
+	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
@@ -38,7 +38,7 @@ var allowed = map[string][]string{
 	"controller/server":     {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top"},
 	"controller/sharding":   {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash"},
 	"controller/warmfrom":   {"", "controller/admin", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace"},
-	"controller/route":      {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom"},
+	"controller/route":      {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers"},
 	"controller/shard":      {"", "cluster", "consistency", "consistency/keyspace", "controller/admin", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind"},
 	"controller/keylog":     {"", "internal/budget", "protocol", "replica"},
 	"controller/top":        {"", "cluster", "controller/admin", "controller/peers", "controller/top/curve", "controller/top/sketch", "internal/budget", "internal/wire", "replica"},
@@ -98,6 +98,7 @@ var allowed = map[string][]string{
 	"internal/diskspace":            {"internal/failure"},
 	"internal/budget":               {},
 	"internal/limits":               {},
+	"internal/workers":              {},
 	"internal/clienthash":           {},
 	"internal/oldfleet":             {"kvadapter", "internal/clienthash"},
 	"internal/rawio":                {},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/workers"
 )
 
 // Errors of Call and Stream. With any other error the outcome is unknown: the request may
@@ -160,6 +161,7 @@ type calls struct {
 type requests struct {
 	account *budget.Account
 	bytes   [256]atomic.Int64 // of those being executed, by kind
+	workers workers.Pool
 
 	mu       sync.Mutex
 	received map[uint64]*window // ids of the calls of each peer
@@ -297,7 +299,7 @@ func (cs *calls) failImpatient(to uint64) {
 	}
 }
 
-// readRequest reads a call from a peer and executes it on a new goroutine.
+// readRequest reads a call from a peer and executes it on another goroutine.
 func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 	c, controller := p.cluster, p.controller(from)
 	if size < requestHead {
@@ -345,7 +347,9 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 		c.links.respond(controller, id, statusNotExecuted, fmt.Appendf(nil, "%s is stopping", c.o.Name))
 		return nil
 	}
-	c.life.wg.Go(func() {
+	c.life.wg.Add(1)
+	c.requests.workers.Go(func() {
+		defer c.life.wg.Done()
 		defer p.running.Done()
 		defer c.requests.done(kind, n)
 		ctx, cancel := p.bounded(timeout)

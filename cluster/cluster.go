@@ -262,6 +262,7 @@ func (c *Cluster) Close() error {
 		c.listener.Close()
 		c.discovery.shutdown()
 		c.life.wg.Wait()
+		c.requests.workers.Close()
 		c.discovery.shutdown() // followAddress may have reopened it
 	})
 	return nil

@@ -95,7 +95,7 @@ func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (lef
 		return left
 	}
 	bounded := needBounds(subs) && !rt.unbounded.Has(to)
-	request := rt.peers.appendDeadline(ctx, nil, to)
+	request := rt.peers.appendDeadline(ctx, make([]byte, 0, requestSize(subs)), to)
 	if bounded {
 		request = append(request, boundedMark)
 	}

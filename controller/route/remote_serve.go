@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/controller/readrule"
-	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/wire"
 )
@@ -43,7 +41,7 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 	}
 	table, batch := rt.Table(), rt.newBlockingBatch()
 	var shards []shardResponse
-	q := shardRequest{rules: make([]readrule.Rule, 0, shard.BatchSize)}
+	var q shardRequest
 	for len(r.Rest) > 0 {
 		if !q.read(&r, bounded) {
 			return nil, ErrBadRequest
@@ -57,7 +55,7 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 	if err := batch.wait(ctx); err != nil {
 		return nil, err
 	}
-	response := rt.peers.appendVerdict(nil, verdictExecuted)
+	response := rt.peers.appendVerdict(make([]byte, 0, responseSize(shards)), verdictExecuted)
 	for _, sh := range shards {
 		if sh.sub == nil {
 			response = appendRefusal(response, sh.refusal)
@@ -84,4 +82,15 @@ func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *sha
 	}
 	sub.local, sub.exec.Deadline, sub.allowance = sh, deadline, q.allowance
 	return shardResponse{sub: sub}
+}
+
+// responseSize estimates the bytes of a response.
+func responseSize(shards []shardResponse) int {
+	size := headerBytes
+	for _, sh := range shards {
+		if sh.sub != nil {
+			size += sh.sub.resultBytes()
+		}
+	}
+	return size
 }

@@ -57,6 +57,34 @@ var (
 	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
 )
 
+// The usual bytes of the first line of a message or of a shard in it, and of an op or a result besides its key and value.
+// With these a message is allocated once.
+const (
+	headerBytes = 24
+	recordBytes = 40
+)
+
+// requestSize estimates the bytes of a request.
+func requestSize(subs []*subBatch) int {
+	size := headerBytes
+	for _, sub := range subs {
+		size += headerBytes
+		for i := range sub.ops {
+			size += recordBytes + len(sub.ops[i].Key.Text) + len(sub.ops[i].Value)
+		}
+	}
+	return size
+}
+
+// resultBytes estimates the bytes of the sub-batch in a response.
+func (sub *subBatch) resultBytes() int {
+	size := headerBytes
+	for i := range sub.results {
+		size += recordBytes + len(sub.results[i].Item.Value)
+	}
+	return size
+}
+
 // needBounds reports whether sub-batches need a bounded request.
 func needBounds(subs []*subBatch) bool {
 	return slices.ContainsFunc(subs, func(sub *subBatch) bool {
@@ -87,7 +115,7 @@ func (sub *subBatch) appendRequest(request []byte, to uint64, bounded bool) []by
 	}
 	request = appendSession(request, seen)
 	n := sub.sendable(bounded)
-	request = wire.AppendSized(request, codec.AppendOps(nil, sub.ops[:n]))
+	request = wire.PrefixSize(codec.AppendOps(request, sub.ops[:n]), len(request))
 	for i := range n {
 		request = appendRule(request, &sub.rules[i])
 	}
@@ -140,7 +168,7 @@ func (sub *subBatch) appendResults(response []byte, bounded bool) []byte {
 	if bounded {
 		response = binary.AppendUvarint(response, uint64(len(sub.results)))
 	}
-	return wire.AppendSized(response, codec.AppendResults(nil, sub.results))
+	return wire.PrefixSize(codec.AppendResults(response, sub.results), len(response))
 }
 
 // readResults reads the results of the sub-batch from a response, and reports whether they are well-formed.

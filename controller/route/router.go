@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/workers"
 )
 
 // Router sends commands to the replica of their shard, here or on a peer, and executes those that peers
@@ -32,10 +32,10 @@ type Router struct {
 	c          *cluster.Cluster
 	id         uint64 // of this controller
 	peers      holderStates
-	spread     atomic.Uint64  // counts the connections that have chosen a holder
-	unbounded  peers.Older    // peers that reject bounded requests
-	forwarding sync.WaitGroup // requests to peers
-	executing  atomic.Int64   // requests of peers
+	spread     atomic.Uint64 // counts the connections that have chosen a holder
+	unbounded  peers.Older   // peers that reject bounded requests
+	forwarding workers.Pool  // requests to peers
+	executing  atomic.Int64  // requests of peers
 }
 
 // Single returns the router of a controller with one shard, which has all keys.
@@ -71,8 +71,8 @@ func (rt *Router) UseOldFleet(old *warmfrom.Fleet) { rt.old.Store(old) }
 // Executing returns how many requests of peers are in progress.
 func (rt *Router) Executing() int { return int(rt.executing.Load()) }
 
-// Wait returns when all requests to peers have ended.
-func (rt *Router) Wait() { rt.forwarding.Wait() }
+// Close returns when all requests to peers have ended. The caller ends the context of NewRouter first.
+func (rt *Router) Close() { rt.forwarding.Close() }
 
 // ExecuteAll executes writes of different keys in the shards of a keyspace, which clients need not use yet. It
 // returns an error if one fails, or takes longer than timeout. A flush and [shard.VersionKey] go to every shard.

@@ -280,7 +280,7 @@ func (mgr *Manager) publishShards() {
 func (mgr *Manager) close() error {
 	mgr.cancel()
 	mgr.loops.Wait()
-	mgr.router.Wait()
+	mgr.router.Close()
 	mgr.mu.Lock()
 	held := mgr.replicas
 	mgr.replicas = nil

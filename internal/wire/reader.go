@@ -7,6 +7,7 @@ package wire
 import (
 	"encoding/binary"
 	"math/bits"
+	"slices"
 )
 
 // Reader reads fields from the front of a message. After an error it is Bad and returns zeros, so its user checks
@@ -127,4 +128,11 @@ func AppendFlag(b []byte, set bool) []byte {
 // AppendSized appends the length of data as a varint, and data.
 func AppendSized[T []byte | string](b []byte, data T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
+}
+
+// PrefixSize inserts the length of b[from:] before it. The result is that of [AppendSized], for data that was encoded
+// in place.
+func PrefixSize(b []byte, from int) []byte {
+	var size [binary.MaxVarintLen64]byte
+	return slices.Insert(b, from, binary.AppendUvarint(size[:0], uint64(len(b)-from))...)
 }

@@ -97,3 +97,13 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+func TestPrefixSizeEncodesAsAppendSized(t *testing.T) {
+	for _, size := range []int{0, 1, 127, 128, 1 << 14} {
+		data := bytes.Repeat([]byte{'d'}, size)
+		got, want := PrefixSize(append([]byte("head"), data...), len("head")), AppendSized([]byte("head"), data)
+		if !bytes.Equal(got, want) {
+			t.Errorf("%d bytes: it begins with %q", size, got[:min(len(got), 8)])
+		}
+	}
+}
