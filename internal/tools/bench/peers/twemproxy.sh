@@ -26,13 +26,13 @@ VALUE=${VALUE:-100}      # bytes
 source "$(dirname "$0")/common.sh" "$@"
 needs nutcracker memcached curl python3
 
-memcacheds() { # sets stores and pids
+memcacheds() { # sets stores and store_pids
 	local i
-	stores=() pids=()
+	stores=() store_pids=()
 	for i in 1 2 3; do
 		freeport
 		memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 1024 -t 1 >/dev/null 2>&1 &
-		servers+=($!) pids+=($!) stores+=("127.0.0.1:$free")
+		servers+=($!) store_pids+=($!) stores+=("127.0.0.1:$free")
 	done
 }
 
@@ -41,7 +41,7 @@ listens() { (exec 3<>"/dev/tcp/${1%:*}/${1#*:}"); }
 twemproxies() { # sets theirs and their_pids
 	local i
 	memcacheds
-	theirs=() their_pids=("${pids[@]}")
+	theirs=() their_pids=("${store_pids[@]}")
 	for i in 1 2 3; do
 		freeport
 		printf 'bench:\n  listen: 127.0.0.1:%s\n  hash: fnv1a_64\n  distribution: ketama\n  servers:\n' "$free" >"$dir/t$i.yml"
@@ -59,7 +59,7 @@ attune() { # level hot-cache; sets ours and our_pids
 	memcacheds
 	for i in 0 1 2; do own[i]="--backend memcached://${stores[i]}"; done
 	controllers --consistency "$1" --hot-cache "$2"
-	our_pids+=("${pids[@]}")
+	our_pids+=("${store_pids[@]}")
 }
 
 # fill ADDRESS...: sets every key, not faster than three memcacheds each take all of
