@@ -1,6 +1,10 @@
 package replica
 
-import "github.com/attunekv/attune"
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+)
 
 // Apply makes a stamped change take effect, if its Prior still holds and its version is newer than
 // the key's: then applied is true. Applying a change again does nothing, and an older version never
@@ -10,6 +14,11 @@ import "github.com/attunekv/attune"
 // or err says why it rejected them; then the entry names bytes that do not exist, and the engine
 // evicts that version. For any other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
+	return r.ApplyAt(c, time.Since(r.start))
+}
+
+// ApplyAt is Apply for a caller that has read the clock. at is as for [Replica.Merge].
+func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err error) {
 	defer r.compact()
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
@@ -44,7 +53,7 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	}
 
 	moves := r.carries(&c.Item)
-	now := r.now()
+	now := r.after(at)
 	keyLen := len(c.Key.Text)
 	var kept uint64
 	var footprint int64 // before the change

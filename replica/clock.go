@@ -20,6 +20,8 @@ func (c *clock) init(start time.Time) {
 	if start.IsZero() {
 		start = time.Now()
 	}
+	// A whole millisecond, as in the clock of an engine: else its times would be ahead of those that are read here.
+	start = start.Add(-time.Duration(start.Nanosecond()) % time.Millisecond)
 	c.start, c.began = start, max(start.UnixMilli(), epoch)
 }
 

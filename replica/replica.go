@@ -68,7 +68,7 @@ type Options struct {
 	// it; 0 means 1.
 	Budget *budget.Budget
 	Shares int
-	// Start is the origin of the times passed to Merge; zero means now.
+	// Start is the origin of the times passed to Merge and ApplyAt; zero means now.
 	Start time.Time
 	// Taps receive evictions. Replicas may share them.
 	Taps []*Tap

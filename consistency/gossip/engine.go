@@ -118,7 +118,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		}
 	} else {
 		var err error
-		e.replica, err = o.OpenReplica(replica.Options{Gen: rand.Uint32(), Seed: rand.Uint64()})
+		e.replica, err = o.OpenReplica(replica.Options{Gen: rand.Uint32(), Seed: rand.Uint64(), Start: start})
 		if err != nil {
 			return nil, err
 		}

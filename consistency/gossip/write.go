@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
@@ -68,9 +69,9 @@ func (e *Engine) execute(c *attune.Call, from, to int) {
 		if ops, res := c.Ops[from:end], c.Res[from:end]; len(ops) > 1 && e.waits(ops) {
 			e.decideConcurrently(ctx, ops, res)
 		} else {
-			s, now := e.scratches.Get().(*scratch), e.Now()
+			s, at := e.scratches.Get().(*scratch), e.readClock()
 			for i := range ops {
-				e.decide(ctx, &ops[i], &res[i], s, now)
+				e.decide(ctx, &ops[i], &res[i], s, at)
 			}
 			e.scratches.Put(s)
 		}
@@ -106,7 +107,7 @@ func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []
 			defer e.scratches.Put(s)
 			for i := range ops {
 				if ops[i].Key.Hash[1]%writeWorkers == n {
-					e.decide(ctx, &ops[i], &res[i], s, e.Now())
+					e.decide(ctx, &ops[i], &res[i], s, e.readClock())
 				}
 			}
 		})
@@ -114,9 +115,20 @@ func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []
 	workers.Wait()
 }
 
+// moment is one reading of the clock, which serves all ops of a call.
+type moment struct {
+	unix int64         // milliseconds
+	mono time.Duration // since the start of the engine
+}
+
+func (e *Engine) readClock() moment {
+	mono := e.clock.Mono()
+	return moment{e.clock.At(mono), mono}
+}
+
 // decide decides one op until the decision holds when it is applied. Every failure
 // to apply means that another op on the key succeeded, so this ends.
-func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, now int64) {
+func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, at moment) {
 	bump := op.Verb == attune.Touch || (op.Verb == attune.Get && !op.Mode.Has(attune.NoBump))
 	if e.clock.Skewed() {
 		*res = attune.Result{Status: attune.Failed, Err: core.ErrSkewed}
@@ -132,10 +144,10 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		e.clock.Observe(attune.Version(op.Compare))
 	}
 	if op.Fills() && !e.alone() {
-		e.fillIn(ctx, op, res, now)
+		e.fillIn(ctx, op, res, at)
 		return
 	}
-	for ; ; now = e.Now() {
+	for ; ; at = e.readClock() {
 		if ctx.Err() != nil {
 			// Fail before starting: an abandoned write would lose the item.
 			*res = attune.Result{Status: attune.Failed, Err: context.Cause(ctx)}
@@ -156,7 +168,8 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 			built = nil // the result may show it, long after s is used again
 		}
 		var c attune.Change
-		c, *res = op.Decide(&cur, now, built)
+		*res = attune.Result{}
+		op.DecideInto(&cur, at.unix, built, &c, res)
 		deletesNothing := op.Verb == attune.Delete && res.Status == attune.NotFound
 		bury := deletesNothing && !e.alone() && e.needsTombstone(op)
 		if bury {
@@ -173,7 +186,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 			*res = attune.Result{Status: attune.NotStored}
 			return
 		}
-		if e.apply(ctx, op, &c, res, now) {
+		if e.apply(ctx, op, &c, res, at) {
 			if op.Verb == attune.Get && res.Absent && !op.Mode.Has(attune.NoBump) {
 				e.replica.Peek(op.Key, true) // an item created by a read counts as read
 			}
@@ -184,14 +197,14 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 
 // fillIn stores an item with the version that op names, which is older than those of all
 // writes since. So it loses to them, also to those that are not here yet.
-func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, now int64) {
+func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, at moment) {
 	cur := e.replica.Peek(op.Key, false)
-	if cur.Live(now) {
+	if cur.Live(at.unix) {
 		*res = attune.Result{Status: attune.Exists}
 		return
 	}
 	c := attune.Change{Key: op.Key, Item: attune.Item{
-		Value: op.Value, Size: len(op.Value), Flags: op.Flags, Expires: attune.Deadline(op.Exptime, now),
+		Value: op.Value, Size: len(op.Value), Flags: op.Flags, Expires: attune.Deadline(op.Exptime, at.unix),
 		Version: attune.Version(op.Compare),
 	}}
 	if !cur.Deleted {
@@ -199,7 +212,7 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 	}
 	*res = attune.Result{Status: attune.Stored, Item: c.Item}
 	// As an Add, so that a lack of space does not evict the current item.
-	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, res, now) {
+	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, res, at) {
 		*res = attune.Result{Status: attune.NotFound}
 	}
 }
@@ -251,9 +264,9 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 
 // commitAlone is [core.Core.Commit] for a controller alone. It takes no mutex of the engine, and waits
 // for an external backend, as there is no other copy.
-func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, now int64) (applied bool, err error) {
-	c.Stamp(e.clock.Next(now, c.Prior))
-	applied, err = e.replica.Apply(c)
+func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, at moment) (applied bool, err error) {
+	c.Stamp(e.clock.Next(at.unix, c.Prior))
+	applied, err = e.replica.ApplyAt(c, at.mono)
 	if applied && err == nil {
 		err = e.replica.AwaitStored(ctx, c)
 	}
@@ -277,8 +290,8 @@ func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
 
 // apply makes a change take effect and finishes its result. It reports
 // false if the change must be decided again.
-func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res *attune.Result, now int64) bool {
-	h := c.Key.Hash
+func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res *attune.Result, at moment) bool {
+	h, now := c.Key.Hash, at.unix
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
 	outOfMemory := stores && (!e.replica.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasCapacity(op, c, now))
 	if outOfMemory {
@@ -292,7 +305,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 	var applied bool
 	var err error
 	if e.alone() {
-		applied, err = e.commitAlone(ctx, c, now)
+		applied, err = e.commitAlone(ctx, c, at)
 	} else {
 		if stores {
 			err = e.admit(op, c, now)
