@@ -88,7 +88,7 @@ func (s *session) leaveUpload() {
 	}
 }
 
-// uncleared returns new memory with arbitrary content. Clearing it, as make does, would cost a fifth of a large set, and
+// uncleared returns new memory with arbitrary content. Clearing it, as make does, would cost a tenth of a large set, and
 // none of it is used before all is overwritten. A strings.Builder is the only allocator of the standard library that does
 // not clear; nothing keeps its string.
 func uncleared(size int) []byte {
