@@ -189,8 +189,13 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	case r.memory == nil:
 		if r.goesToBackend(c) {
 			r.put(c)
-		} else if had && !keeps {
+			break
+		}
+		if had && !keeps {
 			r.cleaner.orphan(c.Key.Hash, kept)
+		}
+		if !c.Item.Deleted && !keeps {
+			r.withoutValues.Add(1)
 		}
 	case !keeps:
 		r.release(s.handle(e))

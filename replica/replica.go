@@ -88,6 +88,8 @@ type Replica struct {
 	// touch may arrive before the value that it keeps. Both replicas then have the same entry, so that
 	// reconciliation does not find the difference.
 	awaited keySet
+	// withoutValues is the result of WithoutValues.
+	withoutValues atomic.Int64
 
 	watchers  watchers
 	taps      []*Tap

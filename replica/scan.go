@@ -79,6 +79,10 @@ func (r *Replica) Expected() (n int64, steady bool) {
 	return int64(max(share-off, 0) * float64(n)), false
 }
 
+// WithoutValues counts the items, since Open, that were merged without their values. An external
+// backend may have a record of another version for such a key, which no count of its records shows.
+func (r *Replica) WithoutValues() int64 { return r.withoutValues.Load() }
+
 // Restarts is how often the backend is known to have come back empty.
 func (r *Replica) Restarts() int64 {
 	if k := r.expirer; k != nil {

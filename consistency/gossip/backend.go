@@ -28,6 +28,20 @@ func (e *Engine) backfill() {
 	}
 }
 
+// keepFilled runs the backfill of an external backend, from the end of the initial sync. That brings entries without their
+// values, and may have replayed old updates over newer records, so the backend is checked first.
+func (e *Engine) keepFilled() {
+	select {
+	case <-e.ready:
+	case <-e.ctx.Done():
+		return
+	}
+	if e.backfiller.Unchecked() > 0 {
+		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.Pass) // it logs failures, and Run tries again
+	}
+	e.backfiller.Run(e.ctx)
+}
+
 // backfillShard is backfill for one of several shards. The source may leave once this replica
 // serves, so a joining member retries until it has the values, or no peer serves.
 func (e *Engine) backfillShard() {

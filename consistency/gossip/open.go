@@ -179,7 +179,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.replica.Immediate() {
 		e.every(awaitEvery, e.fetchAwaited)
 	} else {
-		e.running.Go(func() { e.backfiller.Run(e.ctx) })
+		e.running.Go(e.keepFilled)
 	}
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, e.renew)

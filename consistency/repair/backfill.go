@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -31,6 +32,8 @@ const (
 	// backfill starts: read repair covers those.
 	backfillSlack = 16
 	backfillShare = 100
+	// checkRounds is how often each peer is asked before outdated records are left to read repair.
+	checkRounds = 2
 )
 
 // Backfiller is the backfill of a backend that started empty, lost values, or was replaced. It copies
@@ -43,6 +46,8 @@ type Backfiller struct {
 	rate    *Limiter
 	every   time.Duration // backfillEvery
 	log     *zap.Logger
+	// checked is [replica.Replica.WithoutValues] as it was when the last complete transfer began.
+	checked atomic.Int64
 
 	mu     sync.Mutex
 	status BackfillStatus
@@ -116,14 +121,18 @@ func (f *Backfiller) Run(ctx context.Context) {
 		m := peers[turn%len(peers)]
 		turn++
 		began := time.Now()
-		err := f.Pass(ctx, m)
+		err := f.check(ctx, m, f.Pass)
 		switch {
 		case err == nil:
-			passErr = nil
+			passErr, seen.failures = nil, 0
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
+			seen.failures++
+		}
+		if seen.failures >= checkRounds*len(peers) {
+			f.checked.Store(f.replica.WithoutValues()) // peers may be unable to list their keys
 		}
 		f.setBlocked(ctx, passErr)
 		// Back off if the backend still lacks values, perhaps for lack of memory.
@@ -166,7 +175,21 @@ type backendState struct {
 	damages   int64 // of the backend
 	damaged   bool  // there is new damage
 	passesDue int   // passes still due; after damage, one per peer
+	failures  int   // passes in a row
 }
+
+// check copies values from a peer. If that succeeds, the items that came without values before have them.
+func (f *Backfiller) check(ctx context.Context, m cluster.Member, transfer Transfer) error {
+	before := f.replica.WithoutValues()
+	err := transfer(ctx, m)
+	if err == nil {
+		f.checked.Store(before)
+	}
+	return err
+}
+
+// Unchecked returns how many items the index has taken without their values since the last complete transfer began.
+func (f *Backfiller) Unchecked() int64 { return f.replica.WithoutValues() - f.checked.Load() }
 
 // short reports whether the backend seems to lack values.
 func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
@@ -174,6 +197,7 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	slack := max(backfillSlack, st.Items/backfillShare)
 	last.damaged = last.damaged || st.Damages > last.damages
 	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
+	is = is || f.Unchecked() > slack
 	last.gone, last.damages = st.Gone, st.Damages
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()
@@ -209,7 +233,7 @@ type Transfer func(context.Context, cluster.Member) error
 func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer Transfer) error {
 	failed := errors.New("no peer has sent its values")
 	for _, m := range peers {
-		err := transfer(ctx, m)
+		err := f.check(ctx, m, transfer)
 		if f.replica.Durable() {
 			err = errors.Join(err, f.replica.Sync(ctx))
 		}

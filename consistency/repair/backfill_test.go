@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 // same gives all peers n items, and returns their keys.
@@ -203,4 +204,42 @@ func TestTransfersShareTheRate(t *testing.T) {
 			t.Errorf("read went on: %v", err)
 		}
 	})
+}
+
+// No count shows a record of an older version.
+func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
+	t.Parallel()
+	all := peersOf(t, func() node {
+		s := newStore()
+		return node{replica.Open(replica.Options{Backend: s, Tombstones: true}), s}
+	}, 2)
+	a, b := all[0], all[1]
+	merge := func(p *peer, key attune.Key, version attune.Version, value []byte) {
+		change := attune.Change{Key: key, Prior: attune.AnyVersion, Item: attune.Item{Value: value, Size: 3}}
+		change.Stamp(version)
+		_, _, applied, err := p.Merge(&change, false, 0)
+		if err := errors.Join(err, p.AwaitStored(t.Context(), &change)); !applied || err != nil {
+			t.Fatalf("version %d was not merged: %v", version, err)
+		}
+	}
+	var keys []string
+	for i := range 100 {
+		key := a.key(fmt.Sprint("k", i))
+		merge(a, key, attune.Version(1+i), []byte("old"))
+		merge(b, key, attune.Version(1000+i), []byte("new"))
+		merge(a, attune.Key{Hash: key.Hash}, attune.Version(1000+i), nil)
+		keys = append(keys, string(key.Text))
+	}
+	a.filler.Every(10 * time.Millisecond)
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { a.filler.Run(ctx) })
+	defer wg.Wait()
+	defer stop()
+	attunetest.Eventually(t, "the check has ended", func() bool { return a.filler.Unchecked() == 0 })
+	for i, key := range keys {
+		if has := a.store.has(key); has != attune.Version(1000+i) {
+			t.Errorf("the backend has version %d of %s", has, key)
+		}
+	}
 }

@@ -50,6 +50,12 @@ func (p *peer) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
 // respond.
 func peers(t testing.TB, n int, mute ...int) []*peer {
 	t.Helper()
+	return peersOf(t, newNode, n, mute...)
+}
+
+// peersOf is peers with the nodes that a function makes.
+func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
+	t.Helper()
 	var all []*peer
 	var seeds []string
 	for i := range n {
