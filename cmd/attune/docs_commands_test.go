@@ -30,6 +30,7 @@ var notRun = []struct{ command, why string }{
 	{"ROUNDS=9 DURATION=1s internal/tools/bench/peers/twemproxy.sh", "needs twemproxy"},
 	{"memcaslap ", "needs a server of the next block"},
 	{"internal/tools/bench/peers/hashing.sh", "starts up to 18 servers at a time, for minutes"},
+	{"internal/tools/bench/peers/overload.sh", "opens thousands of connections, for minutes"},
 	{"SHARE=10 ROUNDS=3 internal/tools/bench/peers/hashing.sh", "needs to create control groups"},
 	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},
