@@ -37,7 +37,7 @@ func (e *Engine) keepFilled() {
 		return
 	}
 	if e.backfiller.Unchecked() > 0 {
-		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.Pass) // it logs failures, and Run tries again
+		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.Pass) // it logs failures; Run tries again if many are left
 	}
 	e.backfiller.Run(e.ctx)
 }

@@ -102,7 +102,7 @@ await() {
 needs() { # PROGRAM...
 	local program
 	for program in "$@"; do
-		command -v "$program" >/dev/null || { echo "$(basename "$0"): $program is missing" >&2; exit 1; }
+		type -P "$program" >/dev/null || { echo "$(basename "$0"): $program is missing" >&2; exit 1; }
 	done
 }
 
