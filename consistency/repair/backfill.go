@@ -32,7 +32,7 @@ const (
 	// backfill starts: read repair covers those.
 	backfillSlack = 16
 	backfillShare = 100
-	// checkRounds is how often each peer is asked before outdated records are left to read repair.
+	// checkRounds is how often each peer is asked before outdated and dropped records are left to read repair.
 	checkRounds = 2
 )
 
@@ -120,19 +120,20 @@ func (f *Backfiller) Run(ctx context.Context) {
 		// Another peer each time, as one may have what another lacks.
 		m := peers[turn%len(peers)]
 		turn++
-		began := time.Now()
+		began, notTaken := time.Now(), f.replica.Queue().Lost()
 		err := f.check(ctx, m, f.Pass)
 		switch {
 		case err == nil:
-			passErr, seen.failures = nil, 0
+			passErr, seen.failures, seen.notTaken = nil, 0, notTaken
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
 			seen.failures++
 		}
-		if seen.failures >= checkRounds*len(peers) {
-			f.checked.Store(f.replica.WithoutValues()) // peers may be unable to list their keys
+		if seen.failures >= checkRounds*len(peers) { // they may be unable to list their keys
+			f.checked.Store(f.replica.WithoutValues())
+			seen.notTaken = notTaken
 		}
 		f.setBlocked(ctx, passErr)
 		// Back off if the backend still lacks values, perhaps for lack of memory.
@@ -176,6 +177,7 @@ type backendState struct {
 	damaged   bool  // there is new damage
 	passesDue int   // passes still due; after damage, one per peer
 	failures  int   // passes in a row
+	notTaken  int64 // values that the write-behind queue had dropped when the last complete pass began
 }
 
 // check copies values from a peer. If that succeeds, the items that came without values before have them.
@@ -197,7 +199,7 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 	slack := max(backfillSlack, st.Items/backfillShare)
 	last.damaged = last.damaged || st.Damages > last.damages
 	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
-	is = is || f.Unchecked() > slack
+	is = is || f.Unchecked() > slack || f.replica.Queue().Lost() > last.notTaken
 	last.gone, last.damages = st.Gone, st.Damages
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -242,4 +243,31 @@ func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
 			t.Errorf("the backend has version %d of %s", has, key)
 		}
 	}
+}
+
+// The queue drops a value that its backend rejects if a peer has it. However few these are, they are fetched again.
+func TestDroppedValuesAreBackfilled(t *testing.T) {
+	t.Parallel()
+	all := peers(t, 2)
+	a, b := all[0], all[1]
+	var down atomic.Bool
+	down.Store(true)
+	a.store.before = func(context.Context, string, string) error {
+		if down.Load() {
+			return kvadapter.ErrUnavailable
+		}
+		return nil
+	}
+	b.put(t, "k", 1, "v")
+	a.apply(t, "k", 1, "v")
+	attunetest.Eventually(t, "the value is dropped", func() bool { return a.Queue().Lost() == 1 })
+	down.Store(false)
+
+	a.filler.Every(10 * time.Millisecond)
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { a.filler.Run(ctx) })
+	defer wg.Wait()
+	defer stop()
+	attunetest.Eventually(t, "the backend has it", func() bool { return a.store.has("k") == 1 })
 }
