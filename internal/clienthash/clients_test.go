@@ -110,7 +110,7 @@ func TestBulkLikeDalli(t *testing.T) {
 			mixed[i] = list
 		}
 	}
-	compare(t, "dalli", mixed, pickedBy(t, mixed, "ruby", "testdata/pick.rb"))
+	compare(t, "dalli", mixed, pickedBy(t, mixed, "ruby", "-E", "UTF-8", "testdata/pick.rb"))
 }
 
 func TestBulkLikePymemcache(t *testing.T) {
