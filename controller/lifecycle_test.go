@@ -51,6 +51,18 @@ func TestMaxConns(t *testing.T) {
 	})
 }
 
+// awaitRefusal waits until a closed listener takes no connections: see [attunetest.AwaitFree].
+func awaitRefusal(t *testing.T, network, addr string) {
+	t.Helper()
+	attunetest.Eventually(t, addr+" refuses connections", func() bool {
+		c, err := net.Dial(network, addr)
+		if err == nil {
+			c.Close()
+		}
+		return err != nil
+	})
+}
+
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
@@ -64,6 +76,7 @@ func TestUnixSocket(t *testing.T) {
 		}
 		l.SetUnlinkOnClose(false)
 		l.Close()
+		awaitRefusal(t, "unix", path)
 		n := start(t, cfg)
 		c := dial(t, n)
 		c.set("k", pattern(100_000, 1))
@@ -199,10 +212,7 @@ func TestCloseAnswersWhatItReceived(t *testing.T) {
 		if code, _ := httpGet(t, n, "/healthz"); code != http.StatusOK {
 			t.Errorf("healthz %d while draining", code)
 		}
-		if c, err := net.Dial("tcp", n.Addrs()[0]); err == nil {
-			c.Close()
-			t.Error("takes connections while draining")
-		}
+		awaitRefusal(t, "tcp", n.Addrs()[0]) // while it drains, as the next lines show
 		select {
 		case err := <-closed:
 			t.Fatalf("closed (%v) with a value half received", err)

@@ -74,10 +74,25 @@ func testConfig() Config {
 	return cfg
 }
 
+// openAgain is Open for a node whose addresses may have been those of a node that is closed.
+func openAgain(t testing.TB, cfg Config) (*Node, error) {
+	t.Helper()
+	if len(cfg.Join) > 0 {
+		attunetest.AwaitFree(t, cfg.Peer)
+		attunetest.AwaitFree(t, cfg.Gossip)
+	}
+	if cfg.Admin != "" {
+		attunetest.AwaitFree(t, cfg.Admin)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	return Open(ctx, cfg)
+}
+
 // start opens a node and closes it with the test.
 func start(t testing.TB, cfg Config) *Node {
 	t.Helper()
-	n, err := Open(context.Background(), cfg)
+	n, err := openAgain(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,9 +45,7 @@ func TestAnOlderCopyOfADataDirectory(t *testing.T) {
 				nodes[2] = nil
 			}
 			reopen := func() (err error) {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
-				defer cancel()
-				nodes[2], err = Open(ctx, back)
+				nodes[2], err = openAgain(t, back)
 				return err
 			}
 			life("first")

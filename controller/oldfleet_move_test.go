@@ -2,7 +2,6 @@ package controller
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -246,9 +245,7 @@ func TestMoveUnderLoad(t *testing.T) {
 				}
 				if part == 0 {
 					closeAll(nodes[2])
-					ctx, cancel := context.WithTimeout(t.Context(), patience)
-					defer cancel()
-					n, err := Open(ctx, configs[2])
+					n, err := openAgain(t, configs[2])
 					if err != nil {
 						t.Fatal(err)
 					}

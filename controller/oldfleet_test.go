@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -249,9 +248,7 @@ func TestOldFleetEndsWithWarmFrom(t *testing.T) {
 	}
 	closeAll(nodes[2])
 	configs[2].WarmFrom = ""
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	n, err := Open(ctx, configs[2])
+	n, err := openAgain(t, configs[2])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,7 +38,7 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 	value := func(i int) string { return fmt.Sprintf("v%04000d", i) }
 	serve := func(use func(c *client)) {
 		t.Helper()
-		n, err := Open(t.Context(), cfg)
+		n, err := openAgain(t, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -180,7 +180,7 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg.Shards = c.is
-		n, err := Open(t.Context(), cfg)
+		n, err := openAgain(t, cfg)
 		if err == nil {
 			if got := dial(t, n).get("k"); string(got) != "1" {
 				t.Errorf("%d shards: %q", c.is, got)

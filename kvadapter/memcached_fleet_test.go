@@ -70,6 +70,7 @@ type fakeMemcached struct {
 
 func (f *fakeMemcached) Start() {
 	f.t.Helper()
+	attunetest.AwaitFree(f.t, f.addr)
 	l, err := net.Listen("tcp", f.addr)
 	if err != nil {
 		f.t.Fatal(err)

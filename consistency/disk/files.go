@@ -181,7 +181,7 @@ func syncParents(dir string) error {
 }
 
 // release unlocks the directory.
-func (f *files) release() error { return f.lock.Close() }
+func (f *files) release() error { return unlockAndClose(f.lock) }
 
 // advise adds to an error what the operator can do, where that is known.
 func advise(err error) error {

@@ -18,6 +18,13 @@ func lockFile(f *os.File) error {
 	return err
 }
 
+// unlockAndClose releases the lock of a file at once. Close alone would not: a child process that is being
+// started shares the file, and its lock, until it has called exec.
+func unlockAndClose(f *os.File) error {
+	err := unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	return errors.Join(err, f.Close())
+}
+
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -16,6 +16,9 @@ func lockFile(f *os.File) error {
 	return err
 }
 
+// unlockAndClose releases the lock of a file.
+func unlockAndClose(f *os.File) error { return f.Close() }
+
 // syncDir does nothing: here a directory cannot be synced, and its own journal is
 // written before a rename returns.
 func syncDir(string) error { return nil }

@@ -59,7 +59,7 @@ func (f *files) unused() error {
 		return nil
 	}
 	if err == nil {
-		err = errors.Join(lockFile(lock), lock.Close())
+		err = errors.Join(lockFile(lock), unlockAndClose(lock))
 	}
 	return err
 }

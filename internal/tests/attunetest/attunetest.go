@@ -42,3 +42,10 @@ func FreeAddr(t testing.TB) string {
 	}
 	return addr
 }
+
+// AwaitFree waits until an address that this process has listened on can be used again. That may be later than
+// the Close of the listener: a child that another test is starting has a copy of it until it has called exec.
+func AwaitFree(t testing.TB, addr string) {
+	t.Helper()
+	Eventually(t, addr+" is free", func() bool { return testbed.Unused(addr) == nil })
+}

@@ -89,7 +89,7 @@ func FreePorts(host string, n int) (int, error) {
 			continue
 		}
 		blocks.next++
-		last = unused(net.JoinHostPort(host, fmt.Sprint(blocks.next-1)))
+		last = Unused(net.JoinHostPort(host, fmt.Sprint(blocks.next-1)))
 		if last != nil {
 			free = 0
 		} else {
@@ -102,8 +102,8 @@ func FreePorts(host string, n int) (int, error) {
 	return 0, fmt.Errorf("no free port: %w", last)
 }
 
-// unused returns an error if there is a listener at an address.
-func unused(addr string) error {
+// Unused returns an error if there is a TCP or UDP listener at an address.
+func Unused(addr string) error {
 	if runtime.GOOS == "linux" { // elsewhere Listen may take this lock itself
 		// A child that is forked meanwhile would keep the port until it has called exec.
 		syscall.ForkLock.RLock()

@@ -19,7 +19,7 @@ func TestFreePortsAreGivenOnce(t *testing.T) {
 				t.Fatalf("port %d a second time", port)
 			}
 			seen[port] = true
-			if err := unused(fmt.Sprintf("127.0.0.1:%d", port)); err != nil {
+			if err := Unused(fmt.Sprintf("127.0.0.1:%d", port)); err != nil {
 				t.Error(err)
 			}
 		}
