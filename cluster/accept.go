@@ -229,6 +229,8 @@ func (c *Cluster) read(conn *socket, h hello) error {
 			err = to.readRequest(r, from, n)
 		case h.class == Calls && kind == kindResponse:
 			err = c.calls.readResponse(r, h.from, n)
+		case h.class == Calls && kind == kindReroute:
+			err = c.readReroute(r, h.from, n)
 		default:
 			err = protocolError(fmt.Sprintf("invalid frame kind %d on class %s", kind, h.class))
 		}

@@ -21,7 +21,6 @@ const (
 	callPromise = 1
 	callLeave   = 2
 	callPing    = 3
-	callReroute = 4
 )
 
 // bootstrap is the state of this controller in the bootstrap of a cluster.

@@ -130,7 +130,6 @@ func Open(o Options) (*Cluster, error) {
 	c.callees[callPromise].Store(&callHandler{DefaultLimit, c.handlePromise})
 	c.callees[callLeave].Store(&callHandler{DefaultLimit, c.handleLeave})
 	c.callees[callPing].Store(&callHandler{DefaultLimit, c.handlePing})
-	c.callees[callReroute].Store(&callHandler{DefaultLimit, c.handleReroute})
 	if err := c.discovery.openGossip(); err != nil {
 		c.Close()
 		return nil, err

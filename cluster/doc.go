@@ -55,6 +55,7 @@
 //	FAILED   (8) text                            sent back: the stream is incomplete
 //	ADDRESSED (9) shard u16 | from u16 | to u16 | kind u8 | body
 //	TUNNEL   (10) id u64                         on Bulk instead of STREAM: a connection to id follows
+//	REROUTE  (11) id u64                         first on Calls: respond through id, or with 0 directly
 //
 // name, kind and peer (the address at which peers reach the sender) are a length byte and
 // text. cluster is [Hash] of the cluster id, 0 for none: such a controller may only call

@@ -81,6 +81,7 @@ type link struct {
 	broken  bool      // conn is unusable
 	renew   bool      // reconnect, with a new HELLO, before the next frame
 	closed  bool
+	givenUp bool      // OnDown is due for earlier connections: see giveUp
 	failed  int       // consecutive failed attempts to connect
 	retryAt time.Time // frames are rejected until then; set if failed > 0
 
@@ -161,6 +162,26 @@ func (l *link) abort() {
 	l.wake()
 }
 
+// giveUp aborts the connection, and has all frames that were written reported as lost: also those of a connection
+// that was closed in order, when it was not yet known that its route is broken.
+func (l *link) giveUp() {
+	l.mu.Lock()
+	l.givenUp = true
+	l.mu.Unlock()
+	l.abort()
+	l.reconnect()
+}
+
+// reportGivenUp calls OnDown if giveUp has asked for that.
+func (l *link) reportGivenUp() {
+	l.mu.Lock()
+	due := l.givenUp
+	l.mu.Unlock()
+	if due {
+		l.notifyDown()
+	}
+}
+
 func (l *link) run() {
 	for l.ctx.Err() == nil {
 		select {
@@ -207,13 +228,17 @@ func (l *link) process() {
 	}
 	if renew {
 		l.disconnect() // the peer reads all that was written
+		l.reportGivenUp()
 	}
 	if idle {
 		return
 	}
-	if l.conn == nil && !l.connect() {
-		l.backOff()
-		return
+	if l.conn == nil {
+		if !l.connect() {
+			l.backOff()
+			return
+		}
+		l.reportGivenUp() // during the dial
 	}
 	batch := l.take()
 	if l.links.faults.active.Load() != nil {
@@ -343,6 +368,9 @@ func (l *link) disconnect() {
 
 // notifyDown reports that frames may be lost.
 func (l *link) notifyDown() {
+	l.mu.Lock()
+	l.givenUp = false
+	l.mu.Unlock()
 	if l.class == Calls {
 		l.links.calls.failSent(l.id)
 	}

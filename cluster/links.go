@@ -172,6 +172,9 @@ func (ls *links) dial(ctx context.Context, id uint64, class Class) (_ net.Conn, 
 		outdated := !stop()
 		cancel()
 		if !outdated {
+			if err == nil && class == Calls {
+				route.tell(conn)
+			}
 			return conn, cmp.Or(route.via, id), err
 		}
 		if conn != nil {

@@ -3,9 +3,10 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
-	"errors"
+	"io"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,12 +62,22 @@ type route struct {
 	chosen   time.Time
 	current  context.Context // ends when another route replaces this one
 	replaced context.CancelFunc
+	untold   atomic.Bool // the peer is to take this route, too, and has not been told
 }
 
 func newRoute(via uint64) *route {
 	r := &route{via: via, chosen: time.Now()}
 	r.current, r.replaced = context.WithCancel(context.Background())
 	return r
+}
+
+// tell asks the peer, on a new connection, to take the route. That comes before all requests, or their responses
+// would be lost on the broken link. If it does not arrive, the peer stays silent, and the next check repeats it.
+func (r *route) tell(conn net.Conn) {
+	if r.untold.Swap(false) {
+		// The next write notices an error.
+		_, _ = conn.Write(appendFrame(nil, kindReroute, nil, binary.LittleEndian.AppendUint64(nil, r.via)))
+	}
 }
 
 // sent records a frame to the peer.
@@ -203,9 +214,10 @@ func (c *Cluster) check(p *path) {
 		return
 	}
 	if via, found := c.search(ctx, p); found && p.staysSilent(ctx, confirmFor) {
-		c.reroute(p, via)
-		// The responses need the same route. If this call fails, the next check repeats it.
-		_, _ = c.call(ctx, p.id, callReroute, binary.LittleEndian.AppendUint64(nil, via))
+		next := newRoute(via)
+		next.untold.Store(true)
+		c.reroute(p, next)
+		_, _ = c.call(ctx, p.id, callPing, nil) // opens the connection that tells the peer
 	}
 	p.staysSilent(ctx, checkEvery)
 }
@@ -260,20 +272,18 @@ func (c *Cluster) relaysTo(id uint64) (relays []uint64) {
 }
 
 // reroute gives up the connections to a peer, and makes the next ones by another route.
-func (c *Cluster) reroute(p *path, via uint64) {
-	next := newRoute(via)
+func (c *Cluster) reroute(p *path, next *route) {
 	was := p.route.Swap(next)
 	was.replaced()
 	for _, l := range c.links.existing(p.id) {
-		l.abort()
-		l.reconnect()
+		l.giveUp()
 	}
-	if via == 0 {
+	if next.via == 0 {
 		return
 	}
-	if was.via != via {
+	if was.via != next.via {
 		c.log.Warn("the link to a peer is broken; connecting through another controller",
-			zap.String("peer", c.members.describe(p.id)), zap.String("through", c.members.describe(via)))
+			zap.String("peer", c.members.describe(p.id)), zap.String("through", c.members.describe(next.via)))
 	}
 	c.life.start(func() { c.endDetour(p, next) })
 }
@@ -305,19 +315,23 @@ func (c *Cluster) endDetour(p *path, detour *route) {
 
 func (c *Cluster) handlePing(context.Context, uint64, []byte) ([]byte, error) { return nil, nil }
 
-// handleReroute takes the route by which a peer has reached this controller.
-func (c *Cluster) handleReroute(_ context.Context, from uint64, body []byte) ([]byte, error) {
-	if len(body) != 8 {
-		return nil, errors.New("malformed route")
+// readReroute reads a REROUTE frame of n bytes, and takes the route by which a peer has reached this controller.
+func (c *Cluster) readReroute(r io.Reader, from uint64, n int) error {
+	if n != 8 {
+		return protocolError("malformed route")
+	}
+	body, err := readFixed(r, n)
+	if err != nil {
+		return unexpectedEOF(err)
 	}
 	via := binary.LittleEndian.Uint64(body)
 	if via == from || via == c.o.ID {
-		return nil, errors.New("invalid route")
+		return protocolError("invalid route")
 	}
 	// If both ends have found a detour at the same time, each keeps its own.
 	p := c.links.paths.to(from)
 	if own := p.route.Load(); own.via == 0 || time.Since(own.chosen) > checkEvery {
-		c.reroute(p, via)
+		c.reroute(p, newRoute(via))
 	}
-	return nil, nil
+	return nil
 }

@@ -67,6 +67,7 @@ const (
 	kindFailed
 	kindAddressed
 	kindTunnel
+	kindReroute
 )
 
 // Statuses of a response.

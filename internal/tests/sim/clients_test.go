@@ -310,13 +310,13 @@ type writer struct {
 // startWriters gives each of some controllers a writer that sets, and one that adds. At causal and eventual, an
 // add needs the owner of its key.
 func (w *world) startWriters(at ...*machine) (all []*writer) {
-	for _, m := range at {
-		all = append(all, w.startWriter(m, history.Set), w.startWriter(m, history.Add))
+	for i, m := range at {
+		all = append(all, w.startWriter(m, history.Set, i), w.startWriter(m, history.Add, i))
 	}
 	return all
 }
 
-func (w *world) startWriter(m *machine, kind history.Kind) *writer {
+func (w *world) startWriter(m *machine, kind history.Kind, number int) *writer {
 	wr := &writer{stop: make(chan struct{}), done: make(chan struct{})}
 	c := w.connect(m)
 	w.tasks.Go(func() {
@@ -339,7 +339,7 @@ func (w *world) startWriter(m *machine, kind history.Kind) *writer {
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			out := c.Do(history.Op{Kind: kind, Key: fmt.Sprintf("%v-%v-%d", kind, m, i%64), Value: "w"}, 0)
+			out := c.Do(history.Op{Kind: kind, Key: fmt.Sprintf("%v-%d-%d", kind, number, i%64), Value: "w"}, 0)
 			if out.Status == history.Stored || out.Status == history.NotStored {
 				waited()
 				continue

@@ -38,15 +38,46 @@ func TestSimBrokenLink(t *testing.T) {
 					w.awaitValues(w.fill(a, "during", 30, "v"), "v")
 					w.heal()
 					time.Sleep(8 * time.Second)
-					for _, wr := range writers {
-						wr.finish()
-						if wr.lost >= time.Second {
-							w.t.Errorf("a client has waited for %v; errors: %q", wr.lost, wr.failures)
-						}
-					}
+					finishWithinASecond(w, writers)
 					w.awaitHealthy()
 				})
 			})
+		}
+	}
+}
+
+// So it is when commands are queued for the moment of the detour, whose responses must not take the broken link; and
+// when the connections are so old that the relay of Raft frames replaces them first.
+func TestSimBrokenLinkWithManyClients(t *testing.T) {
+	for _, age := range []time.Duration{0, 6 * time.Second} {
+		for _, direction := range []string{"from", "to"} {
+			t.Run(fmt.Sprintf("%s the first holder/after %v", direction, age), func(t *testing.T) {
+				everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 2}, func(w *world) {
+					holders := w.holders(w.firstShard())
+					a, b := holders[0], holders[1]
+					w.awaitValues(w.fill(a, "before", 30, "v"), "v")
+					time.Sleep(age)
+					writers := w.startWriters(slices.Repeat(holders, 8)...)
+					time.Sleep(100 * time.Millisecond)
+					if direction == "to" {
+						a, b = b, a
+					}
+					w.cut(a, b)
+					time.Sleep(2 * time.Second)
+					finishWithinASecond(w, writers)
+				})
+			})
+		}
+	}
+}
+
+// finishWithinASecond ends writers, and fails the test if one has waited for a second in all.
+func finishWithinASecond(w *world, writers []*writer) {
+	w.t.Helper()
+	for _, wr := range writers {
+		wr.finish()
+		if wr.lost >= time.Second {
+			w.t.Errorf("a client has waited for %v; errors: %q", wr.lost, wr.failures)
 		}
 	}
 }

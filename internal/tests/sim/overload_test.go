@@ -38,7 +38,7 @@ func TestSimOverload(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3, shards: c.shards, tune: small}, func(w *world) {
 				w.net.SetQuality(30*time.Millisecond, 0)
-				light := w.startWriter(w.n(2), history.Set)
+				light := w.startWriter(w.n(2), history.Set, 0)
 				sets, stored := setsOf(c.sets, c.size), strings.Repeat("STORED\r\n", len(c.sets))
 				var clients sync.WaitGroup
 				var report sync.Once
