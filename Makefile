@@ -16,7 +16,7 @@ STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
 RACE = MAKEFLAGS= GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
-# For commands that only compile: a tenth less time, for more memory.
+# For the compiler and for long simulations: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 TEST = go test -vet=off -p $(AT_ONCE) -timeout 30m
 # The packages whose tests start clusters of real processes, and all others. Of those the longest begin first, so
@@ -113,7 +113,7 @@ faults: build
 
 faults-simulated:
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/tests/sim
+	$(STATIC) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/tests/sim
 
 faults-matrix:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
