@@ -33,6 +33,14 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 	return keys
 }
 
+// runBackfill runs the backfill of p, with short pauses, until the test ends.
+func (p *peer) runBackfill(t *testing.T) {
+	p.filler.Every(10 * time.Millisecond)
+	var running sync.WaitGroup
+	running.Go(func() { p.filler.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
 // TestAPassFetchesWhatTheStoreLacksAndNothingElse: no values that are present, overwritten, deleted
 // or unknown to this replica.
 func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
@@ -121,12 +129,7 @@ func TestAStoreThatLosesMuchIsFilledUnasked(t *testing.T) {
 	all := peers(t, 2)
 	a := all[0]
 	keys := same(t, all, 100)
-	a.filler.Every(10 * time.Millisecond)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { a.filler.Run(ctx) })
-	defer wg.Wait()
-	defer stop()
+	a.runBackfill(t)
 	for range 2 {
 		for _, key := range keys {
 			a.store.forget(key)
@@ -149,12 +152,7 @@ func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 	all := peers(t, 3)
 	a, b := all[0], all[1]
 	keys := same(t, all, 100)
-	a.filler.Every(10 * time.Millisecond)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { a.filler.Run(ctx) })
-	defer wg.Wait()
-	defer stop()
+	a.runBackfill(t)
 	for range 2 {
 		for i, key := range keys[:10] {
 			a.store.forget(key)
@@ -207,14 +205,14 @@ func TestTransfersShareTheRate(t *testing.T) {
 	})
 }
 
-// No count shows a record of an older version.
-func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
-	t.Parallel()
+// withOutdatedRecords returns two peers. The backend of the first has older versions of keys than its index, which
+// names version 1000 for the first key, and so on.
+func withOutdatedRecords(t *testing.T) (a, b *peer, keys []string) {
 	all := peersOf(t, func() node {
 		s := newStore()
 		return node{replica.Open(replica.Options{Backend: s, Tombstones: true}), s}
 	}, 2)
-	a, b := all[0], all[1]
+	a, b = all[0], all[1]
 	merge := func(p *peer, key attune.Key, version attune.Version, value []byte) {
 		change := attune.Change{Key: key, Prior: attune.AnyVersion, Item: attune.Item{Value: value, Size: 3}}
 		change.Stamp(version)
@@ -223,7 +221,6 @@ func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
 			t.Fatalf("version %d was not merged: %v", version, err)
 		}
 	}
-	var keys []string
 	for i := range 100 {
 		key := a.key(fmt.Sprint("k", i))
 		merge(a, key, attune.Version(1+i), []byte("old"))
@@ -231,17 +228,39 @@ func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
 		merge(a, attune.Key{Hash: key.Hash}, attune.Version(1000+i), nil)
 		keys = append(keys, string(key.Text))
 	}
-	a.filler.Every(10 * time.Millisecond)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { a.filler.Run(ctx) })
-	defer wg.Wait()
-	defer stop()
+	return a, b, keys
+}
+
+// No count shows a record of an older version.
+func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
+	t.Parallel()
+	a, _, keys := withOutdatedRecords(t)
+	a.runBackfill(t)
 	attunetest.Eventually(t, "the check has ended", func() bool { return a.filler.Unchecked() == 0 })
 	for i, key := range keys {
 		if has := a.store.has(key); has != attune.Version(1000+i) {
 			t.Errorf("the backend has version %d of %s", has, key)
 		}
+	}
+}
+
+// If no peer can list its keys, outdated records are left to read repair: else the backfill would be blocked for ever.
+func TestCheckEndsIfNoPeerCanList(t *testing.T) {
+	t.Parallel()
+	a, b, _ := withOutdatedRecords(t)
+	var listings atomic.Int64
+	b.store.before = func(_ context.Context, verb, _ string) error {
+		if verb != "scan" {
+			return nil
+		}
+		listings.Add(1)
+		return kvadapter.ErrUnavailable
+	}
+	a.runBackfill(t)
+	attunetest.Eventually(t, "the check is given up", func() bool { return a.filler.Unchecked() == 0 })
+	attunetest.Eventually(t, "the backfill is not blocked", func() bool { return a.filler.Status().Blocked == "" })
+	if n := listings.Load(); n != 2 {
+		t.Errorf("the peer was asked %d times, want 2", n)
 	}
 }
 
@@ -263,11 +282,6 @@ func TestDroppedValuesAreBackfilled(t *testing.T) {
 	attunetest.Eventually(t, "the value is dropped", func() bool { return a.Queue().Lost() == 1 })
 	down.Store(false)
 
-	a.filler.Every(10 * time.Millisecond)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { a.filler.Run(ctx) })
-	defer wg.Wait()
-	defer stop()
+	a.runBackfill(t)
 	attunetest.Eventually(t, "the backend has it", func() bool { return a.store.has("k") == 1 })
 }
