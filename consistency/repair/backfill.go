@@ -136,6 +136,9 @@ func (f *Backfiller) Run(ctx context.Context) {
 			seen.notTaken = notTaken
 		}
 		f.setBlocked(ctx, passErr)
+		if seen.failures == 1 {
+			continue // without a pause: a server that has restarted is counted a moment before it takes values
+		}
 		// Back off if the backend still lacks values, perhaps for lack of memory.
 		if f.short(ctx, &seen) {
 			pause = min(2*pause, maxBackfillPause)

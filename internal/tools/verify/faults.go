@@ -282,6 +282,9 @@ func (l *Local) incomplete(filled map[string]bool) error {
 			if err != nil || from != "-" || waiting > maxQueued {
 				return fmt.Errorf("the backend of %s is not filled yet: from %s, %s bytes are queued for it", n.Name, from, stats["store_waiting_bytes"])
 			}
+			if why := stats["fill_blocked"]; why != "" {
+				return fmt.Errorf("the backend of %s is not filled yet: %s", n.Name, why)
+			}
 			filled[n.Name] = true
 		}
 	}
@@ -390,6 +393,11 @@ func (b *injector) clock(ctx context.Context) error {
 	return errors.Join(err, b.one.Fault(nil))
 }
 
+// lossNoticedAfter is how long a controller may report a backend as filled that has lost its items: it counts them
+// every 2 s. The next fault must not begin before the backfill, or a controller that is cut off would miss items
+// that still exist.
+const lossNoticedAfter = 2500 * time.Millisecond
+
 // backend suspends the backend process of a controller, or kills and restarts it, which loses its
 // items.
 func (b *injector) backend(ctx context.Context) error {
@@ -405,8 +413,10 @@ func (b *injector) backend(ctx context.Context) error {
 	} else {
 		b.begin("kill and restart the backend of %s, which loses its items", b.one.Name)
 		err = m.Kill()
+		noticed := time.Now().Add(lossNoticedAfter)
 		wait(ctx, b.lasts)
 		err = errors.Join(err, m.Start())
+		wait(ctx, time.Until(noticed))
 	}
 	// A set that failed in this backend may have been read before it was undone.
 	for _, j := range b.jobs {
