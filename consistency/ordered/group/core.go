@@ -103,7 +103,7 @@ type Core struct {
 	term, commit uint64
 	since        time.Duration // when the leader was last found missing
 	notedTerm    uint64        // the newest whose leader the Machine knows
-	// campaignAt is when to campaign because the leader disconnected; 0 means never.
+	// campaignAt is when to campaign because the leader disconnected, or the votes are split; 0 means never.
 	campaignAt time.Duration
 	// outdated means that the log lacks entries that this member has acknowledged.
 	outdated bool

@@ -32,3 +32,6 @@ func (c *Core) Kept() (n int) {
 	reads := c.reads
 	return n + len(c.writes) + len(c.open.timed) + c.open.traced + len(reads.takeAll())
 }
+
+// ForgetLeader has c grant votes, as after an election timeout.
+func (c *Core) ForgetLeader() error { return c.raft.ForgetLeader() }

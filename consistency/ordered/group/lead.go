@@ -1,11 +1,13 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/attunekv/attune/cluster"
@@ -44,7 +46,21 @@ func (c *Core) PeerDown(id uint64, class cluster.Class) {
 	}
 }
 
-// campaignEarly campaigns if the leader disconnected, and is not back.
+// noteRival takes a request for a vote. Two candidates of one term may each have half of the votes, and would both
+// wait for another election timeout. So the one that the other can vote for stands again after a tick.
+func (c *Core) noteRival(m *pb.Message) {
+	if c.soft.RaftState != raft.StateCandidate || m.GetTerm() != c.term || c.campaignAt != 0 {
+		return
+	}
+	last := c.lastIndex()
+	lastTerm, _ := c.cfg.Store.Term(last) // that of the last entry is always known
+	order := cmp.Or(cmp.Compare(lastTerm, m.GetLogTerm()), cmp.Compare(last, m.GetIndex()), cmp.Compare(c.cfg.ID, m.GetFrom()))
+	if order > 0 {
+		c.campaignAt = c.now + TickEvery
+	}
+}
+
+// campaignEarly campaigns if that is due, and there is still no leader.
 func (c *Core) campaignEarly() {
 	if c.campaignAt == 0 || c.now < c.campaignAt {
 		return

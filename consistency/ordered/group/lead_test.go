@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"errors"
 	"maps"
 	"strconv"
 	"testing"
@@ -46,6 +47,34 @@ func TestSimKilledLeaderIsDetectedAtOnce(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Both followers stand at the same moment, and each votes for itself. That costs no further election timeout.
+func TestSimSplitVote(t *testing.T) {
+	splits := 0
+	for seed := range uint64(20) {
+		cryptotest.SetGlobalRandom(t, seed)
+		s := newSim(t, seed, broken{})
+		leader, other := s.roles(t)
+		term, began := leader.core.Status().Term, s.now
+		s.isolate(leader)
+		s.run(s.now + 200*time.Millisecond)
+		for _, n := range s.nodes {
+			if n != leader {
+				n.post(func() { s.must(errors.Join(n.core.ForgetLeader(), n.core.Campaign())) })
+			}
+		}
+		s.run(began + 700*time.Millisecond)
+		if id := other.core.Leader(); id == 0 || id == leader.id {
+			t.Errorf("seed %d: no new leader: %s", seed, s.describe())
+		}
+		if other.core.Status().Term > term+1 {
+			splits++
+		}
+	}
+	if splits == 0 {
+		t.Error("the votes were never split")
 	}
 }
 

@@ -127,6 +127,8 @@ func (c *Core) stepRaft() {
 		case pb.MsgSnap:
 			c.snapshotAnnounced(m)
 			continue
+		case pb.MsgVote:
+			c.noteRival(m)
 		case pb.MsgHeartbeat, pb.MsgHeartbeatResp:
 			if slices.ContainsFunc(all[i+1:], func(o *message) bool {
 				return o.GetType() == m.GetType() && o.GetFrom() == m.GetFrom() && o.GetTerm() >= m.GetTerm()
