@@ -48,7 +48,8 @@ load_attune() { # level:shards
 	sets --conns 60 --pipeline 32 --warmup 0s --duration 1m --ops $((KEYS / 2)) # a full cache is slower
 	for conns in $CONNS; do
 		before=$(role_changes)
-		sets --conns "$conns" --warmup 1s
+		# With one seed a load would repeat the keys of the one before it, and evict far less.
+		sets --conns "$conns" --warmup 1s --seed "$((conns + 1))"
 		python3 -c '
 import json, sys
 total = json.load(sys.stdin)["targets"][0]["total"]
