@@ -6,6 +6,7 @@
 //
 //	engine.go   Open, Close, and the goroutine that sweeps and flushes
 //	write.go    decide and commit; evict.go: eviction; prefix.go: flushing a prefix
+//	bulk.go     bulk writes wait for replication
 //	open.go     joining and leaving a cluster; the goroutines that drive the core
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
 //	fresh.go    barriers of stronger read levels

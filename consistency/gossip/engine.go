@@ -100,8 +100,9 @@ type Engine struct {
 		at         int64         // unix milliseconds of the pending flush, 0 if none
 		changed    chan struct{} // wakes the sweeper, which waits for that time
 	}
-	over      bool      // over the memory limit at the last sweep
-	scratches sync.Pool // of *scratch
+	over      bool          // over the memory limit at the last sweep
+	scratches sync.Pool     // of *scratch
+	turn      chan struct{} // capacity 1: full while bulk writes wait; see awaitTurn
 	closing   sync.Once
 	repairLag time.Duration // the constant, but in tests
 
@@ -132,7 +133,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 }
 
 func newEngine(o Options) *Engine {
-	e := &Engine{o: o, ready: make(chan struct{}), repairLag: repairLag}
+	e := &Engine{o: o, ready: make(chan struct{}), turn: make(chan struct{}, 1), repairLag: repairLag}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)

@@ -30,15 +30,33 @@ type scratch struct {
 // it is. A Value of [kvadapter.Large] bytes or more that takes effect is handed over: the caller
 // must never modify it again.
 func (e *Engine) Write(c *attune.Call) bool {
-	if !e.behind() && !e.waits(c.Ops) {
+	queues := e.queues(c.Ops)
+	if !queues && !e.needsBackend(c.Ops) {
 		return e.route(c)
 	}
 	e.running.Go(func() {
-		if !e.await(c) || e.route(c) {
+		if e.writeLater(c, queues) {
 			c.Done()
 		}
 	})
 	return false
+}
+
+// needsBackend reports whether ops may have to wait for a backend, here or at a peer.
+func (e *Engine) needsBackend(ops []attune.Op) bool { return e.behind() || e.waits(ops) }
+
+// writeLater is Write on a goroutine that may block.
+func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
+	if queues {
+		endTurn := e.awaitTurn(c)
+		if e.needsBackend(c.Ops) {
+			endTurn() // the others must not wait for that, too
+		} else {
+			defer endTurn()
+			return e.route(c)
+		}
+	}
+	return !e.await(c) || e.route(c)
 }
 
 // route has the ops executed here or by the owners of their keys. It returns as Write does.

@@ -22,7 +22,9 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 		return false, nil // the promise rules out versions this old
 	}
 	c.Stamp(v)
-	return k.state.Publish(c, now)
+	applied, err = k.state.Publish(c, now)
+	k.signalWindow()
+	return applied, err
 }
 
 // Evict removes exactly version v of a key, or any with AnyVersion. The tombstone gets

@@ -17,6 +17,7 @@
 //
 //	core.go     the inputs above, and correcting the clock
 //	commit.go   local changes: their versions
+//	window.go   flow control: bulk writes wait for acknowledgements
 //	digest.go   acknowledging updates, and reporting this member's condition
 //	acks.go     writes that wait for other members, or for the disk
 //	persist.go  the journal in the data-dir
@@ -102,6 +103,7 @@ type Core struct {
 	rec     *reconcile.Reconciler
 	gc      *collect.Collector
 	acks    acks
+	window  window
 	away    absence
 	disk    storage
 	covered *coverage
@@ -237,18 +239,23 @@ func (k *Core) Ready() <-chan struct{} { return k.state.Ready() }
 func (k *Core) Flush() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	fresh := k.spread.Flush(k.acks.waiting())
+	fresh := k.spread.Flush(k.acks.waiting() || k.fillsWindow(4))
 	k.fitMemory()
 	return fresh
 }
 
-// fitMemory applies the budget to the state, and records what that holds.
+// fitMemory applies the budget to the state and the window, and records what that holds.
 func (k *Core) fitMemory() {
-	if k.memory != nil {
-		k.state.Ring.Unsent = k.spread.Unsent()
-		k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
-		k.memory.Hold(int64(k.state.Bytes()))
+	if k.memory == nil {
+		return
 	}
+	// The ring has the windows of all origins. With one shard they may take half of the account, and leave
+	// the rest to held updates.
+	origins := int64(len(k.peers.Near) + 1)
+	k.window.size = k.memory.Briefly() * 3 / 2 / origins
+	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(k.clock.Mono()))
+	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
+	k.memory.Hold(int64(k.state.Bytes()))
 }
 
 // ReturnMemory ends the claim on the budget, after the last use of k.

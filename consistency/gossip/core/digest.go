@@ -50,6 +50,9 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	}
 	k.spread.OnDigest(p, grown)
 	k.acks.complete()
+	if k.WindowFull() != nil {
+		k.slideWindow(now)
+	}
 	k.covered.update(p)
 	k.rec.OnDigest(p, now)
 	k.gc.OnDigest(p, now)

@@ -18,8 +18,8 @@ const (
 // reconcile.
 type Ring struct {
 	Limit int // bytes
-	// The updates from position Unsent on may exceed Limit, up to Most bytes in all.
-	Unsent uint64
+	// The updates from position Needed on may exceed Limit, up to Most bytes in all.
+	Needed uint64
 	Most   int
 
 	bytes   int
@@ -100,7 +100,7 @@ func (r *Ring) add(u wire.Update) {
 // trim drops the updates that exceed the limits, but never the newest.
 func (r *Ring) trim() {
 	for r.bytes > r.Limit && len(r.entries)-r.head > 1 && r.first < r.keep {
-		if r.first >= r.Unsent && r.bytes <= r.Most {
+		if r.first >= r.Needed && r.bytes <= r.Most {
 			return
 		}
 		r.Drop()

@@ -90,10 +90,10 @@ func TestBulkTheRingKeepsWhatItIsGiven(t *testing.T) {
 }
 
 // Updates that a peer has not been sent may exceed the limit, but not the most.
-func TestTheRingKeepsUnsentUpdates(t *testing.T) {
+func TestTheRingKeepsNeededUpdates(t *testing.T) {
 	each := cost(100)
 	r := newRing(10 * each)
-	r.Unsent, r.Most = 5, 30*each
+	r.Needed, r.Most = 5, 30*each
 	add := func(n int) {
 		for range n {
 			r.add(wire.Update{Origin: 1, Seq: r.Next() + 1, Data: make([]byte, 100)})
@@ -107,7 +107,7 @@ func TestTheRingKeepsUnsentUpdates(t *testing.T) {
 	if r.bytes != r.Most {
 		t.Errorf("the ring has %d bytes", r.bytes)
 	}
-	r.Unsent = r.Next()
+	r.Needed = r.Next()
 	r.trim()
 	if r.bytes != r.Limit {
 		t.Errorf("the ring has %d bytes after all was sent", r.bytes)

@@ -54,6 +54,7 @@ type State struct {
 
 	vector     map[uint64]*progress
 	own        *progress // vector[ID]
+	ownBytes   int64     // see WrittenBytes
 	hash       uint64    // of the vector, as sent in digests
 	sketch     *sketch.Live
 	newest     attune.Version // of the changes received or loaded
@@ -161,6 +162,7 @@ func (s *State) appendOwn(now time.Duration) {
 	s.build.Release()
 	s.advance(s.own, s.own.seq+1, now)
 	s.Ring.add(wire.Update{Origin: s.ID, Seq: s.own.seq, Data: data})
+	s.ownBytes += int64(cost(len(data)))
 	s.data = data
 	if len(data) >= ringOwn {
 		s.data = nil // the ring owns it

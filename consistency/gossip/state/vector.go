@@ -78,6 +78,9 @@ func (s *State) Moved(origin uint64) time.Duration {
 // Written is how many updates were made here.
 func (s *State) Written() uint64 { return s.own.seq }
 
+// WrittenBytes is the memory that the updates take, or took, which this process has made.
+func (s *State) WrittenBytes() int64 { return s.ownBytes }
+
 // Saved is how many local updates are in the journal; all, if there is none.
 func (s *State) Saved() uint64 { return s.own.reported }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -87,5 +88,64 @@ func TestSimOverloadWithoutAQuorum(t *testing.T) {
 		p := w.pipeline(w.n(1))
 		defer p.Close()
 		w.must(p.ask(set, "STORED\r\n"))
+	})
+}
+
+// writeBurst has 60 clients, spread over some controllers, write 77 MB as fast as they can.
+func (w *world) writeBurst(at ...*machine) {
+	var clients sync.WaitGroup
+	for i := range 60 {
+		all := keys(fmt.Sprint("client", i, ":"), 32)
+		p, sets := w.pipeline(at[i%len(at)]), setsOf(all, 2000)
+		clients.Go(func() {
+			defer p.Close()
+			for range 20 {
+				if err := p.ask(sets, strings.Repeat("STORED\r\n", len(all))); err != nil {
+					w.t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	clients.Wait()
+}
+
+// Clients write several times as much as the rings hold, faster than it is sent. They wait, and no replica has to reconcile.
+func TestSimWritesWaitForReplication(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 16 << 20 }
+	for name, c := range map[string]struct {
+		shards int
+		delay  time.Duration
+	}{"slow links": {1, 20 * time.Millisecond}, "shards": {4, simnet.LocalDelay}} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, []consistency.Level{causal}, shape{controllers: 3, shards: c.shards, tune: small}, func(w *world) {
+				time.Sleep(2 * time.Second)
+				w.net.SetQuality(c.delay, 0)
+				reconciled := w.journal.count("reconciled with a peer")
+				w.writeBurst(w.machines...)
+				time.Sleep(5 * time.Second)
+				if n := w.journal.count("reconciled with a peer") - reconciled; n > 0 {
+					w.t.Errorf("%d reconciliations", n)
+				}
+			})
+		})
+	}
+}
+
+// They wait once, for half a second, for a peer that has stopped. A light client does not wait.
+func TestSimWritesPassOverAFrozenPeer(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 16 << 20 }
+	everyLevel(t, []consistency.Level{eventual}, shape{controllers: 2, shards: 1, tune: small}, func(w *world) {
+		time.Sleep(2 * time.Second)
+		w.freeze(w.n(2))
+		light, began := w.startWriter(w.n(1), history.Set, 0), time.Now()
+		w.writeBurst(w.n(1))
+		if took := time.Since(began); took > 700*time.Millisecond {
+			w.t.Errorf("the writes took %v", took)
+		}
+		light.finish()
+		if light.longest > 20*time.Millisecond {
+			w.t.Errorf("the light client has waited for %v", light.longest)
+		}
 	})
 }
