@@ -36,6 +36,8 @@ func (e *Engine) awaitTurn(c *attune.Call) (endTurn func()) {
 	case e.turn <- struct{}{}:
 	case <-giveUp:
 		return func() {}
+	case <-e.ctx.Done():
+		return func() {}
 	}
 	if opened := e.core.WindowFull(); opened != nil {
 		select {

@@ -195,10 +195,7 @@ func (e *Engine) await(c *attune.Call) bool {
 		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer")
 	}
 	if err != nil {
-		c.Err = nil
-		for i := range c.Ops {
-			c.Res[i] = attune.Result{Status: attune.Failed, Err: err}
-		}
+		failAll(c, err)
 	}
 	return err == nil
 }

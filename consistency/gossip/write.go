@@ -48,15 +48,25 @@ func (e *Engine) needsBackend(ops []attune.Op) bool { return e.behind() || e.wai
 // writeLater is Write on a goroutine that may block.
 func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
 	if queues {
-		endTurn := e.awaitTurn(c)
+		endTurn := sync.OnceFunc(e.awaitTurn(c))
+		defer endTurn()
+		if e.ctx.Err() != nil { // no peer would get the changes
+			failAll(c, core.ErrClosed)
+			return true
+		}
 		if e.needsBackend(c.Ops) {
 			endTurn() // the others must not wait for that, too
-		} else {
-			defer endTurn()
-			return e.route(c)
 		}
 	}
 	return !e.await(c) || e.route(c)
+}
+
+// failAll gives all ops of c an error as their result.
+func failAll(c *attune.Call, err error) {
+	c.Err = nil
+	for i := range c.Ops {
+		c.Res[i] = attune.Result{Status: attune.Failed, Err: err}
+	}
 }
 
 // route has the ops executed here or by the owners of their keys. It returns as Write does.
