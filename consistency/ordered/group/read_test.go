@@ -56,6 +56,20 @@ func TestSimResponseToAPreviousProcessIsIgnored(t *testing.T) {
 	}
 }
 
+// A response that is as late as TCP makes it after two losses still anchors a connection.
+func TestSimAnchorOutlastsLostPackets(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	_, n := s.roles(t)
+	s.isolate(n)
+	call := n.submit(group.Anchor, time.Second)
+	s.run(s.now + 450*time.Millisecond)
+	clear(s.cut)
+	s.run(s.now + 200*time.Millisecond)
+	if counted := n.core.Status().Unanchored; call.Err != nil || counted != 0 {
+		t.Errorf("answered %v; %d sessions are unanchored", call.Err, counted)
+	}
+}
+
 // At sequential, the first read of a connection requests a read index. On a timeout it is served
 // from the local replica and counted, but never from a state older than the connection has seen.
 func TestSimUnanchoredConnectionReadsLocally(t *testing.T) {

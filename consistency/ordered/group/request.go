@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/repair"
@@ -35,8 +37,10 @@ var (
 const (
 	// expireEvery is the interval at which deadlines are checked.
 	expireEvery = 20 * time.Millisecond
-	// AnchorTimeout is how long a request of kind Anchor waits for a read index.
+	// AnchorTimeout is how long a request of kind Anchor waits for a read index if no leader is known.
 	AnchorTimeout = 200 * time.Millisecond
+	// longAnchorTimeout is the same while there is one. A single lost packet delays a connection by 200 ms or more.
+	longAnchorTimeout = 800 * time.Millisecond
 	// maxWaiting limits the requests that are queued or in progress in a Core.
 	maxWaiting = 100_000
 )
@@ -73,9 +77,10 @@ type request struct {
 	from uint64 // the peer that sent it
 	id   uint64 // its number between the two controllers
 
-	ops  []attune.Op
-	res  []attune.Result
-	last time.Duration // with Anchor: the deadline after this one
+	ops []attune.Op
+	res []attune.Result
+	// With Anchor: when it stops waiting for a read index even if there is a leader, and its deadline after that.
+	anchorUntil, last time.Duration
 
 	trace *attune.Trace // of the call, or of the peer's request; nil for nearly all
 	sent  attune.SpanID // the leader's span, once forwarded
@@ -119,13 +124,20 @@ func (c *Core) Submit(in Request) {
 	if r.trace != nil {
 		r.trace.Ended("queue", "taken from the queue")
 	}
-	if limit := c.now + AnchorTimeout; r.Kind == Anchor {
-		r.last = r.Deadline
-		if r.Deadline == 0 || r.Deadline > limit {
-			r.Deadline = limit
-		}
+	if r.Kind == Anchor {
+		r.limitAnchor(c.now)
 	}
 	c.admit(r)
+}
+
+// limitAnchor sets how long r waits for a read index. It keeps a fifth of its time for the read itself.
+func (r *request) limitAnchor(now time.Duration) {
+	wait := longAnchorTimeout
+	if r.Deadline != 0 {
+		wait = min(wait, (r.Deadline-now)*4/5)
+	}
+	r.anchorUntil, r.last = now+wait, r.Deadline
+	r.Deadline = now + min(wait, AnchorTimeout)
 }
 
 // admit queues a local or forwarded request.
@@ -244,6 +256,8 @@ func (c *Core) expire() {
 			spareRequests.Put(r)
 		case r.done:
 		case r.Deadline > c.now:
+			kept = append(kept, r)
+		case r.Kind == Anchor && c.soft.Lead != raft.None && c.now < r.anchorUntil:
 			kept = append(kept, r)
 		case r.Kind == Anchor:
 			// Sequential serves local data even without a quorum, once the connection's own writes
