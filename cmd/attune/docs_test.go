@@ -144,7 +144,8 @@ func TestShow(t *testing.T) {
 	if !ok || !ok2 {
 		t.Fatal("docs/shell.md has no block <!-- show -->")
 	}
-	cluster := three(t, "--consistency", "eventual", "--max-skew", "1m") // tombstones are kept for two minutes
+	// Tombstones are kept for two minutes. The memory of top would be shown only if it happened to sample a command.
+	cluster := three(t, "--consistency", "eventual", "--max-skew", "1m", "--disable-top")
 	var addresses []string
 	for i, p := range cluster {
 		addresses = append(addresses, p.addr, fmt.Sprintf("127.0.0.1:%d", 8000+i), p.admin, fmt.Sprintf("127.0.0.1:%d", 9090+i))
