@@ -12,6 +12,7 @@ type Live struct {
 	secret   Secret
 	cells    []Cell
 	deferred []deferred // a key's place is by its last bits
+	most     int        // places
 }
 
 // deferred records that in the cells above 0 the mark of a key is still was.
@@ -24,14 +25,32 @@ type deferred struct {
 const (
 	leastDeferred = 1 << 6
 	mostDeferred  = 1 << 14
+	deferredBytes = 32
 )
 
 // NewLive returns cells 0 to cells-1 of the empty set. It panics unless there is
 // one at least, and [MaxCells] at most.
 func NewLive(secret Secret, cells int) *Live {
-	l := &Live{secret: secret, cells: New(secret, 0, cells).cells, deferred: make([]deferred, leastDeferred)}
+	l := &Live{secret: secret, cells: New(secret, 0, cells).cells, deferred: make([]deferred, leastDeferred), most: mostDeferred}
 	_ = l.cells[0]
 	return l
+}
+
+// Limit bounds the bytes of the deferred updates, to no less than 2 KiB. The cells do not depend on it.
+func (l *Live) Limit(bytes int) {
+	l.most = mostDeferred
+	for l.most > leastDeferred && l.most*deferredBytes > bytes {
+		l.most /= 2
+	}
+	if len(l.deferred) > l.most {
+		l.resize(l.most)
+	}
+}
+
+// resize changes the number of places to a power of two.
+func (l *Live) resize(places int) {
+	l.Cells()
+	l.deferred = make([]deferred, places)
 }
 
 // Replace takes out key with mark was and puts in key with mark is; 0 is none.
@@ -39,9 +58,8 @@ func NewLive(secret Secret, cells int) *Live {
 func (l *Live) Replace(key, was, is uint64) {
 	d := l.place(key)
 	if d.key != key || d.is != was {
-		if n := len(l.deferred); n < mostDeferred && l.cells[0].Count > int64(n) {
-			l.Cells()
-			l.deferred = make([]deferred, 2*n)
+		if n := len(l.deferred); n < l.most && l.cells[0].Count > int64(n) {
+			l.resize(2 * n)
 			d = l.place(key)
 		}
 		l.applyDeferred(d)

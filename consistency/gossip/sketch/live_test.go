@@ -64,6 +64,26 @@ func TestLiveGrows(t *testing.T) {
 	}
 }
 
+// A limit holds at once and while the set grows, can be raised again, and loses no deferred update.
+func TestLiveKeepsItsLimit(t *testing.T) {
+	const cells = 256
+	live, made := sketch.NewLive(secret, cells), sketch.New(secret, 0, cells)
+	rnd := rand.New(rand.NewPCG(1, 1))
+	for _, c := range []struct{ limit, want int }{{1 << 30, 512 << 10}, {100 << 10, 64 << 10}, {0, 2 << 10}, {128 << 10, 128 << 10}} {
+		live.Limit(c.limit)
+		for _, it := range random(rnd, 20_000) {
+			live.Replace(it.Key, 0, it.Mark)
+			made.Insert(it)
+		}
+		if got := live.DeferredBytes(); got != c.want {
+			t.Errorf("with a limit of %d bytes it takes %d, want %d", c.limit, got, c.want)
+		}
+	}
+	if !slices.Equal(live.Cells(), made.Cells()) {
+		t.Error("the cells differ from those of the same set made anew")
+	}
+}
+
 // BenchmarkReplace overwrites keys at random, of a few and of many.
 func BenchmarkReplace(b *testing.B) {
 	for _, c := range []struct {

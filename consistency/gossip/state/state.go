@@ -104,6 +104,7 @@ func (s *State) Resize(share, most int) {
 	s.Ring.Limit, s.Ring.Most = share, most-s.held.bytes
 	s.Aside = max(most-share, share)
 	s.Ring.trim()
+	s.sketch.Limit(share / 4) // or many shards would take tens of bytes for each key
 }
 
 // Bytes returns the memory of the updates that are kept.
