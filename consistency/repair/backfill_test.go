@@ -264,6 +264,40 @@ func TestCheckEndsIfNoPeerCanList(t *testing.T) {
 	}
 }
 
+// A server that has restarted is counted a moment before it takes values. So the first pass that fails is repeated
+// at the next count, without a pause.
+func TestFailedPassIsRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	all := peers(t, 2)
+	a, b := all[0], all[1]
+	for _, key := range same(t, all, 100) {
+		a.store.forget(key)
+	}
+	var counts atomic.Int64
+	a.store.before = func(_ context.Context, verb, _ string) error {
+		if verb == "items" {
+			counts.Add(1)
+		}
+		return nil
+	}
+	countsAtPass := make(chan int64, 2)
+	b.store.before = func(_ context.Context, verb, _ string) error {
+		if verb != "scan" {
+			return nil
+		}
+		select {
+		case countsAtPass <- counts.Load():
+		default:
+		}
+		return kvadapter.ErrUnavailable
+	}
+	a.runBackfill(t)
+	attunetest.Eventually(t, "two passes have failed", func() bool { return len(countsAtPass) == 2 })
+	if first, second := <-countsAtPass, <-countsAtPass; second != first+1 {
+		t.Errorf("the backend was counted %d times between the passes, want once", second-first)
+	}
+}
+
 // The queue drops a value that its backend rejects if a peer has it. However few these are, they are fetched again.
 func TestDroppedValuesAreBackfilled(t *testing.T) {
 	t.Parallel()

@@ -70,6 +70,18 @@ func TestSimAnchorOutlastsLostPackets(t *testing.T) {
 	}
 }
 
+// A leader that is known and silent delays the first read of a connection by 0.8 s at most, whatever op-timeout is.
+func TestSimAnchorGivesUpOnASilentLeader(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	_, n := s.roles(t)
+	s.isolate(n)
+	call := n.submit(group.Anchor, time.Minute)
+	s.run(s.now + 800*time.Millisecond + 2*group.ExpireEvery)
+	if counted := n.core.Status().Unanchored; call.Err != nil || counted != 1 {
+		t.Errorf("answered %v; %d sessions are unanchored", call.Err, counted)
+	}
+}
+
 // At sequential, the first read of a connection requests a read index. On a timeout it is served
 // from the local replica and counted, but never from a state older than the connection has seen.
 func TestSimUnanchoredConnectionReadsLocally(t *testing.T) {
