@@ -107,7 +107,7 @@ kubernetes: build
 
 # Thousands of simulated groups and clusters, beside the whole matrices of controller and faults and attune verify;
 # make race runs short ones. Simulations do not mind the lowest priority, and use the cores while the rest waits.
-faults: build
+faults: deps build
 	@$(MAKE) -j 3 faults-simulated faults-matrix faults-verify
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
@@ -129,7 +129,7 @@ replay:
 	@$(STATIC) scripts/replay.sh $(SEED) $(SEEDS) '$(or $(RUN),TestSimSeeds)'
 
 # attune verify at every level over every backend: about ten minutes.
-verify: build
+verify: deps build
 	@scripts/verify.sh $(VERIFY)
 
 # The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.
