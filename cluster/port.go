@@ -62,6 +62,9 @@ func ReplicaID(controller uint64, incarnation uint16) uint64 {
 	return uint64(incarnation)<<incarnationShift | controller&shortMask
 }
 
+// IncarnationOf returns the incarnation in the id of a replica.
+func IncarnationOf(replicaID uint64) uint16 { return uint16(replicaID >> incarnationShift) }
+
 // ports are the open Ports other than that of shard 0.
 type ports struct {
 	mu      sync.Mutex                       // for stores to byShard
@@ -379,7 +382,7 @@ func (p *Port) address(to uint64) address {
 	if p.incarnation == 0 {
 		return address{shard: p.shard, from: p.attempt}
 	}
-	return address{p.shard, p.incarnation, uint16(to >> incarnationShift)}
+	return address{p.shard, p.incarnation, IncarnationOf(to)}
 }
 
 // appendHead appends the head of a frame whose body has n bytes, with its address if it has one.

@@ -49,6 +49,21 @@ type localReplica struct {
 	offered    time.Time        // last attempt at a leader transfer
 }
 
+// id returns the id of the replica in its group.
+func (rep *localReplica) id() uint64 {
+	return cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation)
+}
+
+// otherVoters returns the ids of the voters among the members of its group, without its own.
+func (rep *localReplica) otherVoters(members []consistency.MemberStatus) (ids []uint64) {
+	for _, m := range members {
+		if m.Voter && m.ID != rep.id() {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // serves reports whether clients use the replica. A reassigned replica may have been removed from its
 // group without notice, and would serve stale data for ever.
 func (rep *localReplica) serves() bool {
@@ -132,7 +147,8 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 		mgr.loops.Go(func() { mgr.retire(rep) })
 	case rep.sh.Group == nil || rep.lost:
 	case mgr.survivor(rep, sh):
-		mgr.env.Log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", rep.number))
+		mgr.env.Log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", rep.number),
+			zap.Uint64("id", rep.id()), zap.Uint64s("without", rep.otherVoters(rep.sh.Group.Status().Members)))
 		mgr.loops.Go(func() {
 			if err := rep.sh.Group.Force(); err != nil {
 				mgr.env.Log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", rep.number), zap.Error(err))
@@ -167,14 +183,20 @@ func (mgr *Manager) survivor(rep *localReplica, sh *placement.Shard) bool {
 	if !entitled || st.Leaderless < survivorAfter || time.Since(rep.forced) < survivorAfter {
 		return false
 	}
-	wanted := replicaIDs(sh.Members())
-	for _, m := range st.Members {
-		if m.Voter && m.ID != cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation) && slices.Contains(wanted, m.ID) {
+	for _, id := range rep.otherVoters(st.Members) {
+		if !replaced(sh, id) {
 			return false
 		}
 	}
 	rep.forced = time.Now()
 	return true
+}
+
+// replaced reports whether the map has given up the replica with an id. A map from disk, or that of a controller which
+// is cut off, may be older than the replica. Then it does not list it either, and the replica may be the survivor.
+func replaced(sh *placement.Shard, id uint64) bool {
+	known := cluster.IncarnationOf(id) <= sh.Incarnations
+	return known && !slices.Contains(replicaIDs(sh.Members()), id)
 }
 
 // preferOwners has the replica on the home of a shard own its keys, at causal and eventual. If a former one still
@@ -236,7 +258,7 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
 	}
 	as := &consistency.Shard{
-		ID: cluster.ReplicaID(mgr.id, rep.assignment.Incarnation), Admission: mgr.admission, Founded: placed.Founded,
+		ID: rep.id(), Admission: mgr.admission, Founded: placed.Founded,
 		First: placed.Assignments[0] == rep.assignment, Returns: mgr.storage.layout.ran(rep.number, rep.assignment),
 	}
 	if slices.Contains(placed.InitialMembers, rep.assignment) {

@@ -84,9 +84,8 @@ func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	}
 	// If its peers have removed it while it was down, they do not notify it.
 	successors, complete := mgr.successors(rep.number)
-	id := cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation)
 	for _, r := range successors {
-		complete = complete && !slices.Contains(r.Members, id)
+		complete = complete && !slices.Contains(r.Members, rep.id())
 	}
 	return complete
 }

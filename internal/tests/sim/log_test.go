@@ -2,9 +2,11 @@ package sim
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,6 +28,15 @@ type journal struct {
 	notes    []string
 	messages map[string]int
 	authors  map[string]*machine // of the newest message with a text
+	alone    []survivor
+}
+
+// survivor has the fields of the message of a replica that continues alone.
+type survivor struct {
+	Node    string
+	Shard   int
+	ID      uint64
+	Without []uint64
 }
 
 func newJournal(t *testing.T) *journal {
@@ -100,5 +111,25 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("breaks an invariant")) {
 		j.t.Errorf("%s", line)
 	}
+	if _, fields, found := bytes.Cut(line, []byte("continuing with this one")); found {
+		j.noteSurvivor(fields)
+	}
 	return j.out.Write(line)
+}
+
+// noteSurvivor fails the test if two replicas have each continued without the other: their shard has two groups then,
+// even if no client has noticed.
+func (j *journal) noteSurvivor(fields []byte) {
+	var s survivor
+	if err := json.Unmarshal(fields, &s); err != nil {
+		j.t.Errorf("%v: %s", err, fields)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, other := range j.alone {
+		if other.Shard == s.Shard && slices.Contains(other.Without, s.ID) && slices.Contains(s.Without, other.ID) {
+			j.t.Errorf("shard %d has two groups: %s and %s have each continued without the other", s.Shard, other.Node, s.Node)
+		}
+	}
+	j.alone = append(j.alone, s)
 }

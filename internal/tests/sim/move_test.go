@@ -221,3 +221,29 @@ func TestSimFormerHolderReturnsBeforeTheOnlyOne(t *testing.T) {
 		w.must(w.have(kept, "new"))
 	})
 }
+
+// The only holder of a shard is killed just after a second replica has joined, which then continues alone. The holder
+// returns with a map that is older than the second replica. It must not take that for replaced, and continue alone, too.
+func TestSimHolderReturnsWithAMapOlderThanItsPeer(t *testing.T) {
+	s := shape{controllers: 4, shards: 4, replicas: 1, durable: true, replaceAfter: shortReplace}
+	everyLevel(t, orderedLevels, s, func(w *world) {
+		kept := w.fill(w.n(1), "kept", 40, "old")
+		holder := w.n(3)
+		w.must(w.setReplicas(w.n(1), 2))
+		time.Sleep(time.Second) // the newest map is committed, and only the leader has that on disk
+		w.kill(holder)
+		time.Sleep(2 * shortReplace)
+		survivors := w.journal.count("continuing with this one")
+		w.fill(w.n(1), "kept", 40, "new")
+
+		w.partition(holder)
+		w.start(holder)
+		time.Sleep(5 * time.Second)
+		if now := w.journal.count("continuing with this one"); survivors == 0 || now != survivors {
+			w.t.Errorf("%d replicas continued alone before the holder returned, and %d afterwards", survivors, now-survivors)
+		}
+		w.heal()
+		w.awaitHealthy()
+		w.must(w.have(kept, "new"))
+	})
+}
