@@ -71,6 +71,10 @@ func having(status history.Status, outcomes map[string]history.Outcome) (keys []
 	return keys
 }
 
+// forEveryShard returns a number of keys of which every shard gets some. Each cluster has a hash of its own, which
+// leaves a given shard without any once in 10^13 runs.
+func (w *world) forEveryShard() int { return 30 * w.shards }
+
 // keys returns n keys with a prefix.
 func keys(prefix string, n int) (all []string) {
 	for i := range n {

@@ -153,7 +153,7 @@ func TestSimIdleConnectionsSurviveTheirHolder(t *testing.T) {
 func TestSimConnectionNeverMissesItsOwnWrite(t *testing.T) {
 	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 3, replicas: 2}, func(w *world) {
 		holders := w.holders(w.firstShard())
-		at, all := w.bystander(holders...), keys("k", 40)
+		at, all := w.bystander(holders...), keys("k", w.forEveryShard())
 		conns := make([]*history.Client, len(all))
 		// The first holder reaches the controller of the clients, and nothing gets to the second one.
 		w.partition(holders[1])

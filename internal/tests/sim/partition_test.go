@@ -27,7 +27,7 @@ func TestSimOneGroupOfAShardServes(t *testing.T) {
 				if twice := w.grantedTwice(keys("lock", 60), minority[0], w.except(minority...)[0]); len(twice) > 0 {
 					w.t.Errorf("granted on both sides: %v", twice)
 				}
-				granted := having(history.Stored, w.doAll(minority[0], history.Add, keys("held", 60), "held"))
+				granted := having(history.Stored, w.doAll(minority[0], history.Add, keys("held", w.forEveryShard()), "held"))
 				if len(granted) == 0 {
 					w.t.Error("the shard whose replicas are all on one side does not serve there")
 				}
@@ -109,19 +109,20 @@ func TestSimMoveDuringPartitionKeepsWrites(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bothStorages(t, gossipLevels, c.shape, func(w *world) {
-				old, doomed := w.fill(w.n(1), "old", 40, "old"), w.fill(w.n(1), "doomed", 40, "doomed")
+				half := w.forEveryShard()
+				old, doomed := w.fill(w.n(1), "old", 40, "old"), w.fill(w.n(1), "doomed", 2*half, "doomed")
 				apart := w.n(3)
 				w.partition(apart)
 				time.Sleep(5 * time.Second)
 				c.move(w)
 				time.Sleep(25 * time.Second) // long enough to collect tombstones
-				minority := having(history.Stored, w.doAll(apart, history.Set, keys("minority", 60), "m"))
-				deleted := having(history.Deleted, w.doAll(apart, history.Delete, doomed[:20], ""))
+				minority := having(history.Stored, w.doAll(apart, history.Set, keys("minority", w.forEveryShard()), "m"))
+				deleted := having(history.Deleted, w.doAll(apart, history.Delete, doomed[:half], ""))
 				if len(minority) == 0 || len(deleted) == 0 {
 					w.t.Fatal("the controller that is cut off does not serve")
 				}
 				majority := w.fill(w.n(1), "majority", 60, "M")
-				w.doAll(w.n(1), history.Delete, doomed[20:], "") // they stay deleted, found or not
+				w.doAll(w.n(1), history.Delete, doomed[half:], "") // they stay deleted, found or not
 				time.Sleep(20 * time.Second)
 				w.heal()
 				time.Sleep(time.Second) // it has not seen the new map yet
@@ -130,7 +131,7 @@ func TestSimMoveDuringPartitionKeepsWrites(t *testing.T) {
 				w.awaitValues(old, "old")
 				w.awaitValues(minority, "m")
 				w.awaitValues(majority, "M")
-				w.awaitValues(append(deleted, doomed[20:]...), "")
+				w.awaitValues(append(deleted, doomed[half:]...), "")
 			})
 		})
 	}
@@ -199,7 +200,7 @@ func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
 // third one is lost, and with it the quorum of the directory.
 func TestSimShardsWithoutAQuorum(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 5, shards: 5}, func(w *world) {
-		at, kept := w.n(4), w.fill(w.n(4), "kept", 60, "v")
+		at, kept := w.n(4), w.fill(w.n(4), "kept", w.forEveryShard(), "v")
 		if _, err := w.recover(at); err == nil || !strings.Contains(err.Error(), "every shard has a quorum") {
 			w.t.Errorf("recover with all controllers: %v", err)
 		}
@@ -270,7 +271,11 @@ func TestSimShardBeginsAnewOnEvidence(t *testing.T) {
 			bothStorages(t, orderedLevels[:1], s, func(w *world) {
 				w.kill(w.n(3))
 				time.Sleep(30 * time.Second)
-				if failed, _ := w.probe(w.n(1)); failed == 0 {
+				if w.journal.count("it begins anew") > 0 {
+					w.t.Error("a shard has begun anew without evidence")
+				}
+				all := keys("k", w.forEveryShard())
+				if stored := having(history.Stored, w.doAll(w.n(1), history.Set, all, "v")); len(stored) == len(all) {
 					w.t.Error("the shard of n3 is served without it")
 				}
 				evidence(w)
