@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -261,5 +262,19 @@ func BenchmarkPass(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// The postponed updates of the sketch take a quarter of the share at most, however many keys there are.
+func TestSketchFitsItsShare(t *testing.T) {
+	const share = 64 << 10
+	s := New(Options{ID: 1, Replica: newReplica(t)})
+	s.Resize(share, share)
+	for key := range uint64(10_000) {
+		s.sketch.Replace(key, 0, 1)
+	}
+	deferred := reflect.ValueOf(s.sketch).Elem().FieldByName("deferred")
+	if bytes := deferred.Len() * int(deferred.Type().Elem().Size()); bytes != share/4 {
+		t.Errorf("they take %d bytes, want %d", bytes, share/4)
 	}
 }

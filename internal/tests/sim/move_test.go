@@ -230,7 +230,7 @@ func TestSimHolderReturnsWithAMapOlderThanItsPeer(t *testing.T) {
 		kept := w.fill(w.n(1), "kept", 40, "old")
 		holder := w.n(3)
 		w.must(w.setReplicas(w.n(1), 2))
-		time.Sleep(time.Second) // the newest map is committed, and only the leader has that on disk
+		time.Sleep(time.Second) // the holder's disk does not show yet that the newest map is committed
 		w.kill(holder)
 		time.Sleep(2 * shortReplace)
 		survivors := w.journal.count("continuing with this one")
