@@ -127,6 +127,7 @@ func (s *stage) start(t *testing.T, n int, args ...string) (cluster []*process) 
 const prelude = `set -o pipefail
 trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
 until_serving() {
+	: >serving.log # or the log of an earlier command may be read before this one has begun
 	"$@" >serving.log 2>&1 &
 	until grep -Eq 'serving|following' serving.log; do kill -0 $! || { cat serving.log; return 1; }; sleep 0.1; done
 	kill $!; wait $!
