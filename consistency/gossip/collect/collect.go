@@ -30,6 +30,7 @@
 // part again it must reconcile with a member that uses the horizon; items of its own below
 // the horizon that the other does not have are deleted.
 //
+// The coordinator aborts when a member fails or joins, so that a new one is not barred for long.
 // An absent member prevents further agreements until it is expelled. When it returns it must
 // reconcile in the same way.
 //
@@ -265,7 +266,7 @@ func (c *Collector) Tick(now time.Duration) {
 	}
 }
 
-// gone reports whether a coordinator is absent, so that its agreement will not end.
+// gone reports whether a member is absent, or is no member any more.
 func (c *Collector) gone(id uint64) bool {
 	p := c.peers.ByID[id]
 	return id != c.state.ID && (p == nil || !p.Alive)

@@ -106,6 +106,28 @@ func TestPromiseIsRefused(t *testing.T) {
 	}
 }
 
+func TestAgreementIsAbortedWhenTheMembersChange(t *testing.T) {
+	second, third, fourth := peers.Member{ID: 2, Alive: true}, peers.Member{ID: 3, Alive: true}, peers.Member{ID: 4, Alive: true}
+	for name, members := range map[string][]peers.Member{
+		"unchanged": {second, third},
+		"failed":    {second, {ID: 3}},
+		"left":      {second},
+		"joined":    {second, third, fourth},
+	} {
+		c := newCollector(t)
+		c.requested = true
+		c.Tick(time.Minute)
+		if !c.Bars(fourth.ID) {
+			t.Fatalf("no agreement has begun: %+v", c.Stats())
+		}
+		c.peers.Set(members, nil)
+		c.Tick(time.Minute + peers.DigestEvery)
+		if lasts := c.Bars(fourth.ID); lasts != (name == "unchanged") {
+			t.Errorf("%s: %+v", name, c.Stats())
+		}
+	}
+}
+
 func TestGCFrames(t *testing.T) {
 	for _, f := range []frame{
 		{step: StepRequest},

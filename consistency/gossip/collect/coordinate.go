@@ -254,7 +254,7 @@ func (c *Collector) wait(why string, now time.Duration) {
 	}
 }
 
-// drive sends the frames of the current step again, and aborts without progress.
+// drive sends the frames of the current step again, and aborts an agreement that cannot go on.
 func (c *Collector) drive(now time.Duration) {
 	r := c.run
 	timeout := gcTimeout
@@ -277,6 +277,9 @@ func (c *Collector) drive(now time.Duration) {
 	case c.promise != r.promise:
 		c.abort("another agreement interfered", now)
 		return
+	case c.membersChanged():
+		c.abort("the members have changed", now)
+		return
 	case now-r.moved > timeout:
 		c.abort("no answer", now)
 		return
@@ -298,6 +301,13 @@ func (c *Collector) drive(now time.Duration) {
 		f := frame{step: StepPrepare, horizon: r.horizon, base: c.state.Replica.Collected(), participants: c.participants(r.promise), expelled: r.expelled}
 		c.toAll(f)
 	}
+}
+
+// membersChanged reports whether the live members are no longer those of the agreement. It cannot end without one
+// of its members, and while it lasts the changes of a new one are rejected.
+func (c *Collector) membersChanged() bool {
+	isLeftOut := func(id uint64) bool { return !c.gone(id) && !c.run.takesPart(id) }
+	return slices.ContainsFunc(c.run.members, c.gone) || slices.ContainsFunc(c.peers.Order, isLeftOut)
 }
 
 func (c *Collector) participants(v *promise) (hash uint64) {

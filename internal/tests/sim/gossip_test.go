@@ -303,3 +303,36 @@ func TestSimWriteAcks(t *testing.T) {
 		w.must(w.ready(w.n(1)))
 	})
 }
+
+// While an agreement on tombstones lasts, its members accept no changes of others. A controller that is killed in the
+// middle of one, and returns as a new member, must not be ignored until the agreement times out.
+func TestSimMemberIsReplacedDuringAnAgreement(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+		w.net.SetQuality(20*time.Millisecond, 0)
+		before := make(map[*machine]int)
+		for _, m := range w.machines {
+			before[m] = w.stat(m, "reconciles")
+		}
+		l := w.startLoad(w.machines, briskly, history.Removals)
+		// In a healthy cluster only the coordinator of the first agreement begins to reconcile.
+		reconciled := func(m *machine) bool { return w.stat(m, "reconciles") > before[m] }
+		coordinator := -1
+		for end := time.Now().Add(patience); coordinator < 0; time.Sleep(20 * time.Millisecond) {
+			if time.Now().After(end) {
+				w.t.Fatal("no agreement has gathered the changes of its members")
+			}
+			coordinator = slices.IndexFunc(w.machines, reconciled)
+		}
+		victim := w.except(w.machines[coordinator])[0]
+		w.kill(victim)
+		loss := history.Loss{Node: victim.name, At: l.now() + int64(time.Millisecond)}
+		w.start(victim)
+		w.await("it is ready", func() error { return w.ready(victim) })
+		written := w.fill(victim, "new", 20, "v")
+		time.Sleep(settling)
+		w.must(w.have(written, "v"))
+		l.rules.Shared = true
+		l.rules.MayLose = func(e history.Event) bool { return history.MayLose([]history.Loss{loss}, e) }
+		l.finish()
+	})
+}
