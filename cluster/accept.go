@@ -41,8 +41,9 @@ func checkKind(kind byte) {
 }
 
 type frameHandler struct {
-	limit int
-	fn    func(from uint64, body []byte)
+	limit   int
+	fn      func(from uint64, body []byte)
+	borrows bool // see [Port.HandleBorrowed]
 }
 
 // accept serves the peer port until it is closed.

@@ -66,6 +66,30 @@ func TestFramesArriveInOrder(t *testing.T) {
 	}
 }
 
+// A borrowed body is whole during the call. A longer one may still be kept.
+func TestBorrowedBodies(t *testing.T) {
+	t.Parallel()
+	a, b := pair(t)
+	sizes := []int{MaxBorrowed + 1, MaxBorrowed, 0, 1, readSize + 1, MaxBorrowed + 1}
+	got := make(chan []byte, len(sizes))
+	b.HandleBorrowed(testKind, func(_ uint64, body []byte) {
+		if len(body) <= MaxBorrowed {
+			body = bytes.Clone(body)
+		}
+		got <- body
+	}, Limit(MaxFrame))
+	var bodies [][]byte
+	for i, size := range sizes {
+		send(t, a, b.o.ID, Log, testKind, bytes.Repeat([]byte{byte(i + 1)}, size))
+		bodies = append(bodies, receive(t, "the frame", got))
+	}
+	for i, size := range sizes {
+		if !bytes.Equal(bodies[i], bytes.Repeat([]byte{byte(i + 1)}, size)) {
+			t.Errorf("body %d of %d bytes is damaged", i, size)
+		}
+	}
+}
+
 func TestBigFramesAndLimits(t *testing.T) {
 	t.Parallel()
 	o, logs := logged(options("b"), zap.WarnLevel)

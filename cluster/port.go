@@ -465,7 +465,19 @@ func (p *Port) unknownLimit() int {
 // Frames of a kind without handler are dropped and counted, as a newer release may send them.
 func (p *Port) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
 	checkKind(kind)
-	p.frames[kind].Store(&frameHandler{limitOf(options), fn})
+	p.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn})
+}
+
+// MaxBorrowed is the length in bytes up to which [Port.HandleBorrowed] reuses the memory of a body.
+const MaxBorrowed = 128 << 10
+
+var borrowedBodies = sync.Pool{New: func() any { return new([MaxBorrowed]byte) }}
+
+// HandleBorrowed is [Port.Handle] for a handler that keeps no part of a body of up to [MaxBorrowed] bytes. Such
+// frames make no garbage.
+func (p *Port) HandleBorrowed(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
+	checkKind(kind)
+	p.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn, borrows: true})
 }
 
 func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
@@ -481,9 +493,18 @@ func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
 	if n > handler.limit {
 		return protocolError(fmt.Sprintf("frame of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
 	}
-	body, err := readBody(r, n)
+	var body []byte
+	var err error
+	if handler.borrows && n <= MaxBorrowed {
+		buf := borrowedBodies.Get().(*[MaxBorrowed]byte)
+		defer borrowedBodies.Put(buf)
+		body = buf[:n:n]
+		_, err = io.ReadFull(r, body)
+	} else {
+		body, err = readBody(r, n)
+	}
 	if err != nil {
-		return err
+		return unexpectedEOF(err)
 	}
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -161,7 +161,11 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		Execute: e.execute, AwaitCapacity: e.await, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
 	})
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
-		e.cluster.Handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
+		handle := e.cluster.Handle
+		if kind == wire.FrameUpdates {
+			handle = e.cluster.HandleBorrowed
+		}
+		handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
 	e.cluster.HandleCall(wire.CallOwners, e.serveOwners)
 	e.cluster.HandleCall(wire.CallVector, e.serveVector)

@@ -40,7 +40,8 @@ type Spreader struct {
 	gaps    map[uint64]*gap   // by origin
 	past    []wire.Dependency // the vector at pastAt
 	pastAt  time.Duration
-	flushed uint64 // ring position of the last Flush
+	flushed uint64   // ring position of the last Flush
+	chosen  []uint32 // buffer of encode: places in the ring, counted from where the frame begins
 	stats   Stats
 }
 
@@ -158,15 +159,23 @@ func (s *Spreader) gather(l *link, from uint64, wantAcks bool) (body []byte, to 
 // encode makes an UPDATES frame of the wanted updates from a position on, nil if there are none, and
 // returns the position behind them.
 func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos uint64) bool) (body []byte, to uint64) {
+	// The updates are measured first, so that the frame is allocated once, and no larger than it must be.
 	var prev wire.Update
-	for to = from; to < s.state.Sendable() && len(body) < wire.FrameBytes; to++ {
-		u := s.state.Ring.At(to)
-		if !wanted(u.Origin, u.Seq, to) {
-			continue
+	size := 1 // the flags
+	s.chosen = s.chosen[:0]
+	for to = from; to < s.state.Sendable() && size < wire.FrameBytes; to++ {
+		if u := s.state.Ring.At(to); wanted(u.Origin, u.Seq, to) {
+			s.chosen = append(s.chosen, uint32(to-from))
+			size += wire.UpdateSize(prev, u)
+			prev = u
 		}
-		if body == nil {
-			body = append(make([]byte, 0, s.state.Ring.FrameSize(to)), flags)
-		}
+	}
+	if len(s.chosen) == 0 {
+		return nil, to
+	}
+	body, prev = append(make([]byte, 0, size), flags), wire.Update{}
+	for _, offset := range s.chosen {
+		u := s.state.Ring.At(from + uint64(offset))
 		body = wire.AppendUpdate(body, prev, u)
 		prev = u
 	}

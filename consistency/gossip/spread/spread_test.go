@@ -138,6 +138,20 @@ func TestRequestedUpdatesAreSent(t *testing.T) {
 	}
 }
 
+// The ring has the updates of all origins, of which a frame takes a part.
+func TestAFrameTakesNoMoreMemoryThanItNeeds(t *testing.T) {
+	m := newMember(t)
+	for seq := range uint64(5000) {
+		m.receive(seq + 1)
+	}
+	for _, every := range []uint64{1, 3, 200} {
+		frame, _ := m.encode(0, 0, func(_, seq, _ uint64) bool { return seq%every == 0 })
+		if len(frame) == 0 || cap(frame) != len(frame) {
+			t.Errorf("one update in %d: a frame of %d bytes takes %d", every, len(frame), cap(frame))
+		}
+	}
+}
+
 func FuzzMissing(f *testing.F) {
 	f.Add(appendSpans(nil, []span{{1, 1, 1}, {1, 3, 1 << 40}, {3, 2, 9}}))
 	f.Add(appendSpans(nil, []span{{3, 9, 9}, {3, 1, 2}, {3, 1, 1}}))

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -25,20 +26,18 @@ type held struct {
 
 type heldUpdate struct {
 	wire.Decoded
-	// frame is the size of the frame that Data is a part of; 0: of none. As long as Data is
-	// referenced, the whole frame stays in memory.
-	frame int
+	// borrowed means that Data must be copied to be kept: its frame is reused, or is much larger and would stay
+	// in memory with it.
+	borrowed bool
 }
 
-// own has u keep its own bytes alone in memory, unless they are most of a frame. It
-// reports whether they were copied.
-func (u *heldUpdate) own() (copied bool) {
-	copied = len(u.Data) < u.frame/2
-	if copied {
-		u.Data = bytes.Clone(u.Data)
+// own makes u fit to be kept.
+func (u *heldUpdate) own() {
+	if u.borrowed {
+		r := wire.NewReader(bytes.Clone(u.Data))
+		r.Data(&u.Decoded) // Data and Record now point into the copy
+		u.borrowed = false
 	}
-	u.frame = 0
-	return copied
 }
 
 // add keeps u, unless that would exceed limit bytes. Then it is sent again later.
@@ -55,10 +54,7 @@ func (h *held) add(u heldUpdate, limit int) bool {
 		h.origin[u.Origin] = waiting
 	}
 	u.Deps = slices.Clone(u.Deps) // they are in a buffer of Receive
-	if u.own() {
-		r := wire.NewReader(u.Data)
-		r.Data(&u.Decoded) // so that the Record aliases the copy
-	}
+	u.own()
 	waiting[u.Seq] = u
 	h.bytes += cost(len(u.Data))
 	return true
@@ -93,8 +89,8 @@ func (h *held) count() (n int) {
 // lookahead is how many changes are read before they take effect.
 const lookahead = 32
 
-// Receive takes an UPDATES frame, which it may keep. It returns the frame's flags, and whether the
-// vector grew.
+// Receive takes an UPDATES frame, which it may keep if it is longer than [cluster.MaxBorrowed]. It returns the
+// frame's flags, and whether the vector grew.
 func (s *State) Receive(body []byte) (flags byte, progress bool) {
 	if s.JournalBehind() {
 		s.stats.Overflowed++
@@ -120,11 +116,12 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 			if n+len(u.Deps) <= cap(deps) {
 				deps = deps[:n+len(u.Deps)]
 			}
-			prev, u.frame = u.Update, len(body)
+			prev = u.Update
+			u.borrowed = len(body) <= cluster.MaxBorrowed || len(u.Data) < len(body)/2
 			s.stats.Received++
 			c := &u.Record.Change
-			if n := len(c.Item.Value); n >= kvadapter.Large && n < len(body)/2 {
-				c.Item.Value = bytes.Clone(c.Item.Value) // the backend would retain the whole frame
+			if len(c.Item.Value) >= kvadapter.Large {
+				u.own() // the backend keeps the value
 			}
 			if c.Key.Text != nil {
 				// Most of the time that a change takes goes to waiting for memory.

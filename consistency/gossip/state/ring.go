@@ -2,6 +2,7 @@ package state
 
 import (
 	"math"
+	"sync"
 
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
@@ -12,6 +13,9 @@ const (
 	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
 )
+
+// spareChunks has the released chunks of all rings. A ring grows and shrinks by many chunks at a time.
+var spareChunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 
 // Ring keeps the newest updates of all origins, in the order in which they took effect here, to
 // send them to peers, also repeatedly. Its size is bounded; a peer that needs older ones must
@@ -35,7 +39,6 @@ type Ring struct {
 	chunk0  uint32 // number of chunks[0]
 	fill    uint32 // number of the one that is being filled,
 	filling bool   // if there is one
-	spare   []byte // a released chunk for reuse, or nil
 }
 
 // place is where an update is.
@@ -65,18 +68,10 @@ func (r *Ring) Dropped(origin uint64) uint64 { return r.dropped[origin] }
 // Next is the position after the newest update.
 func (r *Ring) Next() uint64 { return r.first + uint64(len(r.entries)-r.head) }
 
-// At is the update at a position between First and Next. Its data is the ring's, until
-// something is added.
+// At is the update at a position between First and Next. Its data is valid until the ring changes.
 func (r *Ring) At(pos uint64) wire.Update {
 	e := &r.entries[r.head+int(pos-r.first)]
 	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
-}
-
-// FrameSize is about how many bytes the updates from a position on take in a frame, of which
-// there may be one more than wire.FrameBytes.
-func (r *Ring) FrameSize(pos uint64) int {
-	each := r.bytes / (len(r.entries) - r.head)
-	return min(int(r.Next()-pos)*each, wire.FrameBytes+each)
 }
 
 // Holds is about how many updates there is room for.
@@ -112,11 +107,7 @@ func (r *Ring) store(u wire.Update) place {
 		return place{u.Origin, u.Seq, r.push(chunk{data: u.Data, live: 1}), 0, uint32(len(u.Data))}
 	}
 	if !r.filling || chunkSize-len(r.chunk(r.fill).data) < len(u.Data) {
-		data := r.spare
-		r.spare = nil
-		if data == nil {
-			data = make([]byte, 0, chunkSize)
-		}
+		data := spareChunks.Get().(*[chunkSize]byte)[:0]
 		full, was := r.fill, r.filling
 		r.fill, r.filling = r.push(chunk{data: data, shared: true}), true
 		if was {
@@ -145,7 +136,7 @@ func (r *Ring) release(number uint32) {
 		return
 	}
 	if c.shared {
-		r.spare = c.data[:0]
+		spareChunks.Put((*[chunkSize]byte)(c.data[:chunkSize]))
 	}
 	for c.data = nil; len(r.chunks) > 0 && r.chunks[0].data == nil; r.chunk0++ {
 		r.chunks = r.chunks[1:]

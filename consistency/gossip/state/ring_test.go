@@ -79,11 +79,11 @@ func TestBulkTheRingKeepsWhatItIsGiven(t *testing.T) {
 				t.Fatalf("update %d was written over", seq)
 			}
 		}
-		takes := cap(r.spare)
+		takes := 0
 		for _, c := range r.chunks {
 			takes += cap(c.data)
 		}
-		if most := limit + 3*chunkSize; takes > most {
+		if most := limit + 2*chunkSize; takes > most {
 			t.Errorf("%d bytes are kept in %d chunks, at most %d should be", takes, len(r.chunks), most)
 		}
 	}

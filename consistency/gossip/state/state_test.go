@@ -1,11 +1,13 @@
 package state
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
@@ -202,6 +205,29 @@ func TestATransferIsOnDisk(t *testing.T) {
 		}
 		if next.Cell() != s.Cell() || next.Cell().Count != 3 {
 			t.Error("the sketch is not that of the index")
+		}
+	})
+}
+
+// The memory of a frame is reused after Receive. Neither the backend, the ring nor a held update may point into it.
+func TestNothingOfABorrowedFrameIsKept(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		for _, size := range []int{1, ringOwn, kvadapter.Large, cluster.MaxBorrowed - 100} {
+			s, value := newState(t, causal), strings.Repeat("v", size)
+			updates := []wire.Update{madeBy(77, 1, "k1", value), madeBy(77, 2, "k2", value)}
+			for _, u := range slices.Backward(updates) { // the second is held until the first arrives
+				frame := frameOf(u)
+				s.Receive(frame)
+				clear(frame)
+			}
+			for i, u := range updates {
+				if key := fmt.Sprint("k", u.Seq); s.get(key) != value {
+					t.Errorf("%d bytes: the value of %s was in its frame", size, key)
+				}
+				if !bytes.Equal(s.Ring.At(uint64(i)).Data, u.Data) {
+					t.Errorf("%d bytes: update %d of the ring was in its frame", size, u.Seq)
+				}
+			}
 		}
 	})
 }

@@ -28,9 +28,23 @@ type Decoded struct {
 	Record codec.Record // aliases Data
 }
 
+// follows reports whether u is the next update of the origin of prev.
+func (u Update) follows(prev Update) bool {
+	return prev.Origin == u.Origin && prev.Seq+1 == u.Seq && prev.Seq != 0
+}
+
+// UpdateSize returns how many bytes [AppendUpdate] appends.
+func UpdateSize(prev, u Update) int {
+	if u.follows(prev) {
+		return 1 + len(u.Data)
+	}
+	var seq [binary.MaxVarintLen64]byte
+	return 1 + 8 + binary.PutUvarint(seq[:], u.Seq) + len(u.Data)
+}
+
 // AppendUpdate appends u to a frame whose last update was prev, the zero update if none.
 func AppendUpdate(b []byte, prev, u Update) []byte {
-	if prev.Origin == u.Origin && prev.Seq+1 == u.Seq && prev.Seq != 0 {
+	if u.follows(prev) {
 		b = append(b, 0)
 	} else {
 		b = append(b, 1)
