@@ -25,6 +25,9 @@ const (
 	// shortReplace is the replace-after of most clusters, and longFault the longest step of an episode.
 	shortReplace = 4 * time.Second
 	longFault    = 14 * time.Second
+	// agreeWithin is how long the controllers of a healthy cluster may differ after the last write. A reconciliation
+	// may be put off for 16 s.
+	agreeWithin = 20 * time.Second
 )
 
 // milestones are states that the runs are meant to reach, each with a text of the log or the story that
@@ -148,6 +151,9 @@ func play(w *world) {
 	time.Sleep(time.Second)
 	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
 	s.load.finish()
+	if s.load.agreedAfter > agreeWithin {
+		w.t.Errorf("the controllers of a healthy cluster agree only after %v", s.load.agreedAfter)
+	}
 	for _, m := range w.machines {
 		if refused, ok := w.stats(m)["refused_changes"]; ok && refused != "0" {
 			w.t.Errorf("%s committed changes did not hold when %v applied them", refused, m)
