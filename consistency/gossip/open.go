@@ -132,7 +132,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
 		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil,
-		Memory: budget.OrDefault(e.o.Budget).Log.Claim(e.o.Shares), Busy: e.linkIsBusy,
+		Budget: budget.OrDefault(e.o.Budget), Shares: e.o.Shares, Busy: e.linkIsBusy,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended

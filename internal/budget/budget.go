@@ -26,6 +26,9 @@ type Budget struct {
 	Backend Account
 	// Top is the samples and sketches of attune top.
 	Top Account
+	// Windows is the part of Log that gossip expects to need for writes without an acknowledgement. While it has
+	// room, a shard may have more of these than its share of Log allows. It is no memory of its own, so Each omits it.
+	Windows Account
 
 	unit atomic.Int64
 }
@@ -55,6 +58,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.Uploads.SetLimit(unit / 4)
 	b.Replies.SetLimit(unit / 2)
 	b.Log.SetLimit(unit / 4 * 3)
+	b.Windows.SetLimit(b.Log.Limit() / 4)
 	b.Peers.SetLimit(unit / 2)
 	b.Calls.SetLimit(unit / 2)
 	b.Backend.SetLimit(unit / 2)

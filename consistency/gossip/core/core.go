@@ -65,8 +65,9 @@ type Options struct {
 	Tuning
 	Network   wire.Network
 	Synced    bool                 // it bootstraps the cluster, and needs no initial sync
-	RingBytes int                  // without Memory; 0: state.RingBytes
-	Memory    *budget.Claim        // for the updates that are kept; may be nil
+	RingBytes int                  // without Budget; 0: state.RingBytes
+	Budget    *budget.Budget       // for the updates that are kept; may be nil
+	Shares    int                  // how many cores share Budget; 0 is 1
 	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
 	Rate      *repair.Limiter      // of the initial sync; nil: no limit
 	Sharded   bool                 // see Coverage and ConfirmMembers
@@ -91,7 +92,8 @@ type Core struct {
 	replica *replica.Replica
 	clock   *hlc.Clock
 	net     wire.Network
-	memory  *budget.Claim // may be nil
+	memory  *budget.Claim // on the budget's Log; nil without one
+	windows *budget.Claim // on its Windows
 	log     *zap.Logger
 
 	backpressure atomic.Bool // a neighbour's backend is slow
@@ -121,13 +123,16 @@ func New(o Options) *Core {
 	st, table := state.New(o.Options), &peers.Table{Self: o.ID}
 	st.Synced, st.Ring.Limit = o.Synced, cmp.Or(o.RingBytes, st.Ring.Limit)
 	k := &Core{
-		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, memory: o.Memory, state: st, peers: table,
+		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, state: st, peers: table,
 		spread: spread.New(st, table, o.Network),
 		rec:    reconcile.New(st, table, o.Network, o.Rate),
 		acks:   acks{state: st, peers: table},
 		away:   absence{state: st, peers: table, net: o.Network},
 	}
 	k.spread.Busy = o.Busy
+	if o.Budget != nil {
+		k.memory, k.windows = o.Budget.Log.Claim(o.Shares), o.Budget.Windows.Claim(o.Shares)
+	}
 	k.fitMemory()
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
@@ -249,11 +254,12 @@ func (k *Core) fitMemory() {
 	if k.memory == nil {
 		return
 	}
-	// The ring has the windows of all origins. With one shard they may take half of the account, and leave
-	// the rest to held updates.
+	// The ring has the windows of all origins. Those of all shards may take half of the account, and leave the rest
+	// to held updates. What a ring holds now is no measure: the updates of other origins may still be in transit.
 	origins := int64(len(k.peers.Near) + 1)
-	k.window.size = k.memory.Briefly() * 3 / 2 / origins
+	k.window.size = max(k.memory.Share()*3/2, k.windows.Most()) / origins
 	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(k.clock.Mono()))
+	k.windows.Hold(k.unacknowledged() * origins)
 	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
 	k.memory.Hold(int64(k.state.Bytes()))
 }
@@ -264,6 +270,7 @@ func (k *Core) ReturnMemory() {
 	defer k.mu.Unlock()
 	if k.memory != nil {
 		k.memory.Hold(0)
+		k.windows.Hold(0)
 		k.memory = nil
 	}
 }

@@ -39,9 +39,11 @@ func (k *Core) WindowFull() <-chan struct{} {
 
 // fillsWindow reports whether the unacknowledged local updates exceed a part of the window: 1 is all, 4 a quarter.
 func (k *Core) fillsWindow(part int64) bool {
-	w := &k.window
-	return w.size > 0 && k.state.WrittenBytes()-w.marks[0].bytes > w.size/part
+	return k.window.size > 0 && k.unacknowledged() > k.window.size/part
 }
+
+// unacknowledged returns the bytes of the local updates that are in the window.
+func (k *Core) unacknowledged() int64 { return k.state.WrittenBytes() - k.window.marks[0].bytes }
 
 // signalWindow makes WindowFull report the present state.
 func (k *Core) signalWindow() {

@@ -10,21 +10,57 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// The window has the size that docs/operations.md names, and opens again when the peers have acknowledged it.
-func TestSimSizeOfTheWindow(t *testing.T) {
-	const valueBytes, want = 64 << 10, 3584 << 10
-	withBudget := func(_ *sim.Node, o *core.Options) { o.Memory = budget.New(256 << 20).Log.Claim(1) }
+const windowValue = 16 << 10
+
+// shardOf returns the three members of one of so many shards. Only the first has the budget b.
+func shardOf(b *budget.Budget, shards int) *sim.Net {
+	withBudget := func(n *sim.Node, o *core.Options) {
+		if n.Slot == 0 {
+			o.Budget, o.Shares = b, shards
+		}
+	}
 	s := sim.New(sim.Config{Seed: 1, Size: 3, Boot: withBudget})
 	s.Run(time.Second)
-	n, written := s.Nodes[0], 0
-	for ; n.Core.WindowFull() == nil && written <= 2*want; written += valueBytes {
-		n.Set(fmt.Sprint("k", written), bytesOf(valueBytes))
+	return s
+}
+
+// fillWindow writes until the window is full, and returns how many bytes of values that took.
+func fillWindow(n *sim.Node) (written int) {
+	const enough = 16 << 20
+	for n.Core.Flush(); n.Core.WindowFull() == nil && written < enough; n.Core.Flush() {
+		n.Set(fmt.Sprint("k", written), bytesOf(windowValue))
+		written += windowValue
 	}
-	if written != want {
-		t.Errorf("the window is full after %d bytes, want %d", written, want)
+	return written
+}
+
+// The window has the size that docs/operations.md names, and opens again when the peers have acknowledged it.
+func TestSimSizeOfTheWindow(t *testing.T) {
+	for shards, want := range map[int]int{1: 3584 << 10, 16: 1792 << 10} {
+		s := shardOf(budget.New(256<<20), shards)
+		n := s.Nodes[0]
+		if written := fillWindow(n); written != want {
+			t.Errorf("%d shards: the window is full after %d bytes, want %d", shards, written, want)
+		}
+		s.Run(100 * time.Millisecond)
+		if n.Core.WindowFull() != nil {
+			t.Errorf("%d shards: the window is still full", shards)
+		}
 	}
-	s.Run(100 * time.Millisecond)
-	if n.Core.WindowFull() != nil {
-		t.Error("the window is still full")
+}
+
+// While one shard has borrowed all that it may, the others have their shares and no more.
+func TestSimShardsDivideTheWindow(t *testing.T) {
+	const shards, share = 16, 3584 << 10 / 16
+	b := budget.New(256 << 20)
+	busy, other := shardOf(b, shards), shardOf(b, shards)
+	fillWindow(busy.Nodes[0])
+	if written := fillWindow(other.Nodes[0]); written != share {
+		t.Errorf("the window of the second shard is full after %d bytes, want %d", written, share)
+	}
+	busy.Run(100 * time.Millisecond)
+	other.Nodes[0].Core.ReturnMemory()
+	if used := b.Windows.Used(); used != 0 {
+		t.Errorf("%d bytes of windows are not returned", used)
 	}
 }
