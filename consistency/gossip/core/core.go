@@ -175,7 +175,8 @@ func (k *Core) ConfirmMembers(ago time.Duration) {
 }
 
 // Step receives a frame of another member. The Core may keep the body, which must not be
-// modified; for updates, see [state.State.Receive]. Frames of unknown kinds, or from controllers that are no members, are dropped.
+// modified; for updates, see [state.State.Receive]. Frames of unknown kinds, or from controllers that are no
+// members, are dropped.
 func (k *Core) Step(from uint64, kind byte, body []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

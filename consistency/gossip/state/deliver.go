@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -89,7 +88,7 @@ func (h *held) count() (n int) {
 // lookahead is how many changes are read before they take effect.
 const lookahead = 32
 
-// Receive takes an UPDATES frame, which it may keep if it is longer than [cluster.MaxBorrowed]. It returns the
+// Receive takes an UPDATES frame, which it may keep if it is longer than [wire.MaxBorrowed]. It returns the
 // frame's flags, and whether the vector grew.
 func (s *State) Receive(body []byte) (flags byte, progress bool) {
 	if s.JournalBehind() {
@@ -117,7 +116,7 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 				deps = deps[:n+len(u.Deps)]
 			}
 			prev = u.Update
-			u.borrowed = len(body) <= cluster.MaxBorrowed || len(u.Data) < len(body)/2
+			u.borrowed = len(body) <= wire.MaxBorrowed || len(u.Data) < len(body)/2
 			s.stats.Received++
 			c := &u.Record.Change
 			if len(c.Item.Value) >= kvadapter.Large {

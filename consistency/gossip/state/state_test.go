@@ -15,7 +15,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
@@ -212,7 +211,7 @@ func TestATransferIsOnDisk(t *testing.T) {
 // The memory of a frame is reused after Receive. Neither the backend, the ring nor a held update may point into it.
 func TestNothingOfABorrowedFrameIsKept(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {
-		for _, size := range []int{1, ringOwn, kvadapter.Large, cluster.MaxBorrowed - 100} {
+		for _, size := range []int{1, ringOwn, kvadapter.Large, wire.MaxBorrowed - 100} {
 			s, value := newState(t, causal), strings.Repeat("v", size)
 			updates := []wire.Update{madeBy(77, 1, "k1", value), madeBy(77, 2, "k2", value)}
 			for _, u := range slices.Backward(updates) { // the second is held until the first arrives

@@ -37,6 +37,9 @@ const (
 // FrameBytes is how much of a stream of updates or cells goes into a frame, unless one is larger.
 const FrameBytes = 64 << 10
 
+// MaxBorrowed is the length in bytes up to which the memory of a received UPDATES frame is reused.
+const MaxBorrowed = cluster.MaxBorrowed
+
 // Network carries frames to other members: a [cluster.Port], or a simulation.
 type Network interface {
 	// Send queues a frame for a member and never blocks. False: certainly not sent.
