@@ -23,6 +23,7 @@ const (
 
 var levelNames = [...]string{"linearizable", "sequential", "causal", "eventual"}
 
+// String returns the name of the level.
 func (l Level) String() string { return levelNames[l] }
 
 // ParseLevel reads a level's name; "linearizability" is accepted too.
@@ -38,8 +39,8 @@ func ParseLevel(s string) (Level, error) {
 	return 0, fmt.Errorf("unknown consistency level %q: choose linearizable, sequential, causal or eventual", s)
 }
 
-// ErrTimeout is why a request failed that waited for a backend until its
-// deadline: the backend is slow or hung, or op-timeout too short for it.
+// ErrTimeout is the error of a request that waited for a backend until its deadline: the backend is slow or hung,
+// or op-timeout is too short for it.
 var ErrTimeout = failure.BackendTimeout
 
 // Engine implements a level for one shard.
@@ -59,21 +60,20 @@ type Engine interface {
 	// be unknown: the response is always SERVER_ERROR. Values in c.Res may be in buffers of
 	// the engine, and are valid until the next request with the same Call.
 	Write(c *attune.Call) bool
-	// Barrier answers once the local replica may answer any read begun before
-	// the call. c.Err: the level cannot be kept now.
+	// Barrier completes once the local replica may serve any read that began before the call. It sets c.Err if the
+	// level cannot be guaranteed now.
 	Barrier(c *attune.Call) bool
-	// Latest, Recent and Monotonic are barriers for reads at another level than the engine's. After
-	// Latest the replica has every write that was acknowledged before the call; after Recent those of
-	// the replicas that respond, which are a majority; after Monotonic what c.Session has seen.
+	// Latest, Recent and Monotonic are barriers for reads at another level than the engine's. After Latest the
+	// replica has every write that was acknowledged before the call. After Recent it has the writes of the replicas
+	// that respond, which are a majority. After Monotonic it has the writes that c.Session has seen.
 	Latest(c *attune.Call) bool
 	Recent(c *attune.Call) bool
 	Monotonic(c *attune.Call) bool
-	// ReadRepair is called when the backend has lost the bytes of an item in the index.
-	// c.Res[0].Item (len(c.Res) == 1) is the item with the bytes of a peer or, if no peer has
-	// them, the zero Item, after exactly that version was removed: a miss. At causal and
-	// eventual an expired Item is a miss, too, without a removal. c.Err: neither was possible
-	// now. An engine whose clock may stand still has a method Due(expires int64) bool: an item
-	// that is due may be passed to ReadRepair as well, which advances the clock.
+	// ReadRepair is called when the backend has lost the bytes of an item in the index. c.Res[0].Item (len(c.Res)
+	// == 1) is the item with the bytes of a peer or, if no peer has them, the zero Item, after exactly that version
+	// was removed: a miss. At causal and eventual an expired Item is a miss, too, without a removal. c.Err is set
+	// if the item could be neither fetched nor removed now. An engine whose clock may stand still has a method
+	// Due(expires int64) bool: an item that is due may be passed to ReadRepair as well, which advances the clock.
 	ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool
 	// Now is the engine's clock for expiry, in unix milliseconds. A Barrier may advance both
 	// the replica and this clock, so a read after a Barrier must call Now after it, too.
@@ -87,8 +87,8 @@ type Engine interface {
 	Close() error
 }
 
-// Barrier is [Engine.Barrier] for callers that may block: it returns once the replica may serve a
-// read of session that begins now. timeout 0 is none but that of ctx.
+// Barrier is [Engine.Barrier] for callers that may block: it returns once the replica may serve a read of session
+// that begins now. If timeout is 0, only ctx limits the wait.
 func Barrier(ctx context.Context, e Engine, session attune.Session, timeout time.Duration) error {
 	passed := make(chan struct{})
 	c := &attune.Call{Ctx: ctx, Done: func() { close(passed) }, Session: session}

@@ -34,18 +34,18 @@ type Options struct {
 	Alone bool
 	// OpenCluster opens the Port for member id, in a cluster of that kind.
 	OpenCluster func(id uint64, kind string) (*cluster.Port, error)
-	// Shard is set if the cluster has several, for each of them: the controller is a member
-	// already.
+	// Shard identifies the engine's shard if the cluster has several, and is nil otherwise. If it is set, the
+	// controller is a member of the cluster already.
 	Shard *Shard
 	// Expect is how many controllers bootstrap a cluster.
 	Expect int
-	// DataDir stores the log and the state; Sync is os or always. Empty: a restarted
-	// controller is a new member, and copies the data of its peers.
+	// DataDir stores the log and the state; Sync is os or always. If DataDir is empty, a restarted controller is a
+	// new member, and copies the data of its peers.
 	DataDir, Sync string
 	// LogSegment is the size of a file of the log in bytes; 0 is 64 MiB.
 	LogSegment int64
-	// Budget has the memory for log entries or changes that peers may still need; nil is a default one.
-	// Shares is how many engines share it; 0 is 1.
+	// Budget bounds the memory for log entries or changes that peers may still need; nil selects a default. Shares
+	// is the number of engines that share it; 0 means 1.
 	Budget *budget.Budget
 	Shares int
 	// Full returns an error if the controller's disks are full; nil if they have space, or
@@ -58,15 +58,15 @@ type Options struct {
 	TombstoneMaxAge time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *Limiter
-	// Rounds are shared by all engines of a controller that have a Shard; with nil each has its own.
+	// Rounds are shared by all engines of a controller that have a Shard; if it is nil, each engine has its own.
 	Rounds *Rounds
-	// Trace begins to trace ops of another controller, as part of its span. It returns nil if
-	// traces are not collected here, and is nil if they never are.
+	// Trace begins to trace the ops of another controller, as part of that controller's span. It returns nil if
+	// this controller does not collect traces now. The field is nil if it never does.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
 }
 
-// Shard is one of several in a cluster.
+// Shard describes this controller's replica of one shard, in a cluster that has several shards.
 type Shard = cluster.Replica
 
 // Limiter limits the bytes per second that the engines of a controller fetch in the background.
@@ -75,7 +75,7 @@ type Limiter = repair.Limiter
 // Rounds are the read-index rounds that the shards of a controller share. The zero value is ready.
 type Rounds = ordered.Rounds
 
-// AllAcks is a WriteAcks of every controller that is alive.
+// AllAcks is the value of WriteAcks that requires every live controller.
 const AllAcks = gossip.All
 
 // Tuning is the Options that may change at run time.
@@ -105,9 +105,8 @@ type RepairStatus = repair.Status
 // Repairing is an [Engine] with read repair and backfill.
 type Repairing interface {
 	Repairs() RepairStatus
-	// FetchMissing fetches the items that save lacks from peers, passes them to fn, and returns
-	// their number. Only ctx limits its duration. Errors: fn's, which end it; the cause of
-	// ctx; failures of peers.
+	// FetchMissing fetches the items that save lacks from peers, passes them to fn, and returns their number. Only
+	// ctx limits its duration. Errors: an error of fn, which ends the call; the cause of ctx; failures of peers.
 	FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
 }
 
@@ -123,11 +122,12 @@ type Group interface {
 	Status() Status
 	// SetHolders sets the replicas that one of several shards should have, by id; nil admits any.
 	SetHolders(ids []uint64)
-	// Withdraw has the group remove this replica, and returns when it has. After an error it stays a member.
+	// Withdraw asks the group to remove this replica, and returns once it is removed. After an error the replica
+	// stays a member.
 	Withdraw(ctx context.Context) error
-	// ForceNewCluster goes on with this replica alone: see attune recover.
+	// ForceNewCluster continues with this replica as the only member: see attune recover.
 	ForceNewCluster() error
-	// Force and Rename are its two parts, for clusters with several shards.
+	// Force and Rename are the two steps of ForceNewCluster, for clusters with several shards.
 	Force() error
 	Rename(cluster [16]byte) error
 	// Transfer transfers leadership to the controller named to or, if that is empty, to an
@@ -211,8 +211,8 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 	}
 }
 
-// kindOrdered names the engine of both ordered levels to other controllers: those
-// of another kind are not of this cluster.
+// kindOrdered is the kind of cluster that both ordered levels announce to other controllers. A controller of
+// another kind does not belong to the cluster.
 const kindOrdered = "ordered"
 
 var (

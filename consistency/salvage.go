@@ -12,10 +12,10 @@ import (
 
 // Salvaged is what could be read of a data directory.
 type Salvaged struct {
-	Node    string // its controller
+	Node    string // the name of the controller that wrote it
 	Gen     uint32 // the generation of the data, as in the stamps of a backend
 	Replica *replica.Replica
-	// Clock is that of the items, in unix milliseconds, when it was Time.
+	// Clock is the reading of the expiry clock, in unix milliseconds, at the wall-clock time Time.
 	Clock int64
 	Time  time.Time
 	// Missing lists each damage, with its position and the bytes lost.

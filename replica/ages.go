@@ -5,8 +5,8 @@ import "time"
 // agesReach is how many entries of each segment Ages compares.
 const agesReach = 16
 
-// Ages returns about the longest time that an item has been idle, by a sample, and for how long the last
-// evicted item had been idle.
+// Ages returns the longest idle time of an item, estimated from a sample, and how long the last evicted item had
+// been idle.
 func (r *Replica) Ages() (oldest, evicted time.Duration) {
 	now := r.now()
 	var longest uint64

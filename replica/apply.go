@@ -6,13 +6,12 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Apply makes a stamped change take effect, if its Prior still holds and its version is newer than
-// the key's: then applied is true. Applying a change again does nothing, and an older version never
-// replaces a newer one.
+// Apply applies a stamped change if its Prior still holds and its version is newer than the key's; applied reports
+// whether it did. Applying a change again does nothing, and an older version never replaces a newer one.
 //
-// It decides nothing and waits for nothing. A [kvadapter.Memory] has the bytes when Apply returns,
-// or err says why it rejected them; then the entry names bytes that do not exist, and the engine
-// evicts that version. For any other backend the bytes are queued.
+// Apply decides nothing and waits for nothing. A [kvadapter.Memory] has the bytes when Apply returns, or err says
+// why it rejected them; then the entry names bytes that do not exist, and the engine evicts that version. For any
+// other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 	return r.ApplyAt(c, time.Since(r.start))
 }
@@ -56,7 +55,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	now := r.after(at)
 	keyLen := len(c.Key.Text)
 	var kept uint64
-	var footprint int64 // before the change
+	var footprint int64 // of the item before the change
 	if e != nil {
 		footprint = r.footprint(e)
 		s.beforeChange(i)
@@ -77,7 +76,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		r.countBytes(s, -e.bytes())
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
-		if s.storedOf(e) != c.Item.Stored { // it keeps bytes that this replica has never had
+		if s.storedOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
 			r.release(&e.record)
 		}
 	}
@@ -99,8 +98,8 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	return true, r.store(s, e, c.Key, c.Item.Value)
 }
 
-// holds reports whether c may be applied over e, which may be nil. A flushed
-// entry is an absent one, except to a change that removes exactly its version.
+// holds reports whether c may be applied over e, which may be nil. A flushed entry counts as absent, except to a
+// change that removes exactly its version.
 func holds(c *attune.Change, e *entry, floor attune.Version) bool {
 	if c.Item.Version <= floor {
 		return false
@@ -121,17 +120,17 @@ func holds(c *attune.Change, e *entry, floor attune.Version) bool {
 	}
 }
 
-// drop removes an entry and, from memory in this process, its bytes.
+// drop removes an entry, and its bytes if the backend is in this process.
 func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	if e.rule() {
 		r.discard(s, e, i)
 		return
 	}
 	until := r.renewer.orphanExpiry(e)
-	// Only eviction and expiry lack the text.
+	// Only the changes of eviction and expiry lack the key's text.
 	now := r.now()
 	dead := r.dead(e, now) || r.rules.hides(s, e, c.Key.Text)
-	s.end(e, dead, c.Key.Text == nil)
+	s.countRemoval(e, dead, c.Key.Text == nil)
 	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
 	r.remove(s, i)
 	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
@@ -153,9 +152,8 @@ func (r *Replica) Flush(floor attune.Version) {
 	r.notify(Event{Verb: VerbFlush, Version: floor})
 }
 
-// FlushNow flushes all items. It calls next for the floor under all locks: all applied changes must
-// be older than the result. So no touch lifts a flushed item above the floor, and no later write is
-// flushed.
+// FlushNow flushes all items. It calls next, with all segments locked, to get the floor, which must be newer than
+// all applied changes. So no touch lifts a flushed item above the floor, and no later write is flushed.
 func (r *Replica) FlushNow(next func() attune.Version) {
 	r.lockAll()
 	defer r.unlockAll()

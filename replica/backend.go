@@ -15,7 +15,7 @@ import (
 // Bytes for a backend outside this process go through its queue. Apply puts them there under the
 // lock of the segment, so that readers find them as soon as the index names them.
 
-// Queue is the write-behind queue of the backend, which is empty if that is in this process.
+// Queue returns the write-behind queue of the backend. It stays empty if the backend is in this process.
 func (r *Replica) Queue() *writebehind.Queue { return r.queue }
 
 // Immediate reports whether the backend is in this process: then AwaitStored never
@@ -29,12 +29,12 @@ func (r *Replica) Durable() bool { return r.syncer != nil }
 // In other backends missing bytes are damaged, or still in transit.
 func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }
 
-// Sync returns when the bytes that the backend has by now survive loss of power.
-// It is for a Durable replica. Errors: the backend's, the cause of ctx.
+// Sync returns once the bytes that the backend has at the time of the call would survive a loss of power. It
+// requires a Durable replica. Errors: the backend's, the cause of ctx.
 func (r *Replica) Sync(ctx context.Context) error { return r.syncer.Sync(ctx) }
 
-// Maintain keeps a backend up to date that is neither in this process nor durable, until ctx ends: it
-// renews extended TTLs, and deletes orphaned records. It returns at once for any other.
+// Maintain renews extended TTLs and deletes orphaned records until ctx ends, in a backend that is neither in this
+// process nor durable. For any other backend it returns at once.
 func (r *Replica) Maintain(ctx context.Context) {
 	if r.expirer == nil {
 		return
@@ -58,7 +58,7 @@ func (r *Replica) SweepStore(ctx context.Context, persisted func(context.Context
 	return err
 }
 
-// superseded reports whether something newer than c is queued for its key, which has no entry: it was
+// superseded reports whether a write newer than c is queued for its key, which has no entry. If so, the item was
 // deleted or evicted after c was stamped.
 func (r *Replica) superseded(c *attune.Change) bool {
 	return r.memory == nil && c.Item.Version <= r.queue.Version(c.Key.Hash)
@@ -74,15 +74,15 @@ func (r *Replica) put(c *attune.Change) {
 	}
 }
 
-// HoldBytes has the bytes of changes wait until they are released by [writebehind.Queue.Release], which
-// must be called for every change that [Replica.Enqueues].
+// HoldBytes makes the bytes of later changes wait in the queue until [writebehind.Queue.Release] releases them.
+// Release must then be called for every change for which [Replica.Enqueues] is true.
 func (r *Replica) HoldBytes() { r.held.Store(true) }
 
-// AwaitStored returns once the backend has the bytes of an applied change, or newer ones of its key, or
-// has deleted the key. It returns at once if the change moves no bytes or the backend is in this
-// process. Errors: the backend's, or the cause of ctx; the bytes may be there or not. The caller
-// then evicts exactly that version, or they are sent again. After a failed deletion there is
-// nothing to do: the index has no entry, and no stamp will match.
+// AwaitStored returns once the backend has the bytes of an applied change, or newer ones of its key, or has deleted
+// the key. It returns at once if the change moves no bytes or the backend is in this process. Errors: the
+// backend's, or the cause of ctx; the backend may then have the bytes or not. Unless the caller evicts exactly that
+// version, the bytes are sent again. After a failed deletion there is nothing to do: the index has no entry, and no
+// stamp will match.
 func (r *Replica) AwaitStored(ctx context.Context, c *attune.Change) error {
 	if !r.Enqueues(c) {
 		return nil
@@ -106,7 +106,7 @@ func (r *Replica) goesToBackend(c *attune.Change) bool {
 	}
 }
 
-// carries reports whether an item of a Change has bytes with it.
+// carries reports whether the item of a Change includes its value.
 func (r *Replica) carries(it *attune.Item) bool {
 	if !r.tombs {
 		return it.Stored == it.Version
@@ -160,6 +160,7 @@ type outcomes struct {
 	pending int
 }
 
+// newOutcomes returns a collector for up to most writes.
 func newOutcomes(most int) *outcomes { return &outcomes{results: make(chan error, most)} }
 
 // next returns the callback for the next write.
@@ -168,7 +169,7 @@ func (o *outcomes) next() func(error) {
 	return func(err error) { o.results <- err }
 }
 
-// wait calls fn with the outcome of each, in any order, until ctx ends.
+// wait calls fn with the outcome of each write, in any order, until ctx ends.
 func (o *outcomes) wait(ctx context.Context, fn func(error)) error {
 	for ; o.pending > 0; o.pending-- {
 		select {

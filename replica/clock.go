@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// clock is the times of a replica, in the format of an entry: see since.
+// clock provides the times of a replica, in the format of an entry: see [entryTime].
 type clock struct {
 	// start and began are the same instant, so that now is monotonic.
 	start time.Time
@@ -20,24 +20,26 @@ func (c *clock) init(start time.Time) {
 	if start.IsZero() {
 		start = time.Now()
 	}
-	// A whole millisecond, as in the clock of an engine: else its times would be ahead of those that are read here.
+	// Round down to a whole millisecond, as the clock of an engine does. Otherwise the engine's times would be
+	// ahead of the times read here.
 	start = start.Add(-time.Duration(start.Nanosecond()) % time.Millisecond)
 	c.start, c.began = start, max(start.UnixMilli(), epoch)
 }
 
-// now is this replica's own clock, for recency and statistics: an entry's time.
+// now returns the time of this replica's own clock, in the format of an entry, for recency and statistics.
 // Responses to clients never depend on it.
 func (c *clock) now() uint64 {
 	return c.after(time.Since(c.start))
 }
 
-func (c *clock) after(d time.Duration) uint64 { return since(c.began + d.Milliseconds()) }
+// after returns the time d after the start, in the format of an entry.
+func (c *clock) after(d time.Duration) uint64 { return entryTime(c.began + d.Milliseconds()) }
 
 // SetTime sets the current time, in unix milliseconds, if items expire by a clock other than this
 // machine's. Without it an expired item would count as evicted.
-func (c *clock) SetTime(now int64) { c.expiryTime.Store(since(now)) }
+func (c *clock) SetTime(now int64) { c.expiryTime.Store(entryTime(now)) }
 
-// expiryClock is the time of SetTime, or else now.
+// expiryClock returns the time set by SetTime, or now if none was set.
 func (c *clock) expiryClock(now uint64) uint64 { return cmp.Or(c.expiryTime.Load(), now) }
 
 // expired reports whether e has expired, for statistics and eviction.

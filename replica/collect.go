@@ -16,10 +16,10 @@ func (r *Replica) SetCollected(horizon attune.Version) { raise(&r.collected, uin
 // Collected is the GC horizon; 0 if it was never set.
 func (r *Replica) Collected() attune.Version { return attune.Version(r.collected.Load()) }
 
-// Collect continues, for n entries, a pass over the index that drops entries with a version up to
-// the horizon c that are deleted, evicted, or had expired by its millisecond. done reports the end
-// of the pass. Another c begins a new one. fn is called for every dropped entry, and must not call
-// r; entries that a flush had deleted did not count before, and are dropped without a call.
+// Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon
+// c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
+// c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as
+// absent, and are dropped without a call.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was Mark)) (done bool) {
 	defer r.compactAll()
 	p := &r.collect
@@ -44,13 +44,13 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 	return p.segment == segments
 }
 
-// Free continues, for n entries, a cyclic pass over the index that frees the bytes of items expired
-// at now (unix milliseconds), and drops flushed entries. An expired item's entry stays: no
-// replicated state changes. It returns the number of items freed, and ends early after one round.
+// Free advances a cyclic pass over the index by n entries. The pass frees the bytes of items expired at now (unix
+// milliseconds), and drops flushed entries. An expired item's entry stays: no replicated state changes. It returns
+// the number of items freed, and ends early after one round.
 func (r *Replica) Free(now int64, n int) (met int) {
 	defer r.compactAll()
-	at := since(now)
-	r.freed.Store(at) // also an earlier time: a clock that was ahead is set back
+	at := entryTime(now)
+	r.freed.Store(at) // may go backwards: a clock that was ahead can be set back
 	r.cycle(&r.sweep, n, func(s *segment, e *entry, i uint32) {
 		flushed := e.mark(r.Floor()) == 0
 		if !e.bare() && (flushed || e.expired(at)) {

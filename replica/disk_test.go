@@ -53,8 +53,8 @@ func fillUntilOver(t *testing.T, r *Replica) (n int) {
 func TestTheTighterLimitCounts(t *testing.T) {
 	for _, memory := range []int64{0, 1 << 30} {
 		r, _ := openSmallDisk(t, Options{MemoryLimit: memory}, 100_000)
-		if n := fillUntilOver(t, r); n != 101 || r.Excess() != 1000 || !r.use.pressed() {
-			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Excess(), n, r.use.pressed())
+		if n := fillUntilOver(t, r); n != 101 || r.Excess() != 1000 || !r.use.underPressure() {
+			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Excess(), n, r.use.underPressure())
 		}
 		victim, _ := r.Victim(attune.KeyHash{})
 		victim.Stamp(1000)

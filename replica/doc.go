@@ -7,7 +7,7 @@
 //
 // # Parts
 //
-// Each has its own state, and uses only those above it:
+// Each part has its own state, and uses only the parts listed above it:
 //
 //	clock     the times for recency and expiry (clock.go)
 //	watchers  subscriptions to events (watch.go)
@@ -46,12 +46,11 @@
 // the result is [ErrGone]: the engine gets them from a peer, or removes exactly that version and
 // reports a miss.
 //
-// A new replica of an engine with peers: an old one snapshots its index at a position of its log and
-// writes it; the new one Installs it and applies the log from there. The bytes follow, by Export
-// and Import, or one by one with Restore, and may be newer than the IndexSnapshot: versions that
-// the index does not name yet are skipped, as the log brings them. Once all of an Export was
-// imported, and the log applied up to its position at the end of that, the replica has all bytes
-// that the exporter had.
+// A new replica of an engine with peers: an existing replica snapshots its index at a position of its log and sends
+// it; the new replica Installs it and applies the log from there. The bytes follow, by Export and Import, or one by
+// one with Restore. They may be newer than the IndexSnapshot: versions that the index does not name yet are
+// skipped, as the log delivers them. Once the new replica has imported a whole Export, and applied the log up to
+// the exporter's position at the end of that Export, it has all bytes that the exporter had.
 //
 // A replica drops an entry only by a Change, also for expiry and eviction: Victim and Dead merely
 // propose. Without [Options.Tombstones] a delete removes the entry. With a single controller no
@@ -81,6 +80,6 @@
 // such a version that arrives later, for a key without an entry, is rejected, as its item was
 // deleted. Until then a tombstone costs an entry, so evicting items frees their bytes only.
 //
-// The index may name items without bytes here: it received only their hash, or a touch of a version
-// that has not arrived. Reading them is ErrGone, and Restore adds the bytes.
+// The index may name items without bytes here: it received only their hash, or a touch of a version that has not
+// arrived. Reading such an item returns ErrGone, and Restore adds the bytes.
 package replica

@@ -11,13 +11,14 @@ import (
 type entry struct {
 	hash    attune.KeyHash
 	version attune.Version
-	// meta is, from the top: expires (42 bits), the low 10 bits of used,
-	// the key's length (8), state (4).
+	// meta packs, from the highest bit down: the expiry (42 bits), the low 10 bits of the time of last use, the
+	// key's length (8 bits), and the state (4 bits).
 	meta uint64
-	// flagsOrOrigin is the flags; with sizedOrigin, the position of the origin, which has them.
+	// flagsOrOrigin holds the item's flags. If sizedOrigin is set, it holds the position of the entry's origin
+	// instead, and the origin has the flags.
 	flagsOrOrigin uint32
-	sized         uint32           // from the top: uses (3 bits), sizedOrigin, the size of the value (28)
-	used          uint32           // the high 32 of 42 bits
+	sized         uint32           // from the highest bit: uses (3 bits), sizedOrigin, the value's size (28 bits)
+	used          uint32           // the high 32 of the 42 bits of the time of last use
 	record        kvadapter.Handle // with a backend in this process; see segment.handle
 }
 
@@ -26,8 +27,8 @@ const entrySize = int64(unsafe.Sizeof(entry{}))
 // TombstoneBytes is the memory of a tombstone, which the limit does not count.
 const TombstoneBytes = entrySize
 
-// The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which
-// end in 2159. Expiry 0 is never.
+// The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which end in 2159. An expiry of 0 means
+// never.
 const (
 	epoch   = 1577836800000
 	maxTime = 1<<42 - 1
@@ -35,8 +36,9 @@ const (
 	metaFetched = 1 << 0
 	metaStale   = 1 << 1
 	metaLeased  = 1 << 2
-	// metaBare marks an entry without bytes. With an expiry it is an item whose bytes were freed on this
-	// replica only. Without one it is a rule if it has an origin; else a tombstone, with the cause as flags.
+	// metaBare marks an entry without bytes. If the entry has an expiry, it is an item whose bytes were freed on
+	// this replica only. Without an expiry it is a rule if it has an origin, and otherwise a tombstone, whose flags
+	// hold the cause.
 	metaBare  = 1 << 3
 	metaState = 1<<4 - 1
 	keyShift  = 4
@@ -51,8 +53,8 @@ const (
 	maxUses     = 1<<(32-usesShift) - 1
 )
 
-// since converts unix milliseconds to an entry's time, which is at least 1.
-func since(unix int64) uint64 {
+// entryTime converts unix milliseconds to the time format of an entry. The result is at least 1.
+func entryTime(unix int64) uint64 {
 	return uint64(min(max(unix-epoch, 1), maxTime))
 }
 
@@ -62,6 +64,7 @@ func (e *entry) usedAt() uint64 {
 	return uint64(e.used)<<usedBits | e.meta>>usedShift&usedMask
 }
 
+// use sets the time of the last use.
 func (e *entry) use(at uint64) {
 	e.used = uint32(at >> usedBits)
 	e.meta = e.meta&^(usedMask<<usedShift) | at&usedMask<<usedShift
@@ -80,7 +83,7 @@ func (e *entry) setUses(n int) {
 
 func (e *entry) keyLen() int { return int(e.meta >> keyShift & 0xff) }
 
-// expired reports whether the entry has expired at a time in the format of since.
+// expired reports whether the entry has expired at a time in the format of [entryTime].
 func (e *entry) expired(at uint64) bool {
 	return e.expires() != 0 && e.expires() <= at
 }
@@ -108,13 +111,15 @@ func (e *entry) hasOrigin() bool { return e.sized&sizedOrigin != 0 }
 // isTombstone reports whether the item was deleted or evicted.
 func (e *entry) isTombstone() bool { return e.bare() && e.expires() == 0 && !e.hasOrigin() }
 
-// rule reports whether e is that of a flushed prefix.
+// rule reports whether e is the rule of a flushed prefix.
 func (e *entry) rule() bool { return e.bare() && e.expires() == 0 && e.hasOrigin() }
 
-// makeRule marks an entry that has the item of a rule. An older release keeps the length of its key.
+// makeRule turns an entry that holds the item of a rule into a rule. It clears the key's length, which an older
+// release keeps.
 func (e *entry) makeRule() { e.meta = e.meta&(1<<timeShift-1)&^(0xff<<keyShift) | metaBare }
 
-// makeFreed marks an item whose bytes are gone. A flushed one may have no expiry, and gets the earliest.
+// makeFreed marks an item whose bytes were freed. A flushed item may have no expiry, and then gets the earliest
+// possible one.
 func (e *entry) makeFreed() {
 	if e.expires() == 0 {
 		e.meta |= 1 << timeShift

@@ -14,13 +14,14 @@ type Eviction uint8
 
 // The policies. All of them remove expired and flushed items first.
 const (
-	Adaptive Eviction = iota // evicts the items that promise the fewest hits for their memory
+	Adaptive Eviction = iota // evicts the items with the fewest expected hits for their memory
 	LRU                      // evicts the least recently used items
 	None                     // evicts nothing: the engine rejects writes, see [Replica.HasCapacity]
 )
 
 var evictionNames = []string{"adaptive", "lru", "none"}
 
+// String returns the name of the policy.
 func (e Eviction) String() string { return evictionNames[e] }
 
 // ParseEviction reads the name of a policy.
@@ -38,15 +39,15 @@ func (r *Replica) SetEviction(e Eviction) { r.eviction.Store(uint32(e)) }
 // Eviction is the current policy.
 func (r *Replica) Eviction() Eviction { return Eviction(r.eviction.Load()) }
 
-// Resize changes Options.MemoryLimit and HotCache. Above a smaller limit the engine evicts as
-// usual; the cache shrinks at once. Calls must not overlap.
+// Resize changes Options.MemoryLimit and HotCache. If the usage exceeds the new limit, the engine evicts as usual;
+// the hot cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
 	r.setLimit(memoryLimit, memoryLimit, memoryLimit)
 	r.ResizeHot(hotCache)
 }
 
-// setLimit sets the limit, the largest one that the replica can expect, and its likely size when it is full.
-// They differ in a [Pool].
+// setLimit sets the memory limit. most is the largest limit that the replica can expect, and full its likely size
+// when it is full. The three differ only in a [Pool].
 func (r *Replica) setLimit(limit, most, full int64) {
 	r.limit.Store(limit)
 	r.most.Store(most)
@@ -72,14 +73,14 @@ func (r *Replica) Over() bool {
 	return limit > 0 && usage > limit
 }
 
-// Excess is by how many bytes they exceed it, negative if they do not. Without a
-// limit it means nothing.
+// Excess returns by how many bytes the usage exceeds the tighter limit; it is negative below the limit. Without a
+// limit the result is meaningless.
 func (r *Replica) Excess() int64 {
 	usage, limit := r.fill()
 	return usage - limit
 }
 
-// Usage is the bytes that count against the memory limit.
+// Usage returns the number of bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
 	n := r.size.Load() - r.bare.Load()*entrySize
 	if r.memory != nil {
@@ -90,7 +91,7 @@ func (r *Replica) Usage() int64 {
 
 // The approximate memory of an item besides its key and value, in bytes.
 const (
-	indexOverhead  = entrySize + 8 // with its part of the table
+	indexOverhead  = entrySize + 8 // the entry and its share of the hash table
 	recordOverhead = 8
 )
 
@@ -118,9 +119,9 @@ func (r *Replica) Growth(c *attune.Change, old *attune.Item) (bytes int64) {
 	return bytes
 }
 
-// HasCapacity reports whether the change that op has made of old stays within the limit, after other changes
-// that grow Usage by pending bytes. Engines ask if the policy is None. A value that is no longer than the
-// old one always has room, and so has another digit of a counter.
+// HasCapacity reports whether the replica stays within its limit if c, the result of op, replaces old, after other
+// changes that grow Usage by pending bytes. Engines call it if the policy is None. A value that is no longer than
+// the old one always fits, and so does another digit of a counter.
 func (r *Replica) HasCapacity(op *attune.Op, c *attune.Change, old *attune.Item, pending int64) bool {
 	growth := r.Growth(c, old)
 	counts := op.Verb == attune.Incr || op.Verb == attune.Decr
@@ -153,19 +154,19 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 	return r.expirer.Takes(key, size)
 }
 
-// removal is the change that removes exactly one version of a key.
+// removal returns the change that removes exactly one version of a key.
 func removal(h attune.KeyHash, v attune.Version) attune.Change {
 	return attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Deleted: true}, Prior: v}
 }
 
-// Dead appends to out the removal of those among the next n entries of an
-// endless round over the index that are expired at now (unix milliseconds) or
-// flushed: with tombstones none, see Free. It ends early after one round, and never proposes an entry twice.
+// Dead advances a cyclic pass over the index by n entries, and appends to out a removal for each entry that is
+// flushed, or expired at now (unix milliseconds). With tombstones it appends nothing: see Free. It ends early after
+// one round, and never proposes an entry twice.
 func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
 	if r.tombs {
 		return out
 	}
-	at, floor := since(now), r.Floor()
+	at, floor := entryTime(now), r.Floor()
 	r.cycle(&r.sweep, n, func(_ *segment, e *entry, _ uint32) {
 		if (e.expired(at) && !e.claims(at)) || e.version <= floor {
 			out = append(out, removal(e.hash, e.version))

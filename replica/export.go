@@ -11,18 +11,18 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// Export writes the values, for [Replica.Import], key by key while the replica is used: of every
-// item that has its bytes here, though one that is written or evicted meanwhile may be missing.
-// Expired items are among them, as no single replica decides when expiry takes effect. So are those
-// of flushed prefixes, as a [Purge] needs their keys: it reads by hash. Memory does not grow with
-// the number of items; no lock is held while w writes. Errors: [ErrNoScan], the backend's, w's.
+// Export writes, for [Replica.Import], the value of every item whose bytes this replica has. It goes key by key
+// while the replica is in use, so an item that is written or evicted meanwhile may be missing. Expired items are
+// included, as no single replica decides when expiry takes effect. The items of flushed prefixes are included too,
+// as a [Purge] needs their keys; Export therefore reads by hash. Memory does not grow with the number of items; no
+// lock is held while w writes. Errors: [ErrNoScan], the backend's, w's.
 func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
 }
 
-// WriteState writes the state for a restart, for [Replica.ReadState]: the index as of
-// the IndexSnapshot, and if the backend is in this process the bytes behind it, as Export does.
-// Errors: those of both.
+// WriteState writes the state for a restart, for [Replica.ReadState]: the index as of the IndexSnapshot, followed,
+// if the backend is in this process, by the values as Export writes them. It returns the errors of WriteTo and
+// Export.
 func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	if _, err := c.WriteTo(w); err != nil || !c.replica.Immediate() {
 		return err
@@ -30,8 +30,8 @@ func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	return c.replica.Export(ctx, w)
 }
 
-// Keys calls fn, until it returns false, for the keys with current or stale bytes here, in no
-// order, some twice. Keys added or removed meanwhile may be missed. The text is valid during the
+// Keys calls fn, until it returns false, for the keys of which this replica has current or stale bytes, in no
+// order. Some keys may be listed twice. Keys added or removed meanwhile may be missed. The text is valid during the
 // call. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	// Records that leave the queue meanwhile are found by the scan.
@@ -46,8 +46,8 @@ func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	return r.scan(ctx, func(text []byte, _ attune.Item) bool { return fn(text) })
 }
 
-// ExportKeys is [Replica.Export] for the keys named, and needs no list of them. Those whose bytes
-// are not here are skipped.
+// ExportKeys is [Replica.Export] for the given keys, so the backend need not list its keys. Keys whose bytes this
+// replica lacks are skipped.
 func (r *Replica) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) error {
 	return r.export(ctx, w, func(each func(text []byte) bool) error {
 		for _, text := range texts {
@@ -92,10 +92,10 @@ type exporter struct {
 
 	value []byte // reused
 
-	texts []byte // of keys
+	texts []byte // backs the texts of keys
 	keys  []attune.Key
 	got   []Got
-	size  int // of the values to fetch
+	size  int // bytes of the values to fetch
 }
 
 // add writes the bytes of a key, or batches it.
@@ -156,8 +156,8 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	return x.out.write(text, it.Stored, it.Value)
 }
 
-// eachQueued calls fn for the keys with bytes in the write-behind queue, with no lock held, until
-// it returns false, as it then does.
+// eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue. If fn returns false,
+// eachQueued stops and returns false.
 func (r *Replica) eachQueued(fn func(text []byte) bool) bool {
 	for i := range r.segs {
 		var texts [][]byte

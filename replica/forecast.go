@@ -11,21 +11,21 @@ const (
 	ages = 128
 	// learnEvery is the number of rounds between two updates of a forecast.
 	learnEvery = 4
-	// retention is the weight that earlier observations keep at an update. They count half once the
-	// memory was filled three times.
+	// retention is the weight that earlier observations keep at an update. Their weight has halved once the memory
+	// was filled three times.
 	retention = 0.97
 	// doubt is added to the observed items of a class, so that a single hit proves little.
 	doubt = 2
-	// optimism is the number of observed items at which a class has lost half of the benefit of the doubt.
+	// optimism is the number of observed items at which the presumed density of a class is halved: see presume.
 	optimism = 8
 )
 
-// forecast learns how many hits an item promises for the time that it stays, from its uses and its
-// idle time. The idea is that of LHD (Beckmann, Chen, Cidon, NSDI 2018). So frequency counts under a
-// load where it predicts hits, and not under one where each item is read once. Items that sampling
-// happens to pass over show whether it would pay to keep their class longer.
+// forecast learns how many hits to expect of an item per time that it is kept, from its uses and its idle time. The
+// idea comes from LHD (Beckmann, Chen, Cidon, NSDI 2018). So frequency counts under a load where it predicts hits,
+// and not under a load that reads each item once. Items that sampling happens to miss show whether it would pay to
+// keep their class longer.
 //
-// Any goroutine may count in its cells. The lock of victims guards the rest.
+// Any goroutine may increment the counters of the cells. The lock of victims guards the rest.
 type forecast struct {
 	cells [maxUses + 1][ages]cell
 
@@ -33,7 +33,7 @@ type forecast struct {
 	density [maxUses + 1][ages]float32 // hits per millisecond
 }
 
-// cell counts how the idle times of one class have ended.
+// cell counts how many idle periods of one class ended in a hit, and how many in a removal.
 type cell struct {
 	hits, removals         atomic.Uint32 // since the last update
 	pastHits, pastRemovals float32
@@ -88,9 +88,9 @@ func (f *forecast) update(round uint64) {
 	}
 }
 
-// presume raises the densities of items that were used before, where few have been observed: they are
-// taken to be as good as those with fewer uses, and to be used again within their idle time. Otherwise
-// the first items to reach a class would be evicted before they could have a hit there.
+// presume raises the densities of items that were used before, in classes with few observations. Such items are
+// presumed to be as good as items with fewer uses, and to be used again within their idle time. Otherwise the first
+// items to reach a class would be evicted before they could have a hit there.
 func (f *forecast) presume(uses int) {
 	var reached float32
 	for age := ages - 1; age >= 0; age-- {
@@ -107,16 +107,16 @@ func weigh(total float32, totalWeight float64, counter *atomic.Uint32, counterWe
 	if counter.Load() != 0 {
 		sum += float64(counter.Swap(0)) * counterWeight
 	}
-	if sum < 0.01 { // forgotten
+	if sum < 0.01 { // negligible
 		return 0
 	}
 	return float32(sum)
 }
 
-// estimate computes, for each idle time, the hits per millisecond of keeping an item for as long as is
-// best.
+// estimate computes, for each class of idle time, the hits per millisecond that an item yields if it is kept for
+// the optimal time.
 func estimate(cells *[ages]cell, density *[ages]float32) {
-	// The chance of a hit in a class is among the items that have reached it. So an eviction is not
+	// The chance of a hit in a class is relative to the items that have reached the class. So an eviction is not
 	// taken as evidence that no hit would have followed.
 	var chance [ages]float32
 	var reached float32

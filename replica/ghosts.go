@@ -2,9 +2,9 @@ package replica
 
 import "github.com/attunekv/attune"
 
-// ghosts remembers the uses of keys that were removed from a segment, so that a popular key does not
-// start from nothing when it returns. A key has one slot, and replaces the key that had it before. A
-// slot is 0, or some bits of the hash and the uses; a false match merely misjudges one item.
+// ghosts remembers the uses of keys that were removed from a segment, so that a popular key does not start from
+// nothing when it returns. A key has one slot, and replaces the key that had it before. A slot is 0, or holds some
+// bits of the hash and the use count; a false match merely misjudges one item.
 type ghosts []uint16
 
 const (
@@ -33,8 +33,8 @@ func (g ghosts) put(h attune.KeyHash, uses int) {
 	*slot = tag | uint16(uses)
 }
 
-// take returns the uses of a key that is written again, this one included, and forgets it. The result
-// is 0 for an unknown key.
+// take returns the use count of a key that is written again, including this write, and clears its slot. It returns
+// 0 for an unknown key.
 func (g ghosts) take(h attune.KeyHash) (uses int) {
 	if len(g) == 0 {
 		return 0

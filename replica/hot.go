@@ -11,15 +11,14 @@ import (
 )
 
 const (
-	// hotOverhead is the size of a cache entry without its value, measured.
+	// hotOverhead is the measured size of a cache entry without its value, in bytes.
 	hotOverhead = 160
-	// hotShare is the part of the cache that one value may take.
+	// One value may take at most 1/hotShare of the cache.
 	hotShare = 64
 )
 
-// hot caches frequently read values of an external backend. The index tells which version is
-// current, and bytes with another stamp are no hit. So nothing needs to be invalidated, and the
-// cache is as coherent as the index.
+// hot caches frequently read values of an external backend. The index names the current version, and bytes with
+// another stamp are a miss. So nothing needs to be invalidated, and the cache is as coherent as the index.
 //
 // Until the first eviction every value that is written or read is cached. Later, a value is a
 // candidate when it is read for the second time since it was written, and the cache's policy
@@ -27,7 +26,7 @@ const (
 // goroutine, has none of its own, and needs no Close.
 type hot struct {
 	cache   *otter.Cache[attune.KeyHash, kvadapter.Record]
-	most    atomic.Int64 // bytes of a value
+	most    atomic.Int64 // size of the largest value that is cached, in bytes
 	evicted evictions
 }
 
@@ -35,7 +34,7 @@ type hot struct {
 type evictions struct {
 	stats.NoopRecorder
 	n    atomic.Int64
-	full atomic.Bool // there was one since the last resize
+	full atomic.Bool // a value was evicted since the last resize
 }
 
 // RecordEviction implements stats.Recorder.
@@ -111,14 +110,14 @@ func (h *hot) replace(key attune.KeyHash, rec kvadapter.Record) {
 	})
 }
 
-// drop only frees memory: the index decides whether bytes are valid.
+// drop removes a key's record. That only frees memory: the index decides whether bytes are valid.
 func (h *hot) drop(key attune.KeyHash) {
 	if h != nil {
 		h.cache.Invalidate(key)
 	}
 }
 
-// size is the bytes it takes.
+// size returns the memory of the cache, in bytes.
 func (h *hot) size() int64 {
 	if h == nil {
 		return 0

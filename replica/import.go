@@ -12,20 +12,20 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index
-// names by then and the backend does not have; n is their number. It may be called while the
-// replica is used. A record that the backend rejects as too large is skipped: a read will find it
-// missing. So is one for which an external backend has no space, as others may fit; but a durable
-// backend must store all, so Import waits for space. Records stored before an error remain valid.
+// Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index names by then and
+// the backend does not have; n is their number. It may be called while the replica is used. A record that the
+// backend rejects as too large is skipped: a read will find it missing. A record for which an external backend has
+// no space is skipped too, as others may fit. A durable backend must store all records, so Import waits until it
+// has space. Records stored before an error remain valid.
 //
-// rd is read ahead, except for a [bufio.Reader] of at least 64 KiB, which is left at the end of the
-// stream. Errors: [ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a
-// read of rd; [io.ErrUnexpectedEOF] if it ended early.
+// Import may read past the end of the stream, unless rd is a [bufio.Reader] of at least 64 KiB, which is left
+// exactly at the end. Errors: [ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
+// of rd; [io.ErrUnexpectedEOF] if the stream ends early.
 func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
 	in := importer{r: r, ctx: ctx, src: newRecordReader(rd)}
 	err = in.read()
 	if kept := in.flush(); err == nil {
-		err = kept // else the records read so far are kept
+		err = kept // the last batch is stored even after a read error
 	}
 	if err != nil {
 		err = fmt.Errorf("records from a peer: %w", err)
@@ -52,8 +52,8 @@ type importer struct {
 	n   int64 // records kept
 
 	recs   []content
-	memory []byte // that keys of recs are in, and values that are not large
-	size   int    // of values of recs
+	memory []byte // backs the keys of recs, and their values that are not large
+	size   int    // bytes of the values of recs
 }
 
 // read reads all records, and stores all but the last batch.
@@ -68,7 +68,7 @@ func (in *importer) read() error {
 	return in.src.end()
 }
 
-// record reads a record, and takes it if the index names it. It returns false at the end.
+// record reads a record, and adds it to the batch if the index names it. It returns false at the end.
 func (in *importer) record() (more bool, err error) {
 	if in.ctx.Err() != nil {
 		return false, context.Cause(in.ctx)
@@ -86,7 +86,8 @@ func (in *importer) record() (more bool, err error) {
 	return true, nil
 }
 
-// take reads a value, and takes it if the index names it. Only then does it allocate.
+// take reads a value, and adds it to the batch if the index names it and it is not queued already. Only then does
+// it allocate.
 func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	rec := content{key: attune.Key{Text: text, Hash: in.r.Hash(text)}, stored: stored, size: size}
 	s := in.r.segment(rec.key.Hash)
@@ -102,7 +103,7 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	if size < kvadapter.Large {
 		in.memory = slices.Grow(in.memory, size)[:len(in.memory)+size]
 		rec.value = in.memory[len(in.memory)-size:]
-	} else { // it will be handed over
+	} else { // the backend will keep this slice
 		rec.value = make([]byte, size)
 	}
 	if err := in.src.value(rec.value); err != nil {
@@ -126,7 +127,7 @@ func (in *importer) flush() (err error) {
 	return err
 }
 
-// storeInMemory keeps a record in this process, unless it is there.
+// storeInMemory stores a record in the in-process backend, unless the backend has it already.
 func (in *importer) storeInMemory(rec *content) error {
 	if err := context.Cause(in.ctx); err != nil {
 		return err

@@ -9,23 +9,23 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// index is the entries of all keys, in segments, with their totals. It compares no changes, reads no
-// clock, and calls no backend outside this process.
+// index holds the entries of all keys, in segments, with their totals. It compares no changes, reads no clock, and
+// calls no backend outside this process.
 type index struct {
 	seed   uint64
 	gen    uint32
 	tombs  bool              // Options.Tombstones
 	memory kvadapter.Records // of a backend in this process; else nil
-	disk   kvadapter.Bounded // the backend, if it has a size; else nil
+	disk   kvadapter.Bounded // the backend, if its size is bounded; else nil
 
 	floor    atomic.Uint64 // entries up to this version are flushed
 	size     atomic.Int64  // of the index, in bytes
 	items    atomic.Int64  // entries that have bytes
-	bare     atomic.Int64  // entries that have none
+	bare     atomic.Int64  // entries without bytes
 	expiring atomic.Int64  // items with an expiry
-	soonest  atomic.Uint64 // no item expires earlier, but those that a deadSearch has yet to visit
+	soonest  atomic.Uint64 // no item expires earlier, except items that a deadSearch has yet to visit
 
-	diskBytes atomic.Int64 // of keys and values, if there is a disk
+	diskBytes atomic.Int64 // bytes of keys and values; counted only if disk is set
 
 	rules rules // of flushed prefixes
 
@@ -56,7 +56,7 @@ func (x *index) Seed() uint64 { return x.seed }
 // Floor is the version up to which items are flushed, set by Flush or Install.
 func (x *index) Floor() attune.Version { return attune.Version(x.floor.Load()) }
 
-// Len is the number of items in the index, expired and flushed ones included, tombstones not.
+// Len is the number of items in the index, including expired and flushed items, but not tombstones.
 func (x *index) Len() int { return int(x.items.Load()) }
 
 // Expiring is the number of entries that have an expiry, expired ones included.
@@ -66,8 +66,8 @@ func (x *index) Expiring() int64 { return x.expiring.Load() }
 // word.
 func (x *index) segment(h attune.KeyHash) *segment { return &x.segs[h[0]>>56] }
 
-// lockAll locks all segments: to readers and writers of all keys, everything until unlockAll is
-// one moment. No other code holds more than one of the locks.
+// lockAll locks all segments: everything until unlockAll appears atomic to the readers and writers of all keys. No
+// other code holds more than one of the locks.
 func (x *index) lockAll() {
 	for i := range x.segs {
 		x.segs[i].mu.Lock()
@@ -98,7 +98,7 @@ func (x *index) visible(s *segment, key *attune.Key) *entry {
 	return e
 }
 
-// names reports whether the index names stored, of size bytes, for key.
+// names reports whether the entry of key refers to the bytes that version stored wrote, with that size.
 func (x *index) names(s *segment, key attune.Key, stored attune.Version, size int) bool {
 	e := x.lookup(s, key.Hash)
 	return e != nil && !e.bare() && s.storedOf(e) == stored && e.size() == size
@@ -108,9 +108,9 @@ func (x *index) stamp(it *attune.Item) kvadapter.Stamp {
 	return kvadapter.Stamp{Gen: x.gen, Version: it.Stored}
 }
 
-// wrote reports whether rec holds the stored version of the item. The size is compared because
+// matchesItem reports whether rec holds the stored version of the item. The size is compared because
 // another program that appends to an item in a shared backend leaves the stamp unchanged.
-func (x *index) wrote(it *attune.Item, rec *kvadapter.Record) bool {
+func (x *index) matchesItem(it *attune.Item, rec *kvadapter.Record) bool {
 	return rec.Stamp == x.stamp(it) && len(rec.Value) == it.Size
 }
 
@@ -138,7 +138,7 @@ func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
 	}
 }
 
-// remove removes the entry at position i, and then its record: an open Save may copy that.
+// remove removes the entry at position i, and only then frees its record, which an open Save may have to copy.
 func (x *index) remove(s *segment, i uint32) {
 	e := s.at(i)
 	h := *s.handle(e)
@@ -163,7 +163,7 @@ func (x *index) count(s *segment, e *entry, by int64) {
 	x.number(e.bare()).Add(by)
 }
 
-// countSize is count without the entry count.
+// countSize is count without updating the number of entries.
 func (x *index) countSize(s *segment, e *entry, by int64) {
 	x.countBytes(s, by*e.bytes())
 	x.countExpiring(e, by)
@@ -180,7 +180,7 @@ func (x *index) countExpiring(e *entry, by int64) {
 	}
 }
 
-// number is how many entries there are, with or without bytes.
+// number returns the counter of the entries without bytes if bare is set, and otherwise of those with bytes.
 func (x *index) number(bare bool) *atomic.Int64 {
 	if bare {
 		return &x.bare
@@ -196,10 +196,10 @@ func (x *index) account(s *segment) {
 	}
 }
 
-// Digest hashes the replicated state: the floor, and of every entry above it everything but Fetched
-// and Accessed, and with tombstones the key's length. It is equal on replicas that applied the same
-// changes, in whatever order their indexes have them. It goes through the whole index, and means
-// nothing if changes are applied meanwhile.
+// Digest hashes the replicated state: the floor, and all entries above it. It leaves out Fetched and Accessed and,
+// with tombstones, the key's length. Replicas that applied the same changes have the same digest, whatever the
+// order of their entries. Digest scans the whole index, and its result is meaningless if changes are applied
+// meanwhile.
 func (x *index) Digest() uint64 {
 	var b [entryLen]byte
 	floor := x.floor.Load()
@@ -215,7 +215,7 @@ func (x *index) Digest() uint64 {
 			e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
 		}
 		e.encode(&b)
-		sum += xxh3.Hash(b[:entryLen-4]) // used is last
+		sum += xxh3.Hash(b[:entryLen-4]) // leaves out used, the last field
 	})
 	return sum
 }

@@ -26,7 +26,7 @@ type Where string
 
 // Places of bytes.
 const (
-	Nowhere  Where = ""         // there are none to look for
+	Nowhere  Where = ""         // the key has no bytes to look for
 	InMemory Where = "memory"   // in this process
 	Queued   Where = "staged"   // in the write-behind queue
 	InHot    Where = "hot"      // in the hot cache
@@ -37,7 +37,7 @@ const (
 
 // KeyInfo describes a key on a replica, for operators.
 type KeyInfo struct {
-	Item  attune.Item // as indexed, without Value; with Present and Freed all of it, else the Version at most
+	Item  attune.Item // as indexed, without Value; unless State is Present or Freed, at most Version is set
 	State State
 	Bytes Where
 	Err   error // why Bytes is Unknown
@@ -52,7 +52,7 @@ func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
 	}
 	rec, err := r.backend.Get(ctx, key, nil)
 	switch {
-	case err == nil && r.wrote(&l.Item, &rec):
+	case err == nil && r.matchesItem(&l.Item, &rec):
 		l.Bytes = InStore
 		if r.memory != nil {
 			l.Bytes = InMemory
@@ -89,7 +89,7 @@ func (r *Replica) inspectIndex(key attune.Key) KeyInfo {
 	switch {
 	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
 		l.Bytes = Queued
-	case r.isHot(&l.Item, key.Hash):
+	case r.loadHot(&l.Item, key.Hash):
 		l.Bytes = InHot
 	}
 	l.Item.Value = nil

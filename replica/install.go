@@ -18,8 +18,8 @@ import (
 //
 //	entry: 16 hash  8 version  8 stored  8 cas  8 meta  4 flags  4 size  4 used
 //
-// Counts are of a block, so that a reader allocates for data it has read, never for a claimed
-// length. Nothing depends on how the index is divided.
+// Each block has its own count, so that a reader allocates for data it has read, never for a claimed length.
+// Nothing depends on how the index is divided.
 const (
 	indexFormat = 1
 	entryLen    = 60
@@ -30,7 +30,7 @@ const (
 	maxValue = 128 << 20
 )
 
-// flatEntry is an entry as a snapshot has it.
+// flatEntry is an entry in the form that a snapshot stores.
 type flatEntry struct {
 	hash              attune.KeyHash
 	version, stored   attune.Version
@@ -71,7 +71,7 @@ func (e *flatEntry) encode(b *[entryLen]byte) {
 	le.PutUint32(b[56:], e.used)
 }
 
-// decode accepts tombstones only if tombs is set.
+// decode parses and validates an entry. It accepts tombstones only if tombs is set.
 func (e *flatEntry) decode(b *[entryLen]byte, tombs bool) error {
 	*e = flatEntry{
 		hash:    attune.KeyHash{le.Uint64(b[0:]), le.Uint64(b[8:])},
@@ -107,17 +107,17 @@ func (e *flatEntry) decode(b *[entryLen]byte, tombs bool) error {
 	return nil
 }
 
-// Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads
-// no byte more. To readers that is atomic, after all was read and verified; until then, and if it
-// fails, nothing changes.
+// Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads nothing beyond
+// it. Readers see the replacement atomically, after the whole snapshot was read and verified; until then, and if
+// Install fails, nothing changes.
 //
-// The index must be newer than every change applied here: a log's snapshot is. Bytes stay, in the
-// backend and its queue, and are served where the new index names their version; AwaitStored ends as it
-// would have. A [kvadapter.Memory] loses all others, which nothing would ever
-// remove. An open IndexSnapshot is not affected.
+// The new index must be newer than every change applied here, as a log's snapshot is. Bytes stay in the backend and
+// its queue, and are served if the new index names their version; pending calls of AwaitStored are not affected. A
+// [kvadapter.Memory] frees all other bytes, as nothing else would ever remove them. An open IndexSnapshot is not
+// affected.
 //
-// Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's;
-// [io.ErrUnexpectedEOF] if it ended early.
+// Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's; [io.ErrUnexpectedEOF] if the stream ends
+// early.
 func (r *Replica) Install(rd io.Reader) error {
 	in, err := r.Prepare(rd)
 	if err == nil {
@@ -221,8 +221,8 @@ func (x *index) add(b *[entryLen]byte, now uint64) error {
 	return nil
 }
 
-// Swap is the rest of Install, once for an index. It is quick except for a [kvadapter.Memory] that
-// has many records.
+// Swap completes Install, and may be called only once for each Prepared. It is quick except for a
+// [kvadapter.Memory] that has many records.
 func (r *Replica) Swap(in *Prepared) {
 	r.swapping.Lock()
 	defer r.swapping.Unlock()
@@ -238,11 +238,11 @@ func (r *Replica) Swap(in *Prepared) {
 	r.compactAll()
 	r.watchers.lose()
 	r.cleaner.indexReplaced()
-	r.use.nearlyFull.Store(false) // the new entries have no uses, so they are requested again
+	r.use.nearlyFull.Store(false) // the new entries have no use counts: request them from peers again
 	r.checkFull()
 }
 
-// swap takes the entries of in, and leaves it the former ones. All segments are locked.
+// swap moves the entries of in to x, and the former entries of x to in. The caller has locked all segments.
 func (x *index) swap(in *index) {
 	for i := range x.segs {
 		s, t := &x.segs[i], &in.segs[i]

@@ -60,17 +60,18 @@ func (x *index) release(h *kvadapter.Handle) {
 	}
 }
 
-// compact is called after a change, without a lock of the index.
+// compact lets an in-process backend compact some of its memory, and reports whether more is to be done. Call it
+// after a change, without holding a lock of the index.
 func (x *index) compact() (more bool) { return x.memory != nil && x.memory.Compact() }
 
-// compactAll is called after many.
+// compactAll calls compact until nothing is left to do. Call it after many changes.
 func (x *index) compactAll() {
 	for x.compact() {
 	}
 }
 
-// textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no
-// record. current reports whether there is one, of the size that it names.
+// textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no record.
+// current reports whether the record exists and has the size that the entry names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
 	h := *x.segment(e.hash).handle(e)
 	if h == 0 {
@@ -107,8 +108,8 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	return text, x.memory.Read(e.record, text[len(text):])
 }
 
-// scanMemory is scan by the index. It copies the hashes of a segment first, as removals move entries,
-// which would be listed twice.
+// scanMemory implements scan for a backend in this process, by walking the index. It copies the hashes of a segment
+// first: removals move entries, which would otherwise be listed twice.
 func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	var hashes []attune.KeyHash
 	var buf []byte

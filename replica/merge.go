@@ -25,7 +25,7 @@ func MarkOf(v attune.Version, evicted bool) Mark {
 // Version is the version of the entry, or of the evicted item.
 func (m Mark) Version() attune.Version { return attune.Version(m &^ markEvicted) }
 
-// Evicted reports whether it is the mark of a version that was evicted.
+// Evicted reports whether m is the mark of a version that was evicted.
 func (m Mark) Evicted() bool { return m&markEvicted != 0 }
 
 // Newer reports whether m wins over o: by version, and at equal versions an eviction wins.
@@ -33,7 +33,7 @@ func (m Mark) Newer(o Mark) bool {
 	return bits.RotateLeft64(uint64(m), 1) > bits.RotateLeft64(uint64(o), 1)
 }
 
-// mark is that of e, zero if there is no such entry or it is flushed.
+// mark returns the mark of e, or zero if e is nil or flushed.
 func (e *entry) mark(floor attune.Version) Mark {
 	if e == nil || e.version <= floor {
 		return 0
@@ -45,8 +45,8 @@ func (e *entry) mark(floor attune.Version) Mark {
 // word that picks the slot.
 func key64(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 
-// evicts reports whether c is the eviction of exactly one version. It is no write: it removes the
-// item only where that version is the newest.
+// evicts reports whether c is the eviction of exactly one version. An eviction is not a write: it removes the item
+// only where that version is the newest.
 func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == c.Prior }
 
 // Merge is Apply for an engine whose replicas see changes in different orders, and needs
@@ -56,10 +56,10 @@ func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == 
 // version, and leaves a tombstone. Nothing that a flush or the horizon of
 // [Replica.SetCollected] deleted comes back.
 //
-// With guard, for changes decided here, also c.Prior must hold, as for Apply: a tombstone counts as
-// none, an expired one by its version, and an eviction is for a live version only. A change that
-// keeps bytes which were freed since is refused too: by now, it would be decided differently.
-// Without guard, for changes from peers, Prior only indicates whether it is an eviction.
+// guard is set for changes decided on this replica. Then c.Prior must also hold, as for Apply: a tombstone counts
+// as no item, an expired item counts with its version, and an eviction applies only to a live version. A change
+// that keeps bytes which were freed meanwhile is refused too: by now, it would be decided differently. For changes
+// from peers guard is false, and Prior only indicates whether the change is an eviction.
 //
 // at is the time since [Options.Start], for recency and statistics, so that a caller with many
 // changes reads the clock once.
@@ -67,9 +67,9 @@ func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == 
 // was and is are the entry's mark before and after, equal if nothing was applied; a flushed entry
 // has none.
 //
-// An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted:
-// reading it is [ErrGone], and [Replica.Restore] brings the bytes. As to bytes, err and AwaitStored all
-// is as with Apply.
+// An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted: reading it returns
+// [ErrGone], and [Replica.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
+// Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is Mark, applied bool, err error) {
 	defer r.compact()
 	s := r.segment(c.Key.Hash)
@@ -106,7 +106,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	}
 	if !r.wins(guarded, is, e, was, guard) || (e == nil && r.superseded(c)) {
 		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
-			// A touch of it has won, which arrived earlier.
+			// A touch of this value arrived earlier and has won, but the entry still lacks the bytes.
 			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
 		}
 		return was, was, false, err
@@ -127,12 +127,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	}
 
 	carries := !c.Item.Deleted && r.carries(&c.Item)
-	had := e != nil && !e.bare() // bytes
+	had := e != nil && !e.bare() // the old entry had bytes
 	keeps := had && !c.Item.Deleted && !carries && s.storedOf(e) == c.Item.Stored && e.size() == c.Item.Size
 	keyLen := len(c.Key.Text)
 	added, bare := e == nil, false
 	var kept uint64
-	var footprint int64 // before the change
+	var footprint int64 // of the item before the change
 	switch {
 	case added:
 		e = s.insert(c.Key.Hash)
@@ -142,7 +142,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		bare = e.bare()
 		r.countSize(s, e, -1)
 		if had && !keeps {
-			s.end(e, r.dead(e, now) || (ruled && r.rules.hides(s, e, c.Key.Text)), is.Evicted())
+			s.countRemoval(e, r.dead(e, now) || (ruled && r.rules.hides(s, e, c.Key.Text)), is.Evicted())
 		}
 		if had {
 			footprint = r.footprint(e)
@@ -206,8 +206,8 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	return was, is, true, err
 }
 
-// wins reports whether c, whose mark is to, may be merged over e, whose mark is
-// was: 0 for one that counts as none.
+// wins reports whether c, whose mark is to, may be merged over e, whose mark is was. was is 0 if e counts as
+// absent.
 func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool) bool {
 	v, horizon := c.Item.Version, attune.Version(r.collected.Load())
 	switch {
@@ -235,7 +235,7 @@ func (r *Replica) wins(c *attune.Change, to Mark, e *entry, was Mark, guard bool
 	}
 }
 
-// Held is an entry as it goes to a peer.
+// Held is an entry in the form in which it is sent to a peer.
 type Held struct {
 	Key  attune.Key  // without a Text unless the backend has and returns it
 	Item attune.Item // Deleted for a tombstone; without a Value if unavailable
@@ -256,7 +256,7 @@ func (h Held) Change() attune.Change {
 // valid until fn returns; a Value of [kvadapter.Large] or more is shared and must not be modified.
 // fn must not call r. Fetch returns buf, for the next call.
 //
-// key is of h[0] the highest byte, and of h[1] all others.
+// key is a short form of a hash h: the highest byte of h[0], followed by the lower seven bytes of h[1].
 func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 	s := &r.segs[key>>56]
 	s.mu.Lock()

@@ -9,14 +9,14 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Miniature is a cache without values that evicts as a [Replica] does, for simulations with a sample of the keys. The
-// caller gives its keys small numbers, and passes the time in unix milliseconds. The zero value has no room. It is used
-// by one goroutine at a time.
+// Miniature is a cache without values that evicts as a [Replica] does, for simulations with a sample of the keys.
+// The caller gives its keys small numbers, and passes the time in unix milliseconds. The zero value has a limit of
+// 0, and stores nothing. It is used by one goroutine at a time.
 type Miniature struct {
 	policy      Eviction
 	limit, used int64 // bytes
 
-	entries   []entry // dense; the size of an entry is its whole memory, and its record the number of its key
+	entries   []entry // dense; an entry's size is the item's whole memory, its record the key's number
 	positions []int32 // by the number of a key: its position in entries plus 1, or 0
 	use       use
 	ghosts    ghosts
@@ -24,7 +24,7 @@ type Miniature struct {
 	random    rand.PCG
 
 	soonest    uint64 // no item expires earlier
-	nextSearch uint64 // for expired items
+	nextSearch uint64 // the earliest time of the next search for expired items
 }
 
 // miniVictim is an item as it was when it was selected.
@@ -34,7 +34,8 @@ type miniVictim struct {
 	worth  float32
 }
 
-// MiniatureKeyBytes is the most memory that a [Miniature] needs for each key, and MiniatureBytes what it needs besides.
+// MiniatureKeyBytes is the most memory that a [Miniature] needs for each key, and MiniatureBytes is its fixed
+// overhead.
 const (
 	MiniatureKeyBytes = (entrySize+4)*5/4 + 2*ghostsPerItem // slices grow by a quarter
 	MiniatureBytes    = int64(unsafe.Sizeof(Miniature{}) + unsafe.Sizeof(forecast{}))
@@ -64,26 +65,26 @@ func (m *Miniature) find(number int) *entry {
 // Has reports whether a key has a live item. That does not count as a use.
 func (m *Miniature) Has(number int, now int64) bool {
 	e := m.find(number)
-	return e != nil && !e.expired(since(now))
+	return e != nil && !e.expired(entryTime(now))
 }
 
 // Read is Has, and counts as a use.
 func (m *Miniature) Read(number int, now int64) (hit bool) {
 	hit = m.Has(number, now)
 	if hit {
-		m.use.note(m.find(number), since(now))
+		m.use.note(m.find(number), entryTime(now))
 	}
 	return hit
 }
 
-// Store writes an item that takes so many bytes, and evicts others for it. hash identifies the key also after its
-// number was given to another. expires is in unix milliseconds; 0 is never.
+// Store writes an item of the given size in bytes, and evicts others to make it fit. hash identifies the key even
+// after its number was given to another key. expires is in unix milliseconds; 0 is never.
 func (m *Miniature) Store(number int, hash uint64, bytes int, expires, now int64) {
 	if int64(bytes) > min(m.limit, sizeMask) {
 		m.Delete(number, now)
 		return
 	}
-	at := since(now)
+	at := entryTime(now)
 	e := m.find(number)
 	if e == nil {
 		e = m.insert(number, hash, at)
@@ -127,7 +128,7 @@ func (m *Miniature) Touch(number int, expires, now int64) {
 func (m *Miniature) setExpiry(e *entry, expires int64) {
 	e.meta &= 1<<timeShift - 1
 	if expires != 0 {
-		e.meta |= since(expires) << timeShift
+		e.meta |= entryTime(expires) << timeShift
 		m.soonest = min(m.soonest, e.expires())
 	}
 }
@@ -135,7 +136,7 @@ func (m *Miniature) setExpiry(e *entry, expires int64) {
 // Delete removes the item of a key, if it has one.
 func (m *Miniature) Delete(number int, now int64) {
 	if e := m.find(number); e != nil {
-		m.remove(e, since(now))
+		m.remove(e, entryTime(now))
 	}
 }
 
@@ -155,8 +156,8 @@ func (m *Miniature) remove(e *entry, at uint64) {
 	m.entries = m.entries[:last]
 }
 
-// evictToFit takes one step towards the limit: it removes expired items, selects victims, or evicts one of them. The
-// item of the key spare is no victim.
+// evictToFit takes one step towards the limit: it removes expired items, selects victims, or evicts one of them.
+// The item of the key spare is never evicted.
 func (m *Miniature) evictToFit(spare int, at uint64) {
 	switch {
 	case m.soonest <= at && m.nextSearch <= at:
@@ -216,7 +217,8 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 	}
 }
 
-// rank adds v to the victims, unless there are so many of less worth.
+// rank inserts v into the victims, in order of worth. The list keeps the items of least worth, and most limits its
+// length.
 func (m *Miniature) rank(v miniVictim, most int) {
 	if len(m.victims) == most {
 		if v.worth >= m.victims[0].worth {

@@ -7,10 +7,11 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// For nearly all items the stored version and the cas equal the version, and the entry has only that. For
-// the others, such as after a touch, the segment has an origin. Its list is dense, as that of the entries.
+// For nearly all items the stored version and the cas equal the version, and the entry stores only the version. For
+// other items, such as after a touch, the segment also stores an origin. The list of origins is dense, like the
+// list of entries.
 
-// origin has the fields of an item that its entry may have no room for.
+// origin holds the fields of an item that do not fit into its entry.
 type origin struct {
 	stored attune.Version
 	cas    uint64
@@ -31,7 +32,7 @@ func (s *segment) originOf(e *entry) origin {
 	return origin{stored: e.version, cas: uint64(e.version), flags: e.flagsOrOrigin}
 }
 
-// storedOf returns the version that wrote the bytes of an entry which is no tombstone.
+// storedOf returns the version that wrote the bytes of e, which must not be a tombstone.
 func (s *segment) storedOf(e *entry) attune.Version {
 	if e.hasOrigin() {
 		return s.origins[e.flagsOrOrigin].stored
@@ -39,7 +40,7 @@ func (s *segment) storedOf(e *entry) attune.Version {
 	return e.version
 }
 
-// setOrigin sets the fields of an entry of s that has its version.
+// setOrigin sets the stored version, the cas and the flags of e, an entry of s. e.version must be set already.
 func (s *segment) setOrigin(e *entry, o origin) {
 	switch {
 	case o.stored == e.version && o.cas == uint64(e.version):
@@ -81,7 +82,7 @@ func (s *segment) removeOrigin(e *entry) {
 // spareOrigins keeps a short list from being replaced as it grows and shrinks.
 const spareOrigins = 4
 
-// resized returns a copy of a list, with room for a quarter more.
+// resized returns a copy of a list, with capacity for a quarter more.
 func resized(origins []origin) []origin {
 	n := len(origins)
 	return append(slices.Grow([]origin(nil), n+n/4+1), origins...)
@@ -97,13 +98,14 @@ func (s *segment) item(e *entry) attune.Item {
 	return it
 }
 
+// full returns the item of an entry as indexed, without Value, even if its bytes were freed.
 func (s *segment) full(e *entry) (it attune.Item) {
 	s.fill(e, &it)
 	return it
 }
 
-// fill is full in place, and leaves Value alone. A copy of an Item that was just written stalls the
-// processor.
+// fill is like full, but writes into it, and leaves Value alone. That avoids copying an Item that was just written,
+// which stalls the processor.
 func (s *segment) fill(e *entry, it *attune.Item) {
 	it.Size, it.Flags = e.size(), e.flagsOrOrigin
 	it.Version, it.Stored, it.CAS = e.version, e.version, uint64(e.version)
@@ -125,7 +127,7 @@ func (s *segment) set(e *entry, it *attune.Item, keyLen int) {
 	e.sized = e.sized&^sizeMask | uint32(it.Size)&sizeMask
 	e.meta = e.meta&(usedMask<<usedShift|metaFetched) | uint64(keyLen&0xff)<<keyShift
 	if it.Expires != 0 {
-		e.meta |= since(it.Expires) << timeShift
+		e.meta |= entryTime(it.Expires) << timeShift
 	}
 	if it.Stale {
 		e.meta |= metaStale

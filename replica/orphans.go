@@ -16,16 +16,17 @@ import (
 )
 
 const (
-	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A sweep needs
-	// minOrphans of them, and 1/orphanShare of all items.
+	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A sweep begins once their number
+	// reaches both minOrphans and 1/orphanShare of all items.
 	orphanMinTTL = uint64(10 * time.Minute / time.Millisecond)
 	minOrphans   = 10_000
 	orphanShare  = 8
 	// orphanMinAge is the minimum age for deleting a record unknown to the index: another controller
 	// with the same servers may know it already.
 	orphanMinAge = uint64(time.Minute / time.Millisecond)
-	// minCleanupPause is how long after one sweep the next begins, at least and, if they find
-	// nothing, at most; and cleanupShare times as long as it took. A flush does not wait.
+	// The pause between two sweeps is at least minCleanupPause, and doubles up to maxCleanupPause while sweeps find
+	// nothing. It is also at least cleanupShare times the duration of the last sweep. A sweep after a flush does
+	// not wait.
 	minCleanupPause = 10 * time.Second
 	maxCleanupPause = 10 * time.Minute
 	cleanupShare    = 10
@@ -33,21 +34,21 @@ const (
 	// A sweep pauses for sweepPause after every sweepChunk records, to limit the load on the backend.
 	sweepChunk = 1024
 	sweepPause = 5 * time.Millisecond
-	// reclaimQueue is how many keys may wait for their bytes to be deleted from a durable backend. More
-	// are found by a sweep, sweepAgain after the last at the earliest.
+	// reclaimQueue is how many keys may wait for their bytes to be deleted from a durable backend. Further keys are
+	// found by a sweep, which begins no earlier than sweepAgain after the previous one.
 	reclaimQueue = 1 << 20
 	sweepAgain   = time.Minute
-	// reclaimRetry is the pause after a failure. The next sweep finds the records that it left.
+	// reclaimRetry is the pause after a failure. The next sweep finds the records that the failure left behind.
 	reclaimRetry = 10 * time.Second
 )
 
 // cleaner deletes orphaned records, which the index does not name, from a backend outside this process.
 //
-// A durable backend would keep them for ever. It finds a record by its hash, so each is deleted when
-// its entry goes, and a sweep finds those that were missed.
+// A durable backend would keep them for ever. It finds a record by its hash, so each record is deleted when its
+// entry is removed, and a sweep finds those that were missed.
 //
-// A [kvadapter.Expirer] keeps some for long or for ever: flushed and evicted ones, failed deletions,
-// and those of an earlier run. Finding them requires listing all keys, so a sweep needs a trigger: a
+// A [kvadapter.Expirer] keeps some orphans for long or for ever: the records of flushed and evicted items, of
+// failed deletions, and of an earlier run. Finding them requires listing all keys, so a sweep needs a trigger: a
 // flush, a full backend, or many orphans.
 type cleaner struct {
 	backend kvadapter.Backend
@@ -57,16 +58,16 @@ type cleaner struct {
 	saving  func() bool // a Save is open
 
 	// For a durable backend.
-	dropped  *droppedKeys // nil for any other
+	dropped  *droppedKeys // nil for any other backend
 	missed   atomic.Bool  // orphans may exist that are not in dropped
-	lastSize int64        // of keys and values, at the last call of shrink
+	lastSize int64        // bytes of keys and values at the last call of shrink
 
 	// For an Expirer.
 	orphaned chan struct{} // capacity 1: triggers a sweep
-	flushed  chan struct{} // the same, which does not wait
+	flushed  chan struct{} // capacity 1: triggers a sweep without the pause
 	orphans  atomic.Int64  // records left behind since the last sweep
-	full     atomic.Bool   // the backend had no room since then
-	purged   atomic.Uint64 // the newest rule that was removed: no older record is unknown to the index
+	full     atomic.Bool   // the backend has run out of space since the last sweep
+	purged   atomic.Uint64 // version of the newest removed rule; unnamed records up to it are orphans
 }
 
 func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
@@ -74,7 +75,7 @@ func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehi
 	c.orphaned, c.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
 	if _, durable := b.(kvadapter.Syncer); durable {
 		c.dropped = &droppedKeys{added: make(chan struct{}, 1)}
-		c.missed.Store(true) // by an earlier run
+		c.missed.Store(true) // an earlier run may have left orphans
 	}
 }
 
@@ -86,8 +87,8 @@ func (c *cleaner) orphan(h attune.KeyHash, until uint64) {
 	}
 }
 
-// stored notes that a durable backend has stored the record of a key. If the item was evicted while that
-// was queued, delete has passed over it.
+// stored notes that a durable backend has stored the record of a key. If the item was evicted while its record was
+// queued, delete has skipped the record, so it is an orphan now.
 func (c *cleaner) stored(h attune.KeyHash) {
 	if c.dropped == nil {
 		return
@@ -128,7 +129,7 @@ func (c *cleaner) indexReplaced() {
 	wake(c.flushed)
 }
 
-// runDurable is [Replica.Reclaim].
+// runDurable implements [Replica.Reclaim].
 func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
 	again := time.NewTimer(0)
 	defer again.Stop()
@@ -191,17 +192,17 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 	}
 }
 
-// sweepExpirer deletes the orphaned records of an Expirer; n is their number. Foreign items stay, and so
-// do records of another cluster's generation, unless the backend is full of them and none is new: then
-// they are of an earlier run. Errors: the backend's, the cause of ctx; [ErrSaving], as a Save may need
-// them.
+// sweepExpirer deletes the orphaned records of an Expirer; n is their number. Items of other programs stay. Records
+// of another generation stay too, unless the backend is full of them and none was written since this replica
+// started: then they are left from an earlier run. Errors: the backend's, the cause of ctx; [ErrSaving], as an open
+// Save may need the records.
 func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 	if err := c.noSave(ctx); err != nil {
 		return 0, err
 	}
 	c.orphans.Store(0)
 	gen, full, old, shared := c.index.gen, c.full.Swap(false), false, false
-	began, young := since(c.clock.began), c.clock.reached()-min(c.clock.reached(), orphanMinAge)
+	began, young := entryTime(c.clock.began), c.clock.reached()-min(c.clock.reached(), orphanMinAge)
 	n, err = c.sweep(ctx, func(stamp kvadapter.Stamp) bool {
 		at := uint64(stamp.Version) >> timeShift
 		if stamp.Gen != gen {
@@ -244,7 +245,7 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 	flush := func() {
 		deleted, err := c.delete(ctx, batch, permit)
 		n, failed, batch = n+deleted, cmp.Or(failed, err), batch[:0]
-		if c.dropped != nil { // they cannot wait for the end of a long sweep
+		if c.dropped != nil { // dropped keys cannot wait for the end of a long sweep
 			failed = cmp.Or(failed, c.deleteDropped(ctx, permit))
 		}
 	}

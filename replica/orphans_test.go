@@ -28,7 +28,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 		if err := k.Put(t.Context(), keyOf(r, "of another cluster"), other); err != nil {
 			t.Fatal(err)
 		}
-		r.Flush(attune.Version(since(now)<<timeShift) + 1)
+		r.Flush(attune.Version(entryTime(now)<<timeShift) + 1)
 		var writing sync.WaitGroup
 		for w := range 4 {
 			writing.Go(func() {
@@ -60,7 +60,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 func TestFlushedOnTheWay(t *testing.T) {
 	now := int64(1_800_000_000_000)
 	r, k := openExpirer(false, &now)
-	c := put(keyOf(r, "k"), attune.Version(since(now)<<timeShift), "value")
+	c := put(keyOf(r, "k"), attune.Version(entryTime(now)<<timeShift), "value")
 	r.HoldBytes()
 	if _, err := r.Apply(c); err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestCleanupOfAFullBackend(t *testing.T) {
 		k := newExpirer(func() int64 { return now })
 		r := Open(Options{Backend: k, Gen: 2})
 		defer r.Queue().Close()
-		before := since(r.began) - 1000
+		before := entryTime(r.began) - 1000
 		for i := range 10 {
 			stamp := kvadapter.Stamp{Gen: 1, Version: attune.Version(before << timeShift)}
 			if shared && i == 5 {

@@ -11,7 +11,7 @@ const walkChunk = 128
 type pass struct {
 	sync.Mutex
 	segment uint32
-	pos     uint32 // entries at and above it were visited; 0: the segment was not begun
+	pos     uint32 // entries at and above it were visited; 0 if the segment was not begun
 }
 
 // visitor is called under the lock of s with the entry at position i, which it may remove.
@@ -46,7 +46,7 @@ func (x *index) walkAll(visit visitor) {
 	}
 }
 
-// cycle continues an endless pass for n entries, or one round if that is less.
+// cycle advances a cyclic pass by n entries, but by no more than one round over the index.
 func (x *index) cycle(p *pass, n int, visit visitor) {
 	p.Lock()
 	defer p.Unlock()

@@ -8,22 +8,22 @@ import (
 )
 
 const (
-	// poolSteps is how often a pool is divided anew while as many bytes are added as its limit allows.
+	// A pool is divided anew whenever its members have grown by 1/poolSteps of its limit.
 	poolSteps = 256
-	// poolReserve is the part of a pool that is not lent. A replica that begins to grow uses it while the
-	// large ones evict.
+	// 1/poolReserve of a pool is held in reserve. A replica that begins to grow uses the reserve while the large
+	// ones evict.
 	poolReserve = 16
 )
 
-// Pool divides one memory limit among replicas by need. While there is room, any of them may use it. When
-// there is none, the largest evict down to a common level, which is at least an equal share. No replica
-// grows while the pool is over its limit, as a large one may lack the quorum to evict.
+// Pool divides one memory limit among replicas by need. While memory is free, any replica may use it. When the pool
+// is full, the largest replicas evict down to a common level, which is at least an equal share. No replica grows
+// while the pool is over its limit, as a large one may lack the quorum to evict.
 //
 // The zero value has no members. Its methods may be called concurrently.
 type Pool struct {
-	grown   atomic.Int64 // bytes, since the last division
-	step    atomic.Int64 // of grown, after which the next one is due
-	percent atomic.Int64 // of the limit that was in use at the last one
+	grown   atomic.Int64 // bytes added since the last division
+	step    atomic.Int64 // value of grown at which the next division is due
+	percent atomic.Int64 // percentage of the limit that was in use at the last division
 
 	mu      sync.Mutex // guards the rest; it may be taken under the lock of a segment
 	options PoolOptions
@@ -32,7 +32,7 @@ type Pool struct {
 
 // PoolOptions configure a [Pool].
 type PoolOptions struct {
-	Limit    int64 // bytes; 0 is none
+	Limit    int64 // bytes; 0 means no limit
 	MaxItem  int64 // bytes
 	Eviction Eviction
 }
@@ -40,14 +40,14 @@ type PoolOptions struct {
 // Member is a replica in a [Pool].
 type Member struct {
 	Replica *Replica
-	// Filling is set while it receives its items from a peer: its size is less than its need.
+	// Filling is set while the replica receives its items from a peer: its size is less than its need.
 	Filling bool
-	// Granted is the least [Replica.Offer] of the other replicas of its shard, and Fixed the share of one
-	// that has no pool. Both bound its limit, unless they are 0.
+	// Granted is the lowest [Replica.Offer] of the other replicas of the shard. Fixed is the memory share of a
+	// replica of the shard that has no pool. Each bounds this replica's limit, unless it is 0.
 	Granted, Fixed int64
 }
 
-// PoolCapacity returns the bytes that so many members of a full pool with that limit have together.
+// PoolCapacity returns the total bytes of the members of a full pool, given its limit and the number of members.
 func PoolCapacity(limit int64, members int) int64 {
 	if members > 1 {
 		return limit - limit/poolReserve
@@ -128,7 +128,7 @@ func lesser(limit, other int64) int64 { return min(limit, cmp.Or(other, limit)) 
 func (p *Pool) offerLevel(share int64) (level int64) {
 	o := &p.options
 	lent := o.Limit - o.Limit/poolReserve
-	least := min(2*o.MaxItem, o.Limit) // for the largest item, besides others
+	least := min(2*o.MaxItem, o.Limit) // space for the largest item alongside others
 	tooSmall := false
 	if o.Eviction == None || len(p.claims) == 1 {
 		level = o.Limit
@@ -141,13 +141,13 @@ func (p *Pool) offerLevel(share int64) (level int64) {
 		p.claims[i].offer = level
 	}
 	if tooSmall {
-		cutFullest(p.claims, lent)
+		shrinkFullest(p.claims, lent)
 	}
 	return level
 }
 
-// commonLevel returns the size at which claims that are cut to it take total bytes. If they take less, it is
-// the size to which the largest can grow.
+// commonLevel returns the cap at which the claims together take total bytes. If they take less without a cap, it
+// returns the size to which the largest can grow.
 func commonLevel(claims []claim, total int64) int64 {
 	slices.SortFunc(claims, func(a, b claim) int { return cmp.Compare(a.usage, b.usage) })
 	for i := range len(claims) - 1 {
@@ -160,10 +160,10 @@ func commonLevel(claims []claim, total int64) int64 {
 	return total
 }
 
-// cutFullest lowers some offers until the claims take total bytes. It is for a pool in which single items
-// may be larger than a share: a common level would evict all of these at once. Keys are spread evenly,
-// so the replicas with the most items have the oldest.
-func cutFullest(claims []claim, total int64) {
+// shrinkFullest lowers some offers until the claims take total bytes. It is for a pool in which single items may be
+// larger than a share: a common level would evict all of these at once. Keys are spread evenly, so the replicas
+// with the most items have the oldest items.
+func shrinkFullest(claims []claim, total int64) {
 	excess := -total
 	for i := range claims {
 		excess += min(claims[i].usage, claims[i].offer)
@@ -174,10 +174,10 @@ func cutFullest(claims []claim, total int64) {
 		size := min(c.usage, c.offer)
 		cut := min(excess, size/4)
 		c.offer = size - cut
-		excess -= max(cut, size/c.items) // it evicts an item at least
+		excess -= max(cut, size/c.items) // the replica evicts at least one item
 	}
 }
 
-// Offer is the limit that its [Pool] would give the replica by the memory of this controller alone; 0 is
-// none. The other replicas of the shard need it, as they decide evictions, too.
+// Offer returns the limit that the replica's [Pool] would give it, considering only the memory of this controller;
+// 0 means no limit. The other replicas of the shard need it, as they decide evictions, too.
 func (r *Replica) Offer() int64 { return r.offer.Load() }

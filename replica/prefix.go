@@ -10,16 +10,16 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// A flush of a prefix is a rule: items whose key begins with the prefix, and whose bytes are not
-// newer than the rule, count as absent. It goes by the bytes, so that a touch on a replica that has
-// not received the rule does not save an item.
+// A flush of a prefix is a rule: items whose key begins with the prefix, and whose bytes are not newer than the
+// rule, count as absent. The rule is compared with the version of the bytes (Stored), so that a touch on a replica
+// that has not received the rule does not save an item.
 //
-// A rule is an index entry without bytes, written by an ordinary Change. So logs, states and
-// reconciliation carry it as they carry items. Its key is the prefix behind a secret, which no
-// client can name. The entry has the hash of that, and the length of the prefix as its flags; a
-// lookup hashes the beginning of its key for each length in use. Lookups by hash alone see no rules.
+// A rule is an index entry without bytes, written by an ordinary Change. So logs, states and reconciliation carry
+// it as they carry items. Its key is a secret followed by the prefix, so no client can name it. The entry has the
+// hash of that key, and the length of the prefix as its flags; a lookup hashes the beginning of its key for each
+// length in use. Lookups by hash alone see no rules.
 const (
-	// MaxPrefixes is how many rules a replica may have when it accepts another one.
+	// MaxPrefixes is the number of rules at which a replica rejects the flush of a further prefix.
 	MaxPrefixes = 100_000
 
 	// ruleStored and ruleCAS mark a rule. A client can choose a cas, but not a version.
@@ -30,9 +30,9 @@ const (
 
 // Errors of [Replica.PrefixRule].
 var (
-	// ErrPrefix: no retry can succeed.
+	// ErrPrefix means that the prefix is empty or too long. No retry can succeed.
 	ErrPrefix = fmt.Errorf("not executed: a prefix must have 1 to %d bytes", attune.MaxPrefix)
-	// ErrPrefixes: a retry succeeds once a [Purge] has removed rules.
+	// ErrPrefixes means that there are too many rules. A retry succeeds once a [Purge] has removed some.
 	ErrPrefixes = fmt.Errorf("not executed: the items of %d flushed prefixes are still being removed; retry later", MaxPrefixes)
 )
 
@@ -40,12 +40,12 @@ func isRule(it *attune.Item) bool {
 	return it.Stored == ruleStored && it.CAS == ruleCAS && it.Flags-1 < attune.MaxPrefix
 }
 
-// ruleSet is rules by their hashes.
+// ruleSet is a set of rules, indexed by their hashes.
 type ruleSet struct {
-	seed, secret uint64 // of the hash; before each prefix
+	seed, secret uint64 // the seed of the hash; the secret that precedes each prefix
 
 	all     map[attune.KeyHash]rule
-	lengths []uint8 // of their prefixes, ascending
+	lengths []uint8 // the prefix lengths in use, ascending
 	counts  [attune.MaxPrefix + 1]int32
 }
 
@@ -96,8 +96,8 @@ func (t *ruleSet) floor(text []byte) (v attune.Version) {
 	return v
 }
 
-// rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of
-// its own segment, and must not take those of the rules.
+// rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of its own segment,
+// and must not lock the segments that hold the entries of the rules.
 type rules struct {
 	// newest is at least the version of every rule, and 0 if there is none.
 	newest atomic.Uint64
@@ -107,7 +107,7 @@ type rules struct {
 
 	mu sync.RWMutex // guards the rest; taken under the lock of a segment
 	ruleSet
-	// intact: no rule or flushed item up to this version has arrived since the Purge last asked.
+	// intact is the version up to which no rule or flushed item has arrived since the last call of takeIntact.
 	intact attune.Version
 }
 
@@ -175,7 +175,7 @@ func (t *rules) len() int {
 	return len(t.all)
 }
 
-// floorOf is floor under the lock.
+// floorOf calls floor with the lock held.
 func (t *rules) floorOf(text []byte) attune.Version {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -193,8 +193,8 @@ func (t *rules) matches(s *segment, e *entry, text []byte) bool {
 	return mayHide && stored <= t.floorOf(text)
 }
 
-// guard returns c as it is to be compared with e, which may be nil: a decision on an absent
-// item holds for a flushed one. ok is false if c was decided or stamped before a rule for its key.
+// guard returns c as it is to be compared with e, which may be nil: a change that was decided on an absent item
+// also applies to a flushed item. ok is false if c was decided or stamped before a rule for its key.
 func (t *rules) guard(s *segment, c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
 	guarded = *c
 	if isRule(&c.Item) {

@@ -14,20 +14,20 @@ import (
 const (
 	// purgeBatch is how many removals the engine gets at a time.
 	purgeBatch = 256
-	// After a step a Purge pauses for purgeShare times its duration, and at least minPurgePause. While
-	// it makes no progress, the latter doubles up to maxPurgePause.
+	// After a step a Purge pauses for purgeShare times its duration, and at least minPurgePause. While it makes no
+	// progress, the minimum pause doubles up to maxPurgePause.
 	purgeShare    = 9
 	minPurgePause = time.Second
 	maxPurgePause = time.Minute
 )
 
-// Purge removes the items that rules have flushed, and then the rules. The index has no keys, so
-// it lists those of the backend: one pass serves all rules. Like eviction it only proposes.
+// Purge removes the items that rules have flushed, and then the rules. The index has only hashes, so a Purge lists
+// the keys of the backend: one pass serves all rules. Like eviction, it only proposes removals to the engine.
 //
-// A rule may go once the index has no entry that it could match. An entry whose key the backend
-// did not list could be any key, and keeps all newer rules.
+// A rule may be removed once the index has no entry that it could match. An entry whose key the backend did not
+// list could have any key, so it keeps all newer rules from being removed.
 //
-// With tombstones, replicas receive the removals in any order. So it takes two horizons:
+// With tombstones, replicas receive the removals in any order. So removing a rule takes two GC horizons:
 //
 //  1. A horizon passes the rule. All replicas have it, and touch no flushed item any more.
 //  2. At a later time T the index here has no entry that the rule could match.
@@ -35,19 +35,19 @@ const (
 //     these brought a flushed item back, it continues at 2.
 type Purge struct {
 	Replica *Replica
-	// Remove has the engine remove exactly version Prior of each key, and returns when that is
-	// applied here, or has failed.
+	// Remove asks the engine to remove exactly version Prior of each key, and returns when the removals are applied
+	// here, or have failed.
 	Remove func(ctx context.Context, removals []attune.Change)
-	// Active reports whether it is for this replica to purge now.
+	// Active reports whether this replica is responsible for purging now.
 	Active func() bool
-	// MayEvict reports whether items may be evicted because the backend here has lost them. That is
-	// done only when they keep half of [MaxPrefixes] rules, and never over a durable backend.
+	// MayEvict reports whether items may be evicted because the backend here has lost them. That is done only when
+	// at least half of [MaxPrefixes] rules remain, and never over a durable backend.
 	MayEvict func() bool
 	// Now is the engine's clock, in unix milliseconds.
 	Now func() int64
 
 	clean attune.Version // rules up to it match no entry here
-	// Rules up to due may be removed when the horizon is beyond after: T above.
+	// Rules up to due may be removed when the horizon is beyond after, which is the time T above.
 	due, after attune.Version
 }
 
@@ -87,7 +87,7 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 // Errors: those of [Replica.Keys].
 func (p *Purge) Step(ctx context.Context) (err error) {
 	r := p.Replica
-	horizon := r.Collected() // first: all that it covers has arrived by the time of recheck
+	horizon := r.Collected() // read first: all changes up to it have arrived by the time of recheck
 	p.recheck()
 	if newest := attune.Version(r.rules.newest.Load()); p.clean < newest {
 		var listed []uint64
@@ -102,7 +102,7 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 		p.remove(ctx, r.rules.removals(p.clean))
 	case horizon > p.after:
 		p.remove(ctx, r.rules.removals(p.due))
-		p.due, p.after = min(p.clean, horizon), attune.Version(since(p.Now())+1)<<timeShift
+		p.due, p.after = min(p.clean, horizon), attune.Version(entryTime(p.Now())+1)<<timeShift
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Version) attune.Version {
 	r := p.Replica
 	evict := !r.Durable() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
-	clean, now := newest, since(p.Now())
+	clean, now := newest, entryTime(p.Now())
 	for round := new(pass); round.segment < segments; {
 		var lost []attune.Change
 		r.walk(round, walkChunk, func(s *segment, e *entry, _ uint32) {
@@ -182,7 +182,8 @@ func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Versi
 	return clean
 }
 
-// remove pauses after each full batch, for the writes of clients.
+// remove passes removals to the engine in batches. It pauses after each full batch, to leave time for the writes of
+// clients.
 func (p *Purge) remove(ctx context.Context, removals []attune.Change) {
 	for batch := range slices.Chunk(removals, purgeBatch) {
 		if ctx.Err() != nil || !p.Active() {

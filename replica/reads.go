@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Any replica may evict for all, so each needs the reads of its peers. Two formats carry them, in
-// little endian. A key is that of key64.
+// Any replica may decide an eviction for all replicas, so each needs the reads of its peers. Two formats carry
+// them, in little endian. A key is sent as key64 returns it.
 //
 //	reads, as they happen:   8 key
 //	the use of all items:    8 key  4 idle milliseconds  1 uses
@@ -21,12 +21,12 @@ const (
 	readLen = 8
 	useLen  = 8 + 4 + 1
 
-	// maxReadLog bounds the reads that wait to be taken, in bytes. Further ones are dropped, and
-	// reported if the item is read in a later round.
+	// maxReadLog bounds the reads that wait to be taken, in bytes. Further reads are dropped; such an item is
+	// reported again if it is read in a later round.
 	maxReadLog = 512 << 10
 )
 
-// readLog is the counted reads that peers do not have yet. Its lock is taken after that of a segment.
+// readLog holds the counted reads that peers do not have yet. Its lock is taken after that of a segment.
 type readLog struct {
 	enabled atomic.Bool
 	added   chan struct{} // signals that keys is not empty
@@ -49,8 +49,8 @@ func (l *readLog) add(h attune.KeyHash) {
 	}
 }
 
-// LogReads has the replica collect reads for its peers while it is nearly full. The result signals
-// that TakeReads has some.
+// LogReads makes the replica collect reads for its peers while it is nearly full. The returned channel signals that
+// TakeReads has reads to return.
 func (r *Replica) LogReads() <-chan struct{} {
 	r.reads.enabled.Store(true)
 	return r.reads.added
@@ -74,7 +74,7 @@ func (r *Replica) MergeReads(reads []byte) {
 	}
 }
 
-// withItem calls fn with the entry of a key64, if that has bytes.
+// withItem calls fn with the entry whose key64 is key, if that entry has bytes.
 func (x *index) withItem(key uint64, fn func(e *entry)) {
 	s := &x.segs[key>>56]
 	s.mu.Lock()
@@ -86,8 +86,8 @@ func (x *index) withItem(key uint64, fn func(e *entry)) {
 	}
 }
 
-// Filled signals that the replica has become nearly full, or has installed such an index. It has
-// missed the earlier reads of its peers, and needs their WriteUse.
+// Filled returns a channel that signals that the replica has become nearly full, or has installed a nearly full
+// index. The replica has missed the earlier reads of its peers, and needs the output of their WriteUse.
 func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
 
 // WriteUse writes how often and how recently the items were used. Errors: w's.
@@ -111,7 +111,7 @@ func (r *Replica) WriteUse(w io.Writer) error {
 	return nil
 }
 
-// MergeUse reads the WriteUse of a peer. Each item keeps the higher count, and the later of two uses.
+// MergeUse reads what WriteUse wrote on a peer. Each item keeps the higher use count, and the later time of use.
 // Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
 func (r *Replica) MergeUse(rd io.Reader) error {
 	src := bufio.NewReader(rd)
@@ -127,7 +127,7 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		now := r.now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
 		r.withItem(le.Uint64(b[:]), func(e *entry) {
-			// Without a use, the time here may be merely that of a state transfer.
+			// If the item was never used here, its time of use may merely be the time of a state transfer.
 			if e.uses() == 0 || (b[12] > 0 && used > e.usedAt()) {
 				e.use(used)
 			}

@@ -13,32 +13,31 @@ import (
 )
 
 const (
-	// A backend keeps bytes longer than an item lives, by an eighth of its time to live
-	// at least, and half of it at most: but by minGrace at least, and no more than two
-	// maxGrace, in powers of two of milliseconds: 1 s, and twice 35 minutes.
-	graceShare = 8
-	minGrace   = 10
-	maxGrace   = 21
+	// A backend keeps bytes beyond the expiry of their item, by an eighth to half of the time to live. That margin
+	// is at least 1<<minGraceShift milliseconds (1 s), and at most twice 1<<maxGraceShift milliseconds (twice 35
+	// minutes).
+	graceShare    = 8
+	minGraceShift = 10
+	maxGraceShift = 21
 	// orphanKeep is how long a backend keeps bytes that the index does not name when
 	// they are sent.
 	orphanKeep = time.Second
-	// renewQueue is how many renewals may wait, and renewBatch how many go together,
-	// at most renewPace after they were asked for; after a failure they are tried again
-	// every renewRetry.
+	// renewQueue is how many renewals may wait, and renewBatch how many are sent together. A renewal is sent at
+	// most renewPace after it was requested; after a failure it is retried every renewRetry.
 	renewQueue = 1 << 17
 	renewBatch = 512
 	renewPace  = 50 * time.Millisecond
 	renewRetry = time.Second
-	// usedTurn is the time, in powers of two of milliseconds, in which an item that is
-	// read from the hot cache counts as used in the backend once: about a minute.
-	usedTurn = 16
+	// An item that is read from the hot cache is touched in the backend once per 1<<touchPeriodShift milliseconds:
+	// about a minute.
+	touchPeriodShift = 16
 )
 
 // renewer sets the expiry of records in a [kvadapter.Expirer]: without expiry, the bytes of expired
 // items would evict those of live ones there. Records are sent with a TTL derived from the index,
 // which is renewed when an item's expiry is extended without new bytes.
 type renewer struct {
-	expirer kvadapter.Expirer // nil if the backend is none: then nothing expires
+	expirer kvadapter.Expirer // nil if the backend is not an Expirer: then no record expires
 	index   *index
 	clock   *clock
 	queue   *writebehind.Queue
@@ -56,9 +55,9 @@ func (k *renewer) init(b kvadapter.Backend, x *index, c *clock, q *writebehind.Q
 // forever means no expiry.
 const forever = math.MaxUint64
 
-// keptUntil is the time until which a backend is to keep e's bytes at least. It is later than the
-// expiry, so that a renewal may be late, as when the backend is unreachable for a while. And it
-// moves in steps, so that an item which is touched all the time is renewed once in a while.
+// keptUntil is the time until which a backend is to keep e's bytes at least. It is later than the expiry, so that a
+// renewal may be late, as when the backend is unreachable for a while. It advances in steps, so that an item which
+// is touched constantly is renewed only occasionally.
 //
 // It follows from the entry alone, so the TTL last sent need not be stored.
 func (e *entry) keptUntil() uint64 {
@@ -67,11 +66,11 @@ func (e *entry) keptUntil() uint64 {
 		return forever
 	}
 	ttl := x - min(x, uint64(e.version)>>timeShift)
-	grace := uint64(1) << min(max(bits.Len64(ttl/graceShare), minGrace), maxGrace)
+	grace := uint64(1) << min(max(bits.Len64(ttl/graceShare), minGraceShift), maxGraceShift)
 	return (x | (grace - 1)) + grace
 }
 
-// keep is how long from now the backend needs the bytes of e.
+// keep returns how long from now the backend must keep the bytes of e; 0 means for ever.
 func (k *renewer) keep(e *entry) time.Duration {
 	until := e.keptUntil()
 	if until == forever {
@@ -80,8 +79,8 @@ func (k *renewer) keep(e *entry) time.Duration {
 	return max(time.Duration(until-min(until, k.clock.reached()))*time.Millisecond, orphanKeep)
 }
 
-// overdue is how long after an item expired, in milliseconds, its bytes are not looked for
-// any more: less than minGrace, and more than clocks in this process differ by.
+// overdue is the time after an item's expiry, in milliseconds, from which its bytes are not read from the backend
+// any more. It is less than the smallest margin of keptUntil, and more than the clocks in this process differ by.
 const overdue = 1000
 
 // forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
@@ -90,12 +89,12 @@ func (k *renewer) forgotten(e *entry) bool {
 	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
 }
 
-// keepOf is how long from now the backend needs the record of w.
+// keepOf returns how long from now the backend must keep the record of w.
 func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 	if k.expirer == nil || w.Delete {
 		return 0
 	}
-	e := k.index.lookup(s, w.Key.Hash) // none, if it was flushed meanwhile
+	e := k.index.lookup(s, w.Key.Hash) // nil if the item was flushed meanwhile
 	if e == nil || e.bare() || s.storedOf(e) != w.Record.Stamp.Version {
 		return orphanKeep
 	}
@@ -111,11 +110,11 @@ func (k *renewer) renew(key attune.Key) {
 	}
 }
 
-// used touches, now and then, an item in the backend that is read from the cache here: else the
-// backend would evict it as unused. e is the entry before the read.
+// used occasionally touches an item in the backend that is read from the hot cache. Otherwise the backend would
+// evict it as unused. e is the entry before the read.
 func (k *renewer) used(key attune.Key, e *entry) {
-	turn := key.Hash[1] & (1<<usedTurn - 1) // not all at once
-	if (k.clock.now()+turn)>>usedTurn != (e.usedAt()+turn)>>usedTurn {
+	turn := key.Hash[1] & (1<<touchPeriodShift - 1) // spreads the touches of different keys over the period
+	if (k.clock.now()+turn)>>touchPeriodShift != (e.usedAt()+turn)>>touchPeriodShift {
 		k.renew(key)
 	}
 }
@@ -183,8 +182,8 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 	return all
 }
 
-// outdated reports whether the item now needs a longer TTL than n set: n may have overwritten that
-// of a concurrent write.
+// outdated reports whether the item now needs a longer TTL than n set: n may have overwritten the TTL of a
+// concurrent write.
 func (k *renewer) outdated(n *renewal) bool {
 	s := k.index.segment(n.key.Hash)
 	s.mu.Lock()
@@ -193,8 +192,8 @@ func (k *renewer) outdated(n *renewal) bool {
 	return e != nil && !e.bare() && e.keptUntil() > n.until
 }
 
-// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if
-// that does not matter, as they are found anyway.
+// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if that does not
+// matter: the backend is not an Expirer, or e is flushed, so that a sweep finds the bytes anyway.
 func (k *renewer) orphanExpiry(e *entry) uint64 {
 	if k.expirer == nil || e.version <= k.index.Floor() {
 		return 0

@@ -100,7 +100,7 @@ func unchanged(it attune.Item) attune.Item {
 // take has r apply or merge a change that is stamped now.
 func (r *Replica) take(t *testing.T, c *attune.Change, now int64, counter int) {
 	t.Helper()
-	c.Stamp(attune.Version(since(now)<<timeShift) + attune.Version(counter))
+	c.Stamp(attune.Version(entryTime(now)<<timeShift) + attune.Version(counter))
 	var applied bool
 	var err error
 	if r.tombs {

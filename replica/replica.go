@@ -64,8 +64,8 @@ type Options struct {
 	// Tombstones keeps a tombstone for each removed item until Collect drops it. Changes are then
 	// made by Merge and MergeAll, which require it, and never by Apply.
 	Tombstones bool
-	// Budget bounds the write-behind queue; nil is a default one. Shares is the number of replicas that share
-	// it; 0 means 1.
+	// Budget bounds the write-behind queue; nil selects a default. Shares is the number of replicas that share it;
+	// 0 means 1.
 	Budget *budget.Budget
 	Shares int
 	// Start is the origin of the times passed to Merge and ApplyAt; zero means now.
@@ -77,30 +77,30 @@ type Options struct {
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
-	expirer kvadapter.Expirer   // backend, if it is one; else nil
-	syncer  kvadapter.Syncer    // the same
-	queue   *writebehind.Queue  // of a backend outside this process; else it stays empty
+	expirer kvadapter.Expirer   // backend if it is an Expirer; else nil
+	syncer  kvadapter.Syncer    // backend if it is a Syncer; else nil
+	queue   *writebehind.Queue  // stays empty if the backend is in this process
 	held    atomic.Bool         // see HoldBytes
-	hot     atomic.Pointer[hot] // nil for none
+	hot     atomic.Pointer[hot] // nil if there is no hot cache
 	renewer renewer
 	cleaner cleaner
-	// awaited is the keys whose values are not in a [kvadapter.Memory], though the index names them: a
-	// touch may arrive before the value that it keeps. Both replicas then have the same entry, so that
-	// reconciliation does not find the difference.
+	// awaited holds the keys whose values are not in a [kvadapter.Memory], though the index names them: a touch may
+	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
+	// not find the difference.
 	awaited keySet
 	// withoutValues is the result of WithoutValues.
 	withoutValues atomic.Int64
 
 	watchers  watchers
 	taps      []*Tap
-	limit     atomic.Int64         // of memory
-	most      atomic.Int64         // that limit can become; see setLimit
+	limit     atomic.Int64         // the memory limit, in bytes
+	most      atomic.Int64         // the largest value that limit can take; see setLimit
 	offer     atomic.Int64         // see Offer
-	pool      atomic.Pointer[Pool] // nil if the limit is its own
+	pool      atomic.Pointer[Pool] // nil if the replica does not share its limit
 	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
-	save         atomic.Pointer[Save] // the open one, or nil
+	save         atomic.Pointer[Save] // the open Save, or nil
 	swapping     sync.Mutex           // held by Swap
 
 	eviction atomic.Uint32 // an Eviction
@@ -108,7 +108,7 @@ type Replica struct {
 	reads    readLog
 	victims  victims
 
-	sweep   pass // of Dead and Free
+	sweep   pass // the position of Dead and Free
 	collect struct {
 		pass
 		horizon attune.Version // of this pass
@@ -186,8 +186,8 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 	return attune.Item{}, ErrBusy
 }
 
-// Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once.
-// It fills in a zero Item, which counts as read at the time used, unless that is zero.
+// Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once. It fills in
+// *it, which must be the zero Item. The item counts as read at the time used, unless used is zero.
 func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.Item) error {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
@@ -245,12 +245,12 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	case e.bare(), r.renewer.forgotten(e):
 		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see segment.item
 	case it.Value != nil:
-	case r.isHot(&it, key.Hash):
+	case r.loadHot(&it, key.Hash):
 		s.hotHits++
 		if bump {
 			r.renewer.used(key, e)
 		}
-	case got.Stored != 0 && got.Err == nil && r.wrote(&it, &got.Record):
+	case got.Stored != 0 && got.Err == nil && r.matchesItem(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
 		s.hotMisses++
 		if h := r.hot.Load(); bump && (it.Fetched || h.hasCapacity()) {
@@ -270,10 +270,10 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	return it, true, err
 }
 
-// isHot sets it's Value if it is in the hot cache.
-func (r *Replica) isHot(it *attune.Item, h attune.KeyHash) bool {
+// loadHot sets it.Value from the hot cache, and reports whether the cache has that version.
+func (r *Replica) loadHot(it *attune.Item, h attune.KeyHash) bool {
 	rec, ok := r.hot.Load().get(h)
-	ok = ok && r.wrote(it, &rec)
+	ok = ok && r.matchesItem(it, &rec)
 	if ok {
 		it.Value = notNil(rec.Value)
 	}
@@ -291,14 +291,14 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 		return false
 	}
 	it := s.item(e)
-	if r.queue.Value(key.Hash, it.Stored) != nil || r.isHot(&it, key.Hash) {
+	if r.queue.Value(key.Hash, it.Stored) != nil || r.loadHot(&it, key.Hash) {
 		return false
 	}
 	*got = Got{Stored: it.Stored, Size: it.Size}
 	return true
 }
 
-// notNil marks an empty value as found.
+// notNil returns v, or an empty slice if v is nil, as a nil Value means that the bytes were not found.
 func notNil(v []byte) []byte {
 	if v == nil {
 		return []byte{}

@@ -77,7 +77,7 @@ func TestEntryKeepsEveryField(t *testing.T) {
 		s := segment{table: newTable(0)}
 		e := s.insert(attune.KeyHash{1, 2})
 		s.set(e, &it, 250)
-		e.use(since(now))
+		e.use(entryTime(now))
 		e.meta |= metaFetched
 		it.Fetched, it.Accessed = true, now/1000
 		if got := s.item(e); fmt.Sprint(got) != fmt.Sprint(it) {
@@ -87,7 +87,7 @@ func TestEntryKeepsEveryField(t *testing.T) {
 			t.Errorf("key length %d", e.keyLen())
 		}
 		s.set(e, &attune.Item{Version: 10}, 3)
-		if e.usedAt() != since(now) || e.meta&metaFetched == 0 || e.keyLen() != 3 || e.expires() != 0 {
+		if e.usedAt() != entryTime(now) || e.meta&metaFetched == 0 || e.keyLen() != 3 || e.expires() != 0 {
 			t.Errorf("after set: %+v", e)
 		}
 	}
@@ -95,11 +95,11 @@ func TestEntryKeepsEveryField(t *testing.T) {
 	s := segment{table: newTable(0)}
 	e := s.insert(attune.KeyHash{1, 2})
 	s.set(e, &attune.Item{Expires: 1}, 0)
-	if !e.expired(since(now)) {
+	if !e.expired(entryTime(now)) {
 		t.Error("an exptime before 2020 is not expired")
 	}
 	s.set(e, &attune.Item{Expires: 1 << 62}, 0)
-	if e.expired(since(now)) {
+	if e.expired(entryTime(now)) {
 		t.Error("a distant exptime is expired")
 	}
 }

@@ -18,10 +18,10 @@ type content struct {
 	value  []byte
 }
 
-// maxAwaited bounds Replica.awaited. Of more, the values are fetched when they are read.
+// maxAwaited bounds Replica.awaited. The values of further keys are fetched when they are read.
 const maxAwaited = 1 << 20
 
-// Await has Awaited return a key again.
+// Await adds key to the keys that the next call of Awaited returns.
 func (r *Replica) Await(key attune.Key) { r.awaited.add(key) }
 
 // Awaited returns the keys whose values are to be fetched from a peer, as they did not arrive with
@@ -55,9 +55,9 @@ func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []att
 	return lacking, err
 }
 
-// InBackend reports for each of keys whether the backend has the bytes of version stored[i], or
-// need not have them, as the index names others or none. Queued bytes do not count. An error is the
-// backend's, for those keys that it did not answer for.
+// InBackend reports for each of keys whether the backend has the bytes of version stored[i], or need not have them,
+// as the index names other bytes or none. Queued bytes do not count. failed is the backend's error if it gave no
+// answer for some keys; in is false for those keys.
 func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []attune.Version) (in []bool, failed error) {
 	in = make([]bool, len(keys))
 	var recs []content
@@ -92,7 +92,7 @@ func (r *Replica) probe(ctx context.Context, recs []content) []error {
 	errs := make([]error, len(recs))
 	for i, found := range r.queue.Fetch(ctx, keys) {
 		errs[i] = found.Err
-		if found.Err == nil && !r.wrote(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
+		if found.Err == nil && !r.matchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
 			errs[i] = kvadapter.ErrNotFound
 		}
 	}
@@ -111,9 +111,9 @@ func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []conten
 	return lacking, nil
 }
 
-// Restore is read repair: it stores it.Value, a peer's bytes of version it.Stored, if the index
-// still names them. It returns when the backend has them. A Value of [kvadapter.Large] or more is
-// handed over. Errors: the backend's, the cause of ctx.
+// Restore is read repair: it stores it.Value, a peer's bytes of version it.Stored, if the index still names them.
+// It returns when the backend has them. A Value of [kvadapter.Large] or more is retained, and must not be modified.
+// Errors: the backend's, the cause of ctx.
 func (r *Replica) Restore(ctx context.Context, key attune.Key, it attune.Item) error {
 	one := newOutcomes(1)
 	kept, err := r.restore(&content{key, it.Stored, len(it.Value), it.Value}, one.next())
@@ -136,7 +136,8 @@ func (r *Replica) restore(rec *content, done func(error)) (kept bool, err error)
 	return r.restoreLocked(s, rec, done)
 }
 
-// restoreLocked queues the bytes if the backend is elsewhere, and done is called with the outcome.
+// restoreLocked stores the bytes of rec if the index names them, which kept reports. For a backend outside this
+// process it queues them, and done is called with the outcome. The caller holds the lock of s.
 func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kept bool, err error) {
 	key := rec.key
 	if !r.names(s, key, rec.stored, rec.size) {

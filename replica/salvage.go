@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Torn is a state with gaps. Its reader ends before each gap; Next continues after it, and returns
-// false at the end.
+// Torn reads a saved state that has gaps. Read reports the end before each gap; Next continues after the gap, and
+// returns false at the end.
 type Torn interface {
 	io.Reader
 	Next() bool
@@ -21,9 +21,9 @@ type Torn interface {
 // follows it, if the backend is memory in this process. Errors: those of reading,
 // [io.ErrUnexpectedEOF] if the beginning is missing.
 //
-// After a gap usually a block of the index or a record of bytes begins. In a state of an earlier
-// release that may be anywhere, so it is searched for. A false entry does no harm, as no client has
-// a key of that hash; and bytes count only if an entry names them.
+// A gap is usually followed by the start of an index block or of a value record. In a state of an earlier release
+// that start may be anywhere, so it is searched for. A misidentified entry does no harm, as no client has a key
+// with its hash; and bytes count only if an entry names them.
 func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
 	prepared := r.prepared()
@@ -35,7 +35,7 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	for more, damaged := true, false; more; {
 		n, err := in.readBlock(src, b, r.now())
 		more = n > 0
-		// After damage, a 0 may be anything.
+		// After damage, a count of 0 need not be the end of the index.
 		damaged = damaged || missing(err)
 		falseEnd := damaged && n == 0 && err == nil && !in.valuesFollow(t.buf)
 		if missing(err) || falseEnd {
@@ -65,8 +65,8 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	}
 }
 
-// valuesFollow reports whether buf is behind the 0 that ends an index: its length and checksum are
-// next, and then a record of bytes, or nothing.
+// valuesFollow reports whether buf is positioned just after the 0 that ends an index: the entry count and the
+// checksum are next, and then a value record, or nothing.
 func (x *index) valuesFollow(buf *bufio.Reader) bool {
 	const rest = 8 + 4
 	b, _ := buf.Peek(rest + recordHead + maxKey)
@@ -86,7 +86,7 @@ func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 		if r.memory == nil {
 			it := s.full(e)
 			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
-			has = err == nil && r.wrote(&it, &found)
+			has = err == nil && r.matchesItem(&it, &found)
 			if !errors.Is(err, kvadapter.ErrNotFound) {
 				failed = err
 			}
@@ -125,12 +125,12 @@ func (t *torn) seek(most int, wanted func([]byte) bool) (bool, error) {
 		if wanted(b) {
 			return true, nil
 		}
-		_, _ = t.buf.Discard(1) // it is there
+		_, _ = t.buf.Discard(1) // cannot fail: Peek has returned the byte
 	}
 }
 
-// blockAt reports whether b begins with a block of the index: all entries of one are in one
-// segment. As a single entry may look like one anywhere, so must all that follows.
+// blockAt reports whether b begins with a block of the index, all of whose entries belong to one segment. Arbitrary
+// bytes may look like a single entry, so the rest of b must look like blocks, too.
 func (x *index) blockAt(b []byte) bool {
 	for blocks := 0; ; blocks++ {
 		if len(b) < 4 || le.Uint32(b) == 0 {

@@ -80,7 +80,7 @@ type itemFunc = func(key []byte, it attune.Item) error
 // is. now, in unix milliseconds, determines expiry. limit, in bytes, bounds the copies of items
 // that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
-	sv := &Save{replica: r, now: since(now), limit: limit}
+	sv := &Save{replica: r, now: entryTime(now), limit: limit}
 	sv.scanner, _ = r.backend.(kvadapter.Scanner)
 	if r.memory == nil && sv.scanner == nil {
 		return nil, ErrNoScan
@@ -125,9 +125,9 @@ func (sv *Save) Close() {
 // Each has returned, and changes as they are fetched.
 func (sv *Save) Missing() int64 { return sv.unread.Load() }
 
-// Each calls fn once for every item of the snapshot that has its bytes here, in no order. Key and
-// Value are valid until fn returns. Each ends with fn's error, and is called once. Errors:
-// [ErrSaveBehind], [ErrSaveReplaced], the backend's, fn's.
+// Each calls fn once for every item of the snapshot that has its bytes here, in no order. Key and Value are valid
+// until fn returns. Each stops at the first error of fn, and may be called only once. Errors: [ErrSaveBehind],
+// [ErrSaveReplaced], the backend's, fn's.
 func (sv *Save) Each(ctx context.Context, fn itemFunc) error {
 	if sv.replica.memory == nil {
 		if err := sv.scanBackend(ctx, fn); err != nil {
@@ -175,7 +175,7 @@ func (sv *Save) Emit(key attune.Key, it attune.Item, fn itemFunc) error {
 	return sv.emit(key.Text, &it, fn)
 }
 
-// takeLocked takes an item out of its view or of changed, and reports whether it was there.
+// takeLocked takes an item out of its view or out of changed, and reports whether it was there.
 func (sv *Save) takeLocked(h attune.KeyHash) bool {
 	v, changed := &sv.views[h[0]>>56], sv.changed[h[0]>>56]
 	if e, i := v.of.find(h); e != nil && v.pending(i) {
@@ -239,8 +239,8 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 			return true
 		}
 		rec, err := r.backend.Get(ctx, key, buf)
-		if errors.Is(err, kvadapter.ErrNotFound) || (err == nil && !r.wrote(&it, &rec)) {
-			return true // overwritten, after it was copied
+		if errors.Is(err, kvadapter.ErrNotFound) || (err == nil && !r.matchesItem(&it, &rec)) {
+			return true // the item was copied, and then overwritten
 		}
 		failed = err
 		if failed != nil {
@@ -354,14 +354,14 @@ func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 		s.mu.Lock()
 		it, ok := sv.changed[key.Hash[0]>>56][key.Hash]
 		it.Value = notNil(found.Record.Value)
-		if ok && found.Err == nil && r.wrote(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
+		if ok && found.Err == nil && r.matchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
 			sv.takeLocked(key.Hash)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// addCopy adds c to copies, and reports true, if Each will still read them.
+// addCopy adds c to copies and returns true, unless Each has stopped reading copies.
 func (sv *Save) addCopy(c saved) bool {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()

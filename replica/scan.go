@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// ErrNoCount is returned by Held when the backend does not count.
+// ErrNoCount is returned by BackendItems when the backend does not count.
 var ErrNoCount = errors.New("the backend cannot count its records")
 
 // ErrNoScan is returned by Scan when the backend cannot list its keys: the
@@ -29,7 +29,7 @@ func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 	})
 }
 
-// scan is Scan with the items of flushed prefixes.
+// scan is like Scan, but includes the items of flushed prefixes.
 func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	if r.memory != nil {
 		return r.scanMemory(ctx, fn)
@@ -50,9 +50,9 @@ func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 // expectSample is how many entries of each segment Expected looks at.
 const expectSample = 16
 
-// Expected is about how many records the backend should have at least. steady reports whether it
-// has fewer only if some are lost: else it drops those that expired, which the index may still
-// name.
+// Expected estimates the least number of records that the backend should have. steady reports whether the backend's
+// count falls only when records are lost. Otherwise the backend also drops expired records, which the index may
+// still name.
 func (r *Replica) Expected() (n int64, steady bool) {
 	n = r.items.Load()
 	if r.expirer == nil || r.expiring.Load() == 0 {
@@ -91,8 +91,8 @@ func (r *Replica) Restarts() int64 {
 	return 0
 }
 
-// BackendItems is about how many records the backend has, those that the index does not name
-// included. Errors: [ErrNoCount], the backend's.
+// BackendItems returns the approximate number of records in the backend, including those that the index does not
+// name. Errors: [ErrNoCount], the backend's.
 func (r *Replica) BackendItems(ctx context.Context) (int64, error) {
 	if c, ok := r.backend.(kvadapter.Counter); ok {
 		return c.Items(ctx)

@@ -40,7 +40,7 @@ type segment struct {
 
 	// former is the segment that Swap has replaced, until its records are taken over or freed.
 	former *segment
-	// views are those of an open IndexSnapshot and an open Save.
+	// views holds the views of an open IndexSnapshot and of an open Save.
 	views []*view
 
 	counters
@@ -49,7 +49,7 @@ type segment struct {
 
 func (s *segment) at(i uint32) *entry {
 	p := s.pages[i/pageLen]
-	if p == nil { // else the compiler checks that by reading the page: one more cache miss
+	if p == nil { // else the compiler's nil check reads the page: one more cache miss
 		panic("replica: an entry without a page")
 	}
 	return &p[i%pageLen]
@@ -140,8 +140,8 @@ func (s *segment) rehash() {
 	}
 }
 
-// handle returns the handle of an entry. After a Swap it may still be in the former index, if that named
-// the same bytes.
+// handle returns the record handle of an entry. After a Swap the handle may still be in the former index; it is
+// taken over if the former entry named the same bytes.
 func (s *segment) handle(e *entry) *kvadapter.Handle {
 	if e.record == 0 {
 		s.inherit(e)

@@ -13,15 +13,15 @@ import (
 // shrinkEvery is how often the cleaner checks whether a durable backend should return disk space.
 const shrinkEvery = time.Second
 
-// shrink has a [kvadapter.Compactor] return the space of removed items, if that is worth it. Errors: those
-// of persisted and of the backend, the cause of ctx.
+// shrink asks a [kvadapter.Compactor] to release the disk space of removed items, if that is worthwhile. Errors:
+// those of persisted and of the backend, the cause of ctx.
 func (c *cleaner) shrink(ctx context.Context, persisted func(context.Context) error) error {
 	store, ok := c.backend.(kvadapter.Compactor)
 	if !ok {
 		return nil
 	}
 	size := c.index.itemBytes()
-	falling := size < c.lastSize-c.lastSize/100 // removals are in progress: one compaction is to serve all
+	falling := size < c.lastSize-c.lastSize/100 // removals are in progress: compact once, after them
 	c.lastSize = size
 	if !store.Wasteful(c.index.items.Load(), size) || falling {
 		return nil
@@ -45,7 +45,7 @@ type droppedKeys struct {
 	hashes []attune.KeyHash
 }
 
-// add reports false if reclaimQueue keys wait already.
+// add queues a key. It returns false if reclaimQueue keys wait already.
 func (d *droppedKeys) add(h attune.KeyHash) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -65,7 +65,7 @@ func (d *droppedKeys) take() []attune.KeyHash {
 	return all
 }
 
-// deleteDropped deletes the records of the keys that wait in dropped. Errors: as of delete.
+// deleteDropped deletes the records of the keys that wait in dropped. It returns the errors of delete.
 func (c *cleaner) deleteDropped(ctx context.Context, persisted func(context.Context) error) error {
 	hashes := c.dropped.take()
 	for chunk := range slices.Chunk(hashes, sweepChunk) {

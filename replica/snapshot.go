@@ -15,11 +15,11 @@ type IndexSnapshot struct {
 	floor   attune.Version
 	views   [segments]view
 	copies  [segments]entryStack // guarded by the lock of the segment
-	taken   atomic.Bool          // by WriteTo
+	taken   atomic.Bool          // WriteTo was called
 	closed  atomic.Bool
 }
 
-// entryStack grows by pages: to grow one slice would copy megabytes while a client waits.
+// entryStack grows by pages: growing a single slice would copy megabytes while a client waits.
 type entryStack struct {
 	pages []*[pageLen]flatEntry
 	n     int
@@ -94,8 +94,8 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 	return out.n, err
 }
 
-// block puts the next entries of segment i into b, in the order and with the
-// count of the format, and returns their number: 0 if there are no more.
+// block encodes the next entries of segment i into b as one block of the snapshot format, count included. It
+// returns the number of entries: 0 if there are no more.
 func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 	s, v := &c.replica.segs[i], &c.views[i]
 	s.mu.Lock()

@@ -4,8 +4,8 @@ import "github.com/attunekv/attune/kvadapter"
 
 // counters are a segment's part of Stats, under its lock.
 type counters struct {
-	bytes   int64 // of keys and values
-	counted int64 // of this segment's memory in index.size
+	bytes   int64 // bytes of keys and values
+	counted int64 // bytes of this segment's memory that index.size includes
 
 	stored           int64
 	evicted          int64
@@ -27,8 +27,8 @@ func (c *counters) expire(e *entry) {
 	}
 }
 
-// end counts an item whose bytes are removed.
-func (c *counters) end(e *entry, dead, evicted bool) {
+// countRemoval counts an item whose bytes are removed.
+func (c *counters) countRemoval(e *entry, dead, evicted bool) {
 	switch {
 	case dead:
 		c.expire(e)
@@ -40,7 +40,8 @@ func (c *counters) end(e *entry, dead, evicted bool) {
 	}
 }
 
-// lost counts a read whose bytes the backend did not have: it had none, or others.
+// lost counts a read whose bytes the backend did not have. others is set if the backend had other bytes for the
+// key.
 func (c *counters) lost(others bool) {
 	c.gone++
 	if others {
@@ -51,23 +52,23 @@ func (c *counters) lost(others bool) {
 // Stats are metrics of a Replica. Those named in the past tense count since Open.
 type Stats struct {
 	Items      int64 // in the index, expired and flushed ones until removed
-	Tombstones int64 // entries without bytes: with Options.Tombstones, and of Prefixes
+	Tombstones int64 // entries without bytes: those kept by Options.Tombstones, and the rules of Prefixes
 	Bytes      int64 // keys and values of Items
 	IndexBytes int64 // memory the index takes
 	UsedBytes  int64 // IndexBytes without tombstones, plus an in-process backend
-	Limit      int64 // on UsedBytes; 0 is none
+	Limit      int64 // limit on UsedBytes; 0 means none
 	Queued     int64 // keys in the write-behind queue
 	HotBytes   int64 // memory the hot values take, besides UsedBytes
-	Prefixes   int64 // flushed ones whose rules are not removed yet
+	Prefixes   int64 // flushed prefixes whose rules are not removed yet
 
 	Stored           int64 // items written with new bytes
-	Evicted          int64 // live items removed, for room or because their bytes were lost
+	Evicted          int64 // live items removed, for capacity or because their bytes were lost
 	EvictedUnfetched int64 // of these, never read
 	Expired          int64 // expired or flushed items whose memory was reclaimed
 	ExpiredUnfetched int64 // of these, never read
 	Flushed          int64 // lookups that found a flushed item
 	Gone             int64 // reads that found the index entry and not its bytes
-	Mismatched       int64 // of these, the backend had others, with another stamp or size
+	Mismatched       int64 // of these, reads that found a record with another stamp or size
 	Damages          int64 // times that the backend dropped damaged data
 
 	HotHits    int64 // reads served by the hot cache
@@ -106,7 +107,7 @@ func (r *Replica) Stats() Stats {
 func (st *Stats) Add(o Stats) {
 	st.Items += o.Items
 	st.Tombstones += o.Tombstones
-	st.Prefixes = max(st.Prefixes, o.Prefixes) // every shard gets each, and has its own limit
+	st.Prefixes = max(st.Prefixes, o.Prefixes) // every shard has every rule, and its own limit
 	st.Bytes += o.Bytes
 	st.IndexBytes += o.IndexBytes
 	st.UsedBytes += o.UsedBytes

@@ -23,7 +23,7 @@ type sumWriter struct {
 	w   io.Writer
 	n   int64
 	crc uint32
-	buf [4]byte // as sumReader.sum
+	buf [4]byte // a field for the same reason as sumReader.sum
 }
 
 func (s *sumWriter) write(b []byte) error {
@@ -33,8 +33,8 @@ func (s *sumWriter) write(b []byte) error {
 	return err
 }
 
-// sum writes the checksum. It is no part of the next one, as the checksum of anything
-// with its own checksum behind it is always the same.
+// sum writes the checksum. It is not included in the next checksum, because the CRC of any data followed by its own
+// CRC is a constant.
 func (s *sumWriter) sum() error {
 	le.PutUint32(s.buf[:], s.crc)
 	n, err := s.w.Write(s.buf[:])
@@ -45,12 +45,12 @@ func (s *sumWriter) sum() error {
 type sumReader struct {
 	r       io.Reader
 	crc     uint32
-	own     bool    // checksums are part of the next: see recordFormatOwn
+	own     bool    // each checksum is included in the next: see recordFormatOwn
 	trusted bool    // earlier data may be missing; the rest was verified already
 	sum     [4]byte // a field, as a local array would escape to the heap
 }
 
-// read fills b. An end of the stream is never expected.
+// read fills b. It reports the end of the stream as [io.ErrUnexpectedEOF].
 func (s *sumReader) read(b []byte) error {
 	if _, err := io.ReadFull(s.r, b); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -62,7 +62,7 @@ func (s *sumReader) read(b []byte) error {
 	return nil
 }
 
-// check reads a checksum and compares it with that of everything before.
+// check reads a checksum and compares it with the checksum of everything read before.
 func (s *sumReader) check() error {
 	want := s.crc
 	if err := s.read(s.sum[:]); err != nil {
@@ -86,20 +86,20 @@ func (s *sumReader) check() error {
 //	8   count of all records
 //	4   CRC-32C of everything before but checksums
 //
-// Every record has a checksum because it is put before the next is read; and as it
-// covers all that came before, records that are lost, repeated or exchanged are noticed
-// at the next one. The hash is not sent: it follows from the text, so it cannot be wrong.
+// Every record has a checksum because it is stored before the next is read. As the checksum covers all earlier
+// records, a record that is lost, repeated or out of order is noticed at the next one. The hash is not sent: it is
+// computed from the text, so it cannot be wrong.
 //
-// States on disk may have format 1, whose checksums are of everything before: such a
-// one is that of its own record alone.
+// States on disk may have format 1, whose checksums also cover the earlier checksums. In effect, such a checksum
+// covers only its own record.
 const (
 	recordFormat    = 2
 	recordFormatOwn = 1
 	recordBuffer    = 64 << 10
-	recordHead      = 1 + 8 + 4 // before the key
+	recordHead      = 1 + 8 + 4 // bytes of a record before its key
 )
 
-// recordWriter writes that format.
+// recordWriter writes the format of exported records.
 type recordWriter struct {
 	buffer *bufio.Writer
 	out    sumWriter
@@ -128,7 +128,8 @@ func (w *recordWriter) end() error {
 	return cmp.Or(w.out.write(le.AppendUint64([]byte{0}, w.n)), w.out.sum(), w.buffer.Flush())
 }
 
-// recordReader reads it: begin, then head and either value or skip for each record, then end.
+// recordReader reads the format of exported records. Call begin; then, for each record, head and either value or
+// skip; then end.
 type recordReader struct {
 	sumReader
 	n   uint64                // records read
@@ -170,7 +171,7 @@ func (r *recordReader) head() (text []byte, stored attune.Version, size int, err
 	return text, stored, size, nil
 }
 
-// parseRecordHead parses the beginning of a record. text is nil if b has none.
+// parseRecordHead parses the beginning of a record. text is nil if b does not begin with a valid one.
 func parseRecordHead(b []byte) (text []byte, stored attune.Version, size int) {
 	if len(b) < recordHead {
 		return nil, 0, 0
@@ -183,7 +184,7 @@ func parseRecordHead(b []byte) (text []byte, stored attune.Version, size int) {
 	return b[recordHead:][:textLen], attune.Version(version), int(valueLen)
 }
 
-// value reads the value into b, which has its size.
+// value reads a record's value into b, which must have the value's size, and verifies the checksum.
 func (r *recordReader) value(b []byte) error {
 	if err := r.read(b); err != nil {
 		return err

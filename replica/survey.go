@@ -16,7 +16,7 @@ type Surveyed struct {
 	Hash    attune.KeyHash
 	Size    int           // of the value, in bytes
 	Memory  int64         // bytes of key and value, wherever they are, plus ItemOverhead
-	TTL     time.Duration // that its last write or touch has set; 0 if it has no expiry
+	TTL     time.Duration // as set by its last write or touch; 0 if it has no expiry
 	Fetched bool          // a client has read its value from this replica
 }
 
@@ -64,9 +64,9 @@ type Occupancy struct {
 	Items   int64 // the sum of [Surveyed.Memory], dead items included
 	Used    int64 // what counts against the limit
 	Fixed   int64 // the part of Used that does not grow with the items
-	Disk    int64 // the limit if it is the capacity of the disk; 0 if it is that of memory
+	Disk    int64 // the capacity of the disk if that is the tighter limit; else 0
 	Values  bool  // the limit counts the values
-	Evicted int64 // items, since Open
+	Evicted int64 // items evicted since Open
 }
 
 // Occupancy returns the current occupancy.

@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// table finds the positions of a segment's entries by the low 56 bits of a hash. It is a hash table
-// with linear probing. A slot is 0, or from the top:
+// table finds the positions of a segment's entries by the low 56 bits of a hash. It is a hash table with linear
+// probing. A slot is 0 if it is empty, and otherwise holds, from the highest bit down:
 //
 //	distance  4 bits: from the slot where probing begins, up to farthest
 //	tag       bits of the hash, as many as the position leaves
 //	position  + 1, in as many bits as the length of the table has
 //
-// So a lookup rarely reads another entry than the one it finds, and a removal rarely reads any.
+// So a lookup rarely reads an entry other than the one it finds, and a removal rarely reads any.
 type table []uint32
 
 const (
@@ -52,7 +52,7 @@ func (t table) between(from, to int) int {
 	return to - from
 }
 
-// positions masks the position in a slot.
+// positions returns the mask of the position bits in a slot.
 func (t table) positions() uint32 { return 1<<bits.Len(uint(len(t))) - 1 }
 
 func (t table) tag(hash uint64) uint32 { return uint32(hash>>28) & slotContent &^ t.positions() }
@@ -81,7 +81,7 @@ func (t table) add(hash uint64, position uint32) {
 	t.set(slot, t.tag(hash)|(position+1), distance)
 }
 
-// slotOf finds a position that is in the table.
+// slotOf returns the slot of a position, which must be in the table.
 func (t table) slotOf(hash uint64, position uint32) int {
 	slot, positions := t.home(hash), t.positions()
 	for t[slot]&positions != position+1 {
@@ -90,7 +90,7 @@ func (t table) slotOf(hash uint64, position uint32) int {
 	return slot
 }
 
-// move changes a position.
+// move records that the entry with that hash has moved from one position to another.
 func (t table) move(hash uint64, from, to uint32) { t[t.slotOf(hash, from)] += to - from }
 
 // remove removes a position, and moves later slots back, so that probing still reaches them.

@@ -10,7 +10,7 @@ import (
 type Victim struct {
 	Key     []byte        // valid during the call; nil if the values are outside this process
 	Size    int           // of the value, in bytes
-	TTL     time.Duration // that it had left; 0 if it had no expiry
+	TTL     time.Duration // remaining time to live; 0 if it had no expiry
 	Idle    time.Duration // since its last use
 	Fetched bool          // a client has read it from this replica
 }
@@ -25,11 +25,11 @@ type receiver struct {
 	receive func(Victim)
 }
 
-// Open passes one in so many evictions to receive, in place of any earlier function. receive is called under a lock
+// Open passes one in oneIn evictions to receive, in place of any earlier function. receive is called under a lock
 // of the replica: it must neither block nor use a replica.
 func (t *Tap) Open(oneIn uint32, receive func(Victim)) { t.receiver.Store(&receiver{oneIn, receive}) }
 
-// Close ends what Open began. A call of the function may still be in progress.
+// Close stops the sampling. A call of the function may still be in progress.
 func (t *Tap) Close() { t.receiver.Store(nil) }
 
 // tapEviction passes an item that is about to be evicted to the taps.

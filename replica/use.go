@@ -2,7 +2,7 @@ package replica
 
 import "sync/atomic"
 
-// roundsPerLimit is the number of rounds in which as many bytes are added as the memory limit allows.
+// A round ends when 1/roundsPerLimit of the memory limit has been added.
 const roundsPerLimit = 32
 
 // use is what a replica records about the use of its items, besides their entries.
@@ -11,24 +11,24 @@ const roundsPerLimit = 32
 // is counted, and reported to peers. So a burst of reads does not make an item look popular, and the
 // work follows the rate of evictions, however often items are read.
 type use struct {
-	began atomic.Uint64 // of the current round; every read loads it
+	began atomic.Uint64 // start of the current round; every read loads it
 	_     [64]byte      // so it does not share a cache line with the counters
 
-	added    atomic.Int64 // bytes, in this round
-	round    atomic.Int64 // the bytes of a whole one
+	added    atomic.Int64 // bytes added in this round
+	round    atomic.Int64 // bytes that are added in a whole round
 	rounds   atomic.Uint64
 	forecast atomic.Pointer[forecast] // nil before the first round ends
 
 	nearlyFull atomic.Bool
 	filled     chan struct{} // signals that nearlyFull has become true
-	// evicts is set by an eviction, and evicted is its value for the previous round. A peer with a
-	// smaller limit evicts while this replica has room.
+	// evicts is set by an eviction, and evicted is its value for the previous round. They are needed because a peer
+	// with a smaller limit evicts while this replica still has free memory.
 	evicts, evicted atomic.Bool
 	evictedIdle     atomic.Uint64 // of the last evicted item, in milliseconds
 }
 
-// pressed reports whether items are evicted, or soon will be.
-func (u *use) pressed() bool { return u.nearlyFull.Load() || u.evicted.Load() }
+// underPressure reports whether items are evicted, or soon will be.
+func (u *use) underPressure() bool { return u.nearlyFull.Load() || u.evicted.Load() }
 
 // note records a use of an item that existed before, and reports whether it was counted.
 func (u *use) note(e *entry, now uint64) (counted bool) {
@@ -55,7 +55,7 @@ func (u *use) nextRound(now uint64) {
 // noteRead records a read by a client of this controller.
 func (r *Replica) noteRead(e *entry, now uint64) {
 	e.meta |= metaFetched
-	if r.use.note(e, now) && r.use.pressed() {
+	if r.use.note(e, now) && r.use.underPressure() {
 		r.reads.add(e.hash)
 	}
 }
@@ -82,7 +82,7 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	}
 }
 
-// noteRemoval records the end of an item.
+// noteRemoval records that the item of e is removed.
 func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
 	u := &r.use
 	if f := u.forecast.Load(); f != nil {
@@ -93,7 +93,7 @@ func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
 		u.evictedIdle.Store(e.idle(now))
 		r.tapEviction(e, now)
 	}
-	if u.pressed() && r.Eviction() == Adaptive {
+	if u.underPressure() && r.Eviction() == Adaptive {
 		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
 		s.ghosts.put(e.hash, e.uses())
 		r.account(s)
@@ -107,8 +107,8 @@ func (r *Replica) beginRound(now uint64) {
 	r.checkFull()
 }
 
-// checkFull updates nearlyFull. It is set at three quarters of the limit, or of that of the pool, which leaves
-// time to get the reads of peers before the first eviction, and cleared at half.
+// checkFull updates nearlyFull. The flag is set at three quarters of the replica's limit or of the pool's, which
+// leaves time to get the reads of peers before the first eviction. It is cleared below half.
 func (r *Replica) checkFull() {
 	u := &r.use
 	switch percent := r.percentFull(); {

@@ -13,8 +13,8 @@ const (
 	// samples is how many live items are compared for each victim. A list in the exact order would
 	// have to be relinked by every read.
 	samples = 12
-	// batch is how many victims are selected together. The worst 8 of 96 items are much more surely bad
-	// ones than the worst of 12.
+	// batch is how many victims are selected together. The worst 8 of 96 items are much more likely to be good
+	// victims than the worst one of 12.
 	batch = 8
 	// sampleReach is how many segments are sampled at most, where tombstones outnumber items.
 	sampleReach = 64
@@ -30,7 +30,7 @@ const (
 
 	// deadReach is how many entries one call of Victim searches for expired and flushed items.
 	deadReach = 16 << 10
-	// deadPace limits these searches, on average, to so many entries per millisecond.
+	// deadPace limits the average rate of these searches, in entries per millisecond.
 	deadPace = 500
 )
 
@@ -52,14 +52,14 @@ type victims struct {
 	live   []candidate // the next victim is last
 	dead   deadSearch
 	next   uint32 // the segment to sample next
-	sparse pass   // where sampling finds no live item
+	sparse pass   // the search that is used if sampling finds no live item
 }
 
 // deadSearch is a pass over the index for expired and flushed items, which runs only if there may be some.
 type deadSearch struct {
 	pass
 	running bool
-	floor   attune.Version // when the last search began
+	floor   attune.Version // the floor when the last search began
 	resume  uint64         // no search for expired items begins earlier
 	found   []candidate
 }
@@ -68,8 +68,8 @@ type deadSearch struct {
 // the policy selects; but not spare, for which space is being freed. ok is false when there is none.
 // The change names the version it saw, so an item that was written meanwhile stays.
 //
-// With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and
-// flushed items are then freed without a change, and ok is false as well if that was enough.
+// With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and flushed
+// items are then freed without a change, and ok is also false if that brought the usage within the limit.
 func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	return r.VictimAmong(spare, nil)
 }
@@ -180,7 +180,7 @@ func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 			d.found = append(d.found, candidateOf(e, 0))
 		}
 		if e.expires() != 0 {
-			lower(&r.soonest, e.expires()) // also of a candidate, which the engine may pass over
+			lower(&r.soonest, e.expires()) // also for a candidate, which the engine may not remove
 		}
 	}
 	for left := deadReach; left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
@@ -193,7 +193,7 @@ func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 type selection struct {
 	r        *Replica
 	spare    attune.KeyHash
-	eligible func(attune.KeyHash) bool // nil: all items are
+	eligible func(attune.KeyHash) bool // nil if all items are eligible
 	now      uint64
 	offered  int
 	worst    []candidate // at most batch, by descending worth
@@ -203,7 +203,7 @@ type selection struct {
 	meanSize float32
 }
 
-// selectLive fills victims.live, which is empty. It stays so only if there is no live item but spare.
+// selectLive fills victims.live, which is empty. It stays empty only if there is no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
 	v, items := &r.victims, r.items.Load()
 	usage, _ := r.fill()
@@ -255,6 +255,8 @@ func (sel *selection) sample(s *segment) {
 	}
 }
 
+// offer considers the entry at position i as a victim. If its bytes can be freed without a change, offer frees them
+// instead.
 func (sel *selection) offer(s *segment, e *entry, i uint32) {
 	if e.bare() || e.hash == sel.spare {
 		return

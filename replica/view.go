@@ -6,12 +6,12 @@ import "slices"
 // until it is taken, which happens once: by the reader of the view, or by preserve before the entry
 // changes. The segment's lock guards the view.
 type view struct {
-	of       *segment               // has the pending entries; after a Swap, the replaced segment
+	of       *segment               // holds the pending entries; after a Swap, the replaced segment
 	preserve func(*segment, *entry) // copies what the reader needs of an entry
 
 	n     uint32   // no position from n on is pending
 	taken []uint64 // a bit per position; nil until the first one is set
-	pos   uint32   // next continues below it
+	pos   uint32   // next continues below this position
 }
 
 // open makes v a view of the segment as it is now.

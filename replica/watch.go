@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Verb is the kind of a change, as a replica sees it: an incr is a set of its result.
+// Verb is the kind of a change, as a replica sees it: an incr appears as a set of the new value.
 type Verb string
 
 // Verbs of a [Watch].
@@ -32,7 +32,7 @@ type Event struct {
 	Size    int            // of the value, in bytes
 	Expires int64          // unix milliseconds; 0 is never
 	Time    int64          // when it took effect here, unix milliseconds
-	Lost    uint64         // how many before it were lost
+	Lost    uint64         // number of events lost just before this one
 }
 
 // Watch receives all events from NewWatch to Close, as long as it reads them in time.
@@ -43,8 +43,8 @@ type Watch struct {
 	lost   atomic.Uint64
 }
 
-// NewWatch subscribes to all changes in rs of keys that begin with prefix, and to flushes. Up to
-// room events are buffered for a slow reader; more are dropped and counted.
+// NewWatch subscribes to all changes in rs of keys that begin with prefix, and to flushes. Up to capacity events
+// are buffered for a slow reader; more are dropped and counted.
 //
 // Evictions and expiries know only the hash of a key. Its text is known if the bytes are in this
 // process; else the event is sent only if prefix is empty, without the key. An index that is
@@ -73,7 +73,7 @@ func (w *Watch) Close() {
 	}
 }
 
-// watchers is the watches of a replica.
+// watchers holds the watches of a replica.
 type watchers struct {
 	mu   sync.Mutex               // held while list is replaced
 	list atomic.Pointer[[]*Watch] // nil if there are none; replaced, never modified
@@ -128,11 +128,11 @@ func (r *Replica) notify(ev Event) {
 	r.watchers.send(ev)
 }
 
-// notifyChange reports c, which is about to take effect over e, nil for none.
+// notifyChange reports c, which is about to take effect over e, or over no entry if e is nil.
 func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
 	there := e != nil && !e.bare() && e.version > r.Floor()
 	if there && c.Item.Deleted && r.rules.hides(s, e, c.Key.Text) {
-		return // the flush has had its event
+		return // the event of the flush has covered this item
 	}
 	ev := Event{
 		Verb: VerbTouch, Key: string(c.Key.Text), Hash: c.Key.Hash, Version: c.Item.Version,
@@ -165,7 +165,8 @@ func (r *Replica) notifyRule(c *attune.Change) {
 	r.notify(Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version})
 }
 
-// notifyRemoval sends the event of an eviction or expiry of e's item. A flush has had its own.
+// notifyRemoval sends the event of an eviction or expiry of e's item. A flushed item gets none, as the flush had
+// its own event.
 func (r *Replica) notifyRemoval(e *entry) {
 	if e.version <= r.Floor() {
 		return

@@ -2,9 +2,9 @@
 // (entry.go), forwarded ops (ops.go), and their results (results.go); wire.go has their
 // numbers and strings.
 //
-// Numbers are uvarints, signed ones zigzag. Fields that are mostly zero are omitted, as
-// a leading bit set indicates. Values that are mostly near a known one are
-// delta-encoded. Each form begins with its version.
+// Numbers are uvarints, signed ones zigzag. Fields that are usually zero are optional: a leading bitmap shows which
+// of them are present. Numbers that are usually near a known number are delta-encoded. Each encoding begins with
+// its format version.
 //
 // Decoded values alias the input. Lengths are checked against the input, and malformed
 // data is an error, never a panic. The encoding is canonical: accepted input encodes to

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// entryFormat is the version of log entries.
+// entryFormat is the format version of log entries.
 const entryFormat = 1
 
 // Header is what all records of an entry share.
@@ -18,14 +18,14 @@ type Header struct {
 	Batch uint64
 	// Time is the log clock, in unix milliseconds.
 	Time int64
-	// Base is a version not newer than that of any record; the nearer, the
-	// shorter the entry.
+	// Base is a version that is not newer than any record's. Versions are encoded as distances from Base, so a
+	// close Base makes the entry shorter.
 	Base attune.Version
 }
 
-// issued is the version that a clock showing time, in unix milliseconds, would
-// issue, so the distance of a Base from it is small. For numbers that are no
-// times it wraps around, both ways.
+// issued returns the version that a clock would issue at time, in unix milliseconds. Base is encoded as its
+// distance from that version, which is small. For a time out of range the result wraps around, in the same way for
+// encoding and decoding.
 func issued(time int64) attune.Version {
 	const epoch = 1577836800000 // see attune.Version
 	return attune.Version(time-epoch) << 22
@@ -35,23 +35,23 @@ func issued(time int64) attune.Version {
 type Kind uint8
 
 const (
-	// KindChange: Record.Change, which is stamped.
+	// KindChange applies Record.Change, which is stamped with its version.
 	KindChange Kind = iota
 	// KindFlush invalidates every item with a version up to Record.Version.
 	KindFlush
 	// KindFlushAt flushes when the log clock reaches Record.At; 0 cancels.
 	KindFlushAt
-	// KindFormed: bootstrap is complete.
+	// KindFormed records that the bootstrap is complete.
 	KindFormed
 )
 
 // Record is one operation of an entry.
 type Record struct {
 	Kind Kind
-	// Version is also that of Change.Item.
+	// Version is the version of the record. With KindChange it equals Change.Item.Version.
 	Version attune.Version
-	// Change is set with KindChange. Its key has a text, without the hash, which
-	// every reader computes; or the hash, without a text.
+	// Change is set with KindChange. Its key has either the text or the hash, never both: given the text, every
+	// reader computes the hash.
 	Change attune.Change
 	At     int64 // with KindFlushAt, in unix milliseconds
 }
@@ -59,19 +59,19 @@ type Record struct {
 // The first byte of a record: its kind in two bits and, for a change, which fields are present.
 const (
 	kindBits   = 3
-	hasText    = 1 << 2 // the key's text; else its hash
-	hasBytes   = 1 << 3 // a value that is new with this change; else Stored and Size
-	isDeleted  = 1 << 4 // neither, and no details
-	hasDetails = 1 << 5 // a second byte, see below
+	hasText    = 1 << 2 // the key is encoded as its text; otherwise as its hash
+	hasBytes   = 1 << 3 // the change has a new value; otherwise Stored and Size are encoded
+	isDeleted  = 1 << 4 // a delete: it has no value, Stored, Size or details
+	hasDetails = 1 << 5 // the change has a second byte of flags, see below
 	priorBlind = 1 << 6 // Prior is AnyVersion
-	priorGiven = 1 << 7 // Prior follows; neither bit: 0
+	priorGiven = 1 << 7 // Prior is encoded; if neither bit is set, Prior is 0
 )
 
 // The second byte of a change.
 const (
 	hasExpires = 1 << iota
 	hasFlags
-	hasCAS // not that of Stored: a touch keeps both
+	hasCAS // CAS differs from Stored; a touch keeps both
 	isStale
 	isLeased
 	details = 1<<5 - 1
@@ -80,7 +80,7 @@ const (
 // Builder makes entries. The zero value is ready for Begin.
 type Builder struct {
 	buf     []byte
-	scratch budget.Scratch // has buf between uses
+	scratch budget.Scratch // holds buf between uses
 	header  Header
 	count   int
 }
@@ -105,7 +105,7 @@ func (b *Builder) BeginBare() {
 	b.buf, b.header, b.count = b.buf[:0], Header{}, 0
 }
 
-// Release gives up the memory of large entries, until the next one begins. It ends the life of Raw's result.
+// Release frees the memory of large entries until the next entry begins. It invalidates the result of Raw.
 func (b *Builder) Release() {
 	b.scratch.Return(b.buf)
 	b.buf = nil
@@ -114,14 +114,13 @@ func (b *Builder) Release() {
 // Raw returns the encoded bytes, in the Builder's memory.
 func (b *Builder) Raw() []byte { return b.buf }
 
-// Len is the bytes of the entry so far.
+// Len returns the size of the entry so far, in bytes.
 func (b *Builder) Len() int { return len(b.buf) }
 
-// Count is the records of the entry so far.
+// Count returns the number of records in the entry so far.
 func (b *Builder) Count() int { return b.count }
 
-// Bytes returns the entry, in memory of its own: Raft keeps it, while the
-// Builder begins the next.
+// Bytes returns a copy of the entry, which Raft can keep while the Builder begins the next one.
 func (b *Builder) Bytes() []byte { return append(make([]byte, 0, len(b.buf)), b.buf...) }
 
 // start appends the common prefix of all records.
@@ -131,7 +130,7 @@ func (b *Builder) start(head byte, v attune.Version) {
 	b.count++
 }
 
-// Mark adds a record that is no change; at matters to KindFlushAt only.
+// Mark adds a record of any kind but KindChange. at is used only by KindFlushAt.
 func (b *Builder) Mark(kind Kind, v attune.Version, at int64) {
 	b.start(byte(kind), v)
 	if kind == KindFlushAt {
@@ -139,9 +138,9 @@ func (b *Builder) Mark(kind Kind, v attune.Version, at int64) {
 	}
 }
 
-// Change adds a stamped change. If Stored is its Version it has new bytes, and Size is
-// taken from Value; if not, Value is omitted. A delete has only key, Prior and Version.
-// Replica-local fields are not encoded. It panics on a key of more than 255 bytes.
+// Change adds a stamped change. If Stored equals Version, the change has a new value, and Size is taken from Value;
+// otherwise Value is omitted. A delete has only key, Prior and Version. Replica-local fields are not encoded. It
+// panics on a key of more than 255 bytes.
 func (b *Builder) Change(c *attune.Change) {
 	it := &c.Item
 	head, more := byte(KindChange), byte(0)
@@ -221,10 +220,11 @@ func Open(data []byte) (Reader, error) {
 	return r, nil
 }
 
-// Bare reads the records encoded after BeginBare, or some complete records of them.
+// Bare returns a Reader of the records encoded after BeginBare. data may also be a part of them that consists of
+// whole records.
 func Bare(data []byte) Reader { return Reader{d: decoder{wire.Reader{Rest: data}}} }
 
-// Rest is what follows the record that was read last.
+// Rest returns the bytes after the record that was read last.
 func (r *Reader) Rest() []byte { return r.d.Rest }
 
 // Err is [ErrCorrupt] if Next stopped early, or nil. Truncation between two records is

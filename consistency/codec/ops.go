@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// opsFormat is the version of encoded ops.
+// opsFormat is the format version of encoded ops.
 const opsFormat = 1
 
 // Optional fields of an op, besides verb, mode and key.
@@ -27,20 +27,19 @@ const (
 )
 
 const (
-	// minOpLen is the bytes of the smallest op.
+	// minOpLen is the size of the smallest encoded op, in bytes.
 	minOpLen = 1 + 1 + 1 + 1
-	// trustedOps is how many ops get memory before they are read. An op in
-	// memory is forty times the smallest encoded one.
+	// trustedOps limits how many ops are allocated before they are decoded. An op in memory is forty times as large
+	// as the smallest encoded one.
 	trustedOps = 1024
-	// modes are all bits of a Mode.
+	// modes is the mask of all valid bits of a Mode.
 	modes = attune.Copy<<1 - 1
 	// flushPrefix is the verb of a Flush with a key. Older releases reject it; they would ignore the
 	// key, and flush all items.
 	flushPrefix = attune.Flush + 1
 )
 
-// AppendOps appends ops to buf, without the hashes of their keys. A key of more
-// than 255 bytes is a panic.
+// AppendOps appends ops to buf, without the hashes of their keys. It panics on a key of more than 255 bytes.
 func AppendOps(buf []byte, ops []attune.Op) []byte {
 	buf = append(buf, opsFormat)
 	buf = binary.AppendUvarint(buf, uint64(len(ops)))
@@ -75,9 +74,9 @@ func appendOp(buf []byte, op *attune.Op) []byte {
 	return appendNonzero(buf, op.Initial)
 }
 
-// DecodeOps appends the ops in data, which must hold nothing else, to ops. Keys
-// have their text only, nil if empty; it and values alias data. After an error
-// the ops returned mean nothing. Errors: [ErrFormat], [ErrCorrupt].
+// DecodeOps appends the ops in data, which must hold nothing else, to ops. A key has only its text, which is nil if
+// the key is empty. Keys and values alias data. After an error the returned ops are undefined. Errors: [ErrFormat],
+// [ErrCorrupt].
 func DecodeOps(data []byte, ops []attune.Op) ([]attune.Op, error) {
 	d, n, err := list(data, opsFormat, minOpLen)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// resultsFormat is the version of encoded results.
+// resultsFormat is the format version of encoded results.
 const resultsFormat = 1
 
 // Optional fields of a result, besides its status. The most common come first.
@@ -18,8 +18,8 @@ const (
 	resVersion
 	resFlags
 	resExpires
-	resStored // not that of Version
-	resCAS    // not that of Stored
+	resStored // Stored differs from Version
+	resCAS    // CAS differs from Stored
 	resValue
 	resNumber
 	resDeleted
@@ -36,7 +36,7 @@ const (
 	resFields = 1<<19 - 1
 )
 
-// minResultLen is the bytes of the smallest result.
+// minResultLen is the size of the smallest encoded result, in bytes.
 const minResultLen = 1 + 1
 
 // AppendResults appends res to buf.
@@ -81,9 +81,9 @@ func appendResult(buf []byte, r *attune.Result) []byte {
 	return buf
 }
 
-// DecodeResults fills res with the results in data, of which there must be as
-// many. Values alias data; an Err has the text of the one that was sent, and no
-// identity. After an error, res means nothing. Errors: [ErrFormat], [ErrCorrupt].
+// DecodeResults fills res from data, which must hold exactly len(res) results. Values alias data. A decoded Err has
+// only the text of the error that was sent, so errors.Is does not match it. After an error, res is undefined.
+// Errors: [ErrFormat], [ErrCorrupt].
 func DecodeResults(data []byte, res []attune.Result) error {
 	d, n, err := list(data, resultsFormat, minResultLen)
 	if err != nil {

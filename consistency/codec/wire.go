@@ -11,21 +11,21 @@ import (
 
 // Errors of decoding.
 var (
-	// ErrCorrupt: not what the encoder of this package writes.
+	// ErrCorrupt means that the encoder of this package cannot have written the data.
 	ErrCorrupt = errors.New("damaged or foreign data")
-	// ErrFormat: of another version of this software.
+	// ErrFormat means that the data has the format of another version of this software.
 	ErrFormat = errors.New("data in a format that this version does not know; run the same version of attune everywhere")
 )
 
 const (
-	// maxSize bounds the size of a value whose bytes are elsewhere: an int
-	// everywhere.
+	// maxSize bounds the size of a value whose bytes are not in the message, so that it fits an int on every
+	// platform.
 	maxSize = math.MaxInt32
-	// maxKey bounds a key's text. No protocol has longer ones than 250 bytes.
+	// maxKey bounds a key's text. No protocol allows keys of more than 250 bytes.
 	maxKey = math.MaxUint8
 )
 
-// when is bit if has, else 0.
+// when returns bit if has is true, and 0 otherwise.
 func when(has bool, bit uint64) uint64 {
 	if has {
 		return bit
@@ -33,7 +33,7 @@ func when(has bool, bit uint64) uint64 {
 	return 0
 }
 
-// appendKey panics if text is too long: cut off, it would be another key, and
+// appendKey appends text with its length. It panics if text is too long: a truncated key would be another key, and
 // all members would agree on it.
 func appendKey(buf, text []byte) []byte {
 	if len(text) > maxKey {
@@ -42,7 +42,7 @@ func appendKey(buf, text []byte) []byte {
 	return append(append(buf, byte(len(text))), text...)
 }
 
-// appendNonzero leaves out a zero.
+// appendNonzero appends v as a uvarint, or nothing if v is 0.
 func appendNonzero(buf []byte, v uint64) []byte {
 	if v == 0 {
 		return buf
@@ -63,7 +63,7 @@ func (d *decoder) err() error {
 	return nil
 }
 
-// nonzero reads what appendNonzero wrote, if it is there.
+// nonzero reads a number that appendNonzero wrote. It returns 0 if the field is absent.
 func (d *decoder) nonzero(there bool) uint64 {
 	if !there {
 		return 0
@@ -73,13 +73,13 @@ func (d *decoder) nonzero(there bool) uint64 {
 	return v
 }
 
-// u32 checks a number's range.
+// u32 converts v, and marks the input as malformed if v does not fit.
 func (d *decoder) u32(v uint64) uint32 {
 	d.Check(v <= math.MaxUint32)
 	return uint32(v)
 }
 
-// size checks the size of a value that is elsewhere.
+// size converts the size of a value whose bytes are not in the message, and checks it against maxSize.
 func (d *decoder) size(v uint64) int {
 	if v > maxSize {
 		d.Bad = true
@@ -88,8 +88,8 @@ func (d *decoder) size(v uint64) int {
 	return int(v)
 }
 
-// list begins to read a counted list, of which each element has at least so many
-// bytes.
+// list reads the format and the element count n of a list, and returns a decoder of its elements. least is the
+// smallest size of an element, in bytes.
 func list(data []byte, format byte, least int) (d decoder, n int, err error) {
 	if len(data) > 0 && data[0] != format {
 		return d, 0, fmt.Errorf("format %d: %w", data[0], ErrFormat)

@@ -36,9 +36,8 @@ const (
 	checkRounds = 2
 )
 
-// Backfiller is the backfill of a backend that started empty, lost values, or was replaced. It copies
-// all missing values from peers, before clients read them, and before the backend of a peer is
-// replaced, too.
+// Backfiller refills a backend that started empty, lost values, or was replaced. It copies all missing values from
+// peers, before clients read them, and before the backend of a peer is replaced, too.
 type Backfiller struct {
 	cluster *cluster.Port
 	replica *replica.Replica
@@ -53,23 +52,24 @@ type Backfiller struct {
 	status BackfillStatus
 }
 
-// BackfillStatus is a backfill's progress.
+// BackfillStatus describes the progress of a backfill.
 type BackfillStatus struct {
-	From    string // the source of the current pass; empty: there is none
-	Looked  int64  // keys checked in this pass, of about Of
+	From    string // the peer that the current pass copies from; empty if no pass is running
+	Looked  int64  // keys checked in this pass, out of about Of
 	Of      int64
-	Lacking int64 // of these, not here: they are fetched
-	Fetched int64 // values, by all passes
-	Passes  int64 // completed
+	Lacking int64 // checked keys whose values the backend lacked; they are fetched
+	Fetched int64 // values fetched by all passes
+	Passes  int64 // completed passes
 	// Blocked is why no backfill can run: the backend cannot be counted, so that a loss would go
 	// unnoticed, or it lacks values and the last pass failed. It is empty otherwise, and without peers.
 	Blocked string
-	// NoStats reports that it is Blocked as the backend is a proxy without statistics: no wait changes that.
+	// NoStats reports that the backfill is blocked because the backend is a proxy without statistics. Waiting does
+	// not help then.
 	NoStats bool
 }
 
-// NewBackfiller begins to serve peers; [Backfiller.Run] backfills the local backend. rate limits
-// the transfers.
+// NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
+// local backend. rate limits the transfers.
 func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
 	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, every: backfillEvery, log: log}
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
@@ -97,11 +97,11 @@ func (f *Backfiller) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		short := f.short(ctx, &seen)
+		lacking := f.lacksValues(ctx, &seen)
 		if seen.damaged || seen.restarted {
 			next = time.Time{}
 		}
-		if !short {
+		if !lacking {
 			passErr = nil
 		}
 		peers := f.peers()
@@ -110,37 +110,37 @@ func (f *Backfiller) Run(ctx context.Context) {
 			continue
 		}
 		f.setBlocked(ctx, cmp.Or(seen.countErr, passErr))
-		if !short || time.Now().Before(next) {
+		if !lacking || time.Now().Before(next) {
 			continue
 		}
 		seen.restarted = false
 		if seen.damaged {
 			seen.damaged, seen.passesDue = false, len(peers)
 		}
-		// Another peer each time, as one may have what another lacks.
+		// Use another peer for each pass, as one peer may have values that another lacks.
 		m := peers[turn%len(peers)]
 		turn++
-		began, notTaken := time.Now(), f.replica.Queue().Lost()
+		began, queueLost := time.Now(), f.replica.Queue().Lost()
 		err := f.check(ctx, m, f.Pass)
 		switch {
 		case err == nil:
-			passErr, seen.failures, seen.notTaken = nil, 0, notTaken
+			passErr, seen.failures, seen.queueLost = nil, 0, queueLost
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
 			seen.failures++
 		}
-		if seen.failures >= checkRounds*len(peers) { // they may be unable to list their keys
+		if seen.failures >= checkRounds*len(peers) { // the peers may be unable to list their keys
 			f.checked.Store(f.replica.WithoutValues())
-			seen.notTaken = notTaken
+			seen.queueLost = queueLost
 		}
 		f.setBlocked(ctx, passErr)
 		if seen.failures == 1 {
-			continue // without a pause: a server that has restarted is counted a moment before it takes values
+			continue // retry at once: a restarted server reports its count just before it accepts values
 		}
 		// Back off if the backend still lacks values, perhaps for lack of memory.
-		if f.short(ctx, &seen) {
+		if f.lacksValues(ctx, &seen) {
 			pause = min(2*pause, maxBackfillPause)
 		} else {
 			pause = 2 * f.every
@@ -152,7 +152,7 @@ func (f *Backfiller) Run(ctx context.Context) {
 // setBlocked records why no backfill can run, or nil, and logs when that begins and ends.
 func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	if ctx.Err() != nil {
-		return // the failure is that of the shutdown
+		return // the shutdown caused the failure
 	}
 	f.mu.Lock()
 	was := f.status.Blocked != ""
@@ -171,19 +171,20 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 
 // backendState is the result of the last poll.
 type backendState struct {
-	gone      int64 // reads that found nothing
+	gone      int64 // reads that did not find their value in the backend
 	held      int64 // items in the backend
-	countErr  error // why they could not be counted
-	restarts  int64 // of its servers
-	restarted bool  // there is a new restart
-	damages   int64 // of the backend
-	damaged   bool  // there is new damage
+	countErr  error // why the items could not be counted
+	restarts  int64 // restarts of the backend's servers
+	restarted bool  // a server has restarted since the last pass began
+	damages   int64 // times that the backend has dropped damaged data
+	damaged   bool  // the backend has dropped damaged data since the last pass began
 	passesDue int   // passes still due; after damage, one per peer
-	failures  int   // passes in a row
-	notTaken  int64 // values that the write-behind queue had dropped when the last complete pass began
+	failures  int   // consecutive failed passes
+	queueLost int64 // values that the write-behind queue had dropped when the last complete pass began
 }
 
-// check copies values from a peer. If that succeeds, the items that came without values before have them.
+// check runs transfer from the peer m. If that succeeds, all items that were indexed without values before it began
+// count as checked: see [Backfiller.Unchecked].
 func (f *Backfiller) check(ctx context.Context, m cluster.Member, transfer Transfer) error {
 	before := f.replica.WithoutValues()
 	err := transfer(ctx, m)
@@ -193,16 +194,17 @@ func (f *Backfiller) check(ctx context.Context, m cluster.Member, transfer Trans
 	return err
 }
 
-// Unchecked returns how many items the index has taken without their values since the last complete transfer began.
+// Unchecked returns how many items were added to the index without their values since the last complete transfer
+// began.
 func (f *Backfiller) Unchecked() int64 { return f.replica.WithoutValues() - f.checked.Load() }
 
-// short reports whether the backend seems to lack values.
-func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
+// lacksValues polls the backend, updates last, and reports whether the backend seems to lack values.
+func (f *Backfiller) lacksValues(ctx context.Context, last *backendState) bool {
 	st := f.replica.Stats()
 	slack := max(backfillSlack, st.Items/backfillShare)
 	last.damaged = last.damaged || st.Damages > last.damages
 	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
-	is = is || f.Unchecked() > slack || f.replica.Queue().Lost() > last.notTaken
+	is = is || f.Unchecked() > slack || f.replica.Queue().Lost() > last.queueLost
 	last.gone, last.damages = st.Gone, st.Damages
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()
@@ -215,12 +217,12 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 		last.countErr = fmt.Errorf("the items of the backend cannot be counted: %w", err)
 		return false
 	}
-	// It may hold many records from before this cluster, which the index does not name: so a
-	// drop in the count matters more than the count.
+	// The backend may hold many records from before this cluster, which the index does not name: so a drop in the
+	// count matters more than the count.
 	expected, steady := f.replica.Expected()
 	dropped := steady && held+slack < last.held
 	is = is || held+slack < expected || dropped
-	// The number falls when servers are replaced in the settings, which calls for a pass, too.
+	// The restart count falls when servers are replaced in the settings, which requires a pass, too.
 	if n := f.replica.Restarts(); n != last.restarts {
 		last.restarts, last.restarted = n, true
 		last.passesDue = max(last.passesDue, 1)
@@ -233,8 +235,8 @@ func (f *Backfiller) short(ctx context.Context, last *backendState) bool {
 // Transfer copies values from a peer: [Backfiller.Pass] or [Backfiller.All].
 type Transfer func(context.Context, cluster.Member) error
 
-// Once gives a new replica its values, from the first of peers for which transfer succeeds. A durable
-// backend is synced, as the log does not have these values. It fails if all peers do.
+// Once gives a new replica its values, from the first of peers for which transfer succeeds. A durable backend is
+// synced, as the log does not have these values. Once fails if the transfer fails for all peers.
 func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer Transfer) error {
 	failed := errors.New("no peer has sent its values")
 	for _, m := range peers {
@@ -254,8 +256,8 @@ func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer 
 	return failed
 }
 
-// All copies all values in one stream, which the engine serves with [replica.Replica.Export]. For an
-// empty backend that saves the round trips of Pass. rate may be nil.
+// All returns a Transfer that copies all values in one stream, which the engine serves with
+// [replica.Replica.Export]. For an empty backend that saves the round trips of Pass. rate may be nil.
 func (f *Backfiller) All(kind byte, rate *Limiter) Transfer {
 	return func(ctx context.Context, m cluster.Member) error {
 		n, err := f.importStream(ctx, m.ID, kind, nil, rate)
@@ -306,8 +308,7 @@ func (f *Backfiller) backfill(ctx context.Context, from uint64) error {
 	})
 }
 
-// eachKeys calls fn with all keys of a peer, backfillBatch at a time, which are valid until
-// it returns.
+// eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns.
 func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
 	stream, err := c.Stream(ctx, from, wire.StreamKeys, nil)
 	if err != nil {
@@ -357,6 +358,7 @@ func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, r
 	return f.replica.Import(ctx, rate.Reader(ctx, stream))
 }
 
+// serveKeys streams the keys of this replica to a peer, for eachKeys.
 func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 	out := bufio.NewWriter(w)
 	var buf []byte
@@ -376,6 +378,7 @@ func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Wri
 	return out.Flush()
 }
 
+// serveValues streams the values of the requested keys to a peer, for importValues.
 func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
 	var keys [][]byte
 	for len(request) > 0 {
@@ -388,7 +391,7 @@ func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, 
 	return f.replica.ExportKeys(ctx, w, keys)
 }
 
-// A text is its length, 1 to 255, and itself; a length of 0 is the end.
+// appendText appends a key's text after one byte with its length, 1 to 255. A length of 0 ends a list of keys.
 func appendText(b, text []byte) []byte {
 	return append(append(b, byte(len(text))), text...)
 }

@@ -2,7 +2,7 @@
 // value (fetch.go), backfill of all that a backend lacks (backfill.go), and the missing
 // values of a snapshot (missing.go). limiter.go limits the rate; status.go has the metrics.
 //
-// The index of a controller may name versions whose bytes its backend does not have: the backend
-// may be slow, restart empty, or evict. A read notices that, as the stamp is missing or another
-// one, and fetches exactly that version from a peer.
+// The index of a controller may name versions whose bytes its backend does not have: the backend may be slow,
+// restart empty, or evict. A read notices that, as the record is missing or has another stamp, and fetches exactly
+// that version from a peer.
 package repair

@@ -18,40 +18,40 @@ import (
 )
 
 const (
-	// wire.CallFetch requests the value of exactly one version: that version, the position that
-	// the sender has reached, and the key. With version 0, which no item has, it asks
-	// whether the backend has certain values: their versions follow, each before its key as
-	// a text. A controller of an older release responds with an empty value.
+	// fetchHead is the size of the fixed part of a wire.CallFetch request, in bytes. The request asks for the value
+	// of exactly one version. It contains that version, the position that the sender has reached, and the key. With
+	// version 0, which no item has, it asks instead whether the backend has certain values: pairs of a version and
+	// a key follow, each key as appendText writes it. A controller of an older release responds to that with an
+	// empty value.
 	fetchHead = 8 + 8
-	// fetchTimeout is how long a peer may take, and as long again for each fetchStride
-	// bytes.
+	// fetchTimeout is how long a peer may take to respond. It gets another fetchTimeout for each fetchStride bytes
+	// of the value.
 	fetchTimeout = 300 * time.Millisecond
 	fetchStride  = 1 << 20
 	// fetchPoll is how often a peer that must catch up first checks whether it has.
 	fetchPoll = time.Millisecond
 )
 
-// ErrSilent: a value is lost here, and the item can be neither served nor evicted.
+// ErrSilent means that the local backend has lost a value, and the item can be neither served nor evicted.
 var ErrSilent = failure.ValueLost
 
 var errRequest = errors.New("malformed request for values")
 
-// Progress is the position of a replica, so that a peer does not deny a value that it is about to
+// Progress reports the position of a replica, so that a peer does not report a value as absent that it is about to
 // receive.
 type Progress interface {
 	// Begun is a position in the total order of changes; this replica serves none beyond it.
 	// It is 0 at a level without such an order.
 	Begun() uint64
-	// Behind reports whether a change up to a position, or version v of a key, may be
-	// still to come here.
+	// Behind reports whether this replica may have yet to receive a change up to position, or version v of key.
 	Behind(position uint64, key attune.Key, v attune.Version) bool
 }
 
-// Peers returns the controllers to ask, best first. all reports that no other controller can have
-// values which these lack.
+// Peers returns the controllers to ask, best first. all reports that no other controller can have values that the
+// returned ones lack.
 type Peers func() (ms []cluster.Member, all bool)
 
-// Fetcher is read repair: it fetches values from peers, and serves theirs.
+// Fetcher implements read repair: it fetches values from peers, and serves their requests for values.
 type Fetcher struct {
 	cluster  *cluster.Port
 	replica  *replica.Replica
@@ -64,7 +64,7 @@ type Fetcher struct {
 	lastResponder atomic.Uint64 // the peer that last responded to held
 }
 
-// NewFetcher begins to serve peers.
+// NewFetcher returns a Fetcher that serves the requests of peers at once.
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
 	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, timeout: fetchTimeout}
 	c.HandleCall(wire.CallFetch, f.serve) // only the response may be large
@@ -72,8 +72,8 @@ func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progr
 	return f
 }
 
-// Missing reports whether a read error only means that the local backend does not return
-// the bytes, which peers may have. gone: they are lost here, not just unavailable.
+// Missing reports whether a read error only means that the local backend does not return the bytes, which peers may
+// have. gone reports that the backend has lost them, and is not just unavailable.
 func Missing(err error) (missing, gone bool) {
 	gone = errors.Is(err, replica.ErrGone)
 	return gone || errors.Is(err, kvadapter.ErrUnavailable), gone
@@ -82,14 +82,14 @@ func Missing(err error) (missing, gone bool) {
 // Answer is the result of [Fetcher.Fetch].
 type Answer struct {
 	Value []byte // nil: no reachable peer has it
-	Sure  bool   // a peer has it; or all [Peers] lack it, and none is absent
-	// Overtaken: a peer has another version of the key, which is newer than that in the index
-	// here.
+	Sure  bool   // a peer has the value; or all [Peers] lack it, and no other controller can have it
+	// Overtaken reports that a peer has another version of the key, which is newer than the version in the local
+	// index.
 	Overtaken bool
 }
 
-// Fetch requests the bytes of exactly one version from peers, and queues them for the
-// local backend. It keeps key. Errors: the cause of ctx.
+// Fetch requests the bytes of exactly one version from peers, and queues them for the local backend. It retains
+// key. Errors: the cause of ctx.
 func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
 	f.asked.Add(1)
 	ms, all := f.peers()
@@ -105,11 +105,11 @@ func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a 
 			continue
 		}
 		if len(answer)-1 != it.Size {
-			continue // by the clock there it has expired, and its bytes were freed
+			continue // the item has expired by the peer's clock, and the peer has freed its bytes
 		}
 		f.found.Add(1)
 		it.Value = answer[1:]
-		f.replica.RestoreLater(key, it) // the backend here may be the slow one
+		f.replica.RestoreLater(key, it) // do not wait: the local backend may be slow
 		return Answer{Value: it.Value, Sure: true}, nil
 	}
 	return a, context.Cause(ctx)
@@ -118,8 +118,8 @@ func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a 
 // patientRounds is how often FetchPatiently asks at most.
 const patientRounds = 5
 
-// FetchPatiently is Fetch for callers that fail without a sure answer. While a peer lets its time run out, and
-// ctx has time for another such round, it asks again: the peer may only have been stalled.
+// FetchPatiently is Fetch for callers that fail without a sure answer. It asks again as long as a peer times out
+// and ctx leaves time for another such round: the peer may only have been stalled.
 func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
 	for range patientRounds {
 		began := time.Now()
@@ -135,7 +135,7 @@ func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.
 	return a, err
 }
 
-// call asks one controller, which may have to move size bytes.
+// call sends a wire.CallFetch request to one controller. The timeout allows for a transfer of size bytes.
 func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, what []byte, size int) ([]byte, error) {
 	body := binary.LittleEndian.AppendUint64(make([]byte, 0, fetchHead+len(what)), uint64(stored))
 	body = binary.LittleEndian.AppendUint64(body, f.progress.Begun())
@@ -147,8 +147,8 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 // Evicted counts an item that the engine evicts everywhere, as no backend has its value.
 func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 
-// held reports for each of keys whether the backend of another controller has that version. It is
-// nil if none of them can tell.
+// held reports for each keys[i] whether the backend of another controller has version stored[i]. It returns nil if
+// no peer gives an answer.
 func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.Version) (has []bool) {
 	ms, _ := f.peers()
 	// Begin with the peer that responded last.
@@ -169,8 +169,8 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 		}
 		answer, err := f.call(ctx, m.ID, 0, question, fetchStride)
 		if err == nil && len(answer) == 1 && answer[0] == answerValue {
-			// An older release does not support this, and drops values that its backend rejects: so
-			// if it has the first one, its backend stores them.
+			// The peer runs an older release, which does not support this query. That release drops values that its
+			// backend rejects: so if the peer has the first value, its backend is storing values.
 			i := of[0]
 			answer, err = f.call(ctx, m.ID, stored[i], keys[i].Text, fetchStride)
 			if err == nil && len(answer) > 0 && answer[0] == answerValue {
@@ -194,11 +194,11 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 // A response to Fetch is empty if the value is absent, or begins with one of these.
 const (
 	answerValue = iota // the bytes follow
-	answerOther        // there is another version
-	answerHeld         // to held: a byte for each value, 0 if the backend does not have it
+	answerOther        // the peer has another version
+	answerHeld         // responds to held: a byte follows for each value, 0 if the backend does not have it
 )
 
-// serveHeld answers held.
+// serveHeld responds to a peer's query from [Fetcher.held].
 func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byte) ([]byte, error) {
 	var keys []attune.Key
 	var stored []attune.Version
@@ -228,9 +228,9 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 	return answer, nil
 }
 
-// serve responds to Fetch. If the backend fails or times out it may have the value, so the
-// response is an error. A replica that is behind the sender may receive the value soon, so it
-// denies it only once it has caught up.
+// serve responds to Fetch. If the backend fails or times out it may have the value, so the response is an error. A
+// replica that is behind the sender may receive the value soon, so it reports the value as absent only once it has
+// caught up.
 func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
 	if len(body) <= fetchHead {
 		return nil, errRequest
@@ -241,7 +241,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 	}
 	key := attune.Key{Text: body[fetchHead:], Hash: f.replica.Hash(body[fetchHead:])}
 	for {
-		behind := f.progress.Behind(position, key, stored) // asked before the replica is
+		behind := f.progress.Behind(position, key, stored) // must be read before the index
 		it := f.replica.Peek(key, false)
 		if it.Stored == stored {
 			return f.answer(ctx, key, stored)
@@ -257,7 +257,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 	}
 }
 
-// other is the response with an item that replaced the requested version.
+// other returns the response for a key whose item is not the requested version. It is empty if the key has no item.
 func other(it attune.Item) []byte {
 	if it.Version == 0 {
 		return nil

@@ -12,7 +12,7 @@ import (
 type Limiter struct {
 	mu   sync.Mutex
 	rate int64
-	paid time.Time // when the bytes so far will have been within the rate
+	paid time.Time // when the rate will have allowed all bytes counted so far
 }
 
 // SetRate sets the bytes per second from now on; 0 is no limit.
@@ -40,10 +40,11 @@ func (l *Limiter) Take(n int) time.Duration {
 	return wait
 }
 
-// minWait is the shortest wait of a reader: shorter ones add up.
+// minWait is the shortest time that a reader sleeps. Shorter delays accumulate until they exceed it.
 const minWait = 5 * time.Millisecond
 
-// Reader returns r within the limit. A read that waits when ctx ends returns its cause.
+// Reader returns a reader of r that keeps to the rate. If ctx ends while a read waits, the read returns the cause
+// of ctx.
 func (l *Limiter) Reader(ctx context.Context, r io.Reader) io.Reader { return &limited{l, ctx, r} }
 
 type limited struct {
@@ -53,7 +54,7 @@ type limited struct {
 }
 
 func (l *limited) Read(b []byte) (int, error) {
-	// In steps, as the rate may be raised meanwhile.
+	// Wait in steps, as the rate may be raised meanwhile.
 	for wait := l.Take(0); wait > minWait; wait = l.Take(0) {
 		select {
 		case <-time.After(min(wait, time.Second)):

@@ -9,19 +9,18 @@ import (
 // ErrBehind is [writebehind.ErrBehind].
 var ErrBehind = writebehind.ErrBehind
 
-// Status describes an external backend. All but Waiting, Behind and Fill count since the
-// start.
+// Status describes an external backend. All fields but Waiting, Behind and Fill are totals since the start.
 type Status struct {
 	Waiting int64 // bytes in the write-behind queue
 	Behind  bool  // backpressure: writes wait or are rejected
 	Lost    int64 // values rejected, or dropped under overload
 	Asked   int64 // read repairs attempted
-	Found   int64 // of these, with success
+	Found   int64 // read repairs that succeeded
 	Evicted int64 // items evicted everywhere, as no backend has their values
 	Fill    BackfillStatus
 }
 
-// StatusOf collects the status of the parts.
+// StatusOf collects the status of a shard's write-behind queue, read repair and backfill.
 func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Backfiller) Status {
 	return Status{
 		Waiting: q.Bytes(), Behind: q.Behind() || q.Slow() || q.Overloaded(), Lost: q.Lost(),
@@ -39,7 +38,7 @@ func (st *Status) Add(o Status) {
 	st.Found += o.Found
 	st.Evicted += o.Evicted
 	st.Fill.From = cmp.Or(st.Fill.From, o.Fill.From)
-	if st.Fill.Blocked == "" || (st.Fill.NoStats && o.Fill.Blocked != "") { // a reason that can be mended comes first
+	if st.Fill.Blocked == "" || (st.Fill.NoStats && o.Fill.Blocked != "") { // prefer a reason that can be fixed
 		st.Fill.Blocked, st.Fill.NoStats = o.Fill.Blocked, o.Fill.NoStats
 	}
 	st.Fill.Looked += o.Fill.Looked

@@ -1,10 +1,10 @@
-// Package usage carries the reads of each replica of a shard to the others, so that eviction, wherever
-// it is decided, knows which items are in use.
+// Package usage sends the reads of each replica of a shard to the other replicas, so that eviction, wherever it is
+// decided, knows which items are in use.
 //
-// Nothing is sent while the replicas are far from full. One that becomes nearly full requests the use
-// of all items from its peers, once; that also serves a replica that has restarted or moved. From then
-// on each sends the reads that it counts. Nothing is acknowledged: a lost read is made up for by the
-// next one of that item. Controllers of a release without this package drop the frames.
+// Nothing is sent while the replicas are far from full. A replica that becomes nearly full requests the usage data
+// of all items from its peers, once; that also covers a replica that has restarted or moved. From then on each
+// replica sends the reads that it counts. Nothing is acknowledged: the next read of an item makes up for a lost
+// one. Controllers of a release without this package drop the frames.
 package usage
 
 import (
@@ -23,14 +23,15 @@ import (
 const (
 	// sendEvery is the shortest time between two frames to a peer.
 	sendEvery = 10 * time.Millisecond
-	// maxBacklog is the bytes queued for a peer above which it gets no reads, as these would delay calls.
+	// No reads are sent to a peer for which maxBacklog bytes or more are queued, as they would delay calls.
 	maxBacklog = 1 << 20
-	// A failed request for the use of all items is repeated after retryAfter, up to attempts in all.
+	// A failed request for the usage data of all items is repeated after retryAfter. attempts limits the total
+	// number of requests.
 	retryAfter = time.Second
 	attempts   = 3
 )
 
-// Exchange shares the use of a replica's items with its peers.
+// Exchange shares the usage data of a replica's items with its peers.
 type Exchange struct {
 	port    *cluster.Port
 	replica *replica.Replica
@@ -46,8 +47,9 @@ func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
 	return &Exchange{port: port, replica: rep, log: log}
 }
 
-// Run sends and requests use until ctx ends. ready is closed when the replica has its initial data.
-// Run then calls informed, after it has requested the use of that data if the replica is nearly full.
+// Run sends and requests usage data until ctx ends. It begins when ready is closed, which means that the replica
+// has its initial items. If the replica is nearly full then, Run first requests their usage data from the peers. In
+// either case it then calls informed.
 func (x *Exchange) Run(ctx context.Context, ready <-chan struct{}, informed func()) {
 	if !await(ctx, ready) {
 		return
@@ -89,7 +91,7 @@ func (x *Exchange) sendReads(ctx context.Context) {
 	}
 }
 
-// catchUp merges the use of all items at all peers.
+// catchUp fetches the usage data of all items from every peer, and merges it into the replica.
 func (x *Exchange) catchUp(ctx context.Context) {
 	var fetching sync.WaitGroup
 	for _, peer := range x.peers() {
@@ -120,7 +122,7 @@ func (x *Exchange) fetchUse(ctx context.Context, peer uint64) error {
 	return x.replica.MergeUse(stream)
 }
 
-// await reports false if ctx ends before c delivers.
+// await waits to receive from c. It returns false if ctx ends first.
 func await[T any](ctx context.Context, c <-chan T) bool {
 	select {
 	case <-c:

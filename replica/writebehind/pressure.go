@@ -19,25 +19,25 @@ const (
 	leastCapacity = 8 << 20
 	// overrun is the multiple of the budget at which records are dropped, as peers decide writes, too.
 	overrun = 4
-	// leastCeiling is the smallest room of the queue of a small [kvadapter.Bounded] backend.
+	// leastCeiling is the lower bound, in bytes, of the queue capacity for a small [kvadapter.Bounded] backend.
 	leastCeiling = 2 << 20
-	// poll is how often a write that waits for room checks for it, peersPoll the same for the
-	// backend of another controller, whose state is updated less often, and maxDelay the longest
-	// wait.
+	// poll is how often a delayed write checks whether the queue has capacity. peersPoll is the same for the
+	// backend of another controller, whose state is updated less often. maxDelay is the longest delay, unless the
+	// queue is Full.
 	poll      = time.Millisecond
 	peersPoll = 10 * time.Millisecond
 	maxDelay  = 50 * time.Millisecond
-	// A rejection counts for refusedFor, as a backend that goes on rejecting does so more often. It
-	// is logged every refusedEvery.
+	// A rejection counts as recent for refusedFor: a backend that keeps rejecting records does so at shorter
+	// intervals. Rejections are logged at most once per refusedEvery.
 	refusedFor   = 3 * time.Second
 	refusedEvery = 10 * time.Second
 )
 
 // Errors of writes that were not executed.
 var (
-	// ErrBehind: the write had to wait until the backend had stored earlier ones.
+	// ErrBehind means that the write timed out waiting for the backend to store earlier writes.
 	ErrBehind = failure.BackendBusy
-	// ErrRejected: the backend stores nothing, and no more can be kept for it.
+	// ErrRejected means that the backend stores nothing, and the queue cannot keep more records for it.
 	ErrRejected = failure.BackendStalled
 )
 
@@ -50,19 +50,19 @@ var (
 // pressure is the backpressure state of a Queue.
 type pressure struct {
 	account  *budget.Account // counts the bytes of all queues
-	shares   int64           // how many those are
-	ceiling  int64           // of room
+	shares   int64           // number of queues that share account
+	ceiling  int64           // upper bound of capacity, in bytes
 	waiting  atomic.Int64    // bytes not sent yet, or rejected by a durable backend
 	rejected atomic.Int64    // bytes rejected by any other backend
 	lost     atomic.Int64    // records that were dropped
 	failing  atomic.Int64    // servers that store nothing
 
 	log      *zap.Logger
-	refusal  atomic.Pointer[refusal] // the newest
-	loggedAt atomic.Int64            // when one was logged, unix nanoseconds
+	refusal  atomic.Pointer[refusal] // the latest rejection
+	loggedAt atomic.Int64            // when a rejection was last logged, unix nanoseconds
 }
 
-// refusal is why a backend rejected a record.
+// refusal records when and why a backend rejected a record.
 type refusal struct {
 	at  time.Time
 	why error
@@ -71,24 +71,24 @@ type refusal struct {
 // Log sets the logger for rejected records. Call it before the first Put.
 func (p *pressure) Log(log *zap.Logger) { p.log = log }
 
-// Bytes is what the backend has not stored yet, overhead included.
+// Bytes returns the size of the records that the backend has not stored yet, overhead included.
 func (p *pressure) Bytes() int64 { return p.waiting.Load() + p.rejected.Load() }
 
 // Lost is how many records were dropped, as other controllers have them.
 func (p *pressure) Lost() int64 { return p.lost.Load() }
 
-// Behind reports whether so much is queued that this controller should execute no more writes.
-// Changes of other controllers are still accepted while there is room. A backend that fails,
-// instead of being slow, counts only as long as the backends of peers have the records; later,
-// writes fail.
+// Behind reports whether so much is queued that this controller should execute no more writes. Changes of other
+// controllers are still accepted while the queue has capacity. A backend that rejects records, instead of being
+// slow, counts as behind only while none of its servers is marked as failing. After that, writes fail instead of
+// waiting: see [Queue.Rejects].
 func (p *pressure) Behind() bool {
 	long := p.waiting.Load() > p.capacity()/2 || p.exceedsShare()
 	return long || (p.Overloaded() && p.failing.Load() == 0)
 }
 
-// capacity scales backpressure, in queued bytes: above a quarter peers write less, above half local writes wait,
-// and above all of it they are rejected. A backend may also have rejected so much before the writes for its
-// failing servers are rejected.
+// capacity returns the number of queued bytes by which backpressure is scaled. Above a quarter of it peers write
+// less, above half of it local writes wait, and above all of it they are rejected. It also bounds the bytes that a
+// backend may have rejected before writes for its failing servers are rejected.
 func (p *pressure) capacity() int64 {
 	return min(max(p.account.Limit()/p.shares, leastCapacity), p.ceiling)
 }
@@ -101,22 +101,22 @@ func (p *pressure) exceedsShare() bool {
 // maxQueued is the hard limit of queued bytes.
 func (p *pressure) maxQueued() int64 { return overrun * p.account.Limit() }
 
-// Overloaded reports whether so much was rejected that writes fail.
+// Overloaded reports whether the backend has rejected so many bytes that writes fail.
 func (p *pressure) Overloaded() bool { return p.rejected.Load() > p.capacity() }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
 func (p *pressure) Full() bool { return p.waiting.Load() > p.capacity() }
 
-// Slow reports whether the backend is overloaded, with a lower limit than Behind, and stores what
-// it can. Then other controllers should write less, which they learn with a delay. A backend that
-// rejects records may do so for days, and is not slow.
+// Slow reports whether the backend is overloaded, with a lower limit than Behind, but still stores records. Other
+// controllers should then write less; they learn of it with a delay. A backend that rejects records may do so for
+// days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > p.capacity()/4 || p.Behind()) && p.refuses() == nil
+	return (p.waiting.Load() > p.capacity()/4 || p.Behind()) && p.recentRejection() == nil
 }
 
-// Await applies backpressure: it returns when neither this backend nor, by others, a peer's is
-// Behind; or after maxDelay unless this one is Full, as the writes of peers may keep it behind for
-// ever, and they slow down as well. It returns [ErrBehind] when ctx ends.
+// Await applies backpressure. It returns when this backend is not Behind, and others reports that no peer's backend
+// is. Unless this queue is Full, it also returns after maxDelay: the writes of peers could keep the backend behind
+// for ever, and the peers slow down as well. It returns [ErrBehind] when ctx ends.
 func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	for began := time.Now(); ; {
 		pause := poll
@@ -139,7 +139,8 @@ func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	}
 }
 
-// AwaitCapacity returns when the queue of a durable backend, which drops nothing, is short, or q is closed.
+// AwaitCapacity waits until q is not Behind, or is closed. It waits only for a durable backend, whose queue drops
+// nothing.
 func (q *Queue) AwaitCapacity() {
 	for q.durable && q.Behind() && q.ctx.Err() == nil {
 		time.Sleep(poll)
@@ -149,12 +150,13 @@ func (q *Queue) AwaitCapacity() {
 // AwaitReplayCapacity is AwaitCapacity for the replay of a log at the start. It does not wait for a backend that
 // rejects records, or a controller with a full disk would never serve; the log bounds the queue then.
 func (q *Queue) AwaitReplayCapacity() {
-	for q.durable && q.Behind() && q.refuses() == nil && q.ctx.Err() == nil {
+	for q.durable && q.Behind() && q.recentRejection() == nil && q.ctx.Err() == nil {
 		time.Sleep(poll)
 	}
 }
 
-// Rejects returns why a write of a key must not begin: too much was rejected by its server.
+// Rejects returns an error if a write of key must not begin: the queue is Overloaded, and the key's server is
+// failing.
 func (q *Queue) Rejects(key attune.Key) error {
 	if !q.Overloaded() {
 		return nil
@@ -170,14 +172,14 @@ func (q *Queue) Rejects(key attune.Key) error {
 // Stuck returns why a durable backend stores nothing, if so much waits for it that the replica
 // cannot follow its peers; else nil.
 func (q *Queue) Stuck() error {
-	if r := q.refuses(); r != nil && q.durable && q.Full() {
+	if r := q.recentRejection(); r != nil && q.durable && q.Full() {
 		return fmt.Errorf("%w: %w", errStuck, r.why)
 	}
 	return nil
 }
 
-// fails records why the server of a serverQueue stores nothing, or, with nil, that it does.
-func (q *Queue) fails(l *serverQueue, why error) {
+// setFailing records why the server of l stores nothing. A nil error records that it stores records again.
+func (q *Queue) setFailing(l *serverQueue, why error) {
 	var p *error
 	if why != nil {
 		p = &why
@@ -200,8 +202,8 @@ func (p *pressure) noteRejection(err error) {
 	}
 }
 
-// refuses returns a recent rejection, or nil.
-func (p *pressure) refuses() *refusal {
+// recentRejection returns the latest rejection if it is no older than refusedFor, else nil.
+func (p *pressure) recentRejection() *refusal {
 	if r := p.refusal.Load(); r != nil && time.Since(r.at) <= refusedFor {
 		return r
 	}

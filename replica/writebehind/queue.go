@@ -18,12 +18,12 @@ import (
 // backend does not have yet, and readers find it there. Each server of the backend has one sender,
 // so the writes of a key keep their order, and writes queued during a batch form the next batch.
 //
-// A record that the backend rejects stays, and is sent again until it is stored, the index does not
-// need it any more, or the backend of another controller has it. So a write that was acknowledged
-// is in a backend or here. A durable backend must store everything.
+// A record that the backend rejects stays, and is sent again until it is stored, the index does not need it any
+// more, or the backend of another controller has it. So an acknowledged write is in a backend or in the queue. A
+// durable backend must store everything.
 type Queue struct {
 	o       Options
-	batcher kvadapter.Batcher // the backend, if it is one; else nil
+	batcher kvadapter.Batcher // the backend if it is a Batcher; else nil
 	durable bool              // the backend outlives this process
 	// deletions has the deletions for a [kvadapter.Bounded] backend, whose Put may wait for them; else nil.
 	deletions *serverQueue
@@ -33,7 +33,7 @@ type Queue struct {
 
 	pressure
 	peerCheck PeerCheck   // nil: there are no other controllers
-	asking    atomic.Bool // peerCheck is being asked
+	asking    atomic.Bool // a call of peerCheck is in progress
 
 	running sync.WaitGroup
 	closing sync.Once
@@ -44,20 +44,21 @@ type Queue struct {
 // Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
-	// Budget has the bounds of backpressure; nil is a default one. Shares is how many queues share it; 0 is 1.
+	// Budget sets the limits of backpressure; nil selects a default. Shares is the number of queues that share it;
+	// 0 means 1.
 	Budget *budget.Budget
 	Shares int
-	// Sending is called before a batch is sent. It sets how long each record is needed, and may
-	// read what is about to be replaced.
+	// Sending is called before a batch is sent. It sets how long each record is needed, and may read the records
+	// that the batch will replace.
 	Sending func(ctx context.Context, writes []kvadapter.Write)
-	// Sent is called with the outcome of each write; last is false if there is a newer one.
+	// Sent is called with the outcome of each write; last is false if a newer write of the key is queued.
 	Sent func(w *kvadapter.Write, last bool, err error)
 	// Needs reports whether the index names the bytes of a record.
 	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
 }
 
-// PeerCheck reports for each of keys whether the backend of another controller has that version; it
-// returns nil if none can tell.
+// PeerCheck reports for each keys[i] whether the backend of another controller has version stored[i]. It returns
+// nil if no peer gives an answer.
 type PeerCheck func(ctx context.Context, keys []attune.Key, stored []attune.Version) []bool
 
 // Entry is a key's newest write.
@@ -76,18 +77,18 @@ type shard struct {
 	_       [48]byte // the next mutex is on another cache line
 }
 
-// entry is guarded by its shard.
+// entry is a key's queued write with its state of delivery. The mutex of its shard guards it.
 type entry struct {
 	hash attune.KeyHash // never changes
 	Entry
-	due      attune.Version // the newest that may be sent
-	stored   attune.Version // the newest that the backend has
-	failed   attune.Version // the newest that it rejected, and why
+	due      attune.Version // the newest version that may be sent
+	stored   attune.Version // the newest version that the backend has
+	failed   attune.Version // the newest version that the backend rejected; err is the reason
 	err      error
-	rejected bool // it is to be sent again
-	listed   bool // it is to be sent
+	rejected bool // the backend rejected the record, which awaits a retry
+	listed   bool // the entry is scheduled for sending
 	sending  bool
-	gone     bool // it is not in the queue any more
+	gone     bool // the entry was removed from the queue
 	cost     int64
 	waiters  []waiter
 }
@@ -98,7 +99,7 @@ type waiter struct {
 	done    func(error)
 }
 
-// overhead is about what an entry takes besides key and value.
+// overhead is the approximate memory of an entry besides key and value, in bytes.
 const overhead = 256
 
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
@@ -111,7 +112,7 @@ func New(o Options) *Queue {
 	q.ceiling = math.MaxInt64
 	if disk := kvadapter.BoundOf(o.Backend); disk != nil {
 		q.deletions = &serverQueue{wakeup: make(chan struct{}, 1)}
-		// The engine's log keeps what waits here, and has little room.
+		// The engine's log must retain the changes that wait in this queue, and has little disk space.
 		q.ceiling = max(disk.LogSegment(), leastCeiling)
 	}
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
@@ -166,12 +167,12 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 	if q.peerCheck != nil && !q.durable && q.Bytes() > q.maxQueued() {
 		defer q.drop(s, e)()
 	} else {
-		q.list(e)
+		q.schedule(e)
 	}
 	s.mu.Unlock()
 }
 
-// count adds the bytes of e to those that wait, or to those that the backend rejected.
+// count adds the size of e to the waiting bytes, or to the bytes that the backend rejected.
 func (q *Queue) count(e *entry, rejected bool) {
 	e.rejected = rejected
 	q.bytes(e).Add(e.cost)
@@ -183,6 +184,7 @@ func (q *Queue) uncount(e *entry) {
 	q.account.Add(-e.cost)
 }
 
+// bytes returns the counter that includes the size of e.
 func (q *Queue) bytes(e *entry) *atomic.Int64 {
 	if e.rejected && !q.durable {
 		return &q.rejected
@@ -190,11 +192,12 @@ func (q *Queue) bytes(e *entry) *atomic.Int64 {
 	return &q.waiting
 }
 
-// drop discards e, as a peer has it. Call the result without the lock.
+// drop discards e, as a peer has it. It returns a function that notifies the waiters, to be called without the
+// lock.
 func (q *Queue) drop(s *shard, e *entry) func() {
 	q.lost.Add(1)
 	q.remove(s, e)
-	waiters := e.outcome(e.Version)
+	waiters := e.takeWaiters(e.Version)
 	return func() { notify(waiters, errOverrun) }
 }
 
@@ -204,8 +207,8 @@ func (q *Queue) remove(s *shard, e *entry) {
 	delete(s.entries, e.hash)
 }
 
-// outcome removes and returns the waiters for versions up to v.
-func (e *entry) outcome(v attune.Version) (waiters []waiter) {
+// takeWaiters removes and returns the waiters for versions up to v.
+func (e *entry) takeWaiters(v attune.Version) (waiters []waiter) {
 	rest := e.waiters[:0]
 	for _, w := range e.waiters {
 		if w.version <= v {
@@ -225,14 +228,15 @@ func notify(waiters []waiter, err error) {
 	}
 }
 
-// Release has a record sent that was put by [Queue.Hold], or a newer one of its key.
+// Release allows version v of a key, queued by [Queue.Hold], to be sent. A newer record of the key may be sent in
+// its place.
 func (q *Queue) Release(h attune.KeyHash, v attune.Version) {
 	s := q.shard(h)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.entries[h]; e != nil && v > e.due {
 		e.due = v
-		q.list(e)
+		q.schedule(e)
 	}
 }
 
@@ -247,7 +251,7 @@ func (q *Queue) Find(h attune.KeyHash) (e Entry, ok bool) {
 	return e, false
 }
 
-// Value returns the bytes of a version if they are queued, else nil. They are shared.
+// Value returns the bytes of a version if they are queued, else nil. They are shared, and must not be modified.
 func (q *Queue) Value(h attune.KeyHash, stored attune.Version) []byte {
 	e, ok := q.Find(h)
 	switch {
@@ -286,8 +290,8 @@ func (q *Queue) Len() (n int64) {
 	return n
 }
 
-// Wait returns when the backend has version v of a key, or a newer one. Errors: the backend's, if it
-// rejected that; the cause of ctx. The record may be sent again then, as long as the index names it.
+// Wait returns when the backend has version v of a key, or a newer one. Errors: the backend's, if it rejected the
+// record; the cause of ctx. After an error the record may be sent again, as long as the index names it.
 func (q *Queue) Wait(ctx context.Context, h attune.KeyHash, v attune.Version) error {
 	s := q.shard(h)
 	s.mu.Lock()
@@ -302,7 +306,7 @@ func (q *Queue) Wait(ctx context.Context, h attune.KeyHash, v attune.Version) er
 	}
 	outcome := make(chan error, 1)
 	e.waiters = append(e.waiters, waiter{v, func(err error) { outcome <- err }})
-	q.list(e)
+	q.schedule(e)
 	s.mu.Unlock()
 	select {
 	case err := <-outcome:
@@ -314,8 +318,8 @@ func (q *Queue) Wait(ctx context.Context, h attune.KeyHash, v attune.Version) er
 	}
 }
 
-// Drain returns when the backend has everything that was to be sent when it was called. Errors: the
-// cause of ctx; that q is closed.
+// Drain returns when the backend has every record that was due at the time of the call. It fails if ctx ends or q
+// is closed.
 func (q *Queue) Drain(ctx context.Context) error {
 	for i := range q.shards {
 		s := &q.shards[i]
@@ -353,7 +357,7 @@ func (q *Queue) isPending(h attune.KeyHash, v attune.Version) bool {
 // GiveUp ends all waiting and sending. Queued records remain readable.
 func (q *Queue) GiveUp() { q.cancel(errClosed) }
 
-// Close gives up, and returns when no call of the backend is under way.
+// Close calls GiveUp, and returns when no call of the backend is in progress.
 func (q *Queue) Close() {
 	q.GiveUp()
 	q.running.Wait()

@@ -15,38 +15,40 @@ const (
 	// value is fetched alone.
 	readKeys  = 64
 	readBytes = 1 << 20
-	// maxReadsInFlight is how many round trips to a server are under way at most. Beyond the first
-	// there is one for each readKeys that wait.
+	// maxReadsInFlight limits the concurrent round trips to a server. Beyond the first, one more starts for every
+	// readKeys keys that wait.
 	maxReadsInFlight = 4
 )
 
-// Got is a value that a reader lacks, and what the backend has of its key.
+// Got names the version and size of a value that a reader needs, and receives the backend's record for its key, or
+// the error.
 type Got struct {
-	Stored attune.Version // 0: nothing is wanted
+	Stored attune.Version // 0 if no value is needed
 	Size   int
 	Record kvadapter.Record
 	Err    error
 }
 
-// Read is a request for values: Got[i] is of Keys[i]. It belongs to the Queue until Done is called.
+// Read is a request for values: Got[i] receives the result for Keys[i]. It belongs to the Queue until Done is
+// called.
 type Read struct {
 	Keys     []attune.Key
 	Got      []Got
-	Deadline time.Time // zero is never
-	Timeout  error     // the Err of values not fetched by then
+	Deadline time.Time // zero means no deadline
+	Timeout  error     // the Err of values that were not fetched by Deadline
 	Done     func()
 
 	left atomic.Int32
 }
 
-// Load is Get of one value, and waits for it. A backend that does not fetch many at a time may put
-// the value into buf.
+// Load fetches one value as Get does, and waits for it. A backend that is not a [kvadapter.Batcher] may put the
+// value into buf.
 func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) Got {
 	if q.batcher == nil {
 		want.Record, want.Err = q.o.Backend.Get(ctx, key, buf)
 		return want
 	}
-	key.Text = append([]byte(nil), key.Text...) // the caller may not wait to the end
+	key.Text = append([]byte(nil), key.Text...) // the read may outlive this call
 	fetched := make(chan struct{})
 	r := &Read{Keys: []attune.Key{key}, Got: []Got{want}, Done: func() { close(fetched) }}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -62,8 +64,8 @@ func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) 
 	}
 }
 
-// reading is the reads of a serverQueue. Reads that arrive during a round trip share the next one,
-// so that under load a read costs a share of it.
+// reading holds the pending reads of a serverQueue. Reads that arrive during a round trip share the next one, so
+// that under load a read costs only a fraction of a round trip.
 type reading struct {
 	readers  sync.Mutex // guards the rest
 	wanted   []wanted
@@ -80,7 +82,7 @@ type wanted struct {
 func (q *Queue) Get(r *Read) {
 	n := len(r.Keys)
 	r.left.Store(int32(n))
-	for i := range n { // r is not the caller's any more once the last is added
+	for i := range n { // r must not be used once its last key is added
 		l := q.serverQueue(r.Keys[i])
 		l.readers.Lock()
 		l.wanted = append(l.wanted, wanted{r, i})
@@ -95,7 +97,7 @@ func (q *Queue) Get(r *Read) {
 	}
 }
 
-// readBatch is the memory of one round trip.
+// readBatch holds the reusable buffers of one round trip.
 type readBatch struct {
 	all  []wanted
 	keys []attune.Key
@@ -104,7 +106,7 @@ type readBatch struct {
 
 var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
 
-// read makes round trips for a serverQueue until nothing is wanted.
+// read makes round trips for a serverQueue until no read is pending.
 func (q *Queue) read(l *serverQueue) {
 	t := readBatches.Get().(*readBatch)
 	for l.next(t) {
@@ -175,8 +177,8 @@ func (q *Queue) fetch(t *readBatch) {
 	}
 }
 
-// Fetch asks the backend for the records of keys, and waits. It shares no round trip. A Value may be
-// shared with those of equal keys.
+// Fetch asks the backend for the records of keys, and waits. It does not share a round trip with other reads. The
+// results for equal keys may share one Value.
 func (q *Queue) Fetch(ctx context.Context, keys []attune.Key) []Got {
 	got := make([]Got, len(keys))
 	if q.batcher == nil {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// pace is the time between two batches if fewer than many records wait, and no caller waits for
-	// their outcome: system calls for a few records cost controller and backend more than the
-	// records do, and of a key that is written often the backend gets one.
-	pace = 32 * time.Millisecond
-	many = 1024
+	// pace is the time between two batches if fewer than sendThreshold records wait, and no caller waits for their
+	// outcome. For a few records, the system calls cost controller and backend more than the records do; and the
+	// backend receives only one record per batch of a key that is written often.
+	pace          = 32 * time.Millisecond
+	sendThreshold = 1024
 	// batchLen and batchBytes bound a batch, and sendTimeout is how long the backend may take for
 	// it.
 	batchLen    = 256
@@ -32,7 +32,7 @@ const (
 
 // serverQueue is the queue of one server. One goroutine sends its records while there are any.
 type serverQueue struct {
-	failing atomic.Pointer[error] // why the server rejects all that is sent again, or nil
+	failing atomic.Pointer[error] // why the server rejects all retried records, or nil
 	wakeup  chan struct{}         // capacity 1
 
 	mu       sync.Mutex // taken under the lock of a shard
@@ -56,10 +56,10 @@ func (q *Queue) serverQueue(key attune.Key) *serverQueue {
 	return l.(*serverQueue)
 }
 
-// list schedules e if it is due. Its shard is locked.
-func (q *Queue) list(e *entry) {
+// schedule adds e to the queue of its server if it is due. The caller holds the lock of its shard.
+func (q *Queue) schedule(e *entry) {
 	if e.due <= e.stored || e.sending || q.ctx.Err() != nil {
-		return // if it is being sent, a newer write follows
+		return // if e is being sent, end schedules its newer write
 	}
 	l := q.serverQueue(e.Key)
 	if e.Delete && q.deletions != nil {
@@ -88,7 +88,7 @@ func (q *Queue) list(e *entry) {
 func (q *Queue) serve(l *serverQueue) {
 	var departure, retry time.Time
 	for {
-		runtime.Gosched() // writers that can run now add to this batch
+		runtime.Gosched() // let runnable writers add to this batch
 		now := time.Now()
 		l.mu.Lock()
 		fresh, rejected := l.fresh, len(l.rejected)
@@ -100,7 +100,7 @@ func (q *Queue) serve(l *serverQueue) {
 		if len(fresh) > 0 && departure.IsZero() {
 			departure = now.Add(pace - time.Duration(now.UnixNano())%pace)
 		}
-		waits := !l.urgent && q.batcher != nil && len(fresh) < many && now.Before(departure)
+		waits := !l.urgent && q.batcher != nil && len(fresh) < sendThreshold && now.Before(departure)
 		due := len(fresh) > 0 && !waits
 		if due {
 			l.fresh, l.urgent = nil, false
@@ -130,8 +130,8 @@ func (q *Queue) serve(l *serverQueue) {
 	}
 }
 
-// retry sends rejected records again, as long as the server stores some. The rest is looked up in
-// the backends of peers.
+// retry sends rejected records again, as long as the server stores some. It looks up the remaining records in the
+// backends of peers.
 func (q *Queue) retry(l *serverQueue) {
 	l.mu.Lock()
 	all := l.rejected
@@ -149,10 +149,10 @@ func (q *Queue) retry(l *serverQueue) {
 		}
 	}
 	l.mu.Lock()
-	l.rejected = append(all, l.rejected...) // others are tried first the next time
+	l.rejected = append(all, l.rejected...) // records that were not retried go first the next time
 	left := append([]*entry(nil), l.rejected...)
 	l.mu.Unlock()
-	q.fails(l, why)
+	q.setFailing(l, why)
 	if len(left) > 0 && q.peerCheck != nil && !q.durable && q.asking.CompareAndSwap(false, true) {
 		q.running.Go(func() {
 			defer q.asking.Store(false)
@@ -161,7 +161,7 @@ func (q *Queue) retry(l *serverQueue) {
 	}
 }
 
-// send sends entries in batches, again if they were rejected. It returns how many the backend
+// send sends entries in batches; again is set for a retry of rejected entries. It returns how many the backend
 // stored, and why the rest failed.
 func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why error) {
 	for len(all) > 0 && q.ctx.Err() == nil {
@@ -192,7 +192,7 @@ func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why 
 
 func (q *Queue) write(writes []kvadapter.Write, errs []error) {
 	ctx := q.ctx
-	if !q.durable { // durable: no timeout
+	if !q.durable { // writes to a durable backend have no timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, sendTimeout)
 		defer cancel()
@@ -229,7 +229,7 @@ func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version
 	defer s.mu.Unlock()
 	e.sending = false
 	if e.Version != v {
-		q.list(e)
+		q.schedule(e)
 	} else if !e.gone {
 		q.remove(s, e)
 	}
@@ -252,13 +252,13 @@ func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Versi
 		e.failed, e.err = v, err
 	}
 	if err == nil || !q.durable {
-		waiters = e.outcome(v)
+		waiters = e.takeWaiters(v)
 	}
 	switch {
 	case e.gone:
 	case !last:
-		q.list(e)
-	case err == nil, !q.durable && (e.Delete || e.Spare): // no stamp matches what a failed deletion leaves
+		q.schedule(e)
+	case err == nil, !q.durable && (e.Delete || e.Spare): // no stamp matches a record left by a failed delete
 		q.remove(s, e)
 	default:
 		q.uncount(e)
